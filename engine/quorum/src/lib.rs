@@ -3,7 +3,7 @@
 //! Shape: a [`Voter`] is what one server knows. Servers exchange [`Report`]s. A replica asks [`Voter::answer`] what to do
 //! with the report of its primary, and a nominated primary asks [`Voter::campaign`] what to do with those of its replicas.
 //! A [`Marker`] travels with the data, and says how new they are and who the [`Members`] are.
-//! Without Sentinel, the members also exchange a [`Status`], from which [`Status::decide`] picks the nominee.
+//! For automatic failover, the members also exchange a [`Status`], from which [`Status::decide`] picks the nominee.
 //! Not here: connections, files and time (`dovetail_core::replication::quorum`).
 //! Source: the view change of Viewstamped Replication, and joint consensus as in Raft; see decision 0038.
 

@@ -214,7 +214,7 @@ log_events! {
     FAILOVER_STARTED Notice "failover-started" "A replica is taking over.";
     FAILOVER_ABORTED Notice "failover-aborted" "The failover was aborted, and this server remains the primary.";
     QUORUM_CHANGED Notice "quorum-changed" "A majority confirmed this primary, or the shard's membership changed.";
-    QUORUM_PROBLEM Warning "quorum-problem" "This server has lost its majority or its vote, or its shard is not linearizable.";
+    QUORUM_PROBLEM Warning "quorum-problem" "This server has lost its majority or its vote, its shard is not linearizable, or Sentinel tries to manage it.";
     RESTART_FENCED Warning "restart-fenced" "The server is refusing commands after a crash, because a replica or the replication log may have newer writes.";
     WRITES_MAY_BE_LOST Warning "writes-may-be-lost" "This server is the primary, but may be missing the latest writes after a crash.";
 
@@ -257,6 +257,8 @@ log_events! {
     MINUS_SDOWN Warning "-sdown" "This sentinel can reach a server again.";
     PLUS_ODOWN Warning "+odown" "Enough sentinels agree that a primary is down (objectively down).";
     MINUS_ODOWN Warning "-odown" "The sentinels no longer agree that a primary is down.";
+    PLUS_UNSUPPORTED_MODE Warning "+unsupported-mode" "The monitored servers are a linearizable shard, which Sentinel does not fail over.";
+    MINUS_UNSUPPORTED_MODE Warning "-unsupported-mode" "The monitored servers are no longer a linearizable shard, so failovers are possible again.";
     PLUS_TILT Warning "+tilt" "The clock jumped, so the sentinel entered TILT mode, in which it monitors but takes no action.";
     MINUS_TILT Warning "-tilt" "The clock is stable again, so the sentinel left TILT mode.";
     PLUS_NEW_EPOCH Warning "+new-epoch" "A new epoch started.";
@@ -281,7 +283,7 @@ log_events! {
     PLUS_CONVERT_TO_SLAVE Notice "+convert-to-slave" "A former primary was told to follow the new one.";
     PLUS_FIX_SLAVE_CONFIG Notice "+fix-slave-config" "A replica was following the wrong server and was told to follow the primary.";
     MINUS_ABORT_NOT_ELECTED Warning "-failover-abort-not-elected" "The sentinel was not elected to lead the failover.";
-    MINUS_ABORT_NO_MAJORITY Warning "-failover-abort-no-majority" "The failover of a linearizable shard was aborted because a majority of its servers was unavailable.";
+    MINUS_ABORT_UNSUPPORTED_MODE Warning "-failover-abort-unsupported-mode" "The failover was aborted because the servers are a linearizable shard.";
     MINUS_ABORT_NO_HANDOVER Warning "-failover-abort-no-handover" "The primary did not complete the coordinated failover in time, so it remains the primary.";
     MINUS_ABORT_NO_GOOD_SLAVE Warning "-failover-abort-no-good-slave" "No replica is eligible for promotion.";
     MINUS_ABORT_SLAVE_TIMEOUT Warning "-failover-abort-slave-timeout" "The selected replica did not become a primary in time.";

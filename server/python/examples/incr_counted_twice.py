@@ -19,7 +19,7 @@ return tonumber(redis.call('GET', KEYS[1]))
 
 def count_once(sim: Simulation, mode: Mode) -> tuple[object, object]:
     """Return the counter after one plain increment, and after one with an idempotency key."""
-    primary = sim.add_group(mode, sentinels=3).wait_for_primary()
+    primary = sim.add_group(mode, sentinels=3 if mode == "async" else 0).wait_for_primary()
 
     with sim.add_client("ann") as ann:
         client = redis.Redis(*primary.address)

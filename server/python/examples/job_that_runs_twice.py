@@ -20,7 +20,7 @@ def gets_job(client: redis.Redis) -> bool:
 
 
 def count_runs(sim: Simulation, mode: Mode) -> int:
-    group = sim.add_group(mode, sentinels=3)
+    group = sim.add_group(mode, sentinels=3 if mode == "async" else 0)
     primary = group.wait_for_primary()
     ann, bob = sim.add_client("ann"), sim.add_client("bob")
 

@@ -19,7 +19,7 @@ def takes_lock(client: redis.Redis) -> bool:
 
 
 def count_holders(sim: Simulation, mode: Mode) -> int:
-    group = sim.add_group(mode, sentinels=3)
+    group = sim.add_group(mode, sentinels=3 if mode == "async" else 0)
     primary = group.wait_for_primary()
     ann, bob = sim.add_client("ann"), sim.add_client("bob")
 

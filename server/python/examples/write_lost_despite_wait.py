@@ -13,7 +13,7 @@ from dovetail_db.simulator import Mode, Simulation
 
 
 def write_survives(sim: Simulation, mode: Mode) -> bool:
-    group = sim.add_group(mode, sentinels=3)
+    group = sim.add_group(mode, sentinels=3 if mode == "async" else 0)
     primary = group.wait_for_primary()
     informed, behind = (server for server in group.servers if server != primary)
 

@@ -25,7 +25,8 @@ def events(report):
 def test_the_examples_pass_if_simulations_use_quorum(run_pytest, tmp_path):
     pages = [*PAGES_WITH_A_FAILING_TEST, "server/python/README.md"]
     for number, example in enumerate(example for page in pages for example in examples(page)):
-        (tmp_path / f"test_example_{number}.py").write_text(example.replace('add_group("async"', 'add_group("quorum"'))
+        with_quorum = example.replace('add_group("async", sentinels=3)', 'add_group("quorum")')
+        (tmp_path / f"test_example_{number}.py").write_text(with_quorum)
 
     run_pytest("--strict-markers", "--dovetail-seeds=2")
 

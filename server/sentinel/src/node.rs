@@ -72,11 +72,6 @@ pub(crate) struct Node {
     pub(crate) is_login_refused: bool,
     /// Whether the server has ever reported the role of a primary.
     pub(crate) was_primary: bool,
-    /// Since when the server answers PING with NOQUORUM: it acts as the primary of a linearizable shard, but no majority
-    /// confirms it.
-    pub(crate) refusing_since: Option<Micros>,
-    /// Whether the running process was in a linearizable shard, and an operator has since changed its `replication-mode`.
-    pub(crate) has_left_shard: bool,
 }
 
 /// Says whether a server has restarted or changed its role since its previous INFO reply.
@@ -120,8 +115,6 @@ impl Node {
             is_script_kill_sent: false,
             is_login_refused: false,
             was_primary: false,
-            refusing_since: None,
-            has_left_shard: false,
         }
     }
 
@@ -133,12 +126,6 @@ impl Node {
     /// Whether the server counts as up: this sentinel has not marked it as down.
     pub(crate) const fn is_up(&self) -> bool {
         self.sdown_since.is_none()
-    }
-
-    /// Since when clients must not be sent to this server: it is down, or refuses them. Clients see this as `s_down`,
-    /// even while a failover would not help.
-    pub(crate) fn unusable_since(&self) -> Option<Micros> {
-        self.sdown_since.or(self.refusing_since)
     }
 
     /// The number of commands that have no reply yet.
@@ -398,26 +385,15 @@ impl Node {
         let is_pong = matches!(value, Value::Status(arg) if arg == b"PONG");
         self.last_reply_at = state.time();
         self.is_login_refused = is_error(b"NOAUTH");
-        if !is_error(b"NOQUORUM") {
-            self.refusing_since = None;
-        } else if self.refusing_since.is_none() {
-            self.refusing_since = Some(state.time());
-            self.log_refusal(value, state);
-        }
         if is_pong || is_error(b"LOADING") || is_error(b"MASTERDOWN") {
-            self.note_valid_reply(state.time());
+            self.last_valid_reply_at = state.time();
+            self.unanswered_since = None;
         }
         if is_error(b"BUSY") && !self.is_up() && !self.is_script_kill_sent {
             self.is_script_kill_sent = true;
             self.send(PendingRequest::ReplyIgnored, &["SCRIPT", "KILL"], state);
         }
         is_pong
-    }
-
-    /// Notes that the server has shown that it works.
-    pub(crate) const fn note_valid_reply(&mut self, now: Micros) {
-        self.last_valid_reply_at = now;
-        self.unanswered_since = None;
     }
 
     /// Stores the reply to INFO; `None` if the server has refused the command.
@@ -442,8 +418,6 @@ impl Node {
         if new.primary_address != old.primary_address {
             self.unchanged_since = now;
         }
-        let was_in_shard = old.copies.is_some() || self.has_left_shard;
-        self.has_left_shard = was_in_shard && new.copies.is_none() && !changes.has_rebooted;
         self.was_primary |= new.role == Some(Role::Primary);
         self.server_info = new;
         self.info_text = text;

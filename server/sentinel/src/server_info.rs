@@ -52,8 +52,8 @@ pub(crate) struct ServerInfo {
     pub(crate) offset: u64,
     /// The server's `replica-announced` setting. If it is off, SENTINEL REPLICAS does not list the replica.
     pub(crate) is_announced: bool,
-    /// The number of copies, if the shard is linearizable: its primary serves only with a majority of them.
-    pub(crate) copies: Option<usize>,
+    /// Whether its `replication-mode` makes the shard linearizable.
+    pub(crate) is_linearizable: bool,
 }
 
 impl Default for ServerInfo {
@@ -71,7 +71,7 @@ impl Default for ServerInfo {
             replication_ids: Default::default(),
             offset: 0,
             is_announced: true,
-            copies: None,
+            is_linearizable: false,
         }
     }
 }
@@ -82,7 +82,6 @@ impl ServerInfo {
         let mut info = Self::default();
         let mut host = "";
         let mut port = "";
-        let mut is_linearizable = false;
 
         for (field, value) in text.lines().filter_map(|line| line.split_once(':')) {
             let id = || value.chars().take(ID_CHARS_MAX).collect();
@@ -105,8 +104,7 @@ impl ServerInfo {
                 "slave_priority" => info.priority = value.parse().unwrap_or(DEFAULT_PRIORITY),
                 "slave_repl_offset" => info.offset = value.parse().unwrap_or(0),
                 "replica_announced" => info.is_announced = value != "0",
-                "replication_copies" => info.copies = value.parse().ok(),
-                "quorum_state" => is_linearizable = true,
+                "quorum_state" => info.is_linearizable = true,
                 // A line of the section `Keyspace`, such as `db0:keys=5`.
                 _ if value.starts_with("keys=") => info.has_data = true,
                 _ => info.replicas.extend(replica(field, value)),
@@ -116,10 +114,6 @@ impl ServerInfo {
         info.has_data |= info.offset > 0;
         info.replicas.truncate(REPLICAS_MAX);
         info.primary_address = Address::read(host.as_bytes(), port.as_bytes()).ok();
-        // The number of copies matters only if the primary needs a majority of them to serve.
-        if !is_linearizable {
-            info.copies = None;
-        }
         info
     }
 }
@@ -148,7 +142,7 @@ mod tests {
             "# Replication\r\nrole:master\r\nconnected_slaves:2\r\n\
              slave0:ip=10.0.0.2,port=1,state=online,offset=1,lag=0\r\n\
              slave1:10.0.0.3,2,online\r\nslave2:ip=,port=0\r\nslave_x:1,2\r\n\
-             quorum_state:primary\r\nreplication_copies:3\r\nrun_id:abc\r\n",
+             quorum_state:primary\r\nrun_id:abc\r\n",
         );
         let replicas: Vec<String> = server_info
             .replicas
@@ -157,7 +151,7 @@ mod tests {
             .collect();
         assert_eq!(replicas, ["10.0.0.2 1", "10.0.0.3 2"]);
         assert_eq!(server_info.role, Some(Role::Primary));
-        assert_eq!(server_info.copies, Some(3));
+        assert!(server_info.is_linearizable);
         assert_eq!(server_info.run_id, "abc");
     }
 
@@ -166,7 +160,7 @@ mod tests {
         let server_info = ServerInfo::read(
             "role:slave\r\nmaster_host:db.example\r\nmaster_port:7\r\nmaster_link_status:down\r\n\
              master_link_down_since_seconds:-1\r\nslave_priority:0\r\nslave_repl_offset:99\r\n\
-             replica_announced:0\r\nreplication_copies:5\r\n",
+             replica_announced:0\r\n",
         );
         let primary_address = server_info
             .primary_address
@@ -178,8 +172,8 @@ mod tests {
         );
         assert_eq!((server_info.priority, server_info.offset), (0, 99));
         assert_eq!(
-            (server_info.is_announced, server_info.copies),
-            (false, None)
+            (server_info.is_announced, server_info.is_linearizable),
+            (false, false)
         );
     }
 }

@@ -24,6 +24,7 @@ const CONFIG_FILE: &str = "server.conf";
 /// The mechanism that replaces a primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Topology {
+    /// Only for `async`, whose history the checker must refuse.
     Sentinel,
     /// The servers elect their primary, with `quorum-members`.
     Members,
@@ -62,7 +63,6 @@ impl Topology {
     /// The longest time for which a client library may be unable to write while a majority is healthy and connected.
     pub(super) fn outage_max(self) -> Duration {
         match self {
-            // A sentinel that was paused is in TILT mode for 30 seconds, and replaces a silent connection after 15.
             Self::Sentinel | Self::Cluster => Duration::from_secs(50),
             // The election takes about a second. A client may then wait for a timeout at each server that it asks.
             Self::Members => Duration::from_secs(10),

@@ -42,8 +42,6 @@ const ALL: &str = "replication-mode all\nreplication-copies 3";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Isolate,
-    /// The server and the sentinel that clients ask first are cut off together.
-    IsolateWithSentinel,
     DropIncoming,
     DropOutgoing,
     /// The host and some others are cut off from the rest.
@@ -53,7 +51,7 @@ enum Fault {
     Pause,
     Kill,
     KillAllServers,
-    /// The host is asked to take over, or a sentinel to fail over.
+    /// The host is asked to take over.
     Failover,
     RewriteAof,
 }
@@ -72,9 +70,8 @@ const FAULTS: [Fault; 10] = [
 ];
 
 /// The faults that leave a majority healthy and connected.
-const TOLERATED_FAULTS: [Fault; 6] = [
+const TOLERATED_FAULTS: [Fault; 5] = [
     Fault::Isolate,
-    Fault::IsolateWithSentinel,
     Fault::DropIncoming,
     Fault::DropOutgoing,
     Fault::Pause,
@@ -120,11 +117,6 @@ impl Round<'_> {
         routes.retain(|(from, to)| from != to);
         match fault {
             Fault::Isolate => routes.retain(|&(from, to)| from == host || to == host),
-            Fault::IsolateWithSentinel => {
-                let sentinel = topology.servers().end;
-                let is_inside = |other| other == host || other == sentinel;
-                routes.retain(|&(from, to)| is_inside(from) != is_inside(to));
-            }
             Fault::DropIncoming => routes.retain(|&(_, to)| to == host),
             Fault::DropOutgoing => routes.retain(|&(from, _)| from == host),
             Fault::Split => routes.retain(|&(from, to)| side[from] != side[to]),
@@ -148,10 +140,9 @@ impl Round<'_> {
         let topology = self.deployment.topology;
         let (host, words) = match (fault, topology) {
             (Fault::RewriteAof, _) => (host, "BGREWRITEAOF".to_owned()),
-            (_, Topology::Sentinel) => {
-                (topology.servers().end, format!("SENTINEL FAILOVER {NAME}"))
+            (_, Topology::Sentinel | Topology::Members) => {
+                (host, format!("SENTINEL FAILOVER {NAME}"))
             }
-            (_, Topology::Members) => (host, format!("SENTINEL FAILOVER {NAME}")),
             (_, Topology::Cluster) => {
                 let option = ["", " FORCE", " TAKEOVER"][self.random.random_range(0..3)];
                 (
@@ -224,12 +215,7 @@ impl Round<'_> {
         let before = primaries(&addrs);
         let host = before.first().copied().unwrap_or(0);
         self.maybe_stop_writes(host, clients);
-        // A lone sentinel that kept clients with its primary would stop them until the partition ends.
-        let fault = match self.deployment.topology {
-            Topology::Sentinel => Fault::IsolateWithSentinel,
-            Topology::Members | Topology::Cluster => Fault::Isolate,
-        };
-        self.inject(fault, host, clients)?;
+        self.inject(Fault::Isolate, host, clients)?;
         let cut_at = clients.now();
         wait("a failover", || {
             primaries(&addrs).iter().any(|it| !before.contains(it))
@@ -447,20 +433,14 @@ fn with_root_checker_refuses_async_replication_after_a_cut() -> Result<()> {
 
 #[test]
 #[ignore = "needs root"]
-fn with_root_history_is_linearizable_under_quorum_with_sentinel() -> Result<()> {
-    stays_linearizable(Topology::Sentinel, QUORUM)
+fn with_root_history_is_linearizable_under_leases_with_members() -> Result<()> {
+    stays_linearizable(Topology::Members, LEASE)
 }
 
 #[test]
 #[ignore = "needs root"]
-fn with_root_history_is_linearizable_under_leases_with_sentinel() -> Result<()> {
-    stays_linearizable(Topology::Sentinel, LEASE)
-}
-
-#[test]
-#[ignore = "needs root"]
-fn with_root_history_is_linearizable_under_all_with_sentinel() -> Result<()> {
-    stays_linearizable(Topology::Sentinel, ALL)
+fn with_root_history_is_linearizable_under_all_with_members() -> Result<()> {
+    stays_linearizable(Topology::Members, ALL)
 }
 
 #[test]

@@ -31,6 +31,8 @@ pub(crate) enum Topology {
     Star,
     /// Each server replicates from the one before it.
     Chain,
+    /// The servers elect their primary, with `quorum-members`.
+    Elected,
 }
 
 /// A group of servers, and the clients that write to it.
@@ -52,11 +54,17 @@ impl Group {
     ) -> Self {
         let mut servers = Vec::<NodeId>::new();
         let mut disks = Vec::new();
+        let members = cluster.next_addresses(count).map(|ip| format!("{ip}:6379"));
+        let members = Vec::from_iter(members).join(" ");
         for number in 0..count {
             let mut lines: Vec<String> = lines.iter().map(|line| (*line).to_owned()).collect();
             let primary = match shape {
                 Topology::Star => servers.first(),
                 Topology::Chain => servers.last(),
+                Topology::Elected => {
+                    lines.push(format!("quorum-members {members}"));
+                    None
+                }
             };
             if let Some(primary) = primary {
                 let primary = cluster.address(*primary);

@@ -1,6 +1,7 @@
 //! Simulated clusters: servers, clients, and random faults from a seed.
 
 mod cold_slots;
+mod elected_failover;
 mod failover;
 pub(crate) mod group;
 mod hash_slots;

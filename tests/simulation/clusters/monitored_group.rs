@@ -98,20 +98,6 @@ impl MonitoredGroup {
         Some(words.iter().map(Value::text).collect::<Vec<_>>().join(":"))
     }
 
-    /// The address of the primary in the reply to SENTINEL MASTER, unless its flags say that it is down.
-    pub(crate) fn named_as_healthy(cluster: &mut Cluster, sentinel: NodeId) -> Option<String> {
-        let reply = cluster.ask(sentinel, &["SENTINEL", "MASTER", NAME])?;
-        let fields = reply.items()?;
-        let field = |name: &str| {
-            let pair = fields.chunks(2).find(|pair| pair[0].text() == name)?;
-            Some(pair[1].text())
-        };
-        if field("flags")?.contains("_down") {
-            return None;
-        }
-        Some(format!("{}:{}", field("ip")?, field("port")?))
-    }
-
     /// The server that all sentinels name as the primary, if all other running servers follow it.
     /// `seen` becomes a description of what they report.
     pub(crate) fn agreed_primary(

@@ -2,7 +2,7 @@
 
 use super::group::SOON;
 use super::monitored_group::MonitoredGroup;
-use super::{ensure_nothing_lost, run_more};
+use super::run_more;
 use dovetail_base::Micros;
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::Traffic;
@@ -48,43 +48,18 @@ fn any(cluster: &mut Cluster, nodes: &[NodeId]) -> NodeId {
     nodes[usize::try_from(at).expect("a small number")]
 }
 
-/// How servers fail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ServerFault {
-    /// The process is killed, and starts again with what is on disk.
-    Crash,
-    /// The process stops and loses its connections, and continues with what is in memory.
-    Stop,
-}
-
-fn fail(cluster: &mut Cluster, server: NodeId, fault: ServerFault) {
-    if fault == ServerFault::Crash {
-        return cluster.kill(server, CrashKind::Process);
-    }
-    cluster.freeze(server);
-    for other in cluster.nodes().filter(|other| *other != server) {
-        cluster.reset_connections(server, other);
-    }
-}
-
 /// Causes one random fault, or repairs one.
-fn disturb(
-    cluster: &mut Cluster,
-    monitored: &MonitoredGroup,
-    fault: ServerFault,
-    frozen: &mut Frozen,
-) {
+fn disturb(cluster: &mut Cluster, monitored: &MonitoredGroup, frozen: &mut Frozen) {
     let servers = &monitored.group.servers;
     let sentinel = any(cluster, &monitored.sentinels);
     let machines = [&servers[..], &monitored.sentinels].concat();
     match cluster.rng().below(9) {
         0 | 1 => {
             let server = any(cluster, servers);
-            fail(cluster, server, fault);
+            cluster.kill(server, CrashKind::Process);
         }
         2 | 3 => {
             for server in servers {
-                cluster.unfreeze(*server);
                 if !cluster.is_alive(*server) {
                     cluster.start(*server);
                 }
@@ -109,10 +84,10 @@ fn disturb(
     }
 }
 
-fn disturb_often(cluster: &mut Cluster, monitored: &MonitoredGroup, fault: ServerFault) {
+fn disturb_often(cluster: &mut Cluster, monitored: &MonitoredGroup) {
     let mut frozen = Frozen::new();
     for number in 1..=by_depth(FAULTS_PER_REPAIR, FAULTS) {
-        disturb(cluster, monitored, fault, &mut frozen);
+        disturb(cluster, monitored, &mut frozen);
         let span = Micros::from_millis(200 + cluster.rng().below(3_000));
         run_with_restarts(cluster, &monitored.sentinels, &mut frozen, span);
         if number.is_multiple_of(FAULTS_PER_REPAIR) {
@@ -126,23 +101,7 @@ fn disturb_often(cluster: &mut Cluster, monitored: &MonitoredGroup, fault: Serve
 fn an_epoch_has_one_leader_and_one_primary_address_under_rapid_faults() {
     run_more(2, 1200, &|cluster| {
         let monitored = MonitoredGroup::without_clients(cluster, 3, &SOON);
-        disturb_often(cluster, &monitored, ServerFault::Crash);
+        disturb_often(cluster, &monitored);
         monitored.await_primary(cluster, AGREEMENT, &|_| true)
-    });
-}
-
-#[test]
-fn with_quorum_mode_rapid_faults_lose_no_acknowledged_write() {
-    run_more(2, 960, &|cluster| {
-        let lines = [&SOON[..], &["replication-mode quorum"]].concat();
-        let monitored = MonitoredGroup::new(cluster, &lines);
-        // Sentinels prefer the lowest priority, even if that replica has the fewest writes.
-        for (server, priority) in monitored.group.servers.iter().zip(["100", "50", "10"]) {
-            let set = vec!["CONFIG", "SET", "replica-priority", priority];
-            cluster.ask_all(*server, &[set, vec!["CONFIG", "REWRITE"]]);
-        }
-        disturb_often(cluster, &monitored, ServerFault::Stop);
-        monitored.await_primary(cluster, AGREEMENT, &|_| true)?;
-        ensure_nothing_lost(&monitored.settle(cluster)?)
     });
 }

@@ -4,7 +4,6 @@ use super::group::{Group, SOON, Topology, replication_state};
 use super::monitored_group::{MonitoredGroup, NAME};
 use dovetail_base::Micros;
 use dovetail_tests::Value;
-use dovetail_tests::setup::cases_by_depth;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 
@@ -114,29 +113,6 @@ fn a_write_that_a_dead_replica_lacks_does_not_cause_repeated_requests() {
 }
 
 #[test]
-fn a_restarted_primary_does_not_erase_acknowledged_writes_of_its_replicas() {
-    let settings = [
-        ("replication-mode quorum", "appendonly yes"),
-        ("replication-mode quorum", "appendonly no"),
-        ("replication-mode all", "appendonly no"),
-    ];
-    for (mode, log) in cases_by_depth(1, settings) {
-        let mut cluster = Cluster::new(2);
-        let monitored = MonitoredGroup::new(&mut cluster, &[&SOON[..], &[mode, log]].concat());
-        let primary = monitored.group.servers[0];
-        cluster.kill(primary, CrashKind::Power);
-        cluster.start(primary);
-        let lost = monitored.settle(&mut cluster);
-        assert_eq!(
-            lost,
-            Ok(Vec::new()),
-            "{mode}, {log}\n{}",
-            cluster.event_log()
-        );
-    }
-}
-
-#[test]
 fn without_sentinels_a_restarted_primary_gets_its_data_back() {
     for mode in ["replication-mode quorum", "replication-mode async"] {
         let mut cluster = Cluster::new(1);
@@ -176,35 +152,6 @@ fn an_operator_can_let_a_primary_without_its_data_go_on() {
     Group::command(&mut cluster, replica, Some(primary));
     cluster.run_for(Micros::from_secs(4));
     assert_eq!(get(&mut cluster, replica), Some(Value::NullBulk));
-}
-
-#[test]
-fn no_write_is_lost_if_the_sentinels_crash_while_they_promote_the_replica_that_is_ahead() {
-    let mut cluster = Cluster::new(1);
-    let lines = [&SOON[..], &["replication-mode quorum"]].concat();
-    let monitored = MonitoredGroup::new(&mut cluster, &lines);
-    let [old, ahead, behind] = [0, 1, 2].map(|at| monitored.group.servers[at]);
-    cluster.partition(&[old], &[behind], Traffic::Held);
-    for sentinel in &monitored.sentinels {
-        // There is time for the crash before the leader knows that the promotion has succeeded.
-        cluster.set_delay(ahead, *sentinel, 100_000..=100_000);
-    }
-    cluster.run_for(SECOND);
-    cluster.kill(old, CrashKind::Process);
-    let is_promoted = cluster.run_until(
-        Micros::from_secs(10),
-        Micros::from_millis(5),
-        &mut |cluster| replication_state(cluster, ahead).is_primary,
-    );
-    assert!(is_promoted, "{}", cluster.event_log());
-    for sentinel in &monitored.sentinels {
-        cluster.kill(*sentinel, CrashKind::Process);
-        cluster.start(*sentinel);
-    }
-    let limit = Micros::from_secs(30);
-    let agreed = monitored.await_primary(&mut cluster, limit, &|primary| primary != old);
-    assert_eq!(agreed, Ok(()), "{}", cluster.event_log());
-    assert_eq!(monitored.settle(&mut cluster), Ok(Vec::new()));
 }
 
 #[test]

@@ -2,14 +2,13 @@
 
 use super::monitored_group::MonitoredGroup;
 use super::replicas::draw_lines;
-use super::{ensure_nothing_lost, run_more};
+use super::run_more;
 use dovetail_base::Micros;
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 
 const SECOND: Micros = Micros::from_secs(1);
-const ASYNC: &str = "replication-mode async";
 
 pub(super) fn any(cluster: &mut Cluster, nodes: &[NodeId]) -> NodeId {
     let at = cluster.rng().below(nodes.len() as u64);
@@ -108,13 +107,8 @@ fn disturb(cluster: &mut Cluster, monitored: &MonitoredGroup) {
     }
 }
 
-fn live(cluster: &mut Cluster, mode: &str) -> Result<(), String> {
-    let mut lines = draw_lines(cluster);
-    if mode != ASYNC {
-        // Without a log, a primary that restarts quickly would be empty and could not notice it.
-        lines.push("appendonly yes");
-    }
-    lines.push(mode);
+fn live(cluster: &mut Cluster) -> Result<(), String> {
+    let lines = draw_lines(cluster);
     let monitored = MonitoredGroup::new(cluster, &lines);
     for _ in 0..by_depth(2, 6) {
         let span = cluster.rng().below(6 * SECOND.0);
@@ -126,24 +120,11 @@ fn live(cluster: &mut Cluster, mode: &str) -> Result<(), String> {
             cluster.repair_all();
         }
     }
-    let lost = monitored.settle(cluster)?;
-    match mode {
-        ASYNC => Ok(()),
-        _ => ensure_nothing_lost(&lost),
-    }
+    // Asynchronous replication can lose acknowledged writes.
+    monitored.settle(cluster).map(drop)
 }
 
 #[test]
 fn sentinels_and_servers_agree_again_after_any_faults() {
-    run_more(2, 1200, &|cluster| live(cluster, ASYNC));
-}
-
-#[test]
-fn with_quorum_mode_failovers_lose_no_acknowledged_write() {
-    run_more(2, 1200, &|cluster| live(cluster, "replication-mode quorum"));
-}
-
-#[test]
-fn with_all_mode_failovers_lose_no_acknowledged_write() {
-    run_more(1, 1200, &|cluster| live(cluster, "replication-mode all"));
+    run_more(2, 1200, &live);
 }

@@ -1,4 +1,4 @@
-//! A shard without Sentinel, in which an adversary nominates any server at any time by `REPLICAOF`.
+//! A shard without automatic failover, in which an adversary nominates any server at any time by `REPLICAOF`.
 
 use super::options::Options;
 use super::run::{Run, Setting};

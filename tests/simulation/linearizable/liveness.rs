@@ -1,7 +1,6 @@
 //! The check of availability: while a majority of a shard is healthy and connected, the shard acknowledges writes.
 //!
-//! A [`Setting`] turns the check on with `OUTAGE_MAX`. If its failovers need more than the shard's own servers, as with
-//! Sentinel, `can_fail_over` says when the rest works too. The faults stay in place while the check waits.
+//! A [`Setting`] turns the check on with `OUTAGE_MAX`. The faults stay in place while the check waits.
 
 use super::adversary::{Adversary, create};
 use super::options::{Mode, Options};
@@ -52,7 +51,7 @@ impl Run<'_> {
         let deadline = self.cluster.now().plus(bound);
 
         for shard in 0..self.shards.len() {
-            let Some(majority) = self.working_majority(shard, setting) else {
+            let Some(majority) = self.working_majority(shard) else {
                 continue;
             };
             if self.is_serving(shard, setting) {
@@ -70,7 +69,7 @@ impl Run<'_> {
             }
 
             // A planned crash may have taken the majority away meanwhile.
-            let holds = is_serving || self.working_majority(shard, setting).is_none();
+            let holds = is_serving || self.working_majority(shard).is_none();
             let millis = bound.as_millis();
             let complaint = format!("no service for {millis} ms, although {names} are healthy");
             self.ensure(holds, &complaint)?;
@@ -87,11 +86,7 @@ impl Run<'_> {
     }
 
     /// The largest group of healthy servers that reach each other, and are enough to serve.
-    fn working_majority(
-        &mut self,
-        shard: usize,
-        setting: &mut impl Setting,
-    ) -> Option<Vec<NodeId>> {
+    fn working_majority(&mut self, shard: usize) -> Option<Vec<NodeId>> {
         let copies = self.shards[shard].copies;
         let needed = match self.options.mode {
             Mode::Async => return None,
@@ -107,8 +102,7 @@ impl Run<'_> {
         let mut groups = groups
             .iter()
             .map(|group| Vec::from_iter(group.iter().map(|server| server.node)));
-        groups
-            .find(|group| are_connected(self.cluster, group) && setting.can_fail_over(self, group))
+        groups.find(|group| are_connected(self.cluster, group))
     }
 }
 
@@ -120,13 +114,13 @@ fn is_majority(group: &[&Healthy]) -> bool {
 }
 
 /// Whether each of these machines reaches all the others without a fault.
-pub(super) fn are_connected(cluster: &Cluster, nodes: &[NodeId]) -> bool {
+fn are_connected(cluster: &Cluster, nodes: &[NodeId]) -> bool {
     let reaches_all = |from: &NodeId| nodes.iter().all(|to| cluster.reaches(*from, *to));
     nodes.iter().all(reaches_all)
 }
 
 /// All selections of these few items.
-pub(super) fn subsets<T>(items: &[T]) -> Vec<Vec<&T>> {
+fn subsets<T>(items: &[T]) -> Vec<Vec<&T>> {
     let mut subsets = vec![Vec::new()];
     for item in items {
         let mut with_item = subsets.clone();

@@ -1,7 +1,7 @@
 //! Histories of concurrent clients under random faults, which `dovetail-history` must find linearizable.
 //!
 //! Shape: a seed chooses the `Options` of the servers, and then the faults of a `Run`. A `Setting` says who nominates the
-//! primaries: an adversary, the members, Sentinel or the cluster bus. `liveness` also demands that a healthy majority serves.
+//! primaries: an adversary, the members or the cluster bus. `liveness` also demands that a healthy majority serves.
 
 mod adversary;
 mod availability;
@@ -64,11 +64,6 @@ fn histories_are_linearizable_when_the_members_elect() {
 }
 
 #[test]
-fn histories_are_linearizable_with_sentinel() {
-    hold(2, 300, sentinel::judge);
-}
-
-#[test]
 fn histories_are_linearizable_in_a_cluster() {
     hold(1, 400, cluster::judge);
 }
@@ -76,7 +71,7 @@ fn histories_are_linearizable_in_a_cluster() {
 #[test]
 fn the_checker_refuses_async_in_each_setting() {
     // A quick run has too few faults for the settings that wait for timeouts.
-    for judge in cases_by_depth(1, [adversary::judge, sentinel::judge, cluster::judge]) {
+    for judge in cases_by_depth(1, [adversary::judge, cluster::judge]) {
         assert!(is_refused(30, judge, |options| options.mode = Mode::Async));
     }
 }

@@ -46,11 +46,6 @@ pub(super) trait Setting {
     /// All faults have ended.
     fn on_repair(&mut self, _run: &mut Run<'_>) {}
 
-    /// Whether everything else works that is needed to make one of these healthy servers the primary.
-    fn can_fail_over(&mut self, _run: &mut Run<'_>, _majority: &[NodeId]) -> bool {
-        true
-    }
-
     /// The shard does not serve, although these servers could. An operator acts now.
     fn on_outage(&mut self, _run: &mut Run<'_>, _majority: &[NodeId]) {}
 

@@ -1,122 +1,120 @@
-//! A shard whose primary three sentinels nominate.
+//! Sentinel does not manage a linearizable shard, and both the sentinels and the servers say so.
 
-use super::liveness::{are_connected, subsets};
-use super::options::Options;
-use super::run::{Run, Setting};
-use super::shard::{Server, Shard, field};
+use super::script::{await_reply, nominate, say, shard};
+use crate::clusters::group::{Group, SOON, replication_state};
 use crate::clusters::monitored_group::{MonitoredGroup, NAME};
 use dovetail_base::Micros;
-use dovetail_history::Verdict;
-use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 
-const FAULTS: u32 = 8;
-/// In this time, all sentinels learn of a new epoch.
-const HELLO: Micros = Micros::from_millis(2500);
+const LOOK: Micros = Micros::from_millis(100);
+/// A sentinel asks for INFO every ten seconds, and repeats a failover after twelve.
+const PATIENCE: Micros = Micros::from_secs(30);
+const REMEDY: &str = "Set quorum-members on its servers and remove it from the sentinels";
 
-pub(super) fn judge(cluster: &mut Cluster, options: Options) -> Result<Verdict, String> {
-    let copies = options.copies;
-    let monitored =
-        options.with_lines(|lines| MonitoredGroup::without_clients(cluster, copies, lines));
-    let servers = Server::all(&monitored.group.servers, &monitored.group.disks);
-    let shards = vec![Shard::new(servers, copies)];
-    Run::new(cluster, options, shards).judge(&mut Sentinels(monitored), by_depth(2, FAULTS))
+/// Two servers under `quorum` are enough, except for a failover.
+fn monitored_shard(cluster: &mut Cluster) -> MonitoredGroup {
+    let mode = ["replication-mode quorum", "replication-copies 2"];
+    MonitoredGroup::without_clients(cluster, 2, &[&SOON[..], &mode].concat())
 }
 
-struct Sentinels(MonitoredGroup);
+#[track_caller]
+fn await_event(cluster: &mut Cluster, event: &str) {
+    let comes = cluster.run_until(PATIENCE, LOOK, &mut |cluster| {
+        cluster.event_log().contains(event)
+    });
+    assert!(comes, "no {event}\n{}", cluster.event_log());
+}
 
-impl Setting for Sentinels {
-    const PACE: Micros = Micros::from_secs(6);
-    /// A sentinel that was frozen is in TILT for 30 seconds, and after a failed failover it waits for two timeouts.
-    const RECOVERY: Micros = Micros::from_secs(180);
-    /// A sentinel replaces a silent connection after 15 seconds, and gives up a primary that reports the role of a replica
-    /// after 21. It may learn of that role 10 seconds late.
-    const OUTAGE_MAX: Option<Micros> = Some(Micros::from_secs(40));
-
-    fn disturb(&mut self, run: &mut Run<'_>) {
-        let sentinel = run.any(&self.0.sentinels);
-        match run.cluster.rng().below(8) {
-            0 => run.cluster.kill(sentinel, CrashKind::Power),
-            1 => run.cluster.freeze(sentinel),
-            2 => self.0.plan_crash(run.cluster),
-            3 | 4 if self.knows_all_servers(run) => run.change_servers(),
-            _ => self.request_failover(run, sentinel),
-        }
-    }
-
-    fn on_repair(&mut self, run: &mut Run<'_>) {
-        // Sentinels learn of a replica only from its primary. So the operator tells a new one of a failover.
-        let Some(newest) = run.servers().pop() else {
-            return;
-        };
-        if !self.knows_all_servers(run)
-            && let Some(primary) = MonitoredGroup::named(run.cluster, self.0.sentinels[0])
-            && let Some((ip, port)) = primary.split_once(':')
-            && primary != run.cluster.address(newest).to_string()
-        {
-            run.order(newest, &["REPLICAOF", ip, port]);
-        }
-    }
-
-    /// A majority of the sentinels must know these servers, and reach them and each other.
-    fn can_fail_over(&mut self, run: &mut Run<'_>, majority: &[NodeId]) -> bool {
-        let mut sentinels = self.alert_sentinels(run.cluster);
-        sentinels.retain(|sentinel| {
-            let mut servers = majority.iter();
-            servers.all(|server| knows(run.cluster, *sentinel, *server))
-        });
-        subsets(&sentinels).into_iter().any(|voters| {
-            let machines = Vec::from_iter(voters.iter().copied().chain(majority).copied());
-            voters.len() > self.0.sentinels.len() / 2 && are_connected(run.cluster, &machines)
-        })
-    }
-
-    /// A client such as redis-py believes the first sentinel that calls its primary healthy.
-    fn leads_clients_to(&mut self, run: &mut Run<'_>, primary: NodeId) -> bool {
-        let sentinels = self.alert_sentinels(run.cluster).into_iter();
-        let named: Vec<String> = sentinels
-            .filter_map(|sentinel| MonitoredGroup::named_as_healthy(run.cluster, sentinel))
-            .collect();
-        let primary = run.cluster.address(primary).to_string();
-        !named.is_empty() && named.iter().all(|address| *address == primary)
+fn set_mode(cluster: &mut Cluster, servers: &[NodeId], mode: &str) {
+    for server in servers.iter().rev() {
+        let set = format!("CONFIG SET replication-mode {mode}");
+        assert_eq!(say(cluster, *server, &set), "+OK");
     }
 }
 
-impl Sentinels {
-    /// Such a failover has no election. So it runs alone: otherwise two sentinels could use the same epoch.
-    fn request_failover(&self, run: &mut Run<'_>, sentinel: NodeId) {
-        run.cluster.repair_all();
-        run.cluster.run_for(HELLO);
-        if run.shards[0].serves(run.cluster) {
-            run.order(sentinel, &["SENTINEL", "FAILOVER", NAME]);
-            run.cluster.run_for(HELLO);
+#[test]
+fn a_sentinel_explains_that_it_does_not_fail_over_a_linearizable_shard() {
+    let cluster = &mut Cluster::new(0);
+    let monitored = monitored_shard(cluster);
+    let sentinel = monitored.sentinels[0];
+    let assert_refusals = |cluster: &mut Cluster| {
+        let flags = MonitoredGroup::field(cluster, sentinel, "flags");
+        assert_eq!(flags.as_deref(), Some("master,unsupported_mode"));
+        for subcommand in ["FAILOVER", "CKQUORUM"] {
+            let reply = say(cluster, sentinel, &format!("SENTINEL {subcommand} {NAME}"));
+            let is_explained = reply.starts_with("-ERR ") && reply.contains(REMEDY);
+            assert!(is_explained, "{reply}");
         }
-    }
+    };
 
-    /// Whether each sentinel knows the server that was added last.
-    fn knows_all_servers(&self, run: &mut Run<'_>) -> bool {
-        let newest = run.servers().pop().expect("a shard has servers");
-        let mut sentinels = self.0.sentinels.iter();
-        sentinels.all(|sentinel| knows(run.cluster, *sentinel, newest))
-    }
+    // The configuration file names the primary.
+    await_event(cluster, "+unsupported-mode master db");
+    assert_refusals(cluster);
 
-    /// The sentinels that run, and are not in TILT mode.
-    fn alert_sentinels(&self, cluster: &mut Cluster) -> Vec<NodeId> {
-        let mut sentinels = self.0.sentinels.clone();
-        sentinels.retain(|sentinel| cluster.is_running(*sentinel));
-        sentinels.retain(|sentinel| {
-            let info = cluster.ask(*sentinel, &["INFO", "sentinel"]);
-            info.is_some_and(|info| field(&info.text(), "sentinel_tilt") == "0")
-        });
-        sentinels
-    }
+    let ip = cluster.address(monitored.group.servers[0]).ip();
+    let again = format!("SENTINEL REMOVE {NAME}, SENTINEL MONITOR {NAME} {ip} 6379 2");
+    assert_eq!(say(cluster, sentinel, &again), "+OK +OK");
+    cluster.run_until(Micros::from_secs(1), LOOK, &mut |_| false);
+    assert_refusals(cluster);
 }
 
-/// Whether a sentinel watches this server, in any role.
-fn knows(cluster: &mut Cluster, sentinel: NodeId, server: NodeId) -> bool {
-    let address = cluster.address(server).to_string();
-    let replicas = cluster.ask(sentinel, &["SENTINEL", "REPLICAS", NAME]);
-    let replicas = replicas.map(|reply| reply.encode()).unwrap_or_default();
-    String::from_utf8_lossy(&replicas).contains(&address)
-        || MonitoredGroup::named(cluster, sentinel) == Some(address)
+#[test]
+fn sentinels_leave_the_roles_that_an_operator_has_chosen() {
+    let cluster = &mut Cluster::new(0);
+    let monitored = monitored_shard(cluster);
+    Group::command(cluster, monitored.group.servers[1], None);
+
+    cluster.run_until(PATIENCE, LOOK, &mut |_| false);
+    let log = cluster.event_log();
+    assert!(!log.contains("+convert-to-slave"), "{log}");
+}
+
+#[test]
+fn failovers_stop_as_soon_as_the_mode_changes_and_resume_under_async() {
+    let cluster = &mut Cluster::new(0);
+    let monitored = MonitoredGroup::without_clients(cluster, 3, &SOON);
+    let servers = &monitored.group.servers;
+
+    // The primary dies before the sentinels see its new mode.
+    set_mode(cluster, servers, "quorum");
+    cluster.kill(servers[0], CrashKind::Process);
+    await_event(cluster, "-failover-abort-unsupported-mode");
+    assert!(!cluster.event_log().contains("+selected-slave"));
+
+    set_mode(cluster, &servers[1..], "async");
+    let agreed = monitored.await_primary(cluster, PATIENCE, &|primary| primary != servers[0]);
+    assert_eq!(agreed, Ok(()), "{}", cluster.event_log());
+    assert!(cluster.event_log().contains("-unsupported-mode master db"));
+}
+
+/// redis-sentinel does not know the mode, so only the servers can stop it.
+#[test]
+fn servers_refuse_role_changes_from_a_sentinel_but_not_from_an_operator() {
+    let cluster = &mut Cluster::new(0);
+    let [primary, replica, other] = shard(cluster, &[]);
+    let as_sentinel = |cluster: &mut Cluster, server, commands: &str| {
+        let commands = format!("CLIENT SETNAME sentinel-0123abcd-cmd, {commands}");
+        say(cluster, server, &commands)
+    };
+
+    let pings = as_sentinel(cluster, primary, "PING, PING");
+    assert_eq!(pings, "+OK +PONG +PONG");
+    let warnings = cluster.event_log().matches("monitors this server").count();
+    assert_eq!(warnings, 1);
+
+    let demotion = format!("REPLICAOF {} 6379", cluster.address(replica).ip());
+    for (server, commands) in [
+        (replica, "MULTI, SLAVEOF NO ONE, EXEC"),
+        (primary, &demotion),
+        (primary, "FAILOVER"),
+    ] {
+        let reply = as_sentinel(cluster, server, commands);
+        assert!(reply.contains(REMEDY), "{commands}: {reply}");
+    }
+    assert!(cluster.event_log().contains("Refused a role change"));
+    assert!(!replication_state(cluster, replica).is_primary);
+    await_reply(cluster, primary, "SET k v", "+OK");
+
+    nominate(cluster, replica, &[other, primary]);
+    await_reply(cluster, replica, "SET k w", "+OK");
 }

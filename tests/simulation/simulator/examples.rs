@@ -13,9 +13,10 @@ fn seeds() -> Range<u64> {
     0..by_depth(1, 20)
 }
 
-/// Three servers and three sentinels; returns the group, its primary and two clients.
+/// Three servers, with three sentinels under `async`; returns the group, its primary and two clients.
 fn set_up(sim: &Simulation, mode: Mode) -> Result<(Group, Node, [Node; 2]), Error> {
-    let group = sim.add_group(&GroupOptions::new(mode).sentinels(3))?;
+    let sentinels = if mode == Mode::Async { 3 } else { 0 };
+    let group = sim.add_group(&GroupOptions::new(mode).sentinels(sentinels))?;
     let primary = group.wait_for_primary(PATIENCE)?;
     Ok((
         group,
@@ -55,7 +56,9 @@ fn a_write_is_lost_despite_wait_only_under_async() -> Result<(), Failure> {
     ] {
         explore(seeds(), |sim| {
             let (group, old, [ann, bob]) = set_up(sim, mode)?;
-            let (informed, behind) = (group.servers()[1], group.servers()[2]);
+            let mut replicas = group.servers().to_vec();
+            replicas.retain(|server| *server != old);
+            let (informed, behind) = (replicas[0], replicas[1]);
 
             sim.partition(&[old], &[behind])?;
             let mut connection = sim.connect(ann, old, Some(PATIENCE))?;

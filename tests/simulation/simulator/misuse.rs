@@ -66,6 +66,11 @@ fn directives_that_cannot_take_effect_are_refused() {
         .sentinels(1)
         .directive("sentinel nonsense");
     assert_eq!(kind(sim.add_group(&bad_sentinel)), Some(ErrorKind::Config));
+    let monitored_quorum = GroupOptions::new(Mode::Quorum).sentinels(3);
+    assert_eq!(
+        kind(sim.add_group(&monitored_quorum)),
+        Some(ErrorKind::Config)
+    );
     assert_eq!(
         kind(sim.add_group(&GroupOptions::new(Mode::Quorum).servers(2))),
         Some(ErrorKind::Config)
@@ -246,7 +251,9 @@ impl Monkey<'_> {
                 .add_cluster(&ClusterOptions::new(mode).shards(2).directive(debug))?;
             self.groups.extend_from_slice(cluster.shards());
         } else {
-            let options = GroupOptions::new(mode).sentinels(*pick(&mut self.rng, &[0, 1, 3]));
+            let sentinels = *pick(&mut self.rng, &[0, 1, 3]);
+            let sentinels = if mode == Mode::Async { sentinels } else { 0 };
+            let options = GroupOptions::new(mode).sentinels(sentinels);
             self.groups
                 .push(self.sim.add_group(&options.directive(debug))?);
         }

@@ -55,7 +55,7 @@ fn fail_over(sim: &Simulation, options: &GroupOptions) -> Outcome {
 
 #[test]
 fn each_kind_of_group_replaces_its_primary() -> Result<(), Failure> {
-    for (mode, sentinels) in [(Mode::Async, 3), (Mode::Quorum, 3), (Mode::Quorum, 0)] {
+    for (mode, sentinels) in [(Mode::Async, 3), (Mode::Quorum, 0)] {
         let open = GroupOptions::new(mode).sentinels(sentinels);
         explore([1], |sim| fail_over(sim, &open))?;
         explore([2], |sim| {

@@ -2,11 +2,13 @@
 //!
 //! The replicas and the sentinels reach the first primary through a proxy, which can cut it off. Clients reach all
 //! servers directly, so both sides of the cut have some.
+//!
+//! Sentinel does not manage a linearizable shard. There, the benchmark promotes a replica itself, as an operator would.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use dovetail_history::{
@@ -30,7 +32,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "consistency",
     title: "Consistency, latency and availability when a primary fails",
     text: "Clients of all three servers record their operations while the primary is cut off, killed or paused, and \
-        Sentinel replaces it. The checker porcupine-rs then searches for an order in which a single server could have \
+        a replica replaces it. The checker porcupine-rs then searches for an order in which a single server could have \
         given all replies (linearizability). A time line shows the operations for which there is none.",
     params: &[
         ACK.with_default("async,wait,quorum,lease,all"),
@@ -83,6 +85,7 @@ struct Deployment {
     /// How the primary restarts.
     system: System,
     core: Option<usize>,
+    /// Empty for a linearizable shard.
     sentinels: Vec<Server>,
     seed: u64,
 }
@@ -106,8 +109,13 @@ fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
     group.add_replicas(trial, REPLICAS, addr_of(&uplink))?;
     group.await_writes()?;
 
+    let sentinels = if group.is_linearizable()? {
+        Vec::new()
+    } else {
+        sentinels::start(trial, addr_of(&uplink))?
+    };
     Ok(Deployment {
-        sentinels: sentinels::start(trial, addr_of(&uplink))?,
+        sentinels,
         system: system.with_options(["--replica-announce-port", &port]),
         core: trial.testbed.pinning.server,
         seed: trial.seed,
@@ -157,13 +165,24 @@ impl Deployment {
         }
 
         let begin = clients.now();
-        thread::sleep(scenario.duration_of("seconds"));
+        let length = scenario.duration_of("seconds");
+        let down_after = scenario.duration_of("down-after") / 1000;
+        let promotes = self.sentinels.is_empty() && down_after < length;
+        let end = Instant::now() + length;
+        if promotes {
+            thread::sleep(down_after);
+            promote_first(&replicas)?;
+        }
+        thread::sleep(end.saturating_duration_since(Instant::now()));
         let during = begin..clients.now();
 
         match fault {
             CUT => silence(false),
             PAUSE => primary.signal("CONT")?,
             _ => primary = primary.restart(&self.system, self.core)?,
+        }
+        if promotes {
+            primary.client()?.follow(replicas[0].addr)?;
         }
 
         // Sentinel waits for four of these periods before it makes a replica of the old primary.
@@ -180,6 +199,16 @@ impl Deployment {
         }
         Ok((primary.watched(|_| clients.finish(1))?, during))
     }
+}
+
+/// Makes the first of `replicas` the primary of the others.
+fn promote_first(replicas: &[Server]) -> Result<()> {
+    let successor = &replicas[0];
+    successor.client()?.call(&["REPLICAOF", "NO", "ONE"])?;
+    for replica in &replicas[1..] {
+        replica.client()?.follow(successor.addr)?;
+    }
+    Ok(())
 }
 
 /// Records a history with a fault, and reports its anomalies, latencies and availability.

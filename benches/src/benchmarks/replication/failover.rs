@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use super::ack::{self, ACK};
 use super::group::Group;
@@ -70,6 +70,10 @@ type Event = (&'static str, Instant);
 
 fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
     let group = Group::with_ack(trial)?;
+    ensure!(
+        !group.is_linearizable()?,
+        "not supported: Sentinel does not fail over a linearizable shard. Use ack=async or ack=wait"
+    );
     let sentinels = sentinels::start(trial, group.primary.addr)?;
     // The seed grows by one with each round. Multiples of the golden ratio cover the period evenly, even in few rounds.
     let phase = trial.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) as f64 / u64::MAX as f64;

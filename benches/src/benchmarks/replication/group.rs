@@ -56,6 +56,12 @@ impl Group {
         })
     }
 
+    /// Whether the `replication-mode` makes the shard linearizable. Sentinel does not manage such a shard.
+    pub(super) fn is_linearizable(&self) -> Result<bool> {
+        let info = self.primary.client()?.info("replication")?;
+        Ok(info.field("quorum_state").is_some())
+    }
+
     /// Starts a server that is to become a replica, and returns a client of it.
     pub(super) fn start_replica(&mut self, trial: Trial<'_>) -> Result<Client> {
         let system = trial.system.with_options(NO_SYNC_DELAY);

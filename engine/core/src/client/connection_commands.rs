@@ -7,6 +7,7 @@ use crate::acl::log_denial;
 use crate::cluster::{INTERNAL_USER, log_in_internal};
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
 use crate::pubsub::drop_subscriptions;
+use crate::replication::warn_of_sentinel;
 use crate::tracking::stop_tracking;
 use crate::transaction::discard_transaction;
 use bytes::Bytes;
@@ -239,13 +240,8 @@ fn ping(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return Err(CmdError::Arity("ping".into()));
     }
 
-    // An error makes Sentinel treat this primary as down, and start a failover.
-    let is_asked_by_sentinel =
-        ctx.server.replication.is_linearizable() && ctx.session().is_sentinel();
-    let replication = &ctx.server.replication;
-    if is_asked_by_sentinel && replication.lacks_majority(ctx.now.monotonic, ctx.config) {
-        return Err(CmdError::fixed("NOQUORUM No majority confirms this master"));
-    }
+    // Every sentinel sends PING once a second.
+    warn_of_sentinel(ctx);
 
     let message = args.try_get(1);
     let is_subscribed = ctx.session().flags.intersects(SessionFlags::PUBSUB);

@@ -91,6 +91,7 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.server.cluster.is_some() {
         return refuse("ERR REPLICAOF not allowed in cluster mode.");
     }
+    quorum::check_role_change(ctx)?;
     if ctx.config.has_members() {
         return refuse(
             "ERR REPLICAOF not allowed with quorum-members. Use FAILOVER to move the primary.",

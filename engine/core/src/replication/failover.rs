@@ -4,7 +4,7 @@
 //! Invariant: while it is unclear whether this server or the target of a failover is the primary, this
 //! server accepts no writes.
 
-use super::quorum::handover_timeout;
+use super::quorum::{check_role_change, handover_timeout};
 use super::replicas::{Replica, Stage};
 use super::roles::{self, replica_address};
 use crate::NEVER;
@@ -111,6 +111,7 @@ pub(super) fn failover(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
         );
     }
+    check_role_change(ctx)?;
 
     let request = FailoverRequest::parse(args)?;
     let state = ctx.server.replication.failover();

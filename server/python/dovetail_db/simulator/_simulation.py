@@ -100,6 +100,7 @@ class Simulation:
     ) -> Group:
         """Starts a primary with replicas, and returns when they are ready.
 
+        Only an "async" group can have sentinels. A "quorum" group elects its own primary.
         Directives that start with "sentinel" go to the sentinels.
         """
         found = self._session.request("GROUP", mode, servers, sentinels, *_lines(directives))

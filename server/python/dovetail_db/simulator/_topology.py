@@ -74,7 +74,7 @@ class Group:
 
     @property
     def sentinel_addresses(self) -> list[tuple[str, int]]:
-        """The first argument of `redis.Sentinel`. In a `quorum` group without sentinels, the servers answer in their place."""
+        """The first argument of `redis.Sentinel`. In a `quorum` group, the servers answer in their place."""
         if not self.sentinels and not self._servers_answer_as_sentinels:
             raise MisuseError("this group has no sentinels: pass `sentinels=3` to `add_group`, or use the client of a server")
         return [sentinel.address for sentinel in self.sentinels or self.servers]

@@ -6,6 +6,7 @@ use crate::config::{
     OPTIONS, PrimaryConfig, Settings, names_script, number, read_name, span, text, value_args,
 };
 use crate::failover::Cause;
+use crate::group::UNSUPPORTED_MODE;
 use crate::monitor::Monitor;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_command::{CmdError, Outcome};
@@ -85,6 +86,9 @@ pub(super) fn failover(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     let watched = named(monitor, call)?;
     let group = &watched.group;
     let id = watched.group.id;
+    if group.has_unsupported_mode() {
+        return Err(error(UNSUPPORTED_MODE));
+    }
     if watched.attempt.is_some() {
         return Err(CmdError::fixed("INPROG Failover already in progress"));
     }

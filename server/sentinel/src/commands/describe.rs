@@ -113,7 +113,7 @@ pub(super) fn primary<'w>(watched: &WatchedPrimary, state: &'w SentinelState) ->
             .is_some_and(|attempt| attempt.cause == cause)
     };
     let flags = flags(&[
-        (node.unusable_since().is_some(), "s_down"),
+        (!node.is_up(), "s_down"),
         (odown_since.is_some(), "o_down"),
         (true, "master"),
         (is_disconnected(node, state), "disconnected"),
@@ -122,6 +122,7 @@ pub(super) fn primary<'w>(watched: &WatchedPrimary, state: &'w SentinelState) ->
         (has_cause(Cause::CoordinatedRequest), "coordinated_failover"),
         (node.is_script_kill_sent, "script_kill_sent"),
         (group.rebooted_at.is_some(), "master_reboot"),
+        (group.has_unsupported_mode(), "unsupported_mode"),
     ]);
 
     let run_id = &node.server_info.run_id;
@@ -136,7 +137,7 @@ pub(super) fn primary<'w>(watched: &WatchedPrimary, state: &'w SentinelState) ->
     if let Some(attempt) = &watched.attempt {
         fields.add("failover-state", attempt.stage_name());
     }
-    fields.add_health(node, node.unusable_since(), odown_since, watched);
+    fields.add_health(node, node.sdown_since, odown_since, watched);
     fields.add_role(node);
     fields.add("config-epoch", group.config_epoch);
     fields.add("num-slaves", group.replicas.len());
@@ -165,7 +166,7 @@ pub(super) fn replica<'w>(
     let is_chosen = failover.and_then(Attempt::chosen) == Some(id);
     let reconf = failover.and_then(|failover| failover.reconf(id));
     let flags = flags(&[
-        (node.unusable_since().is_some(), "s_down"),
+        (!node.is_up(), "s_down"),
         (true, "slave"),
         (is_disconnected(node, state), "disconnected"),
         (is_chosen, "promoted"),
@@ -184,7 +185,7 @@ pub(super) fn replica<'w>(
         SERVER_LINK_REFCOUNT,
         state,
     );
-    fields.add_health(node, node.unusable_since(), None, watched);
+    fields.add_health(node, node.sdown_since, None, watched);
     fields.add_role(node);
     let down_for = info.primary_link_down_for.unwrap_or_default();
     let is_linked = info.role == Some(Role::Replica) && info.is_primary_link_up;

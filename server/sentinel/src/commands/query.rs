@@ -3,10 +3,11 @@
 //! With IS-MASTER-DOWN-BY-ADDR another sentinel also asks for a vote, which changes the state.
 
 use super::describe::{self, Fields};
-use super::{Call, named};
+use super::{Call, error, named};
 use crate::address::Address;
 use crate::config::{is_id, text};
 use crate::election::Vote;
+use crate::group::UNSUPPORTED_MODE;
 use crate::hello::read_epoch;
 use crate::monitor::Monitor;
 use crate::watched_primary::WatchedPrimary;
@@ -50,13 +51,9 @@ pub(super) fn sentinels(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     write_all(&mut call.reply, all)
 }
 
-/// `SENTINEL GET-MASTER-ADDR-BY-NAME name`. The reply has no flags, so only a null can tell a client to ask another
-/// sentinel.
+/// `SENTINEL GET-MASTER-ADDR-BY-NAME name`.
 pub(super) fn get_address(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
-    let watched = monitor.by_name(call.args.get(2));
-    let is_known =
-        |watched: &&WatchedPrimary| !watched.is_left_behind(&monitor.peers, &monitor.state);
-    let Some(watched) = watched.filter(is_known) else {
+    let Some(watched) = monitor.by_name(call.args.get(2)) else {
         call.reply.null_array();
         return Ok(());
     };
@@ -97,6 +94,10 @@ pub(super) fn is_down(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
 /// `SENTINEL CKQUORUM name`: checks that enough sentinels answer to authorize a failover.
 pub(super) fn ckquorum(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     let watched = named(monitor, call)?;
+    if watched.group.has_unsupported_mode() {
+        return Err(error(UNSUPPORTED_MODE));
+    }
+
     let peers = &monitor.peers;
     let state = &monitor.state;
     let election = &watched.election;

@@ -47,7 +47,7 @@ fn sentinel_section(monitor: &Monitor) -> Vec<String> {
     for (number, watched) in monitor.primaries().enumerate() {
         let group = &watched.group;
         let election = &watched.election;
-        let status = match (election.odown_since, group.primary.unusable_since()) {
+        let status = match (election.odown_since, group.primary.sdown_since) {
             (Some(_), _) => "odown",
             (None, Some(_)) => "sdown",
             (None, None) => "ok",

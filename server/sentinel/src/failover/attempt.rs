@@ -70,7 +70,7 @@ pub(crate) struct Abort(pub(crate) LogEvent, pub(crate) Retry);
 /// When an automatic failover may follow an attempt that has failed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Retry {
-    /// After twice `failover-timeout`, or sooner in a linearizable shard.
+    /// After twice `failover-timeout`.
     Late,
     /// After a short random delay: the votes were split, so no other sentinel leads.
     Soon,
@@ -181,24 +181,6 @@ impl Attempt {
 
         match &mut self.stage {
             Stage::Election => self.check_election(group, election, peers, state),
-            // Without a majority, a new primary could not serve. The old one may still have one.
-            Stage::SelectReplica if !group.has_working_majority() => {
-                if group.primary.is_up() {
-                    Err(Abort(log_event::MINUS_ABORT_NO_MAJORITY, Retry::AtOnce))
-                } else if has_timed_out {
-                    Err(Abort(log_event::MINUS_ABORT_NO_MAJORITY, Retry::Soon))
-                } else {
-                    Ok(Step::Wait)
-                }
-            }
-            Stage::SelectReplica
-                if group.is_linearizable()
-                    && group.primary.is_up()
-                    && self.cause == Cause::PrimaryDown =>
-            {
-                // The primary has come back while the failover waited for a majority.
-                Err(Abort(log_event::MINUS_ABORT_NO_MAJORITY, Retry::AtOnce))
-            }
             Stage::SelectReplica => self.select_replica(group, state),
             Stage::FailoverTo(to, failover_to) => {
                 match failover_to.poll_roles(*to, waited, group, state) {
@@ -208,12 +190,6 @@ impl Attempt {
                     }
                     None => Ok(Step::Wait),
                 }
-            }
-            // If the lost replica was promoted after all, it cannot serve without the votes of the others.
-            Stage::SendPromotion(id) | Stage::AwaitPromotion(id)
-                if group.is_linearizable() && !group.node(ServerId::Replica(*id)).is_up() =>
-            {
-                Err(Abort(log_event::MINUS_ABORT_SLAVE_TIMEOUT, Retry::Soon))
             }
             &mut Stage::SendPromotion(id) => {
                 let server = ServerId::Replica(id);
@@ -281,6 +257,16 @@ impl Attempt {
             return Ok(Step::Wait);
         }
 
+        let retry = if self.is_requested() {
+            Retry::AtOnce
+        } else {
+            Retry::Late
+        };
+        // Only the fresh INFO is sure to show a mode that an operator has just changed.
+        if group.has_unsupported_mode() {
+            return Err(Abort(log_event::MINUS_ABORT_UNSUPPORTED_MODE, retry));
+        }
+
         let best = if self.is_requested() {
             group.best_replica_on_request(state)
         } else {
@@ -293,11 +279,6 @@ impl Attempt {
                 self.select_again(group, state);
                 return Ok(Step::Wait);
             }
-            let retry = if self.is_requested() {
-                Retry::AtOnce
-            } else {
-                Retry::Late
-            };
             return Err(Abort(log_event::MINUS_ABORT_NO_GOOD_SLAVE, retry));
         };
 

@@ -65,8 +65,8 @@ impl Reconfiguration {
                 && group.node(ServerId::Replica(*id)).is_up()
         };
         let is_primary_left = group.primary.is_up() && !self.is_primary_told;
-        // End the failover if the new primary is down too or gets no majority, so that this sentinel can begin the next one.
-        let is_lost = group.node(self.promoted).unusable_since().is_some();
+        // End the failover if the new primary is down too, so that this sentinel can begin the next one.
+        let is_lost = !group.node(self.promoted).is_up();
         let has_work_left = is_primary_left || others.iter().any(is_left);
         let is_over = has_timed_out || is_lost || !has_work_left;
 
@@ -95,8 +95,6 @@ impl Reconfiguration {
         group: &mut Group,
         state: &mut SentinelState,
     ) {
-        // In a linearizable shard, no replica gets in sync before a majority follows the new primary.
-        let is_limited = !has_timed_out && !group.is_linearizable();
         let parallel_syncs = group.settings().parallel_syncs as usize;
         let progress = self.progress.values();
         let mut syncing = progress.filter(|reconf| **reconf != Reconf::Done).count();
@@ -107,7 +105,7 @@ impl Reconfiguration {
         };
 
         for &id in replicas {
-            if is_limited && syncing >= parallel_syncs {
+            if !has_timed_out && syncing >= parallel_syncs {
                 break;
             }
             if self.tell(ServerId::Replica(id), group, state) {

@@ -1,8 +1,10 @@
 //! A primary and its replicas: keeps contact with these servers, learns from their INFO, notices which of them are
 //! down, and sends them the commands of a failover.
 
-mod copies;
 mod selection;
+mod unsupported_mode;
+
+pub(crate) use unsupported_mode::UNSUPPORTED_MODE;
 
 use crate::address::Address;
 use crate::config::{PrimaryConfig, Settings};
@@ -29,9 +31,6 @@ pub(crate) struct Replica {
     /// The run id that the replica had when this sentinel last saw it in sync with the primary; `None` if it never
     /// did.
     synced_run_id: Option<String>,
-    /// When this server was last replaced as the primary because no majority had confirmed it. `None` if it has been in
-    /// sync with a working primary since then.
-    rejected_at: Option<Micros>,
 }
 
 impl Replica {
@@ -56,6 +55,7 @@ pub(crate) struct Group {
     /// When a restart of the primary was noticed; cleared by its next PONG. Used for
     /// `master-reboot-down-after-period`.
     pub(crate) rebooted_at: Option<Micros>,
+    has_unsupported_mode: bool,
 }
 
 impl Group {
@@ -71,6 +71,7 @@ impl Group {
             replicas: BTreeMap::new(),
             config_epoch: config.config_epoch,
             rebooted_at: None,
+            has_unsupported_mode: false,
         }
     }
 
@@ -119,6 +120,12 @@ impl Group {
         }
     }
 
+    /// Whether a replica follows the primary.
+    pub(crate) fn is_with_primary(&self, replica: &Replica, state: &SentinelState) -> bool {
+        replica.node.server_info.role == Some(Role::Replica)
+            && replica.node.follows(&self.primary.address, state)
+    }
+
     fn new_node(&self, server: ServerId, address: Address, now: Micros) -> Node {
         let id = NodeId::Server(self.id, server);
         Node::new(id, address, Some(self.settings.clone()), now)
@@ -129,19 +136,17 @@ impl Group {
         let replica = Replica {
             node: self.new_node(ServerId::Replica(id), address, now),
             synced_run_id: None,
-            rejected_at: None,
         };
         self.replicas.insert(id, replica);
     }
 
     /// Adds a replica, announces it, and connects to it.
-    fn discover_replica(&mut self, address: Address, state: &mut SentinelState) -> ReplicaId {
+    fn discover_replica(&mut self, address: Address, state: &mut SentinelState) {
         let id = ReplicaId(state.next_id());
         self.add_replica(id, address, state.time());
         self.emit(log_event::PLUS_SLAVE, ServerId::Replica(id), state);
         state.file.note_change();
         self.maintain(ServerId::Replica(id), false, state);
-        id
     }
 
     /// Closes the connections to all servers.
@@ -157,6 +162,7 @@ impl Group {
         self.primary = self.new_node(ServerId::Primary, address, state.time());
         self.replicas.clear();
         self.rebooted_at = None;
+        self.has_unsupported_mode = false;
         state.file.note_change();
     }
 
@@ -170,19 +176,16 @@ impl Group {
         self.emit_text(log_event::PLUS_SWITCH_MASTER, text, state);
 
         let replicas = self.replicas.values();
-        let mut others: Vec<(Address, Option<Micros>)> = replicas
-            .map(|replica| (replica.node.address.clone(), replica.rejected_at))
+        let mut others: Vec<Address> = replicas
+            .map(|replica| replica.node.address.clone())
             .collect();
-        others.push((old.clone(), self.primary.refusing_since));
-        others.retain(|(address, _)| !state.is_same(address, to));
+        others.push(old.clone());
+        others.retain(|address| !state.is_same(address, to));
 
         self.restart_at(to.clone(), state);
         self.maintain(ServerId::Primary, false, state);
-        for (address, rejected_at) in others {
-            let id = self.discover_replica(address, state);
-            if let Some(replica) = self.replicas.get_mut(&id) {
-                replica.rejected_at = rejected_at;
-            }
+        for address in others {
+            self.discover_replica(address, state);
         }
     }
 }
@@ -377,15 +380,6 @@ impl Group {
         if self.node_mut(server).on_pong(value, state) && server == ServerId::Primary {
             self.rebooted_at = None;
         }
-
-        // Clients are kept away from a server without a majority in any case. But unless another server would do better,
-        // it is not replaced: while it counts as up, the replicas are sent back to it.
-        let is_replaceable =
-            server == ServerId::Primary && self.has_majority_without_primary(state);
-        let node = self.node_mut(server);
-        if node.refusing_since.is_some() && !is_replaceable {
-            node.note_valid_reply(state.time());
-        }
     }
 
     /// Applies a server's reply to INFO: notes restarts, changed roles and new replicas. Returns `false` if the
@@ -426,6 +420,7 @@ impl Group {
             // Remember that this replica has been in sync with the primary.
             ServerId::Replica(id) => self.note_sync(id, state),
         }
+        self.check_mode(state);
         true
     }
 
@@ -447,9 +442,6 @@ impl Group {
             && replica.node.follows(&self.primary.address, state)
         {
             replica.synced_run_id = Some(replica.node.server_info.run_id.clone());
-            if self.primary.unusable_since().is_none() {
-                replica.rejected_at = None;
-            }
         }
     }
 

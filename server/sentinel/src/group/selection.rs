@@ -53,14 +53,9 @@ impl Group {
         selector: ReplicaSelector<'_>,
         state: &SentinelState,
     ) -> Option<ReplicaId> {
-        if let Some(chosen_by_operator) = self.forced_primary() {
-            return Some(chosen_by_operator);
-        }
         selector.select(self, |replica| {
             let follows = self.is_with_primary(replica, state);
-            // The new primary of a linearizable shard copies what it lacks.
-            replica.node.is_connected(state)
-                && (self.is_linearizable() || self.has_copy_on(replica, follows))
+            replica.node.is_connected(state) && self.has_copy_on(replica, follows)
         })
     }
 
@@ -133,15 +128,13 @@ impl ReplicaSelector<'_> {
         let is_recent = |at| self.now.minus(at) <= info_age_max;
 
         // Unless the primary still serves, the replica's link may have been down for as long as
-        // the primary, plus some tolerance. A linearizable shard, whose
-        // primary serves only with a majority of the copies, has no such limit.
+        // the primary, plus some tolerance.
         let tolerance = group.settings.down_after.times(DISCONNECTED_PERIODS_MAX);
         let link_down_max = down_for.unwrap_or_default().plus(tolerance);
         let was_connected = if self.is_primary_serving {
             info.is_primary_link_up
         } else {
-            group.is_linearizable()
-                || info.primary_link_down_for.unwrap_or_default() <= link_down_max
+            info.primary_link_down_for.unwrap_or_default() <= link_down_max
         };
 
         node.is_up()
@@ -153,9 +146,6 @@ impl ReplicaSelector<'_> {
 
     /// The best eligible replica among those that are `usable`: lowest priority number, then highest offset, then
     /// first run id.
-    ///
-    /// Servers that have just failed to get a majority come last. They often have the highest offsets, so two of them on
-    /// the small side of a partition would otherwise replace each other forever.
     fn select(self, group: &Group, is_usable: impl Fn(&Replica) -> bool) -> Option<ReplicaId> {
         let all = group.replicas.iter();
         let eligible =
@@ -163,8 +153,7 @@ impl ReplicaSelector<'_> {
         let best = eligible.min_by_key(|(_, replica)| {
             let info = &replica.node.server_info;
             let name = info.run_id.to_ascii_lowercase();
-            let rank = (info.priority, Reverse(info.offset), name.is_empty(), name);
-            (replica.rejected_at, rank)
+            (info.priority, Reverse(info.offset), name.is_empty(), name)
         });
         best.map(|(id, _)| *id)
     }

@@ -14,7 +14,7 @@ use dovetail_seam::log_event;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum NextAttempt {
     /// This or another sentinel made an attempt at this time. The next failover may begin after twice
-    /// [`WatchedPrimary::time_for_attempt`].
+    /// `failover-timeout`.
     AfterAttempt(Micros),
     /// A failover may begin at this time.
     At(Micros),
@@ -30,7 +30,7 @@ impl WatchedPrimary {
         self.group.check_servers_down(state);
         self.election.check_voters_down(&self.group, peers, state);
         self.election.check_objectively_down(&self.group, state);
-        let timeout = self.time_for_attempt(state);
+        let timeout = self.group.settings().failover_timeout;
         let is_time = match self.next_attempt {
             NextAttempt::At(then) => state.time() >= then,
             NextAttempt::AfterAttempt(then) => state.since(then) > timeout.times(2),
@@ -38,22 +38,9 @@ impl WatchedPrimary {
         self.election.odown_since.is_some() && is_time && self.attempt.is_none()
     }
 
-    /// How long the sentinels leave an attempt alone before they assume that it has failed.
-    ///
-    /// Overlapping failovers cannot harm a linearizable shard, because its servers confirm only one primary. So it need
-    /// not stay down for minutes if the leader of a failover crashes.
-    fn time_for_attempt(&self, state: &SentinelState) -> Micros {
-        let timeout = self.group.settings().failover_timeout;
-        if self.group.is_linearizable() {
-            timeout.min(state.timers.election_timeout)
-        } else {
-            timeout
-        }
-    }
-
     /// Whether the sentinel that this one voted for may be running a failover right now.
     pub(super) fn may_run_elsewhere(&self, state: &SentinelState) -> bool {
-        let timeout = self.time_for_attempt(state);
+        let timeout = self.group.settings().failover_timeout;
         matches!(self.next_attempt, NextAttempt::AfterAttempt(at) if state.since(at) <= timeout)
     }
 

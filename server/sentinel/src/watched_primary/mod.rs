@@ -69,18 +69,6 @@ impl WatchedPrimary {
         &self.group.node(self.current_primary()).address
     }
 
-    /// Whether the primary of a linearizable shard does not serve, and this sentinel is cut off from the sentinels that
-    /// could replace it. They may have done so long ago.
-    pub(crate) fn is_left_behind(&self, peers: &Peers, state: &SentinelState) -> bool {
-        let group = &self.group;
-        group.is_linearizable()
-            && group
-                .node(self.current_primary())
-                .unusable_since()
-                .is_some()
-            && !self.election.is_possible(group, peers, state)
-    }
-
     /// The primary's state for the configuration file. After a promotion it already has the new address, so that a
     /// restart in the middle of the failover does not return to the old one.
     pub(crate) fn to_config(&self, peers: &Peers) -> PrimaryConfig {
@@ -100,11 +88,9 @@ impl WatchedPrimary {
         }
     }
 
-    /// Whether the primary does not serve or a failover runs, so that a replica may have to be selected or corrected soon.
+    /// Whether the primary is down or a failover runs, so that a replica may have to be selected or corrected soon.
     fn is_urgent(&self) -> bool {
-        let group = &self.group;
-        let is_shard_down = group.is_linearizable() && group.primary.unusable_since().is_some();
-        is_shard_down || self.election.odown_since.is_some() || self.attempt.is_some()
+        self.election.odown_since.is_some() || self.attempt.is_some()
     }
 
     /// Keeps contact with the servers, and sends the hellos that are due.

@@ -12,7 +12,7 @@ const REPAIR_HELLOS: u64 = 4;
 impl WatchedPrimary {
     /// Sends REPLICAOF to a server whose INFO shows the wrong role or the wrong primary.
     pub(super) fn repair(&mut self, server: ServerId, state: &mut SentinelState) {
-        if !self.is_primary_stable(state) {
+        if self.group.has_unsupported_mode() || !self.is_primary_stable(state) {
             return;
         }
         let group = &self.group;
@@ -24,14 +24,8 @@ impl WatchedPrimary {
         // Wait for a few hellos first: one of them may bring a newer configuration.
         let wait = state.timers.publish_period.times(REPAIR_HELLOS);
         let has_settled_role = node.is_up() && state.since(node.role_since) > wait;
-        // The primary of a linearizable shard may need this replica in order to serve.
-        let patience = if group.is_linearizable() {
-            wait
-        } else {
-            group.settings().failover_timeout
-        };
         let needs_fix = !group.is_with_primary(&group.replicas[&id], state)
-            && state.since(node.unchanged_since) > patience;
+            && state.since(node.unchanged_since) > group.settings().failover_timeout;
         let event = match node.role {
             Role::Primary if has_settled_role => log_event::PLUS_CONVERT_TO_SLAVE,
             Role::Replica if needs_fix => log_event::PLUS_FIX_SLAVE_CONFIG,

@@ -43,7 +43,7 @@ impl GroupOptions {
     }
 
     /// Sets the number of sentinels. A majority of them replaces a primary that has been silent for a second
-    /// (`down-after-milliseconds`), and their `failover-timeout` is six seconds.
+    /// (`down-after-milliseconds`), and their `failover-timeout` is six seconds. Only [`Mode::Async`] allows sentinels.
     pub const fn sentinels(mut self, count: usize) -> Self {
         self.sentinels = count;
         self
@@ -63,7 +63,7 @@ impl GroupOptions {
     }
 
     fn elects(&self) -> bool {
-        self.mode == Mode::Quorum && self.sentinels == 0
+        self.mode == Mode::Quorum
     }
 
     /// The configuration file of the sentinel at `own`. It names all other machines, as if the sentinel had run
@@ -104,11 +104,16 @@ impl Simulation {
     /// Adds a replicated group, and lets time pass until it is ready: the replicas follow the primary, and a failover would work.
     ///
     /// # Errors
-    /// `Config` if a directive is refused, `Misuse` without servers or beyond 200 machines, and `NotReady` if the directives keep the
-    /// servers from working together. Machines that have started by then stay in the simulation.
+    /// `Config` if a directive is refused or a `quorum` group has sentinels, `Misuse` without servers or beyond 200 machines, and
+    /// `NotReady` if the directives keep the servers from working together. Machines that have started by then stay in the simulation.
     pub fn add_group(&self, options: &GroupOptions) -> Result<Group> {
         if options.servers == 0 {
             return Err(Error::misuse("a group needs a server"));
+        }
+        if options.elects() && options.sentinels > 0 {
+            return Err(Error::config(
+                "a quorum group elects its own primary, and Sentinel does not manage it: leave out the sentinels",
+            ));
         }
         if options.sentinels == 0 && !options.sentinel_directives.is_empty() {
             return Err(Error::config(

@@ -11,8 +11,8 @@
 //!
 //! In a cluster, `CLUSTERDOWN` and `MOVED` make clients reload the slots, so a client that gets an error stays connected.
 //!
-//! Invariant: only what a client asks for gets it disconnected. Connections that use no data, such as those of operators,
-//! sentinels and other servers, stay open. An idle client stays too: if its connection closed while a write was on its
+//! Invariant: only what a client asks for gets it disconnected. Connections that use no data, such as those of operators
+//! and other servers, stay open. An idle client stays too: if its connection closed while a write was on its
 //! way, it could not know that the write was never run.
 
 use super::Stage;
@@ -33,8 +33,8 @@ use std::collections::BTreeSet;
 const SWEEP_PERIOD: Micros = Micros::from_millis(100);
 /// A new shard gets at least this long to form, because an operator may still be starting its servers.
 const FOUNDING_PATIENCE: Micros = Micros::from_secs(10);
-/// Sentinels and their clients learn of a new primary on these channels. They need them most while a primary is cut off.
-const DISCOVERY_CHANNELS: [&[u8]; 2] = [b"__sentinel__:hello", b"+switch-master"];
+/// Clients learn of a new primary on this channel. They need it most while a primary is cut off.
+const DISCOVERY_CHANNEL: &[u8] = b"+switch-master";
 
 /// What this server can do for the clients that take it for the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl Dismissal {
     /// Whether this client takes this server for a working primary, which it is not.
     fn misleads(&self, session: &Session) -> bool {
         let is_server = session.has(SessionFlags::REPLICA | SessionFlags::SLOT_PEER);
-        if is_server || session.is_primary() || session.is_sentinel() {
+        if is_server || session.is_primary() {
             return false;
         }
         match self.standing {
@@ -105,8 +105,7 @@ pub(crate) fn check_publisher(ctx: &mut ServerCtx<'_>, channel: &[u8]) -> Result
     // The replicas of a cluster forward messages over the bus.
     let is_in_cluster = ctx.config.cluster.cluster_enabled;
     let is_forwarded = is_in_cluster && ctx.server.replication.is_replica();
-    if is_forwarded || DISCOVERY_CHANNELS.contains(&channel) || !quorum.dismissal.misleads(session)
-    {
+    if is_forwarded || channel == DISCOVERY_CHANNEL || !quorum.dismissal.misleads(session) {
         return Ok(());
     }
 
@@ -215,7 +214,7 @@ fn disconnect_listeners(server: &mut ServerState) {
         let mut channels = session.subscriptions().names(Topic::Channel);
         session.has(SessionFlags::PUBSUB | SessionFlags::TRACKING)
             && !session.has(SessionFlags::CLOSING)
-            && !channels.any(|channel| DISCOVERY_CHANNELS.contains(&channel.as_ref()))
+            && !channels.any(|channel| channel.as_ref() == DISCOVERY_CHANNEL)
     };
 
     let conns = (0..server.clients.slots()).filter_map(|slot| server.clients.at(slot));

@@ -4,7 +4,7 @@
 //! (`nominee`). Then it writes markers, and lets its replies wait for rounds of acknowledgements (`term`). A replica votes in
 //! its handshake, and acknowledges rounds (`follower`). `file` keeps the promise, and `synced` how far the AOF must reach.
 //! With `quorum-members`, and in a cluster, the servers choose the nominee themselves (`election`).
-//! `dismissal` sends clients away while this server cannot serve them.
+//! `dismissal` sends clients away while this server cannot serve them, and `sentinel_guard` refuses Sentinel.
 //! Invariants: 1. no reply shows data unless a round or a lease of the present epoch covers it; 2. no report and no
 //! acknowledgement is sent while the file lacks something that it depends on.
 
@@ -14,6 +14,7 @@ mod file;
 mod follower;
 mod nominee;
 mod requirements;
+mod sentinel_guard;
 mod status;
 mod synced;
 mod term;
@@ -30,6 +31,8 @@ pub(super) use follower::{
 pub(super) use nominee::{Ballot, on_report};
 pub(super) use requirements::check_changes;
 pub(crate) use requirements::check_requirements;
+pub(super) use sentinel_guard::check_role_change;
+pub(crate) use sentinel_guard::warn_of_sentinel;
 pub(super) use status::info;
 pub(crate) use status::{chained_members, foreign_replicas, why_unconfirmed};
 pub(super) use term::{begin_round, needs_round, write_last_marker};
@@ -66,6 +69,7 @@ pub(crate) struct Quorum {
     marked: Option<MarkedState>,
     /// A term has ended: the replies that wait for its rounds must become errors.
     has_abandoned_replies: bool,
+    has_warned_of_sentinel: bool,
 }
 
 /// The role of this server in its shard.
@@ -118,7 +122,7 @@ impl Quorum {
         self.stage = stage;
     }
 
-    /// Begins in the role that an operator, Sentinel or the cluster has given this server.
+    /// Begins in the role that an operator, the election or the cluster has given this server.
     pub(super) fn on_role_change(&mut self, is_replica: bool, now: Micros) {
         self.enter(if is_replica {
             Stage::Following(NEVER)
@@ -255,6 +259,7 @@ fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
         durable_at: 0,
         marked: None,
         has_abandoned_replies: false,
+        has_warned_of_sentinel: false,
     };
     quorum.on_role_change(server.replication.is_replica(), now);
     server.replication.quorum = Some(Box::new(quorum));

@@ -1,4 +1,4 @@
-//! Quorum status for operators and Sentinel: INFO, conditions, and why a primary does not serve.
+//! Quorum status for operators: INFO, conditions, and why a primary does not serve.
 
 use super::{Quorum, Stage};
 use crate::admin::InfoFields;
@@ -123,9 +123,9 @@ pub(crate) fn foreign_replicas(replication: &Replication, clients: &Clients) -> 
 }
 
 impl Replication {
-    /// Whether this primary has no majority, and no resync is running that could give it one. Sentinel then replaces it if the
-    /// other copies are a majority.
-    pub(crate) fn lacks_majority(&self, now: Micros, config: &Config) -> bool {
+    /// Whether this primary has no majority, and no resync is running that could give it one. The election then prefers
+    /// another member.
+    pub(super) fn lacks_majority(&self, now: Micros, config: &Config) -> bool {
         let settings = &config.replication;
         let patience =
             u64::from(settings.repl_ack_timeout_ms) + u64::from(settings.quorum_lease_ms);
