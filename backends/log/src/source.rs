@@ -8,8 +8,8 @@ use crate::pipe::{Received, TaskEnd};
 use anyhow::{Context as _, Result, bail};
 use dovetail_aof::write::command;
 use dovetail_core::psync::{
-    Ancestors, DataLossPolicy, DatasetSummary, Handshake, ReceiveState, ReplicaInfo, ReplicationId,
-    SnapshotEnd, SnapshotReceiver, Step,
+    Ancestors, DataLossPolicy, DatasetSummary, Handshake, HandshakeEvent, ReceiveState,
+    ReplicaInfo, ReplicationId, SnapshotEnd, SnapshotReceiver,
 };
 use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
@@ -112,31 +112,37 @@ pub(crate) async fn ask(control: &Control, wanted: Wanted) -> Result<Source> {
                 unread.append(pipe.receive().await?);
                 continue;
             }
-            Some(Step::Wait) => continue,
-            Some(Step::HandshakeDone) => {
+            Some(HandshakeEvent::Wait) => continue,
+            Some(HandshakeEvent::Done) => {
                 let position = position.map(|position| (position.id, position.offset));
                 handshake.send_psync(position, &mut request);
                 continue;
             }
-            Some(Step::FullResync(id, offset)) => {
+            Some(HandshakeEvent::FullResync(id, offset)) => {
                 announced = Some(Position { id, offset });
                 continue;
             }
-            Some(Step::Continue(id)) => {
+            Some(HandshakeEvent::Continue(id)) => {
                 let requested_id = position.map(|position| position.id);
                 Answer::Changes(
                     id.or(requested_id)
                         .context("the server continues nothing")?,
                 )
             }
-            Some(Step::Snapshot(end)) => {
+            Some(HandshakeEvent::Snapshot(end)) => {
                 Answer::Snapshot(announced.context("the server names no offset")?, end)
             }
-            Some(Step::RetryLater(why) | Step::Failed(why) | Step::PromotionRejected(why)) => {
+            Some(
+                HandshakeEvent::RetryLater(why)
+                | HandshakeEvent::Failed(why)
+                | HandshakeEvent::PromotionRejected(why),
+            ) => {
                 bail!("this server sends no changes now: {why}")
             }
-            Some(Step::Seed(_)) => bail!("this server sends files, which nobody has asked for"),
-            Some(Step::SyncSent) => bail!("this server refuses PSYNC"),
+            Some(HandshakeEvent::Seed(_)) => {
+                bail!("this server sends files, which nobody has asked for")
+            }
+            Some(HandshakeEvent::SyncSent) => bail!("this server refuses PSYNC"),
         };
         return Ok(Source {
             pipe,
@@ -245,8 +251,8 @@ async fn read_reply(
         let mut rest = received.as_slice();
         while !rest.is_empty() {
             match handshake.read_line(&mut rest, request) {
-                None | Some(Step::Wait) => {}
-                Some(Step::HandshakeDone) => return Ok(()),
+                None | Some(HandshakeEvent::Wait) => {}
+                Some(HandshakeEvent::Done) => return Ok(()),
                 Some(step) => bail!("this server does not answer now: {step:?}"),
             }
         }

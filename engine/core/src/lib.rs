@@ -59,8 +59,8 @@ pub use testing::{Reset, TestEngine};
 /// The replica's side of PSYNC, for a replication link that follows a primary.
 pub mod psync {
     pub use crate::replication::{
-        Ancestors, DataLossPolicy, DatasetSummary, Handshake, ReceiveState, ReplicaInfo,
-        ReplicationId, SnapshotEnd, SnapshotReceiver, Step,
+        Ancestors, DataLossPolicy, DatasetSummary, Handshake, HandshakeEvent, ReceiveState,
+        ReplicaInfo, ReplicationId, SnapshotEnd, SnapshotReceiver,
     };
 }
 

@@ -1,10 +1,10 @@
-//! How a nominated primary chooses its next step from the reports of its replicas.
+//! How a nominated primary chooses its next action from the reports of its replicas.
 
 use crate::{Epoch, Members, Report, Role, Rule, ServerId, Voter};
 
-/// The next step of a nominee.
+/// The next action of a nominee.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum CampaignAction {
     /// It waits for more reports.
     Wait,
     /// It copies the data of this replica, which is ahead.
@@ -18,7 +18,7 @@ pub enum Step {
 }
 
 impl Voter {
-    /// Decides the next step of this nominee. `begun` is the epoch that it has begun since it was nominated, and that is on
+    /// Decides the next action of this nominee. `begun` is the epoch that it has begun since it was nominated, and that is on
     /// disk. `replicas` has one report of each server. `is_leased` is as in a report, and `copies` includes this server.
     ///
     /// A nominee is a server that was made a primary, and that no majority has confirmed yet.
@@ -30,7 +30,7 @@ impl Voter {
         replicas: &[Report],
         is_leased: bool,
         copies: usize,
-    ) -> Step {
+    ) -> CampaignAction {
         let own = Report {
             is_leased,
             ..self.report(Role::Nominee)
@@ -47,7 +47,7 @@ impl Voter {
         if let Some(best) = ahead.max_by_key(|report| report.position())
             && Rule::NomineeCatchesUp.holds()
         {
-            return Step::Copy(best.id);
+            return CampaignAction::Copy(best.id);
         }
 
         let all = || std::iter::once(&own).chain(replicas.iter().copied());
@@ -65,21 +65,21 @@ impl Voter {
                 copies / 2 + 1
             };
             return if all().count() >= needed {
-                Step::Found(
+                CampaignAction::Found(
                     next,
                     Members::founders(all().take(copies).map(|report| report.id)),
                 )
             } else {
-                Step::Wait
+                CampaignAction::Wait
             };
         };
 
         if begun != Some(highest) {
             // A server that nobody follows takes no epoch: it would depose the primary when it becomes a replica again.
             return if replicas.is_empty() {
-                Step::Wait
+                CampaignAction::Wait
             } else {
-                Step::Begin(next)
+                CampaignAction::Begin(next)
             };
         }
 
@@ -94,9 +94,9 @@ impl Voter {
         let has_majority = members.has_majority(|id| vote(id).is_some_and(counts))
             || !Rule::NomineeNeedsMajority.holds();
         if has_majority || members.iter().all(|id| vote(id).is_some()) {
-            Step::Win
+            CampaignAction::Win
         } else {
-            Step::Wait
+            CampaignAction::Wait
         }
     }
 

@@ -5,33 +5,33 @@
 //! are not stored. Safety does not depend on them, because the elected member must still win its [`crate::Voter::campaign`].
 //! Source: the pre-vote of Raft, and the quorum-connected leader election of Omni-Paxos (Ng et al., EuroSys 2023).
 
-use crate::{Fitness, Health, Members, Role, ServerId, Stance, Status};
+use crate::{Fitness, Health, Members, Role, ServerId, Status, VoteState};
 use std::cmp::Reverse;
 
 impl Status {
-    /// Returns the next stance of this member. `peers` has the latest status of each member that has answered recently,
+    /// Returns the next vote state of this member. `peers` has the latest status of each member that has answered recently,
     /// and `copies` is the number of servers that a new shard needs.
     #[must_use]
-    pub fn decide(&self, peers: &[&Self], copies: usize) -> Stance {
+    pub fn decide(&self, peers: &[&Self], copies: usize) -> VoteState {
         let connected = peers.iter().filter(|peer| self.is_connected_to(peer));
         let peers: Vec<&Self> = connected.copied().collect();
         let electorate = Electorate::new(self, &peers, copies);
         let supports_this =
-            |member: &Self| member.id() == self.id() || member.stance.choice == Some(self.id());
+            |member: &Self| member.id() == self.id() || member.vote.choice == Some(self.id());
 
         // Compare this member with the others as they will see it.
         let mut own = self.clone();
-        own.stance.fitness = electorate.fitness();
-        own.stance.is_elected &= electorate.has_majority(supports_this);
+        own.vote.fitness = electorate.fitness();
+        own.vote.is_elected &= electorate.has_majority(supports_this);
         let choice = choose(&own, &peers);
 
-        let has_won = own.stance.is_elected || electorate.could_confirm(supports_this);
+        let has_won = own.vote.is_elected || electorate.could_confirm(supports_this);
         let supporters = peers.iter().filter(|peer| supports_this(peer));
-        Stance {
+        VoteState {
             choice,
             supporters: supporters.map(|peer| peer.id()).collect(),
             is_elected: choice == Some(self.id()) && has_won,
-            fitness: own.stance.fitness,
+            fitness: own.vote.fitness,
         }
     }
 
@@ -53,7 +53,7 @@ impl Status {
     fn rank(&self) -> impl Ord + use<> {
         let position = self.report.position();
         (
-            self.stance.fitness,
+            self.vote.fitness,
             position.map(|position| position.epoch),
             // A primary that has only lost contact for a moment continues without a new epoch.
             self.report.role == Role::Primary,
@@ -73,20 +73,19 @@ fn choose(own: &Status, peers: &[&Status]) -> Option<ServerId> {
         let wanted = all().filter(|member| is_wanted(member));
         wanted.max_by_key(|member| member.rank()).map(Status::id)
     };
-    let is_fit = |member: &Status| member.stance.fitness == Fitness::Fit;
+    let is_fit = |member: &Status| member.vote.fitness == Fitness::Fit;
 
     // An elected member stays until a fit one can do better. This keeps a member that comes and goes from disturbing it.
     let has_fit_member = all().any(is_fit);
-    let may_stay =
-        |member: &Status| member.stance.is_elected && (is_fit(member) || !has_fit_member);
-    let is_present_choice = |member: &Status| Some(member.id()) == own.stance.choice;
+    let may_stay = |member: &Status| member.vote.is_elected && (is_fit(member) || !has_fit_member);
+    let is_present_choice = |member: &Status| Some(member.id()) == own.vote.choice;
     // Such a member is about to lose its majority. Going back to it could make two members take turns for ever.
-    let counts_on_former_choice = |member: &Status| member.stance.supporters.contains(&own.id());
+    let counts_on_former_choice = |member: &Status| member.vote.supporters.contains(&own.id());
 
     best(&|member| member.is_claiming && is_fit(member))
         .or_else(|| best(&|member| may_stay(member) && is_present_choice(member)))
         .or_else(|| best(&|member| may_stay(member) && !counts_on_former_choice(member)))
-        .or_else(|| best(&|member| member.stance.fitness > Fitness::Unfit))
+        .or_else(|| best(&|member| member.vote.fitness > Fitness::Unfit))
 }
 
 /// A member and the peers that it is connected to.
@@ -141,8 +140,7 @@ impl<'a> Electorate<'a> {
     fn fitness(&self) -> Fitness {
         let own = self.own;
         let must_found = self.members.is_none() && own.has_keys;
-        let is_candidate =
-            own.priority > 0 || own.is_claiming || own.stance.is_elected || must_found;
+        let is_candidate = own.priority > 0 || own.is_claiming || own.vote.is_elected || must_found;
         let can_vote = |member: &Status| member.health != Health::DiskFailed;
 
         if !is_candidate || own.health == Health::Busy || !self.could_confirm(|_| true) {

@@ -19,11 +19,11 @@ mod rule;
 mod status;
 mod voter;
 
-pub use campaign::Step;
+pub use campaign::CampaignAction;
 pub use ids::{Epoch, Position, ServerId, ShardId};
 pub use marker::Marker;
 pub use members::Members;
 pub use report::{Report, Role};
 pub use rule::Rule;
-pub use status::{Fitness, Health, Stance, Status};
+pub use status::{Fitness, Health, Status, VoteState};
 pub use voter::{Answer, Refusal, Voter};

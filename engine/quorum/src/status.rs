@@ -28,9 +28,9 @@ pub enum Fitness {
     Fit,
 }
 
-/// A member's position in the election.
+/// A member's own pre-vote, and the pre-votes that it has received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stance {
+pub struct VoteState {
     /// The server that it wants as the primary, which can be itself. This is its pre-vote.
     pub choice: Option<ServerId>,
     /// The other members whose choice it is, as far as it knows.
@@ -60,8 +60,8 @@ pub struct Status {
     pub is_claiming: bool,
     /// Whether it is a confirmed primary that answers clients.
     pub is_serving: bool,
-    /// Its position in the election.
-    pub stance: Stance,
+    /// Its state in the election.
+    pub vote: VoteState,
 }
 
 impl Status {
@@ -94,7 +94,7 @@ impl Status {
             has_keys: field("keys")?.parse().ok()?,
             is_claiming: field("claiming")?.parse().ok()?,
             is_serving: field("serving")?.parse().ok()?,
-            stance: Stance {
+            vote: VoteState {
                 choice: field("choice").and_then(ServerId::parse),
                 supporters: ids("supporters")?,
                 is_elected: field("elected")?.parse().ok()?,
@@ -109,7 +109,7 @@ impl fmt::Display for Status {
         write!(out, "report={}", self.report)?;
         for (name, ids) in [
             ("reaches", &self.reaches),
-            ("supporters", &self.stance.supporters),
+            ("supporters", &self.vote.supporters),
         ] {
             write!(out, " {name}=")?;
             ids.iter().try_for_each(|id| write!(out, "{id},"))?;
@@ -123,11 +123,11 @@ impl fmt::Display for Status {
         write!(out, " claiming={}", self.is_claiming)?;
         write!(out, " serving={}", self.is_serving)?;
 
-        if let Some(choice) = self.stance.choice {
+        if let Some(choice) = self.vote.choice {
             write!(out, " choice={choice}")?;
         }
-        write!(out, " elected={}", self.stance.is_elected)?;
-        write!(out, " fitness={}", self.stance.fitness.name())
+        write!(out, " elected={}", self.vote.is_elected)?;
+        write!(out, " fitness={}", self.vote.fitness.name())
     }
 }
 

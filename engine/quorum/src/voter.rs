@@ -218,13 +218,13 @@ impl Voter {
         self.complete_at.take_if(|_| self.is_complete);
     }
 
-    /// Promises this nominee's own `epoch`, for [`crate::Step::Begin`].
+    /// Promises this nominee's own `epoch`, for [`crate::CampaignAction::Begin`].
     pub fn begin_epoch(&mut self, epoch: Epoch) {
         debug_assert!(epoch > self.promise && epoch.primary == self.id);
         self.promise = epoch;
     }
 
-    /// Founds a shard, for [`crate::Step::Found`]. This server is its primary.
+    /// Founds a shard, for [`crate::CampaignAction::Found`]. This server is its primary.
     pub fn found(&mut self, shard: ShardId, epoch: Epoch, members: Members) {
         self.begin_epoch(epoch);
         self.shard = Some(shard);
@@ -237,7 +237,7 @@ impl Voter {
         self.is_complete = true;
     }
 
-    /// Makes this nominee the primary of its epoch, for [`crate::Step::Win`].
+    /// Makes this nominee the primary of its epoch, for [`crate::CampaignAction::Win`].
     pub fn win(&mut self) {
         let epoch = self.promise;
         if let Some(marker) = &mut self.marker {

@@ -1,7 +1,7 @@
 //! The replication handshake between a replica and its primary, up to the reply to PSYNC (`syncWithMaster` in Redis).
 //!
 //! Shape: [`Handshake`] writes the requests and parses the replies line by line; each line results in a
-//! [`Step`]. It does no I/O and does not touch the dataset.
+//! [`HandshakeEvent`]. It does no I/O and does not touch the dataset.
 //! Source: the PSYNC protocol of Redis 2.8 and later.
 
 use super::data_loss::ServerReport;
@@ -71,11 +71,11 @@ enum Request {
 
 /// The outcome of parsing one reply line of the primary during the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum HandshakeEvent {
     /// More replies are expected.
     Wait,
     /// The handshake is complete. [`Handshake::send_psync`] can follow.
-    HandshakeDone,
+    Done,
     /// Partial resync: changes follow from the requested offset on. The replication ID is given if it has
     /// changed.
     Continue(Option<ReplicationId>),
@@ -236,7 +236,7 @@ impl Handshake {
     }
 
     /// Parses the next line and removes it from `bytes`. Returns `None` if the line is incomplete.
-    pub fn read_line(&mut self, bytes: &mut &[u8], out: &mut Vec<u8>) -> Option<Step> {
+    pub fn read_line(&mut self, bytes: &mut &[u8], out: &mut Vec<u8>) -> Option<HandshakeEvent> {
         if self.missing > 0 {
             return self.read_text(bytes);
         }
@@ -250,7 +250,7 @@ impl Handshake {
             self.line.extend_from_slice(bytes);
             *bytes = &[];
             if self.line.len() > LINE_BYTES_MAX {
-                return Some(Step::Failed(
+                return Some(HandshakeEvent::Failed(
                     "The reply line from MASTER is too long".to_owned(),
                 ));
             }
@@ -267,7 +267,7 @@ impl Handshake {
     }
 
     /// Reads the rest of a bulk string reply, that of INFO or CLUSTER MYID. `None` while it is incomplete.
-    fn read_text(&mut self, bytes: &mut &[u8]) -> Option<Step> {
+    fn read_text(&mut self, bytes: &mut &[u8]) -> Option<HandshakeEvent> {
         let len = self.missing.min(bytes.len());
         self.line.extend_from_slice(&bytes[..len]);
         *bytes = &bytes[len..];
@@ -284,32 +284,37 @@ impl Handshake {
         Some(self.next_step())
     }
 
-    fn next_step(&self) -> Step {
+    fn next_step(&self) -> HandshakeEvent {
         if self.requests.is_empty() {
-            Step::HandshakeDone
+            HandshakeEvent::Done
         } else {
-            Step::Wait
+            HandshakeEvent::Wait
         }
     }
 
     /// Handles the reply `line` to the oldest unanswered request, and returns what to do next.
-    fn on_reply(&mut self, line: &[u8], out: &mut Vec<u8>) -> Step {
+    fn on_reply(&mut self, line: &[u8], out: &mut Vec<u8>) -> HandshakeEvent {
         let line_text =
             || String::from_utf8_lossy(&line[..line.len().min(QUOTED_BYTES_MAX)]).into_owned();
-        let bad = || Step::Failed(format!("Bad protocol from MASTER: '{}'", line_text()));
+        let bad = || HandshakeEvent::Failed(format!("Bad protocol from MASTER: '{}'", line_text()));
         let is_error = line.first() == Some(&b'-');
 
         match self.requests.pop_front() {
             Some(Request::Ping) if is_error && !is_auth_required(line) => {
-                return Step::Failed(format!(
+                return HandshakeEvent::Failed(format!(
                     "Error reply to PING from master: '{}'",
                     line_text()
                 ));
             }
             Some(Request::Auth) if is_error => {
-                return Step::Failed(format!("Unable to AUTH to MASTER: {}", line_text()));
+                return HandshakeEvent::Failed(format!(
+                    "Unable to AUTH to MASTER: {}",
+                    line_text()
+                ));
             }
-            Some(Request::Promotion) if is_error => return Step::PromotionRejected(line_text()),
+            Some(Request::Promotion) if is_error => {
+                return HandshakeEvent::PromotionRejected(line_text());
+            }
             Some(Request::Psync | Request::Promotion) => {
                 return self.on_psync_reply(line, &line_text(), out);
             }
@@ -317,10 +322,10 @@ impl Handshake {
                 && let Some(mark) = line.strip_prefix(SEED_HEADER.as_bytes()) =>
             {
                 let ends = mark.try_into().ok().map(SnapshotEnd::Marker);
-                return ends.map_or_else(bad, Step::Seed);
+                return ends.map_or_else(bad, HandshakeEvent::Seed);
             }
             Some(Request::Snapshot) | None => {
-                return SnapshotEnd::parse(line).map_or_else(bad, Step::Snapshot);
+                return SnapshotEnd::parse(line).map_or_else(bad, HandshakeEvent::Snapshot);
             }
             Some(Request::Report) => self.quorum_reply = Some(line.to_vec()),
             Some(Request::Offer) => self.is_complete = line == COMPLETE.as_bytes(),
@@ -332,7 +337,7 @@ impl Handshake {
                 // The reply is a bulk string. Its request stays pending until the text has arrived.
                 self.missing = len + LINE_BREAK.len();
                 self.requests.push_front(request);
-                return Step::Wait;
+                return HandshakeEvent::Wait;
             }
             _ => {}
         }
@@ -340,7 +345,12 @@ impl Handshake {
     }
 
     /// Handles the reply `line` to PSYNC. `line_text` is the same line, shortened for messages.
-    fn on_psync_reply(&mut self, line: &[u8], line_text: &str, out: &mut Vec<u8>) -> Step {
+    fn on_psync_reply(
+        &mut self,
+        line: &[u8],
+        line_text: &str,
+        out: &mut Vec<u8>,
+    ) -> HandshakeEvent {
         debug_assert!(
             self.requests.is_empty(),
             "the stream or a snapshot follows, and no reply to {:?}",
@@ -349,7 +359,7 @@ impl Handshake {
 
         let argv: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
         let bad = || {
-            Step::Failed(format!(
+            HandshakeEvent::Failed(format!(
                 "Unexpected reply to PSYNC from MASTER: '{line_text}'"
             ))
         };
@@ -357,23 +367,25 @@ impl Handshake {
             [b"+FULLRESYNC", id, offset] => match (ReplicationId::parse(id), parse_u64(offset)) {
                 (Some(id), Some(offset @ 0..=OFFSET_MAX)) => {
                     self.announced = Some((id, offset));
-                    Step::FullResync(id, offset)
+                    HandshakeEvent::FullResync(id, offset)
                 }
                 _ => bad(),
             },
-            [b"+CONTINUE"] => Step::Continue(None),
+            [b"+CONTINUE"] => HandshakeEvent::Continue(None),
             [b"+CONTINUE", id] => {
-                ReplicationId::parse(id).map_or_else(bad, |id| Step::Continue(Some(id)))
+                ReplicationId::parse(id).map_or_else(bad, |id| HandshakeEvent::Continue(Some(id)))
             }
-            [b"-NOMASTERLINK" | b"-LOADING", ..] => Step::RetryLater(line_text.to_owned()),
+            [b"-NOMASTERLINK" | b"-LOADING", ..] => {
+                HandshakeEvent::RetryLater(line_text.to_owned())
+            }
             [code, ..] if code.starts_with(b"-NOAUTH") || code.starts_with(b"-NOPERM") => {
-                Step::Failed(format!("MASTER refuses replication: '{line_text}'"))
+                HandshakeEvent::Failed(format!("MASTER refuses replication: '{line_text}'"))
             }
             // Any other error may mean that the primary does not know PSYNC: fall back to SYNC.
             [code, ..] if code.starts_with(b"-") => {
                 out.extend_from_slice(b"SYNC\r\n");
                 self.requests.push_back(Request::Snapshot);
-                Step::SyncSent
+                HandshakeEvent::SyncSent
             }
             _ => bad(),
         }

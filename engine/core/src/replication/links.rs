@@ -21,7 +21,7 @@ const EVENTS_PER_ITERATION: usize = 64;
 
 /// An open connection.
 #[derive(Debug)]
-struct Open {
+struct OpenConnection {
     id: ConnId,
     connection: Box<dyn LinkConnection>,
     /// Whether the engine reads from this connection, or has paused it.
@@ -35,7 +35,7 @@ struct Open {
 /// All connections with links.
 #[derive(Debug, Default)]
 pub(crate) struct Links {
-    open: Vec<Open>,
+    open: Vec<OpenConnection>,
     /// The number of connections opened so far; it gives each new one its id.
     count: u32,
     /// The role of this server as last reported to the links. `None` before the dataset is loaded.
@@ -50,7 +50,7 @@ impl Links {
     fn add(&mut self, connection: Box<dyn LinkConnection>) -> ConnId {
         self.count = self.count.wrapping_add(1);
         let id = ConnId::of_link(self.count);
-        self.open.push(Open {
+        self.open.push(OpenConnection {
             id,
             connection,
             reading: Reading::On,
@@ -60,7 +60,7 @@ impl Links {
         id
     }
 
-    fn find_open(&mut self, id: ConnId) -> Option<&mut Open> {
+    fn find_open(&mut self, id: ConnId) -> Option<&mut OpenConnection> {
         self.open.iter_mut().find(|open| open.id == id)
     }
 

@@ -56,7 +56,7 @@ pub use data_loss::{Ancestors, DataLossPolicy, DatasetSummary};
 pub(crate) use disconnect::reconnect_to_primary;
 pub(crate) use dropped_tail::record_dropped_tail;
 pub(crate) use failover::FailoverPhase;
-pub use handshake::{Handshake, ReplicaInfo, Step};
+pub use handshake::{Handshake, HandshakeEvent, ReplicaInfo};
 pub use history::ReplicationId;
 pub(crate) use links::Links;
 pub(crate) use primary::note_overrun;

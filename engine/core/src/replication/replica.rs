@@ -3,7 +3,7 @@
 use super::disconnect::{PrimaryLost, disconnect_replicas, on_primary_lost};
 use super::durable_offset::LoggedOffsets;
 use super::failover::{end_promotion, on_promotion_refused};
-use super::handshake::{Handshake, ReplicaInfo, Step};
+use super::handshake::{Handshake, HandshakeEvent, ReplicaInfo};
 use super::links::Links;
 use super::primary_state::PrimaryConn;
 use super::quorum::{acknowledged_offset, continue_vote};
@@ -240,10 +240,10 @@ impl Follower {
             match &mut primary.conn {
                 PrimaryConn::Handshaking(_, handshake) => {
                     let mut answer = Vec::new();
-                    let step = handshake.read_line(&mut bytes, &mut answer);
+                    let event = handshake.read_line(&mut bytes, &mut answer);
                     send_bytes(server, ticket, &answer);
-                    if let Some(step) = step {
-                        apply_handshake_step(server, loader, ticket, step)?;
+                    if let Some(event) = event {
+                        on_handshake_event(server, loader, ticket, event)?;
                     }
                 }
                 PrimaryConn::Receiving(_, receiving) if receiving.seed.is_some() => {
@@ -429,16 +429,16 @@ fn on_open(server: &mut ServerState, ticket: ConnectTicket) {
 }
 
 /// Handles a reply of the primary in the handshake.
-fn apply_handshake_step(
+fn on_handshake_event(
     server: &mut ServerState,
     loader: &mut Loader,
     ticket: ConnectTicket,
-    step: Step,
+    event: HandshakeEvent,
 ) -> Result<(), PrimaryLost> {
-    match step {
-        Step::Wait | Step::SyncSent => {}
-        Step::HandshakeDone => end_handshake(server, ticket)?,
-        Step::Continue(id) => {
+    match event {
+        HandshakeEvent::Wait | HandshakeEvent::SyncSent => {}
+        HandshakeEvent::Done => end_handshake(server, ticket)?,
+        HandshakeEvent::Continue(id) => {
             end_promotion(server);
             if let Some(id) = id.filter(|id| *id != server.replication.history.id) {
                 server.replication.change_id(id);
@@ -454,7 +454,7 @@ fn apply_handshake_step(
             server.host.log(log_event::PRIMARY_SYNCED, line);
             begin_streaming(server, ticket);
         }
-        Step::FullResync(id, offset) => {
+        HandshakeEvent::FullResync(id, offset) => {
             end_promotion(server);
             if let Some(primary) = server.replication.primary.as_deref_mut() {
                 // With a new replication id, this replica no longer counts as having synced with this primary.
@@ -464,19 +464,19 @@ fn apply_handshake_step(
             server.host.log(log_event::PRIMARY_SYNC_STARTED, &line);
             note_full_resync(server);
         }
-        Step::Snapshot(ends) => receive_snapshot(server, loader, ends)?,
-        Step::Seed(ends) => receive_seed(server, ends)?,
-        Step::RetryLater(why) => {
+        HandshakeEvent::Snapshot(ends) => receive_snapshot(server, loader, ends)?,
+        HandshakeEvent::Seed(ends) => receive_seed(server, ends)?,
+        HandshakeEvent::RetryLater(why) => {
             let line =
                 format!("Master is currently unable to PSYNC but should be in the future: {why}");
             return Err(PrimaryLost::new(line));
         }
-        Step::PromotionRejected(why) => {
+        HandshakeEvent::PromotionRejected(why) => {
             on_promotion_refused(server);
             let line = format!("Failover target rejected psync request: {why}");
             return Err(PrimaryLost::new(line));
         }
-        Step::Failed(why) => return Err(PrimaryLost::new(why)),
+        HandshakeEvent::Failed(why) => return Err(PrimaryLost::new(why)),
     }
     Ok(())
 }

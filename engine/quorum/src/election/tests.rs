@@ -1,6 +1,6 @@
 //! Runs the election on every network of three and five members.
 
-use crate::{Epoch, Health, Members, Position, Report, Role, ServerId, ShardId, Stance, Status};
+use crate::{Epoch, Health, Members, Position, Report, Role, ServerId, ShardId, Status, VoteState};
 
 /// Each member decides at most this often before the shard has settled.
 const ROUNDS_MAX: usize = 8;
@@ -36,7 +36,7 @@ impl Shard {
             has_keys: false,
             is_claiming: false,
             is_serving: false,
-            stance: Stance::default(),
+            vote: VoteState::default(),
         };
 
         let mut shard = Self((0..size).map(member).collect());
@@ -65,11 +65,11 @@ impl Shard {
         for _ in 0..ROUNDS_MAX {
             let before = self.clone();
             for member in &mut self.0 {
-                member.stance = member.decide(&before.peers_of(member), before.0.len());
+                member.vote = member.decide(&before.peers_of(member), before.0.len());
             }
 
             if self.0 == before.0 {
-                let elected = self.0.iter().filter(|member| member.stance.is_elected);
+                let elected = self.0.iter().filter(|member| member.vote.is_elected);
                 return elected.map(|member| member.id().0).collect();
             }
         }
@@ -89,7 +89,7 @@ fn assert_available(mut shard: Shard) {
     let elected = shard.settle();
     assert!(elected.len() <= 1, "{:#?}", shard.0);
 
-    let serves = |member: &Status| member.stance.is_elected && shard.could_serve(member);
+    let serves = |member: &Status| member.vote.is_elected && shard.could_serve(member);
     let could_serve = shard.0.iter().any(|member| shard.could_serve(member));
     assert_eq!(shard.0.iter().any(serves), could_serve, "{:#?}", shard.0);
 }

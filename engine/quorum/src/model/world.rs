@@ -2,7 +2,9 @@
 //!
 //! The decisions are those of [`Voter`] and [`Members`]. This file adds what `dovetail_core` does around them.
 
-use crate::{Answer, Epoch, Marker, Members, Report, Role, Rule, ServerId, ShardId, Step, Voter};
+use crate::{
+    Answer, CampaignAction, Epoch, Marker, Members, Report, Role, Rule, ServerId, ShardId, Voter,
+};
 use std::rc::Rc;
 
 /// The number of members in a new shard.
@@ -145,19 +147,19 @@ impl Server {
         reports.push(report);
         reports.sort_by_key(|report| report.id);
         match self.voter.campaign(begun, &reports, self.is_leased, COPIES) {
-            Step::Wait => {}
-            Step::Copy(_) => return,
-            Step::Begin(epoch) => {
+            CampaignAction::Wait => {}
+            CampaignAction::Copy(_) => return,
+            CampaignAction::Begin(epoch) => {
                 self.voter.begin_epoch(epoch);
                 begun = Some(epoch);
             }
-            Step::Found(epoch, members) => {
+            CampaignAction::Found(epoch, members) => {
                 let shard = ShardId(epoch.number << 8 | epoch.primary.0);
                 self.voter.found(shard, epoch, members);
                 self.stage = Stage::Leading(Term::default());
                 return self.append(self.has_write(), true);
             }
-            Step::Win => {
+            CampaignAction::Win => {
                 self.voter.win();
                 self.stage = Stage::Leading(Term::default());
                 return self.append(self.has_write(), true);

@@ -54,7 +54,7 @@ pub(crate) enum Cause {
 
 /// The result of running one stage of a failover.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Step {
+pub(crate) enum StageOutcome {
     /// The attempt must wait.
     Wait,
     /// The attempt can take the next step at once.
@@ -175,7 +175,7 @@ impl Attempt {
         election: &Election,
         peers: &Peers,
         state: &mut SentinelState,
-    ) -> Result<Step, Abort> {
+    ) -> Result<StageOutcome, Abort> {
         let waited = state.since(self.stage_since);
         let has_timed_out = waited > group.settings().failover_timeout;
 
@@ -186,9 +186,9 @@ impl Attempt {
                 match failover_to.poll_roles(*to, waited, group, state) {
                     Some(error) => {
                         self.on_failover_to_error(error, group, state)?;
-                        Ok(Step::Next)
+                        Ok(StageOutcome::Next)
                     }
-                    None => Ok(Step::Wait),
+                    None => Ok(StageOutcome::Wait),
                 }
             }
             &mut Stage::SendPromotion(id) => {
@@ -197,18 +197,22 @@ impl Attempt {
                 if group.send_replicaof(server, None, state) {
                     self.enter(Stage::AwaitPromotion(id), state);
                     group.emit(log_event::PLUS_STATE_WAIT_PROMOTION, server, state);
-                    return Ok(Step::Wait);
+                    return Ok(StageOutcome::Wait);
                 }
                 self.check_timeout(group, state)?;
-                Ok(Step::Wait)
+                Ok(StageOutcome::Wait)
             }
             Stage::AwaitPromotion(_) => {
                 self.check_timeout(group, state)?;
-                Ok(Step::Wait)
+                Ok(StageOutcome::Wait)
             }
             Stage::ReconfigureReplicas(_, reconfiguration) => {
                 let is_over = reconfiguration.proceed(has_timed_out, group, state);
-                Ok(if is_over { Step::Done } else { Step::Wait })
+                Ok(if is_over {
+                    StageOutcome::Done
+                } else {
+                    StageOutcome::Wait
+                })
             }
         }
     }
@@ -221,7 +225,7 @@ impl Attempt {
         election: &Election,
         peers: &Peers,
         state: &mut SentinelState,
-    ) -> Result<Step, Abort> {
+    ) -> Result<StageOutcome, Abort> {
         let tally = election.tally(self.epoch, group, peers, state);
         if self.is_requested() || matches!(&tally, ElectionState::Won(id) if *id == state.id) {
             group.emit(log_event::PLUS_ELECTED_LEADER, ServerId::Primary, state);
@@ -230,7 +234,7 @@ impl Attempt {
             }
             self.enter(Stage::SelectReplica, state);
             group.emit(log_event::PLUS_STATE_SELECT_SLAVE, ServerId::Primary, state);
-            return Ok(Step::Next);
+            return Ok(StageOutcome::Next);
         }
 
         let timeout = group.settings().failover_timeout;
@@ -239,7 +243,7 @@ impl Attempt {
         // next attempt comes `Soon`, after a short random delay.
         let retry = match tally {
             _ if state.epoch() > self.epoch => Retry::Late,
-            ElectionState::Undecided if has_time => return Ok(Step::Wait),
+            ElectionState::Undecided if has_time => return Ok(StageOutcome::Wait),
             ElectionState::Split if election.is_possible(group, peers, state) => Retry::Soon,
             _ => Retry::Late,
         };
@@ -252,9 +256,9 @@ impl Attempt {
         &mut self,
         group: &mut Group,
         state: &mut SentinelState,
-    ) -> Result<Step, Abort> {
+    ) -> Result<StageOutcome, Abort> {
         if self.awaits_new_info(group, state) || self.awaits_primary(group, state) {
-            return Ok(Step::Wait);
+            return Ok(StageOutcome::Wait);
         }
 
         let retry = if self.is_requested() {
@@ -277,7 +281,7 @@ impl Attempt {
             // primary.
             if self.refused_at.is_some() && self.has_patience(state) {
                 self.select_again(group, state);
-                return Ok(Step::Wait);
+                return Ok(StageOutcome::Wait);
             }
             return Err(Abort(log_event::MINUS_ABORT_NO_GOOD_SLAVE, retry));
         };
@@ -291,7 +295,7 @@ impl Attempt {
                 None => self.on_failover_to_error(FailoverToError::Impossible, group, state)?,
             }
         }
-        Ok(Step::Next)
+        Ok(StageOutcome::Next)
     }
 
     /// Whether the selection of a replica must wait for fresh INFO. It waits briefly for connected servers that have

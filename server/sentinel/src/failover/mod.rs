@@ -10,5 +10,5 @@ mod attempt;
 mod failover_to;
 mod reconfigure;
 
-pub(crate) use attempt::{Abort, Attempt, Cause, FollowUp, Retry, Step};
+pub(crate) use attempt::{Abort, Attempt, Cause, FollowUp, Retry, StageOutcome};
 pub(crate) use reconfigure::Reconf;

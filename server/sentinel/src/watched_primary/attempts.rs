@@ -3,7 +3,7 @@
 use super::WatchedPrimary;
 use crate::address::Address;
 use crate::election::Urgency;
-use crate::failover::{Abort, Attempt, Cause, Retry, Step};
+use crate::failover::{Abort, Attempt, Cause, Retry, StageOutcome};
 use crate::ids::ServerId;
 use crate::peers::Peers;
 use crate::state::SentinelState;
@@ -77,9 +77,11 @@ impl WatchedPrimary {
     pub(crate) fn advance_failover(&mut self, peers: &Peers, state: &mut SentinelState) {
         while let Some(attempt) = &mut self.attempt {
             match attempt.step(&mut self.group, &self.election, peers, state) {
-                Ok(Step::Wait) => return,
-                Ok(Step::Next) => {}
-                Ok(Step::Done) => self.switch_primary(&self.current_address().clone(), state),
+                Ok(StageOutcome::Wait) => return,
+                Ok(StageOutcome::Next) => {}
+                Ok(StageOutcome::Done) => {
+                    self.switch_primary(&self.current_address().clone(), state)
+                }
                 Err(abort) => self.end_attempt(abort, state),
             }
         }

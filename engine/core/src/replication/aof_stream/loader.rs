@@ -35,7 +35,7 @@ pub(crate) struct StreamLoader {
 
 /// How the loaded data relate to the last known position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fit {
+enum Alignment {
     Exact,
     /// They also have a part of the next change.
     Partial,
@@ -61,7 +61,7 @@ enum Origin {
 struct Rebuilt {
     /// The end of the last complete change.
     position: StreamPosition,
-    fit: Fit,
+    alignment: Alignment,
     /// The bytes of the stream. They can end with a part of the next change.
     backlog: Backlog,
     /// The database that is selected at the end of `backlog`.
@@ -138,7 +138,7 @@ impl StreamLoader {
             (Some(Note::Diff(diff)), Some(stream)) => stream.begin_diff(diff),
             (Some(Note::Message(len)), Some(stream)) => match filler(len) {
                 Some(filler) => stream.add_bytes(&filler),
-                None => stream.fit = Fit::Lost,
+                None => stream.alignment = Alignment::Lost,
             },
             (Some(Note::Cut), Some(stream)) => stream.cut_batch(),
             (Some(Note::Void), _) => self.void_batch(),
@@ -170,14 +170,14 @@ impl StreamLoader {
     fn void_batch(&mut self) {
         if let Some(stream) = &mut self.stream {
             stream.cut_batch();
-            stream.fit = Fit::Lost;
+            stream.alignment = Alignment::Lost;
         }
     }
 
     #[inline]
     fn followed(&mut self) -> Option<&mut Rebuilt> {
         let stream = self.stream.as_deref_mut()?;
-        (stream.fit != Fit::Lost).then_some(stream)
+        (stream.alignment != Alignment::Lost).then_some(stream)
     }
 
     pub(super) fn begin_batch(&mut self, mut batch: Batch) {
@@ -191,7 +191,7 @@ impl StreamLoader {
         // A batch can repeat the heartbeats at the end of a base file, or replace those that a new primary has not had.
         let begin = batch.begin.offset;
         let (mut backlog, scratch) = match self.stream.take() {
-            Some(last) if last.fit == Fit::Exact && begin <= last.position.offset => {
+            Some(last) if last.alignment == Alignment::Exact && begin <= last.position.offset => {
                 (last.backlog, last.scratch)
             }
             _ => (Backlog::new(begin), Vec::new()),
@@ -207,7 +207,7 @@ impl StreamLoader {
                 ancestors: self.ancestors,
                 has_own_changes: false,
             },
-            fit: Fit::Exact,
+            alignment: Alignment::Exact,
             backlog,
             db: batch.begin.db,
             batch,
@@ -226,7 +226,7 @@ impl StreamLoader {
     /// The position of the loaded data, if it is known exactly.
     pub(crate) fn position(&self) -> Option<StreamPosition> {
         let stream = self.stream.as_ref()?;
-        let is_exact = stream.fit == Fit::Exact && stream.origin == Origin::Verified;
+        let is_exact = stream.alignment == Alignment::Exact && stream.origin == Origin::Verified;
         (is_exact && !self.is_altered).then_some(stream.position)
     }
 
@@ -239,7 +239,7 @@ impl StreamLoader {
     /// The rebuilt stream, if the last batch has ended and has passed all checks.
     pub(super) fn completed_backlog(&self) -> Option<&Backlog> {
         let stream = self.stream.as_ref()?;
-        (stream.fit == Fit::Exact && !stream.is_in_batch()).then_some(&stream.backlog)
+        (stream.alignment == Alignment::Exact && !stream.is_in_batch()).then_some(&stream.backlog)
     }
 
     /// The annotation that must precede new records, if the AOF ends in the middle of a batch or with a wrong one.
@@ -249,7 +249,7 @@ impl StreamLoader {
             return None;
         }
 
-        let is_described = stream.fit != Fit::Lost && stream.origin == Origin::Verified;
+        let is_described = stream.alignment != Alignment::Lost && stream.origin == Origin::Verified;
         let note = if is_described { Note::Cut } else { Note::Void };
         let mut out = Vec::new();
         note.write(&mut out);
@@ -308,7 +308,7 @@ impl Rebuilt {
 
     fn begin_diff(&mut self, diff: Diff) {
         if self.is_in_diff() {
-            self.fit = Fit::Lost;
+            self.alignment = Alignment::Lost;
             return;
         }
         self.unread = diff;
@@ -319,7 +319,7 @@ impl Rebuilt {
     /// Takes bytes that only the stream has.
     fn add_bytes(&mut self, bytes: &[u8]) {
         let Some(unread) = self.unread.stream_bytes.checked_sub(bytes.len() as u64) else {
-            self.fit = Fit::Lost;
+            self.alignment = Alignment::Lost;
             return;
         };
         self.unread.stream_bytes = unread;
@@ -334,7 +334,7 @@ impl Rebuilt {
             self.origin = Origin::Exceeded;
         }
         if !self.accept_record(len) {
-            self.fit = Fit::Lost;
+            self.alignment = Alignment::Lost;
             return;
         }
         self.is_in_transaction = is(b"multi") || (self.is_in_transaction && !is(b"exec"));
@@ -346,10 +346,10 @@ impl Rebuilt {
             self.unread.record_bytes -= len;
             // A transaction runs only when it is complete.
             if self.diff_has_stream && !self.is_in_transaction && !is(b"select") {
-                self.fit = Fit::Partial;
+                self.alignment = Alignment::Partial;
             }
         } else {
-            self.fit = Fit::Lost;
+            self.alignment = Alignment::Lost;
         }
         self.advance();
     }
@@ -417,9 +417,9 @@ impl Rebuilt {
         let is_in_change =
             self.is_in_diff() || self.is_in_transaction || self.has_unconfirmed_select;
         if end > self.batch.end {
-            self.fit = Fit::Lost;
-        } else if self.fit != Fit::Lost && !is_in_change {
-            self.fit = Fit::Exact;
+            self.alignment = Alignment::Lost;
+        } else if self.alignment != Alignment::Lost && !is_in_change {
+            self.alignment = Alignment::Exact;
             self.position.offset = end;
             self.position.db = self.db;
         }
@@ -434,8 +434,8 @@ impl Rebuilt {
         self.unread_record_bytes = 0;
         self.origin = Origin::Verified;
         self.has_unconfirmed_select = false;
-        if self.fit == Fit::Partial {
-            self.fit = Fit::Lost;
+        if self.alignment == Alignment::Partial {
+            self.alignment = Alignment::Lost;
         }
     }
 }

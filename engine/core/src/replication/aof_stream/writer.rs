@@ -32,7 +32,7 @@ pub(in crate::replication) struct StreamWriter {
     /// Where the last batch has ended.
     described: Boundary,
     /// The later boundaries between two changes in the backlog, oldest first.
-    steps: VecDeque<Step>,
+    mappings: VecDeque<OffsetMapping>,
     /// The replication ID of the last batch, and the offset of the propagated changes after the first batch with it.
     named: Option<(ReplicationId, u64)>,
     /// The earliest time for the next batch without records.
@@ -52,7 +52,7 @@ pub(in crate::replication) struct StreamWriter {
 
 /// A boundary in the stream, and the offset that the propagated changes had reached there.
 #[derive(Clone, Copy, Debug)]
-struct Step {
+struct OffsetMapping {
     stream: Boundary,
     records_end: u64,
 }
@@ -64,7 +64,7 @@ impl Default for StreamWriter {
                 offset: 0,
                 db: DbIndex(0),
             },
-            steps: VecDeque::new(),
+            mappings: VecDeque::new(),
             named: None,
             next_idle: Micros(0),
             executed_records_end: 0,
@@ -83,14 +83,16 @@ impl StreamWriter {
         boundary: Boundary,
         propagation: &Propagation,
     ) {
-        // Consecutive commands without records share a step. The list of an idle replica would grow otherwise.
+        // Consecutive commands without records share a mapping. The list of an idle replica would grow otherwise.
         let records_end = propagation.end_offset();
-        let before_last = self.steps.iter().nth_back(1);
-        if before_last.map_or(propagation.start_offset(), |step| step.records_end) == records_end {
-            self.steps.pop_back();
+        let before_last = self.mappings.iter().nth_back(1);
+        if before_last.map_or(propagation.start_offset(), |mapping| mapping.records_end)
+            == records_end
+        {
+            self.mappings.pop_back();
         }
 
-        self.steps.push_back(Step {
+        self.mappings.push_back(OffsetMapping {
             stream: boundary,
             records_end,
         });
@@ -104,7 +106,7 @@ impl StreamWriter {
     /// Notes that the stream has lost the commands from offset `end` on, which have changed no data.
     pub(in crate::replication) fn rewind(&mut self, end: u64) {
         self.described.offset = self.described.offset.min(end);
-        self.steps.retain(|step| step.stream.offset <= end);
+        self.mappings.retain(|mapping| mapping.stream.offset <= end);
     }
 
     pub(in crate::replication) const fn has_allowed_own_changes(&self) -> bool {
@@ -222,7 +224,7 @@ impl Replication {
     /// Lets the next batch begin at the end of the stream, because the AOF or the stream is a new one.
     pub(in crate::replication) fn describe_from_here(&mut self) {
         self.aof_stream.described = self.stream_end();
-        self.aof_stream.steps.clear();
+        self.aof_stream.mappings.clear();
     }
 
     fn stream_end(&self) -> Boundary {
@@ -262,19 +264,19 @@ impl Replication {
             self.detect_own_records(propagation);
         } else {
             // The backlog of a primary has no undescribed changes, only heartbeats.
-            let heartbeats = Step {
+            let heartbeats = OffsetMapping {
                 stream: self.stream_end(),
                 records_end: propagation.start_offset(),
             };
-            self.aof_stream.steps.clear();
-            self.aof_stream.steps.push_back(heartbeats);
+            self.aof_stream.mappings.clear();
+            self.aof_stream.mappings.push_back(heartbeats);
         }
 
         // Skip the heartbeats before the next change if the backlog has dropped them, or the AOF has no room for them.
         let writer = &mut self.aof_stream;
         let is_full = aof.failure.is_some() && aof.buffered >= FAILING_BUFFER_BYTES_MAX;
         if (is_full || !self.backlog.covers(writer.described.offset))
-            && let Some(first) = writer.steps.front()
+            && let Some(first) = writer.mappings.front()
             && first.records_end <= propagation.start_offset()
         {
             writer.described = first.stream;
@@ -286,7 +288,7 @@ impl Replication {
 
         // A later batch must not have these changes again.
         let writer = &mut self.aof_stream;
-        if let Some(last) = writer.steps.drain(..).next_back() {
+        if let Some(last) = writer.mappings.drain(..).next_back() {
             writer.described = last.stream;
         }
         None
@@ -297,13 +299,13 @@ impl Replication {
         let writer = &self.aof_stream;
         let begin = writer.described.offset;
         let is_in_backlog =
-            |step: &Step| (begin..=self.backlog.end()).contains(&step.stream.offset);
-        // On a replica, a script that calls `redis.set_repl` moves the records away from the offsets in `steps`.
+            |mapping: &OffsetMapping| (begin..=self.backlog.end()).contains(&mapping.stream.offset);
+        // On a replica, a script that calls `redis.set_repl` moves the records away from the offsets in `mappings`.
         let has_moved_records = self.is_replica() && propagation.aof_edits().next().is_some();
 
         self.describes_stream()
             && self.backlog.covers(begin)
-            && writer.steps.iter().all(is_in_backlog)
+            && writer.mappings.iter().all(is_in_backlog)
             && !has_moved_records
     }
 
@@ -314,11 +316,11 @@ impl Replication {
 
         // The heartbeats after the last record wait for the next batch. The next primary of a linearizable shard may not
         // have them, and this server would then need a full resync after a restart.
-        let mut steps = writer.steps.iter();
-        let last_step = steps.position(|step| step.records_end >= batch.end_offset);
-        let step_count = last_step.map_or(writer.steps.len(), |index| index + 1);
-        let mut steps = writer.steps.range(..step_count);
-        let executed = steps.next_back().map_or(begin, |step| step.stream);
+        let mut mappings = writer.mappings.iter();
+        let last_mapping = mappings.position(|mapping| mapping.records_end >= batch.end_offset);
+        let mapping_count = last_mapping.map_or(writer.mappings.len(), |index| index + 1);
+        let mut mappings = writer.mappings.range(..mapping_count);
+        let executed = mappings.next_back().map_or(begin, |mapping| mapping.stream);
         let end = if self.is_replica() {
             executed
         } else {
@@ -351,7 +353,7 @@ impl Replication {
             write_checks(&mut out, &records);
         }
 
-        let rest = self.write_steps(step_count, propagation, &mut out);
+        let rest = self.write_steps(mapping_count, propagation, &mut out);
         if self.is_replica() {
             // These come from a change that is not finished, or has failed.
             write_part(&mut out, &[], rest, None, self.messages());
@@ -362,7 +364,7 @@ impl Replication {
         mark_selects(out)
     }
 
-    /// Writes the first `count` steps, each with its records. Returns the records after them.
+    /// Writes the first `count` mappings, each with its records. Returns the records after them.
     fn write_steps<'p>(
         &mut self,
         count: usize,
@@ -378,18 +380,19 @@ impl Replication {
         let (mut offset, mut written) = (self.aof_stream.described.offset, 0);
         let mut stream = Vec::new();
         let messages = self.messages();
-        for step in self.aof_stream.steps.drain(..count) {
+        for mapping in self.aof_stream.mappings.drain(..count) {
             stream.clear();
-            self.backlog.copy(offset..step.stream.offset, &mut stream);
-            let until = index(step.records_end).max(written);
+            self.backlog
+                .copy(offset..mapping.stream.offset, &mut stream);
+            let until = index(mapping.records_end).max(written);
             write_executed(
                 out,
                 &stream,
                 &records[written..until],
-                step.stream.db,
+                mapping.stream.db,
                 messages,
             );
-            (offset, written) = (step.stream.offset, until);
+            (offset, written) = (mapping.stream.offset, until);
         }
         &records[written..]
     }

@@ -38,7 +38,7 @@ const DISCOVERY_CHANNEL: &[u8] = b"+switch-master";
 
 /// What this server can do for the clients that take it for the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Standing {
+enum ServiceState {
     /// It is a confirmed primary.
     Serving,
     /// It was made a primary, and a majority may still confirm it in a moment.
@@ -53,7 +53,7 @@ enum Standing {
 /// Decides which clients must look for another server.
 #[derive(Debug, Default)]
 pub(super) struct Dismissal {
-    standing: Standing,
+    state: ServiceState,
     /// The clients with a lower CLIENT ID connected before this server last became a replica.
     first_client_of_replica: u64,
     /// The clients that got a refusal, and may have to be disconnected at the end of the iteration.
@@ -67,17 +67,17 @@ impl Dismissal {
         if is_server || session.is_primary() {
             return false;
         }
-        match self.standing {
-            Standing::Serving | Standing::Unconfirmed { .. } => false,
-            Standing::CutOff { .. } => true,
-            Standing::Following => session.client_id() < self.first_client_of_replica,
+        match self.state {
+            ServiceState::Serving | ServiceState::Unconfirmed { .. } => false,
+            ServiceState::CutOff { .. } => true,
+            ServiceState::Following => session.client_id() < self.first_client_of_replica,
         }
     }
 
     /// When [`advance`] must run next, if no event comes before.
     pub(super) const fn due(&self) -> Micros {
-        match self.standing {
-            Standing::CutOff { next_sweep } => next_sweep,
+        match self.state {
+            ServiceState::CutOff { next_sweep } => next_sweep,
             _ => NEVER,
         }
     }
@@ -116,7 +116,7 @@ pub(crate) fn check_publisher(ctx: &mut ServerCtx<'_>, channel: &[u8]) -> Result
 /// Follows the state of this server, and sends away the clients that it cannot serve.
 pub(super) fn advance(server: &mut ServerState) {
     let now = server.now.monotonic;
-    let Some(mut standing) = next_standing(server) else {
+    let Some(mut state) = next_state(server) else {
         return;
     };
     let Some(quorum) = server.replication.quorum.as_deref_mut() else {
@@ -124,18 +124,18 @@ pub(super) fn advance(server: &mut ServerState) {
     };
     let dismissal = &mut quorum.dismissal;
 
-    let is_demoted = standing == Standing::Following && dismissal.standing != standing;
+    let is_demoted = state == ServiceState::Following && dismissal.state != state;
     if is_demoted {
         dismissal.first_client_of_replica = server.clients.next_client_id();
     }
     let mut is_sweep_due = false;
-    if let Standing::CutOff { next_sweep } = &mut standing
+    if let ServiceState::CutOff { next_sweep } = &mut state
         && now >= *next_sweep
     {
         *next_sweep = now.plus(SWEEP_PERIOD);
         is_sweep_due = true;
     }
-    dismissal.standing = standing;
+    dismissal.state = state;
     let refused = std::mem::take(&mut dismissal.refused);
 
     let is_in_cluster = server.cluster.is_some();
@@ -152,26 +152,28 @@ pub(super) fn advance(server: &mut ServerState) {
     }
 }
 
-/// The standing that follows from the present role and the previous standing. `None` outside a linearizable shard.
-fn next_standing(server: &ServerState) -> Option<Standing> {
+/// The state that follows from the present role and the previous state. `None` outside a linearizable shard.
+fn next_state(server: &ServerState) -> Option<ServiceState> {
     let now = server.now.monotonic;
     let replication = &server.replication;
     let quorum = replication.quorum.as_deref()?;
-    let cut_off = Standing::CutOff { next_sweep: now };
+    let cut_off = ServiceState::CutOff { next_sweep: now };
 
     let is_refusing = matches!(
         replication.restriction(),
         ReplicationRestriction::NoQuorum { .. }
     );
-    Some(match (&quorum.stage, quorum.dismissal.standing) {
-        (Stage::Following(_), _) => Standing::Following,
-        _ if !is_refusing => Standing::Serving,
-        (_, standing @ Standing::CutOff { .. }) => standing,
+    Some(match (&quorum.stage, quorum.dismissal.state) {
+        (Stage::Following(_), _) => ServiceState::Following,
+        _ if !is_refusing => ServiceState::Serving,
+        (_, state @ ServiceState::CutOff { .. }) => state,
         // Its last round has already waited for `repl-ack-timeout-ms`.
         (Stage::Leading(_), _) => cut_off,
-        (_, Standing::Unconfirmed { since }) if now.minus(since) > patience(server) => cut_off,
-        (_, standing @ Standing::Unconfirmed { .. }) => standing,
-        (_, Standing::Serving | Standing::Following) => Standing::Unconfirmed { since: now },
+        (_, ServiceState::Unconfirmed { since }) if now.minus(since) > patience(server) => cut_off,
+        (_, state @ ServiceState::Unconfirmed { .. }) => state,
+        (_, ServiceState::Serving | ServiceState::Following) => {
+            ServiceState::Unconfirmed { since: now }
+        }
     })
 }
 

@@ -20,7 +20,7 @@ const CHECKSUM: &str = " checksum ";
 
 /// The first line of the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Stored {
+pub(super) struct PersistentState {
     pub(super) id: ServerId,
     pub(super) promise: Epoch,
     pub(super) shard: Option<ShardId>,
@@ -30,7 +30,7 @@ pub(super) struct Stored {
     pub(super) lease_ms: u32,
 }
 
-impl Stored {
+impl PersistentState {
     fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
         let mut value = |name| words.next().filter(|word| *word == name).and(words.next());
@@ -44,7 +44,7 @@ impl Stored {
     }
 }
 
-impl fmt::Display for Stored {
+impl fmt::Display for PersistentState {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shard = self.shard.map_or("none".to_owned(), |id| id.to_string());
         writeln!(
@@ -60,7 +60,7 @@ impl fmt::Display for Stored {
 pub(super) struct PromiseFile {
     path: PathBuf,
     /// `None` if there is no valid file, or a failed write has left its contents unknown.
-    stored: Option<Stored>,
+    stored: Option<PersistentState>,
     /// The last change of the members or of the state. It outlives data that were lost in a restart.
     change: Option<Marker>,
     /// The file may say that the AOF has all that this server has acknowledged.
@@ -73,14 +73,14 @@ pub(super) struct PromiseFile {
 
 impl PromiseFile {
     /// Reads the file. Without a valid one, this is a new server: that is safe, because its vote counts nowhere.
-    pub(super) fn open(server: &mut ServerState) -> (Self, Stored) {
+    pub(super) fn open(server: &mut ServerState) -> (Self, PersistentState) {
         let name = server.config.replication.quorum_config_file.to_text();
         let path = folder(&server.config).join(name);
         let text = read_text(&mut *server.persistence.disk().borrow_mut(), &path).ok();
 
         let verified = text.as_deref().and_then(without_checksum);
         let mut lines = verified.iter().flat_map(|text| text.lines());
-        let stored = lines.next().and_then(Stored::parse);
+        let stored = lines.next().and_then(PersistentState::parse);
         let change = lines
             .next()
             .and_then(|line| Marker::read(line.as_bytes(), None));
@@ -97,9 +97,9 @@ impl PromiseFile {
             predates_checksums: text.as_ref().is_some_and(|text| !text.contains(CHECKSUM)),
             failure: None,
         };
-        let new = || Stored {
+        let new = || PersistentState {
             id: ServerId(server.rng.bits()),
-            ..Stored::default()
+            ..PersistentState::default()
         };
         (file, stored.unwrap_or_else(new))
     }
@@ -155,7 +155,7 @@ pub(super) fn save(server: &mut ServerState) -> bool {
     let Some(quorum) = server.replication.quorum.as_deref_mut() else {
         return false;
     };
-    let wanted = Stored {
+    let wanted = PersistentState {
         id: quorum.voter.id(),
         promise: quorum.voter.promise(),
         shard: quorum.voter.shard(),
@@ -222,7 +222,7 @@ mod tests {
         let plain = "id 5e0c promise 3@a41f shard 77b2 durable true lease-ms 0\nmarker\n";
         let text = with_checksum(plain);
         assert_eq!(without_checksum(&text).as_deref(), Some(plain));
-        let parse = |text: &str| Stored::parse(without_checksum(text)?.lines().next()?);
+        let parse = |text: &str| PersistentState::parse(without_checksum(text)?.lines().next()?);
         let original = parse(&text).unwrap();
 
         for bit in 0..text.len() * 8 {

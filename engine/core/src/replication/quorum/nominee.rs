@@ -15,7 +15,7 @@ use dovetail_cluster::NodeId;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_config::Text;
 use dovetail_dataset::keyspace::Db;
-use dovetail_quorum::{Epoch, Position, Report, Role, ServerId, ShardId, Step};
+use dovetail_quorum::{CampaignAction, Epoch, Position, Report, Role, ServerId, ShardId};
 use dovetail_seam::log_event;
 
 /// A replica repeats its report many times in this period, so an older one is that of a broken connection.
@@ -160,7 +160,7 @@ pub(super) fn campaign(server: &mut ServerState) {
         reports.retain(|report| report.position() <= voter.position());
     }
     let copies = server.config.replication.replication_copies as usize;
-    let step = voter.campaign(
+    let action = voter.campaign(
         campaign.epoch,
         &reports,
         quorum.report(now).is_leased,
@@ -187,11 +187,11 @@ pub(super) fn campaign(server: &mut ServerState) {
         return;
     }
 
-    match step {
-        Step::Copy(id) if may_copy => begin_copying(server, id),
-        Step::Found(..) if !may_found => {}
-        Step::Wait | Step::Copy(_) => {}
-        step => take_step(server, step),
+    match action {
+        CampaignAction::Copy(id) if may_copy => begin_copying(server, id),
+        CampaignAction::Found(..) if !may_found => {}
+        CampaignAction::Wait | CampaignAction::Copy(_) => {}
+        action => carry_out(server, action),
     }
 }
 
@@ -202,9 +202,9 @@ fn may_give_up_data(server: &ServerState) -> bool {
         || server.keyspace.iter().all(Db::is_empty)
 }
 
-/// Carries out a step of the campaign: begins an epoch, or becomes the primary by founding a shard
+/// Carries out an action of the campaign: begins an epoch, or becomes the primary by founding a shard
 /// or by winning a majority.
-fn take_step(server: &mut ServerState, step: Step) {
+fn carry_out(server: &mut ServerState, action: CampaignAction) {
     let replication = &mut server.replication;
     // A log between the servers may have data that this server has lost: let it say so first.
     let awaits_log = replication.restart_check.is_some() && !replication.added_links.is_empty();
@@ -212,20 +212,20 @@ fn take_step(server: &mut ServerState, step: Step) {
         return;
     };
 
-    let line = match (step, &mut quorum.stage) {
-        (Step::Begin(epoch), Stage::Nominated(campaign)) => {
+    let line = match (action, &mut quorum.stage) {
+        (CampaignAction::Begin(epoch), Stage::Nominated(campaign)) => {
             quorum.voter.begin_epoch(epoch);
             campaign.epoch = Some(epoch);
             file::save(server);
             return;
         }
-        (Step::Found(epoch, members), _) if !awaits_log => {
+        (CampaignAction::Found(epoch, members), _) if !awaits_log => {
             let line = format!("Created a new shard with the members {members}");
             let shard = ShardId(server.rng.bits());
             quorum.voter.found(shard, epoch, members);
             line
         }
-        (Step::Win, _) => {
+        (CampaignAction::Win, _) => {
             quorum.voter.win();
             let epoch = quorum.voter.promise().number;
             format!("A majority has confirmed this server as the primary of epoch {epoch}")

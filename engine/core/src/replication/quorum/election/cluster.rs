@@ -19,15 +19,15 @@ use dovetail_quorum::Status;
 use dovetail_seam::log_event;
 use std::fmt;
 
-/// The place of a server in a cluster. Heartbeats carry it, because the bus can be slow to report that a node has moved.
+/// The node ID and shard ID of a server. Heartbeats carry them, because the bus can be slow to report that a node has moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Seat {
+pub(super) struct ClusterIdentity {
     pub(super) node: NodeId,
     pub(super) shard: NodeId,
 }
 
-impl Seat {
-    /// The place of this server. `None` outside a cluster, and while it does not know its shard.
+impl ClusterIdentity {
+    /// The identity of this server. `None` outside a cluster, and while it does not know its shard.
     pub(super) fn of(server: &ServerState) -> Option<Self> {
         let bus = server.cluster.as_deref()?;
         Some(Self {
@@ -38,7 +38,9 @@ impl Seat {
 
     /// Finds the word that [`fmt::Display`] writes among the words of a heartbeat.
     pub(super) fn find_in(text: &str) -> Option<Self> {
-        let value = text.split(' ').find_map(|word| word.strip_prefix("seat="));
+        let value = text
+            .split(' ')
+            .find_map(|word| word.strip_prefix("identity="));
         let (node, shard) = value?.split_once('@')?;
         Some(Self {
             node: NodeId::parse(node.as_bytes())?,
@@ -47,15 +49,15 @@ impl Seat {
     }
 }
 
-impl fmt::Display for Seat {
+impl fmt::Display for ClusterIdentity {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "seat={}@{}", self.node, self.shard)
+        write!(out, "identity={}@{}", self.node, self.shard)
     }
 }
 
 /// The state that the election has only in a cluster.
 #[derive(Debug, Default)]
-pub(super) struct InCluster {
+pub(super) struct ClusterElectionState {
     /// The outcome, as the bus is told.
     leadership: Leadership,
     /// Until then, a replica is no candidate. Otherwise, two replicas that find each other first would depose a working
@@ -65,7 +67,7 @@ pub(super) struct InCluster {
     cut_off_at: Micros,
 }
 
-impl InCluster {
+impl ClusterElectionState {
     /// Whether the election decides who is the primary.
     pub(super) const fn is_in_charge(&self) -> bool {
         self.defers_until.is_some()
@@ -104,7 +106,7 @@ pub(super) fn prepare(election: &mut Election, server: &ServerState, status: &mu
     } else {
         state.defers_until = None;
         // The primary is elected in advance, but only for as long as the bus lets it be the primary.
-        status.stance.is_elected = false;
+        status.vote.is_elected = false;
     }
 
     // Only the primary creates the shard, although its replicas have keys too.
@@ -122,7 +124,7 @@ pub(super) fn prepare(election: &mut Election, server: &ServerState, status: &mu
 fn has_linearizable_shard(election: &Election, server: &ServerState, own: &Status) -> bool {
     let mut peers = election.answering(server.now.monotonic);
     let exists = own.members.is_some() || peers.any(|(_, peer)| peer.members.is_some());
-    exists && election.own.seat.is_some() && !has_foreign_primary(election, server)
+    exists && election.own.identity.is_some() && !has_foreign_primary(election, server)
 }
 
 /// Whether the shard's primary runs another program or another `replication-mode`.
@@ -166,7 +168,7 @@ pub(super) fn obey(election: &mut Election, server: &mut ServerState) {
 
     let elected = election.elected().and_then(|status| {
         let node = if status.id() == election.own.status.id() {
-            election.own.seat?.node
+            election.own.identity?.node
         } else {
             election.peer(status.id())?.node()?
         };

@@ -169,7 +169,7 @@ fn replicas(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         let status = peer.status().filter(|_| peer.is_up(ctx.now.monotonic));
         let follows = status.is_some_and(|status| {
             let has_data = status.report.role == Role::Replica && status.report.is_complete;
-            has_data && primary_id.is_some() && status.stance.choice == primary_id
+            has_data && primary_id.is_some() && status.vote.choice == primary_id
         });
         let flags = if follows { "slave" } else { "s_down,slave" };
 
@@ -238,10 +238,10 @@ fn failover(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if election.serving_primary().is_none() {
         return refuse("INPROG This member knows no primary: an election is in progress");
     }
-    if election.own.status.stance.is_elected {
+    if election.own.status.vote.is_elected {
         return fail_over_to_any(ctx);
     }
-    if election.own.status.stance.fitness != Fitness::Fit {
+    if election.own.status.vote.fitness != Fitness::Fit {
         return refuse("NOGOODSLAVE This member cannot take over. Send the command to the primary");
     }
 

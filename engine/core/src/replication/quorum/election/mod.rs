@@ -23,11 +23,11 @@ use crate::ctx::ServerCtx;
 use crate::persistence::PersistenceRestriction;
 use crate::replication::state::Replication;
 use crate::server_state::ServerState;
-use cluster::{InCluster, Seat};
+use cluster::{ClusterElectionState, ClusterIdentity};
 use dovetail_base::{Endpoint, Micros};
 use dovetail_config::{Changes, Config, MemberAddress, SetError};
 use dovetail_dataset::keyspace::Db;
-use dovetail_quorum::{Health, ServerId, Stance, Status};
+use dovetail_quorum::{Health, ServerId, Status, VoteState};
 use peer::{Heartbeat, Listing, Peer};
 
 /// A member sends this many heartbeats within `quorum-election-timeout-ms`.
@@ -44,7 +44,7 @@ pub(crate) struct Election {
     /// All entries of `quorum-members`. This server finds its own by connecting to it. In a cluster, the other nodes of
     /// the shard.
     peers: Vec<Peer>,
-    in_cluster: Option<InCluster>,
+    in_cluster: Option<ClusterElectionState>,
     /// The latest status of this server.
     own: Heartbeat,
     /// The elected member for which this server has taken its role.
@@ -71,13 +71,13 @@ impl Election {
             has_keys: false,
             is_claiming: false,
             is_serving: false,
-            stance: Stance::default(),
+            vote: VoteState::default(),
         };
 
         Some(Self {
             peers: Vec::new(),
-            in_cluster: server.cluster.is_some().then(InCluster::default),
-            own: Heartbeat::first(server.rng.bits(), Seat::of(server), status),
+            in_cluster: server.cluster.is_some().then(ClusterElectionState::default),
+            own: Heartbeat::first(server.rng.bits(), ClusterIdentity::of(server), status),
             obeyed: None,
             announced: None,
             claim_until: Micros(0),
@@ -89,7 +89,7 @@ impl Election {
     /// Revises the choice of this server, adapts its role, and sends the heartbeats that are due.
     fn advance(&mut self, server: &mut ServerState) {
         // The votes of one shard mean nothing in another.
-        if self.own.seat != Seat::of(server)
+        if self.own.identity != ClusterIdentity::of(server)
             && let Some(fresh) = Self::new(server)
         {
             self.peers.iter_mut().for_each(|peer| peer.close(server));
@@ -112,9 +112,9 @@ impl Election {
             .map(|(_, status)| status)
             .collect();
         let copies = server.config.replication.replication_copies as usize;
-        status.stance = if cluster::has_foreign_primary(self, server) {
+        status.vote = if cluster::has_foreign_primary(self, server) {
             // Abstain. Otherwise, a member that has not heard of that primary yet could be elected, and would depose it.
-            Stance::default()
+            VoteState::default()
         } else {
             status.decide(&peers, copies)
         };
@@ -163,12 +163,12 @@ impl Election {
         former.iter_mut().for_each(|peer| peer.close(server));
     }
 
-    /// The present status of this server, with its last stance.
+    /// The present status of this server, with its last vote state.
     fn observe(&mut self, server: &ServerState) -> Option<Status> {
         let now = server.now.monotonic;
         let quorum = server.replication.quorum.as_deref()?;
-        let stance = self.own.status.stance.clone();
-        if stance.is_elected {
+        let vote = self.own.status.vote.clone();
+        if vote.is_elected {
             self.claim_until = Micros(0);
         }
 
@@ -181,13 +181,13 @@ impl Election {
             has_keys: !server.keyspace.iter().all(Db::is_empty),
             is_claiming: now < self.claim_until,
             is_serving: server.replication.is_confirmed_primary(),
-            stance,
+            vote,
         })
     }
 
     fn judge_health(&mut self, server: &ServerState, quorum: &Quorum) -> Health {
         let now = server.now.monotonic;
-        let is_elected = self.own.status.stance.is_elected;
+        let is_elected = self.own.status.vote.is_elected;
         let has_disk_failed =
             quorum.file.failure().is_some() || server.persistence.progress().failure.is_some();
         let has_problem = has_disk_failed
@@ -230,18 +230,20 @@ impl Election {
     /// The status of the member that this server has chosen, if a majority has elected that member.
     fn elected(&self) -> Option<&Status> {
         let own = &self.own.status;
-        let choice = own.stance.choice?;
+        let choice = own.vote.choice?;
         let chosen = if choice == own.id() {
             own
         } else {
             self.peer(choice)?.status()?
         };
-        chosen.stance.is_elected.then_some(chosen)
+        chosen.vote.is_elected.then_some(chosen)
     }
 
     /// Whether the election decides who is the primary. In a cluster, there are times when the bus does.
     fn is_in_charge(&self) -> bool {
-        self.in_cluster.as_ref().is_none_or(InCluster::is_in_charge)
+        self.in_cluster
+            .as_ref()
+            .is_none_or(ClusterElectionState::is_in_charge)
     }
 
     /// The entry of the elected member, once that answers clients.
@@ -261,9 +263,8 @@ impl Replication {
     /// Whether this nominee may begin an epoch. Without a majority of pre-votes, it would only depose a working primary.
     pub(super) fn may_campaign(&self) -> bool {
         let election = self.election.as_deref();
-        election.is_none_or(|election| {
-            election.own.status.stance.is_elected || !election.is_in_charge()
-        })
+        election
+            .is_none_or(|election| election.own.status.vote.is_elected || !election.is_in_charge())
     }
 
     /// Whether the server `id` may become a member. One that takes no part in the election could not help to replace a primary.

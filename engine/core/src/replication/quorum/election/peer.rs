@@ -4,7 +4,7 @@
 //! flight. A member is up for one timeout from when a heartbeat that it has answered was *sent*, so an old reply that has
 //! waited in a buffer proves nothing.
 
-use super::cluster::Seat;
+use super::cluster::ClusterIdentity;
 use super::{heartbeat_period, timeout};
 use crate::AT_ONCE;
 use crate::ctx::ServerCtx;
@@ -46,16 +46,16 @@ pub(super) struct Heartbeat {
     run: u64,
     /// Orders the statuses of one process, which arrive on two connections.
     version: u64,
-    pub(super) seat: Option<Seat>,
+    pub(super) identity: Option<ClusterIdentity>,
     pub(super) status: Status,
 }
 
 impl Heartbeat {
-    pub(super) const fn first(run: u64, seat: Option<Seat>, status: Status) -> Self {
+    pub(super) const fn first(run: u64, identity: Option<ClusterIdentity>, status: Status) -> Self {
         Self {
             run,
             version: 0,
-            seat,
+            identity,
             status,
         }
     }
@@ -75,7 +75,7 @@ impl Heartbeat {
         Some(Self {
             run: fields.next()?.parse().ok()?,
             version: fields.next()?.parse().ok()?,
-            seat: Seat::find_in(text),
+            identity: ClusterIdentity::find_in(text),
             status: Status::parse(fields.next()?)?,
         })
     }
@@ -84,7 +84,8 @@ impl Heartbeat {
 impl fmt::Display for Heartbeat {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} {} {}", self.run, self.version, self.status)?;
-        self.seat.map_or(Ok(()), |seat| write!(out, " {seat}"))
+        self.identity
+            .map_or(Ok(()), |identity| write!(out, " {identity}"))
     }
 }
 
@@ -311,7 +312,7 @@ impl Peer {
     fn on_event(
         &mut self,
         server: &mut ServerState,
-        known: &Known<'_>,
+        known: &KnownServers<'_>,
         event: ConnectionEvent<'_>,
     ) {
         match (event, &mut self.link) {
@@ -346,7 +347,11 @@ impl Peer {
     }
 
     /// Handles the complete replies. An error says why the member cannot take part.
-    fn read_replies(&mut self, server: &mut ServerState, known: &Known<'_>) -> Result<(), String> {
+    fn read_replies(
+        &mut self,
+        server: &mut ServerState,
+        known: &KnownServers<'_>,
+    ) -> Result<(), String> {
         while let Link::Open(connection) = &mut self.link
             && let Some(reply) = connection.reader.pull().map_err(|bad| bad.to_string())?
         {
@@ -384,7 +389,7 @@ impl Peer {
 }
 
 /// The servers that the member at an address must differ from.
-struct Known<'a> {
+struct KnownServers<'a> {
     own: &'a Heartbeat,
     /// The members that are up at other addresses.
     others: Vec<ServerId>,
@@ -392,12 +397,15 @@ struct Known<'a> {
 
 /// Checks that the sender of `other` can be in the same shard as this server. In a cluster, it must be the `node`.
 fn check_identity(
-    Known { own, others }: &Known<'_>,
+    KnownServers { own, others }: &KnownServers<'_>,
     other: &Heartbeat,
     node: Option<NodeId>,
 ) -> Result<(), &'static str> {
-    let expected = own.seat.zip(node).map(|(own, node)| Seat { node, ..own });
-    if other.seat != expected {
+    let expected = own
+        .identity
+        .zip(node)
+        .map(|(own, node)| ClusterIdentity { node, ..own });
+    if other.identity != expected {
         Err("the server at that address is not a node of this shard")
     } else if other.status.id() == own.status.id() && other.run != own.run {
         Err(
@@ -434,7 +442,7 @@ pub(crate) fn on_member_event(
     let own = &election.own;
 
     if let Some(peer) = election.peers.iter_mut().find(|peer| is_sender(peer)) {
-        peer.on_event(server, &Known { own, others }, event);
+        peer.on_event(server, &KnownServers { own, others }, event);
         election.due = AT_ONCE;
     }
     server.replication.election = Some(election);
