@@ -31,7 +31,7 @@ impl Lazyfree {
 
     /// Queues a value for the lazyfree thread, or frees it here if that thread cannot start. The freed bytes are
     /// credited to the memory `Account` of the thread that made the first call.
-    pub fn take(&mut self, garbage: Garbage) {
+    pub fn submit(&mut self, garbage: Garbage) {
         if self.queue.is_none() {
             self.queue = self.start();
         }
@@ -79,7 +79,7 @@ mod tests {
         let waker = Arc::new(Waker::new().unwrap());
         let mut lazyfree = Lazyfree::new(Arc::clone(&waker));
         for _ in 0..100 {
-            lazyfree.take(Box::new(Arc::clone(&witness)));
+            lazyfree.submit(Box::new(Arc::clone(&witness)));
         }
         let deadline = Instant::now() + Duration::from_secs(20);
         while lazyfree.pending() > 0 || !waker.is_woken() {

@@ -25,7 +25,7 @@ const CLIENT: ConnId = ConnId {
 
 /// The next step of the pretend client: it connects, sends its request, waits for the reply, or disconnects.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum ClientAction {
     Connects,
     Sends,
     Listens,
@@ -33,7 +33,7 @@ enum Step {
 }
 
 struct InMemory {
-    step: Step,
+    step: ClientAction,
     /// The request of the client.
     request: Vec<u8>,
     /// The reply that the client has received.
@@ -55,7 +55,7 @@ impl Poller for InMemory {
     /// Required: reserve what the kernel needs, or return the error of the system call.
     fn open(_expected: usize) -> Result<Self, SystemError> {
         Ok(Self {
-            step: Step::Connects,
+            step: ClientAction::Connects,
             request: Vec::new(),
             reply: Vec::new(),
         })
@@ -99,8 +99,8 @@ impl Poller for InMemory {
     /// do not copy them.
     fn next(&mut self) -> Option<Event<'_>> {
         match self.step {
-            Step::Connects => {
-                self.step = Step::Sends;
+            ClientAction::Connects => {
+                self.step = ClientAction::Sends;
                 let here = Endpoint::Unix(String::new());
                 Some(Event::Accepted {
                     conn: CLIENT,
@@ -113,16 +113,16 @@ impl Poller for InMemory {
                     certificate_users: None,
                 })
             }
-            Step::Sends => {
-                self.step = Step::Listens;
+            ClientAction::Sends => {
+                self.step = ClientAction::Listens;
                 Some(Event::Received {
                     conn: CLIENT,
                     bytes: &mut self.request,
                 })
             }
-            Step::Listens => None,
-            Step::Leaves => {
-                self.step = Step::Listens;
+            ClientAction::Listens => None,
+            ClientAction::Leaves => {
+                self.step = ClientAction::Listens;
                 Some(Event::Closed {
                     conn: CLIENT,
                     result: Ok(()),
@@ -150,7 +150,7 @@ impl Poller for InMemory {
 
     /// Required: report exactly one `Closed`, as the last event of the connection.
     fn close(&mut self, _conn: ConnId, _how: Close) {
-        self.step = Step::Leaves;
+        self.step = ClientAction::Leaves;
     }
 
     /// Required if other threads must end a wait: disk syncs, name lookups, signals.

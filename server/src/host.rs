@@ -393,7 +393,7 @@ impl AllocatorHost for ServerHost {
     }
 
     fn lazy_free(&mut self, garbage: Box<dyn Send>) {
-        self.lazyfree.take(garbage);
+        self.lazyfree.submit(garbage);
     }
 
     fn lazy_free_pending(&self) -> usize {

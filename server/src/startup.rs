@@ -210,7 +210,7 @@ fn run(
 ) -> Result<()> {
     settings.log.set_role(Role::Primary);
     // This takes over the memory of the command line, and must come before any other thread.
-    let title = Title::take(&settings.config, &settings.log);
+    let title = Title::take_over(&settings.config, &settings.log);
     process::reserve_descriptors(&mut settings.config, &settings.log)?;
 
     let config = &settings.config;
@@ -260,7 +260,7 @@ fn run_sentinel(
     let config = &mut settings.config;
     let log = &settings.log;
     log.set_role(Role::Sentinel);
-    if let Some(mut title) = Title::take(config, log) {
+    if let Some(mut title) = Title::take_over(config, log) {
         title.show(config, settings.config_file.as_deref(), "[sentinel]");
     }
 

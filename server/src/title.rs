@@ -17,14 +17,17 @@ pub(crate) struct Title {
 impl Title {
     /// Takes over the memory of the command line for the title, if `config` allows that. Call it before the process
     /// has other threads. Returns `None` for process 1, whose command line the health checks of a container need.
-    pub(crate) fn take(config: &Config, log: &Log) -> Option<Self> {
+    pub(crate) fn take_over(config: &Config, log: &Log) -> Option<Self> {
         // `set-proc-title` is on by default, so only a template shows that the operator cares about the title.
         Self::report_if_ignored(&Config::default(), config, log);
         if std::process::id() == 1 {
             return None;
         }
         let program = std::env::args_os().next()?;
-        let place = config.process.set_proc_title.then(ProcessTitle::take)??;
+        let place = config
+            .process
+            .set_proc_title
+            .then(ProcessTitle::take_over)??;
         Some(Self {
             place,
             program: program.to_string_lossy().into_owned(),

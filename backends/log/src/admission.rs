@@ -6,11 +6,11 @@
 
 use crate::broker::{Broker, Writer as _};
 use crate::control::Control;
+use crate::fencing::FencingState;
 use crate::log::{End, find_end};
 use crate::message::Position;
 use crate::requests::Responder;
 use crate::source::refusal;
-use crate::standing::Standing;
 use anyhow::{Result, anyhow, bail, ensure};
 use dovetail_seam::replication::{Epoch, LinkStatus};
 use std::sync::Arc;
@@ -92,7 +92,7 @@ async fn objection(
     }
 
     if let Some(other) = rival(log, epoch).await? {
-        control.with_standing(Standing::on_other_primary);
+        control.with_fencing(FencingState::on_other_primary);
         return Ok(Some(format!(
             "Another primary writes to this log, with the replication id {other}. The changes of this server do not \
              reach it. Stop one of the two, or make it a replica of the other; datasets of their own need a \
@@ -108,8 +108,7 @@ async fn objection(
         // An election says nothing about a log that another shard has written, or a server in another mode.
         Some(_) => end.epoch != epoch,
         None => {
-            control.must_compare()
-                || control.with_standing(|standing| standing.is_in_doubt(position))
+            control.must_compare() || control.with_fencing(|fencing| fencing.is_in_doubt(position))
         }
     };
     if !is_in_doubt {

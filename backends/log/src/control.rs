@@ -1,7 +1,7 @@
 //! The state that the engine and the thread of the log share: the role, new connections, and reports for INFO.
 
+use crate::fencing::{Claim, FencingState};
 use crate::pipe::{EngineEnd, TaskEnd, pipe};
-use crate::standing::{Claim, Standing};
 use dovetail_seam::poller::Wake;
 use dovetail_seam::replication::{Epoch, LinkNotice, LinkRole, LinkStatus};
 use std::collections::VecDeque;
@@ -30,7 +30,7 @@ struct Reports {
     notices: VecDeque<LinkNotice>,
     /// Connections that the engine has not accepted yet.
     opened: VecDeque<EngineEnd>,
-    standing: Standing,
+    fencing: FencingState,
 }
 
 /// The state that the engine and the thread of the log share.
@@ -52,7 +52,7 @@ impl Control {
             },
             notices: VecDeque::new(),
             opened: VecDeque::new(),
-            standing: Standing::new(Claim::load(&claim_file)),
+            fencing: FencingState::new(Claim::load(&claim_file)),
         };
         Self {
             reports: Mutex::new(reports),
@@ -69,19 +69,19 @@ impl Control {
     /// Tells the thread of the log the new role of the server. `None` means that the server shuts down.
     pub(crate) fn set_role(&self, role: Option<LinkRole>) {
         if let Some(role) = role {
-            self.lock().standing.on_role(role);
+            self.lock().fencing.on_role(role);
         }
         self.role.send_replace(role);
     }
 
     /// Reads or changes what this server knows about other primaries of the log.
-    pub(crate) fn with_standing<T>(&self, visit: impl FnOnce(&mut Standing) -> T) -> T {
-        visit(&mut self.lock().standing)
+    pub(crate) fn with_fencing<T>(&self, visit: impl FnOnce(&mut FencingState) -> T) -> T {
+        visit(&mut self.lock().fencing)
     }
 
     /// Notes what this server is about to write to the log, also for its next start.
     pub(crate) fn claim(&self, claim: Claim) {
-        self.lock().standing.on_admitted(claim);
+        self.lock().fencing.on_admitted(claim);
         if let Err(error) = claim.store(&self.claim_file) {
             let path = self.claim_file.display();
             let text = format!(

@@ -149,7 +149,7 @@ impl Cutter {
             Part::Whole
         };
         let Boundary { offset, db } = self.complete;
-        self.take(offset, part, db, out);
+        self.emit(offset, part, db, out);
         self.is_inside_change = false;
         self.db = db;
     }
@@ -163,12 +163,12 @@ impl Cutter {
             } else {
                 Part::First
             };
-            self.take(self.start + MESSAGE_BYTES, part, self.db, out);
+            self.emit(self.start + MESSAGE_BYTES, part, self.db, out);
         }
     }
 
     /// Puts everything before offset `end` into a message.
-    fn take(&mut self, end: u64, part: Part, next_db: DbIndex, out: &mut Vec<Changes>) {
+    fn emit(&mut self, end: u64, part: Part, next_db: DbIndex, out: &mut Vec<Changes>) {
         let later = self.pending.split_off(self.index_of(end));
         let bytes = std::mem::replace(&mut self.pending, later);
         out.push(Changes {

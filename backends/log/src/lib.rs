@@ -5,7 +5,7 @@
 //! | `broker` | the trait that each broker implements in a package of its own |
 //! | `publisher` | writes the changes of a primary to the log |
 //! | `admission` | decides whether a primary may write to the log |
-//! | `standing` | what a server knows about its place in the log, also after a restart |
+//! | `fencing` | whether another primary has replaced this server in the log, also after a restart |
 //! | `follower` | reads them from there for a replica |
 //! | `feed` | reads them as lines of JSON, for other programs |
 //! | `requests` | what servers ask the one that writes to the log |
@@ -28,6 +28,7 @@ mod broker;
 mod control;
 mod cutter;
 pub mod feed;
+mod fencing;
 mod follower;
 mod log;
 mod message;
@@ -35,7 +36,6 @@ mod pipe;
 mod publisher;
 mod requests;
 mod source;
-mod standing;
 mod tail;
 
 pub use broker::{Broker, Confirmation, Extent, Messages, Pieces, StoredSnapshot, Writer};

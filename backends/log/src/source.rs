@@ -194,8 +194,7 @@ pub(crate) async fn refusal(
     let has_aof = !control.must_compare();
     let is_leader = control.epoch().is_some();
     // Another primary may have written to the log in place of this server.
-    if has_aof && !is_leader && control.with_standing(|standing| standing.may_be_replaced(position))
-    {
+    if has_aof && !is_leader && control.with_fencing(|fencing| fencing.may_be_replaced(position)) {
         return Ok(Some(REPLACED.to_owned()));
     }
 

@@ -108,14 +108,14 @@ impl Claims {
         shared: &Shared,
     ) -> Result<(), SeamError> {
         let begun = Instant::now();
-        let mut sightings = Sightings::default();
+        let mut detector = SilenceDetector::default();
         loop {
             shared.ensure_open()?;
             let mut rivals = self.rivals(writer, slots)?;
             // The earlier sessions of this process have ended.
             rivals.retain(|rival| !rival.writer.starts_with(&self.server));
 
-            let are_silent = sightings.are_silent(&rivals, Instant::now());
+            let are_silent = detector.are_silent(&rivals, Instant::now());
             match takeover {
                 _ if are_silent => return Ok(()),
                 Takeover::Now if begun.elapsed() >= GRACE => return Ok(()),
@@ -130,14 +130,14 @@ impl Claims {
     }
 }
 
-/// The version of the claim of each rival, and when that was first seen.
+/// Detects rivals that no longer renew their claims. It has the version of each claim, and when that was first seen.
 #[derive(Debug, Default)]
-struct Sightings(BTreeMap<String, (u64, Instant)>);
+struct SilenceDetector(BTreeMap<String, (u64, Instant)>);
 
-impl Sightings {
+impl SilenceDetector {
     /// Notes the present claims. Returns whether none of them has changed for [`SILENCE`].
     fn are_silent(&mut self, rivals: &[Claim], now: Instant) -> bool {
-        let sightings = rivals.iter().map(|rival| {
+        let versions = rivals.iter().map(|rival| {
             let known = self
                 .0
                 .get(&rival.writer)
@@ -147,7 +147,7 @@ impl Sightings {
                 known.copied().unwrap_or((rival.version, now)),
             )
         });
-        self.0 = sightings.collect();
+        self.0 = versions.collect();
         self.0.values().all(|(_, since)| now - *since >= SILENCE)
     }
 }
@@ -198,10 +198,10 @@ mod tests {
             }]
         };
         let start = Instant::now();
-        let mut sightings = Sightings::default();
-        assert!(!sightings.are_silent(&claim(1), start));
-        assert!(!sightings.are_silent(&claim(2), start + SILENCE));
-        assert!(sightings.are_silent(&claim(2), start + 2 * SILENCE));
-        assert!(sightings.are_silent(&[], start));
+        let mut detector = SilenceDetector::default();
+        assert!(!detector.are_silent(&claim(1), start));
+        assert!(!detector.are_silent(&claim(2), start + SILENCE));
+        assert!(detector.are_silent(&claim(2), start + 2 * SILENCE));
+        assert!(detector.are_silent(&[], start));
     }
 }

@@ -118,7 +118,7 @@ impl Disk for SystemDisk {
         if let Some(open) = self.files.remove(&file)
             && self.removal_worker.is_running()
         {
-            self.removal_worker.take(Job::Close(open));
+            self.removal_worker.submit(Job::Close(open));
         }
     }
 
@@ -178,7 +178,7 @@ impl Disk for SystemDisk {
                     what,
                     len,
                 };
-                self.sync_worker.take(Job::Sync(request));
+                self.sync_worker.submit(Job::Sync(request));
             }
             Err(error) => self.finished_syncs.push(FinishedSync {
                 file,
@@ -197,7 +197,7 @@ impl Disk for SystemDisk {
     }
 
     fn start_job(&mut self, job: DiskJob) {
-        self.job_worker.take(Job::Other(job));
+        self.job_worker.submit(Job::Other(job));
     }
 
     fn finish_jobs(&mut self) {
@@ -237,7 +237,7 @@ impl Disk for SystemDisk {
         {
             let path = path.to_path_buf();
             self.removal_worker
-                .take(Job::Close(Arc::new(OpenFile { fd, path })));
+                .submit(Job::Close(Arc::new(OpenFile { fd, path })));
         }
     }
 

@@ -133,7 +133,7 @@ struct JobQueueState {
 
 impl JobQueueState {
     /// Queues a job. While a file has an fsync queued or running, further ones merge into one that follows it.
-    fn take(&mut self, job: Job) {
+    fn enqueue(&mut self, job: Job) {
         let Job::Sync(request) = job else {
             self.jobs.push_back(job);
             return;
@@ -159,7 +159,7 @@ impl JobQueueState {
             .iter()
             .position(|(syncing, _)| *syncing == file);
         if let Some(again) = index.and_then(|index| self.syncing.swap_remove(index).1) {
-            self.take(Job::Sync(again));
+            self.enqueue(Job::Sync(again));
         }
     }
 }
@@ -198,8 +198,8 @@ impl Worker {
     }
 
     /// Queues a job, or runs it here if no thread can be started.
-    pub(super) fn take(&mut self, job: Job) {
-        lock(&self.queue.state).take(job);
+    pub(super) fn submit(&mut self, job: Job) {
+        lock(&self.queue.state).enqueue(job);
         if self.is_running() || self.start() {
             self.queue.job_added.notify_one();
         } else {

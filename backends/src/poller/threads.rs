@@ -108,7 +108,7 @@ pub struct Threads<P> {
 }
 
 /// The next event for the engine.
-enum Step {
+enum NextEvent {
     Event(Event<'static>),
     /// The connection has input: this many bytes, next in the I/O thread's batch.
     Bytes(ConnId, usize),
@@ -244,18 +244,20 @@ impl<P: SystemPoller> Threads<P> {
     }
 
     /// Takes the next result: first from the I/O threads, and then from the event loop's own poller.
-    fn step(&mut self) -> Step {
+    fn step(&mut self) -> NextEvent {
         while let Some(delivery) = self.pool.next_completion() {
             match delivery {
-                Delivery::Bytes(conn, len) => return Step::Bytes(conn, len),
-                Delivery::Event(event) => return Step::Event(self.own.sockets().deliver(event)),
+                Delivery::Bytes(conn, len) => return NextEvent::Bytes(conn, len),
+                Delivery::Event(event) => {
+                    return NextEvent::Event(self.own.sockets().deliver(event));
+                }
                 Delivery::UnknownEnd(conn) => drop(self.own.sockets().table.remove(conn)),
             }
         }
 
         let Some(event) = self.own.next() else {
             self.give_handshakes_away();
-            return Step::End;
+            return NextEvent::End;
         };
         // The event loop's own sockets are active, so poll them in the next wait too.
         self.own_due = Micros(0);
@@ -266,7 +268,7 @@ impl<P: SystemPoller> Threads<P> {
             Err((conn, bytes)) => {
                 self.received.clear();
                 self.received.extend_from_slice(bytes);
-                return Step::OwnBytes(conn);
+                return NextEvent::OwnBytes(conn);
             }
         };
 
@@ -283,7 +285,7 @@ impl<P: SystemPoller> Threads<P> {
             Event::AcceptFailed { .. } => self.pool.make_room(),
             _ => {}
         }
-        Step::Event(event)
+        NextEvent::Event(event)
     }
 }
 
@@ -408,20 +410,20 @@ impl<P: SystemPoller> Poller for Threads<P> {
         }
 
         match self.step() {
-            Step::Event(event) => Some(event),
-            Step::Bytes(conn, len) => {
+            NextEvent::Event(event) => Some(event),
+            NextEvent::Bytes(conn, len) => {
                 self.past_calls.threaded_events += 1;
                 self.received_bytes += len as u64;
                 let bytes = self.pool.io_threads[self.pool.at].take_bytes(len);
                 Some(Event::Received { conn, bytes })
             }
-            Step::OwnBytes(conn) => {
+            NextEvent::OwnBytes(conn) => {
                 self.own_load.reads += 1;
                 self.received_bytes += self.received.len() as u64;
                 let bytes = &mut self.received;
                 Some(Event::Received { conn, bytes })
             }
-            Step::End => None,
+            NextEvent::End => None,
         }
     }
 

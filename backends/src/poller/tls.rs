@@ -23,7 +23,7 @@ use dovetail_seam::poller::{
 };
 use session::Phase;
 pub use session::Session;
-use state::Step;
+use state::TlsOutput;
 pub use state::TlsState;
 use std::sync::Arc;
 
@@ -116,44 +116,44 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
 
     /// Resumes sending on a connection whose send buffer was full, now that the kernel has taken all encrypted
     /// bytes.
-    fn on_drained(&mut self, conn: ConnId) -> Step {
+    fn on_drained(&mut self, conn: ConnId) -> TlsOutput {
         match self.state.sessions.get(conn) {
-            None => return Step::Event(Event::Drained { conn }),
+            None => return TlsOutput::Event(Event::Drained { conn }),
             Some(session) if session.output.unsent == 0 => return self.finish_output(conn),
             Some(_) => {}
         }
         self.transmit(conn);
         // Check the result after the next wait: some pollers do not try to send before then.
         self.state.transmitted.push(conn);
-        Step::Again
+        TlsOutput::Again
     }
 
     /// Closes the connection or reports `Drained`, as needed, after the kernel has taken all its output.
-    fn finish_output(&mut self, conn: ConnId) -> Step {
+    fn finish_output(&mut self, conn: ConnId) -> TlsOutput {
         let Some(session) = self.state.sessions.get_mut(conn) else {
-            return Step::Again;
+            return TlsOutput::Again;
         };
         if session.phase == Phase::Closing {
             self.state.to_flush.push(conn);
-            return Step::Again;
+            return TlsOutput::Again;
         }
         if std::mem::take(&mut session.is_stalled) {
-            Step::Event(Event::Drained { conn })
+            TlsOutput::Event(Event::Drained { conn })
         } else {
-            Step::Again
+            TlsOutput::Again
         }
     }
 
     /// Handles one pending item, or else one event of the wrapped poller.
-    fn step(&mut self) -> Step {
+    fn step(&mut self) -> TlsOutput {
         match self.state.pending.pop_front() {
-            Some(Pending::Event(event)) => return Step::Event(event),
+            Some(Pending::Event(event)) => return TlsOutput::Event(event),
             Some(Pending::Resume(conn)) => return self.state.resume(conn, &mut self.plain),
             None => {}
         }
 
         let Some(event) = self.below.next() else {
-            return Step::End;
+            return TlsOutput::End;
         };
         match event {
             Event::Received { conn, bytes } => self.state.on_received(conn, bytes, &mut self.plain),
@@ -176,13 +176,13 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
             Event::Stalled { conn, unsent } => self.state.on_stalled(conn, unsent),
             Event::Drained { conn } => self.on_drained(conn),
             Event::Closed { conn, result } => self.state.on_closed(conn, result),
-            Event::Filled { conn, buffer } => Step::Event(Event::Filled { conn, buffer }),
+            Event::Filled { conn, buffer } => TlsOutput::Event(Event::Filled { conn, buffer }),
             Event::AcceptFailed { listener, error } => {
                 // The accept may have failed for lack of descriptors: drop a client that is still in its handshake.
                 self.state.make_room();
-                Step::Event(Event::AcceptFailed { listener, error })
+                TlsOutput::Event(Event::AcceptFailed { listener, error })
             }
-            Event::Woken => Step::Event(Event::Woken),
+            Event::Woken => TlsOutput::Event(Event::Woken),
         }
     }
 }
@@ -251,7 +251,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
         for conn in self.state.take_tried() {
             // If bytes are still unsent, do nothing: the wrapped poller reports `Drained` when they are sent.
             if self.unsent(conn) == 0
-                && let Step::Event(event) = self.finish_output(conn)
+                && let TlsOutput::Event(event) = self.finish_output(conn)
             {
                 self.state.report(event);
             }
@@ -274,10 +274,10 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
     fn next(&mut self) -> Option<Event<'_>> {
         let conn = loop {
             match self.step() {
-                Step::Event(event) => return Some(event),
-                Step::Bytes(conn) => break conn,
-                Step::Again => {}
-                Step::End => return None,
+                TlsOutput::Event(event) => return Some(event),
+                TlsOutput::Bytes(conn) => break conn,
+                TlsOutput::Again => {}
+                TlsOutput::End => return None,
             }
         };
         let bytes = &mut self.plain;

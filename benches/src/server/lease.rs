@@ -25,7 +25,11 @@ pub(super) struct Lease {
 impl Lease {
     /// Empties all nodes, and applies `options`, which are pairs of `--NAME` and a value, by CONFIG SET. Changes nothing
     /// if a node has keys, unless `may_flush`.
-    pub(super) fn take(endpoint: &Endpoint, options: &[String], may_flush: bool) -> Result<Self> {
+    pub(super) fn acquire(
+        endpoint: &Endpoint,
+        options: &[String],
+        may_flush: bool,
+    ) -> Result<Self> {
         let mut settings = Vec::new();
         for pair in options.chunks(2) {
             match (pair[0].strip_prefix("--"), pair.get(1)) {

@@ -40,8 +40,8 @@ pub(crate) fn make_record(state: &NodeState, ownership: &Ownership) -> ClusterRe
         last_vote_epoch: state.last_vote_epoch,
         copied_slots: ownership.slots_with_copies().clone(),
         granted_slots: ownership.granted_slots.clone(),
-        linearizable_shard: ownership.doubts.shard(),
-        doubtful_slots: ownership.doubts.slots().clone(),
+        linearizable_shard: ownership.evidence.shard(),
+        doubtful_slots: ownership.evidence.slots().clone(),
         orphaned_slots: ownership.orphaned.clone(),
         nodes: nodes.collect(),
     }

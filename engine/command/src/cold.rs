@@ -102,7 +102,7 @@ pub fn await_values(
     let mut last = None;
     let mut has_started = false;
     for handle in handles.take(READS_MAX) {
-        if !share.take(&tier, handle) {
+        if !share.try_add(&tier, handle) {
             break;
         }
         has_started |= tier.start_fetch(ctx.db, handle);

@@ -16,7 +16,7 @@
 mod parts;
 mod streamed;
 
-pub use streamed::{ReplyPart, Step, StreamedReply};
+pub use streamed::{ReplyPart, ReplyProgress, StreamedReply};
 
 use crate::cold::{await_read, may_await, unreadable};
 use crate::module::{keep, may_suspend, resume, suspend};

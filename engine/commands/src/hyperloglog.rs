@@ -11,7 +11,7 @@ use dovetail_command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spe
 use dovetail_dataset::keyspace::{Edited, EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::hyperloglog::{
-    Corrupted, EMPTY, Element, Form, HyperLogLog, Union, add_to_dense, self_test,
+    Corrupted, EMPTY, Element, Encoding, HyperLogLog, Union, add_to_dense, self_test,
     set_cached_estimate,
 };
 use dovetail_dataset::value::string::{
@@ -163,7 +163,7 @@ fn pfdebug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut entry = db.edit(&key).ok_or(missing)?;
     let text = text_of(entry.as_ref())?;
     let value = read(text.as_bytes())?;
-    let is_sparse = value.form() == Form::Sparse;
+    let is_sparse = value.encoding() == Encoding::Sparse;
     let subcommand = args.get(1).to_ascii_lowercase();
 
     match subcommand.as_slice() {
@@ -241,7 +241,7 @@ fn add(
 ) -> Result<bool, CmdError> {
     let text = text_of(entry.as_ref())?;
     let old = read(text.as_bytes())?;
-    if old.form() == Form::Dense {
+    if old.encoding() == Encoding::Dense {
         return Ok(edit(entry, 0, |bytes| add_to_dense(bytes, elements)));
     }
     let new = old.add(elements, bytes_max).map_err(corrupted)?;

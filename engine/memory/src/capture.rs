@@ -38,10 +38,10 @@ const HOMES_AHEAD: usize = 3;
 ///     fn is_long(&self, _: EntryRef<'_, ()>) -> bool {
 ///         false
 ///     }
-///     fn take(&self, _: EntryRef<'_, ()>) {
+///     fn receive(&self, _: EntryRef<'_, ()>) {
 ///         self.0.set(self.0.get() + 1);
 ///     }
-///     fn take_part(&self, _: EntryRef<'_, ()>) -> bool {
+///     fn receive_part(&self, _: EntryRef<'_, ()>) -> bool {
 ///         unreachable!("no record is long")
 ///     }
 /// }
@@ -60,14 +60,14 @@ const HOMES_AHEAD: usize = 3;
 /// assert_eq!(count.0.get(), 1);
 /// ```
 pub trait Capture<T> {
-    /// Whether the record is so large that it should be passed in parts, with `take_part`.
+    /// Whether the record is so large that it should be passed in parts, with `receive_part`.
     fn is_long(&self, entry: EntryRef<'_, T>) -> bool;
     /// Receives a record as it was when the capture began. Only its access clock and eviction mark may be newer, and
     /// it may have become cold or got its body back.
-    fn take(&self, entry: EntryRef<'_, T>);
+    fn receive(&self, entry: EntryRef<'_, T>);
     /// Receives the next part of a long record, and returns whether it was the last part. Between two parts, whole
     /// records may arrive, but no part of another long record.
-    fn take_part(&self, entry: EntryRef<'_, T>) -> bool;
+    fn receive_part(&self, entry: EntryRef<'_, T>) -> bool;
 }
 
 /// A function that sees each record before it is changed or removed.
@@ -110,7 +110,7 @@ impl<T> Capturing<T> {
 
     /// Passes the next part of a long record to the receiver.
     fn capture_part(&self, locator: Locator, entry: EntryRef<'_, T>) {
-        let is_complete = self.to.take_part(entry);
+        let is_complete = self.to.receive_part(entry);
         let long = &mut *self.long.borrow_mut();
         long.begun = (!is_complete).then_some(locator);
         if is_complete {
@@ -121,7 +121,7 @@ impl<T> Capturing<T> {
     /// Passes all remaining parts of a long record to the receiver.
     fn capture_rest(&self, locator: Locator, entry: EntryRef<'_, T>) {
         if self.long.borrow().begun != Some(locator) {
-            self.to.take(entry);
+            self.to.receive(entry);
             self.long.borrow_mut().waiting.remove(&locator);
         }
         while self.is_waiting(locator) {
@@ -145,7 +145,7 @@ impl<T> Capturing<T> {
             if may_wait && is_only_one(segment, home, locator) {
                 self.long.borrow_mut().waiting.insert(locator);
             } else {
-                self.to.take(entry);
+                self.to.receive(entry);
             }
         });
 

@@ -104,7 +104,7 @@ impl CellPool {
     }
 
     /// Allocates a cell: `cell_bytes` bytes with undefined content.
-    pub(crate) fn take(&mut self) -> NonNull<u8> {
+    pub(crate) fn allocate(&mut self) -> NonNull<u8> {
         // `open` has the chunks with a free cell, the oldest first.
         let (age, address) = match self.open.first() {
             Some(&open) => open,
@@ -179,7 +179,7 @@ impl CellPool {
     ///
     /// # Safety
     ///
-    /// `cell` came from `take` of this pool, was not freed since, and is no longer used.
+    /// `cell` came from `allocate` of this pool, was not freed since, and is no longer used.
     pub(crate) unsafe fn give(&mut self, cell: NonNull<u8>) {
         let at = cell.addr().get();
         let found = self.chunks.range_mut(..=at).next_back();

@@ -52,7 +52,12 @@ impl ColdValues {
     }
 
     /// Counts a field of the checkpoint. `None` if it cannot be parsed.
-    fn take(&mut self, field: CheckpointField, value: &[u8], store: &Inspection) -> Option<()> {
+    fn count_field(
+        &mut self,
+        field: CheckpointField,
+        value: &[u8],
+        store: &Inspection,
+    ) -> Option<()> {
         let in_database = value.split_first_chunk();
         let in_database = in_database.map(|(db, packed)| (u32::from_le_bytes(*db), packed));
 
@@ -159,7 +164,7 @@ pub(crate) fn verify(path: &Path, given: Option<&Path>) -> Result<ColdValues, Un
     loop {
         match reader.next().map_err(unreadable)? {
             Event::Aux { name, value } if let Some(field) = CheckpointField::of(name) => {
-                values.take(field, value, &store).ok_or(BAD_FIELD)?;
+                values.count_field(field, value, &store).ok_or(BAD_FIELD)?;
             }
             Event::End(_) => break,
             _ => {}

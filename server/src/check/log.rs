@@ -99,7 +99,7 @@ pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::R
         // The length to which the file could be truncated before the next item.
         let cut = reader.cut_at();
         match reader.next_item() {
-            Ok(Some(item)) => counter.take(item, cut),
+            Ok(Some(item)) => counter.count_item(item, cut),
             Ok(None) => {
                 let got = source.fill(reader.room())?;
                 if got == 0 {
@@ -137,7 +137,7 @@ struct Counter {
 impl Counter {
     /// Counts an item. `cut` is the length of the AOF without this item and everything after it.
     #[inline]
-    fn take(&mut self, item: AofItem<'_>, cut: u64) {
+    fn count_item(&mut self, item: AofItem<'_>, cut: u64) {
         match item {
             AofItem::Command { args, start, end } => self.command(args, start, end - start),
             AofItem::Timestamp(time) => self.time(time, cut),

@@ -179,11 +179,11 @@ pub(crate) fn read(
             Ok(event) => {
                 let refusal = &mut counter.snapshot.refusal;
                 if refusal.is_none()
-                    && let Err(why) = check.take(&event)
+                    && let Err(why) = check.check_event(&event)
                 {
                     *refusal = Some(format!("at byte {at}: {why}"));
                 }
-                if counter.take(event) {
+                if counter.count_event(event) {
                     break Ok(());
                 }
                 counter.record_large_key(reader.offset());
@@ -236,7 +236,7 @@ impl Counter {
     }
 
     /// Counts one event of the RDB reader. Returns whether the snapshot has ended.
-    fn take(&mut self, event: Event<'_>) -> bool {
+    fn count_event(&mut self, event: Event<'_>) -> bool {
         match event {
             Event::Keys(batch) => self.keys(batch),
             Event::Aux { name, value } => {

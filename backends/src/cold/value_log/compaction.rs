@@ -10,7 +10,7 @@ use super::device::Device;
 use super::files::{DataFile, FILES_MAX, Files};
 use super::io::{BLOCK_BYTES, FileId};
 use super::reads::Contents;
-use super::walk::{Step, Walk};
+use super::walk::{Walk, WalkEvent};
 use dovetail_base::Micros;
 
 /// A file is not compacted if more than this share of it is live, in percent.
@@ -159,7 +159,7 @@ impl Compaction {
                 break;
             }
             match walk.step(contents, device) {
-                Step::Live(record, old) => {
+                WalkEvent::Live(record, old) => {
                     let from = contents.files[id].identity;
                     let copy = |buffer: &mut Buffer, to| record.copy(from, to, buffer);
                     let appender = &mut contents.appender;
@@ -169,9 +169,9 @@ impl Compaction {
                     contents.files.remove_record(old);
                     self.copied_bytes += record.size() as u64;
                 }
-                Step::Skipped => {}
-                Step::FileEnd(..) | Step::End => is_over = true,
-                Step::Waiting => break,
+                WalkEvent::Skipped => {}
+                WalkEvent::FileEnd(..) | WalkEvent::End => is_over = true,
+                WalkEvent::Waiting => break,
             }
             has_moved = true;
         }

@@ -206,7 +206,7 @@ impl Reads {
     }
 
     /// Calls `visit` for the oldest reads that have ended.
-    pub(super) fn take(&mut self, visit: &mut ReadVisitor<'_>, device: &mut Device) {
+    pub(super) fn visit_finished(&mut self, visit: &mut ReadVisitor<'_>, device: &mut Device) {
         let count = self.ended.len().min(READS_PER_ITERATION);
         for (handle, window) in self.ended.drain(..count) {
             match window {

@@ -3,7 +3,7 @@
 use super::device::Device;
 use super::io::{BlockIo, Operation};
 use super::reads::{Contents, EndedRead};
-use super::walk::{Step, Walk};
+use super::walk::{Walk, WalkEvent};
 use dovetail_seam::cold::{ColdError, ColdResult, Handle, Scanned};
 use std::collections::VecDeque;
 
@@ -79,9 +79,9 @@ impl Scan {
         let end = self.walk.walked() + STEP_BYTES;
         while self.walk.walked() < end {
             match self.walk.step(contents, device) {
-                Step::Live(record, _) => visit(record.handle, record.value()),
-                Step::Skipped => {}
-                Step::FileEnd(file, found) => {
+                WalkEvent::Live(record, _) => visit(record.handle, record.value()),
+                WalkEvent::Skipped => {}
+                WalkEvent::FileEnd(file, found) => {
                     // Values that were removed since the scan began do not count as missing.
                     let expected = self.expected.pop_front().unwrap_or(0);
                     let expected = expected.min(contents.files[file].values);
@@ -91,8 +91,8 @@ impl Scan {
                     // The scan goes on after damage, and reports the first failure at its end.
                     self.failure = self.failure.take().or(checked.err());
                 }
-                Step::Waiting => break,
-                Step::End => return self.failure.take().map_or(Ok(Scanned::End), Err),
+                WalkEvent::Waiting => break,
+                WalkEvent::End => return self.failure.take().map_or(Ok(Scanned::End), Err),
             }
         }
         Ok(Scanned::More)

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// The result of one step of a walk.
 #[derive(Debug)]
-pub(super) enum Step<'b> {
+pub(super) enum WalkEvent<'b> {
     /// A live and intact record, with its location.
     Live(Record<'b>, Place),
     /// Bytes that belong to no live and intact record.
@@ -54,7 +54,7 @@ pub(super) struct Walk {
     ahead_bytes: usize,
     cursor: Cursor,
     /// The last failed read or damaged live record in the current file.
-    trouble: Option<Trouble>,
+    failure: Option<ReadFailure>,
 }
 
 #[derive(Debug, Default)]
@@ -70,7 +70,7 @@ struct Cursor {
 }
 
 #[derive(Debug)]
-enum Trouble {
+enum ReadFailure {
     Unreadable(ColdError),
     DamagedAt(usize),
 }
@@ -88,7 +88,7 @@ impl Walk {
             chunks: VecDeque::new(),
             ahead_bytes,
             cursor: Cursor::default(),
-            trouble: None,
+            failure: None,
         }
     }
 
@@ -176,7 +176,7 @@ impl Walk {
         }
     }
 
-    /// Whether the next step would be [`Step::Waiting`] although all possible reads were started.
+    /// Whether the next step would be [`WalkEvent::Waiting`] although all possible reads were started.
     pub(super) fn is_waiting(&self) -> bool {
         self.chunks
             .front()
@@ -184,16 +184,16 @@ impl Walk {
     }
 
     /// Passes one record, or a few bytes that are not a record.
-    pub(super) fn step(&mut self, contents: &Contents, device: &mut Device) -> Step<'_> {
+    pub(super) fn step(&mut self, contents: &Contents, device: &mut Device) -> WalkEvent<'_> {
         let Some(chunk) = self.chunks.front() else {
             return if self.unread.is_empty() {
-                Step::End
+                WalkEvent::End
             } else {
-                Step::Waiting
+                WalkEvent::Waiting
             };
         };
         match &chunk.bytes {
-            None => Step::Waiting,
+            None => WalkEvent::Waiting,
             Some(Ok(bytes)) if self.cursor.at < bytes.len() => self.step_in_chunk(contents),
             Some(_) => self.leave_chunk(device),
         }
@@ -203,11 +203,11 @@ impl Walk {
     ///
     /// A record is live if the table of places points to it. If there is no intact record, the walk
     /// searches for the next live one, in steps of [`ALIGNMENT`].
-    fn step_in_chunk(&mut self, contents: &Contents) -> Step<'_> {
+    fn step_in_chunk(&mut self, contents: &Contents) -> WalkEvent<'_> {
         let chunk = &self.chunks[0];
         let cursor = &mut self.cursor;
         let Some(Ok(bytes)) = &chunk.bytes else {
-            return Step::Waiting;
+            return WalkEvent::Waiting;
         };
 
         let offset = chunk.range.start + cursor.at;
@@ -220,49 +220,49 @@ impl Walk {
             if (is_live || !cursor.is_searching) && record.is_intact(identity) {
                 cursor.pass_record(record.size());
                 let Some(place) = place else {
-                    return Step::Skipped;
+                    return WalkEvent::Skipped;
                 };
                 cursor.found += 1;
-                return Step::Live(record, place);
+                return WalkEvent::Live(record, place);
             }
             if is_live {
-                self.trouble = Some(Trouble::DamagedAt(offset));
+                self.failure = Some(ReadFailure::DamagedAt(offset));
             }
         }
 
         cursor.search_on();
-        Step::Skipped
+        WalkEvent::Skipped
     }
 
-    fn leave_chunk(&mut self, device: &mut Device) -> Step<'static> {
+    fn leave_chunk(&mut self, device: &mut Device) -> WalkEvent<'static> {
         let Some(chunk) = self.chunks.pop_front() else {
-            return Step::Waiting;
+            return WalkEvent::Waiting;
         };
         match chunk.bytes {
             Some(Ok(bytes)) => device.pool.recycle_shared(bytes),
-            Some(Err(error)) => self.trouble = Some(Trouble::Unreadable(error)),
+            Some(Err(error)) => self.failure = Some(ReadFailure::Unreadable(error)),
             None => {}
         }
         self.cursor.at = 0;
         self.cursor.is_searching = false;
         if chunk.is_last_of_file {
-            Step::FileEnd(chunk.file, std::mem::take(&mut self.cursor.found))
+            WalkEvent::FileEnd(chunk.file, std::mem::take(&mut self.cursor.found))
         } else {
-            Step::Skipped
+            WalkEvent::Skipped
         }
     }
 
-    /// Call this after [`Step::FileEnd`]. If records are `missing` from `file`, returns an error that says why.
+    /// Call this after [`WalkEvent::FileEnd`]. If records are `missing` from `file`, returns an error that says why.
     pub(super) fn check_file(
         &mut self,
         file: FileId,
         missing: u32,
         device: &Device,
     ) -> ColdResult<()> {
-        match self.trouble.take() {
+        match self.failure.take() {
             _ if missing == 0 => Ok(()),
-            Some(Trouble::Unreadable(error)) => Err(error),
-            Some(Trouble::DamagedAt(offset)) => Err(device.damage(file, offset)),
+            Some(ReadFailure::Unreadable(error)) => Err(error),
+            Some(ReadFailure::DamagedAt(offset)) => Err(device.damage(file, offset)),
             None => Err(ColdError::damaged(format!(
                 "{}: the headers of {missing} records are damaged",
                 device.io.name(file)

@@ -25,7 +25,7 @@ pub(super) struct Mailbox<B> {
     batch: Mutex<B>,
     /// Set while the mailbox has content, so that the receiver usually need not lock an empty one.
     has_some: AtomicBool,
-    /// Set each time the receiver empties the mailbox. [`Self::is_left`] clears it, to detect a hung receiver.
+    /// Set each time the receiver empties the mailbox. [`Self::is_receiver_stalled`] clears it, to detect a hung receiver.
     was_seen: AtomicBool,
 }
 
@@ -76,7 +76,7 @@ impl<B: Batch> Mailbox<B> {
     }
 
     /// Detects a hung receiver: returns true if a batch waits, and the mailbox was not emptied since the last call.
-    pub(super) fn is_left(&self) -> bool {
+    pub(super) fn is_receiver_stalled(&self) -> bool {
         !self.was_seen.swap(false, Ordering::Relaxed) && self.has_some.load(Ordering::Relaxed)
     }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// A thread counts as hung if it has not taken its requests for this many windows of the load measurement. That is at
 /// least a minute, and more if the whole process was stopped meanwhile.
-const LEFT_MAX: u32 = 3000;
+const STALLED_CHECKS_MAX: u32 = 3000;
 
 /// A large value is received directly into its buffer if at least this many bytes are missing. For fewer, copying
 /// costs less than sending the buffer to the thread and back.
@@ -58,7 +58,7 @@ pub(super) struct IoThread {
     pub(super) writes: u64,
     meter: Meter,
     /// How many checks in a row have found that the thread did not take its requests. Detects a hung thread.
-    left: u32,
+    stalled_checks: u32,
 }
 
 /// The event loop's record of a connection that an I/O thread may serve.
@@ -96,7 +96,7 @@ impl IoThread {
             reads: 0,
             writes: 0,
             meter: Meter::default(),
-            left: 0,
+            stalled_checks: 0,
         }
     }
 
@@ -119,15 +119,15 @@ impl IoThread {
         }
     }
 
-    /// Checks whether the thread hangs: it has not taken its requests during the last [`LEFT_MAX`] calls. The event
+    /// Checks whether the thread hangs: it has not taken its requests during the last [`STALLED_CHECKS_MAX`] calls. The event
     /// loop must not wait for such a thread to end.
     pub(super) fn hangs(&mut self) -> bool {
-        self.left = if self.queues.requests.is_left() {
-            self.left + 1
+        self.stalled_checks = if self.queues.requests.is_receiver_stalled() {
+            self.stalled_checks + 1
         } else {
             0
         };
-        if self.left > LEFT_MAX {
+        if self.stalled_checks > STALLED_CHECKS_MAX {
             self.thread = None;
         }
         self.thread.is_none()
@@ -359,14 +359,14 @@ mod tests {
         let (mut io_thread, take_requests) = thread_on_call();
         let looks = |io_thread: &mut IoThread, count| (0..count).any(|_| io_thread.hangs());
         // It has nothing to do.
-        assert!(!looks(&mut io_thread, 2 * LEFT_MAX));
+        assert!(!looks(&mut io_thread, 2 * STALLED_CHECKS_MAX));
         io_thread.requests.list.push(IoRequest::MakeRoom);
         io_thread.hand_over();
-        assert!(!looks(&mut io_thread, LEFT_MAX));
+        assert!(!looks(&mut io_thread, STALLED_CHECKS_MAX));
         take_requests();
         io_thread.requests.list.push(IoRequest::MakeRoom);
         io_thread.hand_over();
-        assert!(!looks(&mut io_thread, LEFT_MAX));
+        assert!(!looks(&mut io_thread, STALLED_CHECKS_MAX));
         assert!(looks(&mut io_thread, 2), "it has left its requests");
         assert!(
             io_thread.thread.is_none(),

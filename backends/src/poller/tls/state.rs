@@ -49,7 +49,7 @@ fn takes_input_at_once(session: &Session) -> bool {
 }
 
 /// The result of handling one event of the wrapped poller: an event or input for the engine, or nothing.
-pub(super) enum Step {
+pub(super) enum TlsOutput {
     /// Deliver this event to the engine.
     Event(Event<'static>),
     /// The connection has received the bytes in the buffer `plain`.
@@ -190,9 +190,9 @@ impl TlsState {
         conn: ConnId,
         listener: ListenerId,
         socket_info: Box<SocketInfo>,
-    ) -> Step {
+    ) -> TlsOutput {
         if !listener.purpose.uses_tls() {
-            return Step::Event(Event::Accepted {
+            return TlsOutput::Event(Event::Accepted {
                 conn,
                 listener,
                 socket_info,
@@ -206,7 +206,7 @@ impl TlsState {
         let Some(codec) = codec else {
             // This server cannot encrypt the connection: it is closed before the next wait.
             self.refused.push(conn);
-            return Step::Again;
+            return TlsOutput::Again;
         };
 
         let peer = Peer::Client(socket_info.peer.clone());
@@ -219,7 +219,7 @@ impl TlsState {
         } else {
             self.expect_handshake(conn);
         }
-        Step::Again
+        TlsOutput::Again
     }
 
     /// Handles the success or failure of an outgoing connection of the wrapped poller.
@@ -228,13 +228,13 @@ impl TlsState {
         conn: ConnId,
         result: Result<(), SystemError>,
         plain: &mut Vec<u8>,
-    ) -> Step {
+    ) -> TlsOutput {
         if result.is_err() {
             self.sessions.remove(conn);
-            return Step::Event(Event::Connected { conn, result });
+            return TlsOutput::Event(Event::Connected { conn, result });
         }
         let Some(session) = self.sessions.get_mut(conn) else {
-            return Step::Event(Event::Connected { conn, result });
+            return TlsOutput::Event(Event::Connected { conn, result });
         };
         session.phase = Phase::Handshake;
         self.expect_handshake(conn);
@@ -242,31 +242,31 @@ impl TlsState {
         self.decrypt(conn, &mut [], plain)
     }
 
-    /// Handles bytes that the wrapped poller has received. With `Step::Bytes`, the input for the
-    /// engine is in `plain`; `Step::Again` means that there is nothing to deliver now.
+    /// Handles bytes that the wrapped poller has received. With `TlsOutput::Bytes`, the input for the
+    /// engine is in `plain`; `TlsOutput::Again` means that there is nothing to deliver now.
     pub(super) fn on_received(
         &mut self,
         conn: ConnId,
         bytes: &mut [u8],
         plain: &mut Vec<u8>,
-    ) -> Step {
+    ) -> TlsOutput {
         let Some(session) = self.sessions.get_mut(conn) else {
             plain.clear();
             plain.extend_from_slice(bytes);
-            return Step::Bytes(conn);
+            return TlsOutput::Bytes(conn);
         };
 
         match &mut session.phase {
             Phase::New if bytes.first() != Some(&HANDSHAKE_RECORD) => {
                 session.codec.outgoing = NOT_TLS_REPLY.to_vec();
                 self.fail(conn, NOT_TLS);
-                return Step::Again;
+                return TlsOutput::Again;
             }
             // Handshakes cost much CPU time, so only a few begin in each iteration.
             Phase::New if self.begun_in_iteration >= self.handshakes_per_iteration => {
                 session.phase = Phase::Waiting(bytes.to_vec());
                 self.waiting.push_back(conn);
-                return Step::Again;
+                return TlsOutput::Again;
             }
             Phase::New => {
                 session.phase = Phase::Handshake;
@@ -274,23 +274,23 @@ impl TlsState {
             }
             Phase::Waiting(first) if first.len() + bytes.len() <= WAITING_BYTES_MAX => {
                 first.extend_from_slice(bytes);
-                return Step::Again;
+                return TlsOutput::Again;
             }
             Phase::Waiting(_) => {
                 self.fail(conn, NOT_TLS);
-                return Step::Again;
+                return TlsOutput::Again;
             }
             Phase::Handshake | Phase::Open => {}
-            Phase::Closing | Phase::Ended => return Step::Again,
+            Phase::Closing | Phase::Ended => return TlsOutput::Again,
         }
         self.decrypt(conn, bytes, plain)
     }
 
     /// Decrypts received bytes into `plain`, and reports a handshake that they complete. The plain text
     /// is delivered at once if nothing precedes it, and is buffered otherwise.
-    fn decrypt(&mut self, conn: ConnId, bytes: &mut [u8], plain: &mut Vec<u8>) -> Step {
+    fn decrypt(&mut self, conn: ConnId, bytes: &mut [u8], plain: &mut Vec<u8>) -> TlsOutput {
         let Some(session) = self.sessions.get_mut(conn) else {
-            return Step::Again;
+            return TlsOutput::Again;
         };
 
         plain.clear();
@@ -298,7 +298,7 @@ impl TlsState {
             Ok(progress) => progress,
             Err(error) => {
                 self.fail(conn, reason(&error));
-                return Step::Again;
+                return TlsOutput::Again;
             }
         };
 
@@ -309,7 +309,7 @@ impl TlsState {
             if progress.is_at_end {
                 self.fail(conn, GONE);
             }
-            return Step::Again;
+            return TlsOutput::Again;
         }
 
         session.is_at_end |= progress.is_at_end;
@@ -322,7 +322,7 @@ impl TlsState {
             if session.is_at_end {
                 self.pending.push_back(Pending::Resume(conn));
             }
-            return Step::Bytes(conn);
+            return TlsOutput::Bytes(conn);
         }
 
         // Buffer the plain text. `resume` delivers it after the events before it. The engine's buffer
@@ -334,16 +334,16 @@ impl TlsState {
         }
         session.undelivered.append(plain);
         self.pending.push_back(Pending::Resume(conn));
-        Step::Again
+        TlsOutput::Again
     }
 
     /// Delivers the next buffered input of a connection, or the end of that input.
-    pub(super) fn resume(&mut self, conn: ConnId, plain: &mut Vec<u8>) -> Step {
+    pub(super) fn resume(&mut self, conn: ConnId, plain: &mut Vec<u8>) -> TlsOutput {
         let Some(session) = self.sessions.get_mut(conn) else {
-            return Step::Again;
+            return TlsOutput::Again;
         };
         if session.phase != Phase::Open || session.reading == Reading::Off {
-            return Step::Again;
+            return TlsOutput::Again;
         }
 
         let again = Pending::Resume(conn);
@@ -354,26 +354,26 @@ impl TlsState {
         if let Some(fill) = session.fill.take_if(|fill| fill.missing() == 0) {
             self.pending.push_back(again);
             let buffer = fill.buffer;
-            return Step::Event(Event::Filled { conn, buffer });
+            return TlsOutput::Event(Event::Filled { conn, buffer });
         }
 
         if !session.undelivered.is_empty() {
             *plain = std::mem::take(&mut session.undelivered);
             self.pending.push_back(again);
-            return Step::Bytes(conn);
+            return TlsOutput::Bytes(conn);
         }
         if session.is_at_end && !session.is_end_reported {
             session.is_end_reported = true;
             session.fill = None;
-            return Step::Event(Event::EndOfInput { conn });
+            return TlsOutput::Event(Event::EndOfInput { conn });
         }
-        Step::Again
+        TlsOutput::Again
     }
 
     /// Handles a peer that has closed its direction of the TCP connection.
-    pub(super) fn on_end_of_input(&mut self, conn: ConnId) -> Step {
+    pub(super) fn on_end_of_input(&mut self, conn: ConnId) -> TlsOutput {
         let Some(session) = self.sessions.get_mut(conn) else {
-            return Step::Event(Event::EndOfInput { conn });
+            return TlsOutput::Event(Event::EndOfInput { conn });
         };
         match session.phase {
             // Monitoring programs connect and close at once, to check whether the port is open.
@@ -389,32 +389,32 @@ impl TlsState {
             }
             Phase::Closing | Phase::Ended => {}
         }
-        Step::Again
+        TlsOutput::Again
     }
 
     /// Handles the event that the kernel has taken only a part of the encrypted output.
-    pub(super) fn on_stalled(&mut self, conn: ConnId, unsent: usize) -> Step {
+    pub(super) fn on_stalled(&mut self, conn: ConnId, unsent: usize) -> TlsOutput {
         let Some(session) = self.sessions.get_mut(conn) else {
-            return Step::Event(Event::Stalled { conn, unsent });
+            return TlsOutput::Event(Event::Stalled { conn, unsent });
         };
         if !matches!(session.phase, Phase::Open | Phase::Closing) {
-            return Step::Again;
+            return TlsOutput::Again;
         }
         session.is_stalled = true;
         let unsent = unsent + session.output.unsent;
-        Step::Event(Event::Stalled { conn, unsent })
+        TlsOutput::Event(Event::Stalled { conn, unsent })
     }
 
     /// Handles a connection that the wrapped poller has closed.
-    pub(super) fn on_closed(&mut self, conn: ConnId, result: Result<(), SystemError>) -> Step {
+    pub(super) fn on_closed(&mut self, conn: ConnId, result: Result<(), SystemError>) -> TlsOutput {
         let Some(session) = self.sessions.remove(conn) else {
             let refused = self.refused.iter().position(|refused| *refused == conn);
             return match refused {
                 Some(at) => {
                     self.refused.swap_remove(at);
-                    Step::Again
+                    TlsOutput::Again
                 }
-                None => Step::Event(Event::Closed { conn, result }),
+                None => TlsOutput::Event(Event::Closed { conn, result }),
             };
         };
 
@@ -423,12 +423,12 @@ impl TlsState {
         match session.origin {
             // An I/O thread reports each closed connection to the event loop.
             Some(Origin::Accepted(..)) if self.tells_all_ends => {
-                Step::Event(Event::Closed { conn, result })
+                TlsOutput::Event(Event::Closed { conn, result })
             }
-            Some(Origin::Accepted(..)) => Step::Again,
+            Some(Origin::Accepted(..)) => TlsOutput::Again,
             Some(Origin::Requested) => {
                 let error = session.error.or(result.err()).unwrap_or(CANCELLED);
-                Step::Event(Event::Connected {
+                TlsOutput::Event(Event::Connected {
                     conn,
                     result: Err(error),
                 })
@@ -437,7 +437,7 @@ impl TlsState {
                 // Ignore socket errors if either side has ended the connection already: they are normal then.
                 let is_over = session.is_at_end || session.phase != Phase::Open;
                 let result = if is_over { Ok(()) } else { result };
-                Step::Event(Event::Closed {
+                TlsOutput::Event(Event::Closed {
                     conn,
                     result: session.error.map_or(result, Err),
                 })

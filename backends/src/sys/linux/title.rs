@@ -1,7 +1,7 @@
 //! The process title, which programs such as `ps` show. It overwrites the memory in which the kernel has put
 //! the command line.
 //!
-//! Shape: the environment follows the command line there. [`ProcessTitle::take`] copies the environment elsewhere,
+//! Shape: the environment follows the command line there. [`ProcessTitle::take_over`] copies the environment elsewhere,
 //! so that both areas are free for the title.
 
 use std::ffi::OsString;
@@ -30,7 +30,7 @@ impl ProcessTitle {
     /// the title. `None` if this process has other threads already, if the name of an environment variable cannot be
     /// copied, or if `/proc` does not say where that memory is.
     #[must_use]
-    pub fn take() -> Option<Self> {
+    pub fn take_over() -> Option<Self> {
         let (at, len) = place()?;
         let is_odd = |(name, _): (OsString, OsString)| name.as_bytes().contains(&b'=');
         if !is_alone()? || std::env::vars_os().any(is_odd) {

@@ -7,7 +7,7 @@ pub enum ProcessTitle {}
 impl ProcessTitle {
     /// `None`: programs such as `ps` keep showing the command line.
     #[must_use]
-    pub fn take() -> Option<Self> {
+    pub fn take_over() -> Option<Self> {
         None
     }
 

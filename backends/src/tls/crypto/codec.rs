@@ -59,7 +59,7 @@ enum Task<'a> {
 }
 
 /// The result of one step of rustls.
-enum Step {
+enum RustlsOutcome {
     /// There is more to do.
     Again,
     PeerFinished,
@@ -201,9 +201,9 @@ impl Codec {
             used += discarded;
 
             match done {
-                Ok(Step::Again) => {}
-                Ok(Step::PeerFinished) => self.is_at_end = true,
-                Ok(Step::Blocked { is_open }) => {
+                Ok(RustlsOutcome::Again) => {}
+                Ok(RustlsOutcome::PeerFinished) => self.is_at_end = true,
+                Ok(RustlsOutcome::Blocked { is_open }) => {
                     let is_at_end = self.is_at_end;
                     return (used, Ok(Progress { is_open, is_at_end }));
                 }
@@ -271,7 +271,7 @@ fn step<Data>(
     plain: &mut Vec<u8>,
     outgoing: &mut Vec<u8>,
     task: &mut Task<'_>,
-) -> (usize, Result<Step, Error>) {
+) -> (usize, Result<RustlsOutcome, Error>) {
     let mut discarded = status.discard;
     let done = status.state.and_then(|state| match state {
         ConnectionState::ReadTraffic(mut traffic) => {
@@ -280,17 +280,17 @@ fn step<Data>(
                 discarded += record.discard;
                 plain.extend_from_slice(record.payload);
             }
-            Ok(Step::Again)
+            Ok(RustlsOutcome::Again)
         }
         ConnectionState::EncodeTlsData(data) => {
             encode(data, outgoing);
-            Ok(Step::Again)
+            Ok(RustlsOutcome::Again)
         }
         ConnectionState::TransmitTlsData(transmit) => {
             transmit.done();
-            Ok(Step::Again)
+            Ok(RustlsOutcome::Again)
         }
-        ConnectionState::PeerClosed => Ok(Step::PeerFinished),
+        ConnectionState::PeerClosed => Ok(RustlsOutcome::PeerFinished),
         ConnectionState::WriteTraffic(mut traffic) => {
             match std::mem::replace(task, Task::Nothing) {
                 Task::Nothing => {}
@@ -304,11 +304,11 @@ fn step<Data>(
                     let _ignored = append_records(outgoing, 2 * RECORD_OVERHEAD, close_notify);
                 }
             }
-            Ok(Step::Blocked { is_open: true })
+            Ok(RustlsOutcome::Blocked { is_open: true })
         }
-        ConnectionState::Closed => Ok(Step::Blocked { is_open: true }),
+        ConnectionState::Closed => Ok(RustlsOutcome::Blocked { is_open: true }),
         // The other states, such as early data (0-RTT), do not occur: the server accepts no early data.
-        _ => Ok(Step::Blocked { is_open: false }),
+        _ => Ok(RustlsOutcome::Blocked { is_open: false }),
     });
     (discarded, done)
 }

@@ -326,7 +326,7 @@ impl ClusterBus {
     /// Begins, continues or ends an attempt to replace the primary.
     fn maintain_failover(&mut self) {
         failover::advance_manual(&mut self.state);
-        self.ownership.doubts.note_shard(&mut self.state);
+        self.ownership.evidence.note_shard(&mut self.state);
         self.ownership.follow_chain(&mut self.state);
         self.ownership.follow_newest(&mut self.state);
         self.ownership.drop_disowned_of_mates(&mut self.state);

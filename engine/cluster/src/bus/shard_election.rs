@@ -64,7 +64,7 @@ impl ClusterBus {
         let describe = |node: &Node| {
             let port = crate::describe::view_of(&self.state, node).port(uses_tls);
             let has_our_slots =
-                node.has_slots() && self.ownership.doubts.belongs(&self.state, node);
+                node.has_slots() && self.ownership.evidence.belongs(&self.state, node);
             Some(ShardMate {
                 id: node.id,
                 address: SocketAddr::new(node.address.ip?, port),
@@ -78,7 +78,7 @@ impl ClusterBus {
 
     /// Notes which of the [`Self::shard_mates`] are members. A shard ID alone does not make a node's slots this shard's.
     pub fn set_checked_mates(&mut self, mates: CheckedMates) {
-        self.ownership.doubts.set_mates(mates);
+        self.ownership.evidence.set_mates(mates);
     }
 
     /// The subset of `slots` that this primary can claim without taking them from a node that serves them.

@@ -222,7 +222,7 @@ pub enum Action {
     Complete,
 }
 
-type Step = Result<Option<Action>, Failure>;
+type Transition = Result<Option<Action>, Failure>;
 
 /// The source of one slot migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -329,13 +329,13 @@ impl ExportMachine {
     }
 
     /// Enters `phase`, and asks the server for `action`.
-    const fn enter(&mut self, phase: Phase, action: Action) -> Step {
+    const fn enter(&mut self, phase: Phase, action: Action) -> Transition {
         self.phase = phase;
         Ok(Some(action))
     }
 
     /// Enters `phase`, which needs no action.
-    const fn wait_in(&mut self, phase: Phase) -> Step {
+    const fn wait_in(&mut self, phase: Phase) -> Transition {
         self.phase = phase;
         Ok(None)
     }
@@ -344,7 +344,7 @@ impl ExportMachine {
     ///
     /// The grant is the permission for the target to take the slots; a linearizable shard first
     /// records it as an offer. `Rule::holds` is always true, except in tests that leave a rule out.
-    fn step_before_grant(&mut self, event: Event, now: Micros) -> Step {
+    fn step_before_grant(&mut self, event: Event, now: Micros) -> Transition {
         let is_paused = self.stage() == Some(Stage::Paused);
         match (self.phase, event) {
             (Phase::Connecting, Event::Accepted { has_lease }) => {
@@ -419,7 +419,7 @@ impl ExportMachine {
     }
 
     /// Ends the snapshot once the target has processed the keys, or has had time for that.
-    fn finish_copy(&mut self, now: Micros) -> Step {
+    fn finish_copy(&mut self, now: Micros) -> Transition {
         match self.phase {
             // Redis needs no such question: it asks for the pause only when it has caught up.
             Phase::Copying if self.dialect == Dialect::Valkey => {
@@ -436,7 +436,7 @@ impl ExportMachine {
 
     /// Pauses writes if the target has asked for that, and the backlog is short or has had time to
     /// shrink.
-    fn pause_if_caught_up(&mut self, is_backlog_short: bool, now: Micros) -> Step {
+    fn pause_if_caught_up(&mut self, is_backlog_short: bool, now: Micros) -> Transition {
         let Phase::Following {
             pause_requested_at: Some(requested_at),
         } = self.phase
@@ -465,7 +465,7 @@ impl ExportMachine {
     /// `grant` says how long the target can use its permission to take the slots. A target with a
     /// lease has promised a time limit. `Rule::holds` is always true, except in tests that leave a
     /// rule out.
-    fn step_with_grant(&mut self, grant: Grant, event: Event, now: Micros) -> Step {
+    fn step_with_grant(&mut self, grant: Grant, event: Event, now: Micros) -> Transition {
         match (self.phase, event) {
             (_, Event::SlotsMoved(loss)) => self.on_slots_moved(loss),
             (_, Event::Bus(bus)) => self.check_grant(grant, bus, now),
@@ -491,7 +491,7 @@ impl ExportMachine {
     }
 
     /// Ends the export if this node has lost all slots after the grant.
-    fn on_slots_moved(&mut self, loss: SlotLoss) -> Step {
+    fn on_slots_moved(&mut self, loss: SlotLoss) -> Transition {
         match loss {
             // The target can still take the remaining slots.
             SlotLoss::Partial if Rule::GrantOutlivesPartialLoss.holds() => Ok(None),
@@ -511,7 +511,7 @@ impl ExportMachine {
         now > deadline
     }
 
-    const fn replace_grant(&mut self, new: Grant) -> Step {
+    const fn replace_grant(&mut self, new: Grant) -> Transition {
         if let Phase::Granted { grant, .. } | Phase::Undecided(grant) = &mut self.phase {
             *grant = new;
         }
@@ -523,7 +523,7 @@ impl ExportMachine {
     ///
     /// The grant is the permission for the target to take the slots. `Rule::holds` is always true,
     /// except in tests that leave a rule out.
-    fn check_grant(&self, grant: Grant, bus: BusFacts, now: Micros) -> Step {
+    fn check_grant(&self, grant: Grant, bus: BusFacts, now: Micros) -> Transition {
         let expires_at = match grant {
             Grant::Unlimited => Micros::NEVER,
             Grant::Until(expires_at) => expires_at,
@@ -565,7 +565,7 @@ impl ExportMachine {
     ///
     /// The offer is this linearizable shard's replicated note that the target may take the slots.
     /// The permission itself (the grant) is sent only after the offer is confirmed.
-    fn step_with_offer(&mut self, event: Event, now: Micros) -> Step {
+    fn step_with_offer(&mut self, event: Event, now: Micros) -> Transition {
         match (self.phase, event) {
             (Phase::Offered { since, .. }, Event::OfferConfirmed) => {
                 self.enter(Phase::OfferGranted { since }, Action::SendGrant)

@@ -96,7 +96,7 @@ pub enum Action {
     TakeOver,
 }
 
-type Step = Result<Option<Action>, Failure>;
+type Transition = Result<Option<Action>, Failure>;
 
 /// The target of one slot migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -149,7 +149,7 @@ impl ImportMachine {
     ///
     /// The grant is the source's permission to take the slots, and may be used only until
     /// `lease_end`. `Rule::holds` is always true, except in tests that leave a rule out.
-    fn transition(&mut self, event: Event, now: Micros) -> Step {
+    fn transition(&mut self, event: Event, now: Micros) -> Transition {
         match (self.phase, event) {
             (Phase::Done, _) => Ok(None),
             (Phase::Copying, Event::SnapshotEnded) => {
@@ -207,13 +207,13 @@ impl ImportMachine {
     }
 
     /// Enters `phase`, and asks the server for `action`.
-    const fn enter(&mut self, phase: Phase, action: Action) -> Step {
+    const fn enter(&mut self, phase: Phase, action: Action) -> Transition {
         self.phase = phase;
         Ok(Some(action))
     }
 
     /// Takes over, unless the lease has ended: the source may accept writes again after that.
-    fn take_over(&mut self, lease_end: Micros, now: Micros) -> Step {
+    fn take_over(&mut self, lease_end: Micros, now: Micros) -> Transition {
         if now > lease_end && Rule::TargetKeepsLease.holds() {
             return Err(Failure::LeaseExpired);
         }

@@ -3,7 +3,7 @@
 //! Invariants: 1. a primary becomes a replica only of a node with a newer config epoch, so no nodes follow each other in a
 //! circle; 2. it does so only when it has no slots left, or when that node is elected and so will find the rest in the slot
 //! record; 3. only an operator changes the shard ID of a node; 4. an elected node takes only slots that it or another member
-//! knows to be the shard's (see `doubts`), and none that the shard has given up.
+//! knows to be the shard's (see `shard_evidence`), and none that the shard has given up.
 
 use super::Ownership;
 use crate::bus::Leadership;
@@ -32,7 +32,7 @@ impl Ownership {
         let mut slots = SlotSet::default();
         for (_, node) in state.table.others() {
             if node.shard == shard && node.has_slots() {
-                slots.extend(node.slots.without(self.doubts.slots()).iter());
+                slots.extend(node.slots.without(self.evidence.slots()).iter());
             }
         }
         slots.without(&self.disowned)
@@ -53,7 +53,7 @@ impl Ownership {
                 slots.extend(node.slots.common(&self.disowned).iter());
             }
         }
-        let slots = slots.without(self.doubts.slots());
+        let slots = slots.without(self.evidence.slots());
         if !slots.is_empty() {
             self.give_slots(state, &slots, None);
         }
@@ -90,7 +90,7 @@ impl Ownership {
             let is_wanted = match state.replication.leadership {
                 Leadership::Elected(elected) if elected != node.id => false,
                 Leadership::Elected(elected) if me.is_replica() => me.primary != Some(elected),
-                _ => is_confirmed && is_newer && self.doubts.belongs(state, node),
+                _ => is_confirmed && is_newer && self.evidence.belongs(state, node),
             };
             node.shard == shard && node.moved_to.is_none() && node.is_primary() && is_wanted
         };
@@ -127,7 +127,7 @@ impl Ownership {
         }
 
         let is_elected = state.replication.leadership == Leadership::Elected(node.id);
-        self.doubts.on_named_shard(state, sender, header, former);
+        self.evidence.on_named_shard(state, sender, header, former);
         if is_elected && header.primary.is_none() {
             self.report_missed_slots(state, sender);
         }
@@ -209,7 +209,7 @@ impl Ownership {
             None => !self.orphaned.has(*slot),
             Some(ME) => false,
             Some(owner) => {
-                let is_abandoned = self.doubts.slots().has(*slot)
+                let is_abandoned = self.evidence.slots().has(*slot)
                     && state.table.are_one_shard(ME, owner)
                     && !state.table.is(owner, Node::is_connected);
                 is_abandoned || self.unclaimed.has(*slot)
@@ -237,7 +237,9 @@ impl Ownership {
         };
 
         let claimed = node.slots.common(&SlotSet::from_bits(header.slots));
-        let slots = claimed.without(self.doubts.slots()).without(&self.disowned);
+        let slots = claimed
+            .without(self.evidence.slots())
+            .without(&self.disowned);
         if !slots.is_empty() {
             self.give_slots(state, &slots, Some(ME));
             let line = format!("leaves {} slots to this node, its successor", slots.len());

@@ -1,11 +1,11 @@
 //! Decides which primary owns a slot: the one that claims it with the highest config epoch.
 //!
 //! This module also changes the role of a node that loses its last slot or wins an election. `setslot` handles the
-//! slots that operators move, `linearizable` keeps a linearizable shard together, and `doubts` keeps outsiders out of it.
+//! slots that operators move, `linearizable` keeps a linearizable shard together, and `shard_evidence` keeps outsiders out of it.
 
-mod doubts;
 mod linearizable;
 mod setslot;
+mod shard_evidence;
 
 pub use setslot::SlotChange;
 
@@ -14,10 +14,10 @@ use crate::message::{Body, Header};
 use crate::node::{ME, Node, NodeKey};
 use crate::nodes_conf::ClusterRecord;
 use crate::state::NodeState;
-use doubts::Doubts;
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::{SlotBits, SlotSet, slots_in};
 use dovetail_seam::log_event;
+use shard_evidence::ShardEvidence;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of slots, such as migrating or importing. Their owners are in `NodeTable`.
@@ -34,7 +34,7 @@ pub(crate) struct Ownership {
     copied_slots: SlotSet,
     /// The targets of migrations that may take over, with their slots.
     pub(crate) granted_slots: Vec<(NodeId, SlotSet)>,
-    pub(crate) doubts: Doubts,
+    pub(crate) evidence: ShardEvidence,
     /// The slots that this linearizable shard has given up, according to this node's copy of the slot record.
     pub(crate) disowned: SlotSet,
     /// Slots that this linearizable shard has lost to a node of another shard, which an operator has removed since. That node may
@@ -50,7 +50,7 @@ impl Ownership {
         let mut ownership = Self {
             copied_slots: record.copied_slots.clone(),
             granted_slots: record.granted_slots.clone(),
-            doubts: Doubts::from_record(record),
+            evidence: ShardEvidence::from_record(record),
             orphaned: record.orphaned_slots.clone(),
             ..Self::default()
         };
@@ -329,7 +329,7 @@ impl Ownership {
             }
 
             state.table.set_owner(slot, Some(claimant));
-            self.doubts
+            self.evidence
                 .note_new_owner(state, slot, owner, claimant, my_primary);
             if Some(claimant) == my_primary {
                 // Do not clear `migrating`: this replica may already know that its primary is moving the slot to
@@ -423,7 +423,7 @@ impl Ownership {
         self.importing.clear();
         state.failover.cancel();
         state.table.me_mut().set_role(Some(primary));
-        self.doubts.note_new_role();
+        self.evidence.note_new_role();
         state.note_change();
         if let Some(key) = state.table.find_member(primary) {
             // The primary has a replica now, namely this node, so it becomes a target for replica migration.
@@ -476,7 +476,7 @@ impl Ownership {
         let me = state.table.me_mut();
         me.shard = shard;
         me.set_role(None);
-        self.doubts.note_new_role();
+        self.evidence.note_new_role();
 
         for slot in slots.iter() {
             state.table.set_owner(slot, Some(ME));

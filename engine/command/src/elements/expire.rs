@@ -109,7 +109,7 @@ fn read_conditions(
     let mut list = ElementList::new(family, ListSyntax::Expire);
     let mut conditions = Vec::new();
     while let Some(arg) = options.peek() {
-        if list.take(ctx, &mut options)? {
+        if list.parse_if_next(ctx, &mut options)? {
             continue;
         }
         options.skip(1);

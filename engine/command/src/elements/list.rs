@@ -44,7 +44,11 @@ impl<'f> ElementList<'f> {
     ///
     /// # Errors
     /// When the request has a second list, or the number of elements is wrong.
-    pub fn take(&mut self, ctx: &Ctx<'_>, options: &mut Options<'_>) -> Result<bool, CmdError> {
+    pub fn parse_if_next(
+        &mut self,
+        ctx: &Ctx<'_>,
+        options: &mut Options<'_>,
+    ) -> Result<bool, CmdError> {
         let name = self.family.keyword;
         if !options.peek().is_some_and(|arg| is(arg, name)) {
             return Ok(false);

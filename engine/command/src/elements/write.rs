@@ -51,7 +51,7 @@ impl WriteOptions {
         let mut options = Options::from(args, 2);
         let mut list = ElementList::new(family, ListSyntax::Write);
         while options.left() > 0 {
-            if !list.take(ctx, &mut options)? {
+            if !list.parse_if_next(ctx, &mut options)? {
                 found.read_option(ctx, &mut options, family)?;
             }
         }

@@ -1,6 +1,6 @@
 //! The parts of streamed replies that several types share: elements of collections, and bytes of strings.
 
-use super::streamed::{ReplyPart, Step};
+use super::streamed::{ReplyPart, ReplyProgress};
 use dovetail_dataset::keyspace::cold::{ElementSource, FrozenBytes, Slices};
 use dovetail_dataset::value::pieces::Element;
 use dovetail_resp::Reply;
@@ -17,12 +17,16 @@ where
     S: ElementSource,
     W: Fn(&mut Reply<'_>, Element<'_>),
 {
-    fn write_next(&mut self, reply: &mut Reply<'_>, slices: &mut Slices) -> ColdResult<Step> {
+    fn write_next(
+        &mut self,
+        reply: &mut Reply<'_>,
+        slices: &mut Slices,
+    ) -> ColdResult<ReplyProgress> {
         let write = &mut |element: Element<'_>| (self.write_element)(reply, element);
         let pause = self.source.visit_some(slices, write)?;
         match self.source.left() {
-            0 => Ok(Step::Done),
-            _ => Ok(Step::unfinished(pause)),
+            0 => Ok(ReplyProgress::Done),
+            _ => Ok(ReplyProgress::unfinished(pause)),
         }
     }
 
@@ -32,11 +36,15 @@ where
 }
 
 impl ReplyPart for FrozenBytes {
-    fn write_next(&mut self, reply: &mut Reply<'_>, slices: &mut Slices) -> ColdResult<Step> {
+    fn write_next(
+        &mut self,
+        reply: &mut Reply<'_>,
+        slices: &mut Slices,
+    ) -> ColdResult<ReplyProgress> {
         let pause = self.visit_some(slices, &mut |bytes| reply.raw(bytes))?;
         match self.left() {
-            0 => Ok(Step::Done),
-            _ => Ok(Step::unfinished(pause)),
+            0 => Ok(ReplyProgress::Done),
+            _ => Ok(ReplyProgress::unfinished(pause)),
         }
     }
 

@@ -23,7 +23,7 @@ const SLICE_BYTES: usize = 256 << 10;
 
 /// The state of a reply, or of a part of it, after some work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum ReplyProgress {
     /// There is more, which needs no wait.
     More,
     /// There is more after this pause.
@@ -32,7 +32,7 @@ pub enum Step {
     Done,
 }
 
-impl Step {
+impl ReplyProgress {
     /// The step of work that is not done, and may have met a `pause`.
     #[must_use]
     pub fn unfinished(pause: Option<Pause>) -> Self {
@@ -46,7 +46,11 @@ pub trait ReplyPart {
     ///
     /// # Errors
     /// When a page cannot be read.
-    fn write_next(&mut self, reply: &mut Reply<'_>, slices: &mut Slices) -> ColdResult<Step>;
+    fn write_next(
+        &mut self,
+        reply: &mut Reply<'_>,
+        slices: &mut Slices,
+    ) -> ColdResult<ReplyProgress>;
 
     /// The bytes of memory that the part keeps. Must cost O(1).
     fn memory(&self) -> usize;
@@ -149,7 +153,7 @@ impl StreamedReply {
             if whole.is_cut() {
                 return Err(REPLY_TOO_LARGE);
             }
-            if step == Step::Done {
+            if step == ReplyProgress::Done {
                 break;
             }
         }
@@ -164,38 +168,38 @@ impl StreamedReply {
     ///
     /// # Errors
     /// When a page cannot be read. The reply cannot be completed then.
-    pub fn write_slice(&mut self, out: &mut ReplyBuf) -> Result<Step, CmdError> {
+    pub fn write_slice(&mut self, out: &mut ReplyBuf) -> Result<ReplyProgress, CmdError> {
         self.slices.begin(true);
         loop {
             let step = self.write_next(out)?;
-            if step != Step::More || out.len() >= SLICE_BYTES {
+            if step != ReplyProgress::More || out.len() >= SLICE_BYTES {
                 return Ok(step);
             }
         }
     }
 
-    fn write_next(&mut self, buf: &mut ReplyBuf) -> Result<Step, CmdError> {
+    fn write_next(&mut self, buf: &mut ReplyBuf) -> Result<ReplyProgress, CmdError> {
         let protocol = self.protocol;
         let reply = &mut Reply { buf, protocol };
         let step = match self.sections.front_mut() {
-            None => return Ok(Step::Done),
+            None => return Ok(ReplyProgress::Done),
             Some(Section::Text(text)) => {
                 reply.raw(text);
-                Step::Done
+                ReplyProgress::Done
             }
             Some(Section::Part(key, part)) => part
                 .write_next(reply, &mut self.slices)
                 .map_err(|error| unreadable(key, &error))?,
         };
-        if step != Step::Done {
+        if step != ReplyProgress::Done {
             return Ok(step);
         }
 
         self.sections.pop_front();
         if self.sections.is_empty() {
-            Ok(Step::Done)
+            Ok(ReplyProgress::Done)
         } else {
-            Ok(Step::More)
+            Ok(ReplyProgress::More)
         }
     }
 

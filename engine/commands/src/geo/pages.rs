@@ -1,7 +1,7 @@
 //! Which pages of a sorted set the GEO commands need. A command with wrong arguments needs none: it fails before it looks at members.
 
 use super::point_at;
-use super::request::{AreaQuery, Form};
+use super::request::{AreaQuery, GeoCommand};
 use super::search::FEW_MEMBERS;
 use dovetail_command::options::is;
 use dovetail_dataset::value::Value;
@@ -23,17 +23,25 @@ pub(super) fn added(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn
     }
 }
 
-/// The searches of this `form`.
-pub(super) fn searched(args: &Args<'_>, form: Form, value: &mut Value, from: &mut dyn PageReader) {
+/// The searches of this `command`.
+pub(super) fn searched(
+    args: &Args<'_>,
+    command: GeoCommand,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
     let Value::Zset(zset) = value else { return };
     if zset.len() <= FEW_MEMBERS {
         return zset.page_in(from);
     }
-    let is_by_member = matches!(form, Form::RadiusByMember | Form::RadiusByMemberReadOnly);
+    let is_by_member = matches!(
+        command,
+        GeoCommand::RadiusByMember | GeoCommand::RadiusByMemberReadOnly
+    );
     let is_center = |at: &usize| (is_by_member && *at == 2) || is(args.get(at - 1), "frommember");
     let mut centers = (2..args.len()).filter(is_center);
     if centers.all(|at| zset.page_in_member(args.get(at), from))
-        && let Ok(query) = AreaQuery::read(args, form, Some(ZsetRef::Large(zset)))
+        && let Ok(query) = AreaQuery::read(args, command, Some(ZsetRef::Large(zset)))
         && let Some(shape) = query.shape
     {
         for area in shape.areas() {

@@ -11,7 +11,7 @@ use dovetail_resp::Args;
 
 /// Identifies the GEO search command whose arguments are parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum GeoCommand {
     /// GEOSEARCH
     Search,
     /// GEOSEARCHSTORE
@@ -26,7 +26,7 @@ pub(super) enum Form {
     RadiusByMemberReadOnly,
 }
 
-impl Form {
+impl GeoCommand {
     /// The index of the argument that names the key to search.
     pub(super) const fn source(self) -> usize {
         match self {
@@ -90,12 +90,12 @@ impl<'a> AreaQuery<'a> {
     /// of FROMMEMBER before it parses the arguments that follow.
     pub(super) fn read(
         args: &Args<'a>,
-        form: Form,
+        command: GeoCommand,
         zset: Option<ZsetRef<'_>>,
     ) -> Result<Self, CmdError> {
         let mut reader = Reader {
-            options: Options::from(args, form.source() + 1),
-            form,
+            options: Options::from(args, command.source() + 1),
+            command,
             zset,
             origin: None,
             outline: None,
@@ -104,7 +104,7 @@ impl<'a> AreaQuery<'a> {
                 ..Self::default()
             },
         };
-        if form == Form::SearchStore {
+        if command == GeoCommand::SearchStore {
             // The destination gets the positions as scores, unless STOREDIST follows.
             reader.query.target = Some(Target {
                 key: args.get(1),
@@ -113,13 +113,13 @@ impl<'a> AreaQuery<'a> {
         }
 
         // The GEORADIUS commands have their center and radius at fixed positions.
-        match form {
-            Form::Search | Form::SearchStore => {}
-            Form::Radius | Form::RadiusReadOnly => {
+        match command {
+            GeoCommand::Search | GeoCommand::SearchStore => {}
+            GeoCommand::Radius | GeoCommand::RadiusReadOnly => {
                 reader.read_origin_point()?;
                 reader.read_circle()?;
             }
-            Form::RadiusByMember | Form::RadiusByMemberReadOnly => {
+            GeoCommand::RadiusByMember | GeoCommand::RadiusByMemberReadOnly => {
                 reader.read_member()?;
                 match zset {
                     Some(_) => reader.read_circle()?,
@@ -156,7 +156,7 @@ enum Outline {
 /// The arguments that the parser has read so far.
 struct Reader<'a, 'z> {
     options: Options<'a>,
-    form: Form,
+    command: GeoCommand,
     zset: Option<ZsetRef<'z>>,
     origin: Option<Origin>,
     outline: Option<Outline>,
@@ -180,13 +180,13 @@ impl<'a> Reader<'a, '_> {
                 };
                 query.count = Some(count);
             }
-            _ if (is(arg, "store") || is(arg, "storedist")) && self.form.has_store() => {
+            _ if (is(arg, "store") || is(arg, "storedist")) && self.command.has_store() => {
                 query.target = Some(Target {
                     key: self.options.value()?,
                     has_distances: is(arg, "storedist"),
                 });
             }
-            _ if is(arg, "storedist") && self.form == Form::SearchStore => {
+            _ if is(arg, "storedist") && self.command == GeoCommand::SearchStore => {
                 if let Some(target) = &mut query.target {
                     target.has_distances = true;
                 }
@@ -211,7 +211,7 @@ impl<'a> Reader<'a, '_> {
         let allows_polygon = origin.is_none() && (outline.is_none() || is_polygon);
 
         match arg {
-            _ if !self.form.is_search() => return Ok(false),
+            _ if !self.command.is_search() => return Ok(false),
             _ if is(arg, "frommember") && left >= 1 && allows_member => self.read_member()?,
             _ if is(arg, "fromlonlat") && left >= 2 && allows_point => self.read_origin_point()?,
             _ if is(arg, "byradius") && left >= 2 && allows_circle => self.read_circle()?,
@@ -289,8 +289,8 @@ impl<'a> Reader<'a, '_> {
     fn finish(self, args: &Args<'a>) -> Result<AreaQuery<'a>, CmdError> {
         let mut query = self.query;
         if query.target.is_some() && query.details != Details::default() {
-            return Err(CmdError::fixed(match self.form {
-                Form::SearchStore => {
+            return Err(CmdError::fixed(match self.command {
+                GeoCommand::SearchStore => {
                     "ERR GEOSEARCHSTORE is not compatible with WITHDIST, WITHHASH and WITHCOORD \
                      options"
                 }

@@ -3,7 +3,7 @@
 use super::geometry::Area;
 use super::geometry::Shape;
 use super::geometry::{Point, bits_of};
-use super::request::{AreaQuery, Details, Form, Order, Target};
+use super::request::{AreaQuery, Details, GeoCommand, Order, Target};
 use super::{pages, reply_distance, reply_point, row};
 use dovetail_base::double::DoubleText;
 use dovetail_command::budget::{Budget, ELEMENT_BYTES, OverBudget};
@@ -35,9 +35,9 @@ const fn reader(name: &'static str, arity: i16, since: &'static str, run: Handle
 
 pub(crate) const SPECS: &[Spec] = &[
     reader("geosearch", -7, "6.2.0", |ctx, args| {
-        search(ctx, args, Form::Search)
+        search(ctx, args, GeoCommand::Search)
     })
-    .pages(|args, _, value, from| pages::searched(args, Form::Search, value, from))
+    .pages(|args, _, value, from| pages::searched(args, GeoCommand::Search, value, from))
     .doc(
         "key [FROMMEMBER member|FROMLONLAT longitude latitude] <BYRADIUS radius <M|KM|FT|MI>|\
          BYBOX width height <M|KM|FT|MI>|BYPOLYGON num-vertices longitude latitude \
@@ -46,9 +46,9 @@ pub(crate) const SPECS: &[Spec] = &[
         "Returns the members in a circle, a rectangle or a polygon.",
     ),
     row("geosearchstore", -8, "6.2.0", GROW, |ctx, args| {
-        search(ctx, args, Form::SearchStore)
+        search(ctx, args, GeoCommand::SearchStore)
     })
-    .pages(|args, _, value, from| pages::searched(args, Form::SearchStore, value, from))
+    .pages(|args, _, value, from| pages::searched(args, GeoCommand::SearchStore, value, from))
     .cost(COST)
     .keys(&[Keys::first(OVERWRITE), Keys::at(2, READ)])
     .doc(
@@ -59,9 +59,9 @@ pub(crate) const SPECS: &[Spec] = &[
         "Stores the members in a circle, a rectangle or a polygon.",
     ),
     row("georadius", -6, "3.2.0", GROW, |ctx, args| {
-        search(ctx, args, Form::Radius)
+        search(ctx, args, GeoCommand::Radius)
     })
-    .pages(|args, _, value, from| pages::searched(args, Form::Radius, value, from))
+    .pages(|args, _, value, from| pages::searched(args, GeoCommand::Radius, value, from))
     .traits(Traits::MAY_ONLY_READ)
     .cost(COST)
     .keys(&[
@@ -77,9 +77,9 @@ pub(crate) const SPECS: &[Spec] = &[
     .history(&[("6.2.0", "`ANY`.")])
     .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with `BYRADIUS`"),
     reader("georadius_ro", -6, "3.2.10", |ctx, args| {
-        search(ctx, args, Form::RadiusReadOnly)
+        search(ctx, args, GeoCommand::RadiusReadOnly)
     })
-    .pages(|args, _, value, from| pages::searched(args, Form::RadiusReadOnly, value, from))
+    .pages(|args, _, value, from| pages::searched(args, GeoCommand::RadiusReadOnly, value, from))
     .doc(
         "key longitude latitude radius <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
          [COUNT count [ANY]] [ASC|DESC]",
@@ -88,9 +88,9 @@ pub(crate) const SPECS: &[Spec] = &[
     .history(&[("6.2.0", "`ANY`.")])
     .deprecated("6.2.0", "`GEOSEARCH` with `BYRADIUS`"),
     row("georadiusbymember", -5, "3.2.0", GROW, |ctx, args| {
-        search(ctx, args, Form::RadiusByMember)
+        search(ctx, args, GeoCommand::RadiusByMember)
     })
-    .pages(|args, _, value, from| pages::searched(args, Form::RadiusByMember, value, from))
+    .pages(|args, _, value, from| pages::searched(args, GeoCommand::RadiusByMember, value, from))
     .traits(Traits::MAY_ONLY_READ)
     .cost(COST)
     .keys(&[
@@ -109,9 +109,11 @@ pub(crate) const SPECS: &[Spec] = &[
         "`GEOSEARCH` and `GEOSEARCHSTORE` with `BYRADIUS` and `FROMMEMBER`",
     ),
     reader("georadiusbymember_ro", -5, "3.2.10", |ctx, args| {
-        search(ctx, args, Form::RadiusByMemberReadOnly)
+        search(ctx, args, GeoCommand::RadiusByMemberReadOnly)
     })
-    .pages(|args, _, value, from| pages::searched(args, Form::RadiusByMemberReadOnly, value, from))
+    .pages(|args, _, value, from| {
+        pages::searched(args, GeoCommand::RadiusByMemberReadOnly, value, from)
+    })
     .doc(
         "key member radius <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
          [COUNT count [ANY]] [ASC|DESC]",
@@ -122,12 +124,12 @@ pub(crate) const SPECS: &[Spec] = &[
 ];
 
 /// Runs a GEO search command. Replies: the members in the area, or how many were stored.
-fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
-    let source = ctx.key(args.get(form.source()));
+fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, command: GeoCommand) -> Outcome {
+    let source = ctx.key(args.get(command.source()));
     notify_if_missing(ctx, &source);
     let zset = ctx.keyspace.peek_db(ctx.db).read(&source);
     let zset = zset.map(zset_of).transpose()?;
-    let request = AreaQuery::read(args, form, zset)?;
+    let request = AreaQuery::read(args, command, zset)?;
 
     let hits = match (zset, &request.shape) {
         (Some(zset), Some(shape)) => find(zset, shape, &request, &ctx.budget(args))?,
@@ -152,8 +154,8 @@ fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
         with_text(hit.member, |member| result.insert(member, score));
     }
 
-    let event = match form {
-        Form::SearchStore => "geosearchstore",
+    let event = match command {
+        GeoCommand::SearchStore => "geosearchstore",
         _ => "georadiusstore",
     };
     let target_key = ctx.key(target.key);

@@ -155,7 +155,7 @@ fn hgetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut list = ElementList::new(FIELDS, ListSyntax::Get);
     let mut after = AfterRead::Keep;
     while let Some(arg) = options.peek() {
-        if list.take(ctx, &mut options)? {
+        if list.parse_if_next(ctx, &mut options)? {
             continue;
         }
         options.skip(1);

@@ -86,13 +86,13 @@ pub(crate) const SPECS: &[Spec] = &[
             "key field",
             "Returns the length of the value of a field of a hash.",
         ),
-    lister("hkeys", |ctx, args| reply_all(ctx, args, Halves::Fields))
+    lister("hkeys", |ctx, args| reply_all(ctx, args, Selection::Fields))
         .doc("key", "Returns all fields of a hash.")
         .traits(Traits::LISTS_UNORDERED.union(Traits::BOUNDS_OWN_REPLY)),
-    lister("hvals", |ctx, args| reply_all(ctx, args, Halves::Values))
+    lister("hvals", |ctx, args| reply_all(ctx, args, Selection::Values))
         .doc("key", "Returns the values of all fields of a hash.")
         .traits(Traits::LISTS_UNORDERED.union(Traits::BOUNDS_OWN_REPLY)),
-    lister("hgetall", |ctx, args| reply_all(ctx, args, Halves::Both))
+    lister("hgetall", |ctx, args| reply_all(ctx, args, Selection::Both))
         .doc("key", "Returns all fields of a hash with their values."),
 ];
 
@@ -200,13 +200,13 @@ fn hstrlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Selects the reply of HKEYS, HVALS or HGETALL: fields, values or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Halves {
+enum Selection {
     Fields,
     Values,
     Both,
 }
 
-impl Halves {
+impl Selection {
     #[inline(always)]
     fn write(self, reply: &mut Reply<'_>, field: Item<'_>, value: Item<'_>) {
         if self != Self::Values {
@@ -219,17 +219,17 @@ impl Halves {
 }
 
 /// Runs HKEYS, HVALS or HGETALL. Replies: all fields or all values as an array, or both as a map.
-fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
-    let head = |reply: &mut Reply<'_>, len| match halves {
-        Halves::Both => reply.map(len),
-        Halves::Fields | Halves::Values => reply.array(len),
+fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, selection: Selection) -> Outcome {
+    let head = |reply: &mut Reply<'_>, len| match selection {
+        Selection::Both => reply.map(len),
+        Selection::Fields | Selection::Values => reply.array(len),
     };
     let select = |value: &Value| match value {
         Value::Hash(table) => Some(pages::frozen(table)),
         _ => None,
     };
     let write_element = move |reply: &mut Reply<'_>, element: Element<'_>| {
-        halves.write(reply, element.name, Item::Bytes(element.value));
+        selection.write(reply, element.name, Item::Bytes(element.value));
     };
 
     // With tiering, a hash with cold pages (on disk) is written in slices from a frozen copy. Its
@@ -246,7 +246,7 @@ fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
         head(reply, hash.len());
         hash.for_each(|field, value| {
             written += 1;
-            halves.write(reply, field, value);
+            selection.write(reply, field, value);
         });
         debug_assert_eq!(written, hash.len(), "the fields in the reply");
         Ok(())

@@ -163,7 +163,7 @@ impl<'a> Claimer<'a> {
 
     /// Claims the entry `id` for the consumer, and propagates the claim.
     pub(super) fn claim(&self, ctx: &mut Ctx<'_>, id: StreamId) -> Claim {
-        let claim = edit(ctx, &self.key, |stream| self.take(stream, id));
+        let claim = edit(ctx, &self.key, |stream| self.apply_to(stream, id));
         let claim = claim.unwrap_or(Claim::Skipped);
 
         match claim {
@@ -211,7 +211,7 @@ impl<'a> Claimer<'a> {
 
     /// Applies the claim to the pending entry `id`, unless that has not been idle long enough. If
     /// the entry was deleted from the stream, it stops being pending.
-    fn take(&self, stream: &mut Stream, id: StreamId) -> Claim {
+    fn apply_to(&self, stream: &mut Stream, id: StreamId) -> Claim {
         let exists = stream.get(id).is_some();
         let Some(group) = stream.group_mut(self.group) else {
             return Claim::Skipped;

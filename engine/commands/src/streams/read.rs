@@ -203,7 +203,7 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let is_added = add_stream(&mut ctx.reply, arg, |reply| {
             let mut written = 0;
             for entry in entries {
-                if !quota.take(reply) {
+                if !quota.try_reserve(reply) {
                     break;
                 }
                 reply_entry(reply, &entry);

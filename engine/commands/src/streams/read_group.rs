@@ -300,7 +300,7 @@ impl Reader<'_> {
                     reading.deleted.push(pending.id);
                     continue;
                 };
-                if reading.written == self.count || !quota.take(reply) {
+                if reading.written == self.count || !quota.try_reserve(reply) {
                     break;
                 }
                 let Delivery { time_ms, count, .. } = pending.delivery;
@@ -346,7 +346,7 @@ impl Reader<'_> {
         };
 
         for entry in stream.range(next, StreamId::MAX) {
-            if reading.written == self.count || !quota.take(reply) {
+            if reading.written == self.count || !quota.try_reserve(reply) {
                 break;
             }
             match self.min_idle_ms {
@@ -382,7 +382,7 @@ impl Reader<'_> {
 
         let pending = group.pending_of(consumer, from..=StreamId::MAX);
         for pending in pending.take(self.count) {
-            if !quota.take(reply) {
+            if !quota.try_reserve(reply) {
                 break;
             }
             reading.written += 1;

@@ -228,7 +228,7 @@ impl ReplyQuota {
 
     /// Reserves room for an entry, which the caller adds to the reply. Returns false if the reply is full.
     #[inline]
-    pub(super) fn take(&mut self, reply: &mut Reply<'_>) -> bool {
+    pub(super) fn try_reserve(&mut self, reply: &mut Reply<'_>) -> bool {
         let has_room = !self.is_full(reply);
         self.entries -= usize::from(has_room);
         self.is_unused = false;

@@ -2,7 +2,7 @@
 
 use super::request::{ReadRequest, begin_streams};
 use super::{reply_deleted, reply_entry};
-use dovetail_command::paged::{self, Replied, ReplyPart, Step, StreamedReply};
+use dovetail_command::paged::{self, Replied, ReplyPart, ReplyProgress, StreamedReply};
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::cold::{Slices, Tier};
 use dovetail_dataset::value::Value;
@@ -16,13 +16,17 @@ use std::rc::Rc;
 pub(super) struct Entries(pub(super) FrozenEntries);
 
 impl ReplyPart for Entries {
-    fn write_next(&mut self, reply: &mut Reply<'_>, slices: &mut Slices) -> ColdResult<Step> {
+    fn write_next(
+        &mut self,
+        reply: &mut Reply<'_>,
+        slices: &mut Slices,
+    ) -> ColdResult<ReplyProgress> {
         let pause = self
             .0
             .visit_node(slices, &mut |entry| reply_entry(reply, &entry))?;
         match self.0.left() {
-            0 => Ok(Step::Done),
-            _ => Ok(Step::unfinished(pause)),
+            0 => Ok(ReplyProgress::Done),
+            _ => Ok(ReplyProgress::unfinished(pause)),
         }
     }
 
@@ -40,14 +44,18 @@ pub(super) struct NamedEntries {
 }
 
 impl ReplyPart for NamedEntries {
-    fn write_next(&mut self, reply: &mut Reply<'_>, slices: &mut Slices) -> ColdResult<Step> {
+    fn write_next(
+        &mut self,
+        reply: &mut Reply<'_>,
+        slices: &mut Slices,
+    ) -> ColdResult<ReplyProgress> {
         let Self { ids, nodes } = self;
         if nodes.left() == 0 {
             let Some(id) = ids.pop_front() else {
-                return Ok(Step::Done);
+                return Ok(ReplyProgress::Done);
             };
             reply_deleted(reply, id);
-            return Ok(Step::More);
+            return Ok(ReplyProgress::More);
         }
 
         let pause = nodes.visit_node(slices, &mut |entry| {
@@ -59,7 +67,7 @@ impl ReplyPart for NamedEntries {
                 }
             }
         })?;
-        Ok(Step::unfinished(pause))
+        Ok(ReplyProgress::unfinished(pause))
     }
 
     fn memory(&self) -> usize {

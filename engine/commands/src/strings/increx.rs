@@ -56,7 +56,7 @@ fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
 
     ctx.reply.array(2);
-    let Some(Step { sum, added }) = step else {
+    let Some(Addition { sum, added }) = step else {
         old.reply(&mut ctx.reply);
         counter.zero().reply(&mut ctx.reply);
         return Ok(());
@@ -80,7 +80,7 @@ fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// The result of adding the increment to a counter.
 #[derive(Clone, Copy)]
-struct Step {
+struct Addition {
     /// The new value of the counter.
     sum: Number,
     /// The amount that was added. With SATURATE, it may differ from the increment.
@@ -296,7 +296,7 @@ impl Counter {
 
     /// Adds the increment to `old`. `None` if the sum is out of bounds. With `saturates`, such a sum
     /// becomes the nearest bound.
-    fn step(self, old: Number, saturates: bool) -> Result<Option<Step>, CmdError> {
+    fn step(self, old: Number, saturates: bool) -> Result<Option<Addition>, CmdError> {
         match (self, old) {
             (Self::Int { by, low, high }, Number::Int(old)) => {
                 let exact = i128::from(old) + i128::from(by);
@@ -308,7 +308,7 @@ impl Counter {
                 let narrow = |number| {
                     i64::try_from(number).map_err(|_| "ERR applied increment would overflow")
                 };
-                Ok(Some(Step {
+                Ok(Some(Addition {
                     sum: Number::Int(narrow(sum)?),
                     added: Number::Int(narrow(sum - i128::from(old))?),
                 }))
@@ -327,7 +327,7 @@ impl Counter {
                 }
 
                 let added = sum.plus(old.negated()).ok_or(CmdError::NanOrInfinity)?;
-                Ok(Some(Step {
+                Ok(Some(Addition {
                     sum: Number::Float(sum),
                     added: Number::Float(added),
                 }))

@@ -105,7 +105,7 @@ pub(crate) const SPECS: &[Spec] = &[
 
 /// Replies: an array of members in the order of their scores, with the scores if WITHSCORES is given.
 fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
-    if let Some((request, output)) = Combination::run_external(ctx, args, op, Form::Reply)? {
+    if let Some((request, output)) = Combination::run_external(ctx, args, op, ResultMode::Reply)? {
         let with_scores = request.with_scores;
         let head = |reply: &mut Reply<'_>, len: usize| {
             let is_flat = with_scores && !reply.is_resp3();
@@ -117,7 +117,7 @@ fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
         return external::reply(ctx, args.get(2), output, &head, &write_element);
     }
 
-    let request = Combination::read(ctx, args, op, Form::Reply)?;
+    let request = Combination::read(ctx, args, op, ResultMode::Reply)?;
     let result = request.combine(ctx.keyspace, ctx.db, args);
     let is_flat = request.with_scores && !ctx.reply.is_resp3();
     ctx.reply.array(result.len() * if is_flat { 2 } else { 1 });
@@ -142,14 +142,14 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
     };
     let hasher = ctx.keyspace.hasher().clone();
     let target = ctx.key(args.get(1));
-    let (request, result) = match Combination::run_external(ctx, args, op, Form::Store)? {
+    let (request, result) = match Combination::run_external(ctx, args, op, ResultMode::Store)? {
         Some((_, Output::Paged(result))) => {
             external::store(ctx, &target, result, EventClasses::ZSET, event);
             return Ok(());
         }
         Some((request, output)) => (request, Zset::from_sorted(&output.into_members(), hasher)),
         None => {
-            let request = Combination::read(ctx, args, op, Form::Store)?;
+            let request = Combination::read(ctx, args, op, ResultMode::Store)?;
             let result = Zset::from_sorted(&request.combine(ctx.keyspace, ctx.db, args), hasher);
             (request, result)
         }
@@ -175,13 +175,13 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
 /// Replies: how many members are in all inputs, at most the limit.
 fn zintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let Some((_, Output::Count(count))) =
-        Combination::run_external(ctx, args, Op::Inter, Form::Count)?
+        Combination::run_external(ctx, args, Op::Inter, ResultMode::Count)?
     {
         ctx.reply.unsigned(count);
         return Ok(());
     }
 
-    let request = Combination::read(ctx, args, Op::Inter, Form::Count)?;
+    let request = Combination::read(ctx, args, Op::Inter, ResultMode::Count)?;
     let inputs = request.inputs(ctx.keyspace, ctx.db, args);
     let mut count = 0;
     intersect(&inputs, Aggregate::Sum, &mut |_, _| {
@@ -216,7 +216,7 @@ impl Op {
 
 /// The variant of a command: it returns its result (ZINTER), stores it (ZINTERSTORE) or counts it (ZINTERCARD).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum ResultMode {
     Reply,
     Store,
     Count,
@@ -292,8 +292,13 @@ struct Input<'a> {
 
 impl Combination {
     /// Reads the number of keys. The options keep their defaults.
-    fn read_keys(ctx: &Ctx<'_>, args: &Args<'_>, op: Op, form: Form) -> Result<Self, CmdError> {
-        let numkeys_index = if form == Form::Store { 2 } else { 1 };
+    fn read_keys(
+        ctx: &Ctx<'_>,
+        args: &Args<'_>,
+        op: Op,
+        mode: ResultMode,
+    ) -> Result<Self, CmdError> {
+        let numkeys_index = if mode == ResultMode::Store { 2 } else { 1 };
         let count = integer(args.get(numkeys_index))?;
         let Ok(count @ 1..) = usize::try_from(count) else {
             let name = ctx.command_name();
@@ -316,8 +321,13 @@ impl Combination {
     }
 
     /// Reads all arguments. The types of the keys are checked before the options, as Redis does.
-    fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, form: Form) -> Result<Self, CmdError> {
-        let mut request = Self::read_keys(ctx, args, op, form)?;
+    fn read(
+        ctx: &mut Ctx<'_>,
+        args: &Args<'_>,
+        op: Op,
+        mode: ResultMode,
+    ) -> Result<Self, CmdError> {
+        let mut request = Self::read_keys(ctx, args, op, mode)?;
         for index in request.keys.clone() {
             let key = ctx.key(args.get(index));
             match ctx.keyspace.peek_db(ctx.db).read(&key) {
@@ -329,17 +339,17 @@ impl Combination {
             }
         }
 
-        request.read_options(args, form)?;
+        request.read_options(args, mode)?;
         // Refuse a request that repeats keys so often that it exceeds its work budget.
         ctx.check_repeated_keys(args, request.keys.clone().map(|index| args.get(index)))?;
         Ok(request)
     }
 
-    /// Reads the options after the keys. The operation and the `form` of the command decide which
+    /// Reads the options after the keys. The operation and the `mode` of the command decide which
     /// ones it accepts.
-    fn read_options(&mut self, args: &Args<'_>, form: Form) -> Outcome {
+    fn read_options(&mut self, args: &Args<'_>, mode: ResultMode) -> Outcome {
         let mut options = Options::from(args, self.keys.end);
-        let has_weights = self.op != Op::Diff && form != Form::Count;
+        let has_weights = self.op != Op::Diff && mode != ResultMode::Count;
         while let Some(arg) = options.next() {
             if has_weights && is(arg, "weights") && options.left() >= self.keys.len() {
                 self.weights = Some(options.position());
@@ -349,9 +359,9 @@ impl Combination {
                 }
             } else if has_weights && is(arg, "aggregate") {
                 self.aggregate = Aggregate::read(options.value()?)?;
-            } else if form == Form::Reply && is(arg, "withscores") {
+            } else if mode == ResultMode::Reply && is(arg, "withscores") {
                 self.with_scores = true;
-            } else if form == Form::Count && is(arg, "limit") {
+            } else if mode == ResultMode::Count && is(arg, "limit") {
                 self.limit = count_limit(&mut options)?;
             } else {
                 return Err(CmdError::Syntax);
@@ -366,22 +376,22 @@ impl Combination {
         ctx: &mut Ctx<'_>,
         args: &Args<'_>,
         op: Op,
-        form: Form,
+        mode: ResultMode,
     ) -> Result<Option<(Self, Output)>, CmdError> {
         if ctx.keyspace.tier().is_none() {
             return Ok(None);
         }
-        let mut request = Self::read_keys(ctx, args, op, form)?;
-        if request.read_options(args, form).is_err() {
+        let mut request = Self::read_keys(ctx, args, op, mode)?;
+        if request.read_options(args, mode).is_err() {
             return Ok(None);
         }
 
-        let output = external::run(ctx, &|ctx| request.plan(ctx, args, form))?;
+        let output = external::run(ctx, &|ctx| request.plan(ctx, args, mode))?;
         Ok(output.map(|output| (request, output)))
     }
 
     /// Describes the external operation, if the command needs one.
-    fn plan(&self, ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Option<Plan> {
+    fn plan(&self, ctx: &mut Ctx<'_>, args: &Args<'_>, mode: ResultMode) -> Option<Plan> {
         let (op, aggregate) = (self.op, self.aggregate);
         let has_type = |entry: Entry<'_>| ScoredMembers::of(entry).is_some();
         let order =
@@ -407,17 +417,17 @@ impl Combination {
 
         let propagates_result =
             aggregate == Aggregate::Count || external::has_expired_members(ctx, &inputs);
-        let target = match form {
-            Form::Count if self.limit == 0 => Target::Count(u64::MAX),
-            Form::Count => Target::Count(self.limit),
-            Form::Reply => Target::Reply,
-            Form::Store if propagates_result => external::in_memory(ctx),
-            Form::Store => Target::SortedSet(rules(ctx)),
+        let target = match mode {
+            ResultMode::Count if self.limit == 0 => Target::Count(u64::MAX),
+            ResultMode::Count => Target::Count(self.limit),
+            ResultMode::Reply => Target::Reply,
+            ResultMode::Store if propagates_result => external::in_memory(ctx),
+            ResultMode::Store => Target::SortedSet(rules(ctx)),
         };
         Some(Plan {
             inputs,
             combination: Some(external::Combination::new(op.membership(), score_of)),
-            order: (form != Form::Count).then_some(Order::BY_SCORE),
+            order: (mode != ResultMode::Count).then_some(Order::BY_SCORE),
             target,
         })
     }

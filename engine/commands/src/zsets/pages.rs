@@ -2,7 +2,7 @@
 
 use super::bounds::{LexRange, ScoreRange};
 use super::change::AddRequest;
-use super::ranges::{By, Form, RangeRequest};
+use super::ranges::{By, RangeCommand, RangeRequest};
 use super::{ranks_at_end, score_at};
 use dovetail_base::number::parse_i64;
 use dovetail_command::collections::range_of;
@@ -47,8 +47,13 @@ pub(super) fn incremented(args: &Args<'_>, _: usize, value: &mut Value, from: &m
 }
 
 /// The commands that return or store a range, which read a long one in slices.
-pub(super) fn listed(args: &Args<'_>, form: Form, value: &mut Value, from: &mut dyn PageReader) {
-    if let (Value::Zset(zset), Ok(request)) = (value, RangeRequest::read(args, form))
+pub(super) fn listed(
+    args: &Args<'_>,
+    command: RangeCommand,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    if let (Value::Zset(zset), Ok(request)) = (value, RangeRequest::read(args, command))
         && request.page_in_bounds(zset, from)
     {
         let ranks = request.ranks(ZsetRef::Large(zset));
@@ -65,8 +70,8 @@ fn page_in_removal(zset: &mut Zset, ranks: Range<usize>, from: &mut dyn PageRead
 }
 
 /// The commands that remove a range.
-fn range(args: &Args<'_>, form: Form, value: &mut Value, from: &mut dyn PageReader) {
-    if let (Value::Zset(zset), Ok(request)) = (value, RangeRequest::read(args, form))
+fn range(args: &Args<'_>, command: RangeCommand, value: &mut Value, from: &mut dyn PageReader) {
+    if let (Value::Zset(zset), Ok(request)) = (value, RangeRequest::read(args, command))
         && request.page_in_bounds(zset, from)
     {
         let ranks = request.ranks(ZsetRef::Large(zset));
@@ -78,7 +83,7 @@ fn range(args: &Args<'_>, form: Form, value: &mut Value, from: &mut dyn PageRead
 pub(super) fn scores(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
     range(
         args,
-        Form::Fixed(By::Score, Direction::Ascending),
+        RangeCommand::Fixed(By::Score, Direction::Ascending),
         value,
         from,
     );
@@ -88,7 +93,7 @@ pub(super) fn scores(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dy
 pub(super) fn names(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
     range(
         args,
-        Form::Fixed(By::Lex, Direction::Ascending),
+        RangeCommand::Fixed(By::Lex, Direction::Ascending),
         value,
         from,
     );

@@ -31,9 +31,9 @@ const fn reader(name: &'static str, since: &'static str, run: Handler) -> Spec {
 
 pub(crate) const SPECS: &[Spec] = &[
     reader("zrange", "1.2.0", |ctx, args| {
-        reply_range(ctx, args, Form::Range)
+        reply_range(ctx, args, RangeCommand::Range)
     })
-    .pages(|args, _, value, from| pages::listed(args, Form::Range, value, from))
+    .pages(|args, _, value, from| pages::listed(args, RangeCommand::Range, value, from))
     .doc(
         "key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES] [XX]",
         "Returns the members within a range of ranks, scores or names.",
@@ -43,7 +43,7 @@ pub(crate) const SPECS: &[Spec] = &[
         ("9.2.0", "`XX`."),
     ]),
     row("zrangestore", -5, "6.2.0", GROW, zrangestore)
-        .pages(|args, _, value, from| pages::listed(args, Form::Store, value, from))
+        .pages(|args, _, value, from| pages::listed(args, RangeCommand::Store, value, from))
         .cost(
             "O(log(N)+M) where N is the size of the sorted set and M the number of members stored",
         )
@@ -53,10 +53,10 @@ pub(crate) const SPECS: &[Spec] = &[
             "Stores the members within a range of ranks, scores or names.",
         ),
     reader("zrevrange", "1.2.0", |ctx, args| {
-        reply_range(ctx, args, Form::Fixed(By::Rank, Descending))
+        reply_range(ctx, args, RangeCommand::Fixed(By::Rank, Descending))
     })
     .pages(|args, _, value, from| {
-        pages::listed(args, Form::Fixed(By::Rank, Descending), value, from)
+        pages::listed(args, RangeCommand::Fixed(By::Rank, Descending), value, from)
     })
     .doc(
         "key start stop [WITHSCORES] [XX]",
@@ -64,10 +64,10 @@ pub(crate) const SPECS: &[Spec] = &[
     )
     .deprecated("6.2.0", "`ZRANGE` with `REV`"),
     reader("zrangebyscore", "1.0.5", |ctx, args| {
-        reply_range(ctx, args, Form::Fixed(By::Score, Ascending))
+        reply_range(ctx, args, RangeCommand::Fixed(By::Score, Ascending))
     })
     .pages(|args, _, value, from| {
-        pages::listed(args, Form::Fixed(By::Score, Ascending), value, from)
+        pages::listed(args, RangeCommand::Fixed(By::Score, Ascending), value, from)
     })
     .doc(
         "key min max [WITHSCORES] [LIMIT offset count] [XX]",
@@ -76,10 +76,15 @@ pub(crate) const SPECS: &[Spec] = &[
     .history(&[("2.0.0", "`WITHSCORES`.")])
     .deprecated("6.2.0", "`ZRANGE` with `BYSCORE`"),
     reader("zrevrangebyscore", "2.2.0", |ctx, args| {
-        reply_range(ctx, args, Form::Fixed(By::Score, Descending))
+        reply_range(ctx, args, RangeCommand::Fixed(By::Score, Descending))
     })
     .pages(|args, _, value, from| {
-        pages::listed(args, Form::Fixed(By::Score, Descending), value, from)
+        pages::listed(
+            args,
+            RangeCommand::Fixed(By::Score, Descending),
+            value,
+            from,
+        )
     })
     .doc(
         "key max min [WITHSCORES] [LIMIT offset count] [XX]",
@@ -88,19 +93,21 @@ pub(crate) const SPECS: &[Spec] = &[
     .history(&[("2.1.6", "`min` and `max` may be exclusive.")])
     .deprecated("6.2.0", "`ZRANGE` with `REV` and `BYSCORE`"),
     reader("zrangebylex", "2.8.9", |ctx, args| {
-        reply_range(ctx, args, Form::Fixed(By::Lex, Ascending))
+        reply_range(ctx, args, RangeCommand::Fixed(By::Lex, Ascending))
     })
-    .pages(|args, _, value, from| pages::listed(args, Form::Fixed(By::Lex, Ascending), value, from))
+    .pages(|args, _, value, from| {
+        pages::listed(args, RangeCommand::Fixed(By::Lex, Ascending), value, from)
+    })
     .doc(
         "key min max [LIMIT offset count] [XX]",
         "Returns the members within a range of names.",
     )
     .deprecated("6.2.0", "`ZRANGE` with `BYLEX`"),
     reader("zrevrangebylex", "2.8.9", |ctx, args| {
-        reply_range(ctx, args, Form::Fixed(By::Lex, Descending))
+        reply_range(ctx, args, RangeCommand::Fixed(By::Lex, Descending))
     })
     .pages(|args, _, value, from| {
-        pages::listed(args, Form::Fixed(By::Lex, Descending), value, from)
+        pages::listed(args, RangeCommand::Fixed(By::Lex, Descending), value, from)
     })
     .doc(
         "key max min [LIMIT offset count] [XX]",
@@ -111,7 +118,7 @@ pub(crate) const SPECS: &[Spec] = &[
 
 /// `ZRANGESTORE dst src min max [option ...]`. Replies: how many members were stored.
 fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = RangeRequest::read(args, Form::Store)?;
+    let request = RangeRequest::read(args, RangeCommand::Store)?;
     let target = ctx.key(args.get(1));
     let source = ctx.key(args.get(2));
 
@@ -173,7 +180,7 @@ enum Bounds<'a> {
 
 /// The command that a range belongs to. It decides which options are allowed.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Form {
+pub(super) enum RangeCommand {
     /// ZRANGE.
     Range,
     /// ZRANGESTORE, which takes neither WITHSCORES nor XX.
@@ -183,7 +190,7 @@ pub(super) enum Form {
     Fixed(By, Direction),
 }
 
-impl Form {
+impl RangeCommand {
     /// The index of the argument that names the sorted set. The two bounds follow it.
     const fn key_index(self) -> usize {
         match self {
@@ -212,20 +219,20 @@ struct RangeOptions {
 }
 
 impl RangeOptions {
-    /// Reads the options that `form` allows. BYSCORE, BYLEX and REV may not be repeated.
-    fn read(args: &Args<'_>, form: Form) -> Result<Self, CmdError> {
-        let (mut by, mut direction) = match form {
-            Form::Fixed(by, direction) => (Some(by), Some(direction)),
-            Form::Range | Form::Store => (None, None),
+    /// Reads the options that `command` allows. BYSCORE, BYLEX and REV may not be repeated.
+    fn read(args: &Args<'_>, command: RangeCommand) -> Result<Self, CmdError> {
+        let (mut by, mut direction) = match command {
+            RangeCommand::Fixed(by, direction) => (Some(by), Some(direction)),
+            RangeCommand::Range | RangeCommand::Store => (None, None),
         };
-        let returns_members = !matches!(form, Form::Store);
+        let returns_members = !matches!(command, RangeCommand::Store);
         let mut offset = 0;
         let mut count = UNLIMITED_COUNT;
         let mut with_scores = false;
         let mut null_if_missing = false;
 
         // The options follow the key and the two bounds.
-        let mut options = Options::from(args, form.key_index() + 3);
+        let mut options = Options::from(args, command.key_index() + 3);
         while let Some(arg) = options.next() {
             if returns_members && is(arg, "withscores") {
                 with_scores = true;
@@ -266,8 +273,8 @@ pub(super) struct RangeRequest<'a> {
 impl<'a> RangeRequest<'a> {
     /// Reads the arguments after the key. The options come first, because they say how to parse
     /// the bounds.
-    pub(super) fn read(args: &Args<'a>, form: Form) -> Result<Self, CmdError> {
-        let options = RangeOptions::read(args, form)?;
+    pub(super) fn read(args: &Args<'a>, command: RangeCommand) -> Result<Self, CmdError> {
+        let options = RangeOptions::read(args, command)?;
         if options.by == By::Rank && options.count != UNLIMITED_COUNT {
             return refuse(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE \
@@ -278,8 +285,8 @@ impl<'a> RangeRequest<'a> {
             return refuse("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
         }
 
-        let first = args.get(form.key_index() + 1);
-        let second = args.get(form.key_index() + 2);
+        let first = args.get(command.key_index() + 1);
+        let second = args.get(command.key_index() + 2);
         let (min, max) = match options.direction {
             Ascending => (first, second),
             Descending => (second, first),
@@ -372,8 +379,8 @@ fn reply_paged(
 }
 
 /// Replies: an array of members, with their scores if WITHSCORES is given. With XX, null when the key does not exist.
-fn reply_range(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
-    let request = RangeRequest::read(args, form)?;
+fn reply_range(ctx: &mut Ctx<'_>, args: &Args<'_>, command: RangeCommand) -> Outcome {
+    let request = RangeRequest::read(args, command)?;
     if reply_paged(ctx, args, &request)? == Replied::Yes {
         return Ok(());
     }

@@ -21,7 +21,7 @@ use super::table::Clients;
 use crate::server_state::ServerState;
 use dovetail_base::ConnId;
 use dovetail_command::CmdError;
-use dovetail_command::paged::{Step, StreamedReply};
+use dovetail_command::paged::{ReplyProgress, StreamedReply};
 use dovetail_dataset::keyspace::cold::Pause;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event;
@@ -205,9 +205,9 @@ fn next_wait(server: &mut ServerState, id: ConnId) -> Option<Awaited> {
     send_slice(&mut server.clients, id, slice);
 
     match step {
-        Step::Done => None,
-        Step::More | Step::Paused(Pause::Turn) => Some(Awaited::Slice),
-        Step::Paused(Pause::Read(handle)) => {
+        ReplyProgress::Done => None,
+        ReplyProgress::More | ReplyProgress::Paused(Pause::Turn) => Some(Awaited::Slice),
+        ReplyProgress::Paused(Pause::Read(handle)) => {
             server.keyspace.tier()?.wait_for(handle, id);
             let now = server.now.monotonic;
             server.stats.tiered_mut().begin_read_wait(now);

@@ -13,7 +13,7 @@ mod paged;
 mod request;
 mod unit;
 
-use paged::{PagedRestore, Step};
+use paged::{PagedRestore, RestoreProgress};
 use request::Migration;
 pub(crate) use request::RequestedMigration;
 pub(crate) use unit::check_shard_for_unit;
@@ -709,15 +709,15 @@ fn dump_paged(server: &ServerState, migrating: &mut Migrating) -> bool {
     };
 
     match step {
-        Step::Counting => {}
-        Step::Counted(len) => {
+        RestoreProgress::Counting => {}
+        RestoreProgress::Counted(len) => {
             let name = &asked.keys[migrating.next];
             let head = restore_head(server, asked, name, expire_time, len);
             migrating.outgoing.push_back(head.into());
             migrating.awaited.push_back(migrating.next);
             migrating.next += 1;
         }
-        Step::Pieces(pieces) => migrating.outgoing.extend(pieces),
+        RestoreProgress::Pieces(pieces) => migrating.outgoing.extend(pieces),
     }
 
     if rest.is_none() {

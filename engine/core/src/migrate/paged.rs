@@ -21,7 +21,7 @@ enum Pass {
 }
 
 /// The result of one step.
-pub(super) enum Step {
+pub(super) enum RestoreProgress {
     /// Nothing can be sent yet.
     Counting,
     /// The payload has this length, and the next steps give its bytes.
@@ -49,18 +49,18 @@ impl PagedRestore {
     }
 
     /// Does a step. Also returns what is left to do.
-    pub(super) fn advance(mut self) -> ColdResult<(Step, Option<Self>)> {
+    pub(super) fn advance(mut self) -> ColdResult<(RestoreProgress, Option<Self>)> {
         let mut pieces = Vec::new();
         let has_more = self.dump.advance(&mut pieces, true)?.is_some();
         let Pass::Counting(counted) = self.pass else {
-            return Ok((Step::Pieces(pieces), has_more.then_some(self)));
+            return Ok((RestoreProgress::Pieces(pieces), has_more.then_some(self)));
         };
         let counted = counted + pieces.iter().map(Bytes::len).sum::<usize>();
         if has_more {
             self.pass = Pass::Counting(counted);
-            return Ok((Step::Counting, Some(self)));
+            return Ok((RestoreProgress::Counting, Some(self)));
         }
         let (dump, pass) = (self.dump.restarted(), Pass::Sending);
-        Ok((Step::Counted(counted), Some(Self { dump, pass })))
+        Ok((RestoreProgress::Counted(counted), Some(Self { dump, pass })))
     }
 }

@@ -104,7 +104,7 @@ impl Encoded {
         }
     }
 
-    fn take(&mut self, db: DbIndex, entry: Entry<'_>) {
+    fn receive(&mut self, db: DbIndex, entry: Entry<'_>) {
         if self.take_for_checkpoint(db, entry) {
             return;
         }
@@ -124,7 +124,7 @@ impl Encoded {
                 return;
             }
         };
-        let taken = cold.take(db, entry, &mut |entry| {
+        let taken = cold.receive(db, entry, &mut |entry| {
             self.key(db, entry, self.usage.of_cold(db))
         });
         let failure = taken
@@ -253,7 +253,7 @@ impl Encoded {
             });
             // A value whose directory cannot be saved is written with its elements.
             if self.directory.is_none() {
-                self.take(db, entry);
+                self.receive(db, entry);
             }
             return self.directory.is_none();
         };
@@ -353,15 +353,15 @@ const AFTER_THE_END: &str = "a record is captured after the end of the snapshot"
 struct Encoder(RefCell<Encoded>);
 
 impl DatasetCapture for Encoder {
-    fn take(&self, db: DbIndex, entry: Entry<'_>) {
-        self.0.borrow_mut().take(db, entry);
+    fn receive(&self, db: DbIndex, entry: Entry<'_>) {
+        self.0.borrow_mut().receive(db, entry);
     }
 
-    fn take_part(&self, db: DbIndex, entry: Entry<'_>) -> bool {
+    fn receive_part(&self, db: DbIndex, entry: Entry<'_>) -> bool {
         self.0.borrow_mut().part(db, entry)
     }
 
-    fn takes_pages_in_parts(&self, entry: Entry<'_>) -> bool {
+    fn receives_pages_in_parts(&self, entry: Entry<'_>) -> bool {
         self.0.borrow().has_long_directory(entry)
     }
 }

@@ -275,7 +275,7 @@ impl<'k, 't> Dataset<'k, 't> {
         let mut visit = |entry: Entry<'_>| match cold {
             Some(cold) if entry.is_cold() => {
                 let mut result = Ok(());
-                cold.take(index, entry, &mut |entry| result = count_and_visit(entry))
+                cold.receive(index, entry, &mut |entry| result = count_and_visit(entry))
                     .map_err(|error| {
                         unreadable_value(key_names.add_to(error, index, entry.key()))
                     })?;

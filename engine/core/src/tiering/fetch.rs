@@ -212,7 +212,7 @@ impl Fetching {
         // A script or a transaction may not need all its keys, so it fetches only a share in advance.
         let mut share = Share::default();
         each_cold_of_unit(ctx, command, args, &mut |db, key, handle| {
-            if share.take(tier, handle) {
+            if share.try_add(tier, handle) {
                 fetch(db, key.bytes, handle);
             }
         });

@@ -104,7 +104,7 @@ impl ReadAhead {
                     self.reads.push(handle);
                     tier.pin(key.hash);
                     hashes.push(key.hash);
-                    has_room = share.take(tier, handle);
+                    has_room = share.try_add(tier, handle);
                 }
             });
             let page_fetch = pages::read_ahead(ctx, tier, db, command, args);

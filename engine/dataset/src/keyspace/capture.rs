@@ -26,11 +26,11 @@ use std::rc::Rc;
 /// struct Keys(RefCell<Vec<Vec<u8>>>);
 ///
 /// impl DatasetCapture for Keys {
-///     fn take(&self, _: DbIndex, entry: Entry<'_>) {
+///     fn receive(&self, _: DbIndex, entry: Entry<'_>) {
 ///         self.0.borrow_mut().push(entry.key().to_vec());
 ///     }
-///     fn take_part(&self, db: DbIndex, entry: Entry<'_>) -> bool {
-///         self.take(db, entry);
+///     fn receive_part(&self, db: DbIndex, entry: Entry<'_>) -> bool {
+///         self.receive(db, entry);
 ///         true
 ///     }
 /// }
@@ -47,12 +47,12 @@ use std::rc::Rc;
 /// ```
 pub trait DatasetCapture {
     /// Receives a record that the database `db` had when the capture began, even if it has expired.
-    fn take(&self, db: DbIndex, entry: Entry<'_>);
+    fn receive(&self, db: DbIndex, entry: Entry<'_>);
     /// Captures the next part of the long value in `entry`. Returns true after the last part. Between two parts,
-    /// `take` may be called with other records.
-    fn take_part(&self, db: DbIndex, entry: Entry<'_>) -> bool;
-    /// Whether the value in `entry`, which has cold pages, goes to `take_part` instead of `take`.
-    fn takes_pages_in_parts(&self, _entry: Entry<'_>) -> bool {
+    /// `receive` may be called with other records.
+    fn receive_part(&self, db: DbIndex, entry: Entry<'_>) -> bool;
+    /// Whether the value in `entry`, which has cold pages, goes to `receive_part` instead of `receive`.
+    fn receives_pages_in_parts(&self, _entry: Entry<'_>) -> bool {
         false
     }
 }
@@ -67,13 +67,13 @@ pub(super) struct DbCapture {
 }
 
 impl DbCapture {
-    /// Calls `take` with the clock set back to the start of the capture, so that data which expired since is
+    /// Calls `work` with the clock set back to the start of the capture, so that data which expired since is
     /// visible.
-    fn at_instant<R>(&self, take: impl FnOnce() -> R) -> R {
+    fn at_instant<R>(&self, work: impl FnOnce() -> R) -> R {
         let now_ms = self.common.clock.replace(self.at_ms);
-        let taken = take();
+        let result = work();
         self.common.clock.set(now_ms);
-        taken
+        result
     }
 }
 
@@ -81,17 +81,17 @@ impl Capture<Value> for DbCapture {
     fn is_long(&self, entry: Entry<'_>) -> bool {
         match object_in_memory(entry) {
             // Most receivers copy a value that has cold pages, and write it later.
-            Some(value) if value.has_cold_pages() => self.to.takes_pages_in_parts(entry),
+            Some(value) if value.has_cold_pages() => self.to.receives_pages_in_parts(entry),
             Some(value) => value.is_long(),
             None => false,
         }
     }
 
-    fn take(&self, entry: Entry<'_>) {
-        self.at_instant(|| self.to.take(self.db, entry));
+    fn receive(&self, entry: Entry<'_>) {
+        self.at_instant(|| self.to.receive(self.db, entry));
     }
 
-    fn take_part(&self, entry: Entry<'_>) -> bool {
-        self.at_instant(|| self.to.take_part(self.db, entry))
+    fn receive_part(&self, entry: Entry<'_>) -> bool {
+        self.at_instant(|| self.to.receive_part(self.db, entry))
     }
 }

@@ -5,7 +5,7 @@
 //! Invariant: dropping a [`PushReader`] first runs the coroutine to its end, so its stack is never unwound.
 
 use super::input::Buffered;
-use super::read::{Decoder, Event, EventData, ReadOptions, SkippedKeys, Step};
+use super::read::{Decoder, Event, EventData, EventKind, ReadOptions, SkippedKeys};
 use super::{ChecksumStatus, RdbError, Source};
 use crate::keyspace::cold::Tier;
 use bytes::Bytes;
@@ -27,7 +27,7 @@ enum Given {
 }
 
 /// An event, with the data that it borrows.
-type Found = (Step, EventData);
+type Found = (EventKind, EventData);
 
 /// The decoder's source of bytes. When it runs out, it yields `None` to ask the caller for more.
 struct ChunkSource<'y> {
@@ -195,14 +195,14 @@ fn read(yielder: &Yielder<Given, Option<Found>>, mut decoder: Decoder) -> Result
     loop {
         let step = decoder.advance(&mut input)?;
         let data = std::mem::take(&mut decoder.data);
-        if matches!(step, Step::Other(Event::End(_))) {
+        if matches!(step, EventKind::Other(Event::End(_))) {
             return Ok((step, data));
         }
         match yielder.suspend(Some((step, data))) {
             Given::Data(data) => decoder.data = data,
             // The reader is being dropped, and ignores the result.
             Given::Bytes(_) => {
-                let end = Step::Other(Event::End(ChecksumStatus::Unverified));
+                let end = EventKind::Other(Event::End(ChecksumStatus::Unverified));
                 return Ok((end, EventData::default()));
             }
         }

@@ -234,7 +234,7 @@ pub struct SkippedKeys {
 }
 
 /// An [`Event`] without the data that it borrows from [`EventData`].
-pub(super) enum Step {
+pub(super) enum EventKind {
     Keys,
     Aux,
     Function,
@@ -254,15 +254,15 @@ pub(super) struct EventData {
 }
 
 impl EventData {
-    pub(super) fn event(&mut self, step: Step) -> Event<'_> {
+    pub(super) fn event(&mut self, step: EventKind) -> Event<'_> {
         match step {
-            Step::Keys => Event::Keys(&mut self.batch),
-            Step::Aux => Event::Aux {
+            EventKind::Keys => Event::Keys(&mut self.batch),
+            EventKind::Aux => Event::Aux {
                 name: &self.name,
                 value: &self.value,
             },
-            Step::Function => Event::Function(&self.value),
-            Step::Other(event) => event,
+            EventKind::Function => Event::Function(&self.value),
+            EventKind::Other(event) => event,
         }
     }
 }

@@ -194,13 +194,13 @@ impl<'a> SetRef<'a> {
 
 /// A set that no record stores, in one of its encodings.
 #[derive(Debug)]
-enum Form {
+enum OwnedSet {
     Ints(Vec<u8>),
     Small(Vec<u8>),
     Large(Box<Table>),
 }
 
-impl Form {
+impl OwnedSet {
     /// An empty set, in the encoding that fits `expected` members.
     fn new(expected: usize, limits: &Limits) -> Self {
         if expected <= limits.ints {
@@ -311,7 +311,7 @@ impl Filter {
 /// Builds a set before a key stores it.
 #[derive(Debug)]
 pub struct SetBuilder<'l> {
-    form: Form,
+    owned: OwnedSet,
     limits: &'l Limits,
     /// Has all members while the set is a listpack. It saves the search for most new members.
     filter: Filter,
@@ -321,9 +321,9 @@ impl<'l> SetBuilder<'l> {
     /// An empty set, in the encoding that fits `expected` members.
     #[must_use]
     pub fn new(expected: usize, limits: &'l Limits) -> Self {
-        let form = Form::new(expected, limits);
+        let owned = OwnedSet::new(expected, limits);
         Self {
-            form,
+            owned,
             limits,
             filter: Filter::default(),
         }
@@ -343,20 +343,20 @@ impl<'l> SetBuilder<'l> {
 
     /// Adds a member of another set; an integer may be given as `Item::Int` or as text. Returns whether it is new.
     pub fn add_item(&mut self, member: Item<'_>) -> bool {
-        if matches!(self.form, Form::Large(_)) {
-            return self.form.add(member, self.limits);
+        if matches!(self.owned, OwnedSet::Large(_)) {
+            return self.owned.add(member, self.limits);
         }
 
         let member = canonical(member);
-        if let Form::Small(pack) = &mut self.form {
+        if let OwnedSet::Small(pack) = &mut self.owned {
             let is_surely_new = self.filter.insert(member, &self.limits.hasher);
             return (is_surely_new && push_to_pack(pack, member, self.limits))
-                || self.form.add(member, self.limits);
+                || self.owned.add(member, self.limits);
         }
 
         // An intset needs no filter until it becomes a listpack.
-        let is_new = self.form.add(member, self.limits);
-        if let Form::Small(pack) = &self.form {
+        let is_new = self.owned.add(member, self.limits);
+        if let OwnedSet::Small(pack) = &self.owned {
             for member in Listpack::new(pack).iter() {
                 self.filter.insert(member, &self.limits.hasher);
             }
@@ -367,23 +367,23 @@ impl<'l> SetBuilder<'l> {
     /// Removes `member` if it exists. It comes from another set, so an integer may be given as `Item::Int` or as
     /// text.
     pub fn remove_item(&mut self, member: Item<'_>) {
-        let _existed = match (&mut self.form, canonical(member)) {
-            (Form::Ints(ints), Item::Int(value)) => intset::remove(ints, value),
-            (Form::Ints(_), Item::Bytes(_)) => false,
-            (Form::Small(pack), member) => remove_from_pack(pack, member),
-            (Form::Large(table), _) => with_text(member, |text| table.remove(text)),
+        let _existed = match (&mut self.owned, canonical(member)) {
+            (OwnedSet::Ints(ints), Item::Int(value)) => intset::remove(ints, value),
+            (OwnedSet::Ints(_), Item::Bytes(_)) => false,
+            (OwnedSet::Small(pack), member) => remove_from_pack(pack, member),
+            (OwnedSet::Large(table), _) => with_text(member, |text| table.remove(text)),
         };
     }
 
     /// A read-only view of the set built so far.
     #[must_use]
     pub fn as_ref(&self) -> SetRef<'_> {
-        self.form.as_ref()
+        self.owned.as_ref()
     }
 
     /// Calls `store` with the tag and the body of the record that stores the set.
     pub fn store<R>(self, store: impl FnOnce(u8, NewBody<'_, Value>) -> R) -> R {
-        self.form.store(store)
+        self.owned.store(store)
     }
 }
 
@@ -497,7 +497,7 @@ fn add_keeping_expire_times<'w>(
 /// Converts an intset to an encoding whose members can have TTLs.
 pub fn prepare_for_expire_times(entry: &mut EntryMut<'_, Value>, limits: &Limits) {
     if let Some(SetRef::Ints(ints)) = SetRef::of(entry.as_ref()) {
-        Form::for_text(ints, &[], limits).replace(entry);
+        OwnedSet::for_text(ints, &[], limits).replace(entry);
     }
 }
 
@@ -525,7 +525,7 @@ pub fn add_one(entry: &mut EntryMut<'_, Value>, member: &[u8], limits: &Limits) 
             Item::Bytes(text) => {
                 // An intset cannot hold text: convert the set to an encoding that can, and try
                 // again.
-                Form::for_text(ints, text, limits).replace(entry);
+                OwnedSet::for_text(ints, text, limits).replace(entry);
                 return add_one(entry, member, limits);
             }
         },
@@ -561,7 +561,7 @@ fn large<'a>(entry: &'a mut EntryMut<'_, Value>) -> &'a mut Table {
 /// Converts an intset or listpack in the record to a hash table.
 fn convert_to_large(entry: &mut EntryMut<'_, Value>, limits: &Limits) {
     if let Some(set @ (SetRef::Ints(_) | SetRef::Small(_))) = SetRef::of(entry.as_ref()) {
-        Form::table_of(set, limits).replace(entry);
+        OwnedSet::table_of(set, limits).replace(entry);
     }
 }
 

@@ -261,7 +261,7 @@ impl PackedTable {
 
     /// Removes `field`; returns whether it existed.
     pub fn remove(&mut self, hash: u64, field: &[u8]) -> bool {
-        let was_there = self.take(hash, field);
+        let was_there = self.remove_without_shrinking(hash, field);
         if was_there && self.table.is_sparse() {
             self.shrink();
         }
@@ -282,7 +282,7 @@ impl PackedTable {
 
     /// Like [`Self::remove`], but keeps all buckets.
     #[inline]
-    pub fn take(&mut self, hash: u64, field: &[u8]) -> bool {
+    pub fn remove_without_shrinking(&mut self, hash: u64, field: &[u8]) -> bool {
         let address = self.table.address(hash);
         let Ok(element) = self.find(self.table.at(address), hash, field) else {
             return false;
@@ -296,8 +296,8 @@ impl PackedTable {
         true
     }
 
-    /// Like [`Self::take`], for all fields in the bucket of `hash`. Returns their number.
-    pub fn take_bucket(&mut self, hash: u64) -> usize {
+    /// Like [`Self::remove_without_shrinking`], for all fields in the bucket of `hash`. Returns their number.
+    pub fn remove_bucket(&mut self, hash: u64) -> usize {
         let block = std::mem::take(self.table.at_mut(self.table.address(hash)));
         let mut count = 0;
         for element in block.elements(self.shape) {

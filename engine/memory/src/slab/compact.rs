@@ -180,7 +180,7 @@ impl Slab {
     fn move_page(&mut self, number: usize) {
         let tier = usize::from(self.pages[number].tier);
         let old = self.addresses[number];
-        let new: NonNull<u8> = self.pools[tier].take();
+        let new: NonNull<u8> = self.pools[tier].allocate();
         debug_assert!(
             !self.pools[tier].is_leaving(new),
             "the page moves to a chunk that stays"

@@ -424,7 +424,7 @@ impl Slab {
         };
         self.classes[class].size_in_small_pages += low_u32((TIERS[tier] / TIERS[0]) as u64);
 
-        let address = self.pools[tier].take();
+        let address = self.pools[tier].allocate();
         let number = self.number(address, page);
         self.link(number);
     }

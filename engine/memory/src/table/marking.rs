@@ -64,8 +64,8 @@ impl Marking {
     }
 
     /// Allocates the marks of one segment. All are 0.
-    pub(super) fn take(&mut self) -> MarksRef {
-        let cell: NonNull<Marks> = self.cells.take().cast();
+    pub(super) fn allocate(&mut self) -> MarksRef {
+        let cell: NonNull<Marks> = self.cells.allocate().cast();
         // SAFETY: the cell is ours and has the size of the marks.
         unsafe { cell.write_bytes(0, 1) }
         // SAFETY: it was just initialised, and is freed when no segment refers to it any longer.
@@ -74,7 +74,7 @@ impl Marking {
 
     /// # Safety
     ///
-    /// The marks came from `take`, and no segment refers to them any longer.
+    /// The marks came from `allocate`, and no segment refers to them any longer.
     pub(super) unsafe fn give(&mut self, marks: MarksRef) {
         // SAFETY: by the caller's promise.
         unsafe { self.cells.give(marks.pointer().cast()) }
@@ -256,7 +256,7 @@ impl<T> Table<T> {
             let segment = unsafe { pointer.as_ref() };
             match (self.marking.is_on, segment.marks()) {
                 (true, None) => {
-                    segment.set_marks(Some(self.marking.take()));
+                    segment.set_marks(Some(self.marking.allocate()));
                 }
                 (false, Some(marks)) => {
                     segment.set_marks(None);

@@ -356,7 +356,7 @@ impl<T> Table<T> {
     }
 
     fn new_segment(&mut self, depth: u32) -> NonNull<Segment> {
-        let cell = self.cells.take().cast::<Segment>();
+        let cell = self.cells.allocate().cast::<Segment>();
         // SAFETY: the cell is ours and has the size of a segment.
         unsafe { cell.write_bytes(0, 1) }
         // SAFETY: cells are multiples of 64 bytes from a page boundary, and all zeroes are a
@@ -364,7 +364,7 @@ impl<T> Table<T> {
         let segment = unsafe { cell.as_ref() };
         segment.init(depth);
         if self.has_marks() {
-            segment.set_marks(Some(self.marking.take()));
+            segment.set_marks(Some(self.marking.allocate()));
         }
         cell
     }

@@ -31,7 +31,7 @@ impl Capture<()> for Shown {
         entry.key().last().is_some_and(|byte| byte % 5 == 0)
     }
 
-    fn take(&self, entry: EntryRef<'_, ()>) {
+    fn receive(&self, entry: EntryRef<'_, ()>) {
         let (name, item) = item(entry);
         let before = self.items.borrow_mut().insert(name.clone(), item);
         assert_eq!(before, None, "{} is shown once", name.escape_ascii());
@@ -40,7 +40,7 @@ impl Capture<()> for Shown {
             .set(self.between.get() + usize::from(is_between));
     }
 
-    fn take_part(&self, entry: EntryRef<'_, ()>) -> bool {
+    fn receive_part(&self, entry: EntryRef<'_, ()>) -> bool {
         let now = item(entry);
         let begun = self.begun.take();
         let (first, parts) = begun.unwrap_or_else(|| (now.clone(), 0));
@@ -50,7 +50,7 @@ impl Capture<()> for Shown {
             return false;
         }
         self.long.set(self.long.get() + 1);
-        self.take(entry);
+        self.receive(entry);
         true
     }
 }

@@ -78,7 +78,7 @@ impl Capture<Counted> for Shown {
         entry.tag() == 0
     }
 
-    fn take(&self, entry: EntryRef<'_, Counted>) {
+    fn receive(&self, entry: EntryRef<'_, Counted>) {
         let before = self
             .0
             .borrow_mut()
@@ -86,8 +86,8 @@ impl Capture<Counted> for Shown {
         assert_eq!(before, None, "a record is shown once");
     }
 
-    fn take_part(&self, entry: EntryRef<'_, Counted>) -> bool {
-        self.take(entry);
+    fn receive_part(&self, entry: EntryRef<'_, Counted>) -> bool {
+        self.receive(entry);
         true
     }
 }

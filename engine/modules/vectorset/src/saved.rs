@@ -19,7 +19,7 @@ mod tests;
 
 use crate::projection::Projection;
 use crate::set::{DIMENSION_MAX, ELEMENTS_MAX, Element, M_DEFAULT, M_RANGE, VectorSet};
-use crate::vector::{Form, Quantization, Vector};
+use crate::vector::{Quantization, Vector, VectorFormat};
 use dovetail_indexes::vectors::hnsw::{LEVEL_MAX, Node};
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, TypeName,
@@ -60,11 +60,11 @@ fn id_of(node: Node) -> u64 {
 
 /// The quantization and M, as one number.
 fn settings(set: &VectorSet) -> u64 {
-    code_of(set.form().quantization) | (set.m() as u64) << 8
+    code_of(set.format().quantization) | (set.m() as u64) << 8
 }
 
 fn save_header(set: &VectorSet, out: &mut dyn ItemWriter) {
-    out.unsigned(set.form().dimension as u64);
+    out.unsigned(set.format().dimension as u64);
     out.unsigned(set.len() as u64);
     out.unsigned(settings(set));
     let attributes = ATTRIBUTES * u64::from(set.with_attributes() > 0);
@@ -155,7 +155,7 @@ impl ModuleValue for VectorSet {
             feed(&(text.len() as u64).to_le_bytes());
             feed(text);
         };
-        text(&(self.form().dimension as u64).to_le_bytes());
+        text(&(self.format().dimension as u64).to_le_bytes());
         text(&settings(self).to_le_bytes());
         text(self.projection().map_or(&[], Projection::matrix));
         for node in self.range(Bound::Unbounded, Bound::Unbounded) {
@@ -209,19 +209,19 @@ fn load(items: &mut ItemReader) -> Result<VectorSet, Damaged> {
         projection = Some(loaded.ok_or(Damaged("the matrix has the wrong size"))?);
     }
 
-    let form = Form {
+    let format = VectorFormat {
         dimension,
         quantization,
     };
-    let records = (0..len).map(|_| read_record(items, form, flags & ATTRIBUTES != 0));
+    let records = (0..len).map(|_| read_record(items, format, flags & ATTRIBUTES != 0));
     let records = records.collect::<Result<_, _>>()?;
-    insert_records(VectorSet::new(form, m, projection), records)
+    insert_records(VectorSet::new(format, m, projection), records)
 }
 
 /// Reads one element: its name, attributes and vector, and its links on each level of the graph.
 fn read_record(
     items: &mut ItemReader,
-    form: Form,
+    format: VectorFormat,
     has_attributes: bool,
 ) -> Result<Record, Damaged> {
     let name = items.text()?.into();
@@ -232,7 +232,7 @@ fn read_record(
     };
     let attributes = attributes.into();
     let stored = items.text()?;
-    if stored.len() != form.stored_bytes() {
+    if stored.len() != format.stored_bytes() {
         return Err(Damaged("a vector has the wrong size"));
     }
 
@@ -251,7 +251,7 @@ fn read_record(
     Ok(Record {
         id,
         element: Element { name, attributes },
-        vector: Form::assemble(stored, range, length),
+        vector: VectorFormat::assemble(stored, range, length),
         levels,
     })
 }

@@ -6,7 +6,7 @@
 
 use crate::order::{Cursor, Order};
 use crate::projection::Projection;
-use crate::vector::{Form, Vector};
+use crate::vector::{Vector, VectorFormat};
 use dovetail_indexes::vectors::Rows;
 use dovetail_indexes::vectors::hnsw::{Hnsw, Node};
 use dovetail_memory::heap_bytes;
@@ -39,7 +39,7 @@ impl Element {
 
 #[derive(Clone, Debug)]
 pub(crate) struct VectorSet {
-    graph: Hnsw<Form>,
+    graph: Hnsw<VectorFormat>,
     /// The option M, as it was given.
     m: usize,
     projection: Option<Projection>,
@@ -52,10 +52,10 @@ pub(crate) struct VectorSet {
 }
 
 impl VectorSet {
-    /// An empty set. `m` is within [`M_RANGE`], and `projection` makes vectors of the dimension of `form`.
-    pub(crate) fn new(form: Form, m: usize, projection: Option<Projection>) -> Self {
+    /// An empty set. `m` is within [`M_RANGE`], and `projection` makes vectors of the dimension of `format`.
+    pub(crate) fn new(format: VectorFormat, m: usize, projection: Option<Projection>) -> Self {
         Self {
-            graph: Hnsw::new(form, m),
+            graph: Hnsw::new(format, m),
             m,
             projection,
             elements: Rows::new(1),
@@ -65,13 +65,13 @@ impl VectorSet {
         }
     }
 
-    pub(crate) fn graph(&self) -> &Hnsw<Form> {
+    pub(crate) fn graph(&self) -> &Hnsw<VectorFormat> {
         &self.graph
     }
 
     /// The dimension and the quantization of the stored vectors.
-    pub(crate) fn form(&self) -> Form {
-        self.graph.form()
+    pub(crate) fn format(&self) -> VectorFormat {
+        self.graph.measure()
     }
 
     /// The option M, as it was given.
@@ -282,22 +282,22 @@ mod tests {
     use dovetail_base::rng::Rng;
     use std::collections::BTreeMap;
 
-    fn form(dimension: usize) -> Form {
+    fn format(dimension: usize) -> VectorFormat {
         let quantization = Quantization::Q8;
-        Form {
+        VectorFormat {
             dimension,
             quantization,
         }
     }
 
-    fn any_vector(form: Form, rng: &mut Rng) -> Vec<u8> {
-        let components = (0..form.dimension).map(|_| rng.below(200) as f32 - 100.0);
-        form.encode(&components.collect::<Vec<_>>())
+    fn any_vector(format: VectorFormat, rng: &mut Rng) -> Vec<u8> {
+        let components = (0..format.dimension).map(|_| rng.below(200) as f32 - 100.0);
+        format.encode(&components.collect::<Vec<_>>())
     }
 
     #[test]
     fn each_name_keeps_its_vector_and_attributes_while_others_come_and_go() {
-        let mut set = VectorSet::new(form(4), 4, None);
+        let mut set = VectorSet::new(format(4), 4, None);
         let mut model = BTreeMap::new();
         let rng = &mut Rng::new(1);
         for step in 0..6000 {
@@ -306,7 +306,7 @@ mod tests {
                 assert_eq!(set.remove(&name), model.remove(&name).is_some());
                 continue;
             }
-            let vector = any_vector(form(4), rng);
+            let vector = any_vector(format(4), rng);
             let attributes = b"x".repeat(step % 3 * 20);
             let (node, put) = set.put(&name, Vector(&vector), 8);
             set.set_attributes(node, &attributes);
@@ -329,11 +329,11 @@ mod tests {
 
     #[test]
     fn an_element_with_100_components_takes_about_300_bytes() {
-        let mut set = VectorSet::new(form(100), M_DEFAULT, None);
+        let mut set = VectorSet::new(format(100), M_DEFAULT, None);
         let rng = &mut Rng::new(2);
         for number in 0..2048 {
             let name = format!("item:{number}");
-            set.put(name.as_bytes(), Vector(&any_vector(form(100), rng)), 1);
+            set.put(name.as_bytes(), Vector(&any_vector(format(100), rng)), 1);
         }
         let each = set.memory() / set.len();
         assert!((280..320).contains(&each), "{each} bytes");

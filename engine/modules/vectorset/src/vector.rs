@@ -26,7 +26,7 @@ pub(crate) enum Quantization {
 
 /// The dimension and quantization that all vectors of a set share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Form {
+pub(crate) struct VectorFormat {
     /// The number of components: from 1 to 65,536.
     pub(crate) dimension: usize,
     pub(crate) quantization: Quantization,
@@ -60,7 +60,7 @@ fn float(bytes: &[u8]) -> f32 {
     f32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
 }
 
-impl Form {
+impl VectorFormat {
     /// The length of [`Vector::stored`].
     pub(crate) fn stored_bytes(self) -> usize {
         match self.quantization {
@@ -120,7 +120,7 @@ impl Form {
     }
 }
 
-impl Measure for Form {
+impl Measure for VectorFormat {
     const LINES_AHEAD: usize = 4;
 
     fn bytes(self) -> usize {
@@ -208,16 +208,16 @@ mod tests {
     #[test]
     fn distances_are_those_of_the_angles_in_each_quantization() {
         for quantization in [Quantization::None, Quantization::Q8, Quantization::Binary] {
-            let form = Form {
+            let format = VectorFormat {
                 dimension: 70,
                 quantization,
             };
             let signs =
                 |turned: usize| (0..70).map(move |index| if index < turned { -3.0 } else { 3.0 });
             let [same, across, opposite] =
-                [0, 35, 70].map(|count| form.encode(&signs(count).collect::<Vec<_>>()));
+                [0, 35, 70].map(|count| format.encode(&signs(count).collect::<Vec<_>>()));
             for (other, expected) in [(&same, 0.0), (&across, 1.0), (&opposite, 2.0)] {
-                let distance = form.distance(&same, other);
+                let distance = format.distance(&same, other);
                 assert!(
                     (distance - expected).abs() < 1e-5,
                     "{quantization:?}: {distance}"
@@ -228,7 +228,7 @@ mod tests {
             } else {
                 1.0
             };
-            let mut decoded = form.decode(Vector(&across)).into_iter().zip(signs(35));
+            let mut decoded = format.decode(Vector(&across)).into_iter().zip(signs(35));
             assert!(decoded.all(|(got, given)| (got * scale - given).abs() < 1e-4));
         }
     }

@@ -86,7 +86,7 @@ pub(super) fn convert_with(
     loop {
         match reader.next() {
             Ok(Event::End(_)) => break,
-            Ok(event) => converter.take(event).map_err(failed)?,
+            Ok(event) => converter.convert_event(event).map_err(failed)?,
             Err(ReadError::Source(error)) => return Err(unreadable(error)),
             Err(ReadError::Rdb(error)) => {
                 return Err(ConvertError::snapshot(request.input, &error));
@@ -168,7 +168,7 @@ impl<'r> Converter<'r> {
     }
 
     /// Converts one event of the RDB reader, and writes it to the output.
-    fn take(&mut self, event: Event<'_>) -> io::Result<()> {
+    fn convert_event(&mut self, event: Event<'_>) -> io::Result<()> {
         match event {
             Event::Aux { name, value } => {
                 self.contents.has_position |= name == b"repl-id";

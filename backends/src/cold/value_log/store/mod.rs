@@ -353,7 +353,7 @@ impl ColdStore for LogStore {
 
     fn take_reads(&mut self, visit: &mut ReadVisitor<'_>) {
         self.take_completions();
-        self.reads.take(visit, &mut self.device);
+        self.reads.visit_finished(visit, &mut self.device);
     }
 
     fn read_now(&mut self, handle: Handle, into: &mut Vec<u8>) -> ColdResult<()> {

@@ -32,7 +32,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
-use workers::{Job, Workers, Workplace};
+use workers::{Job, WorkerContext, Workers};
 
 /// The capacity of the ring. The log never has this many transfers in flight.
 const RING_ENTRIES: u32 = 512;
@@ -115,7 +115,7 @@ impl SystemIo {
 
     fn start_threads(&self, folder: Folder) -> std::io::Result<Threads> {
         let (sender, results) = channel();
-        let workplace = Workplace {
+        let context = WorkerContext {
             folder: Arc::new(folder),
             results: sender,
             wakes: [self.waker.clone(), Arc::clone(&self.settings.wake)],
@@ -123,13 +123,13 @@ impl SystemIo {
         let for_reads = self
             .ring
             .is_none()
-            .then(|| Workers::start("cold-read", READ_THREADS, &workplace))
+            .then(|| Workers::start("cold-read", READ_THREADS, &context))
             .transpose()?;
         Ok(Threads {
-            for_files: Workers::start("cold-file", FILE_THREADS, &workplace)?,
+            for_files: Workers::start("cold-file", FILE_THREADS, &context)?,
             for_reads,
             results,
-            folder: workplace.folder,
+            folder: context.folder,
         })
     }
 

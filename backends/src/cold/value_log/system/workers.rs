@@ -33,7 +33,7 @@ impl Transferable for Job {
 
 /// The directory in which the threads run the requests, and the way back for the results.
 #[derive(Clone)]
-pub(super) struct Workplace {
+pub(super) struct WorkerContext {
     pub(super) folder: Arc<Folder>,
     pub(super) results: Sender<(Job, IoResult)>,
     /// A thread wakes both of these after each result.
@@ -67,15 +67,19 @@ pub(super) struct Workers {
 }
 
 impl Workers {
-    pub(super) fn start(name: &str, count: usize, workplace: &Workplace) -> std::io::Result<Self> {
+    pub(super) fn start(
+        name: &str,
+        count: usize,
+        context: &WorkerContext,
+    ) -> std::io::Result<Self> {
         let mut workers = Self {
             queue: Arc::default(),
             threads: Vec::new(),
         };
         for _ in 0..count {
             let queue = Arc::clone(&workers.queue);
-            let workplace = workplace.clone();
-            let thread = spawn_background(name, Box::new(move || work(&queue, &workplace)))?;
+            let context = context.clone();
+            let thread = spawn_background(name, Box::new(move || work(&queue, &context)))?;
             workers.threads.push(thread);
         }
         Ok(workers)
@@ -97,11 +101,11 @@ impl Drop for Workers {
     }
 }
 
-fn work(queue: &Queue, workplace: &Workplace) {
+fn work(queue: &Queue, context: &WorkerContext) {
     while let Some(mut job) = queue.next() {
-        let result = workplace.folder.run(&mut job.request, &mut job.file);
+        let result = context.folder.run(&mut job.request, &mut job.file);
         // If the receiver is gone, nothing waits for the result.
-        let _ignored = workplace.results.send((job, result));
-        workplace.wakes.iter().for_each(|wake| wake.wake());
+        let _ignored = context.results.send((job, result));
+        context.wakes.iter().for_each(|wake| wake.wake());
     }
 }

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use dovetail_command::cold::unreadable;
 use dovetail_command::options::compression;
-use dovetail_command::paged::{self, ReplyPart, Step, StreamedReply};
+use dovetail_command::paged::{self, ReplyPart, ReplyProgress, StreamedReply};
 use dovetail_command::{Ctx, Outcome};
 use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::keyspace::cold::{FrozenValue, Slices, Tier};
@@ -99,7 +99,11 @@ struct Payload {
 }
 
 impl ReplyPart for Payload {
-    fn write_next(&mut self, reply: &mut Reply<'_>, slices: &mut Slices) -> ColdResult<Step> {
+    fn write_next(
+        &mut self,
+        reply: &mut Reply<'_>,
+        slices: &mut Slices,
+    ) -> ColdResult<ReplyProgress> {
         let mut pieces = Vec::new();
         let pause = self.dump.advance(&mut pieces, slices.may_pause())?;
 
@@ -111,7 +115,7 @@ impl ReplyPart for Payload {
         for piece in &pieces {
             reply.raw(piece);
         }
-        Ok(pause.map_or(Step::Done, Step::Paused))
+        Ok(pause.map_or(ReplyProgress::Done, ReplyProgress::Paused))
     }
 
     fn memory(&self) -> usize {

@@ -2,7 +2,7 @@
 
 use super::export::Export;
 use super::paged_key::{Output, PagedKey};
-use super::transfer::{KeyPart, Place, Step, Transfer};
+use super::transfer::{KeyPart, Place, Transfer, TransferAction};
 use crate::client::WritePause;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
@@ -136,9 +136,9 @@ pub(super) fn copy_keys(server: &mut ServerState, export: &mut Export) -> Result
     let mut is_hot = hold_next_value(&mut server.keyspace, export)?;
     while is_hot && export.queue.len() < limit {
         match export.transfer.next_step() {
-            Step::Nothing => break,
-            Step::Read(place) => copy_keys_at(&server.keyspace, export, place, limit),
-            Step::Send(part) => copy_key_part(&server.keyspace, export, part, limit)?,
+            TransferAction::Nothing => break,
+            TransferAction::Read(place) => copy_keys_at(&server.keyspace, export, place, limit),
+            TransferAction::Send(part) => copy_key_part(&server.keyspace, export, part, limit)?,
         }
         is_hot = hold_next_value(&mut server.keyspace, export)?;
         if !slice.goes_on() {

@@ -615,7 +615,7 @@ fn take_slots_over(server: &mut ServerState, import: &Import) -> Result<(), Stri
         .map_err(|why| why.to_string())?;
     if let Some(source) = source_shard {
         change_record(server, |record| {
-            record.take(source, import.name, &import.slots)
+            record.accept(source, import.name, &import.slots)
         });
     }
     server

@@ -112,7 +112,7 @@ impl SlotRecord {
     }
 
     /// The target takes the slots that the shard `source` has offered in the migration `name`.
-    pub(super) fn take(&mut self, source: NodeId, name: NodeId, slots: &SlotSet) {
+    pub(super) fn accept(&mut self, source: NodeId, name: NodeId, slots: &SlotSet) {
         self.foreign = self.foreign.without(slots);
         self.owned.extend(slots.iter());
         self.receipts.insert(source, name);
@@ -254,7 +254,7 @@ mod tests {
         assert_eq!(SlotRecord::parse(&record.write()), Some(record.clone()));
         record.id = Some(id(1));
         record.expect(&[0, 1, 2, 9, 16_383].into_iter().collect());
-        record.take(id(2), id(3), &[1, 9].into_iter().collect());
+        record.accept(id(2), id(3), &[1, 9].into_iter().collect());
         record.offer(offer(4, &[9, 20, 21]));
         record.offer(offer(5, &[30]));
         record.add(&[40, 41, 50].into_iter().collect());
@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn receipt_outlives_the_slots() {
         let mut record = SlotRecord::default();
-        record.take(id(1), id(2), &[7].into_iter().collect());
+        record.accept(id(1), id(2), &[7].into_iter().collect());
         record.offer(offer(3, &[7]));
         record.settle(id(3), true);
         assert!(record.has_taken(id(1), id(2)));

@@ -49,7 +49,7 @@ pub(crate) struct KeyPart {
 
 /// The next step of the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum TransferAction {
     /// Send the keys from this scan position on, then call [`Transfer::advance`].
     Read(Place),
     /// Send this key with its current value.
@@ -121,7 +121,7 @@ impl Transfer {
             .filter(|slot| self.unread.last() == Some(slot) || has_missing(*slot))
     }
 
-    /// The key of the next step, if that is a [`Step::Send`].
+    /// The key of the next step, if that is a [`TransferAction::Send`].
     #[must_use]
     pub(in crate::cluster) fn next_key(&self) -> Option<(DbIndex, &[u8])> {
         let begun = self.begun.as_ref().map(|(key, _)| key);
@@ -129,23 +129,24 @@ impl Transfer {
         Some((*db, name))
     }
 
-    /// The next step of the source. The caller must send the key of a [`Step::Send`]: it is not returned again.
-    pub(crate) fn next_step(&mut self) -> Step {
+    /// The next step of the source. The caller must send the key of a [`TransferAction::Send`]: it is not returned again.
+    pub(crate) fn next_step(&mut self) -> TransferAction {
         if let Some((key, from)) = self.begun.take() {
-            return Step::Send(KeyPart {
+            return TransferAction::Send(KeyPart {
                 key,
                 from,
                 has_changed: false,
             });
         }
         if let Some((key, has_changed)) = self.missing.pop_first() {
-            return Step::Send(KeyPart {
+            return TransferAction::Send(KeyPart {
                 key,
                 from: PartStart::BEGINNING,
                 has_changed,
             });
         }
-        self.next_place().map_or(Step::Nothing, Step::Read)
+        self.next_place()
+            .map_or(TransferAction::Nothing, TransferAction::Read)
     }
 
     fn next_place(&self) -> Option<Place> {
@@ -249,19 +250,19 @@ mod tests {
         ChangedKey { name, place }
     }
 
-    fn send(name: &[u8], from: usize, has_changed: bool) -> Step {
+    fn send(name: &[u8], from: usize, has_changed: bool) -> TransferAction {
         let key = (DB, name.to_vec());
         let from = PartStart::Element(from);
-        Step::Send(KeyPart {
+        TransferAction::Send(KeyPart {
             key,
             from,
             has_changed,
         })
     }
 
-    fn read(slot: u16, cursor: u64) -> Step {
+    fn read(slot: u16, cursor: u64) -> TransferAction {
         let db = DB;
-        Step::Read(Place { slot, db, cursor })
+        TransferAction::Read(Place { slot, db, cursor })
     }
 
     #[test]
@@ -300,7 +301,7 @@ mod tests {
         assert!(!changes(&mut transfer, 3, b"f"), "its slot does not move");
         assert_eq!(transfer.next_step(), read(2, 0));
         transfer.advance(0, 1);
-        assert_eq!(transfer.next_step(), Step::Nothing);
+        assert_eq!(transfer.next_step(), TransferAction::Nothing);
         assert!(transfer.is_complete());
     }
 
@@ -354,18 +355,20 @@ mod tests {
                     continue;
                 }
                 let (name, from, is_read) = match transfer.next_step() {
-                    Step::Read(Place {
+                    TransferAction::Read(Place {
                         slot: 0, cursor: 0, ..
                     }) => (b'a', 0, true),
-                    Step::Read(Place { cursor: 0, .. }) => (b'e', 0, true),
-                    Step::Read(place) => (u8::try_from(place.cursor).expect("a letter"), 0, true),
-                    Step::Send(KeyPart {
+                    TransferAction::Read(Place { cursor: 0, .. }) => (b'e', 0, true),
+                    TransferAction::Read(place) => {
+                        (u8::try_from(place.cursor).expect("a letter"), 0, true)
+                    }
+                    TransferAction::Send(KeyPart {
                         key,
                         from: PartStart::Element(from),
                         ..
                     }) => (key.1[0], from, false),
-                    Step::Send(_) => unreachable!("no value is a stream"),
-                    Step::Nothing => continue,
+                    TransferAction::Send(_) => unreachable!("no value is a stream"),
+                    TransferAction::Nothing => continue,
                 };
                 let key = (DB, vec![name]);
                 let at = usize::from(name - b'a');

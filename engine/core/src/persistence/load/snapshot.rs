@@ -404,7 +404,7 @@ impl SnapshotCheck {
     ///
     /// # Errors
     /// Why a server does not load the snapshot.
-    pub fn take(&mut self, event: &Event<'_>) -> Result<(), String> {
+    pub fn check_event(&mut self, event: &Event<'_>) -> Result<(), String> {
         match event {
             Event::Select(index) => self.db = database(*index, self.databases)?,
             Event::Function(source) => load_library(&mut self.functions, source, &mut |_, _| {})?,
@@ -438,7 +438,7 @@ pub(crate) fn check_snapshot(reader: &mut PushReader, databases: usize) -> LoadR
     let mut check = SnapshotCheck::new(databases, None);
     let mut keys = 0;
     while let Some(event) = reader.next().map_err(|error| error.to_string())? {
-        check.take(&event)?;
+        check.check_event(&event)?;
         match event {
             Event::Keys(batch) => keys += batch.len() as u64,
             Event::End(_) => break,

@@ -134,7 +134,7 @@ impl Claims {
         is_shared: bool,
         add: impl FnOnce() -> Page,
     ) -> Result<Page, ColdKeyError> {
-        if !self.unclaimed.take(handle.0) {
+        if !self.unclaimed.remove(handle.0) {
             let page = self.shared.get(&handle).ok_or(ColdKeyError::NoValue)?;
             return Ok(page.clone());
         }

@@ -30,7 +30,7 @@ pub struct Share {
 
 impl Share {
     /// Adds the value with `handle` and returns true, if it fits. The first value always fits.
-    pub fn take(&mut self, tier: &Tier, handle: Handle) -> bool {
+    pub fn try_add(&mut self, tier: &Tier, handle: Handle) -> bool {
         self.take_bytes(tier, tier.value_bytes(handle))
     }
 
@@ -136,7 +136,7 @@ impl Tier {
     pub(super) fn has_room_to_read(&self, handle: Handle) -> bool {
         let queue = self.read_queue.borrow();
         let mut running = queue.running;
-        queue.waiting.is_empty() && running.take(self, handle)
+        queue.waiting.is_empty() && running.try_add(self, handle)
     }
 
     fn start_queued_reads(&self) {

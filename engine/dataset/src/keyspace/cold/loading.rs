@@ -99,7 +99,7 @@ impl HandleSet {
     }
 
     /// Removes `handle`, and returns whether it was in the set.
-    pub(super) fn take(&mut self, handle: u32) -> bool {
+    pub(super) fn remove(&mut self, handle: u32) -> bool {
         let bit = 1 << (handle % 8);
         let byte = self.0.get_mut(handle as usize / 8);
         byte.is_some_and(|byte| std::mem::replace(byte, *byte & !bit) & bit != 0)
@@ -305,7 +305,7 @@ impl TieredKeyspace<'_> {
                 let Lookup::Vacant(vacant) = db.store_mut().entry(hash, key.name) else {
                     return Err(ColdKeyError::Duplicate);
                 };
-                if !claims.unclaimed.take(key.stub.handle) {
+                if !claims.unclaimed.remove(key.stub.handle) {
                     return Err(ColdKeyError::NoValue);
                 }
                 let vacant = vacant.with_access(access_bits);
@@ -334,7 +334,7 @@ mod tests {
             .into_iter()
             .for_each(|handle| set.insert(handle));
         assert_eq!(set.count(), 3);
-        assert!(set.take(9) && !set.take(9) && !set.take(8) && !set.take(u32::MAX));
+        assert!(set.remove(9) && !set.remove(9) && !set.remove(8) && !set.remove(u32::MAX));
         assert_eq!(set.count(), 2);
     }
 

@@ -219,7 +219,7 @@ impl Paging {
                 return false;
             };
             self.take_cached(handle);
-            self.handles.take(handle.0);
+            self.handles.remove(handle.0);
             self.count -= 1;
             self.bytes -= u64::from(bytes);
             self.kept_bytes -= u64::from(kept_bytes);

@@ -170,7 +170,7 @@ impl ColdSnapshot {
     ///
     /// # Errors
     /// When the value is needed now and cannot be read.
-    pub fn take(
+    pub fn receive(
         &self,
         db: DbIndex,
         entry: Entry<'_>,

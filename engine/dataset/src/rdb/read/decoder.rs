@@ -1,8 +1,8 @@
 //! Decodes the opcodes and keys of a snapshot, for both `Reader` and `PushReader`.
 
 use super::{
-    BATCH_BYTES, BatchBody, BatchKey, ChecksumStatus, Event, EventData, ReadOptions, Step, Usage,
-    VerifyChecksum,
+    BATCH_BYTES, BatchBody, BatchKey, ChecksumStatus, Event, EventData, EventKind, ReadOptions,
+    Usage, VerifyChecksum,
 };
 use crate::rdb::error::{RdbError, RdbErrorKind, StepResult};
 use crate::rdb::foreign::unreadable;
@@ -84,13 +84,13 @@ impl Decoder {
         (self.verify == VerifyChecksum::Yes).then(Crc64::new)
     }
 
-    pub(in crate::rdb) fn advance(&mut self, input: &mut Input<'_>) -> Result<Step, RdbError> {
+    pub(in crate::rdb) fn advance(&mut self, input: &mut Input<'_>) -> Result<EventKind, RdbError> {
         debug_assert!(!self.has_ended, "the snapshot has ended");
         if self.is_batch_lent {
             self.data.batch.clear();
         }
         let step = self.next_step(input);
-        self.is_batch_lent = matches!(step, Ok(Step::Keys));
+        self.is_batch_lent = matches!(step, Ok(EventKind::Keys));
         let key = self.current_key.as_ref();
         step.map_err(|reason| RdbError {
             offset: input.element_offset,
@@ -102,9 +102,9 @@ impl Decoder {
 
     /// Decodes until there is something to report: a full batch of keys, progress within a long
     /// value, or the event of another opcode.
-    fn next_step(&mut self, input: &mut Input<'_>) -> StepResult<Step> {
+    fn next_step(&mut self, input: &mut Input<'_>) -> StepResult<EventKind> {
         if self.has_ended {
-            return Ok(Step::Other(Event::End(ChecksumStatus::Unverified)));
+            return Ok(EventKind::Other(Event::End(ChecksumStatus::Unverified)));
         }
         // The version is 0 until the header is read.
         if self.version == 0 {
@@ -125,13 +125,13 @@ impl Decoder {
                     .as_ref()
                     .is_some_and(|partial| partial.is_started)
                 {
-                    return Ok(Step::Other(Event::Progress));
+                    return Ok(EventKind::Other(Event::Progress));
                 }
                 continue;
             }
 
             if batch.len() >= self.batch_max || batch.bytes.len() >= BATCH_BYTES {
-                return Ok(Step::Keys);
+                return Ok(EventKind::Keys);
             }
             let opcode = input.peek()?;
             match opcode {
@@ -144,7 +144,7 @@ impl Decoder {
                     self.read_key_attribute(opcode, input)?;
                 }
                 // Deliver the keys that precede this opcode first.
-                _ if !batch.is_empty() => return Ok(Step::Keys),
+                _ if !batch.is_empty() => return Ok(EventKind::Keys),
                 _ => {
                     if let Some(step) = self.read_opcode(opcode, input)? {
                         return Ok(step);
@@ -298,7 +298,7 @@ impl Decoder {
     }
 
     /// Reads an opcode that is not part of a key, and its data. Returns `None` if the caller gets no event for it.
-    fn read_opcode(&mut self, opcode: u8, input: &mut Input<'_>) -> StepResult<Option<Step>> {
+    fn read_opcode(&mut self, opcode: u8, input: &mut Input<'_>) -> StepResult<Option<EventKind>> {
         let data = &mut self.data;
         debug_assert!(
             data.batch.is_empty(),
@@ -311,14 +311,14 @@ impl Decoder {
                 input.string()?.clone_into(&mut data.name);
                 input.string()?.clone_into(&mut data.value);
                 if data.name != PRODUCERS_FIELD {
-                    return Ok(Some(Step::Aux));
+                    return Ok(Some(EventKind::Aux));
                 }
                 self.producers = read_producers(&data.value)?;
                 None
             }
             opcodes::FUNCTION => {
                 input.string()?.clone_into(&mut data.value);
-                return Ok(Some(Step::Function));
+                return Ok(Some(EventKind::Function));
             }
             opcodes::SELECT => Some(Event::Select(input.length()?)),
             opcodes::RESIZE => Some(Event::Resize {
@@ -349,7 +349,7 @@ impl Decoder {
             }
             _ => return Err(unreadable(opcode, self.context.dialect)),
         };
-        Ok(event.map(Step::Other))
+        Ok(event.map(EventKind::Other))
     }
 
     fn check_checksum(&self, input: &mut Input<'_>) -> StepResult<ChecksumStatus> {

@@ -207,7 +207,7 @@ impl Sparse {
 }
 
 #[derive(Clone, Debug)]
-enum Form {
+enum SliceEncoding {
     Sparse(Sparse),
     Dense(Dense),
 }
@@ -216,37 +216,37 @@ enum Form {
 pub(super) struct Slice {
     /// The index of its first offset, divided by the size of a slice.
     pub(super) id: u64,
-    form: Form,
+    encoding: SliceEncoding,
 }
 
 impl Slice {
     pub(super) fn new(id: u64) -> Self {
-        let form = Form::Sparse(Sparse::default());
-        Self { id, form }
+        let encoding = SliceEncoding::Sparse(Sparse::default());
+        Self { id, encoding }
     }
 
     #[inline]
     pub(super) fn count(&self) -> usize {
-        match &self.form {
-            Form::Sparse(sparse) => sparse.0.len(),
-            Form::Dense(dense) => dense.count as usize,
+        match &self.encoding {
+            SliceEncoding::Sparse(sparse) => sparse.0.len(),
+            SliceEncoding::Dense(dense) => dense.count as usize,
         }
     }
 
     /// The number of offsets that the groups cover; `None` for a sparse slice.
     pub(super) fn dense_size(&self) -> Option<usize> {
-        match &self.form {
-            Form::Sparse(_) => None,
-            Form::Dense(dense) => Some(dense.groups.len() * usize::from(GROUP)),
+        match &self.encoding {
+            SliceEncoding::Sparse(_) => None,
+            SliceEncoding::Dense(dense) => Some(dense.groups.len() * usize::from(GROUP)),
         }
     }
 
     /// The highest offset that has an element.
     #[inline]
     pub(super) fn last(&self) -> Option<u16> {
-        match &self.form {
-            Form::Sparse(sparse) => Some(sparse.offset(sparse.0.len().checked_sub(1)?)),
-            Form::Dense(dense) => {
+        match &self.encoding {
+            SliceEncoding::Sparse(sparse) => Some(sparse.offset(sparse.0.len().checked_sub(1)?)),
+            SliceEncoding::Dense(dense) => {
                 let (last, others) = dense.groups.split_last()?;
                 let number = dense.first + u16::try_from(others.len()).ok()?;
                 Some(number * GROUP + Bits(last.present).next_back()?)
@@ -256,9 +256,9 @@ impl Slice {
 
     #[inline]
     pub(super) fn get(&self, offset: u16) -> Option<Text<'_>> {
-        match &self.form {
-            Form::Sparse(sparse) => Some(sparse.0.get(sparse.search(offset).ok()?)),
-            Form::Dense(dense) => {
+        match &self.encoding {
+            SliceEncoding::Sparse(sparse) => Some(sparse.0.get(sparse.search(offset).ok()?)),
+            SliceEncoding::Dense(dense) => {
                 let group = dense.group(offset).filter(|group| group.has(offset))?;
                 Some(group.cells.get(group.rank(offset)))
             }
@@ -268,10 +268,10 @@ impl Slice {
     /// Prefetches what a lookup of `offset` reads. Each `step` reads what the one before has prefetched.
     #[inline]
     pub(super) fn prefetch(&self, offset: u16, step: usize) {
-        match &self.form {
-            Form::Sparse(sparse) if step == 0 => sparse.0.prefetch_heads(sparse.0.len()),
-            Form::Sparse(_) => {}
-            Form::Dense(dense) => match (dense.group(offset), step) {
+        match &self.encoding {
+            SliceEncoding::Sparse(sparse) if step == 0 => sparse.0.prefetch_heads(sparse.0.len()),
+            SliceEncoding::Sparse(_) => {}
+            SliceEncoding::Dense(dense) => match (dense.group(offset), step) {
                 (None, _) => {}
                 (Some(group), 0) => prefetch(group),
                 (Some(group), 1) => group.cells.prefetch_heads(group.rank(offset)),
@@ -289,12 +289,12 @@ impl Slice {
         limits: Limits,
         usage: &mut Usage,
     ) -> bool {
-        match &mut self.form {
-            Form::Dense(dense) => dense.set(offset, text, usage),
-            Form::Sparse(sparse) => {
+        match &mut self.encoding {
+            SliceEncoding::Dense(dense) => dense.set(offset, text, usage),
+            SliceEncoding::Sparse(sparse) => {
                 let is_new = sparse.set(offset, text, usage);
                 if sparse.0.len() > limits.sparse_max {
-                    self.convert(Form::Dense(Dense::default()), usage);
+                    self.convert(SliceEncoding::Dense(Dense::default()), usage);
                 }
                 is_new
             }
@@ -303,32 +303,32 @@ impl Slice {
 
     /// Returns whether the offset had an element.
     pub(super) fn remove(&mut self, offset: u16, limits: Limits, usage: &mut Usage) -> bool {
-        match &mut self.form {
-            Form::Sparse(sparse) => {
+        match &mut self.encoding {
+            SliceEncoding::Sparse(sparse) => {
                 let found = sparse.search(offset);
                 found.map(|rank| sparse.0.remove(rank, usage)).is_ok()
             }
-            Form::Dense(dense) => {
+            SliceEncoding::Dense(dense) => {
                 let is_removed = dense.remove(offset, usage);
                 if is_removed && self.count() <= limits.dense_min.min(limits.sparse_max) {
-                    self.convert(Form::Sparse(Sparse::default()), usage);
+                    self.convert(SliceEncoding::Sparse(Sparse::default()), usage);
                 }
                 is_removed
             }
         }
     }
 
-    /// Moves the elements into the empty `form`.
+    /// Moves the elements into the empty `encoding`.
     #[cold]
-    fn convert(&mut self, mut form: Form, usage: &mut Usage) {
+    fn convert(&mut self, mut encoding: SliceEncoding, usage: &mut Usage) {
         for (offset, text) in self.range(0, u16::MAX) {
-            match &mut form {
-                Form::Sparse(sparse) => sparse.set(offset, text.as_bytes(), usage),
-                Form::Dense(dense) => dense.set(offset, text.as_bytes(), usage),
+            match &mut encoding {
+                SliceEncoding::Sparse(sparse) => sparse.set(offset, text.as_bytes(), usage),
+                SliceEncoding::Dense(dense) => dense.set(offset, text.as_bytes(), usage),
             };
         }
         *usage -= self.usage();
-        self.form = form;
+        self.encoding = encoding;
     }
 
     /// The elements from the offset `low` to `high`, both included.
@@ -337,9 +337,9 @@ impl Slice {
         low: u16,
         high: u16,
     ) -> impl DoubleEndedIterator<Item = (u16, Text<'_>)> {
-        let (sparse, dense) = match &self.form {
-            Form::Sparse(sparse) => (Some(sparse.range(low, high)), None),
-            Form::Dense(dense) => (None, Some(dense.range(low, high))),
+        let (sparse, dense) = match &self.encoding {
+            SliceEncoding::Sparse(sparse) => (Some(sparse.range(low, high)), None),
+            SliceEncoding::Dense(dense) => (None, Some(dense.range(low, high))),
         };
         sparse
             .into_iter()
@@ -349,9 +349,9 @@ impl Slice {
 
     /// All allocations. Cost: a pass over the groups and the long texts.
     pub(super) fn usage(&self) -> Usage {
-        match &self.form {
-            Form::Sparse(sparse) => sparse.0.usage(),
-            Form::Dense(Dense { groups, .. }) => {
+        match &self.encoding {
+            SliceEncoding::Sparse(sparse) => sparse.0.usage(),
+            SliceEncoding::Dense(Dense { groups, .. }) => {
                 let own = Usage::of(size_of_val(&**groups));
                 groups
                     .iter()
@@ -366,9 +366,9 @@ impl Slice {
         assert_eq!(offsets.len(), self.count(), "the count of a slice");
         assert!(offsets.is_sorted_by(|a, b| a < b), "the order of offsets");
         assert_eq!(self.last(), offsets.last().copied(), "the last offset");
-        match &self.form {
-            Form::Sparse(sparse) => sparse.0.check(),
-            Form::Dense(dense) => {
+        match &self.encoding {
+            SliceEncoding::Sparse(sparse) => sparse.0.check(),
+            SliceEncoding::Dense(dense) => {
                 assert_eq!(offsets[0] / GROUP, dense.first, "the first group is empty");
                 for group in &dense.groups {
                     group.cells.check();

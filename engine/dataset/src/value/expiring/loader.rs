@@ -11,11 +11,11 @@ use crate::value::{Kind, Value};
 #[derive(Debug)]
 pub struct ElementLoader {
     kind: Kind,
-    form: Form,
+    encoding: HashEncoding,
 }
 
 #[derive(Debug)]
-enum Form {
+enum HashEncoding {
     Small(Small),
     Large(Box<Table>),
 }
@@ -28,12 +28,12 @@ impl ElementLoader {
             matches!(kind, Kind::Hash | Kind::Set),
             "only fields and members have deadlines"
         );
-        let form = if expected <= limits.entries as u64 {
-            Form::Small(Small::new(kind))
+        let encoding = if expected <= limits.entries as u64 {
+            HashEncoding::Small(Small::new(kind))
         } else {
-            Form::Large(Table::new(kind, &limits.hasher))
+            HashEncoding::Large(Table::new(kind, &limits.hasher))
         };
-        Self { kind, form }
+        Self { kind, encoding }
     }
 
     /// Adds an element with its value, which is empty for a member, and its expire time in unix milliseconds. As in
@@ -53,7 +53,7 @@ impl ElementLoader {
             return Err(InvalidValue::ExpireTime);
         }
 
-        if let Form::Small(small) = &mut self.form {
+        if let HashEncoding::Small(small) = &mut self.encoding {
             if small.find(element).is_some() {
                 return Err(InvalidValue::Duplicate);
             }
@@ -61,10 +61,10 @@ impl ElementLoader {
                 small.set_expire_time(small.len() - 1, expire_time);
                 return Ok(());
             }
-            self.form = Form::Large(small.to_table(self.kind, &limits.hasher));
+            self.encoding = HashEncoding::Large(small.to_table(self.kind, &limits.hasher));
         }
 
-        if let Form::Large(table) = &mut self.form {
+        if let HashEncoding::Large(table) = &mut self.encoding {
             if !table.insert(element, value) {
                 return Err(InvalidValue::Duplicate);
             }
@@ -77,9 +77,9 @@ impl ElementLoader {
 
     /// The hash table, if the collection is one.
     pub(crate) fn table_mut(&mut self) -> Option<&mut Table> {
-        match &mut self.form {
-            Form::Small(_) => None,
-            Form::Large(table) => Some(table),
+        match &mut self.encoding {
+            HashEncoding::Small(_) => None,
+            HashEncoding::Large(table) => Some(table),
         }
     }
 
@@ -88,10 +88,10 @@ impl ElementLoader {
     /// # Errors
     /// When the collection is empty.
     pub fn finish(self, out: &mut Vec<u8>) -> Result<BuiltValue, InvalidValue> {
-        match self.form {
-            Form::Small(small) if small.len() == 0 => Err(InvalidValue::Empty),
-            Form::Large(table) if table.is_empty() => Err(InvalidValue::Empty),
-            Form::Small(small) => {
+        match self.encoding {
+            HashEncoding::Small(small) if small.len() == 0 => Err(InvalidValue::Empty),
+            HashEncoding::Large(table) if table.is_empty() => Err(InvalidValue::Empty),
+            HashEncoding::Small(small) => {
                 if let Some(table) = small.unpacked(self.kind) {
                     let tag = tag_without_ttls(self.kind);
                     return Ok(BuiltValue::object(tag, Value::of_table(self.kind, table)));
@@ -99,7 +99,7 @@ impl ElementLoader {
                 let (tag, body) = small.into_record(self.kind);
                 Ok(BuiltValue::in_buffer(tag, &body, out))
             }
-            Form::Large(table) => {
+            HashEncoding::Large(table) => {
                 let tag = tag_for(self.kind, table.has_ttls());
                 Ok(BuiltValue::object(tag, Value::of_table(self.kind, table)))
             }

@@ -35,7 +35,7 @@ pub(crate) const REGISTERS: usize = 1 << 14;
 const MAGIC: &[u8] = b"HYLL";
 const HEADER_BYTES: usize = 16;
 const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
-/// The offset of the header byte that says whether the form is dense or sparse.
+/// The offset of the header byte that says whether the encoding is dense or sparse.
 const FORM_AT: usize = 4;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
@@ -43,12 +43,12 @@ const ESTIMATE_AT: usize = 8;
 /// This bit of the last byte of the header is set when the estimate there is out of date.
 const STALE: u8 = 0x80;
 
-/// The bytes of an empty HyperLogLog: the header of the sparse form, and one run that sets all registers to 0.
+/// The bytes of an empty HyperLogLog: the header of the sparse encoding, and one run that sets all registers to 0.
 pub const EMPTY: &[u8] = b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80\x7f\xff";
 
 /// How the registers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum Encoding {
     /// Six bits for each register.
     Dense,
     /// Runs of equal registers.
@@ -87,7 +87,7 @@ impl Element {
 #[derive(Clone, Copy, Debug)]
 pub struct HyperLogLog<'a> {
     bytes: &'a [u8],
-    form: Form,
+    encoding: Encoding,
 }
 
 impl<'a> HyperLogLog<'a> {
@@ -98,18 +98,18 @@ impl<'a> HyperLogLog<'a> {
         if bytes.len() < HEADER_BYTES || !bytes.starts_with(MAGIC) {
             return None;
         }
-        let form = match bytes[FORM_AT] {
-            DENSE if bytes.len() == DENSE_BYTES => Form::Dense,
-            SPARSE => Form::Sparse,
+        let encoding = match bytes[FORM_AT] {
+            DENSE if bytes.len() == DENSE_BYTES => Encoding::Dense,
+            SPARSE => Encoding::Sparse,
             _ => return None,
         };
-        Some(Self { bytes, form })
+        Some(Self { bytes, encoding })
     }
 
     /// How the registers are stored.
     #[must_use]
-    pub const fn form(self) -> Form {
-        self.form
+    pub const fn encoding(self) -> Encoding {
+        self.encoding
     }
 
     /// The estimate that is cached in the header; `None` if a register has changed since it was computed.
@@ -126,7 +126,7 @@ impl<'a> HyperLogLog<'a> {
     /// # Errors
     /// When the registers are corrupted.
     pub fn estimate(self) -> Result<u64, Corrupted> {
-        if self.form == Form::Dense {
+        if self.encoding == Encoding::Dense {
             let mut union = Union::default();
             union.add(self)?;
             return Ok(union.estimate());
@@ -138,13 +138,17 @@ impl<'a> HyperLogLog<'a> {
         Ok(histogram.estimate())
     }
 
-    /// The runs of the sparse form, as far as they are readable.
+    /// The runs of the sparse encoding, as far as they are readable.
     pub fn runs(self) -> impl Iterator<Item = Run> {
-        debug_assert_eq!(self.form, Form::Sparse, "the dense form has no runs");
+        debug_assert_eq!(
+            self.encoding,
+            Encoding::Sparse,
+            "the dense encoding has no runs"
+        );
         sparse::runs(self.registers())
     }
 
-    /// Adds elements to the sparse form. It becomes dense if it would be longer than `sparse_bytes_max`. Returns
+    /// Adds elements to the sparse encoding. It becomes dense if it would be longer than `sparse_bytes_max`. Returns
     /// the new bytes, or `None` if nothing changes.
     ///
     /// # Errors
@@ -154,7 +158,11 @@ impl<'a> HyperLogLog<'a> {
         elements: impl Iterator<Item = Element>,
         sparse_bytes_max: usize,
     ) -> Result<Option<Vec<u8>>, Corrupted> {
-        debug_assert_eq!(self.form, Form::Sparse, "the dense form changes in place");
+        debug_assert_eq!(
+            self.encoding,
+            Encoding::Sparse,
+            "the dense encoding changes in place"
+        );
         let mut target = Target::new(self, sparse_bytes_max);
         for element in elements {
             target.cursor = Cursor::FIRST;
@@ -186,7 +194,7 @@ impl<'a> HyperLogLog<'a> {
         Ok(bytes)
     }
 
-    /// Returns a copy in the dense form, with the same cached estimate.
+    /// Returns a copy in the dense encoding, with the same cached estimate.
     ///
     /// # Errors
     /// When the registers are corrupted.
@@ -224,13 +232,13 @@ impl Union {
     /// # Errors
     /// When its registers are corrupted.
     pub fn add(&mut self, other: HyperLogLog<'_>) -> Result<(), Corrupted> {
-        match other.form {
-            Form::Dense => {
+        match other.encoding {
+            Encoding::Dense => {
                 self.has_dense = true;
                 registers::raise(&mut self.registers, other.registers());
                 Ok(())
             }
-            Form::Sparse => sparse::each_run(other.registers(), |registers, value| {
+            Encoding::Sparse => sparse::each_run(other.registers(), |registers, value| {
                 // Most registers are in runs of zeros, which change nothing.
                 if value > 0 {
                     for register in &mut self.registers[registers] {
@@ -296,7 +304,7 @@ fn pack(old: &[u8], values: &[u8], is_stale: bool) -> Vec<u8> {
 /// A sparse HyperLogLog that is being changed, and may become dense. Its bytes are copied at the first change.
 struct Target<'a> {
     bytes: Cow<'a, [u8]>,
-    form: Form,
+    encoding: Encoding,
     sparse_bytes_max: usize,
     /// The run at which the next search for a register starts. Reset it unless registers are set in ascending order.
     cursor: Cursor,
@@ -306,7 +314,7 @@ impl<'a> Target<'a> {
     fn new(from: HyperLogLog<'a>, sparse_bytes_max: usize) -> Self {
         Self {
             bytes: Cow::Borrowed(from.bytes),
-            form: from.form,
+            encoding: from.encoding,
             sparse_bytes_max,
             cursor: Cursor::FIRST,
         }
@@ -314,7 +322,7 @@ impl<'a> Target<'a> {
 
     /// Raises a register to at least the value of `element`.
     fn raise(&mut self, element: Element) -> Result<(), Corrupted> {
-        if self.form == Form::Sparse {
+        if self.encoding == Encoding::Sparse {
             let limit = self.sparse_bytes_max;
             match sparse::raise(&mut self.bytes, &mut self.cursor, element, limit)? {
                 Raised::No => return Ok(()),
@@ -322,15 +330,15 @@ impl<'a> Target<'a> {
                     self.bytes.to_mut()[HEADER_BYTES - 1] |= STALE;
                     return Ok(());
                 }
-                Raised::NeedsDenseForm => {}
+                Raised::NeedsDenseEncoding => {}
             }
 
             let sparse = HyperLogLog {
                 bytes: &self.bytes,
-                form: Form::Sparse,
+                encoding: Encoding::Sparse,
             };
             self.bytes = Cow::Owned(sparse.to_dense()?);
-            self.form = Form::Dense;
+            self.encoding = Encoding::Dense;
         }
 
         add_to_dense(self.bytes.to_mut(), std::iter::once(element));

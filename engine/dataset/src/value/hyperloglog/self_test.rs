@@ -1,10 +1,12 @@
 //! PFSELFTEST: checks that the HyperLogLog code of this build computes correctly.
 
-use super::{Corrupted, EMPTY, Element, Form, HyperLogLog, REGISTERS, Union, add_to_dense, pack};
+use super::{
+    Corrupted, EMPTY, Element, Encoding, HyperLogLog, REGISTERS, Union, add_to_dense, pack,
+};
 
 /// How many elements are added.
 const ELEMENTS: u32 = 100_000;
-/// The default of `hll-sparse-max-bytes`. Beyond it, the form becomes dense.
+/// The default of `hll-sparse-max-bytes`. Beyond it, the encoding becomes dense.
 const SPARSE_BYTES_MAX: usize = 3000;
 /// The largest relative error that the test accepts: four times the standard error, 1.04 / sqrt(REGISTERS).
 const ERROR_MAX: f64 = 4.0 * 1.04 / 128.0;
@@ -22,7 +24,7 @@ pub fn self_test() -> Result<(), String> {
     for number in 1..=ELEMENTS {
         let element = Element::of(&number.to_le_bytes());
         add_to_dense(&mut dense, std::iter::once(element));
-        if hyperloglog(&sparse)?.form() == Form::Sparse {
+        if hyperloglog(&sparse)?.encoding() == Encoding::Sparse {
             let old = hyperloglog(&sparse)?;
             let new = old
                 .add(std::iter::once(element), SPARSE_BYTES_MAX)
@@ -40,7 +42,7 @@ pub fn self_test() -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that both forms, which have the same `count` elements, give the same and a good estimate.
+/// Checks that both encodings, which have the same `count` elements, give the same and a good estimate.
 fn check_estimates(dense: &[u8], sparse: &[u8], count: u32) -> Result<(), String> {
     let estimate = hyperloglog(dense)?.estimate().map_err(damaged)?;
     if hyperloglog(sparse)?.estimate() != Ok(estimate) {

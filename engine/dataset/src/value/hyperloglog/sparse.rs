@@ -145,13 +145,13 @@ pub(super) enum Raised {
     No,
     /// The register was raised.
     Yes,
-    /// Nothing changed: the sparse form cannot store this value, or would become too long.
-    NeedsDenseForm,
+    /// Nothing changed: the sparse encoding cannot store this value, or would become too long.
+    NeedsDenseEncoding,
 }
 
 /// Sets the register that `element` selects to the element's value, if that is higher. `bytes` includes the header.
 /// The search for the register begins at `cursor` and moves it forward, so ascending registers are found quickly.
-/// The dense form is needed if the value is too high for a run, or the bytes would exceed
+/// The dense encoding is needed if the value is too high for a run, or the bytes would exceed
 /// `bytes_max`.
 pub(super) fn raise(
     bytes: &mut Cow<'_, [u8]>,
@@ -165,7 +165,7 @@ pub(super) fn raise(
         return Ok(Raised::No);
     }
     if element.value > VALUE_MAX {
-        return Ok(Raised::NeedsDenseForm);
+        return Ok(Raised::NeedsDenseEncoding);
     }
 
     // Split the run into three: the registers before this one, itself, and those after it.
@@ -177,7 +177,7 @@ pub(super) fn raise(
     // As in Redis, check the length before runs are joined, even though joining may shorten it.
     let is_longer = runs.len > run.bytes;
     if is_longer && bytes.len() - run.bytes + runs.len > bytes_max {
-        return Ok(Raised::NeedsDenseForm);
+        return Ok(Raised::NeedsDenseEncoding);
     }
 
     let bytes = bytes.to_mut();

@@ -13,11 +13,11 @@ fn read(bytes: &[u8]) -> HyperLogLog<'_> {
 fn add(bytes: &mut Vec<u8>, elements: impl Iterator<Item = Element>) {
     for element in elements {
         let one = std::iter::once(element);
-        match read(bytes).form() {
-            Form::Dense => {
+        match read(bytes).encoding() {
+            Encoding::Dense => {
                 add_to_dense(bytes, one);
             }
-            Form::Sparse => {
+            Encoding::Sparse => {
                 if let Some(new) = read(bytes).add(one, LIMIT).unwrap() {
                     *bytes = new;
                 }
@@ -69,11 +69,17 @@ fn estimates_are_those_of_redis() {
 fn the_dense_form_begins_when_the_sparse_one_is_too_long() {
     let mut bytes = EMPTY.to_vec();
     add(&mut bytes, texts(1..=1648));
-    assert_eq!((read(&bytes).form(), bytes.len()), (Form::Sparse, 3000));
+    assert_eq!(
+        (read(&bytes).encoding(), bytes.len()),
+        (Encoding::Sparse, 3000)
+    );
     let mut sparse = Union::default();
     sparse.add(read(&bytes)).unwrap();
     add(&mut bytes, texts(1649..=1649));
-    assert_eq!((read(&bytes).form(), bytes.len()), (Form::Dense, 12_304));
+    assert_eq!(
+        (read(&bytes).encoding(), bytes.len()),
+        (Encoding::Dense, 12_304)
+    );
     let mut dense = Union::default();
     dense.add(read(&bytes)).unwrap();
     let pairs = sparse.registers().iter().zip(dense.registers());
@@ -81,12 +87,16 @@ fn the_dense_form_begins_when_the_sparse_one_is_too_long() {
 }
 
 #[test]
-fn a_value_over_32_needs_the_dense_form() {
-    for (value, form) in [(32, Form::Sparse), (33, Form::Dense), (51, Form::Dense)] {
+fn a_value_over_32_needs_the_dense_encoding() {
+    for (value, encoding) in [
+        (32, Encoding::Sparse),
+        (33, Encoding::Dense),
+        (51, Encoding::Dense),
+    ] {
         let element = Element { register: 7, value };
         let mut bytes = EMPTY.to_vec();
         add(&mut bytes, [element, element].into_iter());
-        assert_eq!(read(&bytes).form(), form);
+        assert_eq!(read(&bytes).encoding(), encoding);
         let mut union = Union::default();
         union.add(read(&bytes)).unwrap();
         assert_eq!(union.registers()[6..9], [0, value, 0]);
@@ -209,7 +219,7 @@ proptest! {
         let mut union = Union::default();
         prop_assert_eq!(union.add(damaged).is_ok(), is_whole);
         prop_assert_eq!(damaged.to_dense().is_ok(), is_whole);
-        if damaged.form() == Form::Sparse {
+        if damaged.encoding() == Encoding::Sparse {
             prop_assert!(damaged.runs().count() <= bytes.len());
             let added = damaged.add(elements.into_iter(), 100);
             prop_assert!(added.is_ok() || !is_whole);

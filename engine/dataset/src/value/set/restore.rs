@@ -1,6 +1,6 @@
 //! Builds sets from untrusted data, such as a snapshot.
 
-use super::{Form, Limits, SetRef};
+use super::{Limits, OwnedSet, SetRef};
 use crate::value::restore::{BuiltValue, InvalidValue, ensure_unique};
 use crate::value::table::Table;
 use crate::value::{Item, TAG_SET, TAG_SET_INTSET, Value};
@@ -8,13 +8,13 @@ use dovetail_memory::intset::{self, Intset};
 
 /// Builds a set member by member. Unlike [`SetBuilder`](super::SetBuilder), it does not borrow the limits.
 #[derive(Debug)]
-pub struct SetLoader(Form);
+pub struct SetLoader(OwnedSet);
 
 impl SetLoader {
     /// An empty set, in the encoding that fits `expected` members.
     #[must_use]
     pub fn new(expected: usize, limits: &Limits) -> Self {
-        Self(Form::new(expected, limits))
+        Self(OwnedSet::new(expected, limits))
     }
 
     /// Adds a member.
@@ -29,8 +29,8 @@ impl SetLoader {
     /// The set so far, if it is a hash table.
     pub(crate) fn table_mut(&mut self) -> Option<&mut Table> {
         match &mut self.0 {
-            Form::Large(table) => Some(table),
-            Form::Ints(_) | Form::Small(_) => None,
+            OwnedSet::Large(table) => Some(table),
+            OwnedSet::Ints(_) | OwnedSet::Small(_) => None,
         }
     }
 
@@ -43,9 +43,9 @@ impl SetLoader {
             return Err(InvalidValue::Empty);
         }
         Ok(match self.0 {
-            Form::Ints(ints) => BuiltValue::in_buffer(TAG_SET_INTSET, &ints, out),
-            Form::Small(pack) => BuiltValue::in_buffer(TAG_SET, &pack, out),
-            Form::Large(table) => BuiltValue::object(TAG_SET, Value::Set(table)),
+            OwnedSet::Ints(ints) => BuiltValue::in_buffer(TAG_SET_INTSET, &ints, out),
+            OwnedSet::Small(pack) => BuiltValue::in_buffer(TAG_SET, &pack, out),
+            OwnedSet::Large(table) => BuiltValue::object(TAG_SET, Value::Set(table)),
         })
     }
 }
@@ -69,5 +69,5 @@ pub fn set_from_intset(
     if set.len() <= limits.ints {
         return Ok(BuiltValue::in_buffer(TAG_SET_INTSET, ints, out));
     }
-    SetLoader(Form::table_of(SetRef::Ints(set), limits)).finish(out)
+    SetLoader(OwnedSet::table_of(SetRef::Ints(set), limits)).finish(out)
 }

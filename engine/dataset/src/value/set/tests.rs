@@ -1,6 +1,6 @@
 //! Compares sets in all encodings with a plain set.
 
-use super::{Form, Limits, SetBuilder, SetRef, add, add_to_pack, create, remove};
+use super::{Limits, OwnedSet, SetBuilder, SetRef, add, add_to_pack, create, remove};
 use crate::value::{ElementHasher, Item, Value, encoding_of, with_text};
 use dovetail_memory::{HeapPages, Lookup, Store};
 use dovetail_test_depth::by_depth;
@@ -91,7 +91,7 @@ fn member_that_no_listpack_can_encode_is_refused() {
         value_bytes: usize::MAX,
         hasher: ElementHasher::new(1),
     };
-    let Form::Small(mut pack) = Form::new(2, &limits) else {
+    let OwnedSet::Small(mut pack) = OwnedSet::new(2, &limits) else {
         panic!("a small set is a listpack");
     };
     assert_eq!(

@@ -164,7 +164,7 @@ impl Table {
         pages.forget(hash);
         pages.expected = 0;
         self.report_change(hash, field, None);
-        self.fields.take(hash, field);
+        self.fields.remove_without_shrinking(hash, field);
         // A bucket has several elements, but at most one goes for each call.
         self.fit_buckets();
         true
@@ -321,12 +321,15 @@ impl Table {
         loop {
             let (start, end) = self.fields.bucket_span(position.reverse_bits());
             if first <= start && end <= last {
-                freed += self.fields.take_bucket(position.reverse_bits());
+                freed += self.fields.remove_bucket(position.reverse_bits());
             } else {
                 // The table has shrunk, so this bucket also has elements of another page.
                 let (part, _) = self.encode(position, last.min(end), usize::MAX);
                 for (field, _) in elements_of_page(&part) {
-                    freed += usize::from(self.fields.take(self.hash(field), field));
+                    freed += usize::from(
+                        self.fields
+                            .remove_without_shrinking(self.hash(field), field),
+                    );
                 }
             }
             if end >= last {

@@ -4,7 +4,7 @@ use super::errors::{GROWS_TOO_MUCH, NOT_INTEGER, NOT_UTF8, WRONG_KEY_TYPE};
 use crate::document::tree::PACKED_MAX;
 use crate::document::{DEPTH_MAX, LOADED_DEPTH_MAX, ValueRef, packed};
 use crate::document_of;
-use crate::path::{Path, PathBudget, Step};
+use crate::path::{Path, PathBudget, PathStep};
 use crate::text::{self, Parsed};
 use dovetail_base::number::parse_i64;
 use dovetail_command::collections::notify_key_miss;
@@ -145,7 +145,7 @@ pub(super) fn read(
 
 /// Returns the only match of a static path.
 pub(super) fn follow<'a, 'p>(
-    mut steps: impl Iterator<Item = Step<'p>>,
+    mut steps: impl Iterator<Item = PathStep<'p>>,
     root: ValueRef<'a>,
 ) -> Option<ValueRef<'a>> {
     steps.try_fold(root, |value, step| Some(step.follow(value)?.1))

@@ -6,7 +6,7 @@ use super::access::{
 };
 use super::errors::{EXPECTED_STRING, NO_ARRAY, NO_KEY, NO_OBJECT, NO_PATH, error};
 use super::replies::reply_each;
-use crate::document::{Document, Form, ValueRef};
+use crate::document::{Document, Storage, ValueRef};
 use crate::path::{Node, Number, View};
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Ctx, Outcome};
@@ -125,8 +125,8 @@ pub(super) fn objlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Returns the steps for writing the names of `value` to a reply.
 fn listing_steps(value: ValueRef<'_>) -> usize {
     match (value.view(), value.0) {
-        (View::Object, Form::Large(_)) => 2 * value.child_count(),
-        (View::Object, Form::Packed(bytes)) => bytes.len() / 2,
+        (View::Object, Storage::Large(_)) => 2 * value.child_count(),
+        (View::Object, Storage::Packed(bytes)) => bytes.len() / 2,
         _ => 1,
     }
 }
@@ -183,8 +183,8 @@ pub(super) fn arrindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return false;
         }
         let position = match array.0 {
-            Form::Packed(_) => search(array),
-            Form::Large(large) => *searched
+            Storage::Packed(_) => search(array),
+            Storage::Large(large) => *searched
                 .borrow_mut()
                 .entry(std::ptr::from_ref(large))
                 .or_insert_with(|| search(array)),

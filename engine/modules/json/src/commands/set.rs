@@ -6,7 +6,7 @@ use super::errors::{GROWS_TOO_MUCH, NOT_AT_ROOT, error};
 use super::patch::{self, Patch};
 use crate::document::edit::{self, Action, Edit};
 use crate::document::{Document, ValueRef, packed};
-use crate::path::{Node, Path, PathBudget, Step, View};
+use crate::path::{Node, Path, PathBudget, PathStep, View};
 use crate::text::{self, Narrow, Parsed};
 use dovetail_command::budget::{Budget, Limits};
 use dovetail_command::options::is;
@@ -177,7 +177,7 @@ fn add_member<'v>(
     value: &Parsed,
 ) -> Result<Write<'v>, CmdError> {
     let steps = path.steps().ok_or(error("Err wrong static path"))?;
-    let Some((parent_count, Step::Name(name))) = steps.clone().enumerate().last() else {
+    let Some((parent_count, PathStep::Name(name))) = steps.clone().enumerate().last() else {
         return Err(error("ERR array index out of range"));
     };
 

@@ -15,7 +15,7 @@ pub(crate) mod tree;
 pub(crate) mod tests;
 
 pub(crate) use names::UniqueNames;
-pub(crate) use read::Form;
+pub(crate) use read::Storage;
 pub use read::ValueRef;
 
 use dovetail_memory::heap_bytes;

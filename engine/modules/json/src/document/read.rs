@@ -7,11 +7,11 @@ use crate::path::{Node, Path, PathError, View, Visit};
 
 /// A reference to a value in a document. Its methods for reading are those of [`Node`].
 #[derive(Clone, Copy, Debug)]
-pub struct ValueRef<'a>(pub(crate) Form<'a>);
+pub struct ValueRef<'a>(pub(crate) Storage<'a>);
 
 /// The two forms in which a value is stored.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Form<'a> {
+pub(crate) enum Storage<'a> {
     /// The bytes of exactly one packed value.
     Packed(&'a [u8]),
     /// A node of a tree.
@@ -20,11 +20,11 @@ pub(crate) enum Form<'a> {
 
 impl<'a> ValueRef<'a> {
     pub(crate) fn packed(bytes: &'a [u8]) -> Self {
-        Self(Form::Packed(bytes))
+        Self(Storage::Packed(bytes))
     }
 
     pub(crate) fn large(large: &'a Large) -> Self {
-        Self(Form::Large(large))
+        Self(Storage::Large(large))
     }
 
     pub(crate) fn to_packed(self) -> Vec<u8> {
@@ -35,23 +35,23 @@ impl<'a> ValueRef<'a> {
 
     pub(crate) fn pack(self, out: &mut Vec<u8>) {
         match self.0 {
-            Form::Packed(value) => out.extend_from_slice(value),
-            Form::Large(large) => large.pack(out),
+            Storage::Packed(value) => out.extend_from_slice(value),
+            Storage::Large(large) => large.pack(out),
         }
     }
 
     /// Returns the bytes of memory that the value takes.
     pub(crate) fn memory(self) -> usize {
         match self.0 {
-            Form::Packed(bytes) => bytes.len(),
-            Form::Large(large) => large.memory(),
+            Storage::Packed(bytes) => bytes.len(),
+            Storage::Large(large) => large.memory(),
         }
     }
 
     /// Returns true if both values are the same. The order of members does not count; `1` and `1.0` differ.
     pub(crate) fn equals(self, other: ValueRef<'_>) -> bool {
         // Each scalar has only one packed form, so equal values have equal lengths.
-        if let (Form::Packed(ours), Form::Packed(theirs)) = (self.0, other.0)
+        if let (Storage::Packed(ours), Storage::Packed(theirs)) = (self.0, other.0)
             && ours.len() != theirs.len()
         {
             return false;
@@ -90,8 +90,8 @@ impl<'a> ValueRef<'a> {
 
     fn container(self) -> Option<&'a Container> {
         match self.0 {
-            Form::Packed(_) => None,
-            Form::Large(large) => large.container(),
+            Storage::Packed(_) => None,
+            Storage::Large(large) => large.container(),
         }
     }
 }
@@ -117,8 +117,8 @@ impl<'a> Node<'a> for ValueRef<'a> {
     #[inline]
     fn view(self) -> View<'a> {
         match self.0 {
-            Form::Packed(bytes) => packed::view(bytes),
-            Form::Large(large) => match &large.content {
+            Storage::Packed(bytes) => packed::view(bytes),
+            Storage::Large(large) => match &large.content {
                 Content::String(text) => View::String(text),
                 Content::Container(container) if container.has_names => View::Object,
                 Content::Container(_) => View::Array,
@@ -128,8 +128,8 @@ impl<'a> Node<'a> for ValueRef<'a> {
 
     fn child_count(self) -> usize {
         match self.0 {
-            Form::Packed(bytes) => Run::of(bytes).count(),
-            Form::Large(large) => large.container().map_or(0, Container::len),
+            Storage::Packed(bytes) => Run::of(bytes).count(),
+            Storage::Large(large) => large.container().map_or(0, Container::len),
         }
     }
 
@@ -138,7 +138,7 @@ impl<'a> Node<'a> for ValueRef<'a> {
             let (position, value) = Run::members(bytes).member(name)?;
             Some((position, Self::packed(value)))
         };
-        if let Form::Packed(bytes) = self.0 {
+        if let Storage::Packed(bytes) = self.0 {
             if packed::shape(bytes) != Some(Shape::Object) {
                 return None;
             }
@@ -161,7 +161,7 @@ impl<'a> Node<'a> for ValueRef<'a> {
             let entry = Run::elements(bytes).nth(position)?;
             Some(Self::packed(entry.value))
         };
-        if let Form::Packed(bytes) = self.0 {
+        if let Storage::Packed(bytes) = self.0 {
             if packed::shape(bytes) != Some(Shape::Array) {
                 return None;
             }
@@ -197,7 +197,7 @@ impl<'a> Children<'a> {
     #[inline]
     fn of(parent: ValueRef<'a>) -> Self {
         let mut children = Self::default();
-        if let Form::Packed(bytes) = parent.0 {
+        if let Storage::Packed(bytes) = parent.0 {
             children.run = Run::of(bytes);
         } else if let Some(container) = parent.container() {
             children.run.has_names = container.has_names;

@@ -1,7 +1,7 @@
 //! Tests of documents: random edits give the same result in both forms as in a plain tree of values.
 
 use super::edit::{self, Action, Edit};
-use super::{Document, Form, ValueRef, packed};
+use super::{Document, Storage, ValueRef, packed};
 use crate::path::{Node, Number, Value};
 use dovetail_seam::value_type::ValueType;
 
@@ -149,7 +149,7 @@ fn random_edits_change_a_document_as_they_change_a_plain_tree() {
         let mut model = random.value([300, 3_000, 30_000][seed % 3]);
         let mut document = Document::new(&pack(&model));
         for _ in 0..25 {
-            let is_large = |document: &Document| matches!(document.root().0, Form::Large(_));
+            let is_large = |document: &Document| matches!(document.root().0, Storage::Large(_));
             let mut edits = Vec::new();
             let was_large = is_large(&document);
             random.change(&mut model, &mut Vec::new(), &mut edits);

@@ -23,7 +23,7 @@ use dovetail_command::budget::OverBudget;
 pub use evaluate::PathBudget;
 pub use node::{Node, Number, Value, View};
 use step::PlainSteps;
-pub use step::{Index, Step};
+pub use step::{Index, PathStep};
 use syntax::{Segment, Term};
 
 /// The reason why a path cannot be parsed or evaluated. `Display` gives the whole error reply.
@@ -66,11 +66,11 @@ pub type Visit<'v, N> = &'v mut dyn FnMut(N, &[usize]) -> ControlFlow<()>;
 #[derive(Debug)]
 pub struct Path<'p> {
     is_legacy: bool,
-    form: Form<'p>,
+    parsed: ParsedPath<'p>,
 }
 
 #[derive(Debug)]
-enum Form<'p> {
+enum ParsedPath<'p> {
     /// The text of a static path without white space and escapes.
     Plain(PlainSteps<'p>),
     /// The syntax tree of any other path.
@@ -85,9 +85,9 @@ enum Steps<'p> {
 }
 
 impl<'p> Iterator for Steps<'p> {
-    type Item = Step<'p>;
+    type Item = PathStep<'p>;
 
-    fn next(&mut self) -> Option<Step<'p>> {
+    fn next(&mut self) -> Option<PathStep<'p>> {
         match self {
             Self::Plain(steps) => steps.next(),
             Self::Tree(segments) => segments.next()?.step(),
@@ -103,14 +103,14 @@ impl<'p> Path<'p> {
     /// The text is not a path, or exceeds a limit.
     pub fn parse(text: &'p str) -> Result<Self, PathError> {
         let is_legacy = !parse::starts_as_jsonpath(text.as_bytes());
-        let (form, is_legacy) = match PlainSteps::of(text.as_bytes(), is_legacy) {
-            Some(steps) => (Form::Plain(steps), is_legacy),
+        let (parsed, is_legacy) = match PlainSteps::of(text.as_bytes(), is_legacy) {
+            Some(steps) => (ParsedPath::Plain(steps), is_legacy),
             None => {
                 let (term, is_legacy) = parse::parse(text)?;
-                (Form::Tree(Box::new(term)), is_legacy)
+                (ParsedPath::Tree(Box::new(term)), is_legacy)
             }
         };
-        Ok(Self { is_legacy, form })
+        Ok(Self { is_legacy, parsed })
     }
 
     /// Returns true for the legacy dialect, for which commands reply with one value instead of an
@@ -126,16 +126,16 @@ impl<'p> Path<'p> {
 
     /// Returns true if the path computes new values instead of selecting parts of the document.
     pub fn is_computed(&self) -> bool {
-        matches!(&self.form, Form::Tree(term) if term.as_query().is_none())
+        matches!(&self.parsed, ParsedPath::Tree(term) if term.as_query().is_none())
     }
 
     /// Returns the steps from the root to the only possible match, or `None` if the path is not
     /// static. `JSON.SET` can add a member only at a static path: the last step is the new name,
     /// and the steps before it lead to the parent.
-    pub fn steps(&self) -> Option<impl Iterator<Item = Step<'_>> + Clone> {
-        match &self.form {
-            Form::Plain(steps) => Some(Steps::Plain(*steps)),
-            Form::Tree(term) => {
+    pub fn steps(&self) -> Option<impl Iterator<Item = PathStep<'_>> + Clone> {
+        match &self.parsed {
+            ParsedPath::Plain(steps) => Some(Steps::Plain(*steps)),
+            ParsedPath::Tree(term) => {
                 let query = term.as_query().filter(|query| query.is_static)?;
                 Some(Steps::Tree(query.segments.iter()))
             }
@@ -149,9 +149,9 @@ impl<'p> Path<'p> {
         budget: &PathBudget,
         visit: Visit<'_, N>,
     ) -> Result<(), PathError> {
-        let steps = match &self.form {
-            Form::Plain(steps) => *steps,
-            Form::Tree(term) => {
+        let steps = match &self.parsed {
+            ParsedPath::Plain(steps) => *steps,
+            ParsedPath::Tree(term) => {
                 return evaluate::select(
                     term.as_query().ok_or(PathError::Computed)?,
                     root,
@@ -184,8 +184,8 @@ impl<'p> Path<'p> {
         root: N,
         budget: &PathBudget,
     ) -> Result<Vec<Value>, PathError> {
-        match &self.form {
-            Form::Tree(term) if self.is_computed() => evaluate::compute(term, root, budget),
+        match &self.parsed {
+            ParsedPath::Tree(term) if self.is_computed() => evaluate::compute(term, root, budget),
             _ => Ok(Vec::new()),
         }
     }

@@ -4,14 +4,14 @@ use super::node::Node;
 
 /// One step of a static path, from a value to one of its children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step<'p> {
+pub enum PathStep<'p> {
     /// To the member of an object with this name, which is valid UTF-8 without escapes.
     Name(&'p [u8]),
     /// To an element of an array.
     Index(Index),
 }
 
-impl Step<'_> {
+impl PathStep<'_> {
     /// Returns the child of `node` that the step leads to, with its position.
     pub fn follow<'a, N: Node<'a>>(self, node: N) -> Option<(usize, N)> {
         match self {
@@ -93,13 +93,13 @@ impl<'p> PlainSteps<'p> {
     }
 
     /// Reads the step after a `[`, and returns it with the text after its `]`.
-    fn bracket(&self, text: &'p [u8]) -> Option<(Step<'p>, &'p [u8])> {
+    fn bracket(&self, text: &'p [u8]) -> Option<(PathStep<'p>, &'p [u8])> {
         if let [quote @ (b'\'' | b'"'), text @ ..] = text {
             let end = text
                 .iter()
                 .position(|byte| byte == quote || *byte == b'\\')?;
             let rest = text[end..].strip_prefix(&[*quote, b']'])?;
-            return Some((Step::Name(&text[..end]), rest));
+            return Some((PathStep::Name(&text[..end]), rest));
         }
 
         let (sign, text) = match text.strip_prefix(b"-") {
@@ -124,14 +124,14 @@ impl<'p> PlainSteps<'p> {
             value: sign * value,
             clamps: self.is_legacy,
         };
-        Some((Step::Index(index), rest))
+        Some((PathStep::Index(index), rest))
     }
 }
 
 impl<'p> Iterator for PlainSteps<'p> {
-    type Item = Step<'p>;
+    type Item = PathStep<'p>;
 
-    fn next(&mut self) -> Option<Step<'p>> {
+    fn next(&mut self) -> Option<PathStep<'p>> {
         let (step, rest) = match self.rest {
             [] => return None,
             [b'[', text @ ..] => self.bracket(text)?,
@@ -141,7 +141,7 @@ impl<'p> Iterator for PlainSteps<'p> {
                 if name.is_empty() {
                     return None;
                 }
-                (Step::Name(name), rest)
+                (PathStep::Name(name), rest)
             }
         };
         self.rest = rest;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::node::Value;
-use super::step::{Index, Step};
+use super::step::{Index, PathStep};
 
 /// A sequence of segments that selects values: `$.a[*]`, or `@.b` inside a filter.
 #[derive(Debug)]
@@ -25,11 +25,11 @@ pub(super) struct Segment {
 
 impl Segment {
     /// Returns the segment as a step, if it is one name or one index.
-    pub(super) fn step(&self) -> Option<Step<'_>> {
+    pub(super) fn step(&self) -> Option<PathStep<'_>> {
         match &self.selectors[..] {
             _ if self.descends => None,
-            [Selector::Name(name)] => Some(Step::Name(name)),
-            [Selector::Index(index)] => Some(Step::Index(*index)),
+            [Selector::Name(name)] => Some(PathStep::Name(name)),
+            [Selector::Index(index)] => Some(PathStep::Index(*index)),
             _ => None,
         }
     }

@@ -16,7 +16,7 @@ mod walk;
 #[cfg(test)]
 mod tests;
 
-use crate::document::{Document, Form, LOADED_DEPTH_MAX, ValueRef, packed};
+use crate::document::{Document, LOADED_DEPTH_MAX, Storage, ValueRef, packed};
 use crate::path::{Node, View};
 use crate::text;
 use dovetail_seam::value_type::{
@@ -89,8 +89,8 @@ impl ModuleValue for Document {
 
     fn packed(&self) -> Option<&[u8]> {
         match self.root().0 {
-            Form::Packed(bytes) => Some(bytes),
-            Form::Large(_) => None,
+            Storage::Packed(bytes) => Some(bytes),
+            Storage::Large(_) => None,
         }
     }
 }

@@ -5,7 +5,7 @@
 use super::walk::{OpenNode, Token, Walk};
 use crate::document::packed::{self, Run};
 use crate::document::tree::Large;
-use crate::document::{Form, ValueRef};
+use crate::document::{Storage, ValueRef};
 use crate::path::{Node, View};
 use crate::text::{self, text_of};
 use dovetail_base::number::Digits;
@@ -19,7 +19,7 @@ type Out<'o> = &'o mut dyn FnMut(&[&[u8]]);
 
 /// Passes `out` the commands for the part of the document `root` that begins at `from`.
 pub(super) fn commands(root: ValueRef<'_>, key: &[u8], from: Position, out: Out<'_>) -> Rebuilt {
-    let Form::Large(large) = root.0 else {
+    let Storage::Large(large) = root.0 else {
         out(&[b"JSON.SET", key, b"$", &text_of(root)]);
         return Rebuilt::Whole;
     };

@@ -5,7 +5,7 @@
 
 use super::walk::{Token, Walk};
 use crate::document::tree::Large;
-use crate::document::{Document, Form};
+use crate::document::{Document, Storage};
 use crate::text;
 use dovetail_seam::value_type::{ItemWriter, Position, ValueType};
 
@@ -22,7 +22,7 @@ pub(super) fn save(
 ) -> Option<Position> {
     let is_in_parts = from != Position::START || (out.is_sliced() && document.is_long());
     let root = match document.root().0 {
-        Form::Large(root) if is_in_parts => root,
+        Storage::Large(root) if is_in_parts => root,
         _ => {
             out.text(&text::text_of(document.root()));
             return None;

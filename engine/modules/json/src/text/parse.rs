@@ -86,7 +86,7 @@ fn parse_value(text: &str, depth_max: usize, trailing: TrailingText) -> Result<P
 }
 
 /// The result of one step of the parser. The error is the message without its position.
-type Step<T = ()> = Result<T, &'static str>;
+type ParseResult<T = ()> = Result<T, &'static str>;
 
 struct Parser<'t> {
     text: &'t str,
@@ -124,13 +124,13 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses a value that is inside `depth` containers.
-    fn value(&mut self, depth: usize) -> Step {
+    fn value(&mut self, depth: usize) -> ParseResult {
         let first = self.token().ok_or(EOF_IN_VALUE)?;
         self.value_from(first, depth)
     }
 
     /// Like [`Self::value`], after the byte `first` of the value was read.
-    fn value_from(&mut self, first: u8, depth: usize) -> Step {
+    fn value_from(&mut self, first: u8, depth: usize) -> ParseResult {
         match first {
             b'"' => return self.string(),
             b'0'..=b'9' | b'-' => return self.number(first),
@@ -157,14 +157,14 @@ impl<'t> Parser<'t> {
     }
 
     /// Reads the first byte of the entry after a comma, in a container that ends with the byte `end`.
-    fn after_comma(&mut self, end: u8) -> Step<u8> {
+    fn after_comma(&mut self, end: u8) -> ParseResult<u8> {
         match self.token().ok_or(EOF_IN_VALUE)? {
             byte if byte == end => Err("trailing comma"),
             byte => Ok(byte),
         }
     }
 
-    fn array(&mut self, depth: usize) -> Step {
+    fn array(&mut self, depth: usize) -> ParseResult {
         const EOF: &str = "EOF while parsing a list";
         self.deepest = self.deepest.max(depth);
         let start = packed::open(&mut self.out);
@@ -182,7 +182,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses an object whose `{` has been read.
-    fn object(&mut self, depth: usize) -> Step {
+    fn object(&mut self, depth: usize) -> ParseResult {
         self.deepest = self.deepest.max(depth);
         let start = packed::open(&mut self.out);
 
@@ -209,7 +209,7 @@ impl<'t> Parser<'t> {
 
     /// Reads the bytes of a string up to the next quote, backslash or control character, and returns them with that byte.
     #[inline]
-    fn plain_bytes(&mut self) -> Step<(&'t [u8], u8)> {
+    fn plain_bytes(&mut self) -> ParseResult<(&'t [u8], u8)> {
         let rest = self.rest();
         let Some(len) = packed::find_special(rest) else {
             self.at = self.text.len();
@@ -220,7 +220,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses a string after its opening quote.
-    fn string(&mut self) -> Step {
+    fn string(&mut self) -> ParseResult {
         let (plain, mut special) = self.plain_bytes()?;
         if special == b'"' {
             packed::push_plain(&mut self.out, plain);
@@ -241,7 +241,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses an escape after its backslash.
-    fn escape(&mut self) -> Step<char> {
+    fn escape(&mut self) -> ParseResult<char> {
         Ok(match self.next_byte().ok_or(EOF_IN_STRING)? {
             byte @ (b'"' | b'\\' | b'/') => byte.into(),
             b'b' => '\x08',
@@ -261,7 +261,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses the second escape of a surrogate pair, and returns its ten bits.
-    fn low_surrogate(&mut self) -> Step<u32> {
+    fn low_surrogate(&mut self) -> ParseResult<u32> {
         for expected in *b"\\u" {
             if self.next_byte().ok_or(EOF_IN_STRING)? != expected {
                 return Err("unexpected end of hex escape");
@@ -274,7 +274,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses the four digits after `\u`.
-    fn hex_digits(&mut self) -> Step<u32> {
+    fn hex_digits(&mut self) -> ParseResult<u32> {
         if self.rest().len() < 4 {
             self.at = self.text.len();
             return Err(EOF_IN_STRING);
@@ -289,7 +289,7 @@ impl<'t> Parser<'t> {
 
     /// Parses one or more digits. Returns their value, which wraps around if it does not fit.
     #[inline]
-    fn digits(&mut self) -> Step<u64> {
+    fn digits(&mut self) -> ParseResult<u64> {
         let mut value = 0_u64;
         let mut len = 0;
         for digit in self.rest().iter().take_while(|byte| byte.is_ascii_digit()) {
@@ -304,7 +304,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses a number after its byte `first`.
-    fn number(&mut self, first: u8) -> Step {
+    fn number(&mut self, first: u8) -> ParseResult {
         let start = self.at - 1;
         let is_negative = first == b'-';
         self.at = start + usize::from(is_negative);
@@ -325,7 +325,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses the fraction and the exponent, if any, of the number that begins at `start`, and returns the number.
-    fn long_number(&mut self, start: usize) -> Step<Number> {
+    fn long_number(&mut self, start: usize) -> ParseResult<Number> {
         let integer_end = self.at;
         if self.peek() == Some(b'.') {
             self.at += 1;

@@ -2,15 +2,15 @@
 
 use crate::document::packed::{self, Run, Shape};
 use crate::document::tree::{Body, Content, Large};
-use crate::document::{Form, ValueRef};
+use crate::document::{Storage, ValueRef};
 use crate::path::{Node, Number, View};
 use dovetail_base::number::{Digits, write_i64};
 
 /// Appends the text of `value`, without white space.
 pub fn print(value: ValueRef<'_>, out: &mut Vec<u8>) {
     match value.0 {
-        Form::Packed(bytes) => print_packed(bytes, out),
-        Form::Large(large) => print_large(large, out),
+        Storage::Packed(bytes) => print_packed(bytes, out),
+        Storage::Large(large) => print_large(large, out),
     }
 }
 

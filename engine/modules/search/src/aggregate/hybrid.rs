@@ -2,7 +2,7 @@
 
 use super::fusion::{COMBINED, Fusion, Method, SCORE, TEXT, VECTOR};
 use super::plan::Plan;
-use super::request::{Form, Step};
+use super::request::{PipelineStep, RowSource};
 use super::stage::Stage;
 use crate::arguments::{ABSENT, MALFORMED, OUT_OF_BOUNDS, bad, counted, unknown, whole_number};
 use crate::catalog::SharedIndex;
@@ -318,14 +318,14 @@ impl<'a> Hybrid<'a> {
         Ok(columns)
     }
 
-    /// The stage that joins the searches that `form` runs.
-    fn fusion(&self, form: Form, schema: &Schema) -> Result<Fusion, String> {
+    /// The stage that joins the searches that `row_source` runs.
+    fn fusion(&self, row_source: RowSource, schema: &Schema) -> Result<Fusion, String> {
         let vectors = match self.similarity.reach {
             Reach::Nearest(count) => count.min(self.window),
             Reach::Within(_) => self.window,
         };
-        let method = match form {
-            Form::Text | Form::Vectors => Method::Linear([1.0; 2]),
+        let method = match row_source {
+            RowSource::Text | RowSource::Vectors => Method::Linear([1.0; 2]),
             _ => self.method,
         };
         let metric = self.similarity.metric(schema)?;
@@ -352,29 +352,33 @@ impl<'a> Hybrid<'a> {
     pub(super) fn plan(
         &self,
         plan: &mut Plan<'_>,
-        form: Form,
-        steps: Vec<Step<'_>>,
+        row_source: RowSource,
+        steps: Vec<PipelineStep<'_>>,
         budget: &Budget,
     ) -> Result<(), String> {
         plan.stages
-            .push(Stage::Fuse(self.fusion(form, plan.schema)?));
-        plan.add(Step::Load(vec![(KEY_NAME, KEY_NAME)]), budget)?;
+            .push(Stage::Fuse(self.fusion(row_source, plan.schema)?));
+        plan.add(PipelineStep::Load(vec![(KEY_NAME, KEY_NAME)]), budget)?;
 
-        let is_load = |step: &Step<'_>| matches!(step, Step::Load(_) | Step::LoadAll);
+        let is_load =
+            |step: &PipelineStep<'_>| matches!(step, PipelineStep::Load(_) | PipelineStep::LoadAll);
         let mut shows_key = !steps.iter().any(is_load);
         let mut shows_score = shows_key && self.names[COMBINED].is_none();
 
         for mut step in steps {
-            if let Step::Apply(_, name) = step {
+            if let PipelineStep::Apply(_, name) = step {
                 shows_key |= name == KEY_NAME;
                 shows_score |= name == SCORE_NAME;
-            } else if let Step::Load(paths) = &mut step {
+            } else if let PipelineStep::Load(paths) = &mut step {
                 shows_key |= paths.iter().any(|(_, name)| *name == KEY_NAME);
                 shows_score |= paths.iter().any(|(_, name)| *name == SCORE_NAME);
                 self.refuse_reserved_names(paths)?;
                 // A score is not in the document, so loading it means copying its column.
                 for (score, name) in paths.extract_if(.., |(path, _)| self.is_score(path)) {
-                    plan.add(Step::Apply(Expression::of_property(score), name), budget)?;
+                    plan.add(
+                        PipelineStep::Apply(Expression::of_property(score), name),
+                        budget,
+                    )?;
                 }
             }
             plan.add(step, budget)?;

@@ -38,7 +38,7 @@ mod wire;
 
 pub(crate) use feed::Batch;
 pub(crate) use page::Page;
-pub(crate) use request::{Form, Paging, Request};
+pub(crate) use request::{Paging, Request, RowSource};
 
 use crate::budget::RowBudget;
 use crate::catalog::{Catalog, Claim, QueryAhead, Remainder, SharedIndex};
@@ -83,7 +83,7 @@ pub(crate) struct Aggregation {
     pub(crate) search: Search,
     /// The vector search of FT.HYBRID. It runs after `search`, on the same view.
     pub(crate) vector_search: Option<Search>,
-    pub(crate) form: Form,
+    pub(crate) row_source: RowSource,
     pub(crate) dialect: u8,
     is_expanded: bool,
     pub(crate) side: Side,
@@ -406,9 +406,9 @@ fn searches(
         _ => 1,
     };
     let [text, vectors] = hybrid.searches(ctx, index, request.query, options, shards, budget)?;
-    Ok(match request.form {
-        Form::Text => (text, None),
-        Form::Vectors => (vectors, None),
+    Ok(match request.row_source {
+        RowSource::Text => (text, None),
+        RowSource::Vectors => (vectors, None),
         _ => (text, Some(vectors)),
     })
 }
@@ -435,7 +435,7 @@ fn plan<'s>(
 
     let (steps, budget) = (take(&mut request.steps), search.budget());
     match &request.hybrid {
-        Some(hybrid) => hybrid.plan(&mut plan, request.form, steps, budget)?,
+        Some(hybrid) => hybrid.plan(&mut plan, request.row_source, steps, budget)?,
         None => steps
             .into_iter()
             .try_for_each(|step| plan.add(step, budget))?,
@@ -481,7 +481,7 @@ impl Aggregation {
             index,
             search,
             vector_search,
-            form: request.form,
+            row_source: request.row_source,
             dialect: request.matching.dialect(&ctx.config.search),
             is_expanded: request.matching.is_expanded,
             side,

@@ -4,7 +4,7 @@ use super::collect::Collect;
 use super::group::Group;
 use super::load::{Load, Origin};
 use super::reducers::{Reducer, Role};
-use super::request::{Arrange, CollectArgs, Reduce, Step};
+use super::request::{Arrange, CollectArgs, PipelineStep, Reduce};
 use super::sort::{Order, Sort};
 use super::stage::{Formula, Stage};
 use crate::budget::refusal;
@@ -90,15 +90,15 @@ impl<'s> Plan<'s> {
     }
 
     /// Adds the stages for `step`.
-    pub(super) fn add(&mut self, step: Step<'_>, budget: &Budget) -> Result<(), String> {
+    pub(super) fn add(&mut self, step: PipelineStep<'_>, budget: &Budget) -> Result<(), String> {
         self.charge(&step, budget)?;
 
         match step {
-            Step::LoadAll | Step::Load(_) if self.is_grouped => {
+            PipelineStep::LoadAll | PipelineStep::Load(_) if self.is_grouped => {
                 return Err("LOAD cannot be applied after projectors or reducers".into());
             }
-            Step::LoadAll if self.loads_all => {}
-            Step::LoadAll => {
+            PipelineStep::LoadAll if self.loads_all => {}
+            PipelineStep::LoadAll => {
                 self.loads_all = true;
                 self.load_stage(|load| load.loads_all = true);
                 if self.schema.key_type == KeyType::Hash {
@@ -109,22 +109,22 @@ impl<'s> Plan<'s> {
                     }
                 }
             }
-            Step::Load(paths) => {
+            PipelineStep::Load(paths) => {
                 for (path, name) in paths {
                     self.load(path, name, NumberFormat::Parsed);
                 }
             }
-            Step::Apply(expression, name) => {
+            PipelineStep::Apply(expression, name) => {
                 let formula = self.formula(expression)?;
                 let column = self.output_column(name);
                 self.stages.push(Stage::Apply(formula, column));
             }
-            Step::Filter(expression) => {
+            PipelineStep::Filter(expression) => {
                 let formula = self.formula(expression)?;
                 self.stages.push(Stage::Filter(formula));
             }
-            Step::Arrange(step) => self.arrange(step)?,
-            Step::Group(names, reducers) => self.group(&names, reducers)?,
+            PipelineStep::Arrange(step) => self.arrange(step)?,
+            PipelineStep::Group(names, reducers) => self.group(&names, reducers)?,
         }
 
         if self.names.len() > COLUMNS_MAX {
@@ -134,16 +134,18 @@ impl<'s> Plan<'s> {
     }
 
     /// Takes the time and memory for resolving the property names of `step` from `budget`.
-    fn charge(&self, step: &Step<'_>, budget: &Budget) -> Result<(), String> {
+    fn charge(&self, step: &PipelineStep<'_>, budget: &Budget) -> Result<(), String> {
         let names = match step {
-            Step::Load(paths) => paths.len(),
-            Step::Apply(expression, _) | Step::Filter(expression) => expression.properties().len(),
-            Step::Group(names, reducers) => {
+            PipelineStep::Load(paths) => paths.len(),
+            PipelineStep::Apply(expression, _) | PipelineStep::Filter(expression) => {
+                expression.properties().len()
+            }
+            PipelineStep::Group(names, reducers) => {
                 let collects = reducers.iter().filter_map(|reduce| reduce.collect.as_ref());
                 let fields = collects.map(|collect| collect.fields.len().max(self.names.len()));
                 names.len() + reducers.len() + fields.sum::<usize>()
             }
-            Step::LoadAll | Step::Arrange(_) => 0,
+            PipelineStep::LoadAll | PipelineStep::Arrange(_) => 0,
         };
 
         // Each name is compared with all columns.

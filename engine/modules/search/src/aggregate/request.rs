@@ -21,7 +21,7 @@ const SAMPLE_MAX: usize = 1000;
 const IDLE_MAX: Micros = Micros::from_secs(300);
 
 /// A step as it is written. Names of properties have no `@`.
-pub(super) enum Step<'a> {
+pub(super) enum PipelineStep<'a> {
     LoadAll,
     Load(Vec<Renamed<'a>>),
     Apply(Expression, &'a [u8]),
@@ -65,7 +65,7 @@ pub(crate) struct Paging {
 
 /// Where the rows of an aggregation come from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum RowSource {
     /// From the query of FT.AGGREGATE.
     #[default]
     Aggregate,
@@ -80,11 +80,11 @@ pub(crate) enum Form {
 #[derive(Default)]
 pub(crate) struct Request<'a> {
     pub(crate) paging: Option<Paging>,
-    pub(super) form: Form,
+    pub(super) row_source: RowSource,
     pub(super) query: &'a [u8],
     pub(super) hybrid: Option<Hybrid<'a>>,
     pub(super) matching: matching::Request<'a>,
-    pub(super) steps: Vec<Step<'a>>,
+    pub(super) steps: Vec<PipelineStep<'a>>,
     pub(super) adds_scores: bool,
     /// `WITHCOUNT`.
     pub(super) counts_all: bool,
@@ -111,17 +111,17 @@ impl<'a> Request<'a> {
     pub(crate) fn read(
         args: &Args<'a>,
         from: usize,
-        form: Form,
+        row_source: RowSource,
         rows_max: usize,
         budget: &Budget,
     ) -> Result<Self, String> {
         let mut options = Options::from(args, from);
-        let is_hybrid = form != Form::Aggregate;
+        let is_hybrid = row_source != RowSource::Aggregate;
         if is_hybrid && !options.take("SEARCH") {
             return Err("SEARCH is required".into());
         }
         let mut request = Self {
-            form,
+            row_source,
             query: options.next().ok_or("No query string provided")?,
             ..Self::default()
         };
@@ -146,7 +146,7 @@ impl<'a> Request<'a> {
 
         request.matching.allow_vectors_in(request.query);
         request.check_nosort()?;
-        if form == Form::Hybrid {
+        if row_source == RowSource::Hybrid {
             // FT.HYBRID always has a limit. This adds the default one if the request has none.
             request.arrange(rows_max, |_| Ok(()))?;
         }
@@ -155,8 +155,7 @@ impl<'a> Request<'a> {
 
     /// Refuses a request that has both NOSORT and SORTBY.
     fn check_nosort(&self) -> Result<(), String> {
-        let is_sortby =
-            |step: &Step<'_>| matches!(step, Step::Arrange(arrange) if arrange.keys.is_some());
+        let is_sortby = |step: &PipelineStep<'_>| matches!(step, PipelineStep::Arrange(arrange) if arrange.keys.is_some());
         let has_nosort = self
             .hybrid
             .as_ref()
@@ -181,10 +180,10 @@ impl<'a> Request<'a> {
     ) -> Result<bool, String> {
         let keyword = utf8_lossy(arg).to_ascii_uppercase();
         match keyword.as_str() {
-            "LOAD" if options.take("*") => self.steps.push(Step::LoadAll),
+            "LOAD" if options.take("*") => self.steps.push(PipelineStep::LoadAll),
             "LOAD" => {
                 let paths = renamed(counted(options, "LOAD")?, "LOAD", bare)?;
-                self.steps.push(Step::Load(paths));
+                self.steps.push(PipelineStep::Load(paths));
             }
             "GROUPBY" => self.steps.push(read_group(options)?),
             "APPLY" | "FILTER" => {
@@ -194,11 +193,11 @@ impl<'a> Request<'a> {
                     .map_err(refusal)?;
                 let expression = Expression::parse(text)?;
                 let step = if keyword == "FILTER" {
-                    Step::Filter(expression)
+                    PipelineStep::Filter(expression)
                 } else if options.take("AS") {
-                    Step::Apply(expression, options.next().ok_or("AS needs argument")?)
+                    PipelineStep::Apply(expression, options.next().ok_or("AS needs argument")?)
                 } else {
-                    Step::Apply(expression, text)
+                    PipelineStep::Apply(expression, text)
                 };
                 self.steps.push(step);
             }
@@ -230,9 +229,11 @@ impl<'a> Request<'a> {
         rows_max: usize,
         read: impl FnOnce(&mut Arrange<'a>) -> Result<(), String>,
     ) -> Result<(), String> {
-        let is_border = |step: &&mut Step<'a>| matches!(step, Step::Arrange(_) | Step::Group(..));
-        let Some(Step::Arrange(step)) = self.steps.iter_mut().rfind(is_border) else {
-            self.steps.push(Step::Arrange(Arrange::default()));
+        let is_border = |step: &&mut PipelineStep<'a>| {
+            matches!(step, PipelineStep::Arrange(_) | PipelineStep::Group(..))
+        };
+        let Some(PipelineStep::Arrange(step)) = self.steps.iter_mut().rfind(is_border) else {
+            self.steps.push(PipelineStep::Arrange(Arrange::default()));
             return self.arrange(rows_max, read);
         };
 
@@ -323,7 +324,7 @@ fn read_paging(options: &mut Options<'_>) -> Result<Paging, String> {
 
 /// Reads what follows `GROUPBY`: `count @property ... [REDUCE function count arg ... [AS name]]
 /// ...`.
-fn read_group<'a>(options: &mut Options<'a>) -> Result<Step<'a>, String> {
+fn read_group<'a>(options: &mut Options<'a>) -> Result<PipelineStep<'a>, String> {
     let mut names = counted(options, "GROUPBY")?;
     for name in &mut names {
         let arg = *name;
@@ -338,7 +339,7 @@ fn read_group<'a>(options: &mut Options<'a>) -> Result<Step<'a>, String> {
     while reducers.len() < ITEMS_MAX && options.take("REDUCE") {
         reducers.push(read_reduce(options)?);
     }
-    Ok(Step::Group(names, reducers))
+    Ok(PipelineStep::Group(names, reducers))
 }
 
 /// Reads what follows `REDUCE`: `function count arg ... [AS name]`.

@@ -8,14 +8,14 @@ use super::load::Load;
 use super::stage::Stage;
 
 /// The stages of an aggregation in a cluster.
-pub(super) struct Halves {
+pub(super) struct DistributedPlan {
     pub(super) shard: Vec<Stage>,
     pub(super) coordinator: Vec<Stage>,
 }
 
 /// Divides `stages` into those of the shards and those of the coordinator. The first `local` stages
 /// always go to the shards. The columns from `spare` on are unused.
-pub(super) fn split(mut stages: Vec<Stage>, local: usize, mut spare: usize) -> Halves {
+pub(super) fn split(mut stages: Vec<Stage>, local: usize, mut spare: usize) -> DistributedPlan {
     let is_for_one_row =
         |stage: &&Stage| matches!(stage, Stage::Load(_) | Stage::Apply(..) | Stage::Filter(_));
     let cut = local + stages[local..].iter().take_while(is_for_one_row).count();
@@ -44,7 +44,7 @@ pub(super) fn split(mut stages: Vec<Stage>, local: usize, mut spare: usize) -> H
         *stage = Stage::Move(moves);
     }
     stages.extend(shard_load.map(Stage::Load));
-    Halves {
+    DistributedPlan {
         shard: stages,
         coordinator,
     }

@@ -246,7 +246,7 @@ impl Catalog {
     ) -> Result<Progress, CmdError> {
         let mut index = shared.borrow_mut();
         // Memory is full, so the scan cannot go on. Wait, and fail if that has lasted a while.
-        if !self.room.is_left(ctx) && index.scanned().is_some() {
+        if !self.room.allows_growth(ctx) && index.scanned().is_some() {
             if self.room.blocks_scans(ctx.now.monotonic) {
                 return Err(CmdError::fixed(
                     "OOM the index cannot be built within 'maxmemory'",
@@ -547,7 +547,7 @@ impl ModuleState for Catalog {
             self.expire(ctx);
         }
 
-        if !self.room.is_left(ctx) {
+        if !self.room.allows_growth(ctx) {
             // Memory is full. Only dropped indexes may work, because they free memory.
             let Some(dropped) = self
                 .busy

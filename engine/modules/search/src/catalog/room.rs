@@ -22,7 +22,7 @@ pub(crate) struct Room {
 
 impl Room {
     /// Looks whether indexes may grow.
-    pub(super) fn is_left(&mut self, ctx: &mut Ctx<'_>) -> bool {
+    pub(super) fn allows_growth(&mut self, ctx: &mut Ctx<'_>) -> bool {
         let tolerated = (ctx.config.memory.maxmemory.bytes / EXCESS_SHARE).max(EXCESS_MIN);
         let is_full = ctx.excess_memory() > tolerated && !ctx.ignores_maxmemory();
         self.full_since = is_full.then(|| self.full_since.unwrap_or(ctx.now.monotonic));

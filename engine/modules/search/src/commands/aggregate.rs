@@ -7,7 +7,7 @@ use super::common::{self, SINCE};
 use super::stats::counted;
 use super::time_limit::TimeLimit;
 use super::valkey;
-use crate::aggregate::{Aggregation, Form, Page, Request, Side};
+use crate::aggregate::{Aggregation, Page, Request, RowSource, Side};
 use crate::catalog::{CURSORS_MAX, Catalog, Cursor, PART_IDS, SharedIndex};
 use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
@@ -67,11 +67,11 @@ impl Running {
         ctx: &mut Ctx<'_>,
         args: &Args<'_>,
         from: usize,
-        form: Form,
+        row_source: RowSource,
         continuation: &mut Continuation,
     ) -> SliceResult {
         building::await_index(ctx, args.get(1), continuation, |ctx| {
-            Request::read(args, from, form, usize::MAX, &ctx.budget(args))
+            Request::read(args, from, row_source, usize::MAX, &ctx.budget(args))
                 .ok()?
                 .timeout_ms()
         })
@@ -82,10 +82,10 @@ impl Running {
         ctx: &mut Ctx<'_>,
         args: &Args<'_>,
         from: usize,
-        form: Form,
+        row_source: RowSource,
     ) -> Result<Self, CmdError> {
         let index = common::open(ctx, args.get(1), common::no_such_index)?;
-        Self::on(ctx, index, args, from, form, Side::Whole)
+        Self::on(ctx, index, args, from, row_source, Side::Whole)
     }
 
     /// Begins an aggregation of `index` on all shards.
@@ -93,9 +93,9 @@ impl Running {
         ctx: &mut Ctx<'_>,
         index: SharedIndex,
         args: &Args<'_>,
-        form: Form,
+        row_source: RowSource,
     ) -> Result<Self, CmdError> {
-        let mut running = Self::on(ctx, index, args, 2, form, Side::Coordinator)?;
+        let mut running = Self::on(ctx, index, args, 2, row_source, Side::Coordinator)?;
         let round = batches::first_round(ctx, args, &mut running.aggregation);
         running.round = Some((ShardRequest::Rows, round));
         Ok(running)
@@ -108,12 +108,18 @@ impl Running {
         index: SharedIndex,
         args: &Args<'_>,
         from: usize,
-        form: Form,
+        row_source: RowSource,
         side: Side,
     ) -> Result<Self, CmdError> {
         let rows_max = usize::try_from(ctx.config.search.max_aggregate_results);
         let budget = common::query_budget(ctx, args);
-        let request = Request::read(args, from, form, rows_max.unwrap_or(usize::MAX), &budget);
+        let request = Request::read(
+            args,
+            from,
+            row_source,
+            rows_max.unwrap_or(usize::MAX),
+            &budget,
+        );
         let request = request.map_err(CmdError::text)?;
 
         // The stages may hold as many bytes as the reply buffer may.
@@ -142,8 +148,8 @@ impl Running {
             .paging
             .map_or(usize::MAX, |paging| paging.count.min(rows_max.max(1)));
         Self {
-            page: match aggregation.form {
-                Form::Hybrid if aggregation.paging.is_none() && !valkey::is_glide(ctx) => {
+            page: match aggregation.row_source {
+                RowSource::Hybrid if aggregation.paging.is_none() && !valkey::is_glide(ctx) => {
                     Page::for_hybrid(&ctx.reply)
                 }
                 _ => Page::new(&ctx.reply, rows),
@@ -282,11 +288,11 @@ impl Running {
 }
 
 fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    run(ctx, args, Form::Aggregate)
+    run(ctx, args, RowSource::Aggregate)
 }
 
 /// Runs or continues the aggregation of a client.
-pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
+pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, row_source: RowSource) -> Outcome {
     const QUERY_AT: usize = 2;
     // "Spread" means that other shards have keys too, so this node must coordinate them.
     let is_spread = shards::is_spread(ctx);
@@ -307,8 +313,8 @@ pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
     if !is_spread {
         // Wait until the index is built, and run all stages here.
         let mut continuation: Continuation = module::resume(ctx).flatten();
-        return match Running::await_index(ctx, args, QUERY_AT, form, &mut continuation) {
-            Ok(()) => Running::start(ctx, args, QUERY_AT, form)?.run(ctx),
+        return match Running::await_index(ctx, args, QUERY_AT, row_source, &mut continuation) {
+            Ok(()) => Running::start(ctx, args, QUERY_AT, row_source)?.run(ctx),
             Err(stop) => stop.outcome(ctx, continuation),
         };
     }
@@ -319,7 +325,7 @@ pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
         Ok(index) => index.ok_or_else(|| common::no_such_index(args.get(1)))?,
         Err(stop) => return stop.outcome(ctx, lookup),
     };
-    Running::coordinate(ctx, index, args, form)?.run(ctx)
+    Running::coordinate(ctx, index, args, row_source)?.run(ctx)
 }
 
 /// `FT.CURSOR READ index id [COUNT count]`, `FT.CURSOR DEL index id` and `FT.CURSOR GC index id`.

@@ -7,7 +7,7 @@
 use super::aggregate::{Running, take};
 use super::cluster::Round;
 use super::{common, time_limit};
-use crate::aggregate::{Aggregation, Batch, Form, Page, Side};
+use crate::aggregate::{Aggregation, Batch, Page, RowSource, Side};
 use crate::catalog::{Catalog, PART_IDS};
 use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
@@ -29,12 +29,12 @@ const SILENCE_MAX: Micros = Micros::from_secs(30);
 /// A shard with this many cursors begins no further aggregation.
 const PARTS_MAX: usize = 16_384;
 
-/// The subcommand of `FT._SHARD` that begins each form of aggregation, in the order of [`Form`].
-const FORMS: [(&str, Form); 4] = [
-    ("AGGREGATE", Form::Aggregate),
-    ("HYBRID", Form::Hybrid),
-    ("HYBRID.SEARCH", Form::Text),
-    ("HYBRID.VSIM", Form::Vectors),
+/// The subcommand of `FT._SHARD` that begins an aggregation, for each [`RowSource`] in order.
+const ROW_SOURCES: [(&str, RowSource); 4] = [
+    ("AGGREGATE", RowSource::Aggregate),
+    ("HYBRID", RowSource::Hybrid),
+    ("HYBRID.SEARCH", RowSource::Text),
+    ("HYBRID.VSIM", RowSource::Vectors),
 ];
 
 /// The error for a cursor that has lost the rows of a shard.
@@ -102,7 +102,7 @@ pub(super) fn first_round(
     let [token, loads, dialect] = numbers.each_ref().map(String::as_bytes);
     let name = aggregation.index.borrow().schema().name.clone();
     let head = [
-        FORMS[aggregation.form as usize].0.as_bytes(),
+        ROW_SOURCES[aggregation.row_source as usize].0.as_bytes(),
         &name,
         token,
         loads,
@@ -110,7 +110,7 @@ pub(super) fn first_round(
     let scorer = config.default_scorer.keyword().as_bytes();
 
     // The defaults go right after the query, so that options of the client override them.
-    let options_at = if aggregation.form == Form::Aggregate {
+    let options_at = if aggregation.row_source == RowSource::Aggregate {
         3
     } else {
         4
@@ -167,7 +167,7 @@ fn id_of_token(ctx: &Ctx<'_>, token: u64) -> u64 {
     PART_IDS + (token ^ shards::own_slots(ctx)) % PART_IDS
 }
 
-/// `AGGREGATE index token loads query ...`, or another of the [`FORMS`]: the first batch.
+/// `AGGREGATE index token loads query ...`, or another of the [`ROW_SOURCES`]: the first batch.
 pub(super) fn first_part(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -176,9 +176,9 @@ pub(super) fn first_part(
     const QUERY_AT: usize = 4;
     // The id under which the aggregation waits between batches. It follows from the token.
     let id = cursor_id(ctx, args)?;
-    let form = choice(args.get(0), &FORMS).ok_or(CmdError::Syntax)?;
+    let row_source = choice(args.get(0), &ROW_SOURCES).ok_or(CmdError::Syntax)?;
 
-    Running::await_index(ctx, args, QUERY_AT, form, continuation)?;
+    Running::await_index(ctx, args, QUERY_AT, row_source, continuation)?;
     if let Some(running) = resumed(continuation) {
         return work(ctx, running, id, continuation);
     }
@@ -193,7 +193,7 @@ pub(super) fn first_part(
     }
 
     let index = common::open(ctx, args.get(1), common::no_such_index)?;
-    let mut running = Running::on(ctx, index, args, QUERY_AT, form, Side::Shard)?;
+    let mut running = Running::on(ctx, index, args, QUERY_AT, row_source, Side::Shard)?;
     // `loads` is the number of columns that the coordinator's plan loads from documents.
     if parse_u64(args.get(3)) != Some(running.aggregation.loads) {
         let text =

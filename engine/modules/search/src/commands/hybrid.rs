@@ -5,7 +5,7 @@ use super::cluster::{self, Lookup};
 use super::common;
 use super::stats::counted;
 use super::valkey;
-use crate::aggregate::{Form, Page, Request};
+use crate::aggregate::{Page, Request, RowSource};
 use dovetail_command::module;
 use dovetail_command::module::resumable::{Continuation, SliceResult, Stop};
 use dovetail_command::module::shards;
@@ -40,7 +40,7 @@ fn counted_hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     // GLIDE expects the reply of FT.AGGREGATE, with one cursor for the combined rows.
     if valkey::is_glide(ctx) || !has_cursors(ctx, args) {
-        return aggregate::run(ctx, args, Form::Hybrid);
+        return aggregate::run(ctx, args, RowSource::Hybrid);
     }
     if !shards::is_spread(ctx) {
         cluster::await_slots(ctx)?;
@@ -66,7 +66,7 @@ fn hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Whether the request is valid and has the option WITHCURSOR. That word can also be a value.
 fn has_cursors(ctx: &Ctx<'_>, args: &Args<'_>) -> bool {
     args.iter_from(2).any(|arg| is(arg, "WITHCURSOR"))
-        && Request::read(args, 2, Form::Hybrid, usize::MAX, &ctx.budget(args))
+        && Request::read(args, 2, RowSource::Hybrid, usize::MAX, &ctx.budget(args))
             .is_ok_and(|request| request.paging.is_some())
 }
 
@@ -99,12 +99,12 @@ impl Opening {
             let index = lookup.advance(ctx)?;
             spread = Some(index.ok_or_else(|| common::no_such_index(args.get(1)))?);
         } else {
-            Running::await_index(ctx, args, 2, Form::Hybrid, &mut self.building)?;
+            Running::await_index(ctx, args, 2, RowSource::Hybrid, &mut self.building)?;
         }
-        for form in [Form::Text, Form::Vectors] {
+        for row_source in [RowSource::Text, RowSource::Vectors] {
             let mut running = match spread.clone() {
-                Some(index) => Running::coordinate(ctx, index, args, form)?,
-                None => Running::start(ctx, args, 2, form)?,
+                Some(index) => Running::coordinate(ctx, index, args, row_source)?,
+                None => Running::start(ctx, args, 2, row_source)?,
             };
             running.page = Page::new(&ctx.reply, 0);
             self.searches.push(running);

@@ -6,7 +6,7 @@ use super::common::SINCE;
 use super::search::Job;
 use super::stats::counted;
 use super::valkey;
-use crate::aggregate::Form;
+use crate::aggregate::RowSource;
 use crate::matching::{Search, begin_profile, elapsed_millis, named};
 use dovetail_command::module::resumable::{Continuation, SliceResult, Stop, pause, resumed};
 use dovetail_command::module::shards;
@@ -74,15 +74,15 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> 
         return Ok(());
     }
 
-    let form = if is(args.get(2), "hybrid") {
-        Form::Hybrid
+    let row_source = if is(args.get(2), "hybrid") {
+        RowSource::Hybrid
     } else {
-        Form::Aggregate
+        RowSource::Aggregate
     };
-    Running::await_index(ctx, args, query_at, form, continuation)?;
+    Running::await_index(ctx, args, query_at, row_source, continuation)?;
     let mut running = match resumed(continuation) {
         Some(running) => running,
-        None => Running::start(ctx, args, query_at, form)?,
+        None => Running::start(ctx, args, query_at, row_source)?,
     };
     let progress = match running.aggregation.paging {
         Some(_) => Err(CmdError::fixed("FT.PROFILE does not support cursor").into()),

@@ -1,7 +1,7 @@
 //! Reads the vectors and numbers of VADD and VSIM.
 
 use crate::set::DIMENSION_MAX;
-use crate::vector::{Form, Vector};
+use crate::vector::{Vector, VectorFormat};
 use dovetail_base::double::parse_score;
 use dovetail_base::number::parse_i64;
 use dovetail_command::CmdError;
@@ -47,15 +47,15 @@ pub(super) fn components(options: &mut Options<'_>) -> Option<Vec<f32>> {
         .collect()
 }
 
-/// Whether `vector`, which [`Form::encode`] has made, can be compared with others. Its length is not finite if a
+/// Whether `vector`, which [`VectorFormat::encode`] has made, can be compared with others. Its length is not finite if a
 /// component was not, or was so large that its square is not.
 pub(super) fn is_finite(vector: &[u8]) -> bool {
     Vector(vector).length().is_finite()
 }
 
-/// The error for a vector with `got` components, which does not fit a set of this form.
-pub(super) fn wrong_dimension(got: usize, form: Form) -> CmdError {
-    let has = form.dimension;
+/// The error for a vector with `got` components, which does not fit a set of this format.
+pub(super) fn wrong_dimension(got: usize, format: VectorFormat) -> CmdError {
+    let has = format.dimension;
     CmdError::text(format!(
         "ERR Vector dimension mismatch - got {got} but set has {has}"
     ))

@@ -6,7 +6,7 @@ use super::arguments::{
 };
 use crate::projection::{ENTRIES_MAX, Projection};
 use crate::set::{DIMENSION_MAX, ELEMENTS_MAX, M_DEFAULT, M_RANGE, Put, VectorSet};
-use crate::vector::{Form, Quantization, Vector};
+use crate::vector::{Quantization, Vector, VectorFormat};
 use dovetail_command::budget::Budget;
 use dovetail_command::collections::{notify_write, remove_emptied};
 use dovetail_command::options::Options;
@@ -87,19 +87,19 @@ impl<'a> Addition<'a> {
             )));
         }
         budget.reserve(4 * (input * self.reduced.unwrap_or(0)) as u64)?;
-        let form = Form {
+        let format = VectorFormat {
             dimension: self.reduced.unwrap_or(input),
             quantization: self.quantization,
         };
         let projection = self.reduced.map(|output| Projection::new(input, output));
-        Ok(VectorSet::new(form, self.m, projection))
+        Ok(VectorSet::new(format, self.m, projection))
     }
 
-    /// The vector in the form of `set`. Fails unless the options are those with which the set was made.
+    /// The vector in the format of `set`. Fails unless the options are those with which the set was made.
     fn vector_for(&self, set: &VectorSet) -> Result<Vec<u8>, CmdError> {
-        let form = set.form();
+        let format = set.format();
         let given = self.components.len();
-        if self.quantization != form.quantization {
+        if self.quantization != format.quantization {
             return Err(CmdError::fixed(
                 "ERR asked quantization mismatch with existing vector set",
             ));
@@ -111,16 +111,18 @@ impl<'a> Addition<'a> {
         }
 
         match set.projection() {
-            None if given != form.dimension => Err(wrong_dimension(given, form)),
+            None if given != format.dimension => Err(wrong_dimension(given, format)),
             None if self.reduced.is_some() => Err(CmdError::fixed(
                 "ERR cannot add projection to existing set without projection",
             )),
-            None => Ok(form.encode(&self.components)),
-            Some(_) if self.reduced != Some(form.dimension) => Err(wrong_dimension(given, form)),
+            None => Ok(format.encode(&self.components)),
+            Some(_) if self.reduced != Some(format.dimension) => {
+                Err(wrong_dimension(given, format))
+            }
             Some(projection) if given != projection.input() => {
                 Err(wrong_input(given, projection.input()))
             }
-            Some(projection) => Ok(form.encode(&projection.apply(&self.components))),
+            Some(projection) => Ok(format.encode(&projection.apply(&self.components))),
         }
     }
 

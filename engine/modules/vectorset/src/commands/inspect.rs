@@ -53,19 +53,19 @@ fn name_of(quantization: Quantization) -> &'static str {
 pub(super) fn embedding(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_raw = ends_with(args, "raw").ok_or(CmdError::fixed("ERR invalid option"))?;
     read_element(ctx, args, |set, node, reply| {
-        let form = set.form();
+        let format = set.format();
         let vector = set.vector(node);
         if !is_raw {
-            reply.array(form.dimension);
-            for component in form.decode(vector) {
+            reply.array(format.dimension);
+            for component in format.decode(vector) {
                 reply.double(component.into());
             }
             return;
         }
 
-        let has_range = form.quantization == Quantization::Q8;
+        let has_range = format.quantization == Quantization::Q8;
         reply.array(3 + usize::from(has_range));
-        reply.simple(name_of(form.quantization));
+        reply.simple(name_of(format.quantization));
         reply.bulk(vector.stored());
         reply.double(vector.length().into());
         if has_range {
@@ -86,7 +86,7 @@ pub(super) fn dimension(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         notify_key_miss(ctx, &key);
         return Err(CmdError::fixed("ERR key does not exist"));
     };
-    ctx.reply.count(set_of(entry)?.form().dimension);
+    ctx.reply.count(set_of(entry)?.format().dimension);
     Ok(())
 }
 
@@ -182,7 +182,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let input = set.projection().map_or(0, Projection::input);
         let numbers = [
             ("hnsw-m", set.m()),
-            ("vector-dim", set.form().dimension),
+            ("vector-dim", set.format().dimension),
             ("projection-input-dim", input),
             ("size", set.len()),
             ("max-level", set.graph().top_level()),
@@ -193,7 +193,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
         reply.map(1 + numbers.len());
         reply.simple("quant-type");
-        reply.simple(name_of(set.form().quantization));
+        reply.simple(name_of(set.format().quantization));
         for (name, number) in numbers {
             reply.simple(name);
             reply.count(number);

@@ -47,23 +47,23 @@ pub(super) fn similar(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Reads the vector to compare with, and brings it into the form of `set`.
+/// Reads the vector to compare with, and brings it into the format of `set`.
 fn query_vector(set: &VectorSet, options: &mut Options<'_>) -> Result<Vec<u8>, CmdError> {
-    let form = set.form();
+    let format = set.format();
     if options.take("ele") {
         let node = set.find(options.value()?);
         let node = node.ok_or(CmdError::fixed("ERR element not found in set"))?;
         // Redis uses the vector that VEMB returns. Its scores differ a little from those of the stored one.
-        return Ok(form.encode(&form.decode(set.vector(node))));
+        return Ok(format.encode(&format.decode(set.vector(node))));
     }
     let given = components(options).ok_or(INVALID_VECTOR)?;
     let vector = match set.projection() {
-        _ if given.len() == form.dimension => form.encode(&given),
+        _ if given.len() == format.dimension => format.encode(&given),
         Some(projection) if given.len() == projection.input() => {
-            form.encode(&projection.apply(&given))
+            format.encode(&projection.apply(&given))
         }
         Some(projection) => return Err(wrong_input(given.len(), projection.input())),
-        None => return Err(wrong_dimension(given.len(), form)),
+        None => return Err(wrong_dimension(given.len(), format)),
     };
     is_finite(&vector).then_some(vector).ok_or(INVALID_VECTOR)
 }

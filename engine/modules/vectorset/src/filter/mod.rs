@@ -1,6 +1,6 @@
 //! The expressions of the option FILTER, such as `.year >= 1980 and .genre in ["drama", "comedy"]`.
 //!
-//! `parse` turns the text into steps in postfix order, which a [`Matcher`] runs on a stack for each element. `json`
+//! `parse` turns the text into instructions in postfix order, which a [`Matcher`] runs on a stack for each element. `json`
 //! finds the attributes, and `value` has the operators. Nothing is recursive, so no depth can overflow the stack.
 
 mod json;
@@ -16,15 +16,15 @@ use value::{List, Operator, Value};
 
 /// Work is counted in bytes that the filter reads. This many are one step of the budget of the command.
 const WORK_PER_BUDGET_STEP: usize = 16;
-/// Each element adds the work for this many steps that read all its attributes. So a usual filter never runs out of
+/// Each element adds the work for this many instructions that read all its attributes. So a usual filter never runs out of
 /// work, however large the set is.
-const STEPS_PER_ELEMENT: usize = 32;
-/// The work of one step, or of one item of an array, besides the bytes of its texts.
-const STEP_WORK: usize = 16;
+const INSTRUCTIONS_PER_ELEMENT: usize = 32;
+/// The work of one instruction, or of one item of an array, besides the bytes of its texts.
+const INSTRUCTION_WORK: usize = 16;
 
 /// A part of an expression.
 #[derive(Debug)]
-enum Step<'t> {
+enum Instruction<'t> {
     /// Pushes a number, a text or null.
     Constant(Value<'t>),
     /// Pushes a list of numbers and texts.
@@ -39,18 +39,18 @@ enum Step<'t> {
 
 /// A valid expression, which refers to its text.
 #[derive(Debug)]
-pub(crate) struct Expression<'t>(Vec<Step<'t>>);
+pub(crate) struct Expression<'t>(Vec<Instruction<'t>>);
 
 impl<'t> Expression<'t> {
     pub(crate) fn parse(text: &'t [u8]) -> Result<Self, Invalid<'t>> {
-        parse::steps(text).map(Self)
+        parse::instructions(text).map(Self)
     }
 
     /// A matcher for the elements of one query, which may use the steps that `budget` has left.
     pub(crate) fn matcher(&self, budget: &Budget) -> Matcher<'_> {
         let steps = usize::try_from(budget.steps_left()).unwrap_or(usize::MAX);
         Matcher {
-            steps: &self.0,
+            instructions: &self.0,
             stack: Vec::new(),
             work: Work(steps.saturating_mul(WORK_PER_BUDGET_STEP)),
         }
@@ -62,9 +62,9 @@ impl<'t> Expression<'t> {
 struct Work(usize);
 
 impl Work {
-    /// Pays for a step that reads `bytes`. Returns `None` if the work is used up.
+    /// Pays for an instruction that reads `bytes`. Returns `None` if the work is used up.
     fn spend(&mut self, bytes: usize) -> Option<()> {
-        self.0 = self.0.saturating_sub(STEP_WORK + bytes);
+        self.0 = self.0.saturating_sub(INSTRUCTION_WORK + bytes);
         (self.0 > 0).then_some(())
     }
 }
@@ -72,7 +72,7 @@ impl Work {
 /// Tests the attributes of one element after the other.
 #[derive(Debug)]
 pub(crate) struct Matcher<'a> {
-    steps: &'a [Step<'a>],
+    instructions: &'a [Instruction<'a>],
     stack: Vec<Value<'a>>,
     work: Work,
 }
@@ -84,7 +84,7 @@ impl<'a> Matcher<'a> {
         if self.is_exhausted() {
             return false;
         }
-        let earned = (STEP_WORK + attributes.len()).saturating_mul(STEPS_PER_ELEMENT);
+        let earned = (INSTRUCTION_WORK + attributes.len()).saturating_mul(INSTRUCTIONS_PER_ELEMENT);
         self.work.0 = self.work.0.saturating_add(earned);
         self.evaluate(attributes)
             .is_some_and(|value| value.is_true())
@@ -95,19 +95,23 @@ impl<'a> Matcher<'a> {
         self.work.0 == 0
     }
 
-    /// Runs the steps, which are in postfix order. Returns `None` if an attribute is unusable or the
+    /// Runs the instructions, which are in postfix order. Returns `None` if an attribute is unusable or the
     /// work is used up.
     fn evaluate(&mut self, attributes: &'a [u8]) -> Option<Value<'a>> {
-        let Self { steps, stack, work } = self;
+        let Self {
+            instructions,
+            stack,
+            work,
+        } = self;
         stack.clear();
-        for step in *steps {
+        for instruction in *instructions {
             work.spend(0)?;
-            let value = match step {
-                Step::Constant(value) => *value,
-                Step::List(items) => Value::List(items),
-                Step::Attribute(name) => json::member(attributes, name, work)?,
-                Step::Not => Value::from(!stack.pop()?.is_true()),
-                Step::Binary(operator) => {
+            let value = match instruction {
+                Instruction::Constant(value) => *value,
+                Instruction::List(items) => Value::List(items),
+                Instruction::Attribute(name) => json::member(attributes, name, work)?,
+                Instruction::Not => Value::from(!stack.pop()?.is_true()),
+                Instruction::Binary(operator) => {
                     let right = stack.pop()?;
                     let left = stack.pop()?;
                     operator.apply(left, right, work)?

@@ -1,10 +1,10 @@
 //! Reads the text of a filter, and puts its operators behind their operands (the shunting-yard algorithm).
 
-use super::Step;
+use super::Instruction;
 use super::value::{List, Operator, Value};
 use dovetail_base::number::parse_double;
 
-/// The most tokens and items of lists that an expression may have. It bounds the memory for the steps.
+/// The most tokens and items of lists that an expression may have. It bounds the memory for the instructions.
 const TERMS_MAX: usize = 100_000;
 
 /// The operators between two values. A spelling comes before those that it begins with.
@@ -40,13 +40,13 @@ pub(crate) enum Invalid<'t> {
 
 /// A part of the text.
 enum Token<'t> {
-    Step(Step<'t>),
+    Instruction(Instruction<'t>),
     Open,
     Close,
 }
 
-/// The steps of the expression `text`, in postfix order.
-pub(super) fn steps(text: &[u8]) -> Result<Vec<Step<'_>>, Invalid<'_>> {
+/// The instructions of the expression `text`, in postfix order.
+pub(super) fn instructions(text: &[u8]) -> Result<Vec<Instruction<'_>>, Invalid<'_>> {
     let rest = text;
     let mut tokens = Vec::new();
     let mut lexer = Lexer {
@@ -65,19 +65,22 @@ pub(super) fn steps(text: &[u8]) -> Result<Vec<Step<'_>>, Invalid<'_>> {
 fn precedes_operand(token: &Token<'_>) -> bool {
     matches!(
         token,
-        Token::Open | Token::Step(Step::Not | Step::Binary(_))
+        Token::Open | Token::Instruction(Instruction::Not | Instruction::Binary(_))
     )
 }
 
 /// `None` if operands and operators do not alternate, or the parentheses do not match.
-fn in_postfix_order(tokens: Vec<Token<'_>>) -> Option<Vec<Step<'_>>> {
-    let mut steps = Vec::new();
+fn in_postfix_order(tokens: Vec<Token<'_>>) -> Option<Vec<Instruction<'_>>> {
+    let mut instructions = Vec::new();
     // The operators that wait for their right operand; `None` stands for an open parenthesis.
     let mut waiting = Vec::new();
     let mut wants_operand = true;
 
     for token in tokens {
-        let follows_operand = matches!(token, Token::Close | Token::Step(Step::Binary(_)));
+        let follows_operand = matches!(
+            token,
+            Token::Close | Token::Instruction(Instruction::Binary(_))
+        );
         if follows_operand == wants_operand {
             return None;
         }
@@ -86,33 +89,34 @@ fn in_postfix_order(tokens: Vec<Token<'_>>) -> Option<Vec<Step<'_>>> {
         match token {
             Token::Open => waiting.push(None),
             Token::Close => {
-                while let Some(step) = waiting.pop()? {
-                    steps.push(step);
+                while let Some(instruction) = waiting.pop()? {
+                    instructions.push(instruction);
                 }
             }
-            Token::Step(Step::Not) => waiting.push(Some(Step::Not)),
-            Token::Step(Step::Binary(next)) => {
-                while let Some(step) =
-                    waiting.pop_if(|top| top.as_ref().is_some_and(|step| runs_before(step, next)))
-                {
-                    steps.extend(step);
+            Token::Instruction(Instruction::Not) => waiting.push(Some(Instruction::Not)),
+            Token::Instruction(Instruction::Binary(next)) => {
+                while let Some(instruction) = waiting.pop_if(|top| {
+                    top.as_ref()
+                        .is_some_and(|instruction| runs_before(instruction, next))
+                }) {
+                    instructions.extend(instruction);
                 }
-                waiting.push(Some(Step::Binary(next)));
+                waiting.push(Some(Instruction::Binary(next)));
             }
-            Token::Step(operand) => steps.push(operand),
+            Token::Instruction(operand) => instructions.push(operand),
         }
     }
 
-    for step in waiting.into_iter().rev() {
-        steps.push(step?);
+    for instruction in waiting.into_iter().rev() {
+        instructions.push(instruction?);
     }
-    (!wants_operand).then_some(steps)
+    (!wants_operand).then_some(instructions)
 }
 
 /// Whether the operator `earlier` takes the operand between it and `next`. Only powers are grouped from the right.
-fn runs_before(earlier: &Step<'_>, next: Operator) -> bool {
+fn runs_before(earlier: &Instruction<'_>, next: Operator) -> bool {
     match earlier {
-        Step::Binary(earlier) => {
+        Instruction::Binary(earlier) => {
             earlier.precedence() >= next.precedence() && next != Operator::Power
         }
         _ => true,
@@ -170,27 +174,27 @@ impl<'t> Lexer<'t> {
     fn token(&mut self, wants_operand: bool) -> Result<Token<'t>, Invalid<'t>> {
         self.count_term()?;
         let rest = self.rest;
-        let step = match rest {
-            [b'0'..=b'9' | b'"' | b'\'', ..] => Step::Constant(self.constant()?),
-            [b'-', b'0'..=b'9', ..] if wants_operand => Step::Constant(self.constant()?),
+        let instruction = match rest {
+            [b'0'..=b'9' | b'"' | b'\'', ..] => Instruction::Constant(self.constant()?),
+            [b'-', b'0'..=b'9', ..] if wants_operand => Instruction::Constant(self.constant()?),
             _ if self.take("(") => return Ok(Token::Open),
             _ if self.take(")") => return Ok(Token::Close),
-            _ if self.take("[") => Step::List(self.list()?),
-            _ if self.take(".") => Step::Attribute(
+            _ if self.take("[") => Instruction::List(self.list()?),
+            _ if self.take(".") => Instruction::Attribute(
                 self.take_while(|_, byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte)),
             ),
-            _ if self.take("null") => Step::Constant(Value::Null),
+            _ if self.take("null") => Instruction::Constant(Value::Null),
             _ => self.operator()?,
         };
-        Ok(Token::Step(step))
+        Ok(Token::Instruction(instruction))
     }
 
-    fn operator(&mut self) -> Result<Step<'t>, Invalid<'t>> {
+    fn operator(&mut self) -> Result<Instruction<'t>, Invalid<'t>> {
         if let Some((_, operator)) = OPERATORS.iter().find(|(spelling, _)| self.take(spelling)) {
-            return Ok(Step::Binary(*operator));
+            return Ok(Instruction::Binary(*operator));
         }
         if self.take("!") || self.take("not") {
-            return Ok(Step::Not);
+            return Ok(Instruction::Not);
         }
         self.take_while(|_, byte| byte.is_ascii_alphabetic() || b"+-*%/!()<>=|&".contains(&byte));
         Err(self.error())

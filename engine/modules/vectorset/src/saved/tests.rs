@@ -13,7 +13,7 @@ fn loaded(items: Vec<ModuleItem>) -> Result<VectorSet, Damaged> {
     load(&mut ItemReader::new(items))
 }
 
-const FORM: Form = Form {
+const FORM: VectorFormat = VectorFormat {
     dimension: 3,
     quantization: Quantization::Q8,
 };

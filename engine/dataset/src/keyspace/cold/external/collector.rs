@@ -3,7 +3,7 @@
 //! A small result stays in memory, so that the command stores it in the usual encoding. A larger one arrives in the order of its
 //! pages, so each page is written once and never read.
 
-use super::scratch::{Scratch, Step, Stop};
+use super::scratch::{Scratch, Stop, Stoppable};
 use crate::keyspace::cold::FrozenElements;
 use crate::value::hyperloglog::{self, Union};
 use crate::value::list::{self, List};
@@ -124,7 +124,7 @@ impl Written {
     }
 
     /// Adds `members` after all others, and moves them to the store.
-    fn append(&mut self, members: &[(Box<[u8]>, f64)], scratch: &mut Scratch) -> Step<()> {
+    fn append(&mut self, members: &[(Box<[u8]>, f64)], scratch: &mut Scratch) -> Stoppable<()> {
         let names = members.iter().map(|(name, _)| &**name);
         let bytes = weight_of(members);
         let is_stored = match self {
@@ -207,7 +207,7 @@ impl Collector {
     }
 
     /// Writes the complete pages of the result, if too many of its elements are in memory.
-    pub(super) fn make_room(&mut self, scratch: &mut Scratch) -> Step<()> {
+    pub(super) fn make_room(&mut self, scratch: &mut Scratch) -> Stoppable<()> {
         if self.pending_bytes <= scratch.buffer_bytes / 4 {
             return Ok(());
         }
@@ -218,7 +218,7 @@ impl Collector {
     }
 
     /// The empty start of a large result. `None` while the result must stay in memory.
-    fn begin_writing(&self) -> Step<Option<Written>> {
+    fn begin_writing(&self) -> Stoppable<Option<Written>> {
         let (len, longest) = (self.pending.len(), self.longest_name);
         let written = match &self.target {
             Target::Memory(limit) if self.pending_bytes as u64 > *limit => {
@@ -249,7 +249,7 @@ impl Collector {
     }
 
     /// Writes all pages but the last, which can still grow.
-    fn write_pages(&mut self, scratch: &mut Scratch) -> Step<()> {
+    fn write_pages(&mut self, scratch: &mut Scratch) -> Stoppable<()> {
         let Some(written) = &mut self.written else {
             return Ok(());
         };
@@ -269,7 +269,7 @@ impl Collector {
     }
 
     /// The result, after all its elements were pushed.
-    pub(super) fn finish(&mut self, scratch: &mut Scratch) -> Step<Output> {
+    pub(super) fn finish(&mut self, scratch: &mut Scratch) -> Stoppable<Output> {
         if let Some(estimate) = &self.estimate {
             return Ok(Output::Count(estimate.estimate()));
         }

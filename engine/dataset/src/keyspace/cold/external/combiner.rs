@@ -2,7 +2,7 @@
 //!
 //! Its output is in the order of the positions in a table, so a set can be built from it page by page.
 
-use super::scratch::{Scratch, Step};
+use super::scratch::{Scratch, Stoppable};
 use super::sorter::{Record, Sorter};
 use crate::value::ElementHasher;
 use crate::value::zset::Direction;
@@ -125,7 +125,7 @@ impl Combiner {
         });
     }
 
-    pub(super) fn make_room(&mut self, scratch: &mut Scratch) -> Step<()> {
+    pub(super) fn make_room(&mut self, scratch: &mut Scratch) -> Stoppable<()> {
         self.sorter.make_room(scratch)
     }
 
@@ -134,7 +134,7 @@ impl Combiner {
         &mut self,
         scratch: &mut Scratch,
         emit: &mut dyn FnMut(&[u8], f64),
-    ) -> Step<bool> {
+    ) -> Stoppable<bool> {
         self.first_members = None;
         while let Some(record) = self.sorter.peek(scratch)? {
             if self.found.is_empty() {

@@ -38,7 +38,7 @@ use combiner::Combiner;
 use dovetail_base::DbIndex;
 use orderer::Orderer;
 use reader::Reader;
-use scratch::{Scratch, Step};
+use scratch::{Scratch, Stoppable};
 use std::rc::Rc;
 
 /// Describes an external operation.
@@ -78,14 +78,14 @@ impl BackStages {
         }
     }
 
-    fn make_room(&mut self, scratch: &mut Scratch) -> Step<()> {
+    fn make_room(&mut self, scratch: &mut Scratch) -> Stoppable<()> {
         match &mut self.orderer {
             Some(orderer) => orderer.make_room(scratch),
             None => self.collector.make_room(scratch),
         }
     }
 
-    fn finish(&mut self, scratch: &mut Scratch) -> Step<Output> {
+    fn finish(&mut self, scratch: &mut Scratch) -> Stoppable<Output> {
         let collector = &mut self.collector;
         if let Some(orderer) = &mut self.orderer {
             while orderer.pop(scratch, &mut |name, score| collector.push(name, score))? {
@@ -150,7 +150,7 @@ impl ExternalOp {
     }
 
     /// Runs each stage to its end. Those that have ended in an earlier slice return at once.
-    fn run_stages(&mut self, keyspace: &Keyspace) -> Step<Output> {
+    fn run_stages(&mut self, keyspace: &Keyspace) -> Stoppable<Output> {
         let Self {
             scratch,
             reader,

@@ -1,6 +1,6 @@
 //! The stage that puts the elements into the order of the result, and selects a window of them.
 
-use super::scratch::{Scratch, Step, Stop};
+use super::scratch::{Scratch, Stop, Stoppable};
 use super::sorter::{Record, Sorter};
 use crate::value::zset::Direction;
 use std::ops::Range;
@@ -95,14 +95,14 @@ impl Orderer {
         });
     }
 
-    const fn check_numbers(&self) -> Step<()> {
+    const fn check_numbers(&self) -> Stoppable<()> {
         if self.has_non_number {
             return Err(Stop::NotANumber);
         }
         Ok(())
     }
 
-    pub(super) fn make_room(&mut self, scratch: &mut Scratch) -> Step<()> {
+    pub(super) fn make_room(&mut self, scratch: &mut Scratch) -> Stoppable<()> {
         self.check_numbers()?;
         self.sorter.make_room(scratch)
     }
@@ -112,7 +112,7 @@ impl Orderer {
         &mut self,
         scratch: &mut Scratch,
         emit: &mut dyn FnMut(&[u8], f64),
-    ) -> Step<bool> {
+    ) -> Stoppable<bool> {
         self.check_numbers()?;
         if self.popped >= self.order.window.end {
             return Ok(false);

@@ -3,7 +3,7 @@
 //! It reads the live values instead of copies, so an input that is mostly in memory costs no more memory. Pages can come and go
 //! between two slices, because its place in an input is a position or an index. Any change of an input makes that place useless.
 
-use super::scratch::{Scratch, Step};
+use super::scratch::{Scratch, Stoppable};
 use crate::keyspace::{Entry, Keyspace};
 use crate::value::list::ListRef;
 use crate::value::pieces::{Content, Element, Piece};
@@ -129,7 +129,7 @@ impl Reader {
         keyspace: &Keyspace,
         scratch: &mut Scratch,
         visit: &mut Visitor<'_>,
-    ) -> Step<()> {
+    ) -> Stoppable<()> {
         let index = self.current;
         let (input, len) = &self.inputs[index];
         let entry = input.entry(keyspace, self.db);
@@ -211,7 +211,7 @@ impl Reader {
         now_ms: u64,
         scratch: &mut Scratch,
         visit: &mut Visitor<'_>,
-    ) -> Step<()> {
+    ) -> Stoppable<()> {
         let Queued {
             piece,
             first_position,

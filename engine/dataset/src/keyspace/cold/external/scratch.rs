@@ -38,7 +38,7 @@ pub enum Stop {
 }
 
 /// The result of a piece of work that can be stopped.
-pub(super) type Step<T> = Result<T, Stop>;
+pub(super) type Stoppable<T> = Result<T, Stop>;
 
 /// The store and the time of the present slice.
 #[derive(Debug)]
@@ -79,7 +79,7 @@ impl Scratch {
     }
 
     /// Counts the work on `bytes` that follows, unless the slice is over.
-    pub(super) fn spend(&mut self, bytes: usize) -> Step<()> {
+    pub(super) fn spend(&mut self, bytes: usize) -> Stoppable<()> {
         if self.slices.spend(bytes.max(STEP_BYTES_MIN)) {
             Ok(())
         } else {
@@ -93,7 +93,7 @@ impl Scratch {
         page: &Page,
         input: Option<usize>,
         upcoming: impl Iterator<Item = &'p Page>,
-    ) -> Step<Vec<u8>> {
+    ) -> Stoppable<Vec<u8>> {
         match self.slices.read(page) {
             Ok(Some(bytes)) => Ok(bytes),
             Ok(None) => Err(Stop::Pause(self.slices.pause(upcoming))),
@@ -109,7 +109,7 @@ impl Scratch {
     }
 
     /// A writer for pages of about `bytes`, unless the slice is over or the store is busy.
-    pub(super) fn writer(&mut self, bytes: usize) -> Step<PageSpill<'_>> {
+    pub(super) fn writer(&mut self, bytes: usize) -> Stoppable<PageSpill<'_>> {
         // In a child forked for SCRIPT DEBUG, the store belongs to the parent.
         if self.tier.is_debug_child.get() {
             return Err(Stop::NoRoom);
@@ -122,7 +122,7 @@ impl Scratch {
     }
 
     /// Stores a temporary page.
-    pub(super) fn write(&mut self, bytes: &[u8]) -> Step<Page> {
+    pub(super) fn write(&mut self, bytes: &[u8]) -> Stoppable<Page> {
         let page = self.writer(bytes.len())?.write(bytes, 0);
         page.ok_or(Stop::NoRoom)
     }

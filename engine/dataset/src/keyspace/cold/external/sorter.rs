@@ -4,7 +4,7 @@
 //! while the records are taken out, after some were merged into longer ones if there are too many to read at once.
 //! Format of a record: its key and its score in 8 bytes each, its input as a varint, and its name with a length.
 
-use super::scratch::{Scratch, Step};
+use super::scratch::{Scratch, Stoppable};
 use crate::value::zset::Direction;
 use dovetail_base::varint::{self, push_text, take_text};
 use dovetail_seam::value_type::Page;
@@ -92,7 +92,7 @@ impl Run {
     }
 
     /// Moves blocks to the store until only `kept` of them are in memory.
-    fn write(&mut self, kept: usize, scratch: &mut Scratch) -> Step<()> {
+    fn write(&mut self, kept: usize, scratch: &mut Scratch) -> Stoppable<()> {
         while self.blocks.len() > kept {
             self.pages.push_back(scratch.write(&self.blocks[0])?);
             self.blocks.pop_front();
@@ -101,7 +101,7 @@ impl Run {
     }
 
     /// Takes the first block. Its page leaves the store, so a merge needs little more space than its runs.
-    fn take_block(&mut self, scratch: &mut Scratch) -> Step<Option<Vec<u8>>> {
+    fn take_block(&mut self, scratch: &mut Scratch) -> Stoppable<Option<Vec<u8>>> {
         let Some(page) = self.pages.front() else {
             scratch.spend(self.blocks.front().map_or(0, Vec::len))?;
             return Ok(self.blocks.pop_front());
@@ -174,7 +174,7 @@ impl Merge {
         }
     }
 
-    fn peek(&mut self, scratch: &mut Scratch) -> Step<Option<Record<'_>>> {
+    fn peek(&mut self, scratch: &mut Scratch) -> Stoppable<Option<Record<'_>>> {
         while let Some(run) = self.unloaded.last_mut() {
             if let Some(block) = run.take_block(scratch)? {
                 self.cursors.push(Cursor {
@@ -254,7 +254,7 @@ impl Sorter {
     }
 
     /// Writes the buffer to the store if it is full.
-    pub(super) fn make_room(&mut self, scratch: &mut Scratch) -> Step<()> {
+    pub(super) fn make_room(&mut self, scratch: &mut Scratch) -> Stoppable<()> {
         self.finish_run(scratch)?;
         if self.buffered_bytes() < scratch.buffer_bytes {
             return Ok(());
@@ -293,7 +293,7 @@ impl Sorter {
     }
 
     /// Writes the rest of the unwritten run, if there is one.
-    fn finish_run(&mut self, scratch: &mut Scratch) -> Step<()> {
+    fn finish_run(&mut self, scratch: &mut Scratch) -> Stoppable<()> {
         if let Some(run) = &mut self.unwritten {
             run.write(0, scratch)?;
             self.runs.extend(self.unwritten.take());
@@ -302,7 +302,7 @@ impl Sorter {
     }
 
     /// The first record that [`Self::advance`] has not passed.
-    pub(super) fn peek(&mut self, scratch: &mut Scratch) -> Step<Option<Record<'_>>> {
+    pub(super) fn peek(&mut self, scratch: &mut Scratch) -> Stoppable<Option<Record<'_>>> {
         while self.merge.is_none() || self.unwritten.is_some() {
             self.reduce_runs(scratch)?;
         }
@@ -320,7 +320,7 @@ impl Sorter {
     }
 
     /// Completes the merge into a longer run if one is under way, and begins the next merge.
-    fn reduce_runs(&mut self, scratch: &mut Scratch) -> Step<()> {
+    fn reduce_runs(&mut self, scratch: &mut Scratch) -> Stoppable<()> {
         if let (Some(merge), Some(longer)) = (&mut self.merge, &mut self.unwritten) {
             while let Some(record) = merge.peek(scratch)? {
                 longer.push(record, scratch.block_bytes);

@@ -12,7 +12,7 @@ use item::{Item, Items};
 use pattern::Patterns;
 
 use super::node::{Node, Value, View};
-use super::step::Step;
+use super::step::PathStep;
 use super::syntax::{Query, Segment, Selector, Slice, Term};
 use super::{PathError, Visit};
 
@@ -166,17 +166,17 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
         }
     }
 
-    /// Does what [`Step::follow`] does, and counts the steps.
-    fn follow(&mut self, step: Step<'_>, node: N) -> Result<Option<(usize, N)>, Stop> {
+    /// Does what [`PathStep::follow`] does, and counts the steps.
+    fn follow(&mut self, step: PathStep<'_>, node: N) -> Result<Option<(usize, N)>, Stop> {
         match (step, node.view()) {
-            (Step::Name(name), View::Object) => {
+            (PathStep::Name(name), View::Object) => {
                 let found = node.member(name);
                 self.budget.read(name)?;
                 self.budget
                     .scan(found.map_or_else(|| node.child_count(), |found| found.0))?;
                 Ok(found)
             }
-            (Step::Index(index), View::Array) => {
+            (PathStep::Index(index), View::Array) => {
                 let length = node.child_count();
                 self.budget.scan(length)?;
                 let position = index.position(length);
@@ -197,9 +197,9 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
         self.budget.spend(1)?;
 
         let filter = match selector {
-            Selector::Name(name) => return self.apply_step(Step::Name(name), rest, node, sink),
+            Selector::Name(name) => return self.apply_step(PathStep::Name(name), rest, node, sink),
             Selector::Index(index) => {
-                return self.apply_step(Step::Index(*index), rest, node, sink);
+                return self.apply_step(PathStep::Index(*index), rest, node, sink);
             }
             Selector::Slice(slice) => return self.apply_slice(*slice, rest, node, sink),
             Selector::Wildcard => None,
@@ -220,7 +220,7 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
 
     fn apply_step(
         &mut self,
-        step: Step<'_>,
+        step: PathStep<'_>,
         rest: &[Segment],
         node: N,
         sink: &mut Sink<'_, '_, N>,

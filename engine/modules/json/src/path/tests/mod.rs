@@ -7,7 +7,7 @@ mod standard;
 use super::PathBudget;
 use std::ops::ControlFlow;
 
-use super::{Form, Node, Path, PathError, Step, Value};
+use super::{Node, ParsedPath, Path, PathError, PathStep, Value};
 
 /// Parses JSON, with the parser for the literals of paths.
 fn json(text: &str) -> Value {
@@ -53,8 +53,8 @@ fn check(document: &str, cases: &str) {
 /// Returns the steps of a static path as text, with the positions of indexes in an array of 5.
 fn steps(path: &str) -> Option<String> {
     let show = |step| match step {
-        Step::Name(name) => format!("/{}", String::from_utf8_lossy(name)),
-        Step::Index(index) => format!("/{:?}", index.position(5)),
+        PathStep::Name(name) => format!("/{}", String::from_utf8_lossy(name)),
+        PathStep::Index(index) => format!("/{:?}", index.position(5)),
     };
     Some(Path::parse(path).unwrap().steps()?.map(show).collect())
 }
@@ -73,7 +73,7 @@ fn common_paths_get_no_syntax_tree() {
         "$a",
     ] {
         assert!(
-            matches!(Path::parse(path).unwrap().form, Form::Plain(_)),
+            matches!(Path::parse(path).unwrap().parsed, ParsedPath::Plain(_)),
             "{path}"
         );
     }

@@ -7,11 +7,11 @@ use dovetail_seam::index::{Point, Relation, Shape, Steps};
 #[derive(Debug)]
 pub(super) struct Geometry {
     bounds: Bounds,
-    form: Form,
+    kind: GeometryKind,
 }
 
 #[derive(Debug)]
-enum Form {
+enum GeometryKind {
     Point(Point),
     /// The outer ring, then the holes.
     Polygon(Box<[Ring]>),
@@ -23,23 +23,23 @@ impl Geometry {
             Shape::Point(point) => {
                 let point = surface.project(*point);
                 let bounds = Bounds::of(point);
-                let form = Form::Point(point);
-                Self { bounds, form }
+                let kind = GeometryKind::Point(point);
+                Self { bounds, kind }
             }
             Shape::Polygon(rings) => {
                 let rings = rings.iter().filter_map(|ring| Ring::new(ring, surface));
                 let rings: Box<[Ring]> = rings.collect();
                 let bounds = rings.first().expect("a polygon has an outer ring").bounds;
-                let form = Form::Polygon(rings);
-                Self { bounds, form }
+                let kind = GeometryKind::Polygon(rings);
+                Self { bounds, kind }
             }
         }
     }
 
     fn rings(&self) -> &[Ring] {
-        match &self.form {
-            Form::Point(_) => &[],
-            Form::Polygon(rings) => rings,
+        match &self.kind {
+            GeometryKind::Point(_) => &[],
+            GeometryKind::Polygon(rings) => rings,
         }
     }
 
@@ -72,21 +72,23 @@ impl Geometry {
 
     /// As in Redis, a point contains no other point, and a polygon does not contain a point on its border.
     fn contains(&self, inner: &Self) -> bool {
-        match (&self.form, &inner.form) {
-            (Form::Point(_), _) => false,
-            (Form::Polygon(rings), Form::Point(point)) => locate(rings, *point) == Location::Inside,
-            (Form::Polygon(outer), Form::Polygon(inner)) => covers(outer, inner),
+        match (&self.kind, &inner.kind) {
+            (GeometryKind::Point(_), _) => false,
+            (GeometryKind::Polygon(rings), GeometryKind::Point(point)) => {
+                locate(rings, *point) == Location::Inside
+            }
+            (GeometryKind::Polygon(outer), GeometryKind::Polygon(inner)) => covers(outer, inner),
         }
     }
 
     fn intersects(&self, other: &Self) -> bool {
-        match (&self.form, &other.form) {
-            (Form::Point(point), Form::Point(other)) => point == other,
-            (Form::Point(point), Form::Polygon(rings))
-            | (Form::Polygon(rings), Form::Point(point)) => {
+        match (&self.kind, &other.kind) {
+            (GeometryKind::Point(point), GeometryKind::Point(other)) => point == other,
+            (GeometryKind::Point(point), GeometryKind::Polygon(rings))
+            | (GeometryKind::Polygon(rings), GeometryKind::Point(point)) => {
                 locate(rings, *point) != Location::Outside
             }
-            (Form::Polygon(one), Form::Polygon(other)) => {
+            (GeometryKind::Polygon(one), GeometryKind::Polygon(other)) => {
                 let has_corner =
                     |of, area| edges(of).any(|edge| locate(area, edge.from) != Location::Outside);
                 has_corner(one, other) || has_corner(other, one) || cross(one, other)

@@ -304,7 +304,7 @@ impl Restore {
 
         let distance = |other| {
             graph
-                .form()
+                .measure()
                 .distance(graph.vector(node), graph.vector(other))
         };
         let mut strangers = (0..STRANGERS).map(|_| random());

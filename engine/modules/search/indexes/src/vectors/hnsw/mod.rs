@@ -45,10 +45,10 @@ pub struct Hnsw<F> {
 
 impl<F: Measure> Hnsw<F> {
     /// An empty graph. A new node gets up to `m` links on each of its levels.
-    pub fn new(form: F, m: usize) -> Self {
-        let rows = Rows::new(form.bytes());
+    pub fn new(measure: F, m: usize) -> Self {
+        let rows = Rows::new(measure.bytes());
         Self {
-            vectors: Vectors { form, rows },
+            vectors: Vectors { measure, rows },
             links: Links::new(m.clamp(2, M_MAX)),
             entry: None,
             marks: RefCell::default(),
@@ -56,8 +56,8 @@ impl<F: Measure> Hnsw<F> {
     }
 
     /// The format that all vectors of the graph share.
-    pub fn form(&self) -> F {
-        self.vectors.form
+    pub fn measure(&self) -> F {
+        self.vectors.measure
     }
 
     /// The number of nodes.
@@ -133,17 +133,17 @@ impl<F: Measure> Hnsw<F> {
     }
 
     fn walk<'g>(&'g self, query: &'g [u8]) -> Walk<'g, F> {
-        self.walk_by(self.form(), query)
+        self.walk_by(self.measure(), query)
     }
 
-    /// A search that compares with `form`, which may have another distance than the one that has chosen the links.
-    pub(super) fn walk_by<'g>(&'g self, form: F, query: &'g [u8]) -> Walk<'g, F> {
+    /// A search that compares with `measure`, which may have another distance than the one that has chosen the links.
+    pub(super) fn walk_by<'g>(&'g self, measure: F, query: &'g [u8]) -> Walk<'g, F> {
         Walk {
             vectors: &self.vectors,
             links: &self.links,
             entry: self.entry,
             marks: &self.marks,
-            form,
+            measure,
             query,
         }
     }

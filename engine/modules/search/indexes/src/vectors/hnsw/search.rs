@@ -105,7 +105,7 @@ pub struct Filter<'f> {
 /// The vectors of all nodes.
 #[derive(Clone, Debug)]
 pub(super) struct Vectors<F> {
-    pub(super) form: F,
+    pub(super) measure: F,
     pub(super) rows: Rows<u8>,
 }
 
@@ -118,7 +118,7 @@ impl<F: Measure> Vectors<F> {
     /// `node` with its distance from `query`.
     #[inline]
     pub(super) fn near(&self, query: &[u8], node: Node) -> Near {
-        Near::new(node, self.form.distance(query, self.get(node)))
+        Near::new(node, self.measure.distance(query, self.get(node)))
     }
 
     /// The `count` nearest nodes that `accepts` allows, the nearest first.
@@ -248,14 +248,17 @@ pub(crate) struct Walk<'g, F> {
     pub(super) links: &'g Links,
     pub(super) entry: Option<Node>,
     pub(super) marks: &'g RefCell<Vec<u64>>,
-    pub(super) form: F,
+    pub(super) measure: F,
     pub(super) query: &'g [u8],
 }
 
 impl<F: Measure> Walk<'_, F> {
     #[inline]
     fn near(&self, node: Node) -> Near {
-        Near::new(node, self.form.distance(self.query, self.vectors.get(node)))
+        Near::new(
+            node,
+            self.measure.distance(self.query, self.vectors.get(node)),
+        )
     }
 
     #[inline]

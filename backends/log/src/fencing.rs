@@ -1,5 +1,4 @@
-//! A server's knowledge of its own place in the log.
-//! It keeps a former primary from overwriting the log when its successor ends.
+//! Fencing: keeps a former primary from overwriting the log when its successor ends.
 //!
 //! Shape: a publisher stores its [`Claim`] in a file, so after a restart it knows whether the log still ends with its own
 //! changes. Only then may it read those that its AOF lacks without an operator's decision.
@@ -62,7 +61,7 @@ enum Reason {
 
 /// A server's knowledge of other primaries of the log.
 #[derive(Debug)]
-pub(crate) struct Standing {
+pub(crate) struct FencingState {
     reason: Reason,
     has_role: bool,
     has_met_other: bool,
@@ -70,7 +69,7 @@ pub(crate) struct Standing {
     is_successor: bool,
 }
 
-impl Standing {
+impl FencingState {
     pub(crate) const fn new(last_claim: Option<Claim>) -> Self {
         Self {
             reason: Reason::Started(last_claim),
@@ -130,23 +129,23 @@ mod tests {
 
     #[test]
     fn restarted_primary_trusts_only_a_log_that_no_other_has_written_to() {
-        let mut standing = Standing::new(Some(Claim {
+        let mut fencing = FencingState::new(Some(Claim {
             id: position(2, 0).id,
             after: Some(position(1, 70)),
         }));
-        standing.on_role(LinkRole::Primary);
+        fencing.on_role(LinkRole::Primary);
         let ends = [(2, 90), (1, 70), (1, 71), (3, 90)];
-        let verdicts = ends.map(|(id, offset)| standing.may_be_replaced(position(id, offset)));
+        let verdicts = ends.map(|(id, offset)| fencing.may_be_replaced(position(id, offset)));
         assert_eq!(verdicts, [false, false, true, true]);
-        assert!(standing.is_in_doubt(position(2, 90)));
+        assert!(fencing.is_in_doubt(position(2, 90)));
     }
 
     #[test]
     fn primary_without_a_claim_compares_until_an_operator_chooses_it() {
-        let mut standing = Standing::new(None);
-        standing.on_role(LinkRole::ReturnedPrimary);
-        assert!(standing.may_be_replaced(position(1, 5)));
-        standing.on_role(LinkRole::Primary);
-        assert!(!standing.may_be_replaced(position(1, 5)));
+        let mut fencing = FencingState::new(None);
+        fencing.on_role(LinkRole::ReturnedPrimary);
+        assert!(fencing.may_be_replaced(position(1, 5)));
+        fencing.on_role(LinkRole::Primary);
+        assert!(!fencing.may_be_replaced(position(1, 5)));
     }
 }

@@ -3,7 +3,7 @@
 //! A shard ID proves nothing. A Redis replica keeps it after CLUSTER RESET SOFT, and can then get other slots. The ID in the
 //! table can also be outdated, because other nodes pass on a claim without the shard of the claimant.
 //!
-//! Invariants: 1. this node follows only a node that [belongs](Doubts::belongs) to its shard, because it would replace its
+//! Invariants: 1. this node follows only a node that [belongs](ShardEvidence::belongs) to its shard, because it would replace its
 //! keys with those of an outsider; 2. it takes no doubtful slot on its own, because it would serve that slot without its keys.
 
 use crate::bus::CheckedMates;
@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 /// The evidence that this node has about its linearizable shard.
 #[derive(Debug, Default)]
-pub(crate) struct Doubts {
+pub(crate) struct ShardEvidence {
     /// The shard that the evidence is about. `None` unless this node is linearizable.
     shard: Option<NodeId>,
     /// The doubtful slots, which may not belong to the shard in which the table has their owners.
@@ -27,7 +27,7 @@ pub(crate) struct Doubts {
     heirs: BTreeSet<NodeId>,
 }
 
-impl Doubts {
+impl ShardEvidence {
     pub(super) fn from_record(record: &ClusterRecord) -> Self {
         let shard = record.linearizable_shard;
         let slots = record.doubtful_slots.clone();
