@@ -2,6 +2,7 @@
 
 use crate::backends::Backends;
 use crate::cluster::ClusterNode;
+use crate::error::{Error, message};
 use crate::event_loop::EventLoop;
 use crate::host::{ServerHost, StopSource};
 use crate::logging::Log;
@@ -14,7 +15,7 @@ use crate::title::Title;
 use crate::tls::OutgoingFailures;
 use crate::watchdog::Watchdog;
 use crate::{cdc, cold, replication_log};
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use dovetail_backends::child::Child;
 use dovetail_backends::debug_children::DebugChildren;
 use dovetail_backends::disk::SystemDisk;
@@ -138,7 +139,7 @@ impl Assembly {
         };
 
         // Start the watchdog, if `watchdog-period` is set.
-        host.watch(&config).map_err(|error| anyhow!("{error}"))?;
+        host.watch(&config)?;
         host.show_title(&config);
         // A failure is logged and otherwise ignored: the server works with any out-of-memory score.
         let _ignored = host.apply_oom_score(&config);
@@ -186,15 +187,15 @@ impl Assembly {
         let failure = match &mut self.program {
             Program::Plain(engine) => {
                 self.event_loop.run(&mut **engine, self.expected)?;
-                engine.failure()
+                engine.error()
             }
             Program::WithTestCommands(engine) => {
                 self.event_loop.run(&mut **engine, self.expected)?;
-                engine.failure()
+                engine.error()
             }
         };
         match failure {
-            Some(why) => Err(anyhow!("{why}")),
+            Some(error) => Err(error.clone().into()),
             None => Ok(()),
         }
     }
@@ -229,7 +230,12 @@ impl EngineParts {
         let mut replication_links = replication_log::open(&config.replication, waker)?;
         let link = &config.replication.replication_link;
         if let Some(entry) = backends.links().iter().find(|entry| *link == entry.name) {
-            let failed = |why| anyhow!("Can't open the replication link {link}: {why}");
+            let failed = |why| {
+                Error::io(
+                    format!("Can't open the replication link {link}: {why}"),
+                    why,
+                )
+            };
             replication_links.push((entry.open)(Arc::clone(waker)).map_err(failed)?);
         }
 
@@ -288,7 +294,7 @@ impl EngineParts {
             empty_folder(&folder).map_err(|why| format!("{}: {why}", folder.display()))?;
             let disk = open_disk(Arc::clone(&self.waker));
             let options = self.options(config, host, disk, None);
-            options.map_err(|why| format!("{why:#}"))
+            options.map_err(|why| message(&why))
         }))
     }
 }

@@ -10,7 +10,7 @@ mod files;
 
 use crate::config_file::reason;
 use crate::logging::Log;
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use dovetail_backends::resolver::Resolver;
 use dovetail_backends::sys::{clock, entropy};
 use dovetail_base::Micros;
@@ -19,6 +19,7 @@ use dovetail_cluster::{
 };
 use dovetail_config::Config;
 use dovetail_seam::disk::Disk;
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::host::{HostError, Lookup};
 use dovetail_seam::log_event::LogEvent;
 use files::{Done, Files, NodeFile};
@@ -248,7 +249,7 @@ impl ClusterNode {
 
         let bus = ClusterBus::new(parts, clock::now());
         match bus.failure() {
-            Some(why) => Err(anyhow!(why)),
+            Some(why) => Err(HostError::new(ErrorKind::Io, why).into()),
             None => Ok(Box::new(bus)),
         }
     }

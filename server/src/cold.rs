@@ -60,7 +60,7 @@ pub(crate) fn open(
         descriptors,
     };
     let inner = (entry.open)(settings)
-        .map_err(|why| anyhow!("Can't open the store for cold values: {why}"))?;
+        .map_err(|why| why.wrap(format!("Can't open the store for cold values: {why}")))?;
 
     let mut store = Compressed::new(inner);
     store

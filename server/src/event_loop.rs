@@ -1,11 +1,12 @@
 //! The event loop of a server or a sentinel: its poller, its sockets, and what the loop needs from the process.
 
+use crate::error::Error;
 use crate::listeners::Listeners;
 use crate::logging::Log;
 use crate::test_server::Launch;
 use crate::tls::{OutgoingFailures, ServerTls};
 use crate::watchdog::Heartbeat;
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use dovetail_backends::poller::choose::Chosen;
 use dovetail_backends::poller::{ListenSocket, PollerEntry, Sockets, choose, run_machine};
 use dovetail_backends::sys::clock;
@@ -39,9 +40,9 @@ impl EventLoop {
         outgoing: OutgoingFailures,
     ) -> Result<Self> {
         let poller = choose(pollers, config.network.poller.as_str())
-            .map_err(|why| anyhow!("Can't start the poller: {why}"))?;
+            .map_err(|why| Error::unsupported(format!("Can't start the poller: {why}")))?;
         let tls = ServerTls::start(&config.tls, log, outgoing)
-            .map_err(|why| anyhow!("Can't set up TLS: {why}"))?;
+            .map_err(|why| why.wrap(format!("Can't set up TLS: {why}")))?;
 
         Ok(Self {
             poller,

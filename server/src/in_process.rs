@@ -2,15 +2,16 @@
 
 use crate::assemble::{Assembly, Settings};
 use crate::backends::Backends;
+use crate::error::{Error, typed};
 use crate::host::StopSource;
 use crate::logging::{Log, Role};
 use crate::startup::log_ignored_settings;
 use crate::supervisor::Supervisor;
 use crate::test_server::Launch;
-use anyhow::{Result, anyhow};
 use dovetail_backends::sys::alloc::Account;
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_config::{Config, Facility};
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::poller::Wake as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub struct Server {
     addresses: Vec<SocketAddr>,
     end: Arc<AtomicBool>,
     waker: Arc<Waker>,
-    thread: Option<JoinHandle<Result<()>>>,
+    thread: Option<JoinHandle<anyhow::Result<()>>>,
 }
 
 /// Sent by the server's thread when its listeners are open.
@@ -34,7 +35,8 @@ struct Started {
 }
 
 impl Server {
-    /// Starts a server with `config` and returns when its listeners are open.
+    /// Starts a server with `config` and returns when its listeners are open. The server then loads its data. If that
+    /// fails, it ends, and [`Self::stop`] returns the error.
     ///
     /// Signal handlers, working directory and descriptor limit of the process are not changed. The log goes
     /// where `config` says; `loglevel nothing` disables it.
@@ -42,9 +44,10 @@ impl Server {
     /// `maxmemory` needs [`CountingAllocator`](crate::CountingAllocator) as the global allocator of the program.
     ///
     /// # Errors
-    /// When a listener or the poller cannot be opened, or `config` asks for something that this server cannot do, such as
-    /// `daemonize`, or `maxmemory` without that allocator. CONFIG SET refuses the same values.
-    pub fn start(config: Config) -> Result<Self> {
+    /// [`ErrorKind::Locked`] if an address is in use. [`ErrorKind::Invalid`] if `config` asks for something that this server
+    /// cannot do, such as `daemonize`, or `maxmemory` without that allocator. CONFIG SET refuses the same values. [`Error`]
+    /// lists all kinds.
+    pub fn start(config: Config) -> Result<Self, Error> {
         Self::start_with(config, Backends::default())
     }
 
@@ -52,7 +55,7 @@ impl Server {
     ///
     /// # Errors
     /// Those of [`Self::start`].
-    pub fn start_with(config: Config, backends: Backends) -> Result<Self> {
+    pub fn start_with(config: Config, backends: Backends) -> Result<Self, Error> {
         Self::spawn(config, backends, None)
     }
 
@@ -61,13 +64,14 @@ impl Server {
         config: Config,
         backends: Backends,
         test: Option<Arc<Launch>>,
-    ) -> Result<Self> {
+    ) -> Result<Self, Error> {
         let end = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&end);
         let (sender, receiver) = mpsc::channel();
         let thread = std::thread::Builder::new()
             .name("dovetail".to_owned())
-            .spawn(move || run_server(config, backends, test, flag, &sender))?;
+            .spawn(move || run_server(config, backends, test, flag, &sender))
+            .map_err(|why| Error::io(format!("Can't start the server's thread: {why}"), why))?;
         match receiver.recv() {
             Ok(Started { addresses, waker }) => Ok(Self {
                 addresses,
@@ -76,7 +80,10 @@ impl Server {
                 thread: Some(thread),
             }),
             // The thread ended before its listeners were open: its result has the reason.
-            Err(_) => join(thread).and(Err(anyhow!("the server ended during its start"))),
+            Err(_) => join(thread).and(Err(Error::new(
+                ErrorKind::Io,
+                "the server ended during its start",
+            ))),
         }
     }
 
@@ -89,12 +96,12 @@ impl Server {
     /// Stops the server as SIGTERM does, and waits for its end.
     ///
     /// # Errors
-    /// When the server had failed or panicked.
-    pub fn stop(mut self) -> Result<()> {
+    /// When the server had failed or panicked. The kind is [`ErrorKind::Damaged`] if it could not load its data.
+    pub fn stop(mut self) -> Result<(), Error> {
         self.end()
     }
 
-    fn end(&mut self) -> Result<()> {
+    fn end(&mut self) -> Result<(), Error> {
         self.end.store(true, Ordering::SeqCst);
         self.waker.wake();
         self.thread.take().map_or(Ok(()), join)
@@ -108,10 +115,11 @@ impl Drop for Server {
     }
 }
 
-fn join(thread: JoinHandle<Result<()>>) -> Result<()> {
-    thread
-        .join()
-        .map_err(|_| anyhow!("the server's thread panicked"))?
+fn join(thread: JoinHandle<anyhow::Result<()>>) -> Result<(), Error> {
+    match thread.join() {
+        Ok(ended) => ended.map_err(typed),
+        Err(_) => Err(Error::new(ErrorKind::Io, "the server's thread panicked")),
+    }
 }
 
 /// Makes relative file names start in `dir`. They do so by themselves only in a process whose working directory that is.
@@ -144,7 +152,7 @@ fn run_server(
     test: Option<Arc<Launch>>,
     flag: Arc<AtomicBool>,
     sender: &mpsc::Sender<Started>,
-) -> Result<()> {
+) -> anyhow::Result<()> {
     // Count this server's memory separately from that of the embedding program.
     let _entered = Account::open().enter();
     if test.is_none() {
@@ -184,6 +192,8 @@ mod tests {
     use super::*;
     use dovetail_backends::poller::POLLERS;
     use dovetail_config::{Addresses, LogLevel, SavePoints, Text};
+    use dovetail_seam::poller::SystemError;
+    use std::error::Error as _;
     use std::io::{Read as _, Write as _};
     use std::net::{TcpListener, TcpStream};
 
@@ -215,8 +225,10 @@ mod tests {
     fn start_fails_if_the_port_is_in_use() {
         let config = config("epoll");
         let taken = TcpListener::bind(("127.0.0.1", config.network.port)).unwrap();
-        let error = Server::start(config).unwrap_err().to_string();
-        assert!(error.contains("Failed listening on port"), "{error}");
+        let error = Server::start(config).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Locked);
+        assert!(error.message().ends_with("uses this address."), "{error}");
+        assert!(error.source().unwrap().is::<SystemError>());
         drop(taken);
     }
 }

@@ -32,6 +32,7 @@
 //! | `panic` | writes a bug report when the program panics |
 //! | `sentinel` | the same program as a sentinel |
 //! | `in_process` | a server in a thread of another program |
+//! | `error` | the typed errors that such a program gets |
 //! | `test_server` | `--test-server`, and the same server in a thread of a test |
 //!
 //! This package neither parses requests nor handles connections: the engine does.
@@ -47,6 +48,7 @@ pub mod command_line;
 mod config_file;
 mod daemon;
 mod entrypoint;
+mod error;
 mod event_loop;
 mod feed;
 mod health;
@@ -74,6 +76,8 @@ mod watchdog;
 
 pub use backends::{BackendError, Backends, LinkEntry, OpenLink, OpenSink, SinkEntry};
 pub use dovetail_backends::sys::alloc::Counting as CountingAllocator;
+pub use dovetail_seam::error::ErrorKind;
+pub use error::Error;
 pub use in_process::Server;
 pub use startup::{main, main_with};
 pub use test_server::{Fault, TestServer};

@@ -3,6 +3,7 @@
 //! Invariant: the poller watches exactly these listeners, at the latest after the current iteration.
 
 use crate::config_file::reason;
+use crate::error::Error;
 use crate::logging::Log;
 use anyhow::{Result, anyhow, bail};
 use dovetail_backends::poller::ListenSocket;
@@ -28,12 +29,17 @@ const DESCRIPTOR_MIN: RawFd = 1000;
 /// The file that maps group names to numbers, for `unixsocketgroup`.
 const GROUPS: &str = "/etc/group";
 
-/// The error for a `port` on which the server cannot listen. The log has the reason.
-fn port_error(port: u16) -> anyhow::Error {
-    anyhow!(
+/// The error for a `port` on which the server cannot listen. The log has the reason. `fault` is `None` if that reason
+/// is in the configuration.
+fn port_error(port: u16, fault: Option<SystemError>) -> anyhow::Error {
+    let message = format!(
         "Failed listening on port {port} (tcp), aborting. Change port or bind, or stop the program that uses this \
          address."
-    )
+    );
+    match fault {
+        Some(fault) => Error::system(message, fault).into(),
+        None => Error::invalid(message).into(),
+    }
 }
 
 /// One address of the directive `bind`.
@@ -188,7 +194,8 @@ impl Listeners {
             if let Err(fault) = listeners.open_unix(config, &path) {
                 let advice = "Create the directory for unixsocket and make it writable by the server, or change \
                     unixsocket.";
-                bail!("Failed opening Unix socket: {fault}. {advice}");
+                let message = format!("Failed opening Unix socket: {fault}. {advice}");
+                bail!(Error::system(message, fault));
             }
             set_group(&path, &config.network.unixsocketgroup.to_text())?;
         }
@@ -307,7 +314,7 @@ impl Listeners {
         let mut change = ListenerChange::default();
         let ports = ports_of(config).map_err(|why| {
             log.line(log_event::LISTEN_FAILED, &why.to_string());
-            port_error(config.network.port)
+            port_error(config.network.port, None)
         })?;
 
         for (index, port) in ports.iter().enumerate() {
@@ -323,7 +330,7 @@ impl Listeners {
                     other.directive, port.directive
                 );
                 log.line(log_event::LISTEN_FAILED, &line);
-                return Err(port_error(port.number));
+                return Err(port_error(port.number, None));
             }
             self.open_missing_on(port, config.network.tcp_backlog, log, &mut change)?;
         }
@@ -355,7 +362,7 @@ impl Listeners {
                 Ok(addr) => addr,
                 Err(why) => {
                     refuse(LogLevel::Warning, &why);
-                    return Err(port_error(port));
+                    return Err(port_error(port, None));
                 }
             };
 
@@ -371,7 +378,7 @@ impl Listeners {
                 }
                 Err(fault) => {
                     refuse(LogLevel::Warning, &fault.to_string());
-                    return Err(port_error(port));
+                    return Err(port_error(port, Some(fault)));
                 }
             }
         }
@@ -565,7 +572,7 @@ mod tests {
     fn missing_address_stops_the_start_unless_it_is_optional() {
         let port = free_port();
         let error = open(&config(port, &["127.0.0.1", "192.0.2.1"])).unwrap_err();
-        assert_eq!(error.to_string(), port_error(port).to_string());
+        assert_eq!(error.to_string(), port_error(port, None).to_string());
         let (listeners, _) = open(&config(port, &["127.0.0.1", "-192.0.2.1"])).unwrap();
         assert_eq!(listeners.addresses().len(), 1);
     }

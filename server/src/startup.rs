@@ -5,6 +5,7 @@ use crate::backends::Backends;
 use crate::config_file::{self, Loaded, reason};
 use crate::daemon::Launcher;
 use crate::entrypoint;
+use crate::error::message;
 use crate::health;
 use crate::host::StopSource;
 use crate::invocation::{self, Invocation, Sources};
@@ -79,7 +80,7 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
 
     done.unwrap_or_else(|error| {
         // If standard error is closed, there is no other place to report to.
-        let _ignored = writeln!(io::stderr(), "{}", format!("{error:#}").trim_end());
+        let _ignored = writeln!(io::stderr(), "{}", message(&error).trim_end());
         ExitCode::FAILURE
     })
 }
@@ -130,7 +131,7 @@ fn serve(
     let Err(error) = run(settings, &launcher) else {
         return Ok(ExitCode::SUCCESS);
     };
-    let line = format!("{error:#}");
+    let line = message(&error);
     log.line(log_event::START_FAILED, &line);
     launcher.report_failure(&line);
     Ok(ExitCode::FAILURE)

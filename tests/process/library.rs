@@ -4,7 +4,8 @@ use anyhow::{Context as _, Result, ensure};
 use dovetail_base::Now;
 use dovetail_config::{Config, LogLevel, SavePoints, Source, find};
 use dovetail_engine::embed::Embedded;
-use dovetail_server::Server;
+use dovetail_server::{ErrorKind, Server};
+use dovetail_tests::deadline::until;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::{Address, Client};
 
@@ -33,7 +34,9 @@ fn a_server_in_a_thread_refuses_what_it_cannot_do() -> Result<()> {
         ("socket-mark-id", "7", "firewall"),
     ] {
         let started = Server::start(with(quiet.clone(), name, value)?);
-        let error = started.err().context(name)?.to_string();
+        let error = started.err().context(name)?;
+        ensure!(error.kind() == ErrorKind::Invalid, "{error:?}");
+        let error = error.to_string();
         ensure!(error.starts_with(name) && error.contains(advice), "{error}");
     }
 
@@ -42,7 +45,29 @@ fn a_server_in_a_thread_refuses_what_it_cannot_do() -> Result<()> {
     let reply = client.say("CONFIG SET maxmemory 5mb")?.text();
     ensure!(reply.contains("CountingAllocator"), "{reply}");
     client.expect("CONFIG SET maxmemory 0", "+OK\r\n")?;
-    server.stop()
+    Ok(server.stop()?)
+}
+
+#[test]
+fn a_server_in_a_thread_reports_data_that_it_cannot_load() -> Result<()> {
+    let dir = TempDir::new()?;
+    std::fs::write(dir.path().join("dump.rdb"), "not a snapshot")?;
+    let mut config = Config::default();
+    config.network.port = 0;
+    config.process.dir = dir.path().to_str().context("not UTF-8")?.into();
+    config.network.unixsocket = "socket".into();
+    config.logging.loglevel = LogLevel::Nothing;
+
+    // The server removes its socket when it ends.
+    let server = Server::start(config)?;
+    let socket = dir.path().join("socket");
+    until("the server has ended", || {
+        Ok((!socket.exists()).then_some(()))
+    })?;
+
+    let error = server.stop().err().context("the server has not failed")?;
+    ensure!(error.kind() == ErrorKind::Damaged, "{error:?}");
+    Ok(())
 }
 
 #[test]

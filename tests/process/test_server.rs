@@ -1,7 +1,7 @@
 //! `--test-server`, `TestServer` and the `TEST.*` commands. The transcript `test_commands.txt` has the simpler cases.
 
 use anyhow::{Context as _, Result, ensure};
-use dovetail_server::{Fault, TestServer};
+use dovetail_server::{ErrorKind, Fault, TestServer};
 use dovetail_tests::durable::{await_field, field, send_signal};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::{Address, Client, Setup, each_poller, until};
@@ -500,12 +500,19 @@ fn test_servers_in_one_process_have_their_own_clocks() -> Result<()> {
     client.await_clients(1)?;
     first.inject(Fault::error("boom").command("GET").times(2))?;
     client.expect("GET key", "-ERR boom\r\n")?;
-    ensure!(first.inject(Fault::disconnect().command("nosuch")).is_err());
+    let injected = first.inject(Fault::disconnect().command("nosuch"));
+    ensure!(injected.is_err_and(|error| error.kind() == ErrorKind::Invalid));
 
     second.reset()?;
     ensure!(second.now()? > time);
-    ensure!(TestServer::start_with(&["dir /"]).is_err());
-    first.stop()
+    for directive in ["dir /", "maxclients many", "daemonize yes"] {
+        let started = TestServer::start_with(&[directive]);
+        ensure!(
+            started.is_err_and(|error| error.kind() == ErrorKind::Invalid),
+            "{directive}"
+        );
+    }
+    Ok(first.stop()?)
 }
 
 each_poller!(

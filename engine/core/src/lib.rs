@@ -87,6 +87,7 @@ use dovetail_resp::ReplyBuf;
 use dovetail_seam::cdc::ChangeSink;
 use dovetail_seam::cold::ColdStore;
 use dovetail_seam::compression::CompressorEntry;
+use dovetail_seam::error::SeamError;
 use dovetail_seam::eviction::PolicyEntry;
 use dovetail_seam::host::{Host, ProcessInfo};
 use dovetail_seam::index::IndexType;
@@ -284,7 +285,13 @@ impl Engine {
         deliver(&mut self.server.ctx(), publication);
     }
 
-    /// The error that ended the engine, if there was one.
+    /// The error that ended the engine, if there was one. Its kind is `Damaged` if the dataset could not be loaded.
+    #[must_use]
+    pub fn error(&self) -> Option<&SeamError> {
+        self.server.shutdown.error()
+    }
+
+    /// The message of [`Self::error`].
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         self.server.shutdown.failure()

@@ -30,7 +30,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Outside of tests, [`Server`] runs a server with any [`config::Config`] in a thread.
+//! Outside of tests, [`Server`] runs a server with any [`config::Config`] in a thread. Both return an [`Error`], whose
+//! [`ErrorKind`] tells a wrong configuration from an address that is in use, or from data that cannot be loaded.
 //!
 //! `maxmemory` needs [`CountingAllocator`] as the global allocator of your program, as in the last example. Without it both
 //! refuse the directive, and so they do with those about the process, such as `daemonize`.
@@ -107,8 +108,8 @@ pub use dovetail_engine::{
     EngineOptions, StartError, base, command, config, dataset, options, resp, seam,
 };
 pub use dovetail_server::{
-    BackendError, Backends, CountingAllocator, Fault, LinkEntry, Server, SinkEntry, TestServer,
-    main_with,
+    BackendError, Backends, CountingAllocator, Error, ErrorKind, Fault, LinkEntry, Server,
+    SinkEntry, TestServer, main_with,
 };
 #[cfg(feature = "simulator")]
 pub use dovetail_simulator as simulator;

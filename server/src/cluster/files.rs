@@ -1,11 +1,13 @@
 //! The files of a node: `nodes.conf`, and the journal beside it. `dovetail_cluster::Journal` says what they contain.
 
 use crate::config_file::{self, reason, sync_folder};
+use crate::error::Error;
 use crate::lock;
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use dovetail_backends::sys::clock;
 use dovetail_base::Micros;
 use dovetail_cluster::{ClusterRecord, Journal, Version, VersionId};
+use dovetail_seam::error::ErrorKind;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
@@ -97,10 +99,11 @@ impl NodeFile {
         let refuse = |error: io::Error| {
             let name = name.display();
             let why = reason(&error);
-            anyhow!(
+            let message = format!(
                 "Can't open the cluster configuration file '{name}': {why}. Let the server read and write it, or \
                  change cluster-config-file"
-            )
+            );
+            Error::io(message, error)
         };
 
         let path = std::path::absolute(name).map_err(refuse)?;
@@ -123,11 +126,12 @@ impl NodeFile {
             clock::sleep_for(LOCK_PAUSE);
         }
 
-        Err(anyhow!(
+        let message = format!(
             "The cluster configuration file '{}' is in use by another node. Each node needs a directory of its own, or \
              at least another cluster-config-file",
             path.display()
-        ))
+        );
+        Err(Error::new(ErrorKind::Locked, message).into())
     }
 
     /// Reads the file and its journal.
@@ -138,18 +142,17 @@ impl NodeFile {
         let mut text = Vec::new();
         let name = self.path.display();
         let done = (&self.locked).read_to_end(&mut text);
-        done.map_err(|error| anyhow!("Can't read {name}: {}", reason(&error)))?;
+        done.map_err(|error| read_error(&self.path, error))?;
         let path = journal_path(&self.path);
         let journal = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            read => {
-                read.map_err(|error| anyhow!("Can't read {}: {}", path.display(), reason(&error)))?
-            }
+            read => read.map_err(|error| read_error(&path, error))?,
         };
         let (first, second) = journal.split_at(journal.len() / 2);
         let (journal, newer) = Journal::read([first, second], &text);
         let text = newer.map_or(text, String::into_bytes);
-        let record = ClusterRecord::read(&text).map_err(|damage| anyhow!("{name}: {damage}"))?;
+        let record = ClusterRecord::read(&text)
+            .map_err(|damage| Error::damaged(format!("{name}: {damage}")))?;
         Ok((record, journal))
     }
 
@@ -268,6 +271,11 @@ fn put(
     // Ignore a failed cleanup: the caller needs the original error.
     let _ignored = fs::remove_file(&temporary);
     (None, done)
+}
+
+fn read_error(path: &Path, error: io::Error) -> Error {
+    let message = format!("Can't read {}: {}", path.display(), reason(&error));
+    Error::io(message, error)
 }
 
 /// Whether `path` names the open file.

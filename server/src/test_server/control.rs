@@ -1,7 +1,8 @@
 //! The connection over which a [`TestServer`](super::TestServer) sends the test commands.
 
-use anyhow::{Result, anyhow, bail, ensure};
+use crate::error::Error;
 use dovetail_resp::{Protocol, Reply, ReplyBuf, Value, ValueReader};
+use dovetail_seam::error::ErrorKind;
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
@@ -23,8 +24,16 @@ impl Control {
         }
     }
 
-    /// Sends a command, and returns its reply. An error reply is an error.
-    pub(super) fn call(&mut self, args: &[&str]) -> Result<Value> {
+    /// Sends a command, and returns its reply. An error reply is an error of the kind [`ErrorKind::Invalid`].
+    pub(super) fn call(&mut self, args: &[&str]) -> Result<Value, Error> {
+        match self.send(args) {
+            Ok(Value::Error(text)) => Err(Error::invalid(String::from_utf8_lossy(&text))),
+            Ok(reply) => Ok(reply),
+            Err(why) => Err(Error::new(ErrorKind::Io, why.to_string()).with_source(why)),
+        }
+    }
+
+    fn send(&mut self, args: &[&str]) -> io::Result<Value> {
         let mut stream = match self.stream.take() {
             Some(stream) if is_open(&stream)? => stream,
             _ => self.connect()?,
@@ -33,13 +42,10 @@ impl Control {
         let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
         let reply = exchange(&mut stream, &args)?;
         self.stream = Some(stream);
-        if let Value::Error(text) = reply {
-            bail!("{}", String::from_utf8_lossy(&text));
-        }
         Ok(reply)
     }
 
-    fn connect(&self) -> Result<TcpStream> {
+    fn connect(&self) -> io::Result<TcpStream> {
         let mut stream = TcpStream::connect(self.address)?;
         if !self.password.is_empty() {
             // If the password has changed, the error of the command itself says so.
@@ -57,7 +63,7 @@ fn is_open(stream: &TcpStream) -> io::Result<bool> {
     Ok(peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock))
 }
 
-fn exchange(stream: &mut TcpStream, args: &[&[u8]]) -> Result<Value> {
+fn exchange(stream: &mut TcpStream, args: &[&[u8]]) -> io::Result<Value> {
     // A request has the same form as a reply with an array of strings.
     let mut request = ReplyBuf::new();
     let mut writer = Reply {
@@ -70,16 +76,16 @@ fn exchange(stream: &mut TcpStream, args: &[&[u8]]) -> Result<Value> {
     let mut reader = ValueReader::new(usize::MAX);
     let mut chunk = [0; 512];
     loop {
-        if let Some(reply) = reader.pull().map_err(|why| anyhow!("{why:?}"))? {
+        if let Some(reply) = reader
+            .pull()
+            .map_err(|why| io::Error::other(format!("{why:?}")))?
+        {
             return Ok(reply);
         }
         match stream.read(&mut chunk) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            read => {
-                let len = read?;
-                ensure!(len > 0, "the server has closed the connection");
-                reader.push(&chunk[..len]);
-            }
+            Ok(0) => return Err(io::Error::other("the server has closed the connection")),
+            read => reader.push(&chunk[..read?]),
         }
     }
 }

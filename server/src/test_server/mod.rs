@@ -14,12 +14,13 @@ pub(crate) use launch::{Kind, Launch, ReadyLine};
 pub(crate) use parent::Parent;
 
 use crate::backends::Backends;
+use crate::error::{Error, typed};
 use crate::in_process::Server;
 use crate::invocation::Sources;
 use crate::{config_file, lock};
-use anyhow::{Context as _, Result};
 use control::Control;
 use dovetail_resp::Value;
+use dovetail_seam::error::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -30,6 +31,9 @@ static REMOVE_ABANDONED: Once = Once::new();
 /// A server for one test, in a thread of the test's process. Dropping the value stops it.
 ///
 /// It listens on a free port of 127.0.0.1 and leaves no files. Many can run at once, each with its own clock.
+///
+/// If the server refuses a call, the [`Error`] has the kind [`ErrorKind::Invalid`]. If it has ended, the kind is
+/// [`ErrorKind::Io`].
 ///
 /// ```
 /// # use dovetail_server::{Fault, TestServer};
@@ -54,7 +58,7 @@ impl TestServer {
     ///
     /// # Errors
     /// When the system has no port, thread or temporary folder for it.
-    pub fn start() -> Result<Self> {
+    pub fn start() -> Result<Self, Error> {
         Self::start_with(&[])
     }
 
@@ -62,9 +66,9 @@ impl TestServer {
     /// With `"loglevel notice"`, the server logs to standard error.
     ///
     /// # Errors
-    /// Also for an invalid directive, and for those that would change the test's process, such as `dir`. `maxmemory` needs
-    /// [`CountingAllocator`](crate::CountingAllocator) as the global allocator.
-    pub fn start_with(directives: &[&str]) -> Result<Self> {
+    /// Also [`ErrorKind::Invalid`] for a wrong directive, and for those that would change the test's process, such as `dir`.
+    /// `maxmemory` needs [`CountingAllocator`](crate::CountingAllocator) as the global allocator.
+    pub fn start_with(directives: &[&str]) -> Result<Self, Error> {
         // The test harness does not capture the server's log, so even warnings would clutter its output.
         let lines = ["loglevel nothing"].iter().chain(directives);
         let options = lines.map(|line| format!("--{}", line.trim()));
@@ -72,20 +76,20 @@ impl TestServer {
             options: options.map(String::into_bytes).collect(),
             ..Sources::default()
         };
-        let launch = Launch::prepare(&mut sources, Kind::Server)?;
-        let folder = launch.folder().context(
-            "dir: a TestServer keeps its files in a temporary folder. Use `Server` to keep them",
-        )?;
+        let launch = Launch::prepare(&mut sources, Kind::Server).map_err(typed)?;
+        let folder = launch.folder().ok_or_else(|| {
+            Error::invalid("dir: a TestServer keeps its files in a temporary folder. Use `Server` to keep them")
+        })?;
         // A server in a static variable is never dropped, so each run of such tests leaves a folder.
         REMOVE_ABANDONED.call_once(|| folder::remove_abandoned(folder));
 
         let backends = Backends::default();
-        let mut loaded = config_file::load(&sources, &backends)?;
-        launch.complete(&mut loaded)?;
+        let mut loaded = config_file::load(&sources, &backends).map_err(typed)?;
+        launch.complete(&mut loaded).map_err(typed)?;
         let password = loaded.config.security.requirepass.expose().to_vec();
         let server = Server::spawn(loaded.config, backends, Some(Arc::new(launch)))?;
 
-        let address = launch::local_address(server.addresses())?;
+        let address = launch::local_address(server.addresses()).map_err(typed)?;
         let mut control = Control::new(address, password);
         // The first test command gives the connection its rights, before the test can change the users. If the directives
         // forbid it, each method reports that.
@@ -113,7 +117,7 @@ impl TestServer {
     ///
     /// # Errors
     /// When the server has ended or refuses the command.
-    pub fn now(&self) -> Result<SystemTime> {
+    pub fn now(&self) -> Result<SystemTime, Error> {
         let reply = lock(&self.control).call(&["TEST.CLOCK", "GET"])?;
         let unix_ms = match &reply {
             Value::Array(fields) if let [_, Value::Integer(unix_ms), ..] = fields[..] => {
@@ -121,7 +125,8 @@ impl TestServer {
             }
             _ => None,
         };
-        let unix_ms = unix_ms.with_context(|| format!("unexpected reply: {reply:?}"))?;
+        let unix_ms = unix_ms
+            .ok_or_else(|| Error::new(ErrorKind::Io, format!("unexpected reply: {reply:?}")))?;
         Ok(UNIX_EPOCH + Duration::from_millis(unix_ms))
     }
 
@@ -129,7 +134,7 @@ impl TestServer {
     ///
     /// # Errors
     /// When the server has ended or refuses the command.
-    pub fn freeze_clock(&self) -> Result<()> {
+    pub fn freeze_clock(&self) -> Result<(), Error> {
         self.run(&["TEST.CLOCK", "FREEZE"])
     }
 
@@ -137,7 +142,7 @@ impl TestServer {
     ///
     /// # Errors
     /// Those of [`Self::set_clock`].
-    pub fn freeze_clock_at(&self, time: SystemTime) -> Result<()> {
+    pub fn freeze_clock_at(&self, time: SystemTime) -> Result<(), Error> {
         self.run(&["TEST.CLOCK", "FREEZE", &unix_millis(time)?])
     }
 
@@ -145,7 +150,7 @@ impl TestServer {
     ///
     /// # Errors
     /// When the server has ended or refuses the command.
-    pub fn resume_clock(&self) -> Result<()> {
+    pub fn resume_clock(&self) -> Result<(), Error> {
         self.run(&["TEST.CLOCK", "RESUME"])
     }
 
@@ -154,7 +159,7 @@ impl TestServer {
     ///
     /// # Errors
     /// When the server has ended or refuses the command, or the clock would pass the year 9999.
-    pub fn advance_clock(&self, duration: Duration) -> Result<()> {
+    pub fn advance_clock(&self, duration: Duration) -> Result<(), Error> {
         self.run(&["TEST.CLOCK", "ADVANCE", &whole_millis(duration)])
     }
 
@@ -162,7 +167,7 @@ impl TestServer {
     ///
     /// # Errors
     /// When the server has ended or refuses the command, or `time` is not in the years 1970 to 9999.
-    pub fn set_clock(&self, time: SystemTime) -> Result<()> {
+    pub fn set_clock(&self, time: SystemTime) -> Result<(), Error> {
         self.run(&["TEST.CLOCK", "SET", &unix_millis(time)?])
     }
 
@@ -170,7 +175,7 @@ impl TestServer {
     ///
     /// # Errors
     /// When the server has ended, or the fault is invalid, for example because it names an unknown command.
-    pub fn inject(&self, fault: Fault) -> Result<()> {
+    pub fn inject(&self, fault: Fault) -> Result<(), Error> {
         let args = fault.args;
         let mut command = vec!["TEST.FAULT"];
         command.extend(args.iter().map(String::as_str));
@@ -181,7 +186,7 @@ impl TestServer {
     ///
     /// # Errors
     /// When the server has ended or refuses the command.
-    pub fn clear_faults(&self) -> Result<()> {
+    pub fn clear_faults(&self) -> Result<(), Error> {
         self.run(&["TEST.FAULT", "CLEAR"])
     }
 
@@ -189,7 +194,7 @@ impl TestServer {
     ///
     /// # Errors
     /// When the server has ended, or is part of a replicated group or a cluster.
-    pub fn reset(&self) -> Result<()> {
+    pub fn reset(&self) -> Result<(), Error> {
         self.run(&["TEST.RESET"])
     }
 
@@ -197,11 +202,11 @@ impl TestServer {
     ///
     /// # Errors
     /// When the server had failed or panicked.
-    pub fn stop(self) -> Result<()> {
+    pub fn stop(self) -> Result<(), Error> {
         self.server.stop()
     }
 
-    fn run(&self, command: &[&str]) -> Result<()> {
+    fn run(&self, command: &[&str]) -> Result<(), Error> {
         lock(&self.control).call(command).map(drop)
     }
 }
@@ -211,8 +216,8 @@ fn whole_millis(duration: Duration) -> String {
     duration.as_nanos().div_ceil(1_000_000).to_string()
 }
 
-fn unix_millis(time: SystemTime) -> Result<String> {
+fn unix_millis(time: SystemTime) -> Result<String, Error> {
     let since = time.duration_since(UNIX_EPOCH);
-    let since = since.context("the clock cannot show a time before 1970")?;
+    let since = since.map_err(|_| Error::invalid("the clock cannot show a time before 1970"))?;
     Ok(since.as_millis().to_string())
 }

@@ -2,6 +2,7 @@
 
 use dovetail_base::Micros;
 use dovetail_config::ShutdownOptions;
+use dovetail_seam::error::{ErrorKind, SeamError};
 
 /// Whether the event loop goes on.
 #[derive(Debug, Default)]
@@ -13,7 +14,7 @@ enum Phase {
     /// The event loop may end.
     Done,
     /// The event loop ends because of this error.
-    Failed(String),
+    Failed(SeamError),
 }
 
 /// A shutdown that waits until all replicas have all changes.
@@ -60,11 +61,16 @@ impl Shutdown {
     }
 
     /// The error that ends the event loop.
-    pub(crate) fn failure(&self) -> Option<&str> {
+    pub(crate) const fn error(&self) -> Option<&SeamError> {
         match &self.phase {
-            Phase::Failed(why) => Some(why),
+            Phase::Failed(error) => Some(error),
             _ => None,
         }
+    }
+
+    /// The message of that error.
+    pub(crate) fn failure(&self) -> Option<&str> {
+        self.error().map(SeamError::message)
     }
 
     /// The shutdown that waits for the replicas.
@@ -77,9 +83,14 @@ impl Shutdown {
         self.pending.and_then(|pending| pending.saved_at) == Some(offset)
     }
 
-    /// Ends the event loop with an error.
+    /// Ends the event loop with an error of the kind [`ErrorKind::Io`].
     pub(crate) fn fail(&mut self, why: String) {
-        self.phase = Phase::Failed(why);
+        self.fail_with(SeamError::new(ErrorKind::Io, why));
+    }
+
+    /// Ends the event loop with `error`.
+    pub(crate) fn fail_with(&mut self, error: SeamError) {
+        self.phase = Phase::Failed(error);
     }
 
     pub(super) fn request(&mut self) {

@@ -12,6 +12,7 @@ use crate::{Engine, EngineOptions, StartError};
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_config::Config;
 use dovetail_resp::ReplyBuf;
+use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::Host;
 use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
@@ -50,7 +51,7 @@ enum Phase {
 #[derive(Debug)]
 pub struct TestEngine {
     /// The engine, or why TEST.RESET could not create one.
-    engine: Result<Box<Engine>, String>,
+    engine: Result<Box<Engine>, SeamError>,
     /// The configuration at startup.
     config: Config,
     reset: Reset,
@@ -89,10 +90,10 @@ impl TestEngine {
 
     /// The error that ended the engine, if there was one.
     #[must_use]
-    pub fn failure(&self) -> Option<&str> {
+    pub fn error(&self) -> Option<&SeamError> {
         match &self.engine {
-            Ok(engine) => engine.failure(),
-            Err(why) => Some(why),
+            Ok(engine) => engine.error(),
+            Err(error) => Some(error),
         }
     }
 
@@ -107,7 +108,9 @@ impl TestEngine {
         let Reset::With(make_options) = &mut self.reset else {
             return Ok(());
         };
-        let mut former = std::mem::replace(&mut self.engine, Err(String::new()))?;
+        let no_engine = Err(SeamError::new(ErrorKind::Io, ""));
+        let mut former =
+            std::mem::replace(&mut self.engine, no_engine).map_err(|why| why.to_string())?;
         let is_controller = testing(&mut former.server.clients).is_controller(caller);
         let kept = former.server.clients.remove(caller);
         let kept = kept.filter(|_| self.open.contains(&caller));
@@ -241,7 +244,8 @@ impl Machine for TestEngine {
         let phase = self.phase;
         if let Phase::Replacing(caller) = phase {
             if let Err(why) = self.replace_engine(caller, real, out) {
-                self.engine = Err(format!("TEST.RESET has failed: {why}"));
+                let message = format!("TEST.RESET has failed: {why}");
+                self.engine = Err(SeamError::new(ErrorKind::Io, message));
             }
             self.phase = Phase::Starting(caller);
         }

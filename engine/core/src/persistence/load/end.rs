@@ -13,6 +13,7 @@ use dovetail_command::propagation::RemovalCommand;
 use dovetail_config::Config;
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::{KeyName, LoadCounts};
+use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{AofStart, FileRole};
 
@@ -143,7 +144,8 @@ fn end_loading_beside(server: &mut ServerState) {
 
 /// Ends the process, because its dataset cannot be loaded.
 pub(super) fn fail_loading(shutdown: &mut Shutdown, why: &str) {
-    shutdown.fail(format!("Fatal error loading the DB, exiting: {why}"));
+    let message = format!("Fatal error loading the DB, exiting: {why}");
+    shutdown.fail_with(SeamError::damaged(message));
 }
 
 /// Logs what was loaded, and returns to normal operation.
