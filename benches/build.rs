@@ -1,4 +1,4 @@
-//! Compiles the commit into `dovetail-bench`, so that results name their code wherever the program runs.
+//! Compiles the commit and the optimization level into `dovetail-bench`, so that results name their code wherever it runs.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -31,6 +31,9 @@ fn main() {
     let archived = || (!ARCHIVED.starts_with('$')).then(|| ARCHIVED.to_owned());
     if let Some(commit) = given.or_else(archived).or_else(checked_out) {
         println!("cargo::rustc-env=DOVETAIL_BUILT_FROM={commit}");
+    }
+    if let Ok(level) = env::var("OPT_LEVEL") {
+        println!("cargo::rustc-env=DOVETAIL_OPT_LEVEL={level}");
     }
 }
 

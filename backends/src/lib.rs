@@ -42,6 +42,12 @@ pub mod tls;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+/// Whether this package was compiled with `opt-level = 0`.
+///
+/// It stands for the whole server: each request passes through it, and no profile gives it a level of its own. Debug
+/// assertions would not tell, because the profile `ci` has them and is optimized.
+pub const IS_UNOPTIMIZED: bool = cfg!(unoptimized);
+
 /// Locks `mutex`, even if a thread has panicked while holding it. No lock of this package guards data that a panic
 /// could leave half changed.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -79,7 +79,7 @@ pub use dovetail_backends::sys::alloc::Counting as CountingAllocator;
 pub use dovetail_seam::error::ErrorKind;
 pub use error::Error;
 pub use in_process::Server;
-pub use startup::{main, main_with};
+pub use startup::{UNOPTIMIZED_WARNING, main, main_with};
 pub use test_server::{Fault, TestServer};
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

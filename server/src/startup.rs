@@ -31,6 +31,10 @@ use std::sync::Arc;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// The line that an unoptimized server logs when it starts. `dovetail-bench` looks for it in the log.
+pub const UNOPTIMIZED_WARNING: &str = "WARNING: this is an unoptimized build, which is several times slower. For real work \
+    and for measurements, build with `--release`";
+
 /// Runs the program with these arguments. The exit code is 0 after an orderly shutdown, and 1 if the server
 /// could not start or had to stop because of an error.
 #[must_use]
@@ -236,6 +240,9 @@ fn run(
         "standalone"
     };
     introduce(config, mode, log);
+    if dovetail_backends::IS_UNOPTIMIZED {
+        log.line(log_event::UNOPTIMIZED, UNOPTIMIZED_WARNING);
+    }
     log.line(log_event::INITIALIZED, "Server initialized");
     let line = format!("Poller: {}", assembly.event_loop.poller);
     log.line(log_event::POLLER_CHOSEN, &line);

@@ -125,6 +125,19 @@ fn a_bad_configuration_stops_the_start_with_line_and_reason(setup: &Setup) -> Re
     Ok(())
 }
 
+fn only_an_unoptimized_server_says_so(setup: &Setup) -> Result<()> {
+    // A server from elsewhere may have been built with another profile than this test.
+    if std::env::var_os("DOVETAIL_SERVER").is_some() {
+        return Ok(());
+    }
+
+    let server = setup.launch().start()?;
+    let log = server.log();
+    let has_warning = log.contains(dovetail_server::UNOPTIMIZED_WARNING);
+    ensure!(has_warning == dovetail_backends::IS_UNOPTIMIZED, "{log}");
+    Ok(())
+}
+
 fn a_bad_option_stops_the_start(setup: &Setup) -> Result<()> {
     for (name, value) in [("nosuch", "1"), ("maxclients", "many"), ("hz", "")] {
         let mut server = setup.launch().option(name, value).spawn(free_port()?)?;
@@ -438,6 +451,7 @@ each_poller!(
     a_configuration_error_names_the_same_version_as_the_option,
     a_bad_configuration_stops_the_start_with_line_and_reason,
     a_bad_option_stops_the_start,
+    only_an_unoptimized_server_says_so,
     a_missing_protection_stops_the_start_wherever_it_is_asked_for,
     a_missing_protection_is_refused_at_run_time_too,
     a_sentinel_does_not_ignore_names_in_certificates,

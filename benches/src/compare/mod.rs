@@ -145,7 +145,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
     for invocation in invocations {
         jobs.push(Job::new(args, invocation, &servers)?);
     }
-    print_text(&overview::about(&record.machine).join("\n"));
+    print_text(&overview::about(&record).join("\n"));
 
     let is_single = jobs.len() == 1;
     // The highest ratio so far of the actual time of a round to its expected time.

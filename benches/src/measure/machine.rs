@@ -4,6 +4,7 @@ use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
+use dovetail_backends::IS_UNOPTIMIZED;
 use dovetail_backends::sys::process::{system_name, total_memory_bytes};
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +33,9 @@ pub(crate) struct Machine {
     pub(crate) version: String,
     /// The commit from which this program was built, with `-dirty` if its sources were changed.
     pub(crate) commit: Option<String>,
+    /// Whether this program was built without optimizations. It contains the load generator and a server.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_unoptimized: bool,
     /// Seconds since 1970.
     pub(crate) unix_secs: u64,
 }
@@ -61,6 +65,7 @@ impl Machine {
             load_average: load_average.and_then(Result::ok).unwrap_or(0.0),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: option_env!("DOVETAIL_BUILT_FROM").map(str::to_owned),
+            is_unoptimized: IS_UNOPTIMIZED || option_env!("DOVETAIL_OPT_LEVEL") == Some("0"),
             unix_secs: age.map_or(0, |age| age.as_secs()),
         }
     }
@@ -92,6 +97,10 @@ impl Machine {
                 "the machine differs: {there} there, and {here} here"
             );
         }
+        ensure!(
+            self.is_unoptimized == other.is_unoptimized,
+            "the build differs: only one of the runs used an unoptimized dovetail-bench"
+        );
         Ok(())
     }
 

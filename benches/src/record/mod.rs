@@ -14,6 +14,9 @@ use crate::report::read_text;
 use crate::server::SystemVersion;
 use crate::trace::TraceStats;
 
+const UNOPTIMIZED: &str =
+    "Measured with an unoptimized build, so the timings are not meaningful. Build with --release.";
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) machine: Machine,
@@ -63,6 +66,12 @@ impl Record {
     pub(crate) fn read_from(path: &Path) -> Result<Self> {
         let context = || format!("{} is not a result file of --json", path.display());
         serde_json::from_str(&read_text(path)?).with_context(context)
+    }
+
+    /// A warning for every report of the run, if this program or a measured server was built without optimizations.
+    pub(crate) fn build_warning(&self) -> Option<&'static str> {
+        let has_unoptimized_server = self.systems.iter().any(|system| system.is_unoptimized);
+        (self.machine.is_unoptimized || has_unoptimized_server).then_some(UNOPTIMIZED)
     }
 
     /// Adds the version of a server. Fails if a different program was recorded under the same name.
@@ -251,6 +260,7 @@ mod tests {
                 name,
                 version,
                 build,
+                is_unoptimized: false,
             }],
             sections: vec![section],
             ..Record::default()
@@ -292,8 +302,28 @@ mod tests {
     type Change = fn(&mut Record);
 
     #[test]
+    fn saved_results_remember_an_unoptimized_build() {
+        let cases: [(Change, bool); 3] = [
+            (|_| {}, false),
+            (|record| record.machine.is_unoptimized = true, true),
+            (|record| record.systems[0].is_unoptimized = true, true),
+        ];
+        for (change, has_warning) in cases {
+            let mut measured = record("epoll", 5);
+            change(&mut measured);
+            let json = serde_json::to_string(&measured).unwrap();
+            let saved: Record = serde_json::from_str(&json).unwrap();
+            assert_eq!(saved.build_warning().is_some(), has_warning, "{json}");
+        }
+    }
+
+    #[test]
     fn unlike_runs_are_refused_with_what_differs() {
-        let cases: [(Change, &str); 4] = [
+        let cases: [(Change, &str); 5] = [
+            (
+                |other| other.machine.is_unoptimized = true,
+                "the build differs: only one of the runs",
+            ),
             (
                 |other| *other = record("io_uring", 99),
                 "the parameters differ: 'keys=99' there, and 'keys=5' here",

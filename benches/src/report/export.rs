@@ -17,11 +17,25 @@ const HEIGHT: f64 = 190.0;
 /// The most lines of bars and titles in one figure. More would not fit on a page.
 const MAX_ROWS: usize = 42;
 
+/// The file with the warning about an unoptimized build. CSV has no comments that could carry it.
+const WARNING_FILE: &str = "UNOPTIMIZED.txt";
+
+/// The stamp on each figure of an unoptimized build, in the units of the canvas.
+const STAMP: &str = r##"<text x="600" y="600" font-size="160" fill="#d00000" font-weight="bold">UNOPTIMIZED BUILD</text>"##;
+
 /// Writes the files of all sections into an existing folder.
 pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
+    let warning = record.build_warning();
+    let warning_file = folder.join(WARNING_FILE);
+    match warning {
+        Some(warning) => write_text(&warning_file, &format!("{warning}\n"))?,
+        None if warning_file.exists() => std::fs::remove_file(warning_file)?,
+        None => {}
+    }
+
     let experiments = lessons::experiments(record).unwrap_or_default();
     for (name, svg) in experiments.iter().filter_map(Experiment::chart_file) {
-        write_file(&folder.join(name), &svg)?;
+        write_file(&folder.join(name), &marked(svg, "svg", warning))?;
     }
     for section in &record.sections {
         let mut taken = Vec::new();
@@ -32,10 +46,21 @@ pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
                 name.push('_');
             }
             taken.push((name.clone(), ending));
+            let text = marked(text, ending, warning);
             write_file(&folder.join(format!("{name}.{ending}")), &text)?;
         }
     }
     Ok(())
+}
+
+/// Adds the `warning` about the build to the text of a file: as a stamp on a figure, and as a comment in LaTeX.
+fn marked(mut text: String, ending: &str, warning: Option<&str>) -> String {
+    match (warning, ending) {
+        (Some(warning), "tex") => text.insert_str(0, &format!("% {warning}\n")),
+        (Some(_), "svg") if let Some(end) = text.rfind("</svg>") => text.insert_str(end, STAMP),
+        _ => {}
+    }
+    text
 }
 
 /// Writes a file. A figure in SVG also gets a PDF file of the same name.
@@ -187,6 +212,22 @@ mod tests {
             file_name("Eviction hits, % ../web12"),
             "eviction-hits-web12"
         );
+    }
+
+    #[test]
+    fn figures_and_latex_of_an_unoptimized_build_are_marked() {
+        for (_, ending, text) in files_of(&["1"]) {
+            assert_eq!(marked(text.clone(), ending, None), text);
+            let with_warning = marked(text.clone(), ending, Some("slow"));
+            match ending {
+                "csv" => assert_eq!(with_warning, text),
+                "tex" => assert_eq!(with_warning, format!("% slow\n{text}")),
+                _ => {
+                    assert!(with_warning.contains(STAMP), "{with_warning}");
+                    pdf::from_svg(&with_warning).unwrap();
+                }
+            }
+        }
     }
 
     #[test]

@@ -497,9 +497,7 @@ pub(super) fn page(record: &Record, experiments: &[Experiment<'_>]) -> String {
     let root = benches.is_dir().then(|| escape(&root));
 
     let mut conditions = conditions(record);
-    if cfg!(debug_assertions) {
-        conditions.push("This is a debug build, so the timings are not meaningful.".to_owned());
-    }
+    conditions.extend(record.build_warning().map(str::to_owned));
     lecture(experiments, &conditions, root.as_deref())
 }
 
@@ -628,6 +626,18 @@ mod tests {
         };
         assert!(!page([2.0, 5.0]).contains("Warning."));
         assert!(page([2.0, 60.0]).contains("disturbed 1 of 6 rounds, using up to 60 %"));
+    }
+
+    #[test]
+    fn only_an_unoptimized_build_gets_a_warning() {
+        for mut record in [record(6), Record::default()] {
+            for is_unoptimized in [false, true] {
+                record.machine.is_unoptimized = is_unoptimized;
+                for report in [overview::text(&record), overview::page(&record)] {
+                    assert_eq!(report.contains("unoptimized build"), is_unoptimized);
+                }
+            }
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use super::comparison::comparisons;
 use super::page::Page;
 use super::spec::Summary;
 use super::{INVALID, Table, lessons, number};
-use crate::measure::{Machine, Stats};
+use crate::measure::Stats;
 use crate::record::{Record, Section, distinct};
 use crate::server::Kind;
 use crate::trace::attribution;
@@ -20,8 +20,9 @@ const SPEEDUP: &str = "\"speedup\" is the ratio between Dovetail and the best ot
     is better. If several configurations of Dovetail ran, the first one counts. \"n.s.\" means not significant. Values that are \
     marked saturated or generator-bound are only lower bounds, and their lines are not ranked.";
 
-/// A description of the machine, and warnings about it.
-pub(crate) fn about(machine: &Machine) -> Vec<String> {
+/// A description of the machine, and warnings about it and about the build.
+pub(crate) fn about(record: &Record) -> Vec<String> {
+    let machine = &record.machine;
     let date = machine.date();
     let source = machine.source();
     let cpu = &machine.cpu;
@@ -34,10 +35,7 @@ pub(crate) fn about(machine: &Machine) -> Vec<String> {
         "{date}: {cpu}, {cores} cores, {memory:.0} GB of memory, {system}; {source}."
     )];
 
-    if cfg!(debug_assertions) {
-        let text = "This is a debug build: the results are not meaningful.";
-        lines.push(text.to_owned());
-    }
+    lines.extend(record.build_warning().map(str::to_owned));
     if average > 0.5 * cores as f64 {
         lines.push(format!(
             "Other programs used the machine, too (load average {average:.1}): compare ratios, not absolute values."
@@ -93,16 +91,23 @@ pub(super) fn caveats(section: &Section) -> Vec<String> {
 
 /// Adds the machine and the versions of the servers.
 pub(super) fn add_conditions(page: &mut Page, record: &Record) {
-    about(&record.machine)
-        .iter()
-        .for_each(|line| page.text(line));
+    about(record).iter().for_each(|line| page.text(line));
     page.text(&versions(record));
 }
 
+/// The results of a run for the terminal. A warning about the build comes last, so that it does not scroll away.
 pub(crate) fn text(record: &Record) -> String {
-    if let Some(experiments) = lessons::experiments(record) {
-        return lessons::text(&experiments);
+    let results = match lessons::experiments(record) {
+        Some(experiments) => lessons::text(&experiments),
+        None => tables(record),
+    };
+    match record.build_warning() {
+        Some(warning) => format!("{}\n\n{warning}", results.trim_end()),
+        None => results,
     }
+}
+
+fn tables(record: &Record) -> String {
     let mut text = versions(record);
     for section in record.sections.iter().filter(|one| one.runs > 0) {
         text += &format!("\n\n== {}", section.title);

@@ -111,6 +111,13 @@ impl Server {
         Client::connect(self.addr).context("connecting to the server")
     }
 
+    /// Whether the server has logged that it is an unoptimized build of Dovetail.
+    pub(crate) fn is_unoptimized(&self) -> bool {
+        self.child
+            .log()
+            .contains(dovetail_server::UNOPTIMIZED_WARNING)
+    }
+
     pub(crate) fn directory(&self) -> &Path {
         self.child.dir()
     }

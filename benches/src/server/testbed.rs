@@ -25,6 +25,9 @@ pub(crate) struct SystemVersion {
     /// A checksum of the program; empty if it is unknown.
     #[serde(default)]
     pub(crate) build: String,
+    /// Whether the server has logged that it was built without optimizations.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_unoptimized: bool,
 }
 
 /// Starts servers, and remembers their versions.
@@ -65,6 +68,12 @@ impl Testbed {
         let server = Server::start(system, directory, core)?;
         let version = server.client()?.product_version();
         self.note_version(&system.name, &version, Some(server.process));
+        if server.is_unoptimized() {
+            let mut versions = self.versions.borrow_mut();
+            if let Some(noted) = versions.iter_mut().find(|noted| noted.name == system.name) {
+                noted.is_unoptimized = true;
+            }
+        }
         Ok(server)
     }
 
@@ -77,6 +86,7 @@ impl Testbed {
                 name: name.to_owned(),
                 version: version.to_owned(),
                 build: checksum.map_or_else(String::new, |checksum| format!("{checksum:016x}")),
+                is_unoptimized: false,
             });
         }
     }

@@ -95,6 +95,7 @@ macro_rules! log_events {
 log_events! {
     // The process.
     STARTING Notice "starting" "The process has started.";
+    UNOPTIMIZED Warning "unoptimized" "The server was built without optimizations, so it is slow.";
     CONFIG_LOADED Notice "config-loaded" "The configuration was loaded.";
     CONFIG_MISSING Warning "config-missing" "No configuration file was given, so the defaults apply.";
     SETTING_IGNORED Notice "setting-ignored" "A setting has no effect.";

@@ -53,6 +53,11 @@ pub(super) fn replace(root: &Path, file: &Path) -> Result<()> {
 
 /// Makes a record of each section of a run.
 fn split(run: &Record) -> Result<Vec<Record>> {
+    ensure!(
+        run.build_warning().is_none(),
+        "results of an unoptimized build cannot be published: build with --release"
+    );
+
     let known = report_sections()?;
     let mut records = Vec::new();
     for section in &run.sections {
@@ -120,6 +125,13 @@ mod tests {
             r#"["spec"] Dovetail, commit abc"#,
         ];
         assert_eq!(Vec::from_iter(described), expected);
+    }
+
+    #[test]
+    fn unoptimized_run_is_refused() {
+        let mut run = run(&[("memory", 5)]);
+        run.machine.is_unoptimized = true;
+        assert!(split(&run).unwrap_err().to_string().contains("unoptimized"));
     }
 
     #[test]
