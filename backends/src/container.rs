@@ -70,29 +70,34 @@ pub fn free_memory_bytes() -> u64 {
 /// have left. It reads the kernel's files below `root`.
 fn free_below(root: &Path) -> Option<u64> {
     let text = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
-    let figure = |text: &str, name: &str| {
-        let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
-        rest.split_whitespace().next()?.parse::<u64>().ok()
-    };
     let groups = text("proc/self/cgroup");
     let mounts = text("proc/self/mountinfo");
+    let version_2 = folders(root, &groups, &mounts, Hierarchy::Unified);
+    let version_1 = folders(root, &groups, &mounts, Hierarchy::Of("memory"));
 
     // The page cache does not count as used, because the kernel can reclaim it.
-    let left = |hierarchy, limit: fn(&Path) -> Option<u64>, used: &str| {
-        let left_in = |folder: &PathBuf| {
-            let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
-            Some(limit(folder)?.saturating_sub(figure(&stat, used).unwrap_or(0)))
-        };
-        let folders = folders(root, &groups, &mounts, hierarchy);
-        folders.iter().filter_map(left_in).min()
-    };
-
     let free = [
-        figure(&text("proc/meminfo"), "MemAvailable:").map(|kib| kib << 10),
-        left(Hierarchy::Unified, memory_max, "anon "),
-        left(Hierarchy::Of("memory"), memory_limit, "total_rss "),
+        number_after(&text("proc/meminfo"), "MemAvailable:").map(|kib| kib << 10),
+        free_in_groups(&version_2, memory_max, "anon "),
+        free_in_groups(&version_1, memory_limit, "total_rss "),
     ];
     free.into_iter().flatten().min()
+}
+
+/// The fewest bytes that any of these control groups has left below its `limit`. `used` names the line of `memory.stat`
+/// with the bytes in use.
+fn free_in_groups(folders: &[PathBuf], limit: fn(&Path) -> Option<u64>, used: &str) -> Option<u64> {
+    let free = folders.iter().filter_map(|folder| {
+        let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
+        Some(limit(folder)?.saturating_sub(number_after(&stat, used).unwrap_or(0)))
+    });
+    free.min()
+}
+
+/// The number in the line of `text` that begins with `name`.
+fn number_after(text: &str, name: &str) -> Option<u64> {
+    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
+    rest.split_whitespace().next()?.parse().ok()
 }
 
 /// The directories of the process's control group and of its parent groups, as far as they are visible here.

@@ -181,6 +181,7 @@ impl Round {
         let scenarios = self.scenarios();
         let bar = progress(scenarios.len() * self.systems.len());
         let mut kept: Vec<Option<T>> = self.systems.iter().map(|_| None).collect();
+        let must_run_alone = self.must_run_alone();
         let mut data = Scenario::default();
         for scenario in &scenarios {
             if self.deadline.is_some_and(|end| Instant::now() > end) {
@@ -189,28 +190,13 @@ impl Round {
                 continue;
             }
 
-            let params = || self.benchmark.params.iter();
-            let is_data =
-                |name: &str| params().any(|param| param.name == name && param.role == Role::Data);
-            let needed_data = scenario.only(is_data);
+            let needed_data = scenario.only(|name| self.is_data_parameter(name));
             if needed_data != data {
                 data = needed_data;
                 kept.fill_with(|| None);
             }
 
             let order = order(self.systems.len(), self.number, self.seed);
-            // Remote systems may be variants of one server, which can hold the data and the directives of only one.
-            let is_remote = |system: &System| system.remote.is_some();
-            let remotes = self
-                .systems
-                .iter()
-                .filter(|system| is_remote(system))
-                .count();
-            let must_run_alone = Vec::from_iter(
-                self.systems
-                    .iter()
-                    .map(|system| remotes > 1 && is_remote(system)),
-            );
             for &index in order.iter().filter(|&&index| !must_run_alone[index]) {
                 let earlier = kept[index].take();
                 kept[index] =
@@ -236,18 +222,33 @@ impl Round {
         }
 
         bar.finish_and_clear();
-        // Tables list the systems in the order in which the user gave them.
-        let position = |row: &Row| {
-            let system = self.systems.iter().position(|one| one.name == row.system);
-            (
-                scenarios
-                    .iter()
-                    .position(|scenario| *scenario == row.scenario),
-                system,
-            )
-        };
-        self.results.rows.sort_by_cached_key(position);
+        self.sort_rows(&scenarios);
         Ok(())
+    }
+
+    /// Whether a parameter decides which data a server needs.
+    fn is_data_parameter(&self, name: &str) -> bool {
+        let mut params = self.benchmark.params.iter();
+        params.any(|param| param.name == name && param.role == Role::Data)
+    }
+
+    /// For each system, whether it must be prepared right before its measurement. Remote systems may be variants of one
+    /// server, which can hold the data and the directives of only one.
+    fn must_run_alone(&self) -> Vec<bool> {
+        let are_remote = self.systems.iter().map(|system| system.remote.is_some());
+        let remotes = are_remote.clone().filter(|&is_remote| is_remote).count();
+        are_remote
+            .map(|is_remote| is_remote && remotes > 1)
+            .collect()
+    }
+
+    /// Sorts the rows by scenario, and then by system in the order in which the user gave them.
+    fn sort_rows(&mut self, scenarios: &[Scenario]) {
+        self.results.rows.sort_by_cached_key(|row| {
+            let scenario = scenarios.iter().position(|one| *one == row.scenario);
+            let system = self.systems.iter().position(|one| one.name == row.system);
+            (scenario, system)
+        });
     }
 
     /// Runs `step` for one system in a scenario, unless the system has failed in that scenario before. Stores the row,

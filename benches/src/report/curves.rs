@@ -18,45 +18,62 @@ const WIDE_RANGE: f64 = 20.0;
 /// Plots a comparison over the numeric parameter with the most values: a line for each system, and a chart for each
 /// combination of the other parameters. `None` if no parameter has enough values.
 pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
-    let lines = || comparison.lines.iter();
-    let values = |param: &String| {
-        let values = lines().map(|line| number(line.scenario.given(param)?));
-        let mut values: Vec<f64> = values.collect::<Option<_>>()?;
-        values.sort_by(f64::total_cmp);
-        Some(distinct(values))
-    };
-    let params = lines().next()?.scenario.0.iter();
-    let numbers = params.filter_map(|(param, _)| Some((param, values(param)?)));
+    let params = comparison.lines.first()?.scenario.0.iter();
+    let numbers = params.filter_map(|(param, _)| Some((param, numeric_values(comparison, param)?)));
     let most = numbers.max_by_key(|(_, values)| values.len());
     let (param, values) = most.filter(|(_, values)| values.len() >= POINTS)?;
-
     let x = axis_through(axis_title(param), values);
 
-    let title = |line: &Line| line.scenario.only(|other| other != param).short_name();
-    let chart = |name: String| {
-        if param == "rate" {
-            let selected = Vec::from_iter(lines().filter(|line| title(line) == name));
-            return against_load(comparison, name, &selected);
-        }
-        let series = |(colour, system): (usize, &str)| {
-            let selected = lines().filter(|line| title(line) == name);
-            line_of(system, colour, selected, system, param)
-        };
-        let systems = comparison.system_names().into_iter();
-        let series = Vec::from_iter(systems.enumerate().map(series));
-        Chart {
-            y: Axis::fitted(&comparison.label, drawn_values(&series)),
-            series,
-            title: name,
-            width: HALF,
-            height: 210.0,
-            x: x.clone(),
-            marks: Vec::new(),
-        }
-    };
+    let titles = distinct(comparison.lines.iter().map(|line| chart_title(line, param)));
+    let charts = titles
+        .into_iter()
+        .map(|title| chart_over(comparison, param, &x, title));
+    Some(charts.collect())
+}
 
-    let titles = distinct(lines().map(title));
-    Some(titles.into_iter().map(chart).collect())
+/// The different values of a parameter, sorted. `None` unless it is a number in every scenario.
+fn numeric_values(comparison: &Comparison, param: &str) -> Option<Vec<f64>> {
+    let values = comparison
+        .lines
+        .iter()
+        .map(|line| number(line.scenario.given(param)?));
+    let mut values: Vec<f64> = values.collect::<Option<_>>()?;
+    values.sort_by(f64::total_cmp);
+    Some(distinct(values))
+}
+
+/// The title of the chart over `param` that shows `line`: the values of all other parameters.
+fn chart_title(line: &Line, param: &str) -> String {
+    line.scenario.only(|other| other != param).short_name()
+}
+
+/// The chart over `param` for the scenarios with this `title`.
+fn chart_over(comparison: &Comparison, param: &str, x: &Axis, title: String) -> Chart {
+    let lines = comparison.lines.iter();
+    let lines = Vec::from_iter(lines.filter(|line| chart_title(line, param) == title));
+    if param == "rate" {
+        return against_load(comparison, title, &lines);
+    }
+
+    let mut series = Vec::new();
+    for (colour, system) in comparison.system_names().into_iter().enumerate() {
+        series.push(line_of(
+            system,
+            colour,
+            lines.iter().copied(),
+            system,
+            param,
+        ));
+    }
+    Chart {
+        y: Axis::fitted(&comparison.label, drawn_values(&series)),
+        series,
+        title,
+        width: HALF,
+        height: 210.0,
+        x: x.clone(),
+        marks: Vec::new(),
+    }
 }
 
 /// A horizontal axis with a tick at each of the values, which must be sorted and not empty.

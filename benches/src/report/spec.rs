@@ -33,7 +33,19 @@ struct Line<'a> {
     pair: Option<(&'a Row, &'a Row)>,
 }
 
-impl Line<'_> {
+impl<'a> Line<'a> {
+    /// `first` is any row of the first configuration of Dovetail.
+    fn new(name: &'a str, rows: Vec<&'a Row>, first: Option<&Row>) -> Self {
+        let valid = rows.iter().copied().filter(|row| row.invalid.is_none());
+        let own = first.and_then(|first| valid.clone().find(|row| row.system == first.system));
+        let pair = own.and_then(|own| {
+            let peers = valid.filter(|row| is_comparable_peer(row, own));
+            let best = peers.min_by(|one, other| cpu_time(one).total_cmp(&cpu_time(other)))?;
+            Some((own, best))
+        });
+        Self { name, rows, pair }
+    }
+
     fn group(&self) -> &str {
         self.rows[0].scenario.text_of("group")
     }
@@ -74,6 +86,19 @@ impl Line<'_> {
     }
 }
 
+/// Whether `row` is of another server, and has no setting that `own` lacks.
+fn is_comparable_peer(row: &Row, own: &Row) -> bool {
+    row.kind == Kind::Peer
+        && row
+            .settings
+            .iter()
+            .all(|setting| own.settings.contains(setting))
+}
+
+fn cpu_time(row: &Row) -> f64 {
+    row.value_of(CPU).unwrap_or(f64::INFINITY)
+}
+
 fn rounds_of(row: &Row) -> &[f64] {
     let metric = row.metrics.iter().find(|metric| metric.label == CPU);
     metric.map_or(&[], |metric| &metric.values)
@@ -110,18 +135,10 @@ impl<'a> Summary<'a> {
             .clone()
             .find(|row| matches!(row.kind, Kind::Dovetail(_)));
 
-        let line = |(name, rows): (&'a str, Vec<&'a Row>)| {
-            let valid = || rows.iter().copied().filter(|row| row.invalid.is_none());
-            let own = valid().find(|row| first.is_some_and(|first| first.system == row.system));
-            let cpu = |row: &Row| row.value_of(CPU).unwrap_or(f64::INFINITY);
-            let is_alike = |setting: &String| own.is_some_and(|own| own.settings.contains(setting));
-            let peers =
-                valid().filter(|row| row.kind == Kind::Peer && row.settings.iter().all(is_alike));
-            let pair = own.zip(peers.min_by(|one, other| cpu(one).total_cmp(&cpu(other))));
-            Line { name, rows, pair }
-        };
-
-        let mut lines = Vec::from_iter(by_name.into_iter().map(line));
+        let lines = by_name
+            .into_iter()
+            .map(|(name, rows)| Line::new(name, rows, first));
+        let mut lines = Vec::from_iter(lines);
         let key = |line: &Line<'_>| line.speedup().unwrap_or(f64::INFINITY);
         lines.sort_by(|one, other| key(one).total_cmp(&key(other)));
         Some(Self {

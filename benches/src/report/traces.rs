@@ -175,32 +175,44 @@ pub(super) fn summary_table(rows: &[Row]) -> Option<Table> {
     ]);
 
     for policy in distinct(rows.iter().map(|row| &row.system)) {
-        let own = || rows.iter().filter(|row| row.system == *policy);
-        let all = |label: &'static str| own().filter_map(move |row| row.value_of(label));
-        let mean =
-            |label| Some(all(label).reduce(|sum, value| sum + value)? / all(label).count() as f64);
-        let below = |row: &Row| row.value_of(BELOW_BELADY).unwrap_or(0.0);
-        let worst = own().max_by(|one, other| below(one).total_cmp(&below(other)))?;
-        let gained = mean(ABOVE_FIFO)?;
-        let gap = gained + mean(BELOW_BELADY)?;
+        let own = Vec::from_iter(rows.iter().filter(|row| row.system == *policy));
+        let worst = own
+            .iter()
+            .max_by(|one, other| below_belady(one).total_cmp(&below_belady(other)))?;
+        let gained = mean_of(&own, ABOVE_FIFO)?;
+        let gap = gained + mean_of(&own, BELOW_BELADY)?;
 
         let metrics = [
-            mean(BELOW_BELADY),
-            Some(below(worst)),
+            mean_of(&own, BELOW_BELADY),
+            Some(below_belady(worst)),
             (gap > 0.0).then(|| 100.0 * gained / gap),
-            all(GAP).reduce(f64::min),
-            mean(MEMORY),
-            mean(CPU),
-            all(MOST_STEPS).reduce(f64::max),
+            values_of(&own, GAP).reduce(f64::min),
+            mean_of(&own, MEMORY),
+            mean_of(&own, CPU),
+            values_of(&own, MOST_STEPS).reduce(f64::max),
         ];
 
         let mut cells = vec![policy.clone()];
         cells.extend(metrics.map(optional));
-        let worst_at = (below(worst) > 0.0).then(|| worst.scenario.short_name());
+        let worst_at = (below_belady(worst) > 0.0).then(|| worst.scenario.short_name());
         cells.push(worst_at.unwrap_or("-".to_owned()));
         table.row(cells);
     }
     Some(table)
+}
+
+/// The values of the metric `label` in those `rows` that have it.
+fn values_of(rows: &[&Row], label: &str) -> impl Iterator<Item = f64> {
+    rows.iter().filter_map(move |row| row.value_of(label))
+}
+
+fn mean_of(rows: &[&Row], label: &str) -> Option<f64> {
+    let sum = values_of(rows, label).reduce(|sum, value| sum + value)?;
+    Some(sum / values_of(rows, label).count() as f64)
+}
+
+fn below_belady(row: &Row) -> f64 {
+    row.value_of(BELOW_BELADY).unwrap_or(0.0)
 }
 
 #[cfg(test)]

@@ -72,7 +72,6 @@ impl Layout {
 
     /// The request of a line, and how often it occurs in a row.
     pub(super) fn parse(self, line: &[u8]) -> Result<(Record, u32)> {
-        let is_comma = |byte: &u8| *byte == b',';
         let Self::Meta {
             key,
             op,
@@ -83,37 +82,54 @@ impl Layout {
             op_time,
         } = self
         else {
-            // A key may contain commas, so the other columns are counted from both ends.
-            let mut cells = line.rsplitn(6, is_comma);
-            let mut next = || {
-                cells
-                    .next()
-                    .context("has fewer than the 7 columns of Twitter's format")
-            };
-            let [ttl, op, _client, size, key_size, rest] =
-                [next()?, next()?, next()?, next()?, next()?, next()?];
-            let comma = rest.iter().position(is_comma).context("has no key")?;
-            let mut record = record(&rest[comma + 1..], op, number(key_size)?, number(size)?)?;
-            record.time = number(&rest[..comma])?;
-            record.ttl = number(ttl)?;
-            return Ok((record, 1));
+            return Ok((twitter_record(line)?, 1));
         };
-
-        let cell = |column: usize| {
-            let cell = line.split(is_comma).nth(column);
-            cell.with_context(|| format!("column {} is missing", column + 1))
-        };
-        let or_zero = |column: Option<usize>| column.map_or(Ok(&b"0"[..]), cell);
 
         let mut record = record(
-            cell(key)?,
-            cell(op)?,
-            number(or_zero(key_size)?)?,
-            number(cell(size)?)?,
+            cell(line, key)?,
+            cell(line, op)?,
+            number(cell_or_zero(line, key_size)?)?,
+            number(cell(line, size)?)?,
         )?;
-        record.time = number(or_zero(op_time)?)?;
-        record.ttl = number(or_zero(ttl)?)?;
-        Ok((record, number(cell(op_count)?)?))
+        record.time = number(cell_or_zero(line, op_time)?)?;
+        record.ttl = number(cell_or_zero(line, ttl)?)?;
+        Ok((record, number(cell(line, op_count)?)?))
+    }
+}
+
+/// The request in a line of Twitter's format.
+fn twitter_record(line: &[u8]) -> Result<Record> {
+    // A key may contain commas, so the other columns are counted from both ends.
+    let mut cells = line.rsplitn(6, is_comma);
+    let mut next = || {
+        cells
+            .next()
+            .context("has fewer than the 7 columns of Twitter's format")
+    };
+    let [ttl, op, _client, size, key_size, rest] =
+        [next()?, next()?, next()?, next()?, next()?, next()?];
+    let comma = rest.iter().position(is_comma).context("has no key")?;
+
+    let mut record = record(&rest[comma + 1..], op, number(key_size)?, number(size)?)?;
+    record.time = number(&rest[..comma])?;
+    record.ttl = number(ttl)?;
+    Ok(record)
+}
+
+const fn is_comma(byte: &u8) -> bool {
+    *byte == b','
+}
+
+fn cell(line: &[u8], column: usize) -> Result<&[u8]> {
+    let cell = line.split(is_comma).nth(column);
+    cell.with_context(|| format!("column {} is missing", column + 1))
+}
+
+/// Like [`cell`], for a column that not every layout has.
+fn cell_or_zero(line: &[u8], column: Option<usize>) -> Result<&[u8]> {
+    match column {
+        Some(column) => cell(line, column),
+        None => Ok(b"0"),
     }
 }
 

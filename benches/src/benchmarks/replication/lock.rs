@@ -121,22 +121,25 @@ struct Holding {
     deleted_other: bool,
 }
 
+fn is_race(plan: Plan, first: &Holding, second: &Holding) -> bool {
+    let ttl = Duration::from_millis(plan.ttl_ms.into());
+    first.was_still_own
+        && (first.deleted_other || plan.uses_script)
+        && (first.checked..first.released).contains(&second.taken)
+        && (first.released..second.taken + ttl).contains(&second.checked)
+}
+
+/// How far the first holder's release is from both ends of the second holder's work.
+fn margin_of_race(first: &Holding, second: &Holding) -> Duration {
+    (first.released - second.taken).min(second.checked - first.released)
+}
+
 /// Finds a race among the holdings of one lock: the lock expires between the first holder's GET and its release, and a
 /// second holder is at work when that release arrives. Of several, it returns the one that is easiest to see.
 fn find_race(plan: Plan, holdings: &[Holding]) -> Option<Vec<Span>> {
-    let ttl = Duration::from_millis(plan.ttl_ms.into());
-    let is_race = |first: &Holding, second: &Holding| {
-        first.was_still_own
-            && (first.deleted_other || plan.uses_script)
-            && (first.checked..first.released).contains(&second.taken)
-            && (first.released..second.taken + ttl).contains(&second.checked)
-    };
     let pairs = holdings.windows(2).map(|pair| (pair[0], pair[1]));
-    let races = pairs.filter(|(first, second)| is_race(first, second));
-    let overlap = |(first, second): &(Holding, Holding)| {
-        (first.released - second.taken).min(second.checked - first.released)
-    };
-    let (first, second) = races.max_by_key(overlap)?;
+    let races = pairs.filter(|(first, second)| is_race(plan, first, second));
+    let (first, second) = races.max_by_key(|(first, second)| margin_of_race(first, second))?;
 
     let millis = |time: Instant| 1e3 * (time - first.taken).as_secs_f64();
     let span = |lane: &str, text: &str, from, to| Span {

@@ -227,28 +227,14 @@ fn run_test(round: &mut Round, settings: &Scenario, test: &Test, servers: &Serve
         Runner::connect(server, &test.load, seed ^ test_seed).map_err(|error| format!("{error:#}"))
     }));
 
-    // After an error, a server's runner is replaced by the reason, and sends nothing more.
-    let mut run_on = |index: usize, turns| {
-        let runner = runners[index].as_mut().map_err(|reason| reason.clone())?;
-        let sample = runner
-            .run_turns(turns)
-            .map_err(|error| format!("{error:#}"));
-        sample.inspect_err(|reason| runners[index] = Err(reason.clone()))
-    };
-
     let plan = calibrate(
         &test.load,
         settings.number_of("seconds"),
         repeats,
         |turns| {
             let order = order_of(round.number).into_iter();
-            let samples = order.flat_map(|index| run_on(index, turns));
-            let cost = |sample: Sample| sample.cpu + sample.outcome.generator_cpu_ns as f64 / 1e9;
-            let costs = Vec::from_iter(samples.map(cost));
-            match costs.len() {
-                0 => f64::INFINITY,
-                count => costs.iter().sum::<f64>() / count as f64,
-            }
+            let samples = order.flat_map(|index| run_turns(&mut runners[index], turns));
+            mean_cpu_seconds(&Vec::from_iter(samples))
         },
     );
 
@@ -259,27 +245,25 @@ fn run_test(round: &mut Round, settings: &Scenario, test: &Test, servers: &Serve
         names.map(|(param, value)| (param.to_owned(), value.clone())),
     );
 
-    let new_row = |system| Ok(Row::new(&scenario, system));
-    let mut results: Vec<Result<Row, String>> = round.systems.iter().map(new_row).collect();
+    let rows = round
+        .systems
+        .iter()
+        .map(|system| Ok(Row::new(&scenario, system)));
+    let mut results: Vec<Result<Row, String>> = rows.collect();
     for repeat in 0..plan.repeats {
         for index in order_of(round.number * repeats + repeat) {
             let Ok(row) = &mut results[index] else {
                 continue;
             };
-            let mut measure = || {
-                let server = servers[index].as_ref().map_err(String::clone)?;
+            let measured = match &servers[index] {
                 // Two INFO commands take a good part of the time of a short measurement.
-                let before = (repeat == 0).then(|| lookups(server)).flatten();
-                let sample = run_on(index, plan.turns)?;
-                put_sample(row, test, plan.turns, &sample);
-                if let Some(before) = before
-                    && let Some(after) = lookups(server)
-                {
-                    row.detail(HIT_RATIO, (after.0 - before.0) / (after.1 - before.1));
-                }
-                check_loaded_file(server, test, &sample).map_err(|error| error.to_string())
+                Ok(server) if repeat == 0 => with_hit_ratio(server, row, |row| {
+                    measure_once(server, &mut runners[index], test, plan.turns, row)
+                }),
+                Ok(server) => measure_once(server, &mut runners[index], test, plan.turns, row),
+                Err(reason) => Err(reason.clone()),
             };
-            if let Err(reason) = measure() {
+            if let Err(reason) = measured {
                 results[index] = Err(reason);
             }
         }
@@ -301,10 +285,61 @@ fn run_test(round: &mut Round, settings: &Scenario, test: &Test, servers: &Serve
         }
     }
 
-    let is_admin =
-        |command: &memtier::Command| ["CONFIG", "DEBUG", "SAVE"].contains(&command.name().as_str());
     let is_unchanged = changes_before.is_some() && changes_before == changes(servers);
     is_unchanged && !has_failed && !test.load.commands.iter().any(is_admin)
+}
+
+/// Runs `turns` of a load. After an error, the runner is replaced by the reason, and sends nothing more.
+fn run_turns(runner: &mut Result<Runner<'_>, String>, turns: u64) -> Result<Sample, String> {
+    let running = runner.as_mut().map_err(|reason| reason.clone())?;
+    let sample = running
+        .run_turns(turns)
+        .map_err(|error| format!("{error:#}"));
+    sample.inspect_err(|reason| *runner = Err(reason.clone()))
+}
+
+/// The mean CPU time of server and load generator together. Infinite without samples.
+fn mean_cpu_seconds(samples: &[Sample]) -> f64 {
+    if samples.is_empty() {
+        return f64::INFINITY;
+    }
+    let seconds = samples
+        .iter()
+        .map(|sample| sample.cpu + sample.outcome.generator_cpu_ns as f64 / 1e9);
+    seconds.sum::<f64>() / samples.len() as f64
+}
+
+/// Measures a scenario once on one server, and adds the result to `row`.
+fn measure_once(
+    server: &Target,
+    runner: &mut Result<Runner<'_>, String>,
+    test: &Test,
+    turns: u64,
+    row: &mut Row,
+) -> Result<(), String> {
+    let sample = run_turns(runner, turns)?;
+    put_sample(row, test, turns, &sample);
+    check_loaded_file(server, test, &sample).map_err(|error| error.to_string())
+}
+
+/// Runs `measure`, and adds the hit ratio of the server during that time to `row`.
+fn with_hit_ratio(
+    server: &Target,
+    row: &mut Row,
+    measure: impl FnOnce(&mut Row) -> Result<(), String>,
+) -> Result<(), String> {
+    let before = lookups(server);
+    measure(row)?;
+    if let Some(before) = before
+        && let Some(after) = lookups(server)
+    {
+        row.detail(HIT_RATIO, (after.0 - before.0) / (after.1 - before.1));
+    }
+    Ok(())
+}
+
+fn is_admin(command: &memtier::Command) -> bool {
+    ["CONFIG", "DEBUG", "SAVE"].contains(&command.name().as_str())
 }
 
 /// Fails if a load that reads an RDB file has not brought its keys back.

@@ -11,6 +11,7 @@ use dovetail_command::rows::{
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::cold::FrozenElements;
 use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::pieces::Element;
 use dovetail_dataset::value::{Item, Value, hash, with_text};
@@ -207,6 +208,13 @@ enum Selection {
 }
 
 impl Selection {
+    fn write_header(self, reply: &mut Reply<'_>, len: usize) {
+        match self {
+            Self::Both => reply.map(len),
+            Self::Fields | Self::Values => reply.array(len),
+        }
+    }
+
     #[inline(always)]
     fn write(self, reply: &mut Reply<'_>, field: Item<'_>, value: Item<'_>) {
         if self != Self::Values {
@@ -218,16 +226,16 @@ impl Selection {
     }
 }
 
-/// Runs HKEYS, HVALS or HGETALL. Replies: all fields or all values as an array, or both as a map.
-fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, selection: Selection) -> Outcome {
-    let head = |reply: &mut Reply<'_>, len| match selection {
-        Selection::Both => reply.map(len),
-        Selection::Fields | Selection::Values => reply.array(len),
-    };
-    let select = |value: &Value| match value {
+fn frozen_fields(value: &Value) -> Option<FrozenElements> {
+    match value {
         Value::Hash(table) => Some(pages::frozen(table)),
         _ => None,
-    };
+    }
+}
+
+/// Runs HKEYS, HVALS or HGETALL. Replies: all fields or all values as an array, or both as a map.
+fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, selection: Selection) -> Outcome {
+    let head = |reply: &mut Reply<'_>, len| selection.write_header(reply, len);
     let write_element = move |reply: &mut Reply<'_>, element: Element<'_>| {
         selection.write(reply, element.name, Item::Bytes(element.value));
     };
@@ -235,7 +243,7 @@ fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, selection: Selection) -> Outcom
     // With tiering, a hash with cold pages (on disk) is written in slices from a frozen copy. Its
     // hot pages may be paged out first, because a copy shares only the cold ones.
     paged::page_out_first(ctx, args, |value| matches!(value, Value::Hash(_)))?;
-    if paged::reply_elements(ctx, args, &select, &head, &write_element)? == Replied::Yes {
+    if paged::reply_elements(ctx, args, &frozen_fields, &head, &write_element)? == Replied::Yes {
         return Ok(());
     }
 

@@ -90,21 +90,23 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
+/// Writes a field of HRANDFIELD. In RESP3, a field with its value is an array of two.
+fn write_field(reply: &mut Reply<'_>, field: Item<'_>, value: Item<'_>, with_value: bool) {
+    if with_value && reply.is_resp3() {
+        reply.array(2);
+    }
+    reply_item(reply, field);
+    if with_value {
+        reply_item(reply, value);
+    }
+}
+
 /// Replies: a field or null; with a count an array, where a negative count allows repetitions.
 fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = SampleRequest::read_with_pairs(args, "withvalues")?;
-    let write_field = move |reply: &mut Reply<'_>, field: Item<'_>, value: Item<'_>| {
-        if request.is_paired && reply.is_resp3() {
-            reply.array(2);
-        }
-        reply_item(reply, field);
-        if request.is_paired {
-            reply_item(reply, value);
-        }
-    };
-
+    let with_value = request.is_paired;
     let write_element = move |reply: &mut Reply<'_>, element: Element<'_>| {
-        write_field(reply, element.name, Item::Bytes(element.value));
+        write_field(reply, element.name, Item::Bytes(element.value), with_value);
     };
     // With tiering, a hash that has cold pages (on disk) is sampled separately.
     if request.sample_paged(ctx, args, Kind::Hash, &write_element)? == Replied::Yes {
@@ -124,13 +126,13 @@ fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             };
             debug_assert!(drawn.is_some(), "the reply lacks a field");
             if let Some((field, value)) = drawn {
-                write_field(reply, field, value);
+                write_field(reply, field, value, with_value);
             }
         };
         let several = |count, reply: &mut Reply<'_>, rng: &mut Rng| {
             let mut written = 0;
             hash.sample_distinct(count, &mut || rng.bits(), |field, value| {
-                write_field(reply, field, value);
+                write_field(reply, field, value, with_value);
                 written += 1;
             });
             debug_assert_eq!(written, count, "the fields in the reply");

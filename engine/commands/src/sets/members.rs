@@ -12,6 +12,7 @@ use dovetail_command::rows::{
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::cold::FrozenElements;
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::pieces::Element;
@@ -186,17 +187,21 @@ fn scard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_number(ctx, args, |entry| Ok(set_of(entry)?.len()))
 }
 
-fn smembers(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let select = |value: &Value| match value {
+fn frozen_members(value: &Value) -> Option<FrozenElements> {
+    match value {
         Value::Set(table) => Some(pages::frozen(table)),
         _ => None,
-    };
-    let head = |reply: &mut Reply<'_>, len| reply.set(len);
-    let write_element =
-        |reply: &mut Reply<'_>, element: Element<'_>| reply_item(reply, element.name);
+    }
+}
 
+fn write_member(reply: &mut Reply<'_>, element: Element<'_>) {
+    reply_item(reply, element.name);
+}
+
+fn smembers(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     paged::page_out_first(ctx, args, |value| matches!(value, Value::Set(_)))?;
-    if paged::reply_elements(ctx, args, &select, &head, &write_element)? == Replied::Yes {
+    let head = |reply: &mut Reply<'_>, len| reply.set(len);
+    if paged::reply_elements(ctx, args, &frozen_members, &head, &write_member)? == Replied::Yes {
         return Ok(());
     }
 

@@ -156,27 +156,43 @@ fn draw_graph(times: &EventTimes, now: u64) -> String {
         "-".repeat(COLUMNS)
     );
 
-    let height = |millis: u32| u64::from(millis) * ROWS / u64::from(highest.max(1));
     for row in (1..=ROWS).rev() {
-        let column = |(_, millis): &(u64, u32)| match height(*millis).max(1) {
-            top if top == row => '#',
-            top if top > row => '|',
-            _ => ' ',
-        };
-        text.extend(samples.iter().map(column));
+        text.extend(
+            samples
+                .iter()
+                .map(|&(_, millis)| bar_symbol(millis, highest, row)),
+        );
         text.push('\n');
     }
 
     text.push('\n');
-    // The ages are written vertically, one letter in each row.
-    let age_of = |(second, _): &(u64, u32)| age(now.saturating_sub(*second));
-    let ages: Vec<String> = samples.iter().map(age_of).collect();
-    for line in 0..ages.iter().map(String::len).max().unwrap_or(0) {
-        let letter = |age: &String| age.chars().nth(line).unwrap_or(' ');
-        text.extend(ages.iter().map(letter));
+    let ages = samples
+        .iter()
+        .map(|(second, _)| age(now.saturating_sub(*second)));
+    write_vertically(&Vec::from_iter(ages), &mut text);
+    text
+}
+
+/// The character in `row` of the column for a sample. The rows count from 1 at the bottom.
+fn bar_symbol(millis: u32, highest_millis: u32, row: u64) -> char {
+    let height = u64::from(millis) * ROWS / u64::from(highest_millis.max(1));
+    match height.max(1) {
+        top if top == row => '#',
+        top if top > row => '|',
+        _ => ' ',
+    }
+}
+
+/// Writes each label in a column of its own, one letter in each line.
+fn write_vertically(labels: &[String], text: &mut String) {
+    for line in 0..labels.iter().map(String::len).max().unwrap_or(0) {
+        text.extend(
+            labels
+                .iter()
+                .map(|label| label.chars().nth(line).unwrap_or(' ')),
+        );
         text.push('\n');
     }
-    text
 }
 
 /// A duration in its largest unit: `5s`, `3m`, `2h`, `1d`.

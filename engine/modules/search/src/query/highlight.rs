@@ -299,8 +299,6 @@ fn hits(
     let patterns = patterns.into_iter().take(MAX_PATTERNS);
     let selectors: Vec<_> = patterns.map(dovetail_indexes::selector).collect();
 
-    // The query has synonym groups, stems and phonetic codes as terms with a marker byte in front.
-    let has_marked = |mark: u8, rest: &[u8]| terms.contains(&[&[mark], rest].concat()[..]);
     let is_wanted = |term: &[u8]| -> Result<bool, String> {
         let groups = schema.synonyms.groups_of(term);
         let group_steps = groups
@@ -308,19 +306,13 @@ fn hits(
             .map(|group| 8 + group.len() / 8)
             .sum::<usize>();
         budget.spend(selectors.len() * (2 + term.len()) + group_steps)?;
-        let has_stem = || {
-            let stem = language.indexed_stem(term);
-            stem.is_some_and(|stem| has_marked(STEM_MARK, stem.as_bytes()))
-        };
-        let has_code = || {
-            let code = phonetic::indexed_code(term);
-            code.is_some_and(|code| has_marked(PHONETIC_MARK, code.as_bytes()))
-        };
         Ok(terms.contains(term)
             || selectors.iter().any(|selects| selects(term))
-            || groups.iter().any(|group| has_marked(SYNONYM_MARK, group))
-            || (options.has_stems && has_stem())
-            || (options.is_phonetic && has_code()))
+            || groups
+                .iter()
+                .any(|group| has_marked(&terms, SYNONYM_MARK, group))
+            || (options.has_stems && has_stem_of(&terms, term, language))
+            || (options.is_phonetic && has_phonetic_code_of(&terms, term)))
     };
 
     let mut term = Vec::new();
@@ -340,6 +332,21 @@ fn hits(
         hits.extend(matched.map(|span| Hit { span, position }));
     }
     Ok(hits)
+}
+
+/// The `terms` of a query include synonym groups, stems and phonetic codes, each with its `mark` in front.
+fn has_marked(terms: &BTreeSet<&[u8]>, mark: u8, rest: &[u8]) -> bool {
+    terms.contains(&[&[mark], rest].concat()[..])
+}
+
+fn has_stem_of(terms: &BTreeSet<&[u8]>, term: &[u8], language: Language) -> bool {
+    let stem = language.indexed_stem(term);
+    stem.is_some_and(|stem| has_marked(terms, STEM_MARK, stem.as_bytes()))
+}
+
+fn has_phonetic_code_of(terms: &BTreeSet<&[u8]>, term: &[u8]) -> bool {
+    let code = phonetic::indexed_code(term);
+    code.is_some_and(|code| has_marked(terms, PHONETIC_MARK, code.as_bytes()))
 }
 
 /// In Chinese, shorter words inside the one at `span` of `text` may match. Returns the span that

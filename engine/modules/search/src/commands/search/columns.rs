@@ -58,6 +58,52 @@ enum Content {
     Whole,
 }
 
+/// Finds the [`Origin`] of the names in a request. A distance hides a field of the same name.
+struct Resolver<'r> {
+    schema: &'r Schema,
+    /// The position of each distance, by its name.
+    distances: BTreeMap<&'r [u8], usize>,
+}
+
+impl<'r> Resolver<'r> {
+    fn new(schema: &'r Schema, distances: &'r [Vec<u8>]) -> Self {
+        let distances = distances.iter().map(Vec::as_slice).zip(0..).collect();
+        Self { schema, distances }
+    }
+
+    fn distance(&self, name: &[u8]) -> Option<usize> {
+        self.distances.get(name).copied()
+    }
+
+    fn distance_or_field(&self, name: &[u8]) -> Option<Origin> {
+        if let Some(position) = self.distance(name) {
+            return Some(Origin::Distance(position));
+        }
+        let (position, _) = self.schema.field(name)?;
+        Some(Origin::Field(position))
+    }
+
+    /// The origin of the name after SORTBY.
+    fn sort_origin(&self, name: &[u8]) -> Result<Origin, String> {
+        self.distance_or_field(name)
+            .ok_or_else(|| format!("Property `{}` not loaded nor in schema", utf8_lossy(name)))
+    }
+
+    /// The origin of a returned value. It need not be in the schema.
+    fn origin(&self, path: &[u8]) -> Origin {
+        match self.distance_or_field(path) {
+            Some(origin) => origin,
+            None if path == b"__key" => Origin::Key,
+            None => Origin::Path(path.to_vec()),
+        }
+    }
+}
+
+/// Whether the index has the values of `field`, so that sorting need not read the documents.
+const fn is_in_index(field: &Field) -> bool {
+    field.is_sortable || matches!(field.kind, FieldKind::Numeric)
+}
+
 impl Columns {
     /// Resolves the names in `options`. In the reply, distances come first, then the value by which
     /// the hits are sorted.
@@ -69,21 +115,8 @@ impl Columns {
         limits: Limits,
     ) -> Result<Self, String> {
         options.highlighter.check(schema)?;
-        let positions: BTreeMap<&[u8], usize> =
-            distances.iter().map(Vec::as_slice).zip(0..).collect();
-        let distance = |name: &[u8]| positions.get(name).copied();
-        let resolve = |name: &[u8]| {
-            let field = || {
-                schema
-                    .field(name)
-                    .map(|(position, _)| Origin::Field(position))
-            };
-            distance(name).map(Origin::Distance).or_else(field)
-        };
-        let unknown = |name| format!("Property `{}` not loaded nor in schema", utf8_lossy(name));
-        let sort = options
-            .sort
-            .map(|name| resolve(name).ok_or_else(|| unknown(name)));
+        let resolver = Resolver::new(schema, distances);
+        let sort = options.sort.map(|name| resolver.sort_origin(name));
         let sort = sort.transpose()?;
 
         let (content, mut wanted) = match options.returned {
@@ -97,19 +130,14 @@ impl Columns {
         // Of several columns with the same name, only the first stays.
         let mut names = BTreeSet::new();
         wanted.retain(|(_, name)| names.insert(*name));
-        let position = |name| distance(name).unwrap_or(usize::MAX);
-        wanted.sort_by_key(|&(_, name)| (position(name), Some(name) != options.sort));
-
-        let origin = |path: &[u8]| match resolve(path) {
-            Some(origin) => origin,
-            None if path == b"__key" => Origin::Key,
-            None => Origin::Path(path.to_vec()),
-        };
+        wanted.sort_by_key(|&(_, name)| {
+            let position = resolver.distance(name).unwrap_or(usize::MAX);
+            (position, Some(name) != options.sort)
+        });
         let named = wanted
             .iter()
-            .map(|(path, name)| (name.to_vec(), origin(path)));
-        let is_in_index =
-            |field: &Field| field.is_sortable || matches!(field.kind, FieldKind::Numeric);
+            .map(|(path, name)| (name.to_vec(), resolver.origin(path)));
+
         let sorts_by_key = match sort {
             Some(Origin::Field(position)) => !is_in_index(&schema.fields[position]),
             _ => false,
