@@ -108,25 +108,34 @@ pub(crate) struct Log {
 #[derive(Debug)]
 struct LogFile {
     file: File,
-    /// The device and inode of the file.
-    identity: (u64, u64),
+    id: FileId,
+}
+
+/// Identifies a file, whatever its name is.
+#[derive(Debug, PartialEq, Eq)]
+struct FileId {
+    device: u64,
+    inode: u64,
 }
 
 impl LogFile {
     fn open(path: &Path) -> io::Result<Self> {
         let file = open_for_append(path)?;
-        let identity = identity(&file.metadata()?);
-        Ok(Self { file, identity })
+        let id = file_id(&file.metadata()?);
+        Ok(Self { file, id })
     }
 
     /// Whether `path` still names this open file. It does not after log rotation has renamed or deleted the file.
     fn is_at(&self, path: &Path) -> bool {
-        std::fs::metadata(path).is_ok_and(|found| identity(&found) == self.identity)
+        std::fs::metadata(path).is_ok_and(|found| file_id(&found) == self.id)
     }
 }
 
-fn identity(about: &Metadata) -> (u64, u64) {
-    (about.dev(), about.ino())
+fn file_id(about: &Metadata) -> FileId {
+    FileId {
+        device: about.dev(),
+        inode: about.ino(),
+    }
 }
 
 impl Log {

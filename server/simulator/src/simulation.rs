@@ -420,8 +420,8 @@ impl Simulation {
             )));
         }
 
-        world.machines.set_delay(from, to, least.0..=most.0);
-        world.machines.set_delay(to, from, least.0..=most.0);
+        world.machines.set_delay(from, to, least..=most);
+        world.machines.set_delay(to, from, least..=most);
         world.note("network", &format!("takes {latency:?} between {names}"));
         Ok(())
     }

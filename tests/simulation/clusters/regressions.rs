@@ -187,7 +187,8 @@ fn no_write_is_lost_if_the_sentinels_crash_while_they_promote_the_replica_that_i
     cluster.partition(&[old], &[behind], Traffic::Held);
     for sentinel in &monitored.sentinels {
         // There is time for the crash before the leader knows that the promotion has succeeded.
-        cluster.set_delay(ahead, *sentinel, 100_000..=100_000);
+        let delay = Micros::from_millis(100);
+        cluster.set_delay(ahead, *sentinel, delay..=delay);
     }
     cluster.run_for(SECOND);
     cluster.kill(old, CrashKind::Process);

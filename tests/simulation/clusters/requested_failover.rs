@@ -13,7 +13,11 @@ const LOOK: Micros = Micros::from_millis(20);
 
 /// Delays the packets between two machines, or not.
 fn slow_down(cluster: &mut Cluster, one: NodeId, other: NodeId) {
-    let delay = [300, 900_000][usize::from(cluster.rng().below(2) == 0)];
+    let delay = if cluster.rng().below(2) == 0 {
+        Micros::from_millis(900)
+    } else {
+        Micros(300)
+    };
     cluster.set_delay(one, other, delay..=delay);
     cluster.set_delay(other, one, delay..=delay);
 }

@@ -43,7 +43,8 @@ pub(super) fn split(cluster: &mut Cluster) {
             cluster.log_event("everything is slow in one direction");
             for one in &some {
                 for other in &others {
-                    cluster.set_delay(*one, *other, 100_000..=1_500_000);
+                    let delay = Micros::from_millis(100)..=Micros::from_millis(1500);
+                    cluster.set_delay(*one, *other, delay);
                 }
             }
         }

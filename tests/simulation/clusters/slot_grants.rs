@@ -23,8 +23,8 @@ struct Migration {
 }
 
 impl Migration {
-    /// Begins the migration, with this delay in microseconds from the source to the target.
-    fn begin(cluster: &mut Cluster, replicas: usize, delay_us: u64) -> Result<Self, String> {
+    /// Begins the migration, with this delay from the source to the target.
+    fn begin(cluster: &mut Cluster, replicas: usize, delay: Micros) -> Result<Self, String> {
         let nodes = SlotServers::new(cluster, 3, replicas, &SAFE).nodes;
         let migration = Self {
             source: nodes[0],
@@ -34,7 +34,7 @@ impl Migration {
         };
         await_reply(cluster, &[migration.source], "SET b old", "OK")?;
 
-        cluster.set_delay(migration.source, migration.target, delay_us..=delay_us);
+        cluster.set_delay(migration.source, migration.target, delay..=delay);
         let id = ask(cluster, migration.target, "MYID");
         let request = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOTS} NODE {id}");
         let answer = reply(cluster, migration.source, &request);
@@ -44,7 +44,7 @@ impl Migration {
 
     /// Runs the migration until the grant is on its way to the target.
     fn until_grant(cluster: &mut Cluster, replicas: usize) -> Result<Self, String> {
-        let migration = Self::begin(cluster, replicas, 100_000)?;
+        let migration = Self::begin(cluster, replicas, Micros::from_millis(100))?;
         migration.await_state(cluster, "failover-granted")?;
         Ok(migration)
     }
@@ -52,7 +52,7 @@ impl Migration {
     /// Begins a planned failover of the source during the copy, and holds back the requests for votes.
     /// Checks that the target does not get the slots meanwhile.
     fn until_stalled_election(cluster: &mut Cluster) -> Result<Self, String> {
-        let migration = Self::begin(cluster, 3, 40_000)?;
+        let migration = Self::begin(cluster, 3, Micros::from_millis(40))?;
         let replica = migration.replicas[0];
         let voters = [migration.target, migration.third];
         cluster.set_traffic_between(&[replica], &voters, Traffic::Held);

@@ -52,7 +52,8 @@ impl Shards {
 
     fn delay_offer(&self, cluster: &mut Cluster) {
         for replica in &self.source[1..] {
-            cluster.set_delay(self.source[0], *replica, 100_000..=100_000);
+            let delay = Micros::from_millis(100);
+            cluster.set_delay(self.source[0], *replica, delay..=delay);
         }
     }
 }
@@ -315,7 +316,8 @@ fn a_primary_that_is_demoted_as_it_records_an_offer_can_be_copied() {
         let shards = Shards::new(cluster)?;
         let [former, nominee, third] = shards.source;
         // The request for the slot and the news of the failover will reach the primary together.
-        cluster.set_delay(shards.target[0], former, 200_000..=200_000);
+        let delay = Micros::from_millis(200);
+        cluster.set_delay(shards.target[0], former, delay..=delay);
         shards.move_until(cluster, "failover-paused")?;
         cluster.run_for(Micros::from_millis(10));
         isolate(cluster, &[former, third]);

@@ -240,7 +240,8 @@ fn a_failover_goes_on_when_the_selected_replica_is_lost() {
     say(cluster, servers[1], "CONFIG SET replica-priority 1");
     for sentinel in sentinels {
         // There is time for the crash before the leader knows that the promotion has succeeded.
-        cluster.set_delay(servers[1], *sentinel, 200_000..=200_000);
+        let delay = Micros::from_millis(200);
+        cluster.set_delay(servers[1], *sentinel, delay..=delay);
     }
     cluster.kill(servers[0], CrashKind::Process);
     let leader = await_failover_state(cluster, sentinels, "wait_promotion");

@@ -101,12 +101,12 @@ impl Run<'_> {
 
     /// Slow links make the moments long in which a message is on its way.
     fn slow_down(&mut self, node: NodeId) {
-        let most = self.any(&[20_000, 150_000, 600_000]);
-        let event = format!("{} has delays up to {most} us", self.cluster.name(node));
+        let most = self.any(&[20, 150, 600].map(Micros::from_millis));
+        let event = format!("{} has delays up to {} us", self.cluster.name(node), most.0);
         self.cluster.log_event(&event);
         for peer in self.peers_of(node) {
             let [from, to] = self.any(&[[node, peer], [peer, node]]);
-            self.cluster.set_delay(from, to, 0..=most);
+            self.cluster.set_delay(from, to, Micros(0)..=most);
         }
     }
 

@@ -270,10 +270,18 @@ fn run(
 struct Clock {
     /// Requests per second.
     rate: u64,
-    /// The interval between two requests: whole microseconds, and a rest in units of 1 / `rate` microseconds.
-    interval: (u64, u64),
-    /// The time of the next request, in the same form.
-    next: (u64, u64),
+    /// The interval between two requests.
+    interval: ExactTime,
+    /// The time of the next request.
+    next: ExactTime,
+}
+
+/// A time of a [`Clock`], without rounding.
+#[derive(Clone, Copy, Default)]
+struct ExactTime {
+    micros: u64,
+    /// The fraction of a microsecond, in units of 1 / `rate`.
+    rest: u64,
 }
 
 impl Clock {
@@ -281,21 +289,24 @@ impl Clock {
         let rate = u64::from(rate.max(1));
         Self {
             rate,
-            interval: (MICROS_PER_SEC / rate, MICROS_PER_SEC % rate),
-            next: (0, 0),
+            interval: ExactTime {
+                micros: MICROS_PER_SEC / rate,
+                rest: MICROS_PER_SEC % rate,
+            },
+            next: ExactTime::default(),
         }
     }
 
     /// The time of the next request, in microseconds since the first.
     #[inline]
     fn tick(&mut self) -> u64 {
-        let now = self.next.0;
-        let (micros, rest) = (now + self.interval.0, self.next.1 + self.interval.1);
-        self.next = if rest < self.rate {
-            (micros, rest)
-        } else {
-            (micros + 1, rest - self.rate)
-        };
+        let now = self.next.micros;
+        self.next.micros += self.interval.micros;
+        self.next.rest += self.interval.rest;
+        if self.next.rest >= self.rate {
+            self.next.micros += 1;
+            self.next.rest -= self.rate;
+        }
         now
     }
 }

@@ -41,8 +41,15 @@ impl SlowCalls {
 pub(super) struct Rate {
     samples: [u64; 16],
     next: usize,
-    /// The last sample: the counter's value, and the value that it is measured against (usually the time).
-    last: Option<(u64, u64)>,
+    last: Option<Reading>,
+}
+
+/// The value of a counter at one moment.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    count: u64,
+    /// The value that the counter is measured against, usually the time.
+    base: u64,
 }
 
 impl Rate {
@@ -54,18 +61,19 @@ impl Rate {
     /// Samples a counter against another one. The rate is the increase of `count` per `unit` of `base`.
     pub(super) fn sample_against(&mut self, count: u64, base: u64, unit: u64) {
         debug_assert!(unit > 0, "every rate would be 0");
-        if let Some((last_count, last_base)) = self.last {
+        if let Some(last) = self.last {
             // `base` never decreases. `count` may, because CONFIG RESETSTAT resets it.
             debug_assert!(
-                last_base <= base,
-                "the base of a rate has fallen from {last_base} to {base}"
+                last.base <= base,
+                "the base of a rate has fallen from {} to {base}",
+                last.base
             );
-            let grown = count.saturating_sub(last_count);
-            let span = base.saturating_sub(last_base);
+            let grown = count.saturating_sub(last.count);
+            let span = base.saturating_sub(last.base);
             self.samples[self.next] = grown.saturating_mul(unit).checked_div(span).unwrap_or(0);
             self.next = (self.next + 1) % self.samples.len();
         }
-        self.last = Some((count, base));
+        self.last = Some(Reading { count, base });
     }
 
     /// The average rate.

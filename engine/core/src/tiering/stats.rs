@@ -71,21 +71,31 @@ pub(crate) struct TieredRequests {
     pub(super) writers: Waits,
     /// How often the store has changed from working to being unable to write.
     pub(super) write_failures: u64,
-    /// The last request that has made all clients wait for reads, as its value of `all`, and the nanoseconds of these
-    /// reads.
-    blocking: (u64, u64),
+    /// The reads of the last request that has made all clients wait.
+    blocking: BlockingReads,
+}
+
+/// The reads of one request for which all clients have waited.
+#[derive(Clone, Copy, Debug, Default)]
+struct BlockingReads {
+    /// The number of the request: the value of [`TieredRequests::all`] while it runs.
+    request: u64,
+    nanos: u64,
 }
 
 impl TieredRequests {
     /// Adds the time of a read for which all clients have waited to the running request.
     pub(super) fn add_blocking_read(&mut self, nanos: u64) {
-        self.blocking = (self.all, self.blocking_nanos() + nanos);
+        self.blocking = BlockingReads {
+            request: self.all,
+            nanos: self.blocking_nanos() + nanos,
+        };
     }
 
     /// The time of the reads for which the running request has made all clients wait.
     #[must_use]
     pub(crate) const fn blocking_nanos(&self) -> u64 {
-        let (request, nanos) = self.blocking;
+        let BlockingReads { request, nanos } = self.blocking;
         if request == self.all { nanos } else { 0 }
     }
 
@@ -100,7 +110,7 @@ impl TieredRequests {
         if has_keys {
             self.all += 1
         } else {
-            self.blocking = (0, 0)
+            self.blocking = BlockingReads::default()
         }
     }
 
@@ -109,7 +119,7 @@ impl TieredRequests {
         self.all = 0;
         self.misses = 0;
         self.write_failures = 0;
-        self.blocking = (0, 0);
+        self.blocking = BlockingReads::default();
         self.readers.reset(now);
         self.writers.reset(now);
     }

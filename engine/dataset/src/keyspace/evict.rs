@@ -153,8 +153,10 @@ pub(super) struct Eviction {
     evicted_key: Vec<u8>,
     /// Set while some existing keys may not be registered with the eviction policy yet.
     pub(super) has_unregistered_keys: bool,
-    /// Where the next call of `refresh_clocks` continues: a database, and a position in its table of keys.
-    refresh_cursor: (usize, u32),
+    /// The database in which the next call of `refresh_clocks` continues.
+    refresh_db: usize,
+    /// The position in that database's table of keys.
+    refresh_cursor: u32,
     /// The database in which the next eviction looks first.
     next_evict_db: usize,
     /// The database with which the next call of `tidy` begins.
@@ -175,7 +177,8 @@ impl Eviction {
             seed,
             evicted_key: Vec::new(),
             has_unregistered_keys: false,
-            refresh_cursor: (0, 0),
+            refresh_db: 0,
+            refresh_cursor: 0,
             next_evict_db: 0,
             next_tidy_db: 0,
             retired: Vec::new(),
@@ -331,12 +334,12 @@ impl Eviction {
             if steps == 0 {
                 return;
             }
-            let (db, prefix) = self.refresh_cursor;
+            let store = &dbs[self.refresh_db].store;
             let refresh = |clock| refreshed_clock(clock, now_secs);
-            self.refresh_cursor = match dbs[db].store.age(prefix, &mut steps, &refresh) {
-                0 => ((db + 1) % dbs.len(), 0),
-                next => (db, next),
-            };
+            self.refresh_cursor = store.age(self.refresh_cursor, &mut steps, &refresh);
+            if self.refresh_cursor == 0 {
+                self.refresh_db = (self.refresh_db + 1) % dbs.len();
+            }
         }
     }
 
@@ -498,9 +501,7 @@ impl Eviction {
     pub(super) fn check(&self, dbs: &[Db]) {
         let count = dbs.len();
         assert!(
-            self.next_evict_db < count
-                && self.next_tidy_db < count
-                && self.refresh_cursor.0 < count,
+            self.next_evict_db < count && self.next_tidy_db < count && self.refresh_db < count,
             "the next eviction, tidying or refreshing begins at a database that does not exist"
         );
 

@@ -36,8 +36,8 @@ pub(crate) struct KeyCost {
     /// The weight to add to the key, scaled up for the commands that sampling has skipped. 0 if the command is not
     /// sampled.
     requests: u64,
-    /// The nanoseconds and the bytes of the command, if a HOTKEYS session has sampled it.
-    in_session: Option<(u64, u64)>,
+    /// The key's share of the time and the traffic, if a HOTKEYS session has sampled the command.
+    in_session: Option<Totals>,
 }
 
 /// A hot key, with the requests that it gets.
@@ -153,7 +153,8 @@ impl HotKeys {
         if cost.requests > 0 {
             self.recent.add(db, name, hash, cost.requests);
         }
-        if let (Some((nanos, bytes)), Some(session)) = (cost.in_session, &mut self.session) {
+        if let (Some(Totals { nanos, bytes }), Some(session)) = (cost.in_session, &mut self.session)
+        {
             session.add(name, hash, nanos, bytes);
         }
     }
@@ -360,7 +361,7 @@ impl Session {
         slot: Option<u16>,
         cost: RunCost,
         rng: &mut Rng,
-    ) -> Option<(u64, u64)> {
+    ) -> Option<Totals> {
         let keys = u64::try_from(keys).ok().filter(|keys| *keys > 0)?;
         let bytes = (cost.request_bytes + cost.reply_bytes) as u64;
         self.all.add(cost.nanos, bytes);
@@ -376,7 +377,10 @@ impl Session {
             return None;
         }
         self.sampled.add(cost.nanos, bytes);
-        Some((cost.nanos / keys, bytes / keys))
+        Some(Totals {
+            nanos: cost.nanos / keys,
+            bytes: bytes / keys,
+        })
     }
 
     fn add(&mut self, name: &[u8], hash: u64, nanos: u64, bytes: u64) {

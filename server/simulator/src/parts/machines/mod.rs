@@ -27,7 +27,7 @@ const EPOCH_US: u64 = 1_700_000_000_000_000;
 /// The shortest time between two iterations of a program.
 const ITERATION_US: u64 = 20;
 /// The delay between two machines without faults.
-const DELAY_US: RangeInclusive<u64> = 50..=400;
+const DELAY: RangeInclusive<Micros> = Micros(50)..=Micros(400);
 /// The number of events that are kept for the message of a failed run.
 const EVENTS_MAX: usize = 600;
 
@@ -159,8 +159,8 @@ impl Machines {
     pub(crate) fn add_stopped(&mut self, name: &str, program: Box<dyn Program>) -> NodeId {
         let net = self.net.machine(ip_of(self.subnet, self.nodes.len()));
         for other in &self.nodes {
-            net.set_delay(other.net(), DELAY_US);
-            other.net().set_delay(&net, DELAY_US);
+            net.set_delay(other.net(), DELAY);
+            other.net().set_delay(&net, DELAY);
         }
         self.nodes
             .push(Node::new(name, net, program, self.epoch_us, self.checks));
@@ -344,7 +344,7 @@ impl Machines {
     #[must_use]
     pub fn reaches(&self, from: NodeId, to: NodeId) -> bool {
         let [from, to] = [from, to].map(|node| self.nodes[node.0].net());
-        from.reaches_within(to, Micros(*DELAY_US.end()))
+        from.reaches_within(to, *DELAY.end())
     }
 
     /// Crashes a machine's program.
@@ -386,9 +386,9 @@ impl Machines {
     }
 
     /// Sets the delay from one machine to another.
-    pub fn set_delay(&mut self, from: NodeId, to: NodeId, delay_us: RangeInclusive<u64>) {
+    pub fn set_delay(&mut self, from: NodeId, to: NodeId, delay: RangeInclusive<Micros>) {
         let [from, to] = [from, to].map(|node| self.nodes[node.0].net());
-        from.set_delay(to, delay_us);
+        from.set_delay(to, delay);
     }
 
     /// Sets what happens to packets from one machine to another.
@@ -435,7 +435,7 @@ impl Machines {
             for to in self.nodes().filter(|to| *to != from) {
                 let [from, to] = [from, to].map(|node| self.nodes[node.0].net());
                 from.set_traffic(to, Traffic::Flows);
-                from.set_delay(to, DELAY_US);
+                from.set_delay(to, DELAY);
             }
             self.nodes[from.0].repair();
             self.note_due(from.0);

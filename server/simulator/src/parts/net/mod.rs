@@ -144,8 +144,8 @@ impl SimNetwork {
     }
 
     /// Sets the delay of packets from this machine to another.
-    pub fn set_delay(&self, to: &Self, delay_us: RangeInclusive<u64>) {
-        let mut change = |route: &mut state::Route| route.delay_us = delay_us.clone();
+    pub fn set_delay(&self, to: &Self, delay: RangeInclusive<Micros>) {
+        let mut change = |route: &mut state::Route| route.delay = delay.clone();
         let mut state = self.state.borrow_mut();
         state.change_route(self.machine, to.machine, &mut change);
     }
@@ -165,7 +165,7 @@ impl SimNetwork {
     pub fn reaches_within(&self, to: &Self, delay_max: Micros) -> bool {
         let state = self.state.borrow();
         let route = state.route_between(self.machine, to.machine);
-        !route.is_held && !route.is_refused && *route.delay_us.end() <= delay_max.0
+        !route.is_held && !route.is_refused && *route.delay.end() <= delay_max
     }
 
     /// Resets every connection between this machine and another.

@@ -54,8 +54,8 @@ enum Packet {
 /// How packets travel from one machine to another.
 #[derive(Clone, Debug)]
 pub(super) struct Route {
-    /// The range of random delays, in microseconds.
-    pub(super) delay_us: RangeInclusive<u64>,
+    /// The range of random delays.
+    pub(super) delay: RangeInclusive<Micros>,
     /// Packets wait, and neither side is notified.
     pub(super) is_held: bool,
     /// New connections are refused.
@@ -65,7 +65,7 @@ pub(super) struct Route {
 impl Default for Route {
     fn default() -> Self {
         Self {
-            delay_us: 0..=0,
+            delay: Micros(0)..=Micros(0),
             is_held: false,
             is_refused: false,
         }
@@ -380,9 +380,9 @@ impl NetworkState {
     }
 
     fn delay(&mut self, line: usize, from: Side) -> Micros {
-        let delay_us = &self.route(line, from).delay_us;
-        let least = *delay_us.start();
-        let most = *delay_us.end();
+        let delay = &self.route(line, from).delay;
+        let Micros(least) = *delay.start();
+        let Micros(most) = *delay.end();
         let more = if most > least {
             self.rng.below(most - least + 1)
         } else {

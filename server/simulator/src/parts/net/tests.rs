@@ -18,8 +18,8 @@ impl Pair {
     fn new() -> Self {
         let net = SimNetwork::new(1);
         let [here, there] = [1, 2].map(|number| net.machine([10, 0, 0, number].into()));
-        here.set_delay(&there, 10..=10);
-        there.set_delay(&here, 100..=100);
+        here.set_delay(&there, Micros(10)..=Micros(10));
+        there.set_delay(&here, Micros(100)..=Micros(100));
         let (listen_socket, at) = there.listen_at(7);
         Self {
             here,
