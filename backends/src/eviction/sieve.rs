@@ -3,6 +3,8 @@
 //!
 //! Two queues hold the keys: those before the hand, where new keys are added, and those it has passed.
 //! Weakness: if all old keys are used now and then, new keys are evicted before they can prove useful.
+//!
+//! Source: Zhang, Yang, Yue, Vigfusson and Rashmi, "SIEVE is Simpler than LRU", NSDI 2024.
 
 use super::kit::{self, Queues};
 use dovetail_seam::eviction::{

@@ -9,6 +9,8 @@
 //! The window's share of the bytes adapts itself. Evicted keys are remembered, separately for the window and
 //! the main part. If such a key is created again, it would have been a hit had its part been larger, so that
 //! part grows a little. This needs no hit rates and no periods to compare.
+//!
+//! Source: Einziger, Friedman and Manes, "TinyLFU: A Highly Efficient Cache Admission Policy", 2017.
 
 use super::kit::{self, Ghosts, Queues, Sketch, share_of};
 use dovetail_seam::eviction::{

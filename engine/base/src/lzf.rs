@@ -7,6 +7,8 @@
 //! The compressor works like that of LZ4. It looks only for matches of six bytes or more, and takes longer steps
 //! while it finds none. Shorter matches would cost most of the time, and save only one to three bytes each.
 //! Cost: one pass in each direction. Compression uses a table of 16 KiB.
+//!
+//! Source: the format is that of Marc Lehmann's LibLZF.
 
 use std::hint::select_unpredictable;
 use std::ops::Range;

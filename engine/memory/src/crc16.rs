@@ -2,6 +2,8 @@
 //!
 //! The bytes are the coefficients of a polynomial, the highest first. The checksum is this polynomial times x^16, modulo
 //! P = x^16 + x^12 + x^5 + 1. All arithmetic is modulo 2. Neither version needs a table.
+//!
+//! Source: appendix A of the Redis Cluster specification.
 
 /// 1 in each byte of a word.
 const LOW_BITS: u64 = 0x0101_0101_0101_0101;

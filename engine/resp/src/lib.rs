@@ -1,5 +1,8 @@
 //! The Redis protocol, RESP2 and RESP3: parses requests, writes replies, and parses the replies of other
 //! servers.
+//!
+//! Source: the Redis serialization protocol specification,
+//! <https://redis.io/docs/latest/develop/reference/protocol-spec/>.
 
 #![forbid(unsafe_code)]
 

@@ -3,6 +3,9 @@
 //! Shape: 4-bit counters, sixteen in a word. Each key has four counters in four words, and shares them with
 //! other keys; the lowest of the four is the best estimate. All counters are halved regularly, one word at
 //! a time, so that this never causes a pause. A large change of the size resets all counters.
+//!
+//! Sources: Cormode and Muthukrishnan, "An Improved Data Stream Summary: The Count-Min Sketch and its Applications",
+//! 2005. The small counters and their halving are from TinyLFU (Einziger, Friedman and Manes, 2017).
 
 use dovetail_seam::eviction::Locator;
 

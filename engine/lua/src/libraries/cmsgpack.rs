@@ -1,4 +1,6 @@
 //! The `cmsgpack` library: MessagePack.
+//!
+//! Source: the MessagePack specification, <https://github.com/msgpack/msgpack/blob/master/spec.md>.
 
 use super::{Indexes, OUTPUT_BYTES, RESULTS_MAX};
 use crate::api::Lua;

@@ -6,6 +6,8 @@
 //! Invariants: 1. text that is the decimal form of an integer is stored as an integer, in the shortest
 //! encoding. 2. The count is correct, or `COUNT_UNKNOWN` if it does not fit into two bytes.
 //! Cost: finding an element reads all elements before it. A change moves all bytes after it.
+//!
+//! Source: the listpack specification, <https://github.com/antirez/listpack/blob/master/listpack.md>.
 
 pub mod foreign;
 mod item;

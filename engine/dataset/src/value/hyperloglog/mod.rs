@@ -13,6 +13,9 @@
 //! | 8 to 15 | the last estimate, little-endian; the top bit says that a register has changed since |
 //!
 //! Any client can write such a string with SET. **Invariant:** damaged bytes give an error, never a panic.
+//!
+//! Source: Flajolet, Fusy, Gandouet and Meunier, "HyperLogLog: the analysis of a near-optimal cardinality estimation
+//! algorithm", 2007.
 
 mod dense;
 mod estimate;

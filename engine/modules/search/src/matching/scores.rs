@@ -1,5 +1,7 @@
 //! The formulas of the scorers, such as BM25 and TF-IDF. They round where Redis does, so that scores agree in all
 //! digits.
+//!
+//! Source for BM25: Robertson and Zaragoza, "The Probabilistic Relevance Framework: BM25 and Beyond", 2009.
 
 use crate::catalog::Document;
 use dovetail_config::Scorer;

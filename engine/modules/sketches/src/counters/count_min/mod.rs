@@ -1,4 +1,7 @@
 //! The count-min sketch: it estimates how often each item was counted, and never estimates too low.
+//!
+//! Source: Cormode and Muthukrishnan, "An Improved Data Stream Summary: The Count-Min Sketch and its Applications",
+//! 2005.
 
 mod commands;
 

@@ -3,6 +3,8 @@
 //! Redis collects new values in a buffer, and merges them into the centroids when a client reads or the digest is
 //! saved. Its later estimates therefore depend on reads and saves. Here every write ends with that merge, so a digest
 //! is always in the form that is saved and read. Redis has the same digest if a client reads after each write.
+//!
+//! Source: Dunning and Ertl, "Computing Extremely Accurate Quantiles Using t-Digests", 2019.
 
 mod commands;
 mod estimate;

@@ -2,6 +2,8 @@
 //!
 //! A table estimates the counts: each cell counts one item, and other items wear its count down (`decay`). A min-heap
 //! holds the k items with the highest estimates.
+//!
+//! Source: Gong et al., "HeavyKeeper: An Accurate Algorithm for Finding Top-k Elephant Flows", USENIX ATC 2018.
 
 mod commands;
 mod decay;

@@ -2,6 +2,9 @@
 //!
 //! The two formats use different hash functions, so neither can be converted into the other. A filter keeps the
 //! format in which it was created.
+//!
+//! Sources: Bloom, "Space/Time Trade-offs in Hash Coding with Allowable Errors", 1970. Filters grow as in Almeida,
+//! Baquero, Preguica and Hutchison, "Scalable Bloom Filters", 2007.
 
 mod commands;
 mod info;

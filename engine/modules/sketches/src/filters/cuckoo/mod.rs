@@ -1,4 +1,6 @@
 //! Cuckoo filters, from which items can also be deleted, and the commands `CF.*`.
+//!
+//! Source: Fan, Andersen, Kaminsky and Mitzenmacher, "Cuckoo Filter: Practically Better Than Bloom", CoNEXT 2014.
 
 mod buckets;
 mod commands;

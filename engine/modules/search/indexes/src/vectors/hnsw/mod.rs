@@ -7,6 +7,9 @@
 //! linked already. Such links lead out of clusters, which links to the nearest nodes alone would not.
 //! Cost: adding takes a search; removing compares the neighbours of the node with each other.
 //! Invariants: 1. the same changes in the same order give the same graph. 2. adding a node never splits the graph.
+//!
+//! Source: Malkov and Yashunin, "Efficient and Robust Approximate Nearest Neighbor Search Using Hierarchical Navigable
+//! Small World Graphs", 2016 (arXiv:1603.09320).
 
 mod links;
 mod search;
