@@ -5,6 +5,7 @@ use crate::backends::Backends;
 use crate::config_file::{self, Loaded, reason};
 use crate::daemon::Launcher;
 use crate::entrypoint;
+use crate::error::message;
 use crate::health;
 use crate::host::StopSource;
 use crate::invocation::{self, Invocation, Sources};
@@ -29,6 +30,10 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The line that an unoptimized server logs when it starts. `dovetail-bench` looks for it in the log.
+pub const UNOPTIMIZED_WARNING: &str = "WARNING: this is an unoptimized build, which is several times slower. For real work \
+    and for measurements, build with `--release`";
 
 /// Runs the program with these arguments. The exit code is 0 after an orderly shutdown, and 1 if the server
 /// could not start or had to stop because of an error.
@@ -78,7 +83,7 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
 
     done.unwrap_or_else(|error| {
         // If standard error is closed, there is no other place to report to.
-        let _ignored = writeln!(io::stderr(), "{}", format!("{error:#}").trim_end());
+        let _ignored = writeln!(io::stderr(), "{}", message(&error).trim_end());
         ExitCode::FAILURE
     })
 }
@@ -129,7 +134,7 @@ fn serve(
     let Err(error) = run(settings, &launcher) else {
         return Ok(ExitCode::SUCCESS);
     };
-    let line = format!("{error:#}");
+    let line = message(&error);
     log.line(log_event::START_FAILED, &line);
     launcher.report_failure(&line);
     Ok(ExitCode::FAILURE)
@@ -209,7 +214,7 @@ fn run(
 ) -> Result<()> {
     settings.log.set_role(Role::Primary);
     // This takes over the memory of the command line, and must come before any other thread.
-    let title = Title::take(&settings.config, &settings.log);
+    let title = Title::take_over(&settings.config, &settings.log);
     process::reserve_descriptors(&mut settings.config, &settings.log)?;
 
     let config = &settings.config;
@@ -234,6 +239,9 @@ fn run(
         "standalone"
     };
     introduce(config, mode, log);
+    if dovetail_backends::IS_UNOPTIMIZED {
+        log.line(log_event::UNOPTIMIZED, UNOPTIMIZED_WARNING);
+    }
     log.line(log_event::INITIALIZED, "Server initialized");
     let line = format!("Poller: {}", assembly.event_loop.poller);
     log.line(log_event::POLLER_CHOSEN, &line);
@@ -259,7 +267,7 @@ fn run_sentinel(
     let config = &mut settings.config;
     let log = &settings.log;
     log.set_role(Role::Sentinel);
-    if let Some(mut title) = Title::take(config, log) {
+    if let Some(mut title) = Title::take_over(config, log) {
         title.show(config, settings.config_file.as_deref(), "[sentinel]");
     }
 

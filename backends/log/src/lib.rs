@@ -5,7 +5,7 @@
 //! | `broker` | the trait that each broker implements in a package of its own |
 //! | `publisher` | writes the changes of a primary to the log |
 //! | `admission` | decides whether a primary may write to the log |
-//! | `standing` | what a server knows about its place in the log, also after a restart |
+//! | `fencing` | whether another primary has replaced this server in the log, also after a restart |
 //! | `follower` | reads them from there for a replica |
 //! | `requests` | what servers ask the one that writes to the log |
 //! | `source` | asks the engine for its changes and for snapshots |
@@ -26,6 +26,7 @@ mod admission;
 mod broker;
 mod control;
 mod cutter;
+mod fencing;
 mod follower;
 mod log;
 mod message;
@@ -33,7 +34,6 @@ mod pipe;
 mod publisher;
 mod requests;
 mod source;
-mod standing;
 mod tail;
 
 pub use broker::{Broker, Confirmation, Extent, Messages, Pieces, StoredSnapshot, Writer};

@@ -11,6 +11,7 @@ use dovetail_command::rows::{
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::cold::FrozenElements;
 use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::pieces::Element;
 use dovetail_dataset::value::{Item, Value, hash, with_text};
@@ -86,13 +87,13 @@ pub(crate) const SPECS: &[Spec] = &[
             "key field",
             "Returns the length of the value of a field of a hash.",
         ),
-    lister("hkeys", |ctx, args| reply_all(ctx, args, Halves::Fields))
+    lister("hkeys", |ctx, args| reply_all(ctx, args, Selection::Fields))
         .doc("key", "Returns all fields of a hash.")
         .traits(Traits::LISTS_UNORDERED.union(Traits::BOUNDS_OWN_REPLY)),
-    lister("hvals", |ctx, args| reply_all(ctx, args, Halves::Values))
+    lister("hvals", |ctx, args| reply_all(ctx, args, Selection::Values))
         .doc("key", "Returns the values of all fields of a hash.")
         .traits(Traits::LISTS_UNORDERED.union(Traits::BOUNDS_OWN_REPLY)),
-    lister("hgetall", |ctx, args| reply_all(ctx, args, Halves::Both))
+    lister("hgetall", |ctx, args| reply_all(ctx, args, Selection::Both))
         .doc("key", "Returns all fields of a hash with their values."),
 ];
 
@@ -200,13 +201,20 @@ fn hstrlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Selects the reply of HKEYS, HVALS or HGETALL: fields, values or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Halves {
+enum Selection {
     Fields,
     Values,
     Both,
 }
 
-impl Halves {
+impl Selection {
+    fn write_header(self, reply: &mut Reply<'_>, len: usize) {
+        match self {
+            Self::Both => reply.map(len),
+            Self::Fields | Self::Values => reply.array(len),
+        }
+    }
+
     #[inline(always)]
     fn write(self, reply: &mut Reply<'_>, field: Item<'_>, value: Item<'_>) {
         if self != Self::Values {
@@ -218,24 +226,24 @@ impl Halves {
     }
 }
 
-/// Runs HKEYS, HVALS or HGETALL. Replies: all fields or all values as an array, or both as a map.
-fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
-    let head = |reply: &mut Reply<'_>, len| match halves {
-        Halves::Both => reply.map(len),
-        Halves::Fields | Halves::Values => reply.array(len),
-    };
-    let select = |value: &Value| match value {
+fn frozen_fields(value: &Value) -> Option<FrozenElements> {
+    match value {
         Value::Hash(table) => Some(pages::frozen(table)),
         _ => None,
-    };
+    }
+}
+
+/// Runs HKEYS, HVALS or HGETALL. Replies: all fields or all values as an array, or both as a map.
+fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, selection: Selection) -> Outcome {
+    let head = |reply: &mut Reply<'_>, len| selection.write_header(reply, len);
     let write_element = move |reply: &mut Reply<'_>, element: Element<'_>| {
-        halves.write(reply, element.name, Item::Bytes(element.value));
+        selection.write(reply, element.name, Item::Bytes(element.value));
     };
 
     // With tiering, a hash with cold pages (on disk) is written in slices from a frozen copy. Its
     // hot pages may be paged out first, because a copy shares only the cold ones.
     paged::page_out_first(ctx, args, |value| matches!(value, Value::Hash(_)))?;
-    if paged::reply_elements(ctx, args, &select, &head, &write_element)? == Replied::Yes {
+    if paged::reply_elements(ctx, args, &frozen_fields, &head, &write_element)? == Replied::Yes {
         return Ok(());
     }
 
@@ -246,7 +254,7 @@ fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
         head(reply, hash.len());
         hash.for_each(|field, value| {
             written += 1;
-            halves.write(reply, field, value);
+            selection.write(reply, field, value);
         });
         debug_assert_eq!(written, hash.len(), "the fields in the reply");
         Ok(())

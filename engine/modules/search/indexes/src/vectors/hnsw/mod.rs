@@ -7,6 +7,9 @@
 //! linked already. Such links lead out of clusters, which links to the nearest nodes alone would not.
 //! Cost: adding takes a search; removing compares the neighbours of the node with each other.
 //! Invariants: 1. the same changes in the same order give the same graph. 2. adding a node never splits the graph.
+//!
+//! Source: Malkov and Yashunin, "Efficient and Robust Approximate Nearest Neighbor Search Using Hierarchical Navigable
+//! Small World Graphs", 2016 (arXiv:1603.09320).
 
 mod links;
 mod search;
@@ -45,10 +48,10 @@ pub struct Hnsw<F> {
 
 impl<F: Measure> Hnsw<F> {
     /// An empty graph. A new node gets up to `m` links on each of its levels.
-    pub fn new(form: F, m: usize) -> Self {
-        let rows = Rows::new(form.bytes());
+    pub fn new(measure: F, m: usize) -> Self {
+        let rows = Rows::new(measure.bytes());
         Self {
-            vectors: Vectors { form, rows },
+            vectors: Vectors { measure, rows },
             links: Links::new(m.clamp(2, M_MAX)),
             entry: None,
             marks: RefCell::default(),
@@ -56,8 +59,8 @@ impl<F: Measure> Hnsw<F> {
     }
 
     /// The format that all vectors of the graph share.
-    pub fn form(&self) -> F {
-        self.vectors.form
+    pub fn measure(&self) -> F {
+        self.vectors.measure
     }
 
     /// The number of nodes.
@@ -133,17 +136,17 @@ impl<F: Measure> Hnsw<F> {
     }
 
     fn walk<'g>(&'g self, query: &'g [u8]) -> Walk<'g, F> {
-        self.walk_by(self.form(), query)
+        self.walk_by(self.measure(), query)
     }
 
-    /// A search that compares with `form`, which may have another distance than the one that has chosen the links.
-    pub(super) fn walk_by<'g>(&'g self, form: F, query: &'g [u8]) -> Walk<'g, F> {
+    /// A search that compares with `measure`, which may have another distance than the one that has chosen the links.
+    pub(super) fn walk_by<'g>(&'g self, measure: F, query: &'g [u8]) -> Walk<'g, F> {
         Walk {
             vectors: &self.vectors,
             links: &self.links,
             entry: self.entry,
             marks: &self.marks,
-            form,
+            measure,
             query,
         }
     }
