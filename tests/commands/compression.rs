@@ -125,6 +125,7 @@ fn a_compressed_hyperloglog_can_be_changed(setup: &Setup) -> Result<()> {
 }
 
 one_poller!(
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replica_and_a_snapshot_get_the_strings_that_were_written,
     bitop_combines_more_compressed_strings_than_it_can_at_once,
     bitop_decompresses_no_more_than_its_budget_allows,

@@ -326,5 +326,6 @@ each_poller!(
     scripts_may_call_debug_if_allowed,
     checksums_are_not_compared_if_switched_off,
     the_server_starts_on_a_file_with_all_directives,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     debug_replicate_reaches_the_replicas_only,
 );

@@ -212,6 +212,7 @@ fn memory_usage_differs_by_less_than_ten_percent_from_used_memory(setup: &Setup)
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn memory_usage_of_every_type() -> Result<(), setup::ShortError> {
     setup::run(
         "epoll",

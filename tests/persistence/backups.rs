@@ -19,10 +19,15 @@ use dovetail_tests::{Client, Server, Setup, one_poller, until};
 use crate::checkpoints::{checkpoint, kill, start_checkpointed, with_checkpoints};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_backup_outlives_what_its_server_and_a_restored_one_do,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     each_backend_with_an_aof_can_be_restored,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     backups_under_traffic_and_checkpoints_are_consistent,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_damaged_value_is_named_and_the_others_are_restored,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_backup_is_not_started_with_the_store_of_its_server,
     a_failed_backup_leaves_nothing_behind,
     a_client_needs_permission_and_stays_in_the_directory,

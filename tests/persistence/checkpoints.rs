@@ -15,8 +15,10 @@ use dovetail_tests::process::{TempDir, tail};
 use dovetail_tests::{Launch, Server, Setup, one_poller};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_start_after_a_kill_reads_no_cold_value,
     a_start_without_the_store_or_the_aof_is_refused_and_removes_nothing,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_snapshot_and_a_replica_get_all_values,
     #[ignore = "needs Redis 7.0"]
     redis_refuses_a_checkpoint,

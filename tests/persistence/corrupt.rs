@@ -320,11 +320,18 @@ fn an_impossible_replication_offset_in_a_snapshot_is_ignored(setup: &Setup) -> R
 
 one_poller!(
     an_impossible_replication_offset_in_a_snapshot_is_ignored,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_damaged_snapshot_is_refused,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_damaged_snapshot_of_all_types_is_refused,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_damaged_snapshot_without_a_checksum_causes_no_crash,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_damaged_base_is_refused,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_damaged_manifest_loses_no_data,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_damaged_log_causes_no_crash,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_damaged_checksummed_log_is_refused,
 );

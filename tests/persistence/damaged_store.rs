@@ -20,9 +20,13 @@ use dovetail_tests::{Launch, Server, Setup, one_poller};
 use crate::checkpoints::{checkpoint, kill, start_checkpointed, with_checkpoints};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_repair_loses_only_the_damaged_value_and_page,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     missing_and_short_files_are_named_and_repaired,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_repair_with_the_wrong_directory_is_refused,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_converted_checkpoint_has_all_values,
     a_resume_file_with_damaged_values_is_removed,
 }

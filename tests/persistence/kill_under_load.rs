@@ -432,6 +432,7 @@ fn no_acknowledged_write_is_lost_during_automatic_rewrites() -> Result<(), Short
 
 /// With `aof-checksum`, the log contains a checksum line after every batch.
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn no_acknowledged_write_is_lost_from_a_checksummed_log() -> Result<(), ShortError> {
     let test = KillTest::log("everysec", "yes")?.option("aof-checksum", "yes");
     Ok(test.run()?)
@@ -440,6 +441,7 @@ fn no_acknowledged_write_is_lost_from_a_checksummed_log() -> Result<(), ShortErr
 /// Without a log, the dataset after a restart must be that of the last finished snapshot, without parts of a
 /// later unfinished one.
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_last_finished_snapshot_is_complete() -> Result<(), ShortError> {
     Ok(snapshots()?)
 }

@@ -18,12 +18,18 @@ use dovetail_tests::{Launch, Server, Setup, one_poller, until};
 use crate::checkpoints::{checkpoint, kill, with_checkpoints};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     two_replicas_share_a_seed_and_one_seeds_a_third,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_seed_that_fails_is_followed_by_a_snapshot,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_killed_replica_has_its_old_dataset_or_the_new_one,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_seed_replaces_the_values_that_scripts_have_read_ahead,
     a_checkpoint_waits_until_the_seed_is_sent,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_damaged_value_does_not_keep_a_replica_from_the_others,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_new_member_of_a_quorum_is_seeded_over_tls,
 }
 

@@ -18,17 +18,27 @@ use dovetail_tests::setup::by_depth;
 use dovetail_tests::{Launch, Server, Setup, one_poller, until};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_restart_after_a_final_snapshot_reads_and_writes_no_cold_value,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     compressed_values_survive_snapshots_and_a_change_of_the_codec,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     compressed_values_count_with_their_full_length_in_memory,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_resumed_log_goes_on_and_is_replayed_after_a_kill,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_log_with_a_failing_command_is_replayed_until_it_is_rewritten,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_resume_file_is_not_used_in_any_doubt,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     keys_that_expire_between_shutdown_and_start_give_up_their_values,
     #[ignore = "needs Redis 7.0"]
     redis_loads_the_snapshots_of_a_child_and_of_slices,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     loading_keeps_the_first_values_hot_and_ends_if_the_store_is_full,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     spilling_copies_no_value_into_a_slow_snapshot,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_value_that_cannot_be_read_fails_the_save_and_keeps_the_old_file,
     the_store_frees_values_again_after_a_child_was_killed,
 }

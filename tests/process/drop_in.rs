@@ -363,6 +363,7 @@ one_poller!(
     packaged_files_start_as_a_systemd_service,
     systemd_learns_how_far_loading_has_come,
     official_images_start_with_their_usual_arguments,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     charts_start_a_primary_and_a_replica_that_reach_each_other,
     usual_modules_are_skipped_and_others_refused_with_advice,
 );

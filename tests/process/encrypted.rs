@@ -362,8 +362,10 @@ each_poller!(
     a_client_that_uses_the_wrong_port_learns_why,
     a_client_that_closes_unannounced_gets_its_replies_and_no_announcement,
     tls_can_be_turned_on_and_off_while_clients_are_connected,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     switching_pollers_under_encrypted_load_loses_nothing,
     renewed_certificates_are_used_without_a_restart,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     an_idle_encrypted_connection_needs_little_memory,
     keys_migrate_over_tls,
 );

@@ -276,10 +276,16 @@ fn extreme_maxmemory_settings_do_no_harm(setup: &Setup) -> Result<()> {
 }
 
 one_poller!(
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     buffers_of_the_log_cause_no_evictions,
     extreme_maxmemory_settings_do_no_harm,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     every_eviction_policy_keeps_maxmemory,
-    evicted_keys_do_not_return_after_a_restart
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    evicted_keys_do_not_return_after_a_restart,
 );
 
-each_poller!(a_lowered_maxmemory_is_reached_while_reads_continue);
+each_poller!(
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_lowered_maxmemory_is_reached_while_reads_continue,
+);

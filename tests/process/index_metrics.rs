@@ -7,7 +7,9 @@ use dovetail_tests::{Client, Setup, one_poller, until};
 one_poller! {
     info_shows_the_indexes_that_the_user_may_read,
     http_clients_see_names_only_if_allowed_and_never_values,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     an_index_that_waits_for_memory_raises_an_alert,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     memory_beyond_the_limit_raises_an_alert_under_any_policy,
 }
 

@@ -165,17 +165,20 @@ fn without_free_descriptors_the_server_stays_idle_and_serves_connected_clients(
 }
 
 each_poller!(
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     thousands_of_idle_clients_do_not_slow_the_server_down,
     without_free_descriptors_the_server_stays_idle_and_serves_connected_clients,
 );
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_select_poller_refuses_clients_over_its_descriptor_limit() -> Result<(), ShortError> {
     descriptors()?;
     setup::run("select", refuse_clients_over_the_limit)
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_select_poller_keeps_its_last_places_for_operators() -> Result<(), ShortError> {
     descriptors()?;
     setup::run("select", keep_places_for_operators)

@@ -339,6 +339,7 @@ each_poller!(
     each_figure_of_a_cluster_has_a_metric,
     health_checks_work_while_a_script_is_running,
     visitors_stay_connected_when_the_poller_changes,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     metrics_have_the_names_types_and_labels_of_the_exporter,
     documents_are_served_beside_the_clients,
     the_port_can_be_opened_and_closed_at_runtime,

@@ -208,5 +208,6 @@ each_poller!(
     the_server_starts_again_by_itself,
     a_server_continues_after_sigstop_and_sigcont,
     shutdown_closes_the_connection_without_a_reply,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     new_connections_are_refused_as_soon_as_the_old_ones_are_closed,
 );

@@ -415,7 +415,9 @@ fn the_last_of_several_switches_in_one_iteration_counts(setup: &Setup) -> Result
 }
 
 dovetail_tests::each_poller!(
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     switching_pollers_under_load_loses_nothing,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     threads_come_and_go_under_load,
     threads_start_under_load_and_end_after_it,
     every_poller_can_be_replaced_by_every_other,

@@ -10,9 +10,11 @@ use dovetail_tests::value::Value;
 use dovetail_tests::{Client, one_poller, until};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_write_is_acknowledged_only_when_enough_copies_have_it,
     requests_that_wait_too_long_fail_and_say_whether_they_may_have_had_an_effect,
     the_mode_changes_while_clients_wait,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     acknowledged_writes_survive_the_death_of_the_primary,
 }
 

@@ -16,6 +16,7 @@ use dovetail_tests::setup::Setup;
 use dovetail_tests::{one_poller, uninterrupted, until};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replica_ignores_nonsense_from_its_primary,
     a_wrong_masterauth_is_logged_and_can_be_corrected,
     a_replica_can_log_in_as_a_user_with_few_rights,

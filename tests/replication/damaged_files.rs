@@ -11,8 +11,11 @@ use std::path::{Path, PathBuf};
 
 one_poller! {
     a_flipped_bit_in_the_aof_stops_the_start,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_flipped_bit_in_a_base_file_stops_the_start,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_primary_with_a_truncated_aof_gets_the_writes_back,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_member_with_a_truncated_aof_has_no_vote,
     switching_to_quorum_protects_the_data_that_are_there,
 }

@@ -13,18 +13,27 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_crashed_replica_resumes_across_rewrites_and_restarts_of_its_primary,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_member_of_a_quorum_resumes_from_disk,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_tiered_replica_resumes_from_its_checkpoint,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_promoted_replica_serves_the_stream_of_its_former_primary,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_primary_that_has_lost_its_last_write_gets_it_back,
     published_messages_stay_off_the_disk,
     a_damaged_file_leads_to_a_full_resync,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     an_edited_aof_leads_to_a_full_resync,
     a_failed_manual_snapshot_leaves_the_backlog_alone,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_record_that_was_added_to_a_torn_batch_leads_to_a_full_resync,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     kept_files_stay_within_their_limit,
     a_replica_with_writes_of_its_own_does_not_resume_after_a_crash,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     replicas_do_not_resume_from_a_promoted_replica_with_writes_of_its_own,
     replicas_resume_from_a_promoted_replica_that_has_only_allowed_writes,
     a_server_without_replicas_keeps_and_describes_nothing,

@@ -9,9 +9,13 @@ use dovetail_tests::setup::Setup;
 use dovetail_tests::{Launch, Server, Value, one_poller, until};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     members_replace_a_killed_primary_and_take_it_back,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     members_elect_and_fail_over_with_tls,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     an_operator_moves_the_primary,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_member_is_replaced_by_one_at_another_address,
     a_single_server_becomes_a_shard_with_its_data,
     members_that_have_reached_maxclients_still_fail_over,

@@ -13,10 +13,12 @@ use dovetail_tests::{Server, one_poller, until};
 
 one_poller! {
     a_primary_that_restarts_without_data_gets_them_back_from_its_replica,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replica_keeps_its_data_when_its_primary_restarts_without_any,
     traffic_on_a_primary_that_restarts_empty_does_not_replace_the_data_of_a_replica,
     a_blank_aof_does_not_replace_the_data_of_a_replica,
     a_replica_can_refuse_a_primary_that_has_dropped_a_damaged_tail,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     deleted_keys_do_not_return_after_a_rewrite_of_an_empty_dataset,
     a_replica_takes_over_an_empty_dataset_if_its_primary_was_emptied_by_a_client,
 }

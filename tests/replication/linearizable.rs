@@ -21,9 +21,13 @@ one_poller! {
     a_primary_that_is_demoted_during_migrate_keeps_the_keys,
     a_nominee_evicts_no_keys,
     a_slow_command_does_not_use_up_the_time_of_the_replicas,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_server_that_restarts_from_an_older_snapshot_has_no_vote,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_majority_that_restarts_from_synced_aofs_serves_again,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     servers_that_may_have_lost_writes_wait_for_all_members,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_primary_that_has_lost_its_disk_gets_the_data_back,
     a_new_replica_takes_the_place_of_a_lost_one,
     failover_swaps_the_roles_without_a_full_resync,

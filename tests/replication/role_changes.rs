@@ -25,13 +25,19 @@ one_poller! {
     a_restarted_replica_continues_with_a_partial_resync,
     #[ignore = "needs Redis 7.0"]
     replicas_continue_with_a_primary_that_restarted_from_its_snapshot,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replica_resumes_from_a_torn_aof_but_not_after_foreign_writes,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replica_that_has_missed_several_restarts_follows_its_primary,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replica_follows_a_durable_primary_that_has_deleted_its_keys,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replica_that_stops_before_its_resync_still_follows_its_primary,
     the_offset_in_a_snapshot_includes_the_writes_just_before_save,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     replicas_copy_everything_from_a_restarted_primary_whose_log_lacks_a_change,
     a_paused_replica_executes_what_it_has_received_when_it_is_promoted,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     the_log_of_a_replica_is_complete_after_a_full_resync_and_a_kill,
     a_primary_that_waits_for_a_replica_before_it_ends_has_saved_already,
 }

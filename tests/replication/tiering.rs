@@ -17,8 +17,10 @@ one_poller! {
     redis_follows_a_primary_whose_values_are_cold,
     #[ignore = "needs Redis 7.0"]
     a_replica_spills_while_it_loads_and_reads_ahead_for_changes,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_resumed_replica_needs_only_a_partial_resync,
     a_replica_that_cannot_read_a_value_gets_a_new_snapshot,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_primary_that_cannot_read_a_value_completes_no_snapshot,
 }
 

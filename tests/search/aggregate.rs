@@ -14,7 +14,9 @@ one_poller! {
     cursors_are_limited_and_expire,
     several_numbers_sort_by_the_first_and_an_alias_hides_no_field,
     the_limits_of_results_hold_without_limit_too,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     long_pipelines_give_the_same_in_slices_as_in_one_piece,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     the_rows_of_queries_are_limited_and_evict_no_keys,
 }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use crate::{brief, named};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     rankings_follow_from_ft_search_and_exact_distances,
     scores_of_vectors_follow_their_metric,
     replies_have_the_shape_of_each_protocol,

@@ -20,16 +20,19 @@ one_poller! {
     a_flush_of_database_0_drops_the_indexes,
     an_index_follows_a_swap_of_databases,
     definitions_outlast_a_snapshot,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     definitions_outlast_a_kill_with_any_log,
     a_replica_has_the_indexes_and_keeps_them_when_it_is_promoted,
     a_full_resync_replaces_the_indexes,
     a_temporary_index_ends_on_replicas_and_in_the_log_too,
     cold_values_are_indexed_and_returned,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     dropping_an_unfinished_index_deletes_all_its_documents,
     users_need_the_category_and_the_keys,
     a_user_cannot_hide_the_alias_of_a_foreign_index,
     one_document_cannot_use_up_the_memory_of_a_query,
     all_cursors_share_one_limit_of_memory,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     long_searches_keep_their_place_and_may_lose_their_client,
 }
 

@@ -11,11 +11,16 @@ use dovetail_tests::setup::by_depth;
 use dovetail_tests::{Client, Setup, Value, one_poller, until};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_scan_waits_while_memory_is_full,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     an_index_that_waits_for_memory_can_be_dropped_with_all_documents,
     keys_are_evicted_for_a_scan,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replica_that_ignores_maxmemory_does_not_wait,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     documents_are_deleted_in_slices_on_replicas_and_in_the_log_too,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     many_tags_are_listed_once_each,
 }
 

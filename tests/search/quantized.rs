@@ -12,6 +12,7 @@ use crate::vectors::{create, floats, search, with_vector};
 use crate::{await_index, named};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     quantized_indexes_give_the_results_and_distances_of_exact_ones,
     expired_keys_make_room_for_the_next_nearest,
     a_vector_is_not_held_twice,

@@ -17,6 +17,7 @@ one_poller! {
     a_changed_vector_counts_in_the_next_query,
     each_type_has_the_distances_of_redis,
     the_nearest_vector_of_a_json_document_counts,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_graph_finds_what_comparing_all_finds,
     a_graph_outlasts_a_restart_and_a_full_resync,
 }

@@ -321,11 +321,13 @@ fn the_log_of_a_primary_has_no_gap_after_random_crashes() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_log_of_a_shard_has_no_gap_after_random_crashes() {
     run_more(32, 20, &|cluster| crash_repeatedly(cluster, 3));
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_log_continues_after_all_servers_have_rewritten_their_aof_and_crashed() {
     for servers in [1, 3] {
         run_more(6, 20, &|cluster| {
@@ -342,6 +344,7 @@ fn the_log_continues_after_all_servers_have_rewritten_their_aof_and_crashed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_member_continues_the_log_after_a_full_resync() {
     run_more(6, 20, &|cluster| {
         let mut shard = Shard::start(cluster, 3);

@@ -250,6 +250,7 @@ fn items(value: &Value) -> Vec<Value> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_query_in_slices_answers_as_at_its_start() {
     seeds::hold(RUNS, LONG, &|seed| {
         let ended = seeds::catch(|| Run::new(seed).run());
@@ -293,6 +294,7 @@ fn is_timeout(reply: &Value) -> bool {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_query_fails_at_its_timeout_or_else_at_that_of_the_configuration() {
     for seed in cases_by_depth(1, [0, 1]) {
         let mut run = run_with_index(seed);

@@ -17,6 +17,7 @@ use dovetail_tests::{Client, Server, Setup, Value, one_poller};
 use crate::workload::{Digests, different, digests, is_one_of, launch, plan, rounds};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     every_change_is_announced_and_replicated,
     every_change_in_a_script_is_announced_and_replicated,
 }

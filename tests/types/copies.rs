@@ -17,8 +17,11 @@ use dovetail_tests::{Server, Setup, one_poller, until};
 use crate::workload::{DATABASES, Digests, digests, ensure_has, launch, plan, rounds, run};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     copies_by_a_child_process_agree,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     copies_in_slices_agree,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_log_that_is_rewritten_as_commands_agrees,
     migrated_keys_agree,
     a_copied_filter_reaches_the_replica_without_copy,

@@ -11,6 +11,7 @@ use dovetail_tests::{Client, Server, Setup, one_poller};
 use crate::workload::{digests, ensure_has, launch, plan, run};
 
 one_poller! {
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_user_who_may_only_read_changes_nothing,
     a_user_neither_sees_nor_changes_the_keys_of_others,
 }

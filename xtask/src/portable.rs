@@ -54,7 +54,7 @@ const RUNS: &[Run] = &[
     },
     // The ignored tests repeat others with `poll` and `select`.
     Run {
-        targets: "--test conformance",
+        targets: "--features slow-tests --test conformance",
         filters: "--include-ignored pollers:: disk::system",
         left_out: &[
             ("epoll", NAMES_POLLER),
@@ -65,7 +65,7 @@ const RUNS: &[Run] = &[
         needs_linux: false,
     },
     Run {
-        targets: "--test commands",
+        targets: "--features slow-tests --test commands",
         filters: "",
         left_out: &[
             (
@@ -77,31 +77,31 @@ const RUNS: &[Run] = &[
         needs_linux: false,
     },
     Run {
-        targets: "--test commands",
+        targets: "--features slow-tests --test commands",
         filters: "memory::",
         left_out: &[("memory_usage_of_every_type", JEMALLOC)],
         needs_linux: true,
     },
     Run {
-        targets: "--test portable",
+        targets: "--features slow-tests --test portable",
         filters: "",
         left_out: &[],
         needs_linux: false,
     },
     Run {
-        targets: "--test process",
+        targets: "--features slow-tests --test process",
         filters: "test_server::",
         left_out: &[],
         needs_linux: false,
     },
     Run {
-        targets: "--test conformance",
+        targets: "--features slow-tests --test conformance",
         filters: "disk::space cold::",
         left_out: &[],
         needs_linux: true,
     },
     Run {
-        targets: "--test process --test persistence --test replication",
+        targets: "--features slow-tests --test process --test persistence --test replication",
         filters: "",
         left_out: &[
             ("test_server::", SEPARATE),

@@ -100,14 +100,14 @@ macro_rules! one {
 /// Selects the optimized build. All suites that use it have the same features, so cargo builds nothing twice.
 macro_rules! optimized {
     () => {
-        "--profile ci --features dovetail-server/chinese,dovetail-server/phonetic"
+        "--profile ci --features dovetail-server/chinese,dovetail-server/phonetic,dovetail-server/slow-tests"
     };
 }
 
-/// The beginning of a command line that runs tests in the optimized build.
+/// The beginning of a command line that runs tests of the default packages in the optimized build, also the slow ones.
 macro_rules! test_optimized {
     () => {
-        concat!("test --no-fail-fast ", optimized!())
+        concat!("test --no-fail-fast --features slow-tests ", optimized!())
     };
 }
 
@@ -141,7 +141,7 @@ macro_rules! linted {
     () => {
         concat!(
             optimized!(),
-            " --workspace --exclude dovetail-log --exclude dovetail-jetstream --exclude dovetail-module-tests"
+            " --features slow-tests --workspace --exclude dovetail-log --exclude dovetail-jetstream --exclude dovetail-module-tests"
         )
     };
 }
@@ -168,7 +168,7 @@ macro_rules! sanitized_memory {
         concat!(
             "test --package dovetail-memory ",
             sanitized!(),
-            " --config profile.dev.package.dovetail-memory.opt-level=1 -- ",
+            " --config profile.dev.package.dovetail-memory.opt-level=1 -- --include-ignored ",
             $filter
         )
     };
@@ -210,7 +210,7 @@ pub(crate) const SUITES: &[Suite] = &[
         &[
             (
                 Program::Cargo,
-                concat!("test --no-run ", optimized!(), " ", unselected!()),
+                concat!(test_optimized!(), " --no-run ", unselected!()),
             ),
             // With the packages of the suite `tools`, cargo chooses the features with which it has built the engine.
             (
@@ -227,7 +227,7 @@ pub(crate) const SUITES: &[Suite] = &[
     .quick(),
     suite(
         "full-depth",
-        "do the same tests pass in the optimized build, with all their seeds, rounds and sizes?",
+        "do the same tests and the slow ones pass in the optimized build, with all their seeds, rounds and sizes?",
         one!(Cargo, test_optimized!()),
     ),
     suite("fmt", "is it formatted?", one!(Cargo, "fmt --all --check")),
@@ -236,6 +236,12 @@ pub(crate) const SUITES: &[Suite] = &[
         "are the rules about lengths, headers and unfinished work kept?",
         one!(Xtask, "tidy"),
     ),
+    suite(
+        "budget",
+        "do all programs and tests share one build, and has the server's machine code kept its size?",
+        one!(Xtask, "budget --profile ci"),
+    )
+    .needs(&["build"]),
     suite(
         "book",
         "does the documentation build as a site, with every page listed and no broken link?",
@@ -249,17 +255,18 @@ pub(crate) const SUITES: &[Suite] = &[
         &[
             (
                 Program::Cargo,
-                concat!(test_optimized!(), " ", tools!(), " -- --include-ignored"),
+                concat!("test --no-fail-fast ", optimized!(), " ", tools!(), " -- --include-ignored"),
             ),
             (
                 Program::Cargo,
                 concat!(
-                    test_optimized!(),
+                    "test --no-fail-fast ",
+                    optimized!(),
                     " --doc ",
                     tools!(),
                     " --package dovetail-conformance --package dovetail-indexes --package dovetail-json",
                     " --package dovetail-search --package dovetail-sketches --package dovetail-timeseries",
-                    " --package dovetail-vectorset"
+                    " --package dovetail-vectorset --package dovetail-memory"
                 ),
             ),
         ],
@@ -313,7 +320,7 @@ pub(crate) const SUITES: &[Suite] = &[
         "do the pollers and the disk use memory correctly?",
         one!(
             Sanitizer,
-            "test --package dovetail-conformance", sanitized!(), "-- --include-ignored",
+            "test --package dovetail-conformance --features slow-tests", sanitized!(), "-- --include-ignored",
             "--skip simulated:: --skip persistence::crashes:: --skip a_crash_at_any_disk_call --skip persistence::faults:: --skip eviction::"
         ),
     )
@@ -540,7 +547,7 @@ pub(crate) const SUITES: &[Suite] = &[
             ),
             (
                 Program::Cargo,
-                "test --no-default-features --target-dir target/minimal --package dovetail-server --test process -- without_tls:: evicting::on_epoll",
+                "test --no-default-features --target-dir target/minimal --package dovetail-server --features slow-tests --test process -- without_tls:: evicting::on_epoll",
             ),
         ],
     )
@@ -568,6 +575,12 @@ pub(crate) const SUITES: &[Suite] = &[
     target!("programs", "do programs that use Redis do their work with it?")
         .needs(&["build", "setup", "setup-programs"])
         .long(),
+    suite(
+        "release-budget",
+        "is the machine code of the release build within its budget?",
+        &[(Program::Cargo, "build --release"), (Program::Xtask, "budget")],
+    )
+    .long(),
     suite(
         "wheel",
         "does the wheel install and work where there is no compiler?",

@@ -2,14 +2,17 @@
 //!
 //! The stores that need a library have their rows in `backends/embedded_stores/tests`, so that only a long run builds them.
 
-use dovetail_backends::cold::value_log::{LogSizes, LogStore, ReadsBy, SystemIo};
+use dovetail_backends::cold::value_log::{LogSizes, LogStore};
 use dovetail_backends::cold::{COLD_STORES, Compressed};
 use dovetail_config::Compression;
 use dovetail_seam::cold::{ColdStore as _, ColdStoreEntry};
 use dovetail_tests::sim::SimBlocks;
 
 /// The log as it runs where the system refuses `io_uring`.
+#[cfg(feature = "slow-tests")]
 const LOG_WITH_THREADS: ColdStoreEntry = ColdStoreEntry::new("log", |settings| {
+    use dovetail_backends::cold::value_log::{ReadsBy, SystemIo};
+
     let io = SystemIo::new(settings, ReadsBy::Threads)?;
     Ok(Box::new(LogStore::new(Box::new(io), LogSizes::DEFAULT)))
 });
@@ -32,7 +35,9 @@ fn row(name: &str) -> ColdStoreEntry {
 }
 
 crate::cold_store! {
+    #[cfg(feature = "slow-tests")]
     log: row("log") => values, scans, files, child, checkpoints;
+    #[cfg(feature = "slow-tests")]
     log_with_threads: LOG_WITH_THREADS => values, scans, files, child, checkpoints;
     compressed_log: COMPRESSED_LOG => values, scans, files, child, checkpoints;
     simulated_log: SIMULATED_LOG => values, scans, child;

@@ -28,7 +28,8 @@ const ALONE: &str = "DOVETAIL_ISOLATED";
 /// - `checkpoints` or `no_checkpoints`: whether the store has checkpoints. Each group fails for a store of the other kind.
 #[macro_export]
 macro_rules! cold_store {
-    ($($module:ident: $entry:expr => $($group:ident),*);* $(;)?) => { $(
+    ($($(#[$condition:meta])? $module:ident: $entry:expr => $($group:ident),*);* $(;)?) => { $(
+        $(#[$condition])?
         mod $module {
             use super::*;
             $( $crate::cold_store!(@$group $entry); )*

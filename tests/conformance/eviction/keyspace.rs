@@ -119,6 +119,7 @@ fn assert_drains(keyspace: &mut Keyspace, policy: Policy) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn exactly_the_keys_in_scope_are_evicted() {
     for policy in all() {
         let mut keyspace = keyspace();
@@ -129,6 +130,7 @@ fn exactly_the_keys_in_scope_are_evicted() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn keys_older_than_the_policy_are_evicted_too() {
     for policy in all() {
         let mut keyspace = keyspace();
@@ -139,6 +141,7 @@ fn keys_older_than_the_policy_are_evicted_too() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_replaced_large_policy_is_destroyed_in_the_background() {
     for policy in cases_by_depth(2, all().filter(|policy| policy.scope == Scope::AllKeys)) {
         let mut keyspace = keyspace();

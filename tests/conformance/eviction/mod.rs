@@ -22,6 +22,7 @@ mod built_in {
     /// The limits are much lower than those of the suite: a word per key, or a linked entry for a policy that hears of
     /// hits. A quarter more allows for partly filled blocks.
     #[test]
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     fn memory_per_key_is_as_small_as_documented() {
         each(POLICIES, |row| {
             let entry = match row.touch {
@@ -47,6 +48,7 @@ mod built_in {
     }
 
     #[test]
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     fn each_parameter_takes_effect_and_works_at_both_ends_of_its_range() {
         let trace = super::traces::skewed(3000, 1);
         for row in POLICIES {

@@ -34,6 +34,7 @@ fn percent_of(fixture: PolicyFixture, capacity: usize, trace: &[u64]) -> f64 {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_small_hot_set_is_mostly_kept_by_every_policy() {
     for name in REASONED {
         let trace = skewed(20_000, 3);
@@ -43,6 +44,7 @@ fn a_small_hot_set_is_mostly_kept_by_every_policy() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn with_popular_keys_every_policy_is_better_than_random() {
     let trace = zipf(20_000, by_depth(30_000, 200_000), 1);
     let chance = percent("random", 1000, &trace);
@@ -53,6 +55,7 @@ fn with_popular_keys_every_policy_is_better_than_random() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn scans_do_not_evict_popular_keys() {
     // `2q` and `lhd` learn slowly: after 20,000 accesses they are less than two points ahead.
     let trace = scanned(&zipf(20_000, by_depth(40_000, 200_000), 1), 2000, 1000);
@@ -122,6 +125,7 @@ fn keys_used_exactly_twice_are_kept_until_the_second_use() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn an_adaptive_window_grows_if_recent_keys_matter() {
     let trace = drifting(by_depth(80_000, 200_000), 3000, 4);
     let lru = percent("exact-lru", 1000, &trace);

@@ -207,6 +207,7 @@ fn arc_equals_the_textbook_algorithm() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn lirs_equals_the_textbook_algorithm() {
     agree("lirs", |capacity, trace| {
         lirs(capacity, lir_limit(capacity), trace)

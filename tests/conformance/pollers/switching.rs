@@ -411,13 +411,19 @@ mod threads {
 
 pairs! {
     TlsSockets,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     encrypted_from_epoll_to_io_uring: Tls<Epoll> => Tls<IoUring>;
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     encrypted_from_io_uring_to_epoll: Tls<IoUring> => Tls<Epoll>;
     encrypted_from_poll_to_select: Tls<Poll> => Tls<Select>;
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     encrypted_from_select_to_poll: Tls<Select> => Tls<Poll>;
     encrypted_from_epoll_to_threads: Tls<Epoll> => Threads<Tls<Epoll>>;
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     encrypted_from_io_uring_to_threads: Tls<IoUring> => Threads<Tls<IoUring>>;
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     encrypted_from_threads_to_epoll: Threads<Tls<Epoll>> => Tls<Epoll>;
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     encrypted_from_threads_to_threads: Threads<Tls<IoUring>> => Threads<Tls<Poll>>;
 }
 

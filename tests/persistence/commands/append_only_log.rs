@@ -478,12 +478,14 @@ fn waitaof_ends_when_the_log_is_switched_off(setup: &Setup) -> Result<()> {
 
 one_poller!(
     replies_are_correct,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_rewrite_keeps_writes_made_during_it,
     bgrewriteaof_works_without_a_log,
     a_log_that_has_grown_is_rewritten_automatically,
     no_appendfsync_on_rewrite_delays_syncs_until_the_rewrite_ends,
     automatic_rewrites_pause_after_three_failures,
     a_base_of_commands_holds_large_values,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     appendonly_can_be_switched_on_and_off_at_runtime,
     a_server_killed_while_appendonly_is_switched_on_starts_without_a_log,
     a_log_that_must_wait_for_a_snapshot_is_shown_as_scheduled,

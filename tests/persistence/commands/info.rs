@@ -164,6 +164,7 @@ fn info_shows_the_state_of_the_log(setup: &Setup) -> Result<()> {
 one_poller!(
     #[ignore = "needs Redis 7.0"]
     info_persistence_has_all_fields_of_the_oracle,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     info_shows_the_progress_and_result_of_a_snapshot,
     info_shows_the_state_of_the_log,
 );

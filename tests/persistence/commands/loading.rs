@@ -277,7 +277,10 @@ fn expired_keys_of_a_snapshot_are_counted_and_not_loaded(setup: &Setup) -> Resul
 one_poller!(
     a_loading_server_turns_the_aof_on_when_it_has_all_keys,
     a_loading_server_refuses_to_store_its_dataset_elsewhere,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     expired_keys_of_a_snapshot_are_counted_and_not_loaded,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_loading_server_answers_status_commands_and_refuses_others,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     shutdown_while_loading_changes_no_file,
 );

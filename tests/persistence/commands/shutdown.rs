@@ -225,8 +225,10 @@ fn a_signal_stops_the_server_when_the_new_log_has_its_base(setup: &Setup) -> Res
 }
 
 one_poller!(
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     shutdown_saves_a_snapshot_depending_on_options_and_save_points,
     contradictory_shutdown_options_are_refused,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     shutdown_leaves_a_complete_log,
     shutdown_kills_a_running_child,
     shutdown_fails_while_a_new_log_has_no_base,

@@ -376,10 +376,12 @@ fn debug_reload_keeps_the_dataset(setup: &Setup) -> Result<()> {
 }
 
 one_poller!(
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     saved_keys_are_there_after_a_restart,
     a_shutdown_saves_what_a_switch_to_rdb_has_not_saved_yet,
     a_failed_switch_in_a_transaction_restores_the_preamble,
     replies_are_correct,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_snapshot_has_the_state_at_its_start,
     save_points_trigger_snapshots,
     dbfilename_and_dir_can_change_at_runtime,
@@ -387,5 +389,6 @@ one_poller!(
     snapshots_have_the_usage_of_keys,
     a_snapshot_is_finished_although_the_server_is_killed,
     a_child_that_is_ended_on_purpose_is_no_failure,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     debug_reload_keeps_the_dataset,
 );

@@ -121,6 +121,7 @@ fn number_in(variable: &str) -> Result<Option<u32>> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_primary_its_replicas_and_its_backups_agree_with_the_models() -> Result<(), ShortError> {
     Settings::from_environment("replication", "checkpoint")?.run(replication::soak)
 }

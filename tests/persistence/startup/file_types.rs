@@ -106,6 +106,7 @@ fn a_snapshot_replaces_a_pipe(setup: &Setup) -> Result<()> {
 }
 
 one_poller!(
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     folders_pipes_and_other_non_files_stop_the_start,
     links_to_files_are_followed,
     a_snapshot_replaces_a_pipe,

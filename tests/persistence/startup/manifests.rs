@@ -354,7 +354,9 @@ fn keys_that_expired_while_the_server_was_down_are_gone(setup: &Setup) -> Result
 }
 
 one_poller!(
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     malformed_manifests_are_refused,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     unusual_but_valid_manifests_are_accepted,
     missing_files_of_the_manifest_stop_the_start,
     a_manifest_with_only_a_base_or_only_increments_is_enough,

@@ -236,10 +236,14 @@ fn a_log_can_be_torn_and_truncated_several_times(setup: &Setup) -> Result<()> {
 }
 
 one_poller!(
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_torn_end_of_the_last_file_is_truncated,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     with_aof_load_truncated_no_a_torn_end_stops_the_start,
     a_damaged_end_is_dropped_up_to_the_configured_size,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_torn_end_of_an_earlier_file_is_refused,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_complete_end_is_not_changed,
     #[ignore = "needs Redis 7.0"]
     truncated_and_damaged_snapshots_stop_the_start,

@@ -474,10 +474,15 @@ fn removed_data_give_their_memory_back(setup: &Setup) -> Result<()> {
     memory_comes_back(setup, DATA)
 }
 
-each_poller!(connections_give_their_memory_back);
+each_poller!(
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    connections_give_their_memory_back,
+);
 
 one_poller!(
     the_state_of_clients_gives_its_memory_back,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     persistence_and_replication_give_their_memory_back,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     removed_data_give_their_memory_back,
 );

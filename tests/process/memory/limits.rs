@@ -225,6 +225,7 @@ fn a_cache_that_evicts_keys_loads_scripts_beyond_their_share(setup: &Setup) -> R
 
 one_poller!(
     a_cache_that_evicts_keys_loads_scripts_beyond_their_share,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     all_that_a_client_allocates_is_stopped_by_a_limit,
     short_names_count_with_their_tables,
     a_full_server_still_loads_a_script_and_accepts_a_new_consumer,

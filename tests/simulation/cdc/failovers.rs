@@ -259,16 +259,19 @@ fn reshard(cluster: &mut Cluster, replicas: usize, lines: &[&str]) -> Result<(),
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_key_that_moves_is_not_deleted_and_keeps_its_order() {
     run_more(4, 50, &|cluster| reshard(cluster, 2, &[]));
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn keys_move_between_linearizable_shards() {
     run_more(2, 50, &|cluster| reshard(cluster, 4, &QUORUM));
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_topic_recovers_from_any_faults_of_a_cluster() {
     run_more(4, 100, &|cluster| {
         let topic = SimTopic::install(cluster.rng().bits());

@@ -112,6 +112,7 @@ fn whole_values_follow_any_command() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn changed_elements_follow_any_command() {
     // One family at a time, so that its few keys get long histories.
     for family in COLLECTIONS {
@@ -145,6 +146,7 @@ fn changed_elements_follow_moves_within_and_between_lists() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn cold_values_and_pages_are_published() {
     run(
         &[&COLLECTIONS[..], &OTHERS, &[Family::Json]].concat(),
@@ -165,6 +167,7 @@ fn the_topic_recovers_from_faults_and_overflows() {
 
 /// The other tests have small collections. These take many steps to read, while clients change them.
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn large_collections_can_change_while_they_are_read() {
     const WRITES: [&str; 19] = [
         "HSET h {} {v}",

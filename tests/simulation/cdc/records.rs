@@ -253,6 +253,7 @@ fn a_second_dataset_cannot_take_the_topic() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_stalled_broker_needs_bounded_memory_and_is_caught_up() {
     let mut server = started(&["cdc-buffer-size 32kb", "cdc-interval-ms 0"]);
     server.topic.set_stalled(true);

@@ -67,6 +67,7 @@ fn write_until(server: &mut Server, writes: &[&str], is_done: impl Fn(&Server) -
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_rewrite_ends_in_one_pass_while_clients_write() {
     let cases: [(&str, &[&str]); 6] = [
         (
@@ -148,6 +149,7 @@ fn a_complete_value_is_one_that_the_key_has_had() {
 
 /// Each case adds one element with each write, so a complete value has a length that the test can check.
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_collection_becomes_complete_while_changes_without_a_description_keep_coming() {
     let cases = [
         ("RPUSH k {v}", "LINSERT k BEFORE {v} new{}"),
@@ -237,6 +239,7 @@ fn a_sorted_set_that_grows_ahead_of_the_scan_holds_up_no_rewrite() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_collection_can_be_replaced_or_removed_during_its_rewrite() {
     for lines in [&[][..], &COLD] {
         for line in ["DEL k", "SET k v", "PEXPIRE k 1", "FLUSHALL", "SWAPDB 0 1"] {

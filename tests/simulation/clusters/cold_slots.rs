@@ -70,6 +70,7 @@ fn move_cold_values(fill: &dyn Fn(&mut Cluster, NodeId), reads: usize) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_move_reads_the_values_of_later_slots_ahead() {
     let fill = |cluster: &mut Cluster, node| {
         let set = |number| ["SET".into(), format!("k{number}"), format!("{number:0300}")];
@@ -80,6 +81,7 @@ fn a_move_reads_the_values_of_later_slots_ahead() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_move_reads_the_pages_of_large_collections_ahead() {
     let fill = |cluster: &mut Cluster, node| {
         for add in ["HSET", "RPUSH", "ZADD"] {
@@ -109,6 +111,7 @@ fn a_move_reads_the_pages_of_a_string_ahead() {
 
 /// With `tiered-spill-all`, each command finds all pages cold. Elements in another order would thus read a page each.
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_target_and_its_replica_fill_the_pages_of_hashes_and_sets_in_order() {
     const ELEMENTS: usize = 1_000;
     run_more(1, 8, &|cluster| {

@@ -56,6 +56,7 @@ fn after_a_manual_failover_the_old_primary_follows_its_only_replica_at_once() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_primary_that_only_a_minority_cannot_reach_stays() {
     run(4, &|cluster| {
         let monitored = MonitoredGroup::without_clients(cluster, 3, &SOON);
@@ -81,6 +82,7 @@ fn is_in_tilt(cluster: &mut Cluster, sentinel: NodeId) -> bool {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn after_a_clock_jump_no_failover_begins_until_tilt_is_over() {
     run(1, &|cluster| {
         let monitored = MonitoredGroup::without_clients(cluster, 3, &SOON);

@@ -202,6 +202,7 @@ fn move_some(cluster: &mut Cluster, group: &SlotServers, whole: &mut BTreeSet<u1
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn no_write_is_lost_when_replicas_take_over_while_keys_move() {
     run_more(1, 1440, &|cluster| {
         let mut group = SlotServers::new(cluster, 3, 3, &[SAFE, ONE_REPLICA].concat());
@@ -224,6 +225,7 @@ fn no_write_is_lost_when_replicas_take_over_while_keys_move() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn keys_that_come_back_outlive_a_primary_whose_replica_has_heard_nothing_of_it() {
     run(2, &|cluster| {
         let group = SlotServers::new(cluster, 3, 3, &SAFE);
@@ -289,6 +291,7 @@ fn a_slot_that_has_arrived_outlives_a_primary_that_could_tell_only_its_replica()
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_primary_that_could_tell_nobody_of_a_slot_follows_the_replica_that_has_replaced_it() {
     run(2, &|cluster| {
         let group = SlotServers::new(cluster, 3, 3, &[SAFE, ONE_REPLICA].concat());

@@ -91,6 +91,7 @@ fn after_manual_failovers_all_servers_are_equal_and_only_the_latest_writes_may_b
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn with_quorum_mode_manual_failovers_lose_no_acknowledged_write() {
     run_more(2, 1200, &|cluster| {
         succeed(cluster, Some("replication-mode quorum"))
@@ -98,6 +99,7 @@ fn with_quorum_mode_manual_failovers_lose_no_acknowledged_write() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn with_all_mode_manual_failovers_lose_no_acknowledged_write() {
     run(5, &|cluster| succeed(cluster, Some("replication-mode all")));
 }

@@ -61,6 +61,7 @@ fn after_a_partial_resync_with_a_new_primary_replicas_use_its_selected_database(
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_demoted_primary_does_not_acknowledge_writes_that_only_it_has() {
     let mut cluster = Cluster::new(1);
     let mut group = group(&mut cluster, 3, Topology::Star, "replication-mode quorum");

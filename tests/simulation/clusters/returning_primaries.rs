@@ -87,6 +87,7 @@ fn a_primary_that_comes_back_with_old_data_gets_the_rest_from_the_replica_that_h
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn with_sentinels_a_primary_that_comes_back_with_old_data_does_not_erase_those_of_its_replicas() {
     run_more(2, 1200, &|cluster| {
         let lines = [&SOON[..], &[NEEDS_REPLICA]].concat();
@@ -107,6 +108,7 @@ fn with_sentinels_a_primary_that_comes_back_with_old_data_does_not_erase_those_o
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn in_a_cluster_a_replica_takes_over_from_a_primary_that_comes_back_with_old_data() {
     run_more(1, 1200, &|cluster| {
         let mut group = SlotServers::new(cluster, 3, 3, &[]);

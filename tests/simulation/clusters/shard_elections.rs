@@ -87,6 +87,7 @@ pub(super) fn decline_election(cluster: &mut Cluster, nodes: &[NodeId]) -> Resul
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn all_shards_serve_after_the_loss_of_a_machine_with_most_primaries() {
     with_shards(|cluster, [first, second, third]| {
         let machine = [first[0], second[0], third[1]];
@@ -104,6 +105,7 @@ fn all_shards_serve_after_the_loss_of_a_machine_with_most_primaries() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_shard_serves_and_fails_over_while_all_other_shards_are_gone() {
     with_shards(|cluster, [shard, second, third]| {
         for node in [second, third].concat() {
@@ -118,6 +120,7 @@ fn a_shard_serves_and_fails_over_while_all_other_shards_are_gone() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_primary_that_is_cut_off_sends_clients_to_other_nodes_for_the_slots() {
     with_shards(|cluster, [[primary, replicas @ ..]]| {
         cluster.partition(&[primary], &replicas, Traffic::Held);
@@ -133,6 +136,7 @@ fn a_primary_that_is_cut_off_sends_clients_to_other_nodes_for_the_slots() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_takeover_without_a_majority_does_not_keep_the_slots() {
     with_shards(|cluster, [[primary, replica, outsider], other, _]| {
         // Only the other shards tell each side about the claims of the other.
@@ -146,6 +150,7 @@ fn a_takeover_without_a_majority_does_not_keep_the_slots() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn any_two_nodes_serve_after_a_power_failure_of_all() {
     with_shards(|cluster, [shard]| {
         for absent in shard {
@@ -164,6 +169,7 @@ fn any_two_nodes_serve_after_a_power_failure_of_all() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_replica_with_no_failover_votes_but_is_elected_only_on_request() {
     with_shards(|cluster, [[primary, replicas @ ..]]| {
         decline_election(cluster, &replicas)?;
@@ -178,6 +184,7 @@ fn a_replica_with_no_failover_votes_but_is_elected_only_on_request() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn each_kind_of_manual_failover_moves_the_primary_for_good() {
     with_shards(|cluster, [[first, second, third]]| {
         for (node, request) in [
@@ -221,6 +228,7 @@ fn an_operator_can_continue_without_a_majority() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_primary_stays_while_a_shard_changes_its_mode_and_back() {
     with_shards(|cluster, [[primary, replicas @ ..]]| {
         for mode in ["async", "quorum"] {
@@ -237,6 +245,7 @@ fn the_primary_stays_while_a_shard_changes_its_mode_and_back() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_shard_follows_a_replica_in_another_mode_that_an_operator_promotes() {
     with_shards(|cluster, [[primary, replica, foreign]]| {
         await_reply(
@@ -259,6 +268,7 @@ fn the_shard_follows_a_replica_in_another_mode_that_an_operator_promotes() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_foreign_node_with_the_shard_id_and_other_slots_stays_apart() {
     with_shards(|cluster, [[primary, replica, foreign]]| {
         let members = [primary, replica];
@@ -311,6 +321,7 @@ fn a_foreign_node_with_the_shard_id_and_other_slots_stays_apart() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_node_that_was_down_is_elected_with_the_slots_that_were_added_meanwhile() {
     with_shards(|cluster, [shard @ [primary, voter, absent]]| {
         remove_slot_of_a(cluster, &shard)?;
@@ -329,6 +340,7 @@ fn a_node_that_was_down_is_elected_with_the_slots_that_were_added_meanwhile() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn added_slots_outlive_a_primary_that_fails_before_it_has_announced_them() {
     with_shards(|cluster, [shard @ [primary, replicas @ ..]]| {
         remove_slot_of_a(cluster, &shard)?;
@@ -343,6 +355,7 @@ fn added_slots_outlive_a_primary_that_fails_before_it_has_announced_them() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_node_that_has_never_met_the_last_primary_is_elected_with_its_slots() {
     run_more(1, 20, &|cluster| {
         let nodes = SlotServers::new(cluster, 1, 3, &[SAFE, QUORUM].concat()).nodes;
@@ -374,6 +387,7 @@ fn a_node_that_has_never_met_the_last_primary_is_elected_with_its_slots() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_primary_that_is_reset_keeps_nothing_of_its_shard() {
     with_shards(|cluster, [[primary, ..]]| {
         let former = ask(cluster, primary, "MYSHARDID");
@@ -395,6 +409,7 @@ fn a_primary_that_is_reset_keeps_nothing_of_its_shard() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_shard_with_data_keeps_its_primary_when_it_becomes_linearizable() {
     run_more(4, 20, &|cluster| {
         let nodes = SlotServers::new(cluster, 1, 2, &SAFE).nodes;

@@ -143,6 +143,7 @@ fn the_source_keeps_the_slots_when_an_operator_forgets_the_target() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_migration_fails_if_a_replica_replaces_the_source_after_the_grant() {
     run(1, &|cluster| {
         let migration = Migration::until_grant(cluster, 3)?;
@@ -158,6 +159,7 @@ fn a_migration_fails_if_a_replica_replaces_the_source_after_the_grant() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_migration_succeeds_if_the_promoted_replica_of_the_target_has_the_slots() {
     run(1, &|cluster| {
         let migration = Migration::until_grant(cluster, 3)?;
@@ -200,6 +202,7 @@ fn the_other_slots_stay_closed_if_a_third_node_takes_one() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_planned_failover_during_the_copy_ends_the_migration() {
     run(1, &|cluster| {
         let migration = Migration::until_stalled_election(cluster)?;
@@ -212,6 +215,7 @@ fn a_planned_failover_during_the_copy_ends_the_migration() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_migration_continues_when_a_planned_failover_times_out() {
     run(1, &|cluster| {
         let migration = Migration::until_stalled_election(cluster)?;

@@ -103,6 +103,7 @@ fn await_deletion(cluster: &mut Cluster, node: NodeId) -> Result<(), String> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_replica_that_has_missed_the_move_cannot_take_the_slot_back() {
     run(1, &|cluster| {
         let shards = Shards::new(cluster)?;
@@ -121,6 +122,7 @@ fn a_replica_that_has_missed_the_move_cannot_take_the_slot_back() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_source_keeps_an_offered_slot_closed_while_the_target_is_silent() {
     run(1, &|cluster| {
         let shards = Shards::new(cluster)?;
@@ -136,6 +138,7 @@ fn the_source_keeps_an_offered_slot_closed_while_the_target_is_silent() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_source_gets_a_slot_back_that_only_the_primary_of_the_target_has_taken() {
     run(1, &|cluster| {
         let shards = Shards::new(cluster)?;
@@ -149,6 +152,7 @@ fn the_source_gets_a_slot_back_that_only_the_primary_of_the_target_has_taken() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_new_primary_of_the_source_learns_that_the_target_has_taken_the_slot() {
     run(1, &|cluster| {
         let shards = Shards::new(cluster)?;
@@ -174,6 +178,7 @@ fn a_new_primary_of_the_source_learns_that_the_target_has_taken_the_slot() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn an_operator_can_reopen_a_slot_whose_target_is_lost() {
     run(1, &|cluster| {
         let shards = Shards::new(cluster)?;
@@ -189,6 +194,7 @@ fn an_operator_can_reopen_a_slot_whose_target_is_lost() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_shard_without_slots_stays_fails_over_and_takes_slots_again() {
     run(1, &|cluster| {
         let Shards { source, target } = Shards::new(cluster)?;
@@ -204,6 +210,7 @@ fn a_shard_without_slots_stays_fails_over_and_takes_slots_again() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_primary_that_only_its_replicas_cannot_reach_is_replaced() {
     run(1, &|cluster| {
         let [primary, replicas @ ..] = Shards::new(cluster)?.source;
@@ -216,6 +223,7 @@ fn a_primary_that_only_its_replicas_cannot_reach_is_replaced() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_spare_replica_does_not_keep_a_primary_that_the_members_cannot_reach() {
     run(1, &|cluster| {
         let nodes = SlotServers::new(cluster, 3, 7, &[SAFE, QUORUM].concat()).nodes;
@@ -245,6 +253,7 @@ fn promote_in_other_shard(cluster: &mut Cluster, shards: &Shards) -> Result<Node
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_replica_that_is_promoted_before_it_has_the_keys_of_its_new_shard_copies_them() {
     run(1, &|cluster| {
         let shards = Shards::new(cluster)?;
@@ -255,6 +264,7 @@ fn a_replica_that_is_promoted_before_it_has_the_keys_of_its_new_shard_copies_the
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_nominee_does_not_copy_from_a_replica_of_its_former_shard() {
     run(1, &|cluster| {
         let shards = Shards::new(cluster)?;
@@ -279,6 +289,7 @@ fn a_nominee_does_not_copy_from_a_replica_of_its_former_shard() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn setslot_importing_succeeds_only_when_a_majority_has_the_receipt() {
     run(1, &|cluster| {
         let shards = Shards::new(cluster)?;
@@ -311,6 +322,7 @@ fn a_nominee_refuses_flushslot() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_primary_that_is_demoted_as_it_records_an_offer_can_be_copied() {
     run(4, &|cluster| {
         let shards = Shards::new(cluster)?;

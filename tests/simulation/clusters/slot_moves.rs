@@ -118,6 +118,7 @@ fn await_end(cluster: &mut Cluster, node: NodeId) -> String {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn slots_move_with_all_keys_while_clients_write() {
     run(2, &|cluster| {
         let mut group = SlotServers::new(cluster, 3, 0, &[]);
@@ -157,6 +158,7 @@ fn add_numbers(cluster: &mut Cluster, node: NodeId) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn large_collections_move_in_parts_while_clients_change_them() {
     run(2, &|cluster| {
         let mut group = SlotServers::new(cluster, 3, 0, &[]);
@@ -235,6 +237,7 @@ fn add_string_and_stream(cluster: &mut Cluster, node: NodeId) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn long_strings_and_streams_move_in_parts() {
     run(2, &|cluster| {
         let mut group = SlotServers::new(cluster, 3, 0, &[]);

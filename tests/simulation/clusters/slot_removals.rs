@@ -66,6 +66,7 @@ fn ensure_unassigned(cluster: &mut Cluster, primary: NodeId) -> Result<(), Strin
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_winner_that_missed_the_change_never_displaces_the_new_owner() {
     with_shards(|cluster, [shard @ [primary, voter, absent], target, _]| {
         prepare(cluster, primary)?;
@@ -81,6 +82,7 @@ fn a_winner_that_missed_the_change_never_displaces_the_new_owner() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_former_primary_that_missed_the_change_rejoins_and_gives_its_vote() {
     with_shards(|cluster, [[former, replicas @ ..], target, _]| {
         prepare(cluster, former)?;
@@ -105,6 +107,7 @@ fn a_former_primary_that_missed_the_change_rejoins_and_gives_its_vote() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_removed_slot_stays_unassigned_after_a_failover_until_it_is_added_again() {
     with_shards(|cluster, [shard @ [primary, _, absent]]| {
         prepare(cluster, primary)?;
@@ -119,6 +122,7 @@ fn a_removed_slot_stays_unassigned_after_a_failover_until_it_is_added_again() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn flushed_slots_stay_unassigned_after_a_failover() {
     with_shards(|cluster, [shard @ [primary, voter, absent]]| {
         cluster.kill(absent, CrashKind::Power);
@@ -139,6 +143,7 @@ fn flushed_slots_stay_unassigned_after_a_failover() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_slot_that_another_shard_has_won_stays_closed_when_that_shard_is_forgotten() {
     with_shards(|cluster, [shard @ [primary, voter, absent], target, _]| {
         prepare(cluster, primary)?;
@@ -167,6 +172,7 @@ fn a_slot_that_another_shard_has_won_stays_closed_when_that_shard_is_forgotten()
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_slot_stays_closed_when_its_new_owner_is_forgotten_before_the_shard_could_ask_it() {
     with_shards(|cluster, [shard @ [primary, replicas @ ..], target, _]| {
         prepare(cluster, primary)?;
@@ -205,6 +211,7 @@ fn a_slot_stays_closed_when_its_new_owner_is_forgotten_before_the_shard_could_as
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_winner_takes_an_added_slot_once_the_former_owner_has_denied_it() {
     with_shards(|cluster, [source, shard @ [_, _, absent], _]| {
         cluster.kill(absent, CrashKind::Power);
@@ -221,6 +228,7 @@ fn a_winner_takes_an_added_slot_once_the_former_owner_has_denied_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_removed_slot_comes_back_in_a_migration_without_its_old_keys() {
     with_shards(|cluster, [[primary, ..], target, _]| {
         await_reply(cluster, &[primary], "SET {b}old value", "OK")?;

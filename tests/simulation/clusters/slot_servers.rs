@@ -194,6 +194,7 @@ pub(super) fn owned_slots(nodes: &str) -> String {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn writes_that_all_replicas_have_outlive_killed_primaries() {
     run_more(1, 480, &|cluster| {
         let mut group = SlotServers::new(
@@ -231,6 +232,7 @@ fn a_manual_failover_loses_no_write_and_clients_go_on() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn servers_of_a_cluster_agree_again_after_any_faults() {
     run_more(1, 480, &|cluster| {
         let mut group = SlotServers::new(cluster, 3, 3, &[]);
@@ -255,6 +257,7 @@ fn servers_of_a_cluster_agree_again_after_any_faults() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn writes_outlive_a_primary_that_restarts_without_them() {
     run_more(1, 480, &|cluster| {
         let lines = ["replication-mode all", "replication-copies 2"];

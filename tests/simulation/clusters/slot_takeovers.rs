@@ -170,11 +170,13 @@ fn request(cluster: &mut Cluster, group: &SlotServers, [from, to]: [usize; 2]) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn no_write_is_lost_when_replicas_take_over_while_slots_move() {
     run_more(1, 720, &|cluster| live(cluster, 3, 3, by_depth(1, 4)));
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn no_write_is_lost_when_one_of_two_replicas_takes_over_while_slots_move() {
     run_more(1, 720, &|cluster| live(cluster, 3, 6, by_depth(1, 4)));
 }
@@ -188,6 +190,7 @@ fn no_write_is_lost_in_a_cluster_of_50_nodes_while_slots_move() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_new_primary_deletes_the_keys_that_were_arriving_at_the_former_one() {
     run(1, &|cluster| {
         let group = SlotServers::new(cluster, 3, 3, &[SAFE, ONE_REPLICA].concat());
@@ -208,6 +211,7 @@ fn a_new_primary_deletes_the_keys_that_were_arriving_at_the_former_one() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_replica_that_comes_later_knows_which_keys_were_arriving() {
     run(1, &|cluster| {
         let group = SlotServers::new(cluster, 3, 6, &[SAFE, ONE_REPLICA].concat());

@@ -139,6 +139,7 @@ fn a_primary_that_is_cut_off_is_replaced_and_names_no_primary() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_flapping_member_and_closed_connections_cause_no_new_epoch() {
     with_three(|cluster, [primary, one, other]| {
         let before = epoch(cluster, primary);
@@ -160,6 +161,7 @@ fn a_flapping_member_and_closed_connections_cause_no_new_epoch() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn any_two_members_serve_after_a_power_failure_of_all() {
     with_three(|cluster, members| {
         for absent in members {

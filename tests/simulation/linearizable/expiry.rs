@@ -28,6 +28,7 @@ fn assert_stays(obstacle: &str, read: &str, reply: &str) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_read_removes_what_has_expired_in_its_keys() {
     for obstacle in ["CONFIG SET import-mode yes", "DEBUG SET-ACTIVE-EXPIRE 0"] {
         assert_stays(obstacle, "GET k", "$-1");

@@ -54,6 +54,7 @@ fn is_refused(seeds: u64, judge: Judge, change: impl Fn(&mut Options)) -> bool {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn histories_are_linearizable_whichever_server_is_nominated() {
     hold(12, 350, adversary::judge);
 }
@@ -64,11 +65,13 @@ fn histories_are_linearizable_when_the_members_elect() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn histories_are_linearizable_in_a_cluster() {
     hold(1, 400, cluster::judge);
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_checker_refuses_async_in_each_setting() {
     // A quick run has too few faults for the settings that wait for timeouts.
     for judge in cases_by_depth(1, [adversary::judge, cluster::judge]) {

@@ -78,11 +78,13 @@ const FORGET: Fault = Fault(|run, [primary, behind, other]| {
 });
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn reads_must_wait_for_a_round() {
     assert_needed(Rule::ReadsWaitForRound, Mode::Quorum, DEPOSE);
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_round_needs_a_majority() {
     assert_needed(Rule::RoundNeedsMajority, Mode::Quorum, DEPOSE);
 }
@@ -93,16 +95,19 @@ fn a_nominee_must_wait_for_the_end_of_leases() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_nominee_must_catch_up() {
     assert_needed(Rule::NomineeCatchesUp, Mode::Quorum, NOMINATE_BEHIND);
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_nominee_needs_a_majority() {
     assert_needed(Rule::NomineeNeedsMajority, Mode::Quorum, FORGET);
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_server_that_has_forgotten_writes_must_have_no_vote() {
     assert_needed(Rule::ForgetfulHaveNoVote, Mode::Quorum, FORGET);
 }

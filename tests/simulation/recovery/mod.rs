@@ -51,11 +51,13 @@ fn hold(kind: Kind) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn crashes_lose_nothing_that_was_promised() {
     hold(Kind::Crashes);
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn disk_errors_lose_nothing_that_was_promised_and_writes_work_again_afterwards() {
     hold(Kind::Faults);
 }

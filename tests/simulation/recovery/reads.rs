@@ -224,6 +224,7 @@ impl Rig {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn no_read_shows_a_change_before_its_fsync() {
     let mut rig = Rig::start(SimDisk::new(1));
     for change in [CHANGES_OF_KEYS, OTHER_CHANGES].concat() {

@@ -27,6 +27,7 @@ fn set_up(sim: &Simulation, mode: Mode) -> Result<(Group, Node, [Node; 2]), Erro
 
 /// Ann is cut off together with the primary, and takes a lock. After the failover, Bob tries to take it, too.
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_lock_has_two_holders_only_under_async() -> Result<(), Failure> {
     for (mode, expected_holders) in [(Mode::Async, 2), (Mode::Quorum, 1)] {
         explore(seeds(), |sim| {
@@ -49,6 +50,7 @@ fn a_lock_has_two_holders_only_under_async() -> Result<(), Failure> {
 
 /// One replica confirms a write, and then is cut off together with the primary. Sentinel promotes the other replica.
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_write_is_lost_despite_wait_only_under_async() -> Result<(), Failure> {
     for (mode, expected) in [
         (Mode::Async, Value::Null),

@@ -54,6 +54,7 @@ fn fail_over(sim: &Simulation, options: &GroupOptions) -> Outcome {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn each_kind_of_group_replaces_its_primary() -> Result<(), Failure> {
     for (mode, sentinels) in [(Mode::Async, 3), (Mode::Quorum, 0)] {
         let open = GroupOptions::new(mode).sentinels(sentinels);
@@ -66,6 +67,7 @@ fn each_kind_of_group_replaces_its_primary() -> Result<(), Failure> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_cluster_replaces_the_primary_of_a_shard() -> Result<(), Failure> {
     for mode in [Mode::Async, Mode::Quorum] {
         explore([1], |sim| {
@@ -89,6 +91,7 @@ fn a_cluster_replaces_the_primary_of_a_shard() -> Result<(), Failure> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_deposed_primary_is_not_the_answer_when_its_successor_dies() -> Outcome {
     type AddGroup = fn(&Simulation) -> Result<Group, Error>;
     let topologies: [AddGroup; 4] = [

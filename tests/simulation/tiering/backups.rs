@@ -79,6 +79,7 @@ fn aof_files(disk: &SimDisk, dir: &str) -> BTreeMap<String, Vec<u8>> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_power_failure_leaves_a_complete_backup_or_one_without_a_manifest() {
     for (backend, padding) in [("hybrid", LONG), ("aof", 1), ("checkpoint", LONG)] {
         let lines = format!("persistence-backend {backend}\nappendfsync always");
@@ -244,6 +245,7 @@ fn expect_cold_writes(rig: &mut Rig, rounds: usize) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_start_after_a_shutdown_replays_nothing_unless_the_history_is_wanted() {
     for (commands, replays) in [
         (["CONFIG SET aof-timestamp-enabled no", "SHUTDOWN"], false),
@@ -266,6 +268,7 @@ fn a_start_after_a_shutdown_replays_nothing_unless_the_history_is_wanted() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_power_failure_during_the_final_checkpoint_loses_nothing() {
     for call in (1..).step_by(by_depth(9, 1)) {
         let mut rig = with_cold_writes(AUTOMATIC, 2);

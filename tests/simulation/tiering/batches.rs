@@ -31,6 +31,7 @@ fn with_cold_documents() -> Rig {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn indexes_are_built_without_reads_for_which_all_clients_wait() {
     let mut rig = with_cold_documents();
     rig.stall(true);
@@ -49,6 +50,7 @@ fn indexes_are_built_without_reads_for_which_all_clients_wait() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn queries_read_cold_documents_in_batches_and_leave_them_cold() {
     let (mut rig, (mut plain, conn)) = (with_cold_documents(), untiered());
     add_documents(&mut plain, conn);
@@ -73,6 +75,7 @@ fn queries_read_cold_documents_in_batches_and_leave_them_cold() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_new_value_never_gets_the_bytes_that_a_batch_has_read_for_its_handle() {
     let mut rig = with_cold_documents();
     rig.ask(CREATE);
@@ -87,6 +90,7 @@ fn a_new_value_never_gets_the_bytes_that_a_batch_has_read_for_its_handle() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn an_index_reads_only_the_pages_of_its_fields() {
     let mut rig = with_big(HASH);
     rig.ask("HSET big n 5 shown yes");
@@ -116,6 +120,7 @@ fn a_snapshot_reads_many_values_with_each_request() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_snapshot_reads_pages_ahead() {
     let mut rig = with_big(HASH);
     rig.until("tiered_pending_stash_bytes", 0);

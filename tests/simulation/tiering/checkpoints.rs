@@ -60,6 +60,7 @@ fn expect_all(rig: &mut Rig) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_start_after_a_power_failure_reads_only_the_values_that_the_log_changes() {
     let mut rig = checkpointed();
     assert!(rig.metric("aof_base_size") < 20_000, "it has no values");
@@ -98,6 +99,7 @@ fn an_automatic_checkpoint_has_no_values_and_leaves_them_hot() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn an_automatic_checkpoint_pages_out_the_changed_elements_and_no_others() {
     let mut rig = checkpointed();
     rig.ask("CONFIG SET maxmemory 10mb");
@@ -126,6 +128,7 @@ fn an_automatic_checkpoint_pages_out_the_changed_elements_and_no_others() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_write_back_is_a_part_of_its_rewrite_and_leaves_large_values_alone() {
     let mut rig = Rig::new(CHECKPOINTS);
     rig.fill(0..KEYS);
@@ -147,6 +150,7 @@ fn a_write_back_is_a_part_of_its_rewrite_and_leaves_large_values_alone() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_start_from_a_checkpoint_keeps_the_order_of_the_table() {
     let mut rig = checkpointed();
     let keys = |rig: &mut Rig| rig.ask("SCAN 0 COUNT 1000 MATCH k?");
@@ -158,6 +162,7 @@ fn a_start_from_a_checkpoint_keeps_the_order_of_the_table() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn damage_costs_one_value_or_page_and_fails_no_start_and_no_checkpoint() {
     let rig = checkpointed();
     rig.cold.damage(value(KEYS - 1).as_bytes());
@@ -175,6 +180,7 @@ fn damage_costs_one_value_or_page_and_fails_no_start_and_no_checkpoint() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_snapshot_that_cannot_read_a_page_names_the_key_unless_user_data_is_hidden() {
     let rig = checkpointed();
     rig.cold.damage(field(1_000).as_bytes());
@@ -234,6 +240,7 @@ fn the_directory_of_a_large_sorted_set_is_written_in_steps() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_space_of_removed_values_is_freed_without_a_command() {
     let mut rig = checkpointed();
     let used = rig.cold.used();
@@ -245,6 +252,7 @@ fn the_space_of_removed_values_is_freed_without_a_command() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn with_timestamps_a_flush_does_not_end_the_history() {
     let mut rig = checkpointed();
     rig.ask("CONFIG SET aof-timestamp-enabled yes");
@@ -256,6 +264,7 @@ fn with_timestamps_a_flush_does_not_end_the_history() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn deletions_free_a_full_disk() {
     let mut rig = checkpointed();
     rig.cold.set_faults(BlockFaults {
@@ -272,6 +281,7 @@ fn deletions_free_a_full_disk() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn after_a_change_to_another_backend_its_files_have_all_values() {
     for (change, next_start) in cases_by_depth(
         1,
@@ -292,6 +302,7 @@ fn after_a_change_to_another_backend_its_files_have_all_values() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_crash_during_the_change_to_another_backend_loses_nothing() {
     for backend in cases_by_depth(1, ["hybrid", "aof"]) {
         for millis in cases_by_depth(1, [120, 0, 100, 200, 400]) {

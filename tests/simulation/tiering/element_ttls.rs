@@ -43,6 +43,7 @@ fn expect_room_for_writes(rig: &mut Rig, after: &str) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn no_state_of_a_large_collection_keeps_it_in_memory() {
     for ([add, ..], commands) in cases_by_depth(3, BIG_TYPES.into_iter().zip(STATES)) {
         let mut rig = Rig::new("");
@@ -59,6 +60,7 @@ fn no_state_of_a_large_collection_keeps_it_in_memory() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn of_a_stream_whose_entries_are_all_pending_only_the_pending_list_stays() {
     const ENTRIES: u64 = 6_000;
 
@@ -88,6 +90,7 @@ fn of_a_stream_whose_entries_are_all_pending_only_the_pending_list_stays() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_large_hash_with_a_ttl_is_loaded_within_memory() {
     let mut rig = with_big("HSET big * #");
     rig.ask("HPEXPIREAT big 9999999999999 FIELDS 1 7");
@@ -171,6 +174,7 @@ fn expect_only_soon_gone(rig: &mut Rig) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn fields_on_disk_keep_their_ttls_after_a_restart_and_expire_without_a_command() {
     for lines in [CHECKPOINTS, COMMANDS_ONLY] {
         let mut rig = with_expiring_hashes(lines);
@@ -189,6 +193,7 @@ fn fields_on_disk_keep_their_ttls_after_a_restart_and_expire_without_a_command()
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_replica_gets_the_ttls_of_fields_on_disk_and_their_removal() {
     let mut rig = with_expiring_hashes("repl-diskless-sync-delay 0");
     let mut replica = Replica::with_config("maxmemory 300kb", 2, rig.node.now);
@@ -220,6 +225,7 @@ fn a_replica_gets_the_ttls_of_fields_on_disk_and_their_removal() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_field_that_cannot_be_read_is_hidden_and_holds_up_no_other() {
     for damaged in HASHES {
         let mut rig = with_expiring_hashes("");

@@ -37,6 +37,7 @@ fn lost_counters(lines: &str) -> usize {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn each_policy_evicts_unused_cold_keys_before_busy_hot_ones() {
     let policies = [
         "allkeys-lru",
@@ -116,6 +117,7 @@ fn the_policy_with_the_most_hot_values_spills_first() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_smaller_group_chooses_the_values_to_spill_if_the_largest_has_none() {
     let mut rig = Rig::new("maxmemory-policy-db 0 allkeys-sieve 1 allkeys-exact-lru");
     rig.ask("CONFIG SET maxmemory 600kb");

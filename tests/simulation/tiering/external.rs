@@ -122,6 +122,7 @@ impl Pair {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn sets_are_combined_in_slices() {
     let mut pair = Pair::with_sets("");
     pair.add("SADD few", LONG - 2..LONG + 2, long);
@@ -148,6 +149,7 @@ fn sets_are_combined_in_slices() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn sorted_sets_are_combined_in_slices() {
     let mut pair = Pair::new("maxmemory 800kb");
     let scored = |number: usize| {
@@ -177,6 +179,7 @@ fn sorted_sets_are_combined_in_slices() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn collections_are_sorted_in_slices() {
     let mut pair = Pair::with_sets("list-max-listpack-size 4");
     pair.add("RPUSH l", 0..LONG * 2, |number| long(number / 2));
@@ -195,6 +198,7 @@ fn collections_are_sorted_in_slices() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_sort_with_too_many_runs_merges_them_in_several_passes() {
     // With this setting, a run has 16 KB and a merge reads 8 of them.
     let mut pair = Pair::with_sets("");
@@ -204,6 +208,7 @@ fn a_sort_with_too_many_runs_merges_them_in_several_passes() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_long_range_is_copied_in_slices_and_removed_without_being_read() {
     let mut pair = Pair::with_short_members("");
     pair.expect_equal("ZRANGESTORE out z 5 11000");
@@ -232,6 +237,7 @@ fn a_long_range_is_copied_in_slices_and_removed_without_being_read() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_long_pop_keeps_its_pages_for_the_reply() {
     let mut pair = Pair::with_short_members("appendonly yes\nappendfsync always");
     pair.expect_equal("ZMPOP 1 z MAX COUNT 17500");
@@ -264,6 +270,7 @@ fn a_move_reads_only_the_pages_of_its_members() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn writers_of_an_input_and_other_operations_wait_in_order_while_all_others_go_on() {
     let mut pair = Pair::with_sets("");
     let commands = [
@@ -284,6 +291,7 @@ fn writers_of_an_input_and_other_operations_wait_in_order_while_all_others_go_on
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_large_read_does_not_wait_for_an_operation_that_a_pause_of_writes_holds_back() {
     let mut pair = Pair::with_sets("");
     let command = "SINTERSTORE out a b";
@@ -300,6 +308,7 @@ fn a_large_read_does_not_wait_for_an_operation_that_a_pause_of_writes_holds_back
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn an_operation_starts_again_after_a_change_that_cannot_wait() {
     let mut pair = Pair::with_sets("");
     // The length stays the same, and the script does not declare the key. It also tells whether the command has ended.
@@ -330,6 +339,7 @@ fn an_operation_starts_again_after_a_change_that_cannot_wait() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn an_operation_sees_what_expires_or_is_swapped_between_its_slices() {
     let mut pair = Pair::with_sets("");
     let command = "SUNIONSTORE out a b";
@@ -361,6 +371,7 @@ fn an_operation_sees_what_expires_or_is_swapped_between_its_slices() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn an_operation_outlives_its_connection_unless_the_client_is_killed() {
     let mut pair = Pair::with_sets("");
     let command = "SINTERSTORE out a b";
@@ -388,6 +399,7 @@ fn an_operation_outlives_its_connection_unless_the_client_is_killed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn an_unreadable_page_or_a_full_store_gives_an_error_and_changes_nothing() {
     let mut pair = Pair::with_sets("tiered-compression none");
     pair.expect_equal("SET out old");
@@ -415,6 +427,7 @@ fn an_unreadable_page_or_a_full_store_gives_an_error_and_changes_nothing() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_transaction_and_a_replay_of_the_aof_run_the_operation_without_pausing() {
     let config = "persistence-backend checkpoint\nappendfsync always";
     let mut pair = Pair::with_sets(config);

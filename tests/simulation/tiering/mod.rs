@@ -98,6 +98,7 @@ fn a_slow_disk_changes_no_reply_and_loses_nothing() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_failing_or_full_disk_gives_errors_and_loses_nothing() {
     hold(Kind::Failing, Storage::Copies);
 }
@@ -108,16 +109,19 @@ fn at_the_limit_of_the_disk_only_the_policy_removes_keys() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_first_answer_of_a_search_is_whole_after_each_restart_and_resync() {
     hold(Kind::Indexed, Storage::Copies);
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn checkpoints_on_a_slow_disk_lose_nothing() {
     hold(Kind::Slow, Storage::Checkpoints);
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn checkpoints_on_a_failing_or_full_disk_lose_nothing() {
     hold(Kind::Failing, Storage::Checkpoints);
 }
@@ -128,6 +132,7 @@ fn checkpoints_at_the_limit_of_the_disk_lose_nothing() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn checkpoints_restore_the_documents_of_an_index() {
     hold(Kind::Indexed, Storage::Checkpoints);
 }

@@ -112,6 +112,7 @@ impl Pair {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_replica_without_room_stops_applying_changes_until_its_store_works_again() {
     for cause in cases_by_depth(1, CAUSES) {
         // With the short timeout, the connection ends meanwhile.
@@ -126,6 +127,7 @@ fn a_replica_without_room_stops_applying_changes_until_its_store_works_again() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_replica_without_room_stops_loading_a_snapshot_until_its_store_works_again() {
     for cause in cases_by_depth(1, CAUSES) {
         let mut pair = Pair::new(cause, "");
@@ -135,6 +137,7 @@ fn a_replica_without_room_stops_loading_a_snapshot_until_its_store_works_again()
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_replica_without_room_asks_for_snapshots_more_and_more_seldom() {
     let mut pair = Pair::new(Cause::Limit, "repl-timeout 3");
     pair.primary.fill(0..VALUES);

@@ -496,11 +496,13 @@ impl Pair {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn each_command_replies_as_without_tiering_whichever_pages_are_cold() {
     seeds::hold(RUNS, LONG, &|seed| seeds::catch(|| Pair::new(seed).run()));
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn fields_and_members_expire_as_without_tiering_wherever_they_are() {
     seeds::hold(RUNS / 2, LONG, &|seed| {
         seeds::catch(|| Pair::new(seed).run_with_expiry())
@@ -516,6 +518,7 @@ fn strings_reply_as_without_tiering_whichever_pages_are_cold() {
 
 /// The bytes of a dropped page were cached, and the next page with its handle got them.
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_read_that_outlives_its_page_is_not_taken_for_another_page() {
     let mut pair = Pair::new(21);
     pair.run().expect("the replies are equal");
@@ -560,6 +563,7 @@ pub(super) fn add_elements(node: &mut Node, add: &str, count: usize) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_collection_larger_than_memory_is_read_in_pages_saved_and_loaded_within_memory() {
     for [add, read, count] in cases_by_depth(1, BIG_TYPES) {
         let mut rig = with_big(add);
@@ -597,6 +601,7 @@ fn a_collection_larger_than_memory_is_read_in_pages_saved_and_loaded_within_memo
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn trimming_acknowledged_entries_reads_only_the_oldest_pages() {
     let mut rig = with_big(BIG_TYPES[1][0]);
     rig.ask("XGROUP CREATE big group $");

@@ -31,6 +31,7 @@ fn next_job(rig: &mut Rig, take: &str) -> String {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_next_jobs_are_read_in_the_background() {
     for (add, take) in [
         (

@@ -62,6 +62,7 @@ fn the_buffers_for_a_snapshot_of_cold_values_take_no_room_from_hot_ones() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_buffers_of_a_save_in_slices_evict_no_key() {
     for command in ["BGSAVE", "BGREWRITEAOF"] {
         for compression in ["yes", "no"] {

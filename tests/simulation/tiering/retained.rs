@@ -36,6 +36,7 @@ fn ask_for_full_resync(rig: &mut Rig) -> ConnId {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_slow_snapshot_evicts_no_key_and_refuses_no_write() {
     for policy in ["allkeys-lru", "noeviction"] {
         for change in ["PING", "FLUSHDB ASYNC"] {

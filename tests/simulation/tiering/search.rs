@@ -23,6 +23,7 @@ fn crowded(policy: &str) -> Rig {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn no_write_is_refused_and_no_key_is_evicted_while_a_value_can_be_spilled() {
     for policy in cases_by_depth(1, TIERED_POLICIES) {
         for (db, evicting) in [(0, "noeviction"), (1, "allkeys-lru")] {
@@ -59,6 +60,7 @@ fn a_value_is_found_at_once_when_it_no_longer_has_to_stay() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn values_that_must_stay_are_not_searched_again_for_each_command() {
     let steps = |rig: &Rig| {
         let tier = rig.node.engine.keyspace().tier();

@@ -68,6 +68,7 @@ fn expect_all_samples(rig: &mut Rig) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn series_with_labels_and_rules_exceed_memory() {
     for policy in ["noeviction", "allkeys-lru"] {
         let mut rig = with_series(&format!("maxmemory-policy {policy}"));
@@ -118,6 +119,7 @@ fn queries_read_only_their_chunks_and_keep_few_in_memory() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn labels_rules_and_cold_samples_outlive_a_restart() {
     for lines in [CHECKPOINTS, COMMANDS_ONLY] {
         let mut rig = with_series(lines);
@@ -207,6 +209,7 @@ fn random_command(rng: &mut Rng, newest: &mut u64) -> String {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn random_commands_give_the_same_replies_with_all_chunks_cold_and_after_checkpoints() {
     for (seed, encoding) in [(1, "COMPRESSED"), (2, "UNCOMPRESSED")] {
         let mut hot = Rig::new("maxmemory 100mb");

@@ -87,6 +87,7 @@ fn expect_equal_replies(add: &str, commands: &[&str]) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_large_list_is_searched_and_listed_in_slices() {
     let commands = [
         "LRANGE big 3 -3",
@@ -103,6 +104,7 @@ fn a_large_list_is_searched_and_listed_in_slices() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_large_hash_is_listed_in_slices() {
     let commands = [
         "HGETALL big",
@@ -115,6 +117,7 @@ fn a_large_hash_is_listed_in_slices() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_large_set_is_listed_in_slices_and_intersected_by_lookups() {
     let commands = [
         "SMEMBERS big",
@@ -126,6 +129,7 @@ fn a_large_set_is_listed_in_slices_and_intersected_by_lookups() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_large_sorted_set_is_listed_in_slices() {
     let commands = [
         "ZRANGE big 5 -5 WITHSCORES",
@@ -137,6 +141,7 @@ fn a_large_sorted_set_is_listed_in_slices() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_reply_in_slices_shows_the_value_at_its_beginning() {
     let mut rig = with_big(HASH);
     let reader = rig.send(&["HKEYS big"]);
@@ -159,6 +164,7 @@ fn a_search_in_slices_sees_the_changes_that_were_made_meanwhile() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn random_elements_need_only_their_pages() {
     let draws = [
         (SET, "SPOP"),
@@ -180,6 +186,7 @@ fn random_elements_need_only_their_pages() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_pattern_of_sort_reads_only_the_page_of_its_field() {
     let mut rig = with_big(HASH);
     rig.ask("RPUSH names big");
@@ -236,6 +243,7 @@ fn dump_and_migrate_write_a_large_collection_in_slices() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_checkpoint_during_a_reply_in_slices_keeps_a_copy_and_frees_the_deleted_original() {
     let config = format!("{BIG_CONFIG}\nmaxmemory 300kb\n{CHECKPOINTS}");
     let mut rig = Rig::new(&config);
@@ -259,6 +267,7 @@ fn a_checkpoint_during_a_reply_in_slices_keeps_a_copy_and_frees_the_deleted_orig
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_elements_in_memory_are_paged_out_in_slices_before_a_copy() {
     let mut rig = Rig::new("maxmemory 1mb");
     add_elements(&mut rig.node, HASH, 4 * ELEMENTS);

@@ -69,6 +69,7 @@ fn push_out(rig: &mut Rig) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_small_change_of_a_medium_collection_writes_a_fraction_of_a_page() {
     const KEYS: u64 = 16;
     let writes = by_depth(300, 2_000);
@@ -128,6 +129,7 @@ fn a_push_reads_a_cold_end_only_if_it_is_short() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_directories_of_medium_collections_leave_room_for_writes_and_for_a_large_one() {
     const MAXMEMORY: i64 = 300 << 10;
     const KEYS: u64 = 130;
@@ -158,6 +160,7 @@ fn the_directories_of_medium_collections_leave_room_for_writes_and_for_a_large_o
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_damaged_delta_or_base_gives_an_error_for_only_its_page() {
     for damaged in ["<the-new-value>".to_owned(), element(7)] {
         let mut rig = with_collections(CHECKPOINTS, 'h', 1, 4 * ELEMENTS);
@@ -285,6 +288,7 @@ fn run(seed: u64) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn deltas_outlive_copies_snapshots_checkpoints_and_power_failures() {
     seeds::hold(8, 100, &|seed| {
         seeds::catch(|| {

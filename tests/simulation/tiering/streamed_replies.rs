@@ -105,6 +105,7 @@ fn the_sent_part_of_a_slice_counts_as_memory_of_its_client() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_reply_outlives_its_value() {
     let mut rig = with_big(LIST, "persistence-backend checkpoint");
     let conn = stopped_client(&mut rig, &[ALL]);
@@ -249,6 +250,7 @@ fn a_reply_whose_change_the_aof_loses_becomes_an_error() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn streams_give_the_replies_of_a_server_without_tiering() {
     let mut rig = with_big(STREAM, "");
     let (mut plain, conn) = untiered();
@@ -315,6 +317,7 @@ fn a_blocked_client_is_woken_with_a_streamed_reply() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn many_random_elements_are_streamed_and_expired_ones_are_left_out() {
     let mut rig = with_big(HASH, "");
     let expired: Vec<_> = (1..=100).map(|field| field.to_string()).collect();
@@ -352,6 +355,7 @@ fn many_random_elements_are_streamed_and_expired_ones_are_left_out() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_reply_takes_little_memory() {
     let cases = [(LIST, ALL), (STREAM, "XRANGE big - +"), (LIST, "DUMP big")];
     for (add, command) in cases_by_depth(1, cases) {

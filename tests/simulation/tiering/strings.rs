@@ -129,6 +129,7 @@ fn the_first_small_change_of_a_long_string_reads_one_page_and_writes_a_delta() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn long_strings_in_any_state_answer_like_those_of_a_server_without_tiering() {
     const OPERATORS: [&str; 7] = ["AND", "OR", "XOR", "DIFF", "DIFF1", "ANDOR", "ONE"];
     const KEYS: [&str; 3] = ["a", "b", "c"];
@@ -180,6 +181,7 @@ fn long_strings_in_any_state_answer_like_those_of_a_server_without_tiering() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn bit_commands_go_through_a_string_larger_than_memory_while_others_are_served() {
     let (mut rig, (mut plain, conn)) = (Rig::new("maxmemory 1mb"), untiered());
     let set = set_letters("b", 7 << 20, 1);

@@ -3,6 +3,7 @@
 use crate::pollers::environment::{Environment, Peer, ReadResult};
 use crate::pollers::fixture::Fixture;
 use dovetail_base::ConnId;
+use dovetail_tests::setup::by_depth;
 use dovetail_seam::poller::{Close, Poller, Reading};
 
 pub fn close_now_ends_an_idle_connection_at_once<S: Environment>() {
@@ -299,7 +300,7 @@ pub fn calls_for_closed_connections_are_ignored<S: Environment>() {
 pub fn many_clients_can_connect_and_disconnect<S: Environment>() {
     let (mut fixture, at) = Fixture::<S>::new();
     // More clients than receive buffers, so that the test notices if each client loses one.
-    for round in 0..300 {
+    for round in 0..by_depth(40, 300) {
         let (mut peer, conn) = fixture.client(&at);
         fixture.peer_sends(&mut peer, b"hello");
         fixture.until_received(conn, b"hello");

@@ -109,6 +109,7 @@ fn existing_strings_are_compressed_and_decompressed_without_counting_as_changed(
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn drifting_data_gets_a_new_dictionary_and_the_old_one_goes_with_its_last_string() {
     let mut rig = Rig::new(LZ4);
     rig.fill(0, 0..KEYS);

@@ -126,6 +126,7 @@ fn nearest(index: &dyn FieldIndex, search: Nearest<'_>) -> (Vec<(DocId, f64)>, u
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_walk_finds_the_nearest_documents_by_each_metric() {
     let (docs, work_max) = by_depth((FEW_DOCS, 0.8), (DOCS, 0.3));
     for component in cases_by_depth(1, [Component::Float32, Component::Int8]) {
@@ -175,6 +176,7 @@ fn named_by_graph(pair: &mut Pair, mut vector: impl FnMut(&mut Pair) -> Vec<u8>)
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_walk_over_quantized_vectors_names_the_nearest_documents_and_few_others() {
     for metric in [Metric::L2, Metric::InnerProduct, Metric::Cosine] {
         let (hits, named) = named_by_graph(&mut lossy_pair(metric), Pair::vector);
@@ -183,6 +185,7 @@ fn a_walk_over_quantized_vectors_names_the_nearest_documents_and_few_others() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn vectors_that_quantization_cannot_tell_apart_are_all_named() {
     let with_a_huge_component =
         |pair: &mut Pair| [&1e6_f32.to_le_bytes(), &pair.vector()[4..]].concat();
@@ -231,6 +234,7 @@ fn vectors_are_quantized_by_default_only_if_that_tells_them_apart() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_nearest_vector_of_a_document_counts() {
     let (docs, work_max) = by_depth((FEW_DOCS, 0.8), (DOCS, 0.3));
     let (hits, work) = Pair::filled(docs, Component::Float16, Metric::L2, 3).recall(None);
@@ -238,6 +242,7 @@ fn the_nearest_vector_of_a_document_counts() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_graph_stays_good_while_documents_are_replaced_and_removed() {
     let docs = by_depth(2 * FEW_DOCS, DOCS);
     let mut pair = Pair::filled(docs, Component::Float32, Metric::Cosine, 1);
@@ -254,6 +259,7 @@ fn the_graph_stays_good_while_documents_are_replaced_and_removed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_graph_of_a_fifth_of_the_documents_is_as_good_as_a_fresh_one() {
     // With the effort below, a search uses the graph if there are more than 320 documents.
     let docs = by_depth(1750, DOCS);
@@ -287,6 +293,7 @@ fn the_graph_of_a_fifth_of_the_documents_is_as_good_as_a_fresh_one() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn vectors_without_a_direction_come_last_and_do_not_harm_the_graph() {
     let docs = by_depth(FEW_DOCS, DOCS);
     let mut pair = Pair::filled(docs, Component::Float32, Metric::Cosine, 1);
@@ -303,6 +310,7 @@ fn vectors_without_a_direction_come_last_and_do_not_harm_the_graph() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_filter_is_walked_if_it_allows_many_and_compared_if_few() {
     let mut pair = Pair::filled(DOCS, Component::Float32, Metric::L2, 1);
     let many: DocSet = (0..DOCS).filter(|doc| doc % 4 != 0).collect();
@@ -359,6 +367,7 @@ fn a_walk_finds_the_documents_within_a_radius() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_search_survives_the_removal_of_most_documents_between_its_calls() {
     let docs = by_depth(FEW_DOCS, DOCS);
     for pause in [1, 5, 20, 30].into_iter().step_by(by_depth(2, 1)) {
@@ -402,6 +411,7 @@ fn an_unchanged_vector_is_not_linked_again() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn writers_link_vectors_when_too_many_wait() {
     let mut pair = Pair::new(Component::Uint8, Metric::L2);
     (0..)
@@ -458,6 +468,7 @@ fn settle(pair: &mut Pair) -> usize {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_saved_graph_saves_the_work_of_linking_and_is_repaired_where_it_does_not_fit() {
     let docs = by_depth(2 * FEW_DOCS, DOCS);
     let mut original = Pair::filled(docs, Component::Float32, Metric::L2, 1);
@@ -485,6 +496,7 @@ fn a_saved_graph_saves_the_work_of_linking_and_is_repaired_where_it_does_not_fit
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_graph_with_wrong_links_or_damaged_bytes_is_linked_anew() {
     let docs = by_depth(FEW_DOCS, DOCS);
     let mut pair = Pair::new(Component::Float32, Metric::L2);

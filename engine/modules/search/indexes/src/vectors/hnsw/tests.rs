@@ -46,6 +46,7 @@ fn found_of_1000(rng: &mut Rng, graph: &Hnsw) -> usize {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn nearest_vectors_are_found_after_additions_replacements_and_removals() {
     let rng = &mut Rng::new(1);
     let count = by_depth(400, 3000);
@@ -78,6 +79,7 @@ fn links_stay_mutual_while_a_narrow_graph_grows_and_shrinks_to_nothing() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn groups_of_equal_vectors_stay_linked_to_each_other() {
     for (m, ef, groups, copies) in [
         (4, 20, 1, 500),
