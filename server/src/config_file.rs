@@ -5,6 +5,7 @@ use crate::invocation::Sources;
 use crate::resources::Resources;
 use anyhow::{Result, anyhow};
 use dovetail_acl::Catalog;
+use dovetail_base::SharedSort;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_command::{CommandTable, is_not_yet_here};
 use dovetail_commands::FAMILIES;
@@ -186,7 +187,7 @@ fn expand(pattern: &Path) -> Vec<Vec<u8>> {
         .into_iter()
         .map(|path| path.into_os_string().into_vec());
     let mut paths: Vec<_> = paths.collect();
-    paths.sort();
+    paths.shared_sort();
     paths
 }
 

@@ -5,6 +5,7 @@
 
 use super::files::Files;
 use dovetail_aof::names;
+use dovetail_base::SharedSort;
 use dovetail_seam::persistence::BacklogFile;
 use std::path::Path;
 
@@ -29,7 +30,7 @@ impl KeptFiles {
             Some(BacklogFile { seq, path })
         };
         let mut kept: Vec<_> = found.iter().filter_map(file).collect();
-        kept.sort_by_key(|file| file.seq);
+        kept.shared_sort_by_key(|file| file.seq);
         Self { kept, bytes_max: 0 }
     }
 
@@ -54,7 +55,7 @@ impl KeptFiles {
             seq,
             path: kept_path,
         });
-        self.kept.sort_by_key(|file| file.seq);
+        self.kept.shared_sort_by_key(|file| file.seq);
         true
     }
 

@@ -10,6 +10,7 @@ use super::backlog::KeptFiles;
 use super::files::Files;
 use dovetail_aof::names::{self, BaseFormat, FileKind as Kind};
 use dovetail_aof::{Manifest, ManifestEntry};
+use dovetail_base::SharedSort;
 use dovetail_seam::disk::DiskResult;
 use dovetail_seam::persistence::{
     BacklogFile, FileRole, Format, PersistError, PersistResult, Save, SaveKind, Settings,
@@ -452,7 +453,7 @@ impl Folder {
 
         let mut files = self.backlog.files().to_vec();
         files.extend(listed);
-        files.sort_by_key(|file| file.seq);
+        files.shared_sort_by_key(|file| file.seq);
         files
     }
 

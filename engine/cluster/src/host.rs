@@ -28,7 +28,7 @@ use std::fmt;
 /// assert!(matches!(host.start_save("vars currentEpoch 1"), Some(Ok(()))));
 /// assert_eq!(host.0, "vars currentEpoch 1");
 /// ```
-pub trait ClusterHost: fmt::Debug {
+pub trait ClusterHost {
     /// Writes one line to the server's log.
     fn log(&mut self, event: LogEvent, line: &str);
     /// Looks up the address of a node that announces a host name. It does not wait: the bus asks again.
@@ -51,5 +51,12 @@ pub trait ClusterHost: fmt::Debug {
     /// `nodes.conf` could not be replaced.
     fn finished_save(&mut self) -> Option<Result<(), HostError>> {
         None
+    }
+}
+
+// With `Debug` as a supertrait, the program would contain the formatting code of all implementations.
+impl fmt::Debug for dyn ClusterHost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterHost").finish_non_exhaustive()
     }
 }

@@ -8,16 +8,16 @@ use crate::node::{ME, Node, NodeKey};
 use dovetail_base::map::{Map, map};
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::{SLOTS, SlotSet};
-use std::collections::{BTreeMap, BTreeSet};
+use dovetail_base::{OrderedMap, OrderedSet};
 
 /// The table of nodes.
 #[derive(Debug)]
 pub(crate) struct NodeTable {
-    nodes: BTreeMap<NodeKey, Node>,
+    nodes: OrderedMap<NodeKey, Node>,
     /// An index by node ID. Lookups must be fast, because each heartbeat mentions many nodes.
     by_id: Map<NodeId, NodeKey>,
     /// The suspected (PFAIL) nodes. They have their own set, because each heartbeat lists them all.
-    suspected: BTreeSet<NodeKey>,
+    suspected: OrderedSet<NodeKey>,
     /// The owner of each slot.
     owners: Vec<Option<NodeKey>>,
     /// The number of slots with an owner.
@@ -35,8 +35,8 @@ impl NodeTable {
         by_id.insert(me.id, ME);
         Self {
             by_id,
-            nodes: BTreeMap::from([(ME, me)]),
-            suspected: BTreeSet::new(),
+            nodes: OrderedMap::from([(ME, me)]),
+            suspected: OrderedSet::new(),
             owners: vec![None; usize::from(SLOTS)],
             assigned: 0,
             voters: 0,

@@ -12,12 +12,12 @@
 use super::{Ctx, Wait, Waiting};
 use crate::Server;
 use bytes::Bytes;
-use dovetail_base::{ConnId, DbIndex};
+use dovetail_base::{ConnId, DbIndex, SharedSort};
 use dovetail_dataset::keyspace::cold::FrozenStrings;
 use dovetail_dataset::value::string::{INLINE_BYTES_MAX, as_paged};
 use dovetail_resp::{Args, OwnedArgs};
 use std::any::Any;
-use std::fmt::Debug;
+use std::fmt;
 use std::ops::Range;
 
 /// If the strings have at most this many bytes in total, the result is computed at once. That takes about 0.1 ms.
@@ -105,7 +105,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
                 hashes.push(key.hash);
             }
         }
-        hashes.sort_unstable();
+        hashes.shared_sort();
         hashes
     }
 }
@@ -146,7 +146,7 @@ const SHORT_BYTES: usize = dovetail_seam::compression::VALUE_BYTES_MAX;
 /// assert!(count.advance(&strings));
 /// assert_eq!(count.ones as usize, STEP_BYTES + 1);
 /// ```
-pub trait Steps: Any + Debug {
+pub trait Steps: Any {
     /// Computes the next part of the result from about [`STEP_BYTES`] of the strings. Returns whether the result is
     /// complete.
     fn advance(&mut self, strings: &[Bytes]) -> bool;
@@ -167,6 +167,13 @@ pub trait Steps: Any + Debug {
     /// Whether the next step would only wait for the cold store, which wakes the event loop.
     fn is_waiting(&self) -> bool {
         false
+    }
+}
+
+// With `Debug` as a supertrait, the program would contain the formatting code of all implementations.
+impl fmt::Debug for dyn Steps {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Steps").finish_non_exhaustive()
     }
 }
 

@@ -102,6 +102,18 @@ impl<'a> Options<'a> {
 #[must_use]
 #[inline]
 pub fn is(arg: &[u8], keyword: &str) -> bool {
+    // An inlined comparison grows with the keyword, and there are hundreds of them.
+    if keyword.len() <= INLINE_KEYWORD_MAX {
+        return arg.eq_ignore_ascii_case(keyword.as_bytes());
+    }
+    arg.len() == keyword.len() && has_same_letters(arg, keyword)
+}
+
+/// [`is`] compares keywords up to this length, such as `EX` and `NX`, without a call.
+const INLINE_KEYWORD_MAX: usize = 2;
+
+#[inline(never)]
+fn has_same_letters(arg: &[u8], keyword: &str) -> bool {
     arg.eq_ignore_ascii_case(keyword.as_bytes())
 }
 
@@ -113,11 +125,17 @@ pub fn choice<T: Copy>(arg: &[u8], table: &[(&str, T)]) -> Option<T> {
     found.map(|(_, value)| *value)
 }
 
+/// One copy of [`parse_i64`] for the arguments of all commands.
+#[inline(never)]
+fn parse_integer(arg: &[u8]) -> Option<i64> {
+    parse_i64(arg)
+}
+
 /// `arg` as an integer of the type `T`. `None` if it is not a signed 64-bit integer, or does not fit into `T`.
 #[must_use]
 #[inline]
 pub fn parse_as<T: TryFrom<i64>>(arg: &[u8]) -> Option<T> {
-    T::try_from(parse_i64(arg)?).ok()
+    T::try_from(parse_integer(arg)?).ok()
 }
 
 /// `arg` as an integer above 0.
@@ -133,7 +151,7 @@ pub fn parse_positive(arg: &[u8]) -> Option<usize> {
 /// [`CmdError::NotInteger`].
 #[inline]
 pub fn integer(arg: &[u8]) -> Result<i64, CmdError> {
-    parse_i64(arg).ok_or(CmdError::NotInteger)
+    parse_integer(arg).ok_or(CmdError::NotInteger)
 }
 
 /// `arg` as an integer from `low` to `high`.
@@ -180,7 +198,7 @@ pub fn double(arg: &[u8]) -> Result<f64, CmdError> {
 /// The error of Redis for an invalid argument.
 pub fn timeout_millis(arg: &[u8]) -> Result<u64, CmdError> {
     let text = "ERR timeout is not an integer or out of range";
-    let millis = parse_i64(arg).ok_or(text)?;
+    let millis = parse_integer(arg).ok_or(text)?;
     u64::try_from(millis).map_err(|_| CmdError::fixed("ERR timeout is negative"))
 }
 

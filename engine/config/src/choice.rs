@@ -20,10 +20,14 @@ pub trait Choice: Copy + PartialEq + 'static {
     /// The value that `keyword` names, ignoring case.
     #[must_use]
     fn from_keyword(keyword: &[u8]) -> Option<Self> {
-        let mut keywords = Self::KEYWORDS.iter();
-        let index = keywords.position(|known| known.as_bytes().eq_ignore_ascii_case(keyword))?;
-        Some(Self::VALUES[index])
+        Some(Self::VALUES[position_of(keyword, Self::KEYWORDS)?])
     }
+}
+
+#[inline(never)]
+fn position_of(keyword: &[u8], keywords: &[&str]) -> Option<usize> {
+    let is_keyword = |known: &&str| known.as_bytes().eq_ignore_ascii_case(keyword);
+    keywords.iter().position(is_keyword)
 }
 
 /// The [`Kind`] of a directive whose value is a `T`.

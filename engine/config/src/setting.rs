@@ -193,12 +193,16 @@ pub trait Setting: Clone + PartialEq {
 
     /// The lines that set this value, regardless of what earlier lines of the directive have set.
     fn replacing_lines(&self, kind: &Kind) -> Vec<Vec<u8>> {
-        let lines = self.lines(kind, self);
-        if lines.is_empty() {
-            return vec![EMPTY.to_vec()];
-        }
-        lines.into_iter().map(|line| line.value).collect()
+        values_or_empty(self.lines(kind, self))
     }
+}
+
+/// The values of `lines`, or one empty value if there are none.
+fn values_or_empty(lines: Vec<Line>) -> Vec<Vec<u8>> {
+    if lines.is_empty() {
+        return vec![EMPTY.to_vec()];
+    }
+    lines.into_iter().map(|line| line.value).collect()
 }
 
 /// The text `""`, which stands for an empty value in a configuration line.

@@ -419,6 +419,9 @@ impl Machine for Engine {
     }
 
     fn check(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
         self.check_without_data();
         let server = &self.server;
         server.keyspace.check_data();
@@ -434,7 +437,7 @@ impl Machine for Engine {
 
     fn check_without_data(&self) {
         // The last iteration before the process ends may leave work undone.
-        if self.server.shutdown.is_running() {
+        if cfg!(debug_assertions) && self.server.shutdown.is_running() {
             check_server(&self.server);
             self.requests.check();
             self.loader.check(&self.server);

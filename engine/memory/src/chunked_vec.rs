@@ -14,7 +14,7 @@ const PAGE: usize = 4 << 10;
 
 /// The size that a typical allocator (jemalloc) uses for a block of `len` bytes: multiples of 16 up to 128,
 /// then four size classes for each doubling up to 14 KiB, and whole pages above.
-#[inline]
+#[inline(never)]
 #[must_use]
 pub const fn heap_bytes(len: usize) -> usize {
     match len {

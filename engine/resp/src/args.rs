@@ -100,11 +100,22 @@ impl<'a> Args<'a> {
     #[must_use]
     #[inline]
     pub fn get(&self, index: usize) -> &'a [u8] {
-        let span = self.spans[index];
-        if span.start == LARGE {
-            return &self.large[span.len as usize];
+        // No input is long enough to contain the span of a large argument.
+        let span = self.spans.get(index);
+        let range = span.map(|span| span.start as usize..span.start as usize + span.len as usize);
+        match range.and_then(|range| self.bytes.get(range)) {
+            Some(arg) => arg,
+            None => self.get_large(index),
         }
-        &self.bytes[span.start as usize..span.start as usize + span.len as usize]
+    }
+
+    /// The rare cases of [`Self::get`], including its panics. They would double the size of its thousand copies.
+    #[cold]
+    #[inline(never)]
+    fn get_large(&self, index: usize) -> &'a [u8] {
+        let span = self.spans[index];
+        assert_eq!(span.start, LARGE, "the argument lies outside the input");
+        &self.large[span.len as usize]
     }
 
     /// Argument `index`, if it exists.

@@ -147,7 +147,7 @@ pub trait Machine {
     /// Whether the program has ended. The loop returns after it has sent the replies of this iteration.
     fn is_finished(&self) -> bool;
     /// Asserts what must be true between two iterations. Tests call it after each iteration. The event loop does
-    /// not: the checks walk over the whole state.
+    /// not: the checks walk over the whole state. The engine compiles its checks only with debug assertions.
     fn check(&self) {}
     /// The part of [`Self::check`] whose cost does not grow with the stored data. Simulations of whole
     /// clusters call it after most iterations, because a damaged dataset stays damaged until a later full check.

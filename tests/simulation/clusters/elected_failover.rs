@@ -208,7 +208,8 @@ fn a_failover_goes_on_when_the_elected_replica_is_lost() {
     set_priority(cluster, preferred, "1");
     for server in rest {
         // There is time for the crash before a majority has confirmed the new primary.
-        cluster.set_delay(preferred, *server, 20_000..=20_000);
+        let delay = Micros::from_millis(20);
+        cluster.set_delay(preferred, *server, delay..=delay);
     }
     cluster.run_for(SECOND);
 

@@ -28,7 +28,8 @@ const TOOLS: &[&str] = &[
 const KERNELS: &str = "^linux-image-.*-arm64-16k-unsigned$";
 
 /// The tests that run in user mode.
-const TESTS: &str = "test --no-fail-fast --features slow-tests --test commands --test types --test search --";
+const TESTS: &str =
+    "test --no-fail-fast --features slow-tests --test commands --test types --test search --";
 
 /// Those of them that cannot pass there.
 const SKIPPED: [&str; 2] = [

@@ -15,7 +15,7 @@ use dovetail_seam::index::IndexType;
 use dovetail_seam::value_type::{ModuleId, ModuleValue as _};
 use std::any::{Any, TypeId};
 use std::cell::{Ref, RefCell, RefMut};
-use std::fmt::Debug;
+use std::fmt;
 use std::marker::PhantomData;
 use std::rc::Rc;
 
@@ -60,7 +60,7 @@ use std::rc::Rc;
 /// state.key_changed(&keyspace, b"user:7");
 /// assert_eq!(state.0, Some(b"user:7".to_vec()));
 /// ```
-pub trait ModuleState: Any + Debug {
+pub trait ModuleState: Any {
     /// Offers the indexes that the program has registered besides the built-in ones. The call comes before all others.
     fn add_index_types(&mut self, _types: &[&'static IndexType]) {}
 
@@ -145,6 +145,13 @@ pub trait ModuleState: Any + Debug {
 
     /// Asserts that the state agrees with itself and with the keys. Simulations call it between iterations.
     fn check(&self, keyspace: &Keyspace);
+}
+
+// With `Debug` as a supertrait, the program would contain the formatting code of all implementations.
+impl fmt::Debug for dyn ModuleState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ModuleState").finish_non_exhaustive()
+    }
 }
 
 /// A state, as the server and the handlers of its module share it.

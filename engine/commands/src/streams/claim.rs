@@ -7,6 +7,7 @@ use super::{
     range_start, record_progress, reply_entry, reply_id, row,
 };
 use crate::common::count_read;
+use dovetail_base::SharedSort;
 use dovetail_base::number::{Digits, parse_i64};
 use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_command::options::{is, parse_positive};
@@ -334,7 +335,7 @@ impl Claimer<'_> {
 
         let stream = peek(ctx.keyspace, ctx.db, &self.key);
         let mut sorted = ids.to_vec();
-        sorted.sort_unstable();
+        sorted.shared_sort();
         let mut bytes = 0;
         for equal in sorted
             .chunk_by(StreamId::eq)

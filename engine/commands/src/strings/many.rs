@@ -59,7 +59,7 @@ fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.reply.array(args.len() - 1);
     each_key(ctx, args, 1..args.len(), 1, |ctx, key, _| {
         written += 1;
-        match ctx.keyspace.peek_db(ctx.db).read(key) {
+        match ctx.keyspace.peek_db(ctx.db).read_inline(key) {
             None => reply_missing(ctx, key),
             Some(entry) => match StringRef::of(entry) {
                 None => ctx.reply.null(),

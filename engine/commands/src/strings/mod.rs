@@ -127,7 +127,7 @@ fn getex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies with the string at `key`, or null. Returns whether the key exists.
 #[inline(always)]
 fn reply_read(ctx: &mut Ctx<'_>, args: &Args<'_>, key: &Key<'_>) -> Result<bool, CmdError> {
-    match ctx.keyspace.peek_db(ctx.db).read(key) {
+    match ctx.keyspace.peek_db(ctx.db).read_inline(key) {
         None => {
             reply_missing(ctx, key);
             Ok(false)

@@ -13,13 +13,12 @@ use crate::client::{Clients, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::map::{Map, hasher, shrink_map};
-use dovetail_base::{ConnId, DbIndex, Micros, Now};
+use dovetail_base::{ConnId, DbIndex, Micros, Now, OrderedSet, SharedSort};
 use dovetail_command::CommandId;
 use dovetail_command::ctx::{BlockedOn, WakeOn};
 use dovetail_dataset::keyspace::{Keyspace, Waiter};
 use dovetail_dataset::value::Kind;
 use dovetail_resp::{Args, OwnedArgs};
-use std::collections::BTreeSet;
 
 /// The memory of a key that a client waits for, in bytes, besides its name: its entry in the table of its database, and
 /// the first node of its queue.
@@ -104,9 +103,9 @@ impl BlockedClient {
 #[derive(Debug)]
 pub(crate) struct Blocked {
     waiting: Map<ConnId, BlockedClient>,
-    deadlines: BTreeSet<(Micros, u64, ConnId)>,
+    deadlines: OrderedSet<(Micros, u64, ConnId)>,
     /// When commands run again even if no key has changed. Few clients need this.
-    retry_at: BTreeSet<(Micros, u64, ConnId)>,
+    retry_at: OrderedSet<(Micros, u64, ConnId)>,
     tickets: u64,
     to_unblock: Vec<(ConnId, UnblockReason)>,
     pub(super) ack_waits: AckWaits,
@@ -122,8 +121,8 @@ impl Blocked {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             waiting: Map::with_hasher(hasher(seed)),
-            deadlines: BTreeSet::new(),
-            retry_at: BTreeSet::new(),
+            deadlines: OrderedSet::new(),
+            retry_at: OrderedSet::new(),
             tickets: 0,
             to_unblock: Vec::new(),
             ack_waits: AckWaits::default(),
@@ -302,7 +301,7 @@ impl Blocked {
         let mut found: Vec<_> = waiting
             .map(|(conn, client)| (client.ticket, *conn))
             .collect();
-        found.sort_unstable();
+        found.shared_sort();
         found.into_iter().map(|(_, conn)| conn).collect()
     }
 
@@ -357,7 +356,7 @@ impl Blocked {
     }
 
     /// One entry for each pair of a blocked client and a key that it waits for.
-    pub(crate) fn waiters(&self) -> BTreeSet<Waiter<'_>> {
+    pub(crate) fn waiters(&self) -> OrderedSet<Waiter<'_>> {
         let waiting = self.waiting.iter();
         let places = waiting.flat_map(|(conn, client)| {
             client.keys().map(|key| Waiter {
@@ -396,7 +395,7 @@ impl Blocked {
         });
         assert_eq!(
             self.retry_at,
-            retry_at.collect::<BTreeSet<_>>(),
+            retry_at.collect::<OrderedSet<_>>(),
             "the times when commands run again"
         );
 

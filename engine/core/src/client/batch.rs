@@ -163,7 +163,7 @@ pub(super) fn hash_keys(
         let first_key = usize::from(server.commands.row(command).first_key);
         if first_key > 0 && first_key < args.len() {
             let key = args.get(first_key);
-            let hash = server.keyspace.key(key).hash;
+            let hash = server.keyspace.hash_inline(key);
             frame.hashed = Some((key.as_ptr(), hash));
             if prefetch && previous_hash.replace(hash) != Some(hash) {
                 db.prefetch_bucket(hash);

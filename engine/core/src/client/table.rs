@@ -9,7 +9,7 @@ use super::session::{Session, SessionFlags};
 use crate::testing::{Ages, Testing};
 use dovetail_base::ids::PRIMARY;
 use dovetail_base::map::{Map, map, shrink_map};
-use dovetail_base::{ConnId, Micros, Now};
+use dovetail_base::{ConnId, Micros, Now, SharedSort};
 use dovetail_command::continuation::Continuations;
 use dovetail_memory::prefetch;
 use dovetail_resp::ReplyBuf;
@@ -78,6 +78,18 @@ pub(crate) struct Clients {
     supported: usize,
     /// The clock and the faults of a server with `enable-test-commands`.
     testing: Option<Box<Testing>>,
+}
+
+/// Searches the connections that have no row. It is a separate function, so that the lookups by row stay small.
+#[inline(never)]
+fn find_detached(detached: &[Box<Conn>], id: ConnId) -> Option<&Conn> {
+    Some(detached.iter().find(|conn| conn.id == id)?)
+}
+
+/// Like [`find_detached`], to change the connection.
+#[inline(never)]
+fn find_detached_mut(detached: &mut [Box<Conn>], id: ConnId) -> Option<&mut Conn> {
+    Some(detached.iter_mut().find(|conn| conn.id == id)?)
 }
 
 impl Clients {
@@ -356,10 +368,7 @@ impl Clients {
     pub(crate) fn get_mut(&mut self, id: ConnId) -> Option<&mut Conn> {
         match self.rows.get_mut(id.index()) {
             Some(Some(conn)) if conn.id == id => Some(conn),
-            _ => {
-                let mut detached = self.detached.iter_mut();
-                detached.find(|conn| conn.id == id).map(|conn| &mut **conn)
-            }
+            _ => find_detached_mut(&mut self.detached, id),
         }
     }
 
@@ -369,11 +378,7 @@ impl Clients {
     pub(crate) fn get(&self, id: ConnId) -> Option<&Conn> {
         match self.rows.get(id.index()) {
             Some(Some(conn)) if conn.id == id => Some(conn),
-            _ => self
-                .detached
-                .iter()
-                .map(|conn| &**conn)
-                .find(|conn| conn.id == id),
+            _ => find_detached(&self.detached, id),
         }
     }
 
@@ -507,7 +512,7 @@ impl Clients {
         let detached = detached.filter(|conn| conn.session.is_primary() || is_gone(conn));
         let all = connected.chain(detached).filter(|conn| is_wanted(conn));
         let mut all: Vec<&Conn> = all.collect();
-        all.sort_unstable_by_key(|conn| conn.session.client_id);
+        all.shared_sort_by_key(|conn| conn.session.client_id);
         all
     }
 

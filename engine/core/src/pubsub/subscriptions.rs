@@ -6,11 +6,10 @@
 //! Cost: subscribing is O(1), unsubscribing O(subscribers of the name), matching O(patterns).
 
 use bytes::Bytes;
-use dovetail_base::ConnId;
 use dovetail_base::budget::{Budget, OverBudget};
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_base::map::{Map, map, shrink_map};
-use std::collections::BTreeMap;
+use dovetail_base::{ConnId, OrderedMap, SharedSort};
 
 /// The names of channels are seldom longer.
 const USUAL_CHANNEL_BYTES: usize = 256;
@@ -41,7 +40,7 @@ pub(crate) struct Pubsub {
     patterns: Map<Bytes, Subscribers>,
     shards: Map<Bytes, Subscribers>,
     /// The patterns, sorted by when they got their first subscriber.
-    order: BTreeMap<u64, Bytes>,
+    order: OrderedMap<u64, Bytes>,
     next_sequence: u64,
     /// Number of connections with at least one subscription.
     pub(super) clients: usize,
@@ -55,7 +54,7 @@ impl Pubsub {
             channels: map(seed),
             patterns: map(seed),
             shards: map(seed),
-            order: BTreeMap::new(),
+            order: OrderedMap::new(),
             next_sequence: 0,
             clients: 0,
         }
@@ -172,7 +171,7 @@ impl Pubsub {
     #[must_use]
     pub(crate) fn names(&self, topic: Topic) -> Vec<&Bytes> {
         let mut names: Vec<&Bytes> = self.table(topic).keys().collect();
-        names.sort_unstable();
+        names.shared_sort();
         names
     }
 

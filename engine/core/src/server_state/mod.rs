@@ -211,12 +211,14 @@ impl ServerState {
     }
 
     /// The context of `conn`, for work outside of its commands. Replies are dropped.
+    #[inline(never)]
     pub(crate) fn ctx_of(&mut self, conn: ConnId) -> ServerCtx<'_> {
         // No command is timed, so the clock need not be read.
         self.borrow_as_dispatcher(conn, None, 0).ctx
     }
 
     /// A dispatcher for the server itself, without a client.
+    #[inline(never)]
     pub(crate) fn own_dispatcher(&mut self) -> Dispatcher<'_> {
         self.borrow_as_dispatcher(INTERNAL, None, (self.clock_ns)())
     }

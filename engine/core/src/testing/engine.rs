@@ -9,14 +9,13 @@ use crate::process::restore_process;
 use crate::scripting::end_debug_child;
 use crate::server_state::{ServerState, Tables};
 use crate::{Engine, EngineOptions, StartError};
-use dovetail_base::{ConnId, Micros, Now};
+use dovetail_base::{ConnId, Micros, Now, OrderedSet};
 use dovetail_config::Config;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::Host;
 use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
-use std::collections::BTreeSet;
 use std::fmt;
 
 /// Makes the options of a fresh engine from the configuration at startup and the host of the former engine.
@@ -57,7 +56,7 @@ pub struct TestEngine {
     reset: Reset,
     phase: Phase,
     /// All connections, whichever feature they belong to.
-    open: BTreeSet<ConnId>,
+    open: OrderedSet<ConnId>,
     poller: &'static str,
 }
 
@@ -77,7 +76,7 @@ impl TestEngine {
             config,
             reset,
             phase: Phase::Serving,
-            open: BTreeSet::new(),
+            open: OrderedSet::new(),
             poller: "",
         })
     }

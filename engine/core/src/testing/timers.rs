@@ -4,8 +4,7 @@
 //! Cost: a pass over the blocked clients in each iteration. A server under test has few.
 
 use crate::blocking::Blocked;
-use dovetail_base::{ConnId, Micros};
-use std::collections::BTreeMap;
+use dovetail_base::{ConnId, Micros, OrderedMap};
 
 /// The timers of one blocked client.
 #[derive(Clone, Copy, Debug)]
@@ -17,7 +16,7 @@ struct Timer {
 
 /// The timers of all blocked clients.
 #[derive(Debug, Default)]
-pub(super) struct Timers(BTreeMap<ConnId, Timer>);
+pub(super) struct Timers(OrderedMap<ConnId, Timer>);
 
 impl Timers {
     /// Replaces the timers of a client that has just blocked.

@@ -13,10 +13,9 @@ use crate::client::SessionFlags;
 use crate::server_state::ServerState;
 
 use dovetail_base::map::{Map, map, shrink_map};
-use dovetail_base::{ConnId, DbIndex};
+use dovetail_base::{ConnId, DbIndex, OrderedSet, SharedSort};
 use dovetail_dataset::keyspace::{Key, KeyName};
 use dovetail_memory::PageSource;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// The pub/sub channel on which RESP2 connections get invalidation messages.
@@ -73,7 +72,7 @@ pub(crate) struct CachingClient {
     pub(super) exception: Exception,
     client_id: u64,
     number: ReaderNumber,
-    prefixes: BTreeSet<Box<[u8]>>,
+    prefixes: OrderedSet<Box<[u8]>>,
     /// The databases of the keys that it has read.
     dbs: Vec<DbIndex>,
 }
@@ -207,7 +206,7 @@ impl Tracking {
             exception: Exception::None,
             client_id,
             number: take_number(by_number, client_id, conn),
-            prefixes: BTreeSet::new(),
+            prefixes: OrderedSet::new(),
             dbs: Vec::new(),
         });
         debug_assert_eq!(
@@ -316,7 +315,7 @@ impl Tracking {
             has_cached_keys.then_some((client.client_id, *conn))
         });
         let mut concerned: Vec<(u64, ConnId)> = concerned.collect();
-        concerned.sort_unstable();
+        concerned.shared_sort();
         concerned.into_iter().map(|(_, conn)| conn).collect()
     }
 

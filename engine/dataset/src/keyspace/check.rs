@@ -2,8 +2,7 @@
 //! functions.
 
 use super::{Db, Keyspace, Watched};
-use dovetail_base::{ConnId, DbIndex};
-use std::collections::BTreeSet;
+use dovetail_base::{ConnId, DbIndex, OrderedSet};
 
 /// One pair of a blocked client and a key that it waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +45,7 @@ impl Keyspace {
     ///
     /// # Panics
     /// When an invariant is broken.
-    pub fn check(&self, watched: &[(ConnId, &Watched)], waiters: &BTreeSet<Waiter<'_>>) {
+    pub fn check(&self, watched: &[(ConnId, &Watched)], waiters: &OrderedSet<Waiter<'_>>) {
         self.common.changes.check();
         self.dbs.iter().for_each(Db::check_state);
         self.eviction.check(&self.dbs);

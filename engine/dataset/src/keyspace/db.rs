@@ -228,16 +228,21 @@ impl Db {
     }
 
     /// Looks a key up for a read command: updates the access clock and counts a hit or a miss.
-    #[inline]
     pub fn read(&self, key: &Key<'_>) -> Option<Entry<'_>> {
-        let found = self.find(key);
+        self.read_inline(key)
+    }
+
+    /// Like [`Self::read`], without the cost of a call. Each use adds a copy of the lookup, so it is only for the most
+    /// frequent commands.
+    #[inline(always)]
+    pub fn read_inline(&self, key: &Key<'_>) -> Option<Entry<'_>> {
+        let found = self.find_inline(key);
         self.count_lookup(found.is_some());
         found
     }
 
     /// Looks a key up for a command that needs its metadata only: counts a hit or a miss, but does not
     /// update the access clock.
-    #[inline]
     pub fn inspect(&self, key: &Key<'_>) -> Option<Entry<'_>> {
         let found = self.peek(key);
         self.count_lookup(found.is_some());
@@ -258,9 +263,14 @@ impl Db {
     }
 
     /// Looks a key up and updates the access clock.
-    #[inline(always)]
     pub fn find(&self, key: &Key<'_>) -> Option<Entry<'_>> {
-        let entry = self.peek(key)?;
+        self.find_inline(key)
+    }
+
+    /// Each public lookup has one copy of this code. Its callers have none, because there are hundreds of them.
+    #[inline(always)]
+    fn find_inline(&self, key: &Key<'_>) -> Option<Entry<'_>> {
+        let entry = self.peek_inline(key)?;
         if self.common.touching.get() {
             self.access()
                 .touch(&entry, || report_hit(self.evictor.as_ref(), key.hash));
@@ -269,8 +279,12 @@ impl Db {
     }
 
     /// Looks a key up without updating the access clock.
-    #[inline]
     pub fn peek(&self, key: &Key<'_>) -> Option<Entry<'_>> {
+        self.peek_inline(key)
+    }
+
+    #[inline(always)]
+    fn peek_inline(&self, key: &Key<'_>) -> Option<Entry<'_>> {
         let entry = self.store.find(key.hash, key.bytes)?;
         if has_expired(entry, self.now_ms()) {
             self.observers.expired_found(key.bytes);
@@ -363,7 +377,6 @@ impl Db {
     }
 
     /// Looks a key up for a change in place. If the caller changes it, it must call [`Self::changed`].
-    #[inline]
     pub fn edit(&mut self, key: &Key<'_>) -> Option<Edited<'_>> {
         let now_ms = self.now_ms();
         let entry = self.store.find_mut(key.hash, key.bytes)?;

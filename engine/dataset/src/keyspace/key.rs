@@ -22,10 +22,16 @@ impl KeyHasher {
         }
     }
 
-    /// The hash of a key.
-    #[inline(always)]
+    /// The hash of a key. It has hundreds of callers, so it is not inlined.
+    #[inline(never)]
     #[must_use]
     pub fn hash(&self, key: &[u8]) -> u64 {
+        self.hash_inline(key)
+    }
+
+    /// Like [`Self::hash`], without the cost of a call.
+    #[inline(always)]
+    pub(super) fn hash_inline(&self, key: &[u8]) -> u64 {
         let hash = self.state.hash_one(key);
         if self.knows_slots {
             hash_with_group(hash, slot_of(key))

@@ -277,6 +277,14 @@ impl Keyspace {
         Key::new(bytes, &self.hasher)
     }
 
+    /// The hash that [`Self::key`] computes, without the cost of a call. Each use adds a copy of the hash functions, so
+    /// it is only for code that runs for every request.
+    #[inline(always)]
+    #[must_use]
+    pub fn hash_inline(&self, key: &[u8]) -> u64 {
+        self.hasher.hash_inline(key)
+    }
+
     /// The hasher for the members of collections. Use [`Self::key`] for keys.
     #[must_use]
     pub fn hasher(&self) -> &ElementHasher {

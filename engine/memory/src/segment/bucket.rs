@@ -63,7 +63,7 @@ impl Bucket {
     }
 
     /// Finds the slot that matches the hash `probe` and for which `is_key` returns true.
-    #[inline]
+    #[inline(always)]
     pub(super) fn find(
         &self,
         probe: Probe,

@@ -4,9 +4,8 @@ use crate::group::Group;
 use crate::ids::{ReplicaId, ServerId};
 use crate::server_info::Role;
 use crate::state::SentinelState;
-use dovetail_base::Micros;
+use dovetail_base::{Micros, OrderedMap};
 use dovetail_seam::log_event;
-use std::collections::BTreeMap;
 
 /// The progress of a replica in switching to the new primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +21,7 @@ pub(crate) enum Reconf {
 #[derive(Debug)]
 pub(super) struct Reconfiguration {
     promoted: ServerId,
-    progress: BTreeMap<ReplicaId, Reconf>,
+    progress: OrderedMap<ReplicaId, Reconf>,
     is_primary_told: bool,
 }
 
@@ -30,7 +29,7 @@ impl Reconfiguration {
     pub(super) const fn new(promoted: ServerId) -> Self {
         Self {
             promoted,
-            progress: BTreeMap::new(),
+            progress: OrderedMap::new(),
             is_primary_told: false,
         }
     }

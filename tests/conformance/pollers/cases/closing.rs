@@ -3,8 +3,8 @@
 use crate::pollers::environment::{Environment, Peer, ReadResult};
 use crate::pollers::fixture::Fixture;
 use dovetail_base::ConnId;
-use dovetail_tests::setup::by_depth;
 use dovetail_seam::poller::{Close, Poller, Reading};
+use dovetail_tests::setup::by_depth;
 
 pub fn close_now_ends_an_idle_connection_at_once<S: Environment>() {
     let (mut fixture, at) = Fixture::<S>::new();

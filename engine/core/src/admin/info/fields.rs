@@ -156,6 +156,12 @@ impl InfoFields {
 
     /// Adds a field that only INFO shows, as a line `name:value`.
     pub(crate) fn put(&mut self, name: impl Display, value: impl Display) {
+        self.put_line(&name, &value);
+    }
+
+    /// One copy of this code serves the hundreds of fields.
+    #[inline(never)]
+    fn put_line(&mut self, name: &dyn Display, value: &dyn Display) {
         if self.samples.is_none() {
             // Writing to a string cannot fail.
             let _ = write!(self.text, "{name}:{value}\r\n");
@@ -169,6 +175,7 @@ impl InfoFields {
     }
 
     /// Adds a numeric field that both INFO and `/metrics` show.
+    #[inline(never)]
     pub(crate) fn export(&mut self, metric: Metric<'_>, number: impl Display) {
         if self.samples.is_some() {
             self.export_only(metric, SampleValue::number(number));

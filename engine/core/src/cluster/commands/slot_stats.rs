@@ -3,7 +3,7 @@
 use super::{bus, slot};
 use crate::ctx::ServerCtx;
 use crate::memory::bytes_of;
-use dovetail_base::DbIndex;
+use dovetail_base::{DbIndex, SharedSort};
 use dovetail_cluster::SLOTS;
 use dovetail_command::module::{may_suspend, resume, suspend};
 use dovetail_command::options::{is, parse_positive};
@@ -72,12 +72,15 @@ struct Order {
 impl Order {
     /// Keeps the first rows in this order. Equal ones stay in the order of their slots.
     fn apply(self, ctx: &ServerCtx<'_>, rows: &mut Vec<Row>) {
+        let with_value = |row: &Row| (row.value(ctx, self.metric), *row);
+        let mut sorted: Vec<_> = rows.iter().map(with_value).collect();
         if self.is_ascending {
-            rows.sort_by_cached_key(|row| row.value(ctx, self.metric));
+            sorted.shared_sort_by_key(|(value, _)| *value);
         } else {
-            rows.sort_by_cached_key(|row| Reverse(row.value(ctx, self.metric)));
+            sorted.shared_sort_by_key(|(value, _)| Reverse(*value));
         }
-        rows.truncate(self.limit);
+        sorted.truncate(self.limit);
+        *rows = sorted.into_iter().map(|(_, row)| row).collect();
     }
 }
 

@@ -24,10 +24,9 @@ use crate::pubsub::Topic;
 use crate::replication::state::Replication;
 use crate::replication::{ReplicationRestriction, no_quorum_error};
 use crate::server_state::ServerState;
-use dovetail_base::{ConnId, Micros};
+use dovetail_base::{ConnId, Micros, OrderedSet};
 use dovetail_command::CmdError;
 use dovetail_command::ctx::BlockedOn;
-use std::collections::BTreeSet;
 
 /// How often a primary that is cut off looks for clients that have begun to wait or to listen since the last time.
 const SWEEP_PERIOD: Micros = Micros::from_millis(100);
@@ -57,7 +56,7 @@ pub(super) struct Dismissal {
     /// The clients with a lower CLIENT ID connected before this server last became a replica.
     first_client_of_replica: u64,
     /// The clients that got a refusal, and may have to be disconnected at the end of the iteration.
-    refused: BTreeSet<ConnId>,
+    refused: OrderedSet<ConnId>,
 }
 
 impl Dismissal {

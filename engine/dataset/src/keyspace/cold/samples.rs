@@ -7,8 +7,9 @@ use crate::value::pieces::{Element, Piece};
 use crate::value::sampling::{SelectionSampler, random_index};
 use crate::value::{Item, with_text};
 use dovetail_base::rng::Rng;
+use dovetail_base::{OrderedMap, OrderedSet, SharedSort};
 use dovetail_seam::cold::ColdResult;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// The elements of a batch take about this much memory. A larger batch would need fewer reads.
 const BATCH_BYTES: usize = 8 << 20;
@@ -114,10 +115,10 @@ pub struct RepeatingSample {
     pieces: VecDeque<Piece>,
     /// For each piece, the number of elements in it and in all pieces before it, including expired ones.
     ends: Vec<usize>,
-    expired: BTreeSet<Box<[u8]>>,
+    expired: OrderedSet<Box<[u8]>>,
     batch_len_max: usize,
     /// The draws of the batch whose elements have not been copied, by the index of their piece.
-    tickets: BTreeMap<usize, Vec<Ticket>>,
+    tickets: OrderedMap<usize, Vec<Ticket>>,
     /// The elements of the batch. `None` if one has not been copied yet, or has expired.
     batch: VecDeque<Option<Drawn>>,
     left: usize,
@@ -150,7 +151,7 @@ impl RepeatingSample {
             ends,
             expired,
             batch_len_max,
-            tickets: BTreeMap::new(),
+            tickets: OrderedMap::new(),
             batch: VecDeque::new(),
             left,
             rng,
@@ -178,18 +179,18 @@ impl RepeatingSample {
 
     /// Copies the drawn elements of the next piece into the batch.
     fn copy_from_piece(&mut self, slices: &mut Slices) -> ColdResult<Option<Pause>> {
-        let Some(next) = self.tickets.first_entry() else {
+        let Some(&next) = self.tickets.keys().next() else {
             return Ok(None);
         };
-        let piece = &self.pieces[*next.key()];
+        let piece = &self.pieces[next];
         let Some(bytes) = slices.take(&piece.content)? else {
             let near = self.tickets.keys().take(PAGES_AHEAD_MAX);
             let pause = slices.pause(near.filter_map(|piece| self.pieces[*piece].page()));
             return Ok(Some(pause));
         };
 
-        let mut tickets = next.remove();
-        tickets.sort_unstable_by_key(|ticket| ticket.index);
+        let mut tickets = self.tickets.remove(&next).unwrap_or_default();
+        tickets.shared_sort_by_key(|ticket| ticket.index);
         let mut tickets = tickets.into_iter().peekable();
         let mut index = 0;
         piece.visit(&bytes, &mut |element| {

@@ -15,10 +15,9 @@ pub use positions::{GAPS_MAX, ListPositions};
 pub use scan::{ReadPage, Scan, Slice};
 
 use super::{Db, Entry, Key, KeyHasher, Keyspace};
-use dovetail_base::DbIndex;
+use dovetail_base::{DbIndex, OrderedMap};
 use queue::Queue;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// A journal that the databases write and another feature reads.
@@ -53,7 +52,7 @@ pub struct ChangedKey {
 pub struct Journal {
     hasher: KeyHasher,
     queue: Queue,
-    followed: BTreeMap<DbIndex, BTreeMap<Box<[u8]>, Edits>>,
+    followed: OrderedMap<DbIndex, OrderedMap<Box<[u8]>, Edits>>,
     /// The bytes of the queued keys and of all edits.
     bytes: usize,
     edit_bytes: usize,
@@ -217,7 +216,7 @@ impl Keyspace {
         let journal = Rc::new(RefCell::new(Journal {
             hasher: self.hasher.clone(),
             queue: Queue::default(),
-            followed: BTreeMap::new(),
+            followed: OrderedMap::new(),
             bytes: 0,
             edit_bytes: 0,
             limit,
@@ -255,16 +254,22 @@ impl Db {
     #[inline]
     pub fn describe_change(&self, key: &Key<'_>, describe: impl FnOnce(&mut Edits, Entry<'_>)) {
         if let Some(journal) = &self.observers.journal {
-            self.describe_in(journal, key, describe);
+            let mut describe = Some(describe);
+            self.describe_in(journal, key, &mut |edits, entry| {
+                if let Some(describe) = describe.take() {
+                    describe(edits, entry);
+                }
+            });
         }
     }
 
+    /// Takes a trait object, so that all commands share one copy of the lookups.
     #[inline(never)]
     fn describe_in(
         &self,
         journal: &SharedJournal,
         key: &Key<'_>,
-        describe: impl FnOnce(&mut Edits, Entry<'_>),
+        describe: &mut dyn FnMut(&mut Edits, Entry<'_>),
     ) {
         journal.borrow_mut().edit(self.index, key.bytes, |edits| {
             if let Some(entry) = self.store.find(key.hash, key.bytes)

@@ -12,6 +12,7 @@ pub(crate) use directory::UnsavedIndex;
 
 use super::{Direction, Zset};
 use crate::value::pieces::{Content, Layout, Piece};
+use dovetail_base::SharedSort;
 use dovetail_base::varint::{push_text, take_text};
 use dovetail_memory::LeafRef;
 use dovetail_seam::value_type::{DirectoryWriter, Draft, Page, PageReader, PageWriter, Pageable};
@@ -292,7 +293,7 @@ impl Zset {
                 break;
             }
         }
-        leaves.sort_unstable_by_key(|leaf| leaf.id);
+        leaves.shared_sort_by_key(|leaf| leaf.id);
         leaves.dedup();
         self.page_in_leaves(leaves, from);
     }

@@ -2,11 +2,10 @@
 
 use super::SharedIndex;
 use super::claims::Pieces;
-use dovetail_base::Micros;
+use dovetail_base::{Micros, OrderedMap, OrderedSet};
 use dovetail_seam::index::{Progress, Steps};
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
+use std::fmt;
 
 /// The most cursors of one index.
 pub(crate) const CURSORS_MAX: usize = 128;
@@ -18,12 +17,19 @@ const SWEEP: Micros = Micros::from_millis(10);
 const FREEING: Steps = Steps(2000);
 
 /// The rows that a cursor has yet to return.
-pub(crate) trait Remainder: Any + Debug {
+pub(crate) trait Remainder: Any {
     /// Frees some of the rows. After `Done`, dropping the rest is quick.
     fn drain(&mut self, steps: &mut Steps) -> Progress;
 
     /// About how much memory they have taken.
     fn bytes(&self) -> usize;
+}
+
+// With `Debug` as a supertrait, the program would contain the formatting code of all implementations.
+impl fmt::Debug for dyn Remainder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Remainder").finish_non_exhaustive()
+    }
 }
 
 /// A cursor that waits for its next read.
@@ -41,8 +47,8 @@ pub(crate) struct Cursor {
 
 #[derive(Debug, Default)]
 pub(crate) struct Cursors {
-    by_id: BTreeMap<u64, Cursor>,
-    deadlines: BTreeSet<(Micros, u64)>,
+    by_id: OrderedMap<u64, Cursor>,
+    deadlines: OrderedSet<(Micros, u64)>,
     /// The rows of ended aggregations. The catalog frees them in the background, so that no client waits for that.
     discarded: Vec<Box<dyn Remainder>>,
     pub(super) pieces: Pieces,

@@ -78,7 +78,7 @@ impl Check<'_> {
     ///
     /// `is_candidate` says that the part has found the document. The candidates of a part
     /// must be checked in the order of their numbers.
-    #[inline]
+    #[inline(always)]
     pub(super) fn part(
         &mut self,
         part: &mut Part,
@@ -89,7 +89,12 @@ impl Check<'_> {
         if is_candidate && part.precision == Precision::Exact && !needs.score && !needs.positions {
             return Some(0.0);
         }
+        self.weighted(part, is_candidate, needs)
+    }
 
+    /// [`Self::part`], where the lookup alone does not give the answer.
+    #[inline]
+    fn weighted(&mut self, part: &mut Part, is_candidate: bool, needs: Needs) -> Option<f64> {
         // The part may leave positions in the scratch space only if it matches and they are needed.
         let positions = self.scratch.positions.len();
         let lists = self.scratch.lists.len();

@@ -21,6 +21,7 @@ pub(super) use search::Trail;
 pub use search::{Filter, Measure, Near};
 
 use super::Rows;
+use dovetail_base::SharedSort;
 use links::Links;
 use search::{Vectors, Walk};
 use std::cell::RefCell;
@@ -339,7 +340,7 @@ impl<F: Measure> Hnsw<F> {
             }
         }
         // The links that exist come first, and then the others by their length.
-        pairs.sort_unstable();
+        pairs.shared_sort();
 
         // Kruskal's algorithm. `parts` has the connected component of each node.
         let mut parts: Vec<usize> = (0..nodes.len()).collect();
