@@ -60,6 +60,7 @@ fn a_session_ends_after_its_duration(setup: &Setup) -> Result<()> {
 }
 
 each_poller!(
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     the_hottest_key_is_known_without_a_session,
     a_session_ends_after_its_duration,
 );

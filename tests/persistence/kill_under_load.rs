@@ -422,6 +422,7 @@ kill_tests!(
 
 /// Automatic rewrites happen whenever the log has grown a little.
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn no_acknowledged_write_is_lost_during_automatic_rewrites() -> Result<(), ShortError> {
     let test = KillTest::log("everysec", "yes")?
         .option("auto-aof-rewrite-percentage", "10")

@@ -400,7 +400,7 @@ pub(crate) const SUITES: &[Suite] = &[
     .waits(),
     target!(
         "sentinel",
-        "is a failed primary replaced, without losing acknowledged writes?"
+        "does Sentinel replace a failed primary?"
     ),
     target!(
         "cluster",

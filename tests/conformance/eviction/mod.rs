@@ -19,6 +19,14 @@ mod built_in {
 
     crate::eviction_policy!(@table every_policy: POLICIES =>);
 
+    #[cfg(feature = "slow-tests")]
+    crate::eviction_policy!(@cases POLICIES =>
+        memory_stays_limited_while_keys_come_and_go,
+        memory_stays_limited_while_the_same_keys_return,
+        memory_is_released_even_if_no_key_is_added,
+        ghosts_of_tiny_keys_do_not_displace_large_values,
+    );
+
     /// The limits are much lower than those of the suite: a word per key, or a linked entry for a policy that hears of
     /// hits. A quarter more allows for partly filled blocks.
     #[test]
@@ -96,7 +104,13 @@ pub fn each(rows: &[PolicyEntry], case: fn(PolicyEntry)) {
 #[macro_export]
 macro_rules! eviction_policy {
     ($($module:ident: $entry:expr);* $(;)?) => {
-        $($crate::eviction_policy!(@table $module: &[$entry] => memory_per_key_and_per_remembered_key_is_limited,);)*
+        $($crate::eviction_policy!(@table $module: &[$entry] =>
+            memory_per_key_and_per_remembered_key_is_limited,
+            memory_stays_limited_while_keys_come_and_go,
+            memory_stays_limited_while_the_same_keys_return,
+            memory_is_released_even_if_no_key_is_added,
+            ghosts_of_tiny_keys_do_not_displace_large_values,
+        );)*
     };
     (@table $module:ident: $entrys:expr => $($more:ident,)*) => {
         mod $module {
@@ -114,10 +128,6 @@ macro_rules! eviction_policy {
                 victims_are_found_whatever_the_capacity,
                 a_refused_key_may_enter_later,
                 an_empty_database_costs_next_to_nothing,
-                memory_stays_limited_while_keys_come_and_go,
-                memory_stays_limited_while_the_same_keys_return,
-                memory_is_released_even_if_no_key_is_added,
-                ghosts_of_tiny_keys_do_not_displace_large_values,
                 $($more,)*
             );
         }

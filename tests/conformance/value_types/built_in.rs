@@ -390,8 +390,8 @@ fn long_suggestions() -> Sample {
 
 /// Tests these samples, and checks that no type of a module lacks one.
 macro_rules! samples {
-    ($($sample:ident),* $(,)?) => {
-        crate::value_type!($($sample: $sample();)*);
+    ($($(#[$needs:meta])? $sample:ident),* $(,)?) => {
+        crate::value_type!($($(#[$needs])? $sample: $sample();)*);
 
         #[test]
         fn every_type_of_every_module_has_a_sample() {
@@ -404,9 +404,17 @@ macro_rules! samples {
 }
 
 samples! {
-    string, long_string, list, long_list, hash, long_hash, set, long_set, sorted_set, long_sorted_set, stream, long_stream,
-    array, long_array,
-    opaque, long_opaque, json, long_json, bloom, long_bloom, valkey_bloom, cuckoo, long_cuckoo, count_min, long_count_min,
-    top_k, long_top_k, t_digest, long_t_digest, series, uncompressed_series, long_series, vector_set, reduced_vector_set,
-    long_vector_set, suggestions, long_suggestions,
+    string, long_string, list, long_list, hash, long_hash, set, long_set, sorted_set, long_sorted_set, stream, array, long_array,
+    opaque, long_opaque, json, bloom, long_bloom, valkey_bloom, cuckoo, long_cuckoo, count_min, long_count_min, top_k, long_top_k,
+    t_digest, long_t_digest, series, uncompressed_series, vector_set, reduced_vector_set, suggestions,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    long_stream,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    long_json,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    long_series,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    long_vector_set,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    long_suggestions,
 }

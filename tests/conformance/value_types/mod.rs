@@ -61,10 +61,10 @@ fn commands(text: &str) -> Vec<Command> {
 /// `value_type!(counter: Sample::new("MyCounter", "C.ADD k 5", "C.GET k", "C.ADD k 1").with_modules(MODULES));`.
 #[macro_export]
 macro_rules! value_type {
-    ($($module:ident: $sample:expr);* $(;)?) => { $(
+    ($($(#[$needs:meta])? $module:ident: $sample:expr);* $(;)?) => { $(
         mod $module {
             use super::*;
-            $crate::value_type!(@cases $sample =>
+            $crate::value_type!(@cases [$(#[$needs])?] $sample =>
                 cases::a_restored_value_equals_the_dumped_one,
                 cases::saving_in_parts_equals_saving_at_once,
                 cases::its_commands_rebuild_the_value,
@@ -76,10 +76,14 @@ macro_rules! value_type {
             );
         }
     )* };
-    (@cases $sample:expr => $($group:ident::$case:ident,)*) => { $(
+    (@cases $needs:tt $sample:expr => $($group:ident::$case:ident,)*) => {
+        $($crate::value_type!(@case $needs $sample => $group::$case);)*
+    };
+    (@case [$(#[$needs:meta])?] $sample:expr => $group:ident::$case:ident) => {
         #[test]
+        $(#[$needs])?
         fn $case() {
             $crate::value_types::$group::$case(&$sample);
         }
-    )* };
+    };
 }

@@ -106,11 +106,13 @@ fn live(cluster: &mut Cluster, mode: &str) -> Result<(), String> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn with_quorum_mode_failovers_lose_no_acknowledged_write() {
     run_more(2, 1200, &|cluster| live(cluster, "replication-mode quorum"));
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn with_all_mode_failovers_lose_no_acknowledged_write() {
     run_more(1, 1200, &|cluster| live(cluster, "replication-mode all"));
 }
@@ -138,6 +140,7 @@ fn interrupt(cluster: &mut Cluster, group: &Group) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn rapid_faults_lose_no_acknowledged_write() {
     run_more(2, 960, &|cluster| {
         let (group, _) = start(cluster, 3, &[&SOON[..], &["appendonly no"]].concat());
@@ -175,6 +178,7 @@ fn a_restarted_primary_does_not_erase_acknowledged_writes_of_its_replicas() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn no_write_is_lost_if_the_preferred_replica_is_behind() {
     let cluster = &mut Cluster::new(1);
     let (group, old) = start(cluster, 3, &SOON);
@@ -190,6 +194,7 @@ fn no_write_is_lost_if_the_preferred_replica_is_behind() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_majority_serves_although_the_minority_has_the_highest_offsets() {
     let cluster = &mut Cluster::new(0);
     let (group, old) = start(cluster, 5, &SOON);
@@ -200,6 +205,7 @@ fn the_majority_serves_although_the_minority_has_the_highest_offsets() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_failover_goes_on_when_the_elected_replica_is_lost() {
     let cluster = &mut Cluster::new(0);
     let (group, old) = start(cluster, 5, &SOON);

@@ -59,6 +59,7 @@ fn a_sentinel_explains_that_it_does_not_fail_over_a_linearizable_shard() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn sentinels_leave_the_roles_that_an_operator_has_chosen() {
     let cluster = &mut Cluster::new(0);
     let monitored = monitored_shard(cluster);

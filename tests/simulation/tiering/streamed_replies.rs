@@ -300,6 +300,7 @@ fn streams_give_the_replies_of_a_server_without_tiering() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_blocked_client_is_woken_with_a_streamed_reply() {
     let mut rig = with_big(STREAM, "");
     let reader = rig.send(&["XREAD BLOCK 0 STREAMS new 0", "ECHO next"]);

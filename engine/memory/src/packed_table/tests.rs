@@ -266,6 +266,7 @@ fn unevenness(hits: &[u32]) -> f64 {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn samples_are_uniform_and_need_few_random_numbers_after_growing_and_shrinking() {
     let mut fields = PackedTable::new(Shape::Members);
     assert_eq!(fields.sample(&mut || 1), None);

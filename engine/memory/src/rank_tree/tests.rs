@@ -335,6 +335,7 @@ proptest! {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn ascending_and_descending_insertions_fill_the_leaves() {
     for sign in [1.0, -1.0] {
         let mut pair = Pair::new(hash);

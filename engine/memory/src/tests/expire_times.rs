@@ -131,6 +131,7 @@ fn later_expire_times_add_no_items() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn outdated_items_do_not_accumulate() {
     let mut store = new_store::<()>();
     (0..10_000).for_each(|n| put(&mut store, n, Some(1_000_000_000)));

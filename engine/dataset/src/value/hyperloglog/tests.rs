@@ -1,6 +1,7 @@
 //! Compares the bytes and the estimates with those of Redis 7.0, and tries damaged bytes.
 
 use super::*;
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 
 const LIMIT: usize = 3000;
@@ -159,6 +160,8 @@ fn elements() -> impl Strategy<Value = Vec<Element>> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(by_depth(32, 256)))]
+
     #[test]
     fn both_forms_have_the_same_registers(elements in elements()) {
         let mut sparse = EMPTY.to_vec();

@@ -2,6 +2,7 @@
 
 use super::{Accuracy, Counters, Delivery, Group, Limits, Stream, StreamId, Threshold};
 use dovetail_seam::value_type::ValueType;
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -182,6 +183,8 @@ fn owned(entry: super::Entry<'_>) -> (StreamId, Fields) {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(by_depth(32, 256)))]
+
     #[test]
     fn stream_does_what_a_list_does(
         steps in proptest::collection::vec(step(), 0..120),

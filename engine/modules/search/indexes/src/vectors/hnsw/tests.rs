@@ -105,6 +105,7 @@ fn groups_of_equal_vectors_stay_linked_to_each_other() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_filter_finds_only_accepted_nodes_within_its_effort() {
     let rng = &mut Rng::new(4);
     let graph = filled(rng, 16, 1000);
