@@ -87,6 +87,23 @@ fn failovers_stop_as_soon_as_the_mode_changes_and_resume_under_async() {
     assert!(cluster.event_log().contains("-unsupported-mode master db"));
 }
 
+#[test]
+fn the_last_mode_of_a_dead_primary_counts_until_all_replicas_are_async() {
+    let cluster = &mut Cluster::new(0);
+    let monitored = MonitoredGroup::without_clients(cluster, 3, &SOON);
+    let servers = &monitored.group.servers;
+
+    // The primary dies after all sentinels have seen its new mode.
+    set_mode(cluster, servers, "quorum");
+    cluster.run_for(Micros::from_secs(12));
+    cluster.kill(servers[0], CrashKind::Process);
+    await_event(cluster, "-failover-abort-unsupported-mode");
+
+    set_mode(cluster, &servers[1..], "async");
+    let agreed = monitored.await_primary(cluster, PATIENCE, &|primary| primary != servers[0]);
+    assert_eq!(agreed, Ok(()), "{}", cluster.event_log());
+}
+
 /// redis-sentinel does not know the mode, so only the servers can stop it.
 #[test]
 fn servers_refuse_role_changes_from_a_sentinel_but_not_from_an_operator() {

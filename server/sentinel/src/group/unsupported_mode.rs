@@ -14,7 +14,7 @@ pub(crate) const UNSUPPORTED_MODE: &str = "Sentinel does not fail over a lineari
     or all). Set quorum-members on its servers and remove it from the sentinels, or use replication-mode async";
 
 impl Group {
-    /// Whether the primary or a working replica has reported a linearizable mode.
+    /// Whether the servers are a linearizable shard, as far as their INFO shows.
     pub(crate) const fn has_unsupported_mode(&self) -> bool {
         self.has_unsupported_mode
     }
@@ -23,7 +23,10 @@ impl Group {
     pub(super) fn check_mode(&mut self, state: &mut SentinelState) {
         // A replica that is gone for good must not prevent failovers after the others have returned to `async`.
         let counts = |node: &Node| node.is_up() && node.server_info.is_linearizable;
-        let is_linearizable = self.primary.server_info.is_linearizable || self.nodes().any(counts);
+        // Neither must a dead primary, whose last INFO never changes. But one asynchronous replica does not overrule it:
+        // that may be an extra reader, which lacks acknowledged writes.
+        let is_linearizable = self.nodes().any(counts)
+            || (self.primary.server_info.is_linearizable && !self.are_all_replicas_async());
         if is_linearizable == self.has_unsupported_mode {
             return;
         }
@@ -36,5 +39,13 @@ impl Group {
         } else {
             self.emit(log_event::MINUS_UNSUPPORTED_MODE, ServerId::Primary, state);
         }
+    }
+
+    /// Whether there are replicas, and the last INFO of each has shown asynchronous replication.
+    fn are_all_replicas_async(&self) -> bool {
+        let mut nodes = self.replicas.values().map(|replica| &replica.node);
+        !self.replicas.is_empty()
+            && nodes
+                .all(|node| node.info_received_at.is_some() && !node.server_info.is_linearizable)
     }
 }
