@@ -3,7 +3,7 @@
 use super::{MB, used_memory};
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::field;
-use dovetail_tests::{Server, Setup, Value, one_poller, until};
+use dovetail_tests::{Client, Server, Setup, Value, one_poller, until};
 
 /// The number of requests of a client. With [`NAME_BYTES`] in each, they ask for 12 MB or more.
 const REQUESTS: usize = 120;
@@ -177,15 +177,35 @@ fn short_names_count_with_their_tables(setup: &Setup) -> Result<()> {
             Ok((keys != ["0", "0"]).then_some(()))
         })?;
 
-        let grown = used_memory(&mut observer)? - before;
-        let counted: i64 = field(&mut observer, "mem_clients_normal")?
-            .parse()
-            .context("mem_clients_normal")?;
-        ensure!(
-            (counted - grown).abs() < grown / 3,
-            "{command} takes {grown} bytes, and counts with {counted}"
-        );
+        check_growth_is_counted(&mut observer, before).context(command)?;
     }
+    Ok(())
+}
+
+fn short_prefixes_count_with_their_tables(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut observer = server.client()?;
+    let before = used_memory(&mut observer)?;
+
+    // Just above a power of two, the tables have the most unused room.
+    let mut line = String::from("CLIENT TRACKING ON BCAST");
+    line.extend((0..2100).map(|number| format!(" PREFIX {number}:")));
+    let mut client = server.client()?;
+    client.expect(&line, "+OK\r\n")?;
+
+    check_growth_is_counted(&mut observer, before)
+}
+
+/// Checks that the clients count with about the memory that the server has gained since it used `before`.
+fn check_growth_is_counted(observer: &mut Client, before: i64) -> Result<()> {
+    let grown = used_memory(observer)? - before;
+    let counted: i64 = field(observer, "mem_clients_normal")?
+        .parse()
+        .context("mem_clients_normal")?;
+    ensure!(
+        (counted - grown).abs() < grown / 3,
+        "it takes {grown} bytes, and counts with {counted}"
+    );
     Ok(())
 }
 
@@ -228,5 +248,6 @@ one_poller!(
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     all_that_a_client_allocates_is_stopped_by_a_limit,
     short_names_count_with_their_tables,
+    short_prefixes_count_with_their_tables,
     a_full_server_still_loads_a_script_and_accepts_a_new_consumer,
 );
