@@ -325,10 +325,15 @@ pub(crate) const SUITES: &[Suite] = &[
         ),
     )
     .long(),
+    // Without `--include-ignored`, the slow tests would not run. The skipped one needs more speed than Miri has.
     suite(
         "memory-miri",
         "is the unsafe code sound under Miri?",
-        one!(Miri, "miri test --package dovetail-memory --lib"),
+        one!(
+            Miri,
+            "miri test --package dovetail-memory --lib -- --include-ignored",
+            "--skip the_number_of_templates_is_limited_and_unused_ones_are_freed"
+        ),
     )
     .long(),
     suite(
