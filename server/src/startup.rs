@@ -239,9 +239,6 @@ fn run(
         "standalone"
     };
     introduce(config, mode, log);
-    if dovetail_backends::IS_UNOPTIMIZED {
-        log.line(log_event::UNOPTIMIZED, UNOPTIMIZED_WARNING);
-    }
     log.line(log_event::INITIALIZED, "Server initialized");
     let line = format!("Poller: {}", assembly.event_loop.poller);
     log.line(log_event::POLLER_CHOSEN, &line);
@@ -314,6 +311,9 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
         log.line(log_event::STARTING, &line);
     }
 
+    if dovetail_backends::IS_UNOPTIMIZED {
+        log.line(log_event::UNOPTIMIZED, UNOPTIMIZED_WARNING);
+    }
     if let Some(remedy) = remedy_for_others(config) {
         let line = format!(
             "Only programs on this machine can connect. To accept remote connections, set {remedy}"

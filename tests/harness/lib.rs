@@ -34,4 +34,4 @@ pub use dovetail_testkit::{certificates, client, deadline, process, proxy, value
 pub use setup::Setup;
 
 /// The folder `tests`, which has the scripts and data of the tests.
-pub const SOURCES: &str = env!("CARGO_MANIFEST_DIR");
+pub const SOURCES: &str = env!("DOVETAIL_TEST_SOURCES");

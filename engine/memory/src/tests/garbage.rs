@@ -39,6 +39,10 @@ fn garbage_drops_each_remaining_object_once_on_any_thread() {
     assert_eq!(Arc::strong_count(&witness), 1 + objects);
 
     #[expect(
+        clippy::allow_attributes,
+        reason = "`tests/optimized` also compiles this file, without the engine's list of disallowed methods"
+    )]
+    #[allow(
         clippy::disallowed_methods,
         reason = "the test is about another thread"
     )]
