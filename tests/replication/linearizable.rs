@@ -12,6 +12,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
 one_poller! {
+    commands_without_data_need_no_majority,
     a_deposed_primary_answers_no_read,
     a_nominee_that_is_behind_copies_the_writes_that_it_lacks,
     a_replica_answers_reads_only_if_old_data_are_accepted,
@@ -410,4 +411,15 @@ fn nothing_can_make_the_data_of_a_replica_differ(setup: &Setup) -> Result<()> {
     let reply = client.say("EXEC")?.text();
     ensure!(reply.starts_with("EXECABORT "), "{reply}");
     client.expect("GET owner", "$3\r\nann\r\n")
+}
+
+fn commands_without_data_need_no_majority(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("replication-mode", "quorum");
+    let server = launch.option("repl-ack-timeout-ms", "1000000000").start()?;
+    let mut client = server.client()?;
+
+    let refusal = client.say("SET k v")?.text();
+    ensure!(refusal.starts_with("READONLY No majority"), "{refusal}");
+    client.expect("PUBLISH news x", ":0\r\n")?;
+    client.expect("PING", "+PONG\r\n")
 }
