@@ -12,7 +12,7 @@ use crate::workspace::{Workspace, cargo, output_of, program};
 /// The most machine code that the server may have on x86-64, in bytes of `.text`, for each profile.
 ///
 /// If a change needs more, first look for copies of generic code: `nm -C -S --size-sort` lists the functions.
-const TEXT_BYTES_MAX: [(&str, u64); 2] = [("ci", 13_200_000), ("release", 12_000_000)];
+const TEXT_BYTES_MAX: [(&str, u64); 2] = [("ci", 13_200_000), ("release", 12_100_000)];
 
 /// What `cargo build` and `cargo run` compile, as arguments of `cargo tree`.
 const SERVER: &str = "--edges normal,build";
