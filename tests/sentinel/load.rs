@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The number of writes per batch.
 const BATCH: u64 = 8;
-/// The timeout of a reply. It is longer than a server waits for its replicas.
+/// The timeout of a reply.
 const TIMEOUT: Duration = Duration::from_millis(1500);
 /// The pause between two attempts to find a server that accepts writes.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -124,7 +124,10 @@ fn write(name: &str, target: &Target, shared: &Shared) -> Vec<String> {
         if let Ok(mut client) = target.connect(attempt) {
             while !is_over() && write_batch(&mut client, name, next, &mut kept).is_ok() {
                 next += BATCH;
-                shared.acknowledged.fetch_add(BATCH, Ordering::Relaxed);
+                // A primary that is cut off still accepts writes, so only the clients that follow the sentinels count.
+                if matches!(target, Target::Named(_)) {
+                    shared.acknowledged.fetch_add(BATCH, Ordering::Relaxed);
+                }
             }
             next += BATCH;
         }

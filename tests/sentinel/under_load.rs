@@ -16,15 +16,15 @@ fn fail_over_under_load(
     heal: impl FnOnce(&mut Group) -> Result<()>,
 ) -> Result<()> {
     let mut group = Group::start(plan)?;
-    let load = Load::on(&group);
     let old = group.members[0].at();
-    load.go_on()?;
 
     // Replication is asynchronous, so only a write that `WAIT` has confirmed must survive.
     let mut client = group.members[0].server.client()?;
     client.expect("SET confirmed x", "+OK\r\n")?;
     client.expect("WAIT 2 0", ":2\r\n")?;
 
+    let load = Load::on(&group);
+    load.go_on()?;
     harm(&group.members[0])?;
     group.replaced(old)?;
     load.go_on()?;

@@ -61,19 +61,10 @@ pub(crate) fn publishable(workspace: &Workspace) -> Result<Vec<String>> {
 /// Packages the crates into the folder `crates` of the artifacts.
 pub(super) fn build(workspace: &Workspace) -> Result<Vec<Packaged>> {
     let names = publishable(workspace)?;
-    output_of(
-        cargo()
-            .args(["fetch", "--locked"])
-            .current_dir(&workspace.root),
-    )?;
+
+    // This cannot work offline: a packaged crate has no `[patch]`, so it needs crates that our own build never downloads.
     let mut package = cargo();
-    package.args([
-        "package",
-        "--locked",
-        "--offline",
-        "--no-verify",
-        "--allow-dirty",
-    ]);
+    package.args(["package", "--locked", "--no-verify", "--allow-dirty"]);
     package.args(names.iter().map(|name| format!("--package={name}")));
     output_of(package.current_dir(&workspace.root))?;
 
@@ -116,7 +107,7 @@ pub(super) fn check(workspace: &Workspace, packaged: &[Packaged]) -> Result<()> 
     let target = workspace.target.join("x/crates");
     let mut build = cargo();
     remove_our_settings(workspace, &mut build)?;
-    build.args(["build", "--offline", "--workspace", "--features", FEATURES]);
+    build.args(["build", "--workspace", "--features", FEATURES]);
     build.args(["--features", "dovetail-db/simulator-redis"]);
     // These two only save time.
     build
