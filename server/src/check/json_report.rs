@@ -257,6 +257,7 @@ fn snapshot(json: &mut JsonText, snapshot: &Snapshot) {
         .field("skipped", snapshot.skipped);
     database(json, &snapshot.total);
     json.close('}');
+
     objects(
         json,
         "databases",
@@ -265,6 +266,7 @@ fn snapshot(json: &mut JsonText, snapshot: &Snapshot) {
             database(json.field("db", db), counts);
         },
     );
+
     objects(json, "kinds", &snapshot.kinds, |json, (kind, count)| {
         json.field("type", type_name(*kind))
             .field("encoding", value_types::name(*kind))
@@ -273,6 +275,7 @@ fn snapshot(json: &mut JsonText, snapshot: &Snapshot) {
             .field("bytes", count.bytes);
     });
     objects(json, "modules", &snapshot.modules.0, module_data);
+
     objects(
         json,
         "biggest",
