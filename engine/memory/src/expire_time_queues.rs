@@ -1,17 +1,27 @@
-//! The two queues of an expiry index: the current queue, and the old queue that a running rebuild empties.
+//! The two queues of an expiry index, and the removal of their outdated items.
+//!
+//! Outdated items count towards `maxmemory`, so a full cache would hold fewer keys as they pile up. When there are too
+//! many, a *sweep* drops those whose keys are gone, which the table shows without reading a record. If many remain,
+//! they are duplicates or belong to keys without a TTL. Then a *rebuild* moves each key from the old queue to a new one.
 
 use std::collections::BTreeMap;
 
-use crate::radix_queue::{Locator, RadixQueue};
-use crate::table::Position;
+use crate::hash::low_u32;
+use crate::radix_queue::{Locator, RadixQueue, SweepCursor};
+use crate::table::{Position, Table};
 
 /// How many steps of the work budget it costs to read one record. Moving an item within a queue costs one step.
 pub(crate) const STEPS_PER_LOOKUP: u32 = 16;
-/// While the queue is being rebuilt, each change of an expire time moves this many items from the old queue to the new
-/// one.
-pub(crate) const REBUILT_PER_CHANGE: u32 = 4;
-/// A rebuild starts when the queue has more than twice the items that it needs, plus this many.
-const FEW: usize = 4096;
+/// While the queue is swept or rebuilt, each change of an expire time handles about this many items. They are looked up
+/// together, so that their cache misses overlap.
+pub(crate) const CLEANED_PER_CHANGE: u32 = 16;
+/// One outdated item is tolerated for this many needed ones. A sweep costs that many lookups, plus one, for each.
+const NEEDED_PER_OUTDATED: usize = 5;
+/// This many further outdated items are tolerated, so that a small queue is rarely cleaned.
+const FEW: usize = 2048;
+
+/// Room for the items that a rebuild looks up together.
+pub(crate) type RebuildBatch = [Locator; CLEANED_PER_CHANGE as usize];
 
 /// The result of a search for the next expired entry.
 pub(crate) enum Search {
@@ -25,6 +35,8 @@ pub(crate) struct ExpireTimeQueues {
     pub(crate) present: RadixQueue,
     /// The queue that a running rebuild is replacing. It holds the items that were not moved yet.
     pub(crate) old: RadixQueue,
+    /// Where a running sweep of `present` continues.
+    sweep: Option<SweepCursor>,
 }
 
 impl ExpireTimeQueues {
@@ -42,15 +54,56 @@ impl ExpireTimeQueues {
         !self.old.is_empty()
     }
 
-    /// Whether the queue has so many outdated items that it should be rebuilt. `needed`: how many it should have.
+    /// Starts a sweep if the queue has too many outdated items, or continues it for about `steps` items. `needed` is the
+    /// number of items that the queue should have. Returns true if it has begun a rebuild. No rebuild may be running.
     #[inline]
-    pub(crate) fn needs_rebuild(&self, needed: usize) -> bool {
-        self.present.len() > 2 * needed + FEW
+    pub(crate) fn sweep<T>(&mut self, table: &Table<T>, needed: usize, steps: &mut u32) -> bool {
+        let tolerated = needed / NEEDED_PER_OUTDATED + FEW;
+        if self.sweep.is_none() && self.present.len() <= needed + tolerated {
+            return false;
+        }
+        if !self.continue_sweep(table, steps) {
+            return false;
+        }
+
+        let needs_rebuild = self.present.len() > needed + tolerated / 2;
+        if needs_rebuild {
+            std::mem::swap(&mut self.present, &mut self.old);
+        }
+        needs_rebuild
     }
 
-    #[cold]
-    pub(crate) fn begin_rebuild(&mut self) {
-        std::mem::swap(&mut self.present, &mut self.old);
+    /// Drops the items of removed keys until `steps` are used up. Returns whether the sweep has ended.
+    #[inline(never)]
+    fn continue_sweep<T>(&mut self, table: &Table<T>, steps: &mut u32) -> bool {
+        debug_assert!(!self.is_rebuilding(), "a rebuild drops these items too");
+        let cursor = self.sweep.get_or_insert_default();
+        while *steps > 0 {
+            let checked = self.present.sweep_block(
+                cursor,
+                |locator| table.prefetch_home_of(locator),
+                |locator| table.has_located(locator),
+            );
+            if checked == 0 {
+                self.sweep = None;
+                return true;
+            }
+            *steps = steps.saturating_sub(low_u32(checked as u64));
+        }
+        false
+    }
+
+    /// Takes the next items of a running rebuild from the old queue, and uses one of `steps` for each. Returns those of
+    /// `batch` that it has filled.
+    pub(crate) fn take_to_rebuild<'a>(
+        &mut self,
+        batch: &'a mut RebuildBatch,
+        steps: &mut u32,
+    ) -> &'a [Locator] {
+        let most = batch.len().min(*steps as usize);
+        let taken = self.old.take_some(&mut batch[..most]);
+        *steps -= low_u32(taken as u64);
+        &batch[..taken]
     }
 
     /// Removes and returns the next expired item, from the old or the current queue.

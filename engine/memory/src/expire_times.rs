@@ -4,21 +4,21 @@
 //! Extending a TTL leaves the key's item where it is; shortening it adds a second item; removing a key leaves
 //! its items in the queue. An item can therefore be due too early, but never too late. When an item is due, the
 //! index reads the record, and queues the item again if the real expire time is later.
-//! When there are more than twice as many items as keys with TTLs, the index rebuilds the queue in small steps:
-//! it moves every key to a new queue once. A bit beside the expire time in the record says to which of the two queues
-//! the key belongs.
+//! Outdated items are removed in small steps (`expire_time_queues`). A rebuild moves every key to a new queue once. A bit
+//! beside the expire time in the record says to which of the two queues the key belongs.
 //! Invariants: 1. each record with a TTL has an item at its expire time or earlier, or in `prefetched`. 2. When
 //! no rebuild is running, that bit of every record equals `mark`.
-//! Cost: adding an item is a push. While a rebuild is running, each change also moves a few items.
+//! Cost: adding an item is a push. While a sweep or a rebuild is running, each change also checks a few items.
 //! Units: expire times in unix milliseconds, below 2^63.
 
 use std::cell::Cell;
 use std::ptr::NonNull;
 
 use crate::entry_ref::EntryRef;
-use crate::expire_time_queues::{ExpireTimeQueues, REBUILT_PER_CHANGE, STEPS_PER_LOOKUP, Search};
+use crate::expire_time_queues::{
+    CLEANED_PER_CHANGE, ExpireTimeQueues, RebuildBatch, STEPS_PER_LOOKUP, Search,
+};
 use crate::hash::{Probe, mix, scaled};
-use crate::prefetch;
 use crate::radix_queue::{ItemPosition, Locator};
 use crate::record::EXPIRE_TIME_MARK;
 use crate::slab::EntryId;
@@ -34,8 +34,6 @@ const DENSE_SHARE: usize = 2;
 const RUN_SHARE: usize = 8;
 /// How many random items of the queue are looked up together, so that their cache misses overlap.
 const DRAWN_MAX: usize = 16;
-/// A rebuild prefetches the buckets of the item that it will move this many items later.
-const REBUILD_AHEAD: usize = 8;
 
 /// The result of choosing a random entry with a TTL.
 pub(crate) enum Drawn {
@@ -100,6 +98,7 @@ impl ExpireTimes {
             (None, None) => return None,
             (Some(_), None) => {
                 self.count -= 1;
+                self.limit_outdated(table);
                 return None;
             }
             // The new expire time is not earlier, so the item that is already in the queue is due in time.
@@ -121,17 +120,23 @@ impl ExpireTimes {
         Some(word)
     }
 
-    /// Starts a rebuild of the queue if it has too many outdated items, or continues the running one.
+    /// Removes a few outdated items, if the queue has too many.
     #[inline]
     pub(crate) fn limit_outdated<T>(&mut self, table: &mut Table<T>) {
+        self.clean(table, &mut CLEANED_PER_CHANGE.clone());
+    }
+
+    /// Sweeps or rebuilds the queue for about `steps` items, if it has too many outdated ones. The call that begins a
+    /// rebuild moves no key, because its caller may be about to write the former mark to a record.
+    #[inline]
+    fn clean<T>(&mut self, table: &mut Table<T>, steps: &mut u32) {
         debug_assert!(
             self.count <= self.queues.len() + self.prefetched.len(),
             "each record with a deadline has an item"
         );
         if self.queues.is_rebuilding() {
-            self.continue_rebuild(table, &mut REBUILT_PER_CHANGE.clone());
-        } else if self.queues.needs_rebuild(self.count) {
-            self.queues.begin_rebuild();
+            self.continue_rebuild(table, steps);
+        } else if self.queues.sweep(table, self.count, steps) {
             self.mark ^= EXPIRE_TIME_MARK;
         }
     }
@@ -139,18 +144,18 @@ impl ExpireTimes {
     /// Continues a running rebuild with up to `steps` items of the old queue: each record gets one item in the
     /// current queue.
     fn continue_rebuild<T>(&mut self, table: &mut Table<T>, steps: &mut u32) {
-        while *steps > 0
-            && let Some(locator) = self.queues.old.take_any()
-        {
-            *steps -= 1;
-            if let Some(later) = self.queues.old.upcoming(REBUILD_AHEAD) {
-                table.prefetch_home_of(later);
-            }
-            table.each_located_mut(locator, |table, segment, pos| {
+        let mut batch = RebuildBatch::default();
+        while *steps > 0 && self.queues.is_rebuilding() {
+            let locators = self.queues.take_to_rebuild(&mut batch, steps);
+            table.each_of_batch_mut(locators, |table, locator, segment, pos| {
                 let id = segment.slot(pos).id();
-                let word = table.record(id).expire_time_word();
-                if word.is_some_and(|word| word & EXPIRE_TIME_MARK != self.mark) {
-                    self.add_item(table, id, locator);
+                if let Some(word) = table.record(id).expire_time_word()
+                    && word & EXPIRE_TIME_MARK != self.mark
+                {
+                    table.record_mut(id).flip_expire_time_mark();
+                    self.queues
+                        .present
+                        .insert(word & !EXPIRE_TIME_MARK, locator);
                 }
             });
         }
@@ -159,18 +164,15 @@ impl ExpireTimes {
     /// If the record has a TTL, adds an item for it to the current queue. Also marks the record as belonging to
     /// this queue, so that the next rebuild does not lose it.
     fn add_item<T>(&mut self, table: &mut Table<T>, id: EntryId, locator: Locator) {
-        let record = table.record(id);
-        let Some(word) = record.expire_time_word() else {
+        let Some(word) = table.record(id).expire_time_word() else {
             return;
         };
-        let plan = record.plan();
-        let expire_time = word & !EXPIRE_TIME_MARK;
-        if word != self.word(expire_time) {
-            table
-                .record_mut(id)
-                .write_expire_time(&plan, self.word(expire_time));
+        if word & EXPIRE_TIME_MARK != self.mark {
+            table.record_mut(id).flip_expire_time_mark();
         }
-        self.queues.present.insert(expire_time, locator);
+        self.queues
+            .present
+            .insert(word & !EXPIRE_TIME_MARK, locator);
     }
 
     /// Finds the next entry whose expire time is `now_ms` or earlier. Its item leaves the queue, so the caller must
@@ -195,7 +197,7 @@ impl ExpireTimes {
                 }
                 // Nothing is due. Spend the remaining steps on dropping outdated items from the
                 // queue.
-                self.continue_rebuild(table, steps);
+                self.clean(table, steps);
                 return Search::Nothing;
             };
 
@@ -241,9 +243,7 @@ impl ExpireTimes {
         while self.prefetched.len() < PREFETCHED_MAX
             && let Some(locator) = self.queues.take_due(now_ms, steps)
         {
-            if let Some((segment, _)) = table.directory().at(locator.prefix()) {
-                prefetch::line(segment.home_line(locator.home()));
-            }
+            table.prefetch_home_of(locator);
             self.prefetched.push(locator);
         }
         for &locator in &self.prefetched {
@@ -427,7 +427,7 @@ impl ExpireTimes {
         self.return_prefetched(table);
         // The loop ends, because each further round removes an outdated item.
         for draw in 1.. {
-            self.continue_rebuild(table, &mut REBUILT_PER_CHANGE.clone());
+            self.continue_rebuild(table, &mut CLEANED_PER_CHANGE.clone());
             let Some(locator) = self.queues.present.take_sample(mix(random, draw)) else {
                 if !self.queues.is_rebuilding() {
                     break;

@@ -10,7 +10,9 @@
 use std::ptr::NonNull;
 
 use crate::entry_ref::EntryRef;
-use crate::expire_time_queues::{ExpireTimeQueues, REBUILT_PER_CHANGE, STEPS_PER_LOOKUP, Search};
+use crate::expire_time_queues::{
+    CLEANED_PER_CHANGE, ExpireTimeQueues, RebuildBatch, STEPS_PER_LOOKUP, Search,
+};
 use crate::radix_queue::Locator;
 use crate::segment::{Segment, SlotPos};
 use crate::table::{Position, Table};
@@ -35,8 +37,6 @@ pub(crate) struct InnerExpireTimes {
     /// The lowest tag bit of entries in the current queue. Entries that a rebuild has not moved yet have the
     /// opposite.
     mark: u8,
-    /// The length of the queue after its last rebuild. The next rebuild starts when it has more than doubled.
-    rebuilt_len: usize,
     /// The number of entries whose elements may have TTLs: those with a tag of [`INNER_TAGS`] or higher.
     entries: usize,
     /// The number of entries with [`COUNTED_TAG`].
@@ -77,17 +77,15 @@ impl InnerExpireTimes {
         earliest: Earliest<T>,
     ) {
         self.queues.present.insert(at, locator);
+        self.limit_outdated(table, &mut CLEANED_PER_CHANGE.clone(), earliest);
+    }
 
+    /// Sweeps or rebuilds the queue for about `steps` items, if it has too many outdated ones.
+    fn limit_outdated<T>(&mut self, table: &mut Table<T>, steps: &mut u32, earliest: Earliest<T>) {
         if self.queues.is_rebuilding() {
-            self.continue_rebuild(table, &mut REBUILT_PER_CHANGE.clone(), earliest);
-        } else if self.queues.needs_rebuild(self.rebuilt_len) {
-            self.queues.begin_rebuild();
+            self.continue_rebuild(table, steps, earliest);
+        } else if self.queues.sweep(table, self.entries, steps) {
             self.mark ^= MARK;
-            // Insert a dummy item, so that the new queue begins at the earliest time. Otherwise each moved item with
-            // an earlier time would make the queue regroup its items, in blocks that are nearly empty.
-            if let Some(first) = self.queues.old.earliest() {
-                self.queues.present.insert(first, Locator::from_bits(0));
-            }
         }
     }
 
@@ -99,11 +97,10 @@ impl InnerExpireTimes {
         steps: &mut u32,
         earliest: Earliest<T>,
     ) {
-        while *steps > 0
-            && let Some(locator) = self.queues.old.take_any()
-        {
-            *steps -= 1;
-            table.each_located_mut(locator, |table, segment, pos| {
+        let mut batch = RebuildBatch::default();
+        while *steps > 0 && self.queues.is_rebuilding() {
+            let locators = self.queues.take_to_rebuild(&mut batch, steps);
+            table.each_of_batch_mut(locators, |table, _, segment, pos| {
                 let entry = table.entry_ref(segment, pos);
                 if entry.tag() & MARK != self.mark
                     && let Some(at) = earliest_inside(entry, earliest)
@@ -111,10 +108,6 @@ impl InnerExpireTimes {
                     self.add_item(table, segment, pos, at);
                 }
             });
-
-            if !self.queues.is_rebuilding() {
-                self.rebuilt_len = self.queues.present.len();
-            }
         }
     }
 
@@ -145,7 +138,8 @@ impl InnerExpireTimes {
         if *steps == 0 {
             return Search::OutOfSteps;
         }
-        self.continue_rebuild(table, steps, earliest);
+        // Removing an entry does not touch the queue, so its item is dropped here.
+        self.limit_outdated(table, steps, earliest);
         Search::Nothing
     }
 

@@ -28,7 +28,7 @@ const BLOCK_ITEMS: usize = 31;
 const RUN_ITEMS: usize = 256;
 
 /// A 34-bit part of a key's hash that is enough to find its entry without the key. Rarely, two keys share one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Locator(pub(crate) u64);
 
 impl Locator {
@@ -161,6 +161,15 @@ pub(crate) struct ItemPosition {
     at: BucketPosition,
     /// The index within the bucket. All blocks of a bucket but the last are full.
     index: usize,
+}
+
+/// The position of [`RadixQueue::sweep_block`]. It takes the buckets in order, and the blocks of each from the last.
+#[derive(Debug, Default)]
+pub(crate) struct SweepCursor {
+    /// The number of buckets that are done, counted over all levels.
+    buckets_done: usize,
+    /// The block of the current bucket that was checked last.
+    block: Option<usize>,
 }
 
 /// A priority queue of locators, ordered by a number such as an expire time.
@@ -454,12 +463,18 @@ impl RadixQueue {
         self.pop(self.last_bucket()?).map(locator)
     }
 
-    /// The item that [`Self::take_any`] will return after `skipped` others, if they are all in one bucket.
-    pub(crate) fn upcoming(&self, skipped: usize) -> Option<Locator> {
-        let at = self.last_bucket()?;
-        let len = self.levels[at.level].buckets[at.bucket].len;
-        let index = len.checked_sub(skipped + 1)?;
-        self.item_at(ItemPosition { at, index })
+    /// Like [`Self::take_any`] for the items of one block, as many as fit into `taken`. Returns their number.
+    pub(crate) fn take_some(&mut self, taken: &mut [Locator]) -> usize {
+        let Some(at) = self.last_bucket().filter(|_| !taken.is_empty()) else {
+            return 0;
+        };
+
+        let mut items = [0; BLOCK_ITEMS];
+        let count = self.pop_many(at, &mut items[..taken.len().min(BLOCK_ITEMS)]);
+        for (slot, item) in taken.iter_mut().zip(&items[..count]) {
+            *slot = locator(*item);
+        }
+        count
     }
 
     fn last_bucket(&self) -> Option<BucketPosition> {
@@ -504,6 +519,51 @@ impl RadixQueue {
             bucket.blocks[index / BLOCK_ITEMS].items[index % BLOCK_ITEMS] = last;
         }
         Some(taken)
+    }
+
+    /// Removes the items of the next block for which `is_needed` returns false, after calling `prefetch` for all.
+    /// Returns the number of checked items, and 0 at the end. Items that move between two calls may be missed.
+    #[inline]
+    pub(crate) fn sweep_block(
+        &mut self,
+        cursor: &mut SweepCursor,
+        prefetch: impl Fn(Locator),
+        is_needed: impl Fn(Locator) -> bool,
+    ) -> usize {
+        let Some((at, block)) = self.next_block(cursor) else {
+            return 0;
+        };
+        let Block { len, items } = *self.levels[at.level].buckets[at.bucket].blocks[block];
+        for &item in &items[..len] {
+            prefetch(locator(item));
+        }
+
+        // Backwards, because the last item of the bucket takes the place of a removed one.
+        for (offset, &item) in items[..len].iter().enumerate().rev() {
+            if !is_needed(locator(item)) {
+                let index = block * BLOCK_ITEMS + offset;
+                self.take_at(ItemPosition { at, index });
+            }
+        }
+        len
+    }
+
+    /// Advances `cursor` to the next block, and returns its bucket and its index there.
+    fn next_block(&self, cursor: &mut SweepCursor) -> Option<(BucketPosition, usize)> {
+        loop {
+            let at = BucketPosition {
+                level: cursor.buckets_done / BUCKETS,
+                bucket: cursor.buckets_done % BUCKETS,
+            };
+            let blocks = self.levels.get(at.level)?.buckets[at.bucket].blocks.len();
+            let unchecked = cursor.block.map_or(blocks, |block| block.min(blocks));
+
+            cursor.block = unchecked.checked_sub(1);
+            match cursor.block {
+                Some(block) => return Some((at, block)),
+                None => cursor.buckets_done += 1,
+            }
+        }
     }
 
     /// The position of the item that a random number chooses.

@@ -617,6 +617,17 @@ impl<'a> RecordMut<'a> {
         self.put(plan.key_at() - EXPIRE_TIME_BYTES, word.to_ne_bytes());
     }
 
+    /// Flips the [`EXPIRE_TIME_MARK`] of a written record, if it has a TTL.
+    #[inline]
+    pub(crate) fn flip_expire_time_mark(&mut self) {
+        // SAFETY: the record was written, and the reference ends before the write below.
+        let record = unsafe { Record::new(self.at) };
+        if let Some(word) = record.expire_time_word() {
+            let at = key_at(record.byte(1)) - EXPIRE_TIME_BYTES;
+            self.put(at, (word ^ EXPIRE_TIME_MARK).to_ne_bytes());
+        }
+    }
+
     #[inline]
     pub(crate) fn write_key(&mut self, plan: &Plan, key: &[u8]) {
         debug_assert_eq!(plan.key_len, key.len(), "the layout matches");

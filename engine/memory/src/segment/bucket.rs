@@ -82,6 +82,19 @@ impl Bucket {
         None
     }
 
+    /// Calls `visit` with each slot whose item has the locator of `probe`.
+    #[inline]
+    pub(super) fn each_matching(&self, probe: Probe, mut visit: impl FnMut(usize)) {
+        let mut hits = self.matches(probe.tag());
+        while hits != 0 {
+            let slot = index(u64::from(hits.trailing_zeros() / 8));
+            if self.slot(slot).agrees(probe.check()) && self.tag(slot) == probe.tag() {
+                visit(slot);
+            }
+            hits &= hits - 1;
+        }
+    }
+
     /// Whether items that hash to this bucket have overflowed elsewhere, so that a lookup must search there too.
     #[inline]
     pub(super) fn has_displaced(&self) -> bool {

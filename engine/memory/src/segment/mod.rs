@@ -31,6 +31,9 @@ pub(crate) const BUCKET_SLOTS: usize = 7;
 /// The number of slots in a segment.
 pub(crate) const SLOTS: usize = BUCKETS * BUCKET_SLOTS;
 
+/// An insertion moves at most this many items to a neighbouring bucket before it uses the stash.
+const SHIFTS_MAX: u32 = 3;
+
 const COUNT_MASK: u64 = 0x1ff;
 const DEPTH_SHIFT: u32 = 9;
 const DEPTH_MASK: u64 = 0x1f;
@@ -257,39 +260,71 @@ impl Segment {
         Some(pos)
     }
 
-    /// Finds a slot for an item whose home bucket is full: in the next bucket, by moving another item to a neighbouring
-    /// bucket, or in the stash.
+    /// Finds a slot for an item whose home bucket is full: in that bucket or the next, or else in the stash.
     fn make_room(&self, home: usize) -> Option<SlotPos> {
         debug_assert_eq!(self.buckets[home].free_slot(), None, "the home is full");
-        let next = next_home(home);
-        self.free_pos(next)
-            .or_else(|| self.move_guest_home(home))
-            .or_else(|| self.move_item(next, next, next_home(next)))
+        self.free_pos(next_home(home))
+            .or_else(|| self.make_room_near(home))
             .or_else(|| (HOME_BUCKETS..BUCKETS).find_map(|stash| self.free_pos(stash)))
+            .or_else(|| self.make_room_in_stash())
     }
 
-    /// Frees a slot in bucket `home` by moving an overflowed item back to the previous bucket, if that has room
-    /// again.
-    fn move_guest_home(&self, home: usize) -> Option<SlotPos> {
-        let previous = if home == 0 {
-            HOME_BUCKETS - 1
-        } else {
-            home - 1
-        };
-        if self.buckets[previous].next_count() == 0 {
+    /// Frees a slot in bucket `home` or in the next one, by moving items between neighbouring buckets.
+    fn make_room_near(&self, home: usize) -> Option<SlotPos> {
+        self.shift_back(home, SHIFTS_MAX)
+            .or_else(|| self.shift_forward(next_home(home), SHIFTS_MAX))
+    }
+
+    /// Frees a slot in `bucket` by moving an overflowed item back to the previous bucket, where it may make room in the
+    /// same way. Moves at most `shifts` items.
+    fn shift_back(&self, bucket: usize, shifts: u32) -> Option<SlotPos> {
+        if let Some(free) = self.free_pos(bucket) {
+            return Some(free);
+        }
+        let previous = previous_home(bucket);
+        if shifts == 0 || self.buckets[previous].next_count() == 0 {
             return None;
         }
-        self.move_item(previous, home, previous)
-    }
 
-    /// Frees a slot in bucket `bucket`: moves one of its items whose home bucket is `home` to the bucket `to`.
-    fn move_item(&self, home: usize, bucket: usize, to: usize) -> Option<SlotPos> {
-        let to = self.free_pos(to)?;
-        let items = &self.buckets[bucket];
-        let slot = (0..BUCKET_SLOTS).find(|&slot| items.slot(slot).home() == home)?;
-        let from = SlotPos { bucket, slot };
+        let to = self.shift_back(previous, shifts - 1)?;
+        let from = self.first_of_home(previous, bucket)?;
         self.shift(from, to);
         Some(from)
+    }
+
+    /// Frees a slot in `bucket` by letting one of its own items overflow to the next bucket, where it may make room in
+    /// the same way. Moves at most `shifts` items.
+    fn shift_forward(&self, bucket: usize, shifts: u32) -> Option<SlotPos> {
+        if let Some(free) = self.free_pos(bucket) {
+            return Some(free);
+        }
+        if shifts == 0 {
+            return None;
+        }
+
+        let from = self.first_of_home(bucket, bucket)?;
+        let to = self.shift_forward(next_home(bucket), shifts - 1)?;
+        self.shift(from, to);
+        Some(from)
+    }
+
+    /// Frees a slot in the full stash by moving an item close to its home, where removals may have left room. Without
+    /// this, a table whose keys come and go would split its segments long before they are full.
+    #[cold]
+    fn make_room_in_stash(&self) -> Option<SlotPos> {
+        let mut stash = (HOME_BUCKETS * BUCKET_SLOTS..SLOTS).map(SlotPos::at);
+        stash.find_map(|from| {
+            let to = self.make_room_near(self.slot(from).home())?;
+            self.shift(from, to);
+            Some(from)
+        })
+    }
+
+    /// The first item in the full `bucket` whose home bucket is `home`.
+    fn first_of_home(&self, home: usize, bucket: usize) -> Option<SlotPos> {
+        let items = &self.buckets[bucket];
+        let slot = (0..BUCKET_SLOTS).find(|&slot| items.slot(slot).home() == home)?;
+        Some(SlotPos { bucket, slot })
     }
 
     /// The first free slot of `bucket`.
@@ -375,10 +410,17 @@ impl Segment {
         }
     }
 
+    /// Calls `visit` with the position of every item that has the locator of `probe`.
+    #[inline]
+    pub(crate) fn each_matching(&self, probe: Probe, mut visit: impl FnMut(SlotPos)) {
+        self.each_bucket_of_home(probe.home(), |bucket| {
+            self.buckets[bucket].each_matching(probe, |slot| visit(SlotPos { bucket, slot }));
+        });
+    }
+
     /// Calls `visit` with the position of every item whose home bucket is `home`.
     pub(crate) fn each_of_home(&self, home: usize, mut visit: impl FnMut(SlotPos)) {
-        debug_assert!(home < HOME_BUCKETS, "the stash is home to no key");
-        let mut look = |bucket: usize| {
+        self.each_bucket_of_home(home, |bucket| {
             for slot in 0..BUCKET_SLOTS {
                 let pos = SlotPos { bucket, slot };
                 let item = self.slot(pos);
@@ -386,7 +428,13 @@ impl Segment {
                     visit(pos);
                 }
             }
-        };
+        });
+    }
+
+    /// Calls `look` with each bucket that may have items whose home bucket is `home`.
+    #[inline]
+    fn each_bucket_of_home(&self, home: usize, mut look: impl FnMut(usize)) {
+        debug_assert!(home < HOME_BUCKETS, "the stash is home to no key");
         look(home);
         if self.buckets[home].next_count() != 0 {
             look(next_home(home));
@@ -453,4 +501,8 @@ fn next_home(home: usize) -> usize {
     } else {
         home + 1
     }
+}
+
+fn previous_home(home: usize) -> usize {
+    home.checked_sub(1).unwrap_or(HOME_BUCKETS - 1)
 }

@@ -35,9 +35,18 @@ impl<T> Table<T> {
     }
 
     pub(crate) fn find_pos(&self, locator: Locator, among: Among) -> Option<(&Segment, SlotPos)> {
-        let (segment, _) = self.directory.at(locator.prefix())?;
-        let pos = segment.find(Probe::of_locator(locator), |id| self.is_among(id, among))?;
+        let probe = Probe::of_locator(locator);
+        let segment = self.directory.segment(probe)?;
+        let pos = segment.find(probe, |id| self.is_among(id, among))?;
         Some((segment, pos))
+    }
+
+    /// Whether any entry has this locator. No record is read.
+    #[inline]
+    pub(crate) fn has_located(&self, locator: Locator) -> bool {
+        let probe = Probe::of_locator(locator);
+        let segment = self.directory.segment(probe);
+        segment.is_some_and(|segment| segment.find(probe, |_| true).is_some())
     }
 
     #[inline]
@@ -50,13 +59,15 @@ impl<T> Table<T> {
     }
 
     /// Calls `visit` with the position of every entry that has this locator.
+    #[inline]
     pub(crate) fn each_located<'a>(
         &'a self,
         locator: Locator,
         mut visit: impl FnMut(&'a Segment, SlotPos),
     ) {
-        if let Some((segment, _)) = self.directory.at(locator.prefix()) {
-            each_in_segment(segment, locator, |pos| visit(segment, pos));
+        let probe = Probe::of_locator(locator);
+        if let Some(segment) = self.directory.segment(probe) {
+            segment.each_matching(probe, |pos| visit(segment, pos));
         }
     }
 
@@ -66,13 +77,38 @@ impl<T> Table<T> {
         locator: Locator,
         mut visit: impl FnMut(&mut Self, &Segment, SlotPos),
     ) {
-        let Some((segment, _)) = self.directory.at(locator.prefix()) else {
+        let probe = Probe::of_locator(locator);
+        let Some(pointer) = self.directory.pointer(probe) else {
             return;
         };
-        let pointer = NonNull::from(segment);
         // SAFETY: the directory named this segment; visits change neither it nor the directory.
         let segment = unsafe { pointer.as_ref() };
-        each_in_segment(segment, locator, |pos| visit(self, segment, pos));
+        segment.each_matching(probe, |pos| visit(self, segment, pos));
+    }
+
+    /// Like [`Self::each_located_mut`] for several locators. Their cache misses overlap, and each is looked up only once.
+    #[inline]
+    pub(crate) fn each_of_batch_mut(
+        &mut self,
+        locators: &[Locator],
+        mut visit: impl FnMut(&mut Self, Locator, &Segment, SlotPos),
+    ) {
+        for &locator in locators {
+            self.prefetch_home_of(locator);
+        }
+
+        let mut found = Vec::with_capacity(locators.len());
+        for &locator in locators {
+            self.each_located(locator, |segment, pos| {
+                self.prefetch_at(segment, pos);
+                found.push((locator, NonNull::from(segment), pos));
+            });
+        }
+
+        for (locator, segment, pos) in found {
+            // SAFETY: the directory named this segment; visits change neither it nor the directory.
+            visit(self, locator, unsafe { segment.as_ref() }, pos);
+        }
     }
 
     /// Calls `visit` with the position of every entry.
@@ -113,10 +149,11 @@ impl<T> Table<T> {
         self.prefetch_record_of(Probe::of_locator(soon));
     }
 
-    /// Prefetches the buckets that [`Self::each_located`] reads.
+    /// Prefetches the home bucket of `locator`.
+    #[inline]
     pub(crate) fn prefetch_home_of(&self, locator: Locator) {
-        if let Some((segment, _)) = self.directory.at(locator.prefix()) {
-            segment.prefetch_home(locator.home());
+        if let Some(segment) = self.directory.segment(Probe::of_prefix(locator.prefix())) {
+            line(segment.home_line(locator.home()));
         }
     }
 
@@ -141,12 +178,4 @@ impl<T> Table<T> {
     pub(crate) fn prefetch_at(&self, segment: &Segment, pos: SlotPos) {
         line(self.record(segment.slot(pos).id()).address());
     }
-}
-
-fn each_in_segment(segment: &Segment, locator: Locator, mut visit: impl FnMut(SlotPos)) {
-    segment.each_of_home(locator.home(), |pos| {
-        if segment.prefix(pos) == locator.prefix() {
-            visit(pos);
-        }
-    });
 }

@@ -42,8 +42,10 @@ pub(crate) enum Mobility {
     Lost,
 }
 
-/// Two neighbouring segments merge when together they have at most this many items: a quarter of a segment.
-const MERGE_COUNT: usize = SLOTS / 4;
+/// Two neighbouring segments merge when together they have at most this many items. A segment splits at about 420.
+/// In a full cache, the number of items in a segment wanders by some dozens, and sooner or later causes a split. With
+/// a much lower limit here, such splits would never be undone, and the table would grow although the cache does not.
+const MERGE_COUNT: usize = 392;
 /// While a segment loses items, the table tries to merge it with its neighbour once every this many removals.
 const MERGE_LOOK: usize = 8;
 /// `reserve` plans for at most this many items in each segment.
@@ -413,7 +415,8 @@ impl<T> Table<T> {
         self.len -= 1;
         debug_assert_eq!(self.len, self.slab.live(), "each record has a slot");
         let count = segment.count();
-        if count <= MERGE_COUNT && count.is_multiple_of(MERGE_LOOK) {
+        // The smaller of the two segments notices when they fit into one.
+        if count <= MERGE_COUNT / 2 && count.is_multiple_of(MERGE_LOOK) {
             self.merge(prefix, before_merge);
         }
     }

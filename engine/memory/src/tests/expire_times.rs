@@ -256,7 +256,7 @@ fn an_entry_with_a_later_expire_time_expires_after_two_rebuilds() {
     put(&mut store, 0, Some(10));
     assert!(set(&mut store, 0, Some(1 << 30)));
     put(&mut store, 1, Some(1 << 40));
-    // Each change of the other key to an earlier expire time adds an item. After 4100 items, a rebuild begins.
+    // Each change of the other key to an earlier expire time adds an item. After about 2000 items, a rebuild begins.
     let mut expire_time = 1 << 40;
     for _ in 0..3 {
         for _ in 0..4500 {
@@ -280,4 +280,38 @@ fn an_entry_with_ttl_0_stays_in_the_index_until_it_is_removed() {
     assert_eq!(nearest.and_then(|entry| entry.expire_time()), Some(0));
     store.check();
     assert_eq!(remove_expired(&mut store, 5, 1000).len(), 1);
+}
+
+#[test]
+fn outdated_items_take_little_memory_however_keys_are_replaced() {
+    const KEYS: usize = 20_000;
+
+    // New names leave the items of keys that are gone, and the same names leave duplicates.
+    for names in [3 * KEYS, KEYS] {
+        let mut store = new_store::<()>();
+        (0..KEYS).for_each(|n| put(&mut store, n, Some(1000 + n as u64)));
+        let fresh = store.expire_times_memory();
+
+        let mut most = 0;
+        for n in KEYS..3 * KEYS {
+            remove(&mut store, (n - KEYS) % names);
+            put(&mut store, n % names, Some(1000 + n as u64));
+            most = most.max(store.expire_times_memory());
+        }
+        store.check();
+        assert!(most * 3 <= fresh * 5, "{fresh} bytes became {most}");
+        assert_eq!(remove_expired(&mut store, u64::MAX >> 1, 1000).len(), KEYS);
+    }
+}
+
+#[test]
+fn items_of_keys_that_have_lost_their_ttl_are_freed() {
+    const KEYS: usize = 20_000;
+
+    let mut store = new_store::<()>();
+    (0..KEYS).for_each(|n| put(&mut store, n, Some(1000)));
+    let full = store.expire_times_memory();
+    (0..KEYS).for_each(|n| assert!(set(&mut store, n, None)));
+    assert!(store.expire_times_memory() < full / 4);
+    store.check();
 }

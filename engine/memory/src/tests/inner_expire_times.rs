@@ -1,6 +1,6 @@
 //! Tests of the expiry index inside values.
 
-use super::{hash, key, new_store};
+use super::{hash, key, new_store, remove};
 use crate::{Body, DueInside, EntryRef, INNER_TAGS, Lookup, NewBody, Store};
 
 /// The objects of these tests are their expire times.
@@ -67,4 +67,20 @@ fn the_index_takes_about_eight_bytes_for_each_value() {
     }
     let bytes = store.expire_times_memory() / store.len();
     assert!(bytes < 12, "{bytes} bytes");
+}
+
+#[test]
+fn items_of_removed_values_are_freed_without_a_further_write() {
+    const KEYS: usize = 20_000;
+
+    let mut store = new_store::<u64>();
+    (0..KEYS).for_each(|n| put(&mut store, n, 1_000_000));
+    let full = store.expire_times_memory();
+    (1..KEYS).for_each(|n| remove(&mut store, n));
+
+    for _ in 0..KEYS / 50 {
+        assert_eq!(take_due(&mut store, 5), []);
+    }
+    assert!(store.expire_times_memory() < full / 4);
+    assert_eq!(take_due(&mut store, 1_000_000), [1_000_000]);
 }

@@ -202,3 +202,21 @@ fn newcomers_are_taken_in_the_order_of_insertion() {
     }
     assert_eq!(store.take_new_key(), None);
 }
+
+#[test]
+fn table_does_not_grow_while_new_keys_replace_old_ones() {
+    const KEYS: usize = 12_000;
+
+    let mut store = new_store::<()>();
+    (0..KEYS).for_each(|n| put(&mut store, n, None));
+    let fresh = store.segments();
+
+    let mut most = 0;
+    for n in 0..10 * KEYS {
+        remove(&mut store, n);
+        put(&mut store, KEYS + n, None);
+        most = most.max(store.segments());
+    }
+    store.check();
+    assert!(most * 5 <= fresh * 6, "{fresh} segments became {most}");
+}
