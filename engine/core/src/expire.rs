@@ -45,6 +45,8 @@ const SAMPLING_PERCENT: u64 = 25;
 const EFFORT_PERCENT: u64 = 2;
 /// Random keys that are checked in a cycle to estimate the average time to live.
 const TTL_SAMPLES: u32 = 4;
+/// In a cycle, this many streams are checked for expired idempotent ids, or this many ids are freed.
+const IDEMPOTENT_STEPS: u32 = 1024;
 
 /// Active expiry, and what it remembers between iterations.
 #[derive(Debug, Default)]
@@ -104,6 +106,11 @@ impl Expiry {
                 server.keyspace.sample_ttl(index, random);
             }
         }
+        // This is no change to propagate, so replicas do it too.
+        if server.scripts.busy.is_none() {
+            server.keyspace.forget_idempotent_ids(IDEMPOTENT_STEPS);
+        }
+
         if !is_active_expiry_on(server) {
             return;
         }

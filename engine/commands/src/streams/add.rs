@@ -193,11 +193,13 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let id = new_id.after(stream.last_id(), now_ms)?;
     stream.append(id, args.iter_from(first_field), limits);
-    match &origin {
-        Some(origin) => origin.remember(stream, id, now_ms),
-        None => stream.forget_expired_producers(now_ms),
+    if let Some(origin) = &origin {
+        origin.remember(stream, id, now_ms);
     }
     let trimmed = trim.map(|trim| trim.run(stream));
+    if origin.is_some() {
+        db.note_idempotent_ids(&key);
+    }
     db.changed(key.bytes);
     db.describe_change(&key, |edits, entry| {
         edits.appended(id, args.iter_from(first_field));

@@ -307,6 +307,7 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         _ => {
             producers.remember(producer, name, entry, now_ms);
+            db.note_idempotent_ids(&key);
             db.count_change(key.bytes);
             ctx.propagate_optional(&[b"XIDMPRECORD", key.bytes, producer, name, args.get(4)]);
         }

@@ -131,6 +131,7 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     // The fields depend on the Redis version that the server claims: 8.6 adds those of IDMP.
     let version = ctx.config.process.redis_version;
+    let now_ms = ctx.now.unix_ms();
     let has_producers = version.has(8, 6);
     let producer_fields = if has_producers { PRODUCER_FIELDS } else { 0 };
     let last_fields = if full.is_some() {
@@ -142,7 +143,7 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply.map(COUNTER_FIELDS + producer_fields + last_fields);
     reply_counters(reply, stream);
     if has_producers {
-        reply_producers(reply, stream, retention);
+        reply_producers(reply, stream, retention, now_ms);
     }
 
     if let Some(count) = full {
@@ -188,15 +189,16 @@ fn repeated_name_bytes(stream: &Stream, count: usize) -> u64 {
 const PRODUCER_FIELDS: usize = 6;
 
 /// Writes the fields about the idempotent producers of a stream. `retention` applies if the stream has no producers.
-fn reply_producers(reply: &mut Reply<'_>, stream: &Stream, retention: Retention) {
+fn reply_producers(reply: &mut Reply<'_>, stream: &Stream, retention: Retention, now_ms: u64) {
     let none = Producers::new(retention);
     let producers = stream.producers().unwrap_or(&none);
     let Retention { secs, ids } = producers.retention();
+    let (tracked_producers, tracked_ids) = producers.tracked(now_ms);
     for (field, value) in [
         ("idmp-duration", secs.into()),
         ("idmp-maxsize", ids.into()),
-        ("pids-tracked", producers.len() as u64),
-        ("iids-tracked", producers.ids() as u64),
+        ("pids-tracked", tracked_producers as u64),
+        ("iids-tracked", tracked_ids as u64),
         ("iids-added", producers.added),
         ("iids-duplicates", producers.duplicates),
     ] {

@@ -303,3 +303,38 @@ fn a_rewritten_log_keeps_pending_entries_behind_the_last_id() {
         assert_eq!(other.run(client, &[line]), wanted, "{line}");
     }
 }
+
+#[test]
+fn expired_idempotent_ids_are_freed_in_a_stream_without_writers() {
+    let moves: [&[&str]; 5] = [
+        &[],
+        &["RENAME s other", "RENAME other s"],
+        &["COPY s other", "DEL s", "COPY other s"],
+        &["MOVE s 1", "SELECT 1"],
+        &["SWAPDB 0 1", "SELECT 1"],
+    ];
+    for commands in moves {
+        let mut rig = Rig::new();
+        let conn = rig.connect();
+        let memory = |rig: &mut Rig| {
+            let reply = rig.run(conn, &["MEMORY USAGE s"]);
+            reply[1..].trim().parse::<usize>().unwrap()
+        };
+        rig.run(conn, &["XADD s * f v", "XCFGSET s IDMP-DURATION 2"]);
+        for producer in 0..100 {
+            let add = format!("XADD s IDMP p{producer} id MAXLEN 1 * f v");
+            rig.run(conn, &[&add]);
+        }
+        rig.run(conn, commands);
+
+        rig.advance_ms(1000);
+        let full = memory(&mut rig);
+        let info = rig.run(conn, &["XINFO STREAM s"]);
+        assert!(info.contains("iids-tracked\r\n:100\r\n"), "{info}");
+
+        (0..20).for_each(|_| rig.advance_ms(100));
+        assert!(memory(&mut rig) < full / 4, "{commands:?}");
+        let info = rig.run(conn, &["XINFO STREAM s"]);
+        assert!(info.contains("pids-tracked\r\n:0\r\n"), "{info}");
+    }
+}

@@ -9,12 +9,13 @@ use super::changes::Observers;
 use super::cold::paged_value;
 use super::common::Common;
 use super::evictor::{Evictor, report_hit};
+use super::idempotent_ids::IdempotentStreams;
 use super::journal::Reason;
 use super::key::{Key, KeyHasher};
 use super::labels::LabelIndex;
 use crate::rdb::Usage;
 use crate::value::expiring::{self, hidden_len, is_expiring_tag, is_hollow, note_stored};
-use crate::value::{self, TAG_MODULE, Value};
+use crate::value::{self, TAG_MODULE, TAG_STREAM, Value};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_memory::{Body, EntryMut, EntryRef, Lookup, NewBody, PageSource, Store, VacantEntry};
@@ -103,6 +104,7 @@ pub struct Db {
     /// How that policy wants a hit to be recorded. It is not in `evictor`, so that a lookup needs no test for `None`.
     pub(super) touch: Touch,
     labels: LabelIndex,
+    pub(super) idempotent_streams: IdempotentStreams,
 }
 
 impl Db {
@@ -125,6 +127,7 @@ impl Db {
             evictor: None,
             touch: Touch::Clock,
             labels: LabelIndex::default(),
+            idempotent_streams: IdempotentStreams::default(),
         }
     }
 
@@ -540,11 +543,13 @@ impl Db {
             }
         }
 
-        // Update the secondary indexes: of the TTLs of fields and members, or of a module's labels.
+        // Update the secondary indexes: of the TTLs of fields and members, of a module's labels, or of idempotent ids.
         if is_expiring_tag(tag) {
             self.note_elements(key);
         } else if may_have_labels {
             self.index_labels(key);
+        } else if tag == TAG_STREAM {
+            self.note_idempotent_ids(key);
         }
         if let ExpireTime::At(time) = expire_time {
             self.common.note_expire_time(self.index, key.bytes, time);
@@ -825,6 +830,7 @@ impl Db {
         std::mem::swap(&mut self.evictor, &mut other.evictor);
         std::mem::swap(&mut self.touch, &mut other.touch);
         std::mem::swap(&mut self.labels, &mut other.labels);
+        std::mem::swap(&mut self.idempotent_streams, &mut other.idempotent_streams);
     }
 
     /// Empties the database, and signals the change to clients that watch its keys. Returns the store with the former

@@ -8,7 +8,7 @@ use crate::value::expiring::{is_expiring_tag, note_stored};
 use crate::value::hash::share;
 use crate::value::module::{ModuleTypes, StoredType};
 use crate::value::restore::Limits;
-use crate::value::{TAG_MODULE, tag_fits};
+use crate::value::{TAG_MODULE, TAG_STREAM, tag_fits};
 use dovetail_base::DbIndex;
 use dovetail_config::Encodings;
 use dovetail_memory::Lookup;
@@ -208,6 +208,8 @@ impl Keyspace {
             counts.loaded += 1;
             if tag == TAG_MODULE {
                 db.index_labels(&Key { bytes, hash });
+            } else if tag == TAG_STREAM {
+                db.note_idempotent_ids(&Key { bytes, hash });
             }
         }
 

@@ -19,6 +19,7 @@ pub mod expire;
 mod expire_elements;
 mod expiry_by_removal;
 mod flushed;
+mod idempotent_ids;
 pub mod journal;
 mod key;
 mod labels;

@@ -10,7 +10,7 @@ use crate::keyspace::evictor::size_of_key;
 use crate::keyspace::{Key, Keyspace};
 use crate::value::expiring::{earliest, is_expiring_tag};
 use crate::value::hash::write_shared;
-use crate::value::{TAG_HASH_COMPACT, Value};
+use crate::value::{TAG_HASH_COMPACT, TAG_STREAM, Value};
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_memory::{NewBody, Store};
 use dovetail_seam::cold::{ColdError, ColdResult, Handle};
@@ -281,7 +281,9 @@ fn install(
     let key = keyspace.key(value.key);
     let store = keyspace.db(db).store_mut();
     let mut indexed_at = None;
+    let mut is_stream = false;
     let is_hot = value.put(|mut tag, body| {
+        is_stream = tag == TAG_STREAM;
         if is_expiring_tag(tag)
             && let Some(cold) = store.find(key.hash, key.bytes)
         {
@@ -308,6 +310,9 @@ fn install(
     // Active expiry has postponed this value if an earlier read has failed.
     if indexed_at.is_some() && store.find(key.hash, key.bytes).and_then(earliest) < indexed_at {
         keyspace.db(db).note_elements(&key);
+    }
+    if is_stream {
+        keyspace.db(db).note_idempotent_ids(&key);
     }
 
     tier.stats.borrow_mut().fetched += 1;

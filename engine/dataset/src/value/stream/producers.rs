@@ -13,6 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+/// Each new id pays for forgetting this many expired ones, so that they cannot pile up faster than they are freed.
+const FORGOTTEN_PER_ID: u32 = 16;
+
 /// The limits for idempotent XADD: how long a stream remembers a producer's ids, and how many.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
@@ -159,6 +162,21 @@ impl Producers {
         self.ids
     }
 
+    /// The numbers of producers and of their ids, without the expired producers that wait to be freed. Cost: a step for
+    /// each of those.
+    #[must_use]
+    pub fn tracked(&self, now_ms: u64) -> (usize, usize) {
+        let mut tracked = (self.len(), self.ids);
+        for (newest, name) in &self.by_age {
+            if !self.retention.has_expired(*newest, now_ms) {
+                break;
+            }
+            tracked.0 -= 1;
+            tracked.1 -= self.by_name[name].entries.len();
+        }
+        tracked
+    }
+
     /// The entry that a producer has added with the idempotent id `id`.
     #[must_use]
     pub fn find(&self, producer: &[u8], id: &[u8], now_ms: u64) -> Option<StreamId> {
@@ -168,7 +186,7 @@ impl Producers {
 
     /// Remembers that a producer has added `entry` with the idempotent id `id`.
     pub fn remember(&mut self, producer: &[u8], id: &[u8], entry: StreamId, now_ms: u64) {
-        self.forget_expired(now_ms);
+        self.forget_expired(now_ms, &mut FORGOTTEN_PER_ID.clone());
         self.restore(producer, id, entry);
         self.shrink(producer, now_ms);
     }
@@ -207,23 +225,40 @@ impl Producers {
         }
     }
 
-    /// Removes the producers whose idempotent ids have all expired. Other producers drop old ids at their next XADD.
-    fn forget_expired(&mut self, now_ms: u64) {
-        while let Some((_, name)) = self
-            .by_age
-            .last()
-            .filter(|(added, _)| added.ms > now_ms)
-            .cloned()
-        {
+    /// Whether [`Self::forget_expired`] would change anything.
+    #[must_use]
+    pub(crate) fn has_work(&self, now_ms: u64) -> bool {
+        self.ahead_of_clock(now_ms).is_some() || self.expired(now_ms).is_some()
+    }
+
+    /// A producer with an id whose timestamp is in the future.
+    fn ahead_of_clock(&self, now_ms: u64) -> Option<Arc<[u8]>> {
+        let (newest, name) = self.by_age.last()?;
+        (newest.ms > now_ms).then(|| Arc::clone(name))
+    }
+
+    /// A producer whose ids have all expired.
+    fn expired(&self, now_ms: u64) -> Option<Arc<[u8]>> {
+        let (newest, name) = self.by_age.first()?;
+        let has_expired = self.retention.has_expired(*newest, now_ms);
+        has_expired.then(|| Arc::clone(name))
+    }
+
+    /// Removes producers whose idempotent ids have all expired, until `steps` are used up: one for each id. Other
+    /// producers drop old ids at their next XADD.
+    fn forget_expired(&mut self, now_ms: u64, steps: &mut u32) {
+        while let Some(name) = self.ahead_of_clock(now_ms) {
             self.shrink(&name, now_ms);
         }
 
-        while let Some((newest, _)) = self.by_age.first()
-            && self.retention.has_expired(*newest, now_ms)
+        while *steps > 0
+            && let Some(name) = self.expired(now_ms)
         {
-            let oldest = self.by_age.pop_first();
-            let removed = oldest.and_then(|(_, name)| self.by_name.remove(&name));
-            self.ids -= removed.map_or(0, |producer| producer.entries.len());
+            self.by_age.pop_first();
+            let removed = self.by_name.remove(&name);
+            let ids = removed.map_or(0, |producer| producer.entries.len());
+            self.ids -= ids;
+            *steps = steps.saturating_sub(u32::try_from(ids).unwrap_or(u32::MAX));
         }
     }
 
@@ -368,13 +403,12 @@ impl Stream {
         self.extra().producers = Some(Box::new(producers));
     }
 
-    /// Removes the producers whose idempotent ids have all expired.
-    #[inline]
-    pub fn forget_expired_producers(&mut self, now_ms: u64) {
+    /// Removes producers whose idempotent ids have all expired, until `steps` are used up: one for each id.
+    pub(crate) fn forget_expired_ids(&mut self, now_ms: u64, steps: &mut u32) {
         if let Some(extra) = &mut self.extra
             && let Some(producers) = &mut extra.producers
         {
-            producers.forget_expired(now_ms);
+            producers.forget_expired(now_ms, steps);
         }
     }
 }
@@ -456,7 +490,7 @@ mod tests {
         producers.remember(b"busy", b"b", id(2600), 2600);
         producers.check();
         assert_eq!((producers.len(), producers.ids()), (1, 1));
-        producers.forget_expired(9000);
+        producers.forget_expired(9000, &mut 1);
         producers.check();
         assert_eq!((producers.len(), producers.ids()), (0, 0));
     }
