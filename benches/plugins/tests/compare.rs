@@ -210,6 +210,14 @@ fn plugin_index_is_drawn_beside_the_graph() {
 }
 
 #[test]
+fn a_full_cache_is_turned_over_with_and_without_ttls() {
+    let params = "turnover server=dovetail bytes=200 memory=300k turnovers=2";
+    let record = compare(&folder("turnover"), params, &[]).unwrap();
+    assert_measured(&record, &["dovetail"]);
+    assert_eq!(record.matches("\"fewest keys\"").count(), 2);
+}
+
+#[test]
 fn stalls_are_measured_during_each_kind_of_work() {
     let params = "stalls during=insert,snapshot,hash,json-members snapshot=fork,slices server=dovetail keys=2k batch=1";
     let record = compare(&folder("stalls"), params, &[]).unwrap();

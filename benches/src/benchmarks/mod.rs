@@ -18,6 +18,7 @@ pub(crate) mod spec;
 mod stalls;
 mod tiering;
 mod tls_handshakes;
+mod turnover;
 pub(crate) mod vectors;
 
 use crate::round::Benchmark;
@@ -29,6 +30,7 @@ pub(crate) static CATALOG: &[Listed] = &[
     Listed::Single(&latency::BENCHMARK),
     Listed::Single(&spec::BENCHMARK),
     Listed::Single(&memory::BENCHMARK),
+    Listed::Single(&turnover::BENCHMARK),
     Listed::Single(&stalls::BENCHMARK),
     Listed::Single(&expiry::BENCHMARK),
     Listed::Group("eviction", &[&eviction::BENCHMARK, &cache::BENCHMARK]),

@@ -1,0 +1,143 @@
+//! Memory in the steady state: how many keys a full cache holds while new keys replace the old ones.
+//!
+//! Overhead that appears only with time, such as index entries of evicted keys, takes the place of keys. A
+//! measurement of a fresh server does not show it.
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::common::CORES;
+use crate::load::{Client, Request, SET};
+use crate::measure::Process;
+use crate::parameters::{Parameter, Role, Scenario};
+use crate::record::{Plot, Row};
+use crate::round::Benchmark;
+use crate::server::Target;
+
+pub(super) static BENCHMARK: Benchmark = Benchmark {
+    name: "turnover",
+    title: "Keys that a full cache holds over time",
+    text: "New keys are written to a cache until it is full, and then until they have replaced its contents several \
+        times. The number of keys is read throughout. Every server may use the same memory beyond what it takes when empty.",
+    params: &[
+        Parameter::integer("bytes", "1,200", "value size in bytes")
+            .within(0.0, 1e6)
+            .with_role(Role::Data),
+        Parameter::integer(
+            "ttl",
+            "0,86400",
+            "the TTL of the keys in seconds, or 0 for none",
+        )
+        .within(0.0, 1e9),
+        Parameter::text("policy", "allkeys-lru", "the value of maxmemory-policy"),
+        Parameter::integer("memory", "5M", "the memory for keys, in bytes").within(1e5, 1e11),
+        Parameter::integer(
+            "turnovers",
+            "10",
+            "how often the cache's contents are replaced",
+        )
+        .within(1.0, 1e3)
+        .with_role(Role::Setting),
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 1,
+    measure: |round| {
+        round.measure_each(|trial, row| {
+            let target = trial.start_target(&[])?;
+            target.watched(|server| measure(trial.scenario, server, row))
+        })
+    },
+};
+
+/// The keys are counted after each batch. Redis counts a client's buffers towards `maxmemory`, so a batch is small.
+const BATCH_BYTES: usize = 16 << 10;
+/// What a SET takes on the wire beside its value, roughly.
+const REQUEST_BYTES: usize = 64;
+/// The chart has about this many points.
+const CHART_POINTS: usize = 200;
+
+/// Writes keys that the server has not seen before.
+struct Writer {
+    client: Client,
+    set: Request,
+    batch: u32,
+    written: u32,
+}
+
+impl Writer {
+    fn new(scenario: &Scenario, client: Client) -> Result<Self> {
+        let bytes = scenario.usize_of("bytes");
+        let command = match scenario.u32_of("ttl") {
+            0 => SET.to_owned(),
+            seconds => format!("{SET} EX {seconds}"),
+        };
+        Ok(Self {
+            client,
+            set: Request::parse(&command, bytes)?,
+            batch: u32::try_from(BATCH_BYTES.div_ceil(REQUEST_BYTES + bytes))?,
+            written: 0,
+        })
+    }
+
+    /// Writes the next batch, and returns the number of keys that the server then holds.
+    fn write_batch(&mut self) -> Result<u32> {
+        let first = self.written;
+        let end = first.checked_add(self.batch);
+        self.written = end.context("the run needs more than 2^32 keys")?;
+        self.client.send_each(self.batch, |number, out| {
+            self.set.write_numbered(first + number, out);
+        })?;
+        Ok(self.client.call_for_number(&["DBSIZE"])?.try_into()?)
+    }
+}
+
+fn measure(scenario: &Scenario, server: &Target, row: &mut Row) -> Result<()> {
+    let mut client = server.client()?;
+    let empty = client.info("memory")?.integer("used_memory")?;
+    let maxmemory = empty + scenario.usize_of("memory") as u64;
+    client.configure("maxmemory-policy", scenario.text_of("policy"))?;
+    client.configure("maxmemory", &maxmemory.to_string())?;
+
+    // The cache is full as soon as a key is missing.
+    let mut writer = Writer::new(scenario, client)?;
+    let mut when_full = 0;
+    while when_full == writer.written {
+        when_full = writer.write_batch()?;
+    }
+    ensure!(when_full > 0, "the cache holds no key");
+
+    let filled = writer.written;
+    let turnovers = f64::from(scenario.u32_of("turnovers"));
+    let mut held: Vec<(f64, f64)> = Vec::new();
+    let ((), usage) = server.usage_during(|| {
+        while held
+            .last()
+            .is_none_or(|(turnover, _)| *turnover < turnovers)
+        {
+            let keys = writer.write_batch()?;
+            let turnover = f64::from(writer.written - filled) / f64::from(when_full);
+            held.push((turnover, f64::from(keys)));
+        }
+        Ok(())
+    })?;
+
+    let fewest_after = |start: f64| {
+        let later = held.iter().filter(|(turnover, _)| *turnover >= start);
+        later.map(|(_, keys)| *keys).reduce(f64::min)
+    };
+    row.higher_is_better("fewest keys", fewest_after(0.0));
+    row.higher_is_better(
+        "fewest keys in the last turnover",
+        fewest_after(turnovers - 1.0),
+    );
+    row.detail("keys when first full", f64::from(when_full));
+    let cpu_per_set = usage.cpu / f64::from(writer.written - filled);
+    row.detail("CPU us/SET", 1e6 * cpu_per_set);
+    let resident = server.sum_of(Process::resident_bytes)?;
+    row.detail("RSS MB", resident.map(|bytes| bytes as f64 / 1e6));
+
+    let step = held.len().div_ceil(CHART_POINTS);
+    let points = held.into_iter().step_by(step).collect();
+    row.draw_curve(&Plot::new("Keys held", "turnovers", "keys"), false, points);
+    Ok(())
+}
