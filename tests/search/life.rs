@@ -13,6 +13,7 @@ use std::fs;
 use std::ops::Range;
 
 one_poller! {
+    commands_that_only_describe_an_index_are_neither_reads_nor_writes,
     each_way_to_change_a_key_reaches_the_index,
     changes_are_visible_inside_transactions_and_scripts,
     expired_keys_and_fields_leave_the_index,
@@ -437,6 +438,24 @@ fn users_need_the_category_and_the_keys(setup: &Setup) -> Result<()> {
             );
         }
     }
+    Ok(())
+}
+
+fn commands_that_only_describe_an_index_are_neither_reads_nor_writes(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    let mut names_in = |category: &str| -> Result<Vec<String>> {
+        let reply = client.say(&format!("ACL CAT {category}"))?;
+        Ok(reply.elements().iter().map(Value::text).collect())
+    };
+    let (reads, writes) = (names_in("read")?, names_in("write")?);
+
+    let mut others = names_in("search")?;
+    others.retain(|name| !reads.contains(name) && !writes.contains(name));
+    others.sort();
+    let expected = "ft._aliaslist ft._list ft._shard ft.aliaslist ft.config ft.dictdump ft.explain ft.explaincli \
+                    ft.info ft.spellcheck ft.syndump";
+    ensure!(others.join(" ") == expected, "{others:?}");
     Ok(())
 }
 

@@ -156,8 +156,8 @@ fn compare(
         for dialect in ["d1", "d2", "d2", "d3"].repeat(30) {
             generator.modes[2..].copy_from_slice(&[documents, dialect]);
             let command = generator.command("read", 0);
-            let got = ours.call(&command)?;
-            let want = theirs.call(&command)?;
+            let got = comparable(&command, ours.call(&command)?);
+            let want = comparable(&command, theirs.call(&command)?);
             ensure!(
                 is_alike(&got, &want),
                 "{documents}: {}\n got {got}\nwant {want}",
@@ -166,6 +166,20 @@ fn compare(
         }
     }
     Ok(())
+}
+
+/// Removes the total from the reply to an aggregation with FILTER. Version 2.10 counts the removed rows, and Redis 8.8
+/// does not.
+fn comparable(command: &Command, reply: Value) -> Value {
+    if command[0] != b"FT.AGGREGATE" || !command.iter().any(|word| word == b"FILTER") {
+        return reply;
+    }
+    let Some(mut items) = reply.items() else {
+        return reply;
+    };
+    let name = items.iter().position(|item| item.text() == "total_results");
+    items.remove(name.map_or(0, |name| name + 1));
+    Value::Array(items)
 }
 
 /// Whether the replies are equal, except for the last digits of long numbers: those depend on the order of a sum.

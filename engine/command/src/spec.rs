@@ -708,7 +708,10 @@ impl CommandInfo {
                 all = all.union(category);
             }
         }
-        if self.flags.intersects(Flags::READONLY) && !all.intersects(Categories::SCRIPTING) {
+
+        // Scripts are never in `@read`. Search commands declare it, because those that only describe an index lack it.
+        let not_implied = Categories::SCRIPTING.union(Categories::SEARCH);
+        if self.flags.intersects(Flags::READONLY) && !all.intersects(not_implied) {
             all = all.union(Categories::READ);
         }
 

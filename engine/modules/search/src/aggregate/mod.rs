@@ -114,6 +114,9 @@ struct Pipeline {
     /// The total of a reply is the number of rows that are pushed in at this position; `None` if no
     /// rows are counted. After a grouping or a fusion, the total is the number of its rows instead.
     counted: Option<usize>,
+    /// A filter before this position reduces the total. All rows reach that stage before the first one is written, so
+    /// the total is still open. It is 0 if there is no such stage.
+    total_open_until: usize,
     /// The position of the last stage that reads documents.
     last_load: Option<usize>,
     adds_scores: bool,
@@ -185,6 +188,10 @@ impl Pipeline {
     ) -> Self {
         Self {
             counters: vec![0; stages.len()],
+            total_open_until: stages
+                .iter()
+                .rposition(|stage| matches!(stage, Stage::Sort(_) | Stage::Count))
+                .unwrap_or(0),
             last_load: stages
                 .iter()
                 .rposition(|stage| matches!(stage, Stage::Load(_))),
@@ -235,6 +242,9 @@ impl Pipeline {
                 context.view.release(row.doc);
             }
             if !passes {
+                if position < self.total_open_until && matches!(stage, Stage::Filter(_)) {
+                    page.count = page.count.saturating_sub(1);
+                }
                 return Ok(());
             }
 

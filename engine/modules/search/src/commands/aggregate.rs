@@ -15,7 +15,7 @@ use dovetail_command::module::resumable::{Continuation, SliceResult, Stop};
 use dovetail_command::module::shards;
 use dovetail_command::module::{self, state};
 use dovetail_command::options::is;
-use dovetail_command::spec::Traits;
+use dovetail_command::spec::{Categories, Traits};
 use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::Args;
 use dovetail_seam::index::Progress;
@@ -25,7 +25,7 @@ use std::rc::Rc;
 pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.aggregate", -2, |ctx, args| counted(ctx, args, 1, aggregate))
         .of(Group::Search, SINCE, "O(N) for N matching documents; O(N log(N)) if all are sorted or returned")
-        .flags(Flags::READONLY)
+        .flags(Flags::READONLY).categories(Categories::READ)
         .traits(Traits::BOUNDS_OWN_REPLY)
         .doc(
             "index query [VERBATIM] [ADDSCORES] [SCORER scorer] [LOAD <* | count field [AS name] ...> | \
@@ -37,7 +37,7 @@ pub(super) const SPECS: &[Spec] = &[
         ),
     Spec::new("ft.cursor", -4, |ctx, args| counted(ctx, args, 2, cursor))
         .of(Group::Search, SINCE, "O(N) for N returned rows")
-        .flags(Flags::READONLY)
+        .flags(Flags::READONLY).categories(Categories::READ)
         .traits(Traits::BOUNDS_OWN_REPLY)
         .doc(
             "<READ index cursor [COUNT rows] | DEL index cursor>",

@@ -14,6 +14,7 @@ use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_command::module::{may_suspend, state, suspend};
 use dovetail_command::options::is;
 use dovetail_command::rows::GROW;
+use dovetail_command::spec::Categories;
 use dovetail_command::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
 use dovetail_resp::Args;
 use dovetail_seam::index::Progress;
@@ -33,6 +34,11 @@ const fn row(name: &'static str, arity: i16, cost: &'static str, flags: Flags) -
         .flags(flags)
 }
 
+/// The row of a command that drops an index. It can delete any number of keys, so it is as dangerous as FLUSHDB.
+const fn drop_row(name: &'static str) -> Spec {
+    row(name, -2, DELETES, Flags::WRITE).categories(Categories::DANGEROUS)
+}
+
 pub(super) const SPECS: &[Spec] = &[
     row("ft.create", -5, SCANS, GROW).doc(
         CREATE,
@@ -44,15 +50,13 @@ pub(super) const SPECS: &[Spec] = &[
         ALTER,
         "Adds fields to an index unless it has the first of them.",
     ),
-    row("ft.dropindex", -2, DELETES, Flags::WRITE)
-        .doc("index [DD]", "Deletes an index, and with DD its documents."),
-    row("ft._dropindexifx", -2, DELETES, Flags::WRITE)
-        .doc("index [DD]", "Deletes an index if it exists."),
-    row("ft.drop", -2, DELETES, Flags::WRITE).doc(
+    drop_row("ft.dropindex").doc("index [DD]", "Deletes an index, and with DD its documents."),
+    drop_row("ft._dropindexifx").doc("index [DD]", "Deletes an index if it exists."),
+    drop_row("ft.drop").doc(
         "index [KEEPDOCS]",
         "Deletes an index, and without KEEPDOCS its documents.",
     ),
-    row("ft._dropifx", -2, DELETES, Flags::WRITE).doc(
+    drop_row("ft._dropifx").doc(
         "index [KEEPDOCS]",
         "Deletes an index and its documents if it exists.",
     ),
@@ -71,6 +75,7 @@ pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft._aliaslist", 1, list_all_aliases)
         .of(Group::Search, SINCE, "O(N) for N aliases")
         .flags(Flags::READONLY)
+        .categories(Categories::ADMIN)
         .doc(
             "",
             "Returns each alias with its index, if the user may query that.",

@@ -5,6 +5,7 @@ use super::common::{self, SINCE, UNKNOWN_INDEX_CAPITAL};
 use crate::catalog::{DIALECT_OF_FIRST_MATCH, Source};
 use dovetail_command::module::resumable::{Continuation, SliceResult};
 use dovetail_command::rows::{DELETE, READ};
+use dovetail_command::spec::Categories;
 use dovetail_command::{Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_resp::Args;
@@ -13,6 +14,7 @@ pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.get", 3, get)
         .of(Group::Search, SINCE, "O(N) for N fields")
         .flags(Flags::READONLY)
+        .categories(Categories::READ)
         .keys(&[Keys::at(2, READ)])
         .doc(
             "index key",
@@ -21,6 +23,7 @@ pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.mget", -3, get)
         .of(Group::Search, SINCE, "O(N) for N fields")
         .flags(Flags::READONLY)
+        .categories(Categories::READ)
         .keys(&[Keys::range(2, -1, 1, READ)])
         .doc(
             "index key [key ...]",

@@ -11,13 +11,13 @@ use dovetail_command::module::resumable::{Continuation, SliceResult, Stop};
 use dovetail_command::module::shards;
 use dovetail_command::options::is;
 use dovetail_command::rows::VARIES;
-use dovetail_command::spec::Traits;
+use dovetail_command::spec::{Categories, Traits};
 use dovetail_command::{Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::Args;
 
 pub(super) const SPECS: &[Spec] = &[Spec::new("ft.hybrid", -7, counted_hybrid)
     .of(Group::Search, "8.4.0", "That of the two searches")
-    .flags(Flags::READONLY)
+    .flags(Flags::READONLY).categories(Categories::READ)
     .traits(Traits::BOUNDS_OWN_REPLY)
     .tips(VARIES)
     .doc(

@@ -16,7 +16,7 @@ use dovetail_command::module::shards::{self, BAD_ANSWER};
 use dovetail_command::module::state;
 use dovetail_command::options::is;
 use dovetail_command::rows::{UNORDERED, VARIES};
-use dovetail_command::spec::Traits;
+use dovetail_command::spec::{Categories, Traits};
 use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_config::{Choice as _, OnSearchTimeout, Scorer, Search};
 use dovetail_resp::{Args, Reply};
@@ -34,6 +34,7 @@ pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft._list", 1, list)
         .of(Group::Search, SINCE, "O(N) for N indexes")
         .flags(Flags::READONLY)
+        .categories(Categories::ADMIN)
         .tips(UNORDERED)
         .doc(
             "",
@@ -42,6 +43,7 @@ pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.tagvals", 3, super::tags::tag_values)
         .of(Group::Search, SINCE, "O(N) for N different tags")
         .flags(Flags::READONLY)
+        .categories(Categories::READ.union(Categories::DANGEROUS))
         .traits(Traits::BOUNDS_OWN_REPLY)
         .doc("index field", "Returns the different tags in a field."),
     Spec::new("ft.config", -3, config)

@@ -12,7 +12,7 @@ use dovetail_command::module::resumable::{Continuation, SliceResult, Stop, pause
 use dovetail_command::module::shards;
 use dovetail_command::options::is;
 use dovetail_command::rows::VARIES;
-use dovetail_command::spec::Traits;
+use dovetail_command::spec::{Categories, Traits};
 use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::index::Progress;
@@ -24,6 +24,7 @@ pub(super) const SPECS: &[Spec] = &[Spec::new("ft.profile", -5, counted_profile)
         "That of the search or the aggregation",
     )
     .flags(Flags::READONLY)
+    .categories(Categories::READ)
     .traits(Traits::BOUNDS_OWN_REPLY)
     .tips(VARIES)
     .doc(

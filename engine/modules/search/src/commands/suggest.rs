@@ -6,6 +6,7 @@ use crate::suggestions::{Suggestions, characters};
 use dovetail_command::collections::{notify_write, read, read_number};
 use dovetail_command::options::{double, is};
 use dovetail_command::rows::{DELETE, FAST_READ, GROW, READ, UPDATE};
+use dovetail_command::spec::Categories;
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec, module};
 use dovetail_dataset::keyspace::{Entry, EventClasses, ExpireTime};
 use dovetail_dataset::value::module::{boxed, boxed_mut};
@@ -31,6 +32,7 @@ pub(super) const SPECS: &[Spec] = &[
             "O(log(N)+M) for N suggestions, of which M have the prefix",
         )
         .flags(Flags::READONLY)
+        .categories(Categories::READ)
         .keys(&[Keys::first(READ)])
         .doc(
             "key prefix [FUZZY] [WITHSCORES] [WITHPAYLOADS] [MAX count]",
@@ -44,6 +46,7 @@ pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.suglen", 2, length)
         .of(Group::Search, SINCE, "O(1)")
         .flags(FAST_READ)
+        .categories(Categories::READ)
         .keys(&[Keys::first(READ)])
         .doc("key", "Returns the number of suggestions."),
 ];

@@ -1,7 +1,7 @@
 //! Parses an expression.
 //!
-//! From loose to tight: `&& ||`, `!`, comparisons, `+ -`, `* / % ^`, signs. Operators of one level apply from left to
-//! right, as in Redis: `2*3^2` is 36, and `1||0&&0` is 0.
+//! From loose to tight: `&& ||`, `!`, comparisons, `+ -`, `* / %`, `^`, signs. Operators of one level apply from left to
+//! right: `2^3^2` is 64, and `1||0&&0` is 0.
 
 use super::functions;
 use super::tree::{Node, Operator};
@@ -20,7 +20,7 @@ const DEPTH_MAX: usize = 64;
 pub(super) const TOKENS_MAX: usize = 8192;
 
 /// The operators by level, the loosest first.
-const LEVELS: [&[(&str, Operator)]; 4] = [
+const LEVELS: [&[(&str, Operator)]; 5] = [
     &[("&&", Operator::And), ("||", Operator::Or)],
     &[
         ("==", Operator::Equal(true)),
@@ -41,8 +41,8 @@ const LEVELS: [&[(&str, Operator)]; 4] = [
             "%",
             Operator::Arithmetic(|a, b| unsigned_nan(a.trunc() % b.trunc())),
         ),
-        ("^", Operator::Arithmetic(f64::powf)),
     ],
+    &[("^", Operator::Arithmetic(f64::powf))],
 ];
 
 /// Makes sure that NaN is printed as `nan`.

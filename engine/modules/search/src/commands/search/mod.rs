@@ -26,7 +26,7 @@ use columns::Columns;
 use dovetail_command::cold::await_values;
 use dovetail_command::module::resumable::{Continuation, SliceResult, Stop, resumed};
 use dovetail_command::module::shards;
-use dovetail_command::spec::Traits;
+use dovetail_command::spec::{Categories, Traits};
 use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, Protocol};
 use dovetail_seam::index::Progress;
@@ -40,7 +40,7 @@ const COLUMN_BYTES: usize = 256;
 pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.search", -3, |ctx, args| counted(ctx, args, 1, search))
         .of(Group::Search, SINCE, "O(N) for N documents that match")
-        .flags(Flags::READONLY)
+        .flags(Flags::READONLY).categories(Categories::READ)
         .traits(Traits::BOUNDS_OWN_REPLY)
         .doc(
             "index query [NOCONTENT] [VERBATIM] [NOSTOPWORDS] [WITHSCORES] [EXPLAINSCORE] [WITHPAYLOADS] [WITHSORTKEYS] \
