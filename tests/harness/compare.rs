@@ -104,11 +104,6 @@ fn similarity(args: &[Vec<u8>]) -> Similarity {
         "HGETALL" => Similarity::UnorderedPairs,
         "SPOP" if word(2) == "1000000" => Similarity::Unordered,
         "SPOP" | "SRANDMEMBER" | "HRANDFIELD" | "ZRANDMEMBER" => Similarity::Sample,
-        "GEOSEARCH"
-        | "GEORADIUS"
-        | "GEORADIUS_RO"
-        | "GEORADIUSBYMEMBER"
-        | "GEORADIUSBYMEMBER_RO" => searching(args),
         "SORT" | "SORT_RO" => sorting(args),
         "RANDOMKEY" => Similarity::Anything,
         "TIME" | "LASTSAVE" | "INFO" | "LOLWUT" => Similarity::Shape,
@@ -126,22 +121,6 @@ fn similarity(args: &[Vec<u8>]) -> Similarity {
         "XINFO" if word(1) == "STREAM" => Similarity::StreamInfo,
         "PUBSUB" if word(1).ends_with("CHANNELS") => Similarity::Unordered,
         _ => Similarity::Exact,
-    }
-}
-
-/// Without an order, servers return places in the order in which they look for them. With ANY this decides which
-/// ones.
-fn searching(args: &[Vec<u8>]) -> Similarity {
-    let has = |option: &str| {
-        let mut words = args.iter().skip(2);
-        words.any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
-    };
-    if has("ANY") {
-        Similarity::Sample
-    } else if has("ASC") || has("DESC") || has("COUNT") {
-        Similarity::Exact
-    } else {
-        Similarity::Unordered
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::point_at;
 use super::request::{AreaQuery, GeoCommand};
-use super::search::FEW_MEMBERS;
+use super::search::{FEW_MEMBERS, for_each_range};
 use dovetail_command::options::is;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::zset::{Zset, ZsetRef};
@@ -42,12 +42,11 @@ pub(super) fn searched(
     let mut centers = (2..args.len()).filter(is_center);
     if centers.all(|at| zset.page_in_member(args.get(at), from))
         && let Ok(query) = AreaQuery::read(args, command, Some(ZsetRef::Large(zset)))
-        && let Some(shape) = query.shape
+        && let Some(shape) = &query.shape
     {
-        for area in shape.areas() {
-            area.score_ranges()
-                .for_each(|scores| page_in_scores(zset, &scores, from));
-        }
+        for_each_range(shape, &query, &mut |scores, _| {
+            page_in_scores(zset, &scores, from);
+        });
     }
 }
 

@@ -86,6 +86,11 @@ pub(super) struct AreaQuery<'a> {
 }
 
 impl<'a> AreaQuery<'a> {
+    /// Whether the result depends on the order in which the members are found. Otherwise they are all sorted later.
+    pub(super) const fn depends_on_cell_order(&self) -> bool {
+        self.is_any || (self.order.is_none() && self.count.is_none() && self.target.is_none())
+    }
+
     /// Reads the arguments. `zset` is the sorted set to search. It is needed here because Redis looks up the member
     /// of FROMMEMBER before it parses the arguments that follow.
     pub(super) fn read(

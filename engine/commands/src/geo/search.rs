@@ -5,6 +5,7 @@ use super::geometry::Shape;
 use super::geometry::{Point, bits_of};
 use super::request::{AreaQuery, Details, GeoCommand, Order, Target};
 use super::{pages, reply_distance, reply_point, row};
+use dovetail_base::SharedSort;
 use dovetail_base::double::DoubleText;
 use dovetail_command::budget::{Budget, ELEMENT_BYTES, OverBudget};
 use dovetail_command::collections::{notify_if_missing, reply_item};
@@ -192,9 +193,7 @@ fn find<'z>(
     request: &AreaQuery<'_>,
     budget: &Budget,
 ) -> Result<Vec<Hit<'z>>, OverBudget> {
-    // With ANY, the search ends as soon as it has COUNT hits.
-    let hits_max = if request.is_any { request.count } else { None };
-    let mut hits = collect_hits(zset, shape, hits_max, budget)?;
+    let mut hits = collect_hits(zset, shape, request, budget)?;
 
     let order = match request.order {
         // COUNT without ANY means the nearest hits, even if no order is given.
@@ -214,46 +213,75 @@ fn find<'z>(
     Ok(hits)
 }
 
-/// Up to `hits_max` geo points of `zset` that lie in `shape`. Their distances are not computed yet.
+/// Calls `visit` with each range of scores that the search must read in a large sorted set.
+pub(super) fn for_each_range(
+    shape: &Shape,
+    request: &AreaQuery<'_>,
+    visit: &mut dyn FnMut(RangeInclusive<f64>, &[Area]),
+) {
+    if request.depends_on_cell_order() {
+        let areas: Vec<Area> = shape.areas().collect();
+        for scores in shape.neighbours().score_ranges(&areas) {
+            visit(scores, &areas);
+        }
+    } else {
+        for area in shape.areas() {
+            area.score_ranges()
+                .for_each(|scores| visit(scores, &[area]));
+        }
+    }
+}
+
+/// The geo points of `zset` that lie in `shape`; with ANY, only the first COUNT. Their distances are not computed yet.
 fn collect_hits<'z>(
     zset: ZsetRef<'z>,
     shape: &Shape,
-    hits_max: Option<usize>,
+    request: &AreaQuery<'_>,
     budget: &Budget,
 ) -> Result<Vec<Hit<'z>>, OverBudget> {
-    let wanted = hits_max.unwrap_or(usize::MAX);
+    let wanted = match request.count {
+        Some(count) if request.is_any => count,
+        _ => usize::MAX,
+    };
     let mut hits = Vec::new();
     let steps = shape.test_steps();
     budget.add_input(zset.len() as u64 * ELEMENT_BYTES);
     let mut within_budget = Ok(());
 
-    // Each `area` is a rectangle of grid cells around the shape: a cheap test before the exact one,
+    // Each area is a rectangle of grid cells around the shape: a cheap test before the exact one,
     // which is charged to the budget. The visitor returns false to end a range of scores.
-    for area in shape.areas() {
-        let mut visit_scores = |scores: RangeInclusive<f64>| {
-            zset.visit_from(*scores.start(), |member, score| {
-                if score > *scores.end() || hits.len() >= wanted {
-                    return false;
-                }
-                if !area.has(score) {
-                    return true;
-                }
-                within_budget = within_budget.and_then(|()| budget.spend(steps));
-                if within_budget.is_ok() && shape.has(Point::of_score(score)) {
-                    hits.push(Hit {
-                        member,
-                        score,
-                        meters: 0.0,
-                        index: hits.len(),
-                    });
-                }
-                within_budget.is_ok()
-            });
-        };
-        if zset.len() <= FEW_MEMBERS {
-            visit_scores(Area::all_scores());
-        } else {
-            area.score_ranges().for_each(visit_scores);
+    let mut visit_scores = |scores: RangeInclusive<f64>, areas: &[Area], hits_max: usize| {
+        zset.visit_from(*scores.start(), |member, score| {
+            if score > *scores.end() || hits.len() >= hits_max {
+                return false;
+            }
+            if !areas.iter().any(|area| area.has(score)) {
+                return true;
+            }
+            within_budget = within_budget.and_then(|()| budget.spend(steps));
+            if within_budget.is_ok() && shape.has(Point::of_score(score)) {
+                hits.push(Hit {
+                    member,
+                    score,
+                    meters: 0.0,
+                    index: hits.len(),
+                });
+            }
+            within_budget.is_ok()
+        });
+    };
+
+    if zset.len() > FEW_MEMBERS {
+        for_each_range(shape, request, &mut |scores, areas| {
+            visit_scores(scores, areas, wanted);
+        });
+    } else {
+        let areas: Vec<Area> = shape.areas().collect();
+        visit_scores(Area::all_scores(), &areas, usize::MAX);
+        if hits.len() > 1 && request.depends_on_cell_order() {
+            let neighbours = shape.neighbours();
+            hits.shared_sort_by_key(|hit| neighbours.rank(hit.score));
+            hits.truncate(wanted);
         }
     }
 

@@ -5,6 +5,7 @@
 //! lies in an area (`shape`), and which scores cover an area (`cover`).
 
 mod cover;
+mod neighbours;
 mod shape;
 #[cfg(test)]
 mod tests;

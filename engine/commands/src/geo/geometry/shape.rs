@@ -1,8 +1,10 @@
 //! Areas on the globe: circles, rectangles and polygons.
 
 use super::cover::Area;
+use super::neighbours::Neighbours;
 use super::{
     Center, EARTH_RADIUS_METERS, LATITUDE_MAX, LONGITUDE_MAX, POLE, Point, Sines, haversine_of,
+    meters,
 };
 
 /// A full circle, in degrees.
@@ -134,6 +136,23 @@ impl Shape {
     /// Rectangles of cells that together cover the area.
     pub(in crate::geo) fn areas(&self) -> impl Iterator<Item = Area> {
         Area::all_within(self.bounds())
+    }
+
+    /// The cells that give the order of the results, if the request has no other order.
+    pub(in crate::geo) fn neighbours(&self) -> Neighbours {
+        let center = self.center.point;
+        match &self.outline {
+            Outline::Circle { meters, .. } => Neighbours::around(center, *meters, *meters, *meters),
+            Outline::Rectangle { north, east } => {
+                let east = meters(*east);
+                Neighbours::around(center, east, *north, east.hypot(*north))
+            }
+            Outline::Polygon { corners, .. } => {
+                let distances = corners.iter().map(|corner| self.center.distance(*corner));
+                let radius = distances.fold(0.0, f64::max);
+                Neighbours::around(center, radius, radius, radius)
+            }
+        }
     }
 
     /// A bounding box of the area. It may be larger than necessary.
