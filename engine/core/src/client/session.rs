@@ -391,6 +391,11 @@ impl Session {
         self.last_command = command;
     }
 
+    /// Notes that the last request has named an unknown command, for CLIENT LIST.
+    pub(crate) const fn note_unknown_command(&mut self) {
+        self.last_command = NO_COMMAND;
+    }
+
     /// Notes that the client's last write ends at `offset`. Its replies and WAIT wait for that offset.
     #[inline]
     pub(crate) const fn note_write(&mut self, offset: u64) {

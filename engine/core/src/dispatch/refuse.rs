@@ -97,8 +97,10 @@ pub(super) fn refuse_malformed(
         begin_tracked_request(ctx, None);
     }
 
+    ctx.session().note_unknown_command();
     match command {
         Ok(command) => {
+            ctx.session().note_command(command);
             let name = ctx.commands.row(command).full_name.clone();
             refuse(ctx, command, &CmdError::Arity(name))
         }

@@ -81,19 +81,51 @@ pub(crate) fn finish_command(
     }
 }
 
-/// Counts an EXEC with the time of all its commands. The slow log shows only those, but the latency monitor learns for how
-/// long the other clients have waited.
-pub(crate) fn finish_transaction(ctx: &mut ServerCtx<'_>, exec: CommandId, began_ns: u64) {
+/// Values noted when a transaction begins, for the statistics of its EXEC.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ExecCall {
+    command: CommandId,
+    /// The monotonic time, in nanoseconds.
+    began_ns: u64,
+    /// The total duration of all earlier entries of the slow log.
+    slow_micros: u64,
+}
+
+impl ExecCall {
+    /// Notes the current values, just before the first queued command runs.
+    pub(crate) fn begin(ctx: &ServerCtx<'_>, command: CommandId) -> Self {
+        Self {
+            command,
+            began_ns: ctx.measured_ns,
+            slow_micros: ctx.server.stats.counter(Counter::SlowMicros),
+        }
+    }
+}
+
+/// Counts an EXEC with the time of all its commands. The slow log gets it if the commands that have no entry of their
+/// own are slow together.
+pub(crate) fn finish_transaction(ctx: &mut ServerCtx<'_>, exec: ExecCall) {
     restart_timing(ctx);
-    let nanos = ctx.measured_ns.saturating_sub(began_ns);
+    let nanos = ctx.measured_ns.saturating_sub(exec.began_ns);
     let stats = &mut *ctx.server.stats;
 
     // The queued commands have added their time to the total already.
     let total = stats.counter(Counter::CommandNanos);
-    stats.record(exec, nanos);
+    stats.record(exec.command, nanos);
     stats.restore(Counter::CommandNanos, total);
-
     stats.note_latency("command", nanos / 1000, ctx.now);
+
+    let slow_micros = stats.counter(Counter::SlowMicros);
+    let logged_micros = slow_micros.saturating_sub(exec.slow_micros);
+    if stats.is_missing_from_slowlog((nanos / 1000).saturating_sub(logged_micros)) {
+        let cost = RunCost {
+            nanos,
+            request_bytes: 0,
+            reply_bytes: 0,
+        };
+        let request = OwnedArgs::from_argv(&[b"EXEC".as_slice()]);
+        report_run(ctx, exec.command, &request.args(), cost);
+    }
 }
 
 /// Makes the time of the next command begin now. To save reads of the clock, it otherwise begins at the end of the last

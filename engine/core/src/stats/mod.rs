@@ -17,7 +17,8 @@ pub(crate) mod slowlog;
 mod state;
 
 pub(crate) use commandstats::{
-    CommandStart, error_text, finish_command, finish_transaction, reply_with_error, restart_timing,
+    CommandStart, ExecCall, error_text, finish_command, finish_transaction, reply_with_error,
+    restart_timing,
 };
 pub(crate) use counters::{CommandStats, Counter, Gauge};
 pub(crate) use event_loop::on_cron;

@@ -440,6 +440,12 @@ impl Stats {
             || cost.reply_bytes >= self.thresholds.reply_bytes
     }
 
+    /// Whether the slow log needs an entry for work of `micros` that no other entry shows. With a threshold of 0, each
+    /// command has an entry already.
+    pub(super) const fn is_missing_from_slowlog(&self, micros: u64) -> bool {
+        self.slowlog_micros > 0 && micros >= self.slowlog_micros
+    }
+
     /// Adds a call to every log whose threshold it reaches. If `client` is given, the call is also timed until its
     /// reply is sent.
     pub(crate) fn note(

@@ -73,6 +73,46 @@ fn exec_has_the_time_of_its_commands_and_reports_it_as_latency() {
 }
 
 #[test]
+fn exec_is_in_the_slow_log_if_no_entry_of_its_commands_explains_its_time() {
+    let script = format!("EVAL \"{SLOW_LUA}\" 0");
+    let many = ["PING"; 200];
+    for (threshold, queue, has_exec) in [
+        ("100000", many.to_vec(), true),
+        ("100000", vec!["PING"], false),
+        ("100000", vec![&script], false),
+        ("100000", [&many[..], &[&script]].concat(), true),
+        ("0", many.to_vec(), false),
+        ("-1", many.to_vec(), false),
+    ] {
+        let (mut rig, client) = rig_with(&[(b"slowlog-log-slower-than", threshold.as_bytes())]);
+        rig.run(client, &["MULTI"]);
+        rig.run(client, &queue);
+        rig.run(client, &["EXEC"]);
+
+        let newest = rig.run(client, &["SLOWLOG GET 1"]);
+        assert_eq!(newest.contains("EXEC"), has_exec, "{threshold}: {newest}");
+    }
+}
+
+#[test]
+fn client_list_shows_the_last_request() {
+    let (mut rig, client) = rig_with(&[]);
+    let operator = rig.connect();
+    for (requests, shown) in [
+        (&["MULTI", "GET k", "EXEC"][..], "exec"),
+        (&["SET k"], "set"),
+        (&["NOSUCH"], "NULL"),
+    ] {
+        rig.run(client, requests);
+        let list = rig.run(operator, &["CLIENT LIST"]);
+        assert!(list.contains(&format!(" cmd={shown} ")), "{list}");
+    }
+
+    let inside = rig.run(client, &["MULTI", "CLIENT INFO", "EXEC"]);
+    assert!(inside.contains(" cmd=exec "), "{inside}");
+}
+
+#[test]
 fn commandstats_has_the_totals_of_slow_calls() {
     let (mut rig, client) = rig_with(&[]);
     rig.run(client, &["GET k"]);

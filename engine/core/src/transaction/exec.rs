@@ -6,20 +6,12 @@ use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{Dispatcher, Flow, Source, flags_of_all, refuse};
 use crate::migrate::check_shard_for_unit;
 use crate::replication::roles;
-use crate::stats::{count_if_incompatible, finish_transaction, reply_with_error};
+use crate::stats::{ExecCall, count_if_incompatible, finish_transaction, reply_with_error};
 use dovetail_command::options::db_index;
 use dovetail_command::spec::{Flags, Traits};
 use dovetail_command::{CmdError, CommandId};
 use dovetail_config::Text;
 use dovetail_resp::{Args, Mark, OwnedArgs, ReplyBuf};
-
-/// The call of EXEC, for its statistics.
-#[derive(Clone, Copy, Debug)]
-struct ExecCall {
-    command: CommandId,
-    /// The monotonic time when the transaction began, in nanoseconds.
-    began_ns: u64,
-}
 
 /// The client's state before EXEC.
 #[derive(Clone, Copy, Debug)]
@@ -56,10 +48,7 @@ impl Dispatcher<'_> {
     /// Runs the queued commands after EXEC has allowed it. Their replies form one array.
     pub(crate) fn run_transaction(&mut self, command: CommandId, args: &Args<'_>) {
         count_if_incompatible(&mut self.ctx, command, args);
-        let exec = ExecCall {
-            command,
-            began_ns: self.ctx.measured_ns,
-        };
+        let exec = ExecCall::begin(&self.ctx, command);
 
         let session = self.ctx.session();
         let Some(multi) = session.transaction_mut().multi.take() else {
@@ -100,7 +89,6 @@ impl Dispatcher<'_> {
         debug_assert!(next <= multi.queue.len(), "a queue has no command {next}");
         for (index, queued) in multi.queue.iter().enumerate().skip(next) {
             let args = queued.args.args();
-            self.ctx.session().note_command(queued.command);
 
             let primary_before = followed_primary(&self.ctx, queued.command);
             match self.run(Source::Transaction, queued.command, &args) {
@@ -131,7 +119,7 @@ impl Dispatcher<'_> {
         end_unit(&mut self.ctx);
         self.ctx.server.clients.update_memory(self.ctx.conn);
         self.ctx.propagation.end_unit();
-        finish_transaction(&mut self.ctx, start.exec.command, start.exec.began_ns);
+        finish_transaction(&mut self.ctx, start.exec);
     }
 }
 
