@@ -212,7 +212,10 @@ const HOOKS: &[Hook] = &[
     // WAIT and WAITAOF come this late because only now is it known which changes are on disk and on the replicas.
     Hook {
         when: BETWEEN_SCRIPTS,
-        run: |engine| unblock_satisfied_waits(&mut engine.server),
+        run: |engine| {
+            engine.end_installed_save();
+            unblock_satisfied_waits(&mut engine.server);
+        },
         due: |_| NEVER,
     },
     // Change data capture must see the newest role, hash slots and confirmations.
@@ -265,6 +268,18 @@ macro_rules! for_each_hook {
 }
 
 impl Engine {
+    /// Ends a save as soon as its file is installed, instead of in the next cron cycle. The new base file may satisfy
+    /// WAITAOF, and that client must not see the rewrite still in progress.
+    fn end_installed_save(&mut self) {
+        let server = &mut self.server;
+        if server.persistence.is_installing_save()
+            && !server.is_loading()
+            && let Some(ended) = check_save(server)
+        {
+            self.replicator.on_save_ended(server, &ended);
+        }
+    }
+
     /// Ends an iteration after all its events were handled.
     pub(crate) fn before_sleep(&mut self, out: &Outbox) {
         // Replication links have no sockets in the poller, so their events are handled here.

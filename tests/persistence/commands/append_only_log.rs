@@ -457,6 +457,25 @@ fn waitaof_replies_once_the_log_is_synced(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+/// Writes from before the switch are only in the first base file, so WAITAOF waits for that file.
+fn waitaof_waits_for_the_first_rewrite_to_end(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    fill(&mut client)?;
+    slow_down(&mut client, 1_000_000)?;
+    client.expect("CONFIG SET appendonly yes", "+OK\r\n")?;
+    ensure!(client.say("WAITAOF 0 0 0")? == nothing(), "no base file");
+    ensure!(client.say("WAITAOF 1 0 1")? == nothing(), "no base file");
+
+    client.expect("CONFIG SET appendonly no", "+OK\r\n")?;
+    slow_down(&mut client, 0)?;
+    client.expect("CONFIG SET appendonly yes appendfsync always", "+OK\r\n")?;
+    client.expect("SET late 1", "+OK\r\n")?;
+    ensure!(client.say("WAITAOF 1 0 0")? == synced());
+    ensure!(field(&mut client, "aof_rewrite_in_progress")? == "0");
+    Ok(())
+}
+
 /// A client blocked in WAITAOF must get a reply.
 fn waitaof_ends_when_the_log_is_switched_off(setup: &Setup) -> Result<()> {
     let server = logging(setup).start()?;
@@ -494,5 +513,6 @@ one_poller!(
     appendfsync_can_change_at_runtime,
     aof_use_rdb_preamble_can_change_at_runtime,
     waitaof_replies_once_the_log_is_synced,
+    waitaof_waits_for_the_first_rewrite_to_end,
     waitaof_ends_when_the_log_is_switched_off,
 );

@@ -124,9 +124,8 @@ pub(crate) fn unblock_satisfied_waits(server: &mut ServerState) {
             replicas: wanted,
         } => {
             // If the AOF was turned off meanwhile, waiting for it would never end.
-            let is_on_local_disk = local == 0
-                || !persistence.keeps_aof()
-                || persistence.progress().durable_offset >= offset;
+            let is_on_local_disk =
+                local == 0 || !persistence.keeps_aof() || persistence.is_in_aof(offset);
             let stream_offset = replication.stream_offset(offset);
             is_on_local_disk && replicas.count_durable(stream_offset) as u64 >= wanted
         }
@@ -259,7 +258,7 @@ fn dismiss(ctx: &mut ServerCtx<'_>, on: &BlockedOn) -> CmdError {
 /// replicas have them on disk.
 fn reply_to_waitaof(ctx: &mut ServerCtx<'_>, offset: u64) {
     let persistence = &ctx.server.persistence;
-    let is_durable = persistence.keeps_aof() && persistence.progress().durable_offset >= offset;
+    let is_durable = persistence.is_in_aof(offset);
     let replication = &ctx.server.replication;
     let stream_offset = replication.stream_offset(offset);
 

@@ -383,6 +383,24 @@ impl PersistenceState {
         self.running.is_some() && !self.is_saving_snapshot()
     }
 
+    /// Whether a save has written its file, and only waits for the backend to install it.
+    #[must_use]
+    pub(crate) fn is_installing_save(&self) -> bool {
+        self.running_save()
+            .is_some_and(|running| running.written_at.is_some())
+    }
+
+    /// Whether a restart would find the changes up to `offset` in the AOF.
+    #[must_use]
+    pub(crate) fn is_in_aof(&self, offset: u64) -> bool {
+        // Changes from before the AOF was switched on are only in its first base file. While the backend is being
+        // switched, the old AOF has them.
+        let progress = self.progress();
+        let awaits_first_base =
+            progress.needs_base && progress.failure.is_none() && self.transition.is_none();
+        self.keeps_aof() && !awaits_first_base && progress.durable_offset >= offset
+    }
+
     /// The commands that persistence refuses now, because of a disk error or because the dataset is loading.
     #[must_use]
     #[inline]

@@ -78,8 +78,7 @@ fn waitaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     let offset = ctx.session().last_write_offset();
-    let is_durable = ctx.server.persistence.keeps_aof()
-        && ctx.server.persistence.progress().durable_offset >= offset;
+    let is_durable = ctx.server.persistence.is_in_aof(offset);
     let stream_offset = ctx.server.replication.stream_offset(offset);
     let durable = ctx.server.replication.replicas.count_durable(stream_offset);
     let is_done = durable as u64 >= replicas && (local == 0 || is_durable);
