@@ -5,6 +5,7 @@ use crate::invocation::Sources;
 use crate::resources::Resources;
 use anyhow::{Result, anyhow};
 use dovetail_acl::Catalog;
+use dovetail_backends::sys::file::{is_device_or_pipe, write_to_device};
 use dovetail_base::SharedSort;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_command::{CommandTable, is_not_yet_here};
@@ -16,7 +17,7 @@ use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Component, Path, PathBuf};
 
 /// A loaded configuration, and the path of the file that it came from.
@@ -221,11 +222,19 @@ fn matching_paths(base: &Path, component: Component<'_>) -> Vec<PathBuf> {
 /// loss, the file is either the old or the new one. Keeps its permissions, and creates a missing file.
 ///
 /// In a container, the file may be a mount point or lie in a read-only directory, so that it cannot be replaced. The
-/// text is then written into the old file.
+/// text is then written into the old file. A device or a pipe gets the text, and is neither read nor replaced.
 ///
 /// # Errors
 /// When a step fails; the old text stays.
 pub(crate) fn rewrite(path: &Path, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> io::Result<()> {
+    if is_device_or_pipe(path) {
+        return write_to_device(path, &edit(b""));
+    }
+    // A symbolic link can be resolved only if its target exists.
+    if path.is_symlink() && !path.exists() {
+        File::create(path)?;
+    }
+
     let old = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         other => other?,
@@ -236,7 +245,11 @@ pub(crate) fn rewrite(path: &Path, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> io
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let temporary = temporary_name(&path);
     let new = edit(&old);
-    let replaced = File::create(&temporary)
+    // The text may have passwords, so nobody else may open the file before it has its final permissions.
+    let mut options = OpenOptions::new();
+    let options = options.write(true).create(true).truncate(true).mode(0o600);
+    let replaced = options
+        .open(&temporary)
         .and_then(|mut file| replace(&mut file, &temporary, &path, &new, mode));
     let Err(error) = replaced else {
         return Ok(());
@@ -386,7 +399,7 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(
-            error.contains("at line 2\n>>> 'bogus x'\nBad directive"),
+            error.contains("at line 2\n>>> 'bogus ...'\nBad directive"),
             "{error}"
         );
         assert!(error.ends_with("bad.conf)"), "{error}");
@@ -421,6 +434,18 @@ mod tests {
             0o600
         );
         assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn symbolic_link_stays_even_if_its_target_is_missing() {
+        let folder = Folder::new();
+        let link = folder.0.join("link");
+        std::os::unix::fs::symlink("target", &link).unwrap();
+        for _ in 0..2 {
+            rewrite(&link, &mut |old| [old, b"hz 7\n"].concat()).unwrap();
+        }
+        assert!(link.is_symlink());
+        assert_eq!(fs::read(folder.0.join("target")).unwrap(), b"hz 7\nhz 7\n");
     }
 
     #[test]

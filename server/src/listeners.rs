@@ -112,8 +112,7 @@ impl SocketFile {
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        // Another process may have removed the file already.
-        let _ignored = std::fs::remove_file(&self.0);
+        crate::process::remove_own_file(&self.0);
     }
 }
 

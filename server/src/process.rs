@@ -8,7 +8,8 @@ use dovetail_backends::sys::{NEEDS_LINUX, process as system, socket};
 use dovetail_config::Config;
 use dovetail_seam::log_event::{self, LogLevel};
 use std::fs;
-use std::path::PathBuf;
+use std::os::unix::fs::FileTypeExt as _;
+use std::path::{Path, PathBuf};
 
 /// Descriptors reserved for listeners, files, the poller, and operators (`maxclients-reserved`); clients get the others.
 pub(crate) const RESERVED_DESCRIPTORS: u16 = 32;
@@ -49,8 +50,17 @@ impl PidFile {
 
 impl Drop for PidFile {
     fn drop(&mut self) {
-        // An error means that the file is gone already.
-        let _ignored = fs::remove_file(&self.0);
+        remove_own_file(&self.0);
+    }
+}
+
+/// Removes the pid file or the unix socket at `path`. The server cannot have created anything else there, such as a
+/// device, a pipe or a symbolic link like `/dev/stdout`, so that stays.
+pub(crate) fn remove_own_file(path: &Path) {
+    let about = fs::symlink_metadata(path);
+    if about.is_ok_and(|about| about.is_file() || about.file_type().is_socket()) {
+        // The server is ending, and can do nothing about an error.
+        let _ignored = fs::remove_file(path);
     }
 }
 

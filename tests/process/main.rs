@@ -8,6 +8,7 @@ mod busy_polling;
 mod checking;
 mod cpus;
 mod debugging;
+mod devices;
 mod directives;
 mod drop_in;
 mod encrypted;

@@ -205,6 +205,7 @@ impl Disk for SystemDisk {
     }
 
     fn rename(&mut self, from: &Path, to: &Path) -> DiskResult<()> {
+        run_at(to, || file::protect_device(to))?;
         run_at(from, || file::rename(from, to))
     }
 

@@ -7,8 +7,11 @@ use super::{failed, os, retry_interrupted};
 use dovetail_seam::poller::SystemError;
 use rustix::fs::{Mode, OFlags};
 use std::fs::{self, DirBuilder, File, Metadata, Permissions, TryLockError};
+use std::io::Write as _;
 use std::os::fd::BorrowedFd;
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::{
+    DirBuilderExt as _, FileExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _,
+};
 use std::path::Path;
 
 /// Permissions of new files, before the umask.
@@ -134,13 +137,41 @@ pub(crate) fn sync_all(file: &File) -> Result<(), SystemError> {
     converted("fsync", file.sync_all())
 }
 
+/// Whether `path` names a device or a pipe, directly or through symbolic links. Such a name belongs to the system or to
+/// another program, so it must never be replaced or removed.
+#[must_use]
+pub fn is_device_or_pipe(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|metadata| {
+        let kind = metadata.file_type();
+        kind.is_char_device() || kind.is_block_device() || kind.is_fifo()
+    })
+}
+
+/// Writes `bytes` to a device or a pipe. It never waits for the reader of a pipe.
+///
+/// # Errors
+/// Those of the system, also if the pipe has no reader or is full.
+pub fn write_to_device(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
+    let flags = OFlags::WRONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
+    File::from(rustix::fs::open(path, flags, Mode::empty())?).write_all(bytes)
+}
+
+/// Fails if `path` names a device or a pipe.
+pub(crate) fn protect_device(path: &Path) -> Result<(), SystemError> {
+    if is_device_or_pipe(path) {
+        return Err(SystemError::new("not a regular file", libc::EINVAL));
+    }
+    Ok(())
+}
+
 /// Renames `from` to `to`, and replaces an existing file.
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), SystemError> {
     converted("rename", fs::rename(from, to))
 }
 
-/// Removes a file's name.
+/// Removes the name of a file, but not that of a device or a pipe.
 pub(crate) fn unlink(path: &Path) -> Result<(), SystemError> {
+    protect_device(path)?;
     converted("unlink", fs::remove_file(path))
 }
 

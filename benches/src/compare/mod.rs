@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_backends::sys::file::is_device_or_pipe;
 
 use self::progress::{Outlook, Progress};
 use self::suite::Invocation;
@@ -75,7 +76,7 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
         remarks.join("; ")
     );
 
-    save(args, &record)?;
+    save(args, &record, Results::Final)?;
     print_text(&overview::text(&record));
     print_text(&format!("\nwritten: {}", args.page().display()));
     if let Some(folder) = &args.export {
@@ -86,15 +87,30 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     Ok(())
 }
 
-fn save(args: &CompareArgs, record: &Record) -> Result<()> {
+/// Whether more rounds may follow the results that are saved.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Results {
+    Partial,
+    Final,
+}
+
+fn save(args: &CompareArgs, record: &Record, results: Results) -> Result<()> {
     // A typing error must not replace the results of an earlier run.
     if record.sections.iter().all(|one| one.rows.is_empty()) {
         return Ok(());
     }
-    if let Some(path) = &args.json {
+
+    // The reader of a pipe expects one document, and is gone after the first.
+    let is_due = |path: &Path| results == Results::Final || !is_device_or_pipe(path);
+    if let Some(path) = &args.json
+        && is_due(path)
+    {
         write_text(path, &serde_json::to_string_pretty(record)?)?;
     }
-    write_text(args.page(), &overview::page(record))
+    if is_due(args.page()) {
+        write_text(args.page(), &overview::page(record))?;
+    }
+    Ok(())
 }
 
 /// Returns the benchmarks that a command line asks for. Arguments without `=` name suites or benchmarks.
@@ -190,7 +206,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
 
             let took = record.sections[index].seconds;
             slowness = slowness.max(expected.map_or(0.0, |expected| took / expected));
-            save(args, &record)?;
+            save(args, &record, Results::Partial)?;
             if is_single {
                 ended?;
             }

@@ -23,6 +23,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
+use dovetail_backends::sys::file::is_device_or_pipe;
 
 use crate::parameters::owned;
 
@@ -45,12 +46,17 @@ pub(crate) fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T
     serde_json::from_str(&read_text(path)?).with_context(|| format!("in {}", path.display()))
 }
 
-/// Writes a text file. The file appears only when it is complete.
+/// Writes a text file. A regular file appears only when it is complete.
 pub(crate) fn write_text(path: &Path, text: &str) -> Result<()> {
     write_bytes(path, text.as_bytes())
 }
 
 fn write_bytes(path: &Path, bytes: &[u8]) -> Result<()> {
+    // A rename would replace the device, the pipe or the link itself.
+    if is_device_or_pipe(path) || path.is_symlink() {
+        return fs::write(path, bytes).with_context(|| format!("writing {}", path.display()));
+    }
+
     let unfinished = path.with_extension("unfinished");
     fs::write(&unfinished, bytes).with_context(|| format!("writing {}", unfinished.display()))?;
     fs::rename(&unfinished, path).with_context(|| format!("writing {}", path.display()))
@@ -144,6 +150,30 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pipe_and_symbolic_link_are_written_to_and_stay() {
+        let folder = dovetail_testkit::process::TempDir::new().unwrap();
+        let [pipe, link, target] = ["pipe", "link", "target"].map(|name| folder.path().join(name));
+        let made = std::process::Command::new("mkfifo").arg(&pipe).status();
+        assert!(made.unwrap().success());
+        std::os::unix::fs::symlink(&target, &link).unwrap();
+
+        // Opening a pipe for both directions does not wait for another process.
+        let mut reader = fs::File::options()
+            .read(true)
+            .write(true)
+            .open(&pipe)
+            .unwrap();
+        write_text(&pipe, "page").unwrap();
+        write_text(&link, "page").unwrap();
+
+        assert!(is_device_or_pipe(&pipe) && link.is_symlink());
+        let mut text = [0; 4];
+        std::io::Read::read_exact(&mut reader, &mut text).unwrap();
+        assert_eq!(&text, b"page");
+        assert_eq!(fs::read(&target).unwrap(), b"page");
+    }
 
     #[test]
     fn thousands_are_separated() {

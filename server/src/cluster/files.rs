@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::lock;
 use anyhow::Result;
 use dovetail_backends::sys::clock;
+use dovetail_backends::sys::file::is_device_or_pipe;
 use dovetail_base::Micros;
 use dovetail_cluster::{ClusterRecord, Journal, Version, VersionId};
 use dovetail_seam::error::ErrorKind;
@@ -107,6 +108,11 @@ impl NodeFile {
         };
 
         let path = std::path::absolute(name).map_err(refuse)?;
+        // A node must find its votes again after a restart.
+        if is_device_or_pipe(&path) {
+            return Err(refuse(io::Error::other("not a regular file")).into());
+        }
+
         for _ in 0..LOCK_ATTEMPTS {
             let mut options = OpenOptions::new();
             let options = options.read(true).write(true).create(true).truncate(false);

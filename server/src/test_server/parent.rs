@@ -7,7 +7,7 @@ use super::folder;
 use dovetail_backends::sys::process as system;
 use dovetail_config::{Config, Text};
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, IsTerminal as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::ffi::OsStrExt as _;
@@ -86,8 +86,7 @@ impl Leftovers {
 
     fn remove(&self) {
         for file in &self.files {
-            // The server ignores errors here, because the parent that would read them has exited.
-            let _ignored = fs::remove_file(file);
+            crate::process::remove_own_file(file);
         }
         if let Some(folder) = &self.folder {
             folder::remove(folder);

@@ -2,7 +2,7 @@
 //! and not hang.
 
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{FileTypeExt as _, symlink};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::process::Command;
@@ -92,22 +92,25 @@ fn links_to_files_are_followed(setup: &Setup) -> Result<()> {
     server.client()?.expect("GET a", "$1\r\n1\r\n")
 }
 
-/// Saving replaces a pipe with the name of the snapshot.
-fn a_snapshot_replaces_a_pipe(setup: &Setup) -> Result<()> {
+/// A snapshot in a pipe could not be loaded again, so saving fails.
+fn a_snapshot_does_not_replace_a_pipe(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let mut client = server.client()?;
     put("pipe", &server.dir().join("dump.rdb"))?;
     let reply = client.say("DEBUG RELOAD NOSAVE")?.to_string();
     ensure!(reply.starts_with("\"-ERR"), "{reply}");
     client.expect("SET a 1", "+OK\r\n")?;
-    client.expect("SAVE", "+OK\r\n")?;
-    let server = start_in_dir(&setup.launch(), stop(server)?)?;
-    server.client()?.expect("GET a", "$1\r\n1\r\n")
+
+    let reply = client.say("SAVE")?.text();
+    ensure!(reply.contains("/dump.rdb: not a regular file"), "{reply}");
+    let kind = fs::metadata(server.dir().join("dump.rdb"))?.file_type();
+    ensure!(kind.is_fifo(), "the pipe was replaced");
+    Ok(())
 }
 
 one_poller!(
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     folders_pipes_and_other_non_files_stop_the_start,
     links_to_files_are_followed,
-    a_snapshot_replaces_a_pipe,
+    a_snapshot_does_not_replace_a_pipe,
 );

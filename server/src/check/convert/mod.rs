@@ -16,6 +16,7 @@ use super::check::{FileType, detect_type, manifest_at};
 use super::repair::io_error;
 use super::report::{Status, Unreadable};
 use super::source::SourceFile;
+use dovetail_backends::sys::file::is_device_or_pipe;
 use dovetail_dataset::rdb::{Format, RdbError, RdbErrorKind};
 use output::Output;
 use std::io;
@@ -82,7 +83,10 @@ impl ConvertError {
 
 /// Converts a snapshot or an AOF. Returns what to tell the user about the output.
 pub(crate) fn convert(request: &Request<'_>) -> Result<String, ConvertError> {
-    output::ensure_free(request.output)?;
+    if !is_device_or_pipe(request.output) {
+        output::ensure_free(request.output)?;
+    }
+
     let unreadable = |why| ConvertError::input(request.input, &why);
     let contents = if let Some(manifest) = manifest_at(request.input).map_err(unreadable)? {
         let output = match request.format {

@@ -5,6 +5,7 @@ use crate::folder::folder_of;
 use crate::report::Status;
 use dovetail_aof::names::{self, BaseFormat};
 use dovetail_aof::{Manifest, ManifestEntry};
+use dovetail_backends::sys::file::is_device_or_pipe;
 use dovetail_dataset::rdb::Sink;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
@@ -35,11 +36,17 @@ pub(super) fn ensure_free(path: &Path) -> Result<(), ConvertError> {
     }
 }
 
-/// A temporary path in the directory of `target`, unique to this process.
+/// A temporary path, unique to this process. It is in the directory of `target`, or in the working directory if `target`
+/// is a device or a pipe.
 pub(super) fn beside(target: &Path, what: &str) -> PathBuf {
     let name = target.file_name().unwrap_or_default().to_string_lossy();
     let name = &name[..name.floor_char_boundary(NAME_BYTES)];
-    folder_of(target).join(format!("temp-{name}.{}.{what}", std::process::id()))
+    let folder = if is_device_or_pipe(target) {
+        Path::new(".")
+    } else {
+        folder_of(target)
+    };
+    folder.join(format!("temp-{name}.{}.{what}", std::process::id()))
 }
 
 /// How many bytes of the target's name a temporary name includes at most. File systems allow names of 255 bytes.
@@ -58,6 +65,7 @@ impl Output {
 
     /// Starts an output that is a directory with a multi-part AOF. Its files are named like those of `manifest`.
     pub(super) fn folder(target: &Path, manifest: &Path) -> Result<Self, ConvertError> {
+        ensure_free(target)?;
         let name = manifest.file_name().unwrap_or_default().to_string_lossy();
         let prefix = name.strip_suffix(".manifest").unwrap_or(&name).to_owned();
         let temporary = beside(target, "converted");
@@ -87,9 +95,17 @@ impl Output {
         ConvertError::output("write", &self.file)(error)
     }
 
-    /// Makes the output durable, and renames it to its final path.
+    /// Makes the output durable, and renames it to its final path. A device or a pipe gets a copy instead.
     pub(super) fn finish(self, sink: FileSink) -> Result<(), ConvertError> {
         let failed = ConvertError::output;
+        if !self.is_log() && is_device_or_pipe(&self.target) {
+            let copy = || {
+                let mut device = File::options().write(true).open(&self.target)?;
+                io::copy(&mut File::open(&self.file)?, &mut device).map(drop)
+            };
+            return copy().map_err(failed("write", &self.target));
+        }
+
         sink.file.sync_all().map_err(failed("sync", &self.file))?;
 
         // A multi-part AOF also needs a manifest, which lists the snapshot as its base.
@@ -118,7 +134,7 @@ impl Output {
 
 impl Drop for Output {
     fn drop(&mut self) {
-        // After `finish` there is nothing at this path. Nothing can be done if the removal fails.
+        // After a rename there is nothing at this path. Nothing can be done if the removal fails.
         let _ignored = match self.log {
             Some(_) => fs::remove_dir_all(&self.temporary),
             None => fs::remove_file(&self.temporary),
