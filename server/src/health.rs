@@ -5,6 +5,7 @@ use crate::backends::Backends;
 use crate::config_file;
 use crate::invocation::{self, Invocation, Question, Sources};
 use crate::listeners::Bind;
+use crate::secrets;
 use crate::sentinel;
 use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::tls::encrypt_to_itself;
@@ -26,12 +27,16 @@ const REPLY_BYTES_MAX: u64 = 1 << 16;
 
 /// Runs a health check against the running server that has the command line `server` and `backends`.
 pub(crate) fn check(question: Question, server: Invocation, backends: &Backends) -> Result<()> {
-    let server = match server {
+    let mut server = match server {
         Invocation::Server(sources) if sources == Sources::default() => {
             first_process().unwrap_or(Invocation::Server(sources))
         }
         other => other,
     };
+    if let Invocation::Server(sources) | Invocation::Sentinel(sources) = &mut server {
+        secrets::add_from_environment(sources);
+    }
+
     let config = match &server {
         Invocation::Server(sources) => config_file::load(sources, backends)?.config,
         Invocation::Sentinel(sources) => sentinel::load(sources, backends)?.0.config,
@@ -76,7 +81,8 @@ fn first_process() -> Option<Invocation> {
     let args = fs::read("/proc/1/cmdline").ok()?;
     let args = args.strip_suffix(b"\0").unwrap_or(&args);
     let args = args.split(|byte| *byte == 0);
-    let args = args.map(|arg| OsString::from_vec(arg.to_vec()));
+    let mut args = args.map(|arg| OsString::from_vec(arg.to_vec())).collect();
+    secrets::restore_arguments_of_first_process(&mut args);
     is_ours.then(|| invocation::parse(args).ok()).flatten()
 }
 

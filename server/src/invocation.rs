@@ -102,7 +102,7 @@ fn parse_args(program: &OsStr, mut args: Vec<OsString>, is_container: bool) -> R
         Some([b'-', b'-', ..]) => {}
         Some([b'-', ..]) => bail!(
             "'{}' is not an option. Options are directives with two dashes, such as --port 7777; see --help",
-            args[0].to_string_lossy()
+            dovetail_config::text::first_words(&args[0].to_string_lossy(), 1)
         ),
         Some(_) => sources.file = Some(PathBuf::from(args.remove(0))),
     }

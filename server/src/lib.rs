@@ -61,6 +61,7 @@ mod process;
 mod replication_log;
 mod resources;
 mod restart;
+mod secrets;
 mod sentinel;
 mod startup;
 mod supervisor;

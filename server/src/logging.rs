@@ -1,7 +1,7 @@
 //! The server's log: one line per event, in the configured format, for events at `loglevel` or above.
 //!
 //! Shape: each line is written with one system call, so that lines of several processes in one file do not mix.
-//! Nothing is buffered.
+//! Nothing is buffered. Messages quote clients and other servers, so this module escapes their control characters.
 //! Not here: the report after a panic, which must work without the log (`panic.rs`).
 
 mod user_data;
@@ -10,8 +10,10 @@ use crate::lock;
 use crate::syslog::Syslog;
 use dovetail_backends::sys::clock::{self, LocalTime};
 use dovetail_base::json::JsonText;
+use dovetail_config::text::on_one_line;
 use dovetail_config::{Config, LogFormat, LogTimestamp};
 use dovetail_seam::log_event::{self, LogEvent, LogField, LogLevel, LogValue};
+use std::borrow::Cow;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
@@ -211,6 +213,8 @@ impl Log {
             return;
         }
 
+        let text = without_echoed_arguments(text);
+        let text = text.as_ref();
         let hidden = present
             .hides_user_data
             .then(|| user_data::hide(event, text));
@@ -228,7 +232,7 @@ impl Log {
         };
         self.write(&render(&entry, present.format, present.timestamp));
         if let Some(syslog) = &self.syslog {
-            syslog.send(event.level, &entry.local, text);
+            syslog.send(event.level, &entry.local, &on_one_line(text));
         }
     }
 
@@ -264,6 +268,15 @@ impl Log {
     }
 }
 
+/// Cuts a message before the arguments that another server has repeated in an `unknown command` error. If that server has
+/// renamed AUTH, they are this server's password.
+fn without_echoed_arguments(text: &str) -> Cow<'_, str> {
+    match text.split_once(", with args beginning with:") {
+        Some((before, _)) => Cow::Owned(format!("{before} ...")),
+        None => Cow::Borrowed(text),
+    }
+}
+
 fn write_out(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes())?;
@@ -287,6 +300,7 @@ fn render(entry: &Entry<'_>, format: LogFormat, timestamp: LogTimestamp) -> Stri
     match format {
         LogFormat::Legacy => {
             let symbol = level_symbol(event.level);
+            let text = on_one_line(text);
             format!("{pid}:{} {time} {symbol} {text}\n", role.letter())
         }
         LogFormat::Logfmt => format!(
@@ -404,6 +418,12 @@ mod tests {
         assert_eq!(line, "77:M 2026-11-02T15:04:05.007-03:30 * x\n");
         let line = rendered("x", LogFormat::Legacy, LogTimestamp::Milliseconds);
         assert_eq!(line, "77:M 1793644445007 * x\n");
+    }
+
+    #[test]
+    fn redis_format_escapes_control_characters() {
+        let line = rendered("a\r\nb\u{1b}", LogFormat::Legacy, LogTimestamp::Legacy);
+        assert!(line.ends_with(" * a\\r\\nb\\u{1b}\n"), "{line}");
     }
 
     #[test]

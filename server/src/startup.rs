@@ -13,6 +13,7 @@ use crate::logging::{Log, Role};
 use crate::panic;
 use crate::process::{self, PidFile};
 use crate::restart::{self, Invoked};
+use crate::secrets;
 use crate::sentinel;
 use crate::supervisor::{self, Environment, Supervisor};
 use crate::syslog::Syslog;
@@ -45,12 +46,13 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 /// Like [`main`], but with the given `backends`. Another program can plug in its own poller or persistence this way.
 #[must_use]
 pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backends) -> ExitCode {
-    let args: Vec<OsString> = arguments.into_iter().collect();
+    let mut args: Vec<OsString> = arguments.into_iter().collect();
+    secrets::restore_own_arguments(&mut args);
     // Keep the command line for DEBUG RESTART. After such a restart, wait for its delay.
     let invoked = Invoked::with(&args);
     restart::pause();
 
-    let done = invocation::parse(args).and_then(|invocation| match invocation {
+    let done = read_invocation(&args).and_then(|invocation| match invocation {
         Invocation::Version => print(&format!("{}\n", invocation::version_line())),
         Invocation::Help => print(&invocation::help(&backends)),
         Invocation::Check(question, server) => {
@@ -86,6 +88,22 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
         let _ignored = writeln!(io::stderr(), "{}", message(&error).trim_end());
         ExitCode::FAILURE
     })
+}
+
+/// Parses the arguments, keeps their passwords from other users, and adds the secrets of the environment.
+fn read_invocation(args: &[OsString]) -> Result<Invocation> {
+    let mut invocation = invocation::parse(args.iter().cloned())?;
+    if let Err(error) = secrets::hide_arguments(args, &invocation) {
+        let why = reason(&error);
+        let warning = format!("WARNING: Can't hide the passwords in the command line: {why}");
+        // If standard error is closed, there is no other place to report to.
+        let _ignored = writeln!(io::stderr(), "{warning}");
+    }
+
+    if let Invocation::Server(sources) | Invocation::Sentinel(sources) = &mut invocation {
+        secrets::add_from_environment(sources);
+    }
+    Ok(invocation)
 }
 
 /// What a process with `--test-server` has in addition.

@@ -16,7 +16,8 @@ pub(crate) struct Title {
 
 impl Title {
     /// Takes over the memory of the command line for the title, if `config` allows that. Call it before the process
-    /// has other threads. Returns `None` for process 1, whose command line the health checks of a container need.
+    /// has other threads. Returns `None` for process 1, whose arguments the health checks of a container need
+    /// (see `secrets`).
     pub(crate) fn take_over(config: &Config, log: &Log) -> Option<Self> {
         // `set-proc-title` is on by default, so only a template shows that the operator cares about the title.
         Self::report_if_ignored(&Config::default(), config, log);

@@ -11,6 +11,8 @@ use dovetail_tests::{Address, Client, Setup, one_poller, until};
 
 const BUILD_ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/image/build-root");
 
+const PASSWORD: &str = "open \"sesame\"";
+
 /// The steps between a root folder and a process in a container. `$1` is the folder, `$2` the user if it is another.
 const CONTAIN: &str = r#"
 set -e
@@ -130,6 +132,7 @@ fn with_root_image_runs_as_any_user_with_a_read_only_root(setup: &Setup) -> Resu
         .args([&*root.to_string_lossy(), user])
         .args(["/usr/bin/dovetail-entrypoint", "redis-server", "--port"])
         .arg(port.to_string())
+        .args(["--requirepass", PASSWORD])
         .stdin(Stdio::null())
         .stdout(fs::File::create(folder.path().join("log"))?)
         .stderr(fs::File::create(folder.path().join("errors"))?)
@@ -143,6 +146,10 @@ fn with_root_image_runs_as_any_user_with_a_read_only_root(setup: &Setup) -> Resu
         }
         Ok(Client::connect(&Address::local(port)).ok())
     })?;
+    let command_line = fs::read_to_string(format!("/proc/{}/cmdline", container.server()?))?;
+    ensure!(!command_line.contains("sesame"), "{command_line}");
+    ensure!(client.call(&["AUTH", PASSWORD])?.text() == "OK");
+
     client.expect("SET k v", "+OK\r\n")?;
     client.expect("SAVE", "+OK\r\n")?;
     ensure!(root.join("data/dump.rdb").is_file(), "saved in /data");
@@ -154,6 +161,12 @@ fn with_root_image_runs_as_any_user_with_a_read_only_root(setup: &Setup) -> Resu
         healthy.status.success(),
         "the port of the first process is not found: {healthy:?}"
     );
+
+    // Only a health check that has found the password learns that this replica has no data.
+    client.expect("REPLICAOF 127.0.0.1 1", "+OK\r\n")?;
+    client.expect("CONFIG SET replica-serve-stale-data no", "+OK\r\n")?;
+    let stale = container.exec(&["/usr/bin/dovetail-server", "--check-ready"])?;
+    ensure!(!stale.status.success(), "{stale:?}");
     Ok(())
 }
 

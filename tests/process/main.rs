@@ -31,6 +31,7 @@ mod oom_score;
 mod options;
 mod rewrite;
 mod scripts;
+mod secrets;
 mod snapshots;
 mod stopping;
 mod switching;

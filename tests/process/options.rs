@@ -111,7 +111,13 @@ fn a_bad_configuration_stops_the_start_with_line_and_reason(setup: &Setup) -> Re
             .nth(*line as usize - 1)
             .context("the line is there")?;
         let at = format!("at line {line}");
-        let quoted = format!(">>> '{bad_line}'");
+        let quoted = match bad_line.split_once(' ') {
+            // The value of an unknown directive may be a password.
+            Some((name, _)) if setup.is_dovetail() && reason.starts_with("Bad directive") => {
+                format!(">>> '{name} ...'")
+            }
+            _ => format!(">>> '{bad_line}'"),
+        };
         for part in ["FATAL CONFIG FILE ERROR", &at, &quoted, reason] {
             ensure!(log.contains(part), "{text:?}: no {part:?} in\n{log}");
         }

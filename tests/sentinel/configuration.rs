@@ -45,9 +45,9 @@ fn a_bad_line_in_the_file_stops_the_start_with_its_number_and_the_reason() -> Re
             "Unrecognized sentinel configuration statement.",
         ),
         (
-            "\nfoo bar",
+            "\nfoo",
             2,
-            "foo bar",
+            "foo",
             "Bad directive or wrong number of arguments",
         ),
         (

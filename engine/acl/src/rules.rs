@@ -34,9 +34,14 @@ pub enum UserError {
 /// Hides passwords and their hashes, because the text goes to the server's log.
 impl fmt::Display for UserError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = |rule: &[u8]| match rule {
-            [sign @ (b'>' | b'<' | b'#' | b'!'), _, ..] => format!("{}...", char::from(*sign)),
-            _ => String::from_utf8_lossy(rule).into_owned(),
+        let shown = |rule: &[u8]| {
+            // A password may also be inside a selector, after its parenthesis or a space.
+            let begins_word = |at: usize| at == 0 || b" (".contains(&rule[at - 1]);
+            let is_sign = |at: &usize| b"><#!".contains(&rule[*at]) && begins_word(*at);
+            match (0..rule.len().saturating_sub(1)).find(is_sign) {
+                Some(sign) => format!("{}...", String::from_utf8_lossy(&rule[..=sign])),
+                None => String::from_utf8_lossy(rule).into_owned(),
+            }
         };
         match self {
             Self::Name => out.write_str("a name can't be empty or contain spaces"),

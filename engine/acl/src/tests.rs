@@ -196,6 +196,14 @@ fn wrong_rules_are_refused_with_the_reason() {
 }
 
 #[test]
+fn an_error_hides_a_password_inside_a_selector() {
+    for rules in ["(+get >hunter2)", "(>hunter2 +get", "<hunter2"] {
+        let error = set(&mut acl(), rules).unwrap_err().to_string();
+        assert!(!error.contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
 fn a_wrong_rule_changes_nothing() {
     let mut acl = acl();
     set(&mut acl, "on +get").unwrap();

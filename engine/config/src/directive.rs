@@ -132,6 +132,12 @@ pub enum Effect {
 }
 
 impl Directive {
+    /// Whether a value of this directive can contain a password.
+    #[must_use]
+    pub fn may_hold_password(&self) -> bool {
+        matches!(self.kind, Kind::Secret) || self.name == "user"
+    }
+
     /// The name of the directive and its aliases.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         std::iter::once(self.name).chain(self.aliases.iter().copied())

@@ -141,21 +141,36 @@ impl fmt::Display for LoadError {
 
 impl std::error::Error for LoadError {}
 
-/// The text of `line` for an error message. A `user` line, or one that needs a missing feature, may contain
-/// passwords, so it is cut after the directive and its first value. The value of a secret is left out.
+/// The text of `line` for an error message, cut before anything that may be a password.
 fn redacted(line: &[u8], reason: &ConfigError) -> String {
-    let text = String::from_utf8_lossy(line);
-    let mut argv = text.split_ascii_whitespace();
-    let is_secret =
-        |name: &str| find(name.as_bytes()).is_some_and(|(_, row)| matches!(row.kind, Kind::Secret));
-    match (argv.next(), argv.next(), argv.next()) {
-        (Some(name), Some(_), _) if is_secret(name) => format!("{name} ..."),
-        (Some(name), Some(value), Some(_))
-            if matches!(reason, ConfigError::Missing(_)) || name.eq_ignore_ascii_case("user") =>
-        {
+    let line = String::from_utf8_lossy(line);
+    let row_of = |word: &str| find(word.trim_matches(['"', '-']).as_bytes()).map(|(_, row)| row);
+    let mut words = line.split_ascii_whitespace();
+
+    // An unknown directive may be a secret one with a typing error.
+    let Some(row) = words.next().and_then(row_of) else {
+        return text::first_words(&line, 1);
+    };
+    if matches!(row.kind, Kind::Secret) {
+        return text::first_words(&line, 1);
+    }
+    if matches!(row.name, "user" | "sentinel" | "masteruser") {
+        return text::first_words(&line, 2);
+    }
+
+    // A password may also be in a URL, or follow a directive that has lost its line break or its dashes.
+    let hides_more =
+        |word: &str| word.contains("://") || row_of(word).is_some_and(Directive::may_hold_password);
+    if let Some(position) = words.position(hides_more) {
+        return text::first_words(&line, position + 2);
+    }
+
+    let words: Vec<&str> = line.split_ascii_whitespace().collect();
+    match words[..] {
+        [name, value, _, ..] if matches!(reason, ConfigError::Missing(_)) => {
             format!("{name} {value} ...")
         }
-        _ => text.into_owned(),
+        _ => line.to_string(),
     }
 }
 
@@ -164,7 +179,8 @@ fn advice(line: &[u8], reason: &ConfigError) -> Option<String> {
     let mut argv = line.split(u8::is_ascii_whitespace);
     let arg = argv.next()?;
     let Some((name, row)) = find(arg) else {
-        let unknown = format!("There is no directive '{}'.", String::from_utf8_lossy(arg));
+        let shown = text::first_words(&String::from_utf8_lossy(arg), 1);
+        let unknown = format!("There is no directive '{shown}'.");
         return Some(match nearest(arg, super::settable_names()) {
             Some(suggestion) => format!("{unknown} Did you mean '{suggestion}'?"),
             None => format!("{unknown} Remove the line, or correct the name."),

@@ -2,6 +2,7 @@
 
 use super::error::ConfigError;
 use dovetail_resp::split_args;
+use std::borrow::Cow;
 
 /// `bytes` in double quotes, with escapes for quotes, backslashes and bytes that are not printable.
 #[must_use]
@@ -40,6 +41,48 @@ pub fn quote_if_needed(arg: &[u8]) -> Vec<u8> {
     } else {
         quote(arg)
     }
+}
+
+/// `text` with escapes for line breaks and other control characters, so that it cannot forge a line of a log or of
+/// INFO. Tabs stay.
+#[must_use]
+pub fn on_one_line(text: &str) -> Cow<'_, str> {
+    let needs_escape = |char: char| char.is_control() && char != '\t';
+    if !text.contains(needs_escape) {
+        return Cow::Borrowed(text);
+    }
+
+    let mut line = String::with_capacity(text.len());
+    for char in text.chars() {
+        if needs_escape(char) {
+            line.extend(char.escape_default());
+        } else {
+            line.push(char);
+        }
+    }
+    Cow::Owned(line)
+}
+
+/// The first `count` words of a refused line, for an error message. The rest may be a password, and is replaced by
+/// `...`. A word is also cut where it stops looking like a name, as in `requirepass=secret`.
+#[must_use]
+pub fn first_words(line: &str, count: usize) -> String {
+    let mut words = line.split_ascii_whitespace();
+    let mut shown = Vec::new();
+    for word in words.by_ref().take(count) {
+        // Values from the command line are in quotes.
+        let is_in_name = |char: char| char.is_ascii_alphanumeric() || "-_.\"".contains(char);
+        match word.split_once(|char| !is_in_name(char)) {
+            Some((name, _)) => {
+                shown.push(name);
+                return shown.join(" ") + "...";
+            }
+            None => shown.push(word),
+        }
+    }
+
+    shown.extend(words.next().map(|_| "..."));
+    shown.join(" ")
 }
 
 /// The lines of a file, numbered from 1, without surrounding white space.

@@ -23,6 +23,19 @@ if TYPE_CHECKING:
 
 Directive = Union[str, int, bool, Path, Sequence[Union[str, int]]]
 
+# Other users can read a command line, so these directives go through the environment.
+_SECRET_VARIABLES = {
+    name: "DOVETAIL_" + name.upper().replace("-", "_")
+    for name in (
+        "requirepass",
+        "masterauth",
+        "tls-key-file-pass",
+        "tls-client-key-file-pass",
+        "replication-log",
+        "cdc-url",
+    )
+}
+
 # The nodes that have not been stopped. A node runs on even if the test keeps nothing but its URL.
 _nodes: set[Node] = set()
 
@@ -143,10 +156,17 @@ class Node:
         if self._has_config_file:
             # The server copies the empty file into its folder. There, CONFIG REWRITE records the node's role for a restart.
             args.append(str(self._kept.path / "dovetail.conf") if self._kept else os.devnull)
-        for name, value in {**self._directives, **place}.items():
-            args += [f"--{name}", *_words(name, value)]
 
-        self._process = Process(args)
+        # The empty values keep the user's own variables away from a test server.
+        variables = dict.fromkeys(_SECRET_VARIABLES.values(), "")
+        for name, value in {**self._directives, **place}.items():
+            words = _words(name, value)
+            if name in _SECRET_VARIABLES and len(words) == 1 and words[0]:
+                variables[_SECRET_VARIABLES[name]] = words[0]
+            else:
+                args += [f"--{name}", *words]
+
+        self._process = Process(args, variables)
         self._control = Control(self.host, self.port, self._password)
         self._is_paused = False
 

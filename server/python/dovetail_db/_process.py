@@ -9,7 +9,7 @@ import selectors
 import signal
 import subprocess
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -22,13 +22,15 @@ from ._time import TIMEOUT
 class Process:
     """One run of `dovetail-server --test-server`. It ends by itself when this Python process does."""
 
-    def __init__(self, args: Sequence[str]) -> None:
+    def __init__(self, args: Sequence[str], variables: Mapping[str, str]) -> None:
         command = [str(find_program("dovetail-server")), *args, "--test-server"]
         self._parent = os.getpid()
 
         # A pipe that nobody reads would fill up and block the server. This file has no name, so it cannot be left behind.
         self._log = tempfile.TemporaryFile()
-        self._child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._log)
+        self._child = subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._log, env={**os.environ, **variables}
+        )
         try:
             ready = self._read_ready_line()
         except BaseException:

@@ -54,6 +54,9 @@ Every configuration directive also works as an option. For the full list, see th
 or docs/config.md. Options override FILE, and later options override earlier ones. You can pass a directive and \
 its values as one argument, as in '--save 60 1'.
 
+Other users of the machine can read a command line, so put passwords into FILE or the environment. Each secret \
+directive has a variable, such as DOVETAIL_REQUIREPASS or DOVETAIL_CDC_URL. It overrides FILE, but not the options.
+
 By default, the server saves a snapshot to dump.rdb in its working directory at shutdown. It also saves after an \
 hour if there was at least one change, after 5 minutes if there were 100, and after a minute if there were 10000.
 

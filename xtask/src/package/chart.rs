@@ -44,6 +44,12 @@ pub(super) fn check(workspace: &Workspace) -> Result<()> {
         }
     }
 
+    let rendered = render("passwordSecret=secret")?;
+    ensure!(
+        rendered.contains("DOVETAIL_REQUIREPASS") && !rendered.contains("--requirepass"),
+        "the password is not in the environment only:\n{rendered}"
+    );
+
     let rendered = render("members=3")?;
     for wanted in [
         "test-dovetail-2.test-dovetail-members.shop.svc:6379",

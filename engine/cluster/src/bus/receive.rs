@@ -255,7 +255,9 @@ impl ClusterBus {
         }
         let text = |bytes: &[u8]| {
             let text = std::str::from_utf8(bytes).unwrap_or_default();
-            let is_usable = text.len() <= NAME_BYTES_MAX && !text.contains([' ', ',', '\n', '\r']);
+            // These would split a field or a line of `nodes.conf` and of CLUSTER NODES.
+            let separates = |char: char| char == ',' || char.is_whitespace() || char.is_control();
+            let is_usable = text.len() <= NAME_BYTES_MAX && !text.contains(separates);
             String::from(if is_usable { text } else { "" })
         };
 

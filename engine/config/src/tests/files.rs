@@ -486,6 +486,28 @@ fn an_error_does_not_show_the_value_of_a_secret() {
 }
 
 #[test]
+fn an_error_shows_no_password_of_a_mistyped_line() {
+    for (line, shown) in [
+        (
+            "replication-logs nats://ann:hunter2@a",
+            "replication-logs ...",
+        ),
+        ("requirpass hunter2", "requirpass ..."),
+        ("requirepass=hunter2", "requirepass..."),
+        ("\"requirepass\" hunter2 more", "\"requirepass\" ..."),
+        ("nats://ann:hunter2@a", "nats..."),
+        ("replicaof redis://:hunter2@a:1", "replicaof redis..."),
+        ("port 1 requirepass hunter2", "port 1 requirepass ..."),
+        ("masteruser ann hunter2", "masteruser ann ..."),
+        ("sentinel auth-pass db hunter2", "sentinel auth-pass ..."),
+    ] {
+        let text = load(line).unwrap_err().to_string();
+        assert!(text.contains(&format!(">>> '{shown}'\n")), "{text}");
+        assert!(!text.contains("hunter2"), "{text}");
+    }
+}
+
+#[test]
 fn users_are_defined_in_one_place_only() {
     let error = load("user a on\naclfile users").unwrap_err();
     assert!(matches!(error, LoadError::Conflict(_)), "{error}");

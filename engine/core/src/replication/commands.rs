@@ -245,6 +245,13 @@ fn replconf(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
                     "ERR REPLCONF ip-address provided by replica instance is too long: {len} bytes"
                 )));
             }
+            // INFO shows the address among other fields, and Sentinel believes all of them.
+            let fits = |byte: &u8| byte.is_ascii_graphic() && !b",=".contains(byte);
+            if !value.iter().all(fits) {
+                return Err(CmdError::fixed(
+                    "ERR REPLCONF ip-address must be an IP address or a host name",
+                ));
+            }
             row.address = Bytes::copy_from_slice(value);
         } else if is(option, "capa") {
             row.add_capability(value);

@@ -2,7 +2,6 @@
 
 use dovetail_command::options::is;
 use dovetail_command::table::Row;
-use dovetail_config::Kind;
 use dovetail_resp::{Args, OwnedArgs};
 
 /// The text that replaces a password.
@@ -13,6 +12,8 @@ pub(crate) fn redacted(row: &Row, args: &Args<'_>) -> Option<OwnedArgs> {
     let is_secret: fn(&Args<'_>, usize) -> bool = match &*row.full_name {
         "auth" | "nodeauth" => |_, index| index > 0,
         "acl|setuser" | "acl|getuser" | "acl|deluser" => |_, index| index > 1,
+        // These quote another command, which may be AUTH or MIGRATE.
+        "acl|dryrun" | "command|getkeys" | "command|getkeysandflags" => follows_login_word,
         "hello" => is_hello_password,
         "migrate" => is_migrate_password,
         "config|set" => is_secret_setting,
@@ -26,6 +27,13 @@ pub(crate) fn redacted(row: &Row, args: &Args<'_>) -> Option<OwnedArgs> {
         }
     });
     Some(OwnedArgs::from_argv(&words.collect::<Vec<_>>()))
+}
+
+/// Whether an earlier argument announces a password.
+fn follows_login_word(args: &Args<'_>, index: usize) -> bool {
+    // All arguments are tested, so look back only as far as a user and a password reach.
+    let mut earlier = (index.saturating_sub(2)..index).map(|before| args.get(before));
+    earlier.any(|arg| is(arg, "auth") || is(arg, "auth2"))
 }
 
 /// Whether this argument of HELLO is the user or password that follows AUTH.
@@ -58,13 +66,14 @@ fn is_migrate_password(args: &Args<'_>, index: usize) -> bool {
     false
 }
 
-/// Whether this argument of CONFIG SET is the value of a secret directive.
+/// Whether this argument of CONFIG SET is the value of a secret directive, or of an unknown one, which may be a
+/// secret one with a typing error.
 fn is_secret_setting(args: &Args<'_>, index: usize) -> bool {
     if index < 3 || index.is_multiple_of(2) {
         return false;
     }
     let directive = dovetail_config::find(args.get(index - 1));
-    directive.is_some_and(|(_, row)| matches!(row.kind, Kind::Secret) || row.name == "masteruser")
+    directive.is_none_or(|(_, row)| row.may_hold_password() || row.name == "masteruser")
 }
 
 #[cfg(test)]
@@ -94,6 +103,11 @@ mod tests {
                 "HELLO 3 AUTH (redacted) (redacted) SETNAME n",
             ),
             ("HELLO 3", "HELLO 3"),
+            (
+                "CONFIG SET requirpass pw",
+                "CONFIG SET requirpass (redacted)",
+            ),
+            ("ACL DRYRUN u AUTH pw", "ACL DRYRUN u AUTH (redacted)"),
             ("ACL setuser bob >pw", "ACL setuser (redacted) (redacted)"),
             (
                 "MIGRATE h 1 k 0 5 COPY AUTH auth2 REPLACE AUTH2 u p",

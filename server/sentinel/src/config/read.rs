@@ -6,7 +6,7 @@ use super::{
 };
 use crate::address::{Address, read_host};
 use crate::timers::Timers;
-use dovetail_config::text::{lines, split};
+use dovetail_config::text::{first_words, lines, split};
 use std::fmt;
 
 /// A line of the configuration file that was refused.
@@ -14,7 +14,7 @@ use std::fmt;
 pub struct LineError {
     /// The number of the line, from 1.
     pub number: usize,
-    /// The line, without surrounding white space.
+    /// The line, without surrounding white space and without anything that may be a password.
     pub line: String,
     /// The reason.
     pub why: &'static str,
@@ -30,6 +30,25 @@ impl fmt::Display for LineError {
 }
 
 impl std::error::Error for LineError {}
+
+/// The text of a refused line. Only a known directive without a password is shown with its values.
+fn redacted(line: &[u8]) -> String {
+    let line = text(line);
+    let directive = line.split_ascii_whitespace().nth(1).unwrap_or_default();
+    let directive = directive.to_ascii_lowercase();
+
+    let is_known = is_option(&directive)
+        || value_args(&directive).is_some()
+        || directive == "monitor"
+        || directive.starts_with("known-")
+        || directive.ends_with("-epoch");
+    let is_login = directive.ends_with("-pass") || directive.ends_with("-user");
+    if is_known && !is_login && !line.contains("://") {
+        line
+    } else {
+        first_words(&line, 2)
+    }
+}
 
 /// The pass in which a line is read. Later passes depend on earlier ones: `monitor` needs
 /// `resolve-hostnames`, and all settings of a primary need its `monitor` line.
@@ -57,7 +76,7 @@ impl Config {
         for pass in [Pass::Options, Pass::Monitor, Pass::Rest] {
             for (number, line) in lines(file).filter(|(_, line)| Self::is_ours(line)) {
                 if let Err(why) = config.read_line(line, pass, is_script) {
-                    let line = text(line);
+                    let line = redacted(line);
                     return Err(LineError { number, line, why });
                 }
             }
@@ -238,6 +257,19 @@ mod tests {
         assert_eq!(primary.address.to_string(), "primary.example 6379");
         assert_eq!(primary.settings.down_after.as_millis(), 5);
         assert_eq!((primary.replicas.len(), primary.peers.len()), (1, 1));
+    }
+
+    #[test]
+    fn an_error_shows_no_password() {
+        for (line, shown) in [
+            ("sentinel auth-pass nosuch pw", "sentinel auth-pass ..."),
+            ("sentinel auth-pas db pw", "sentinel auth-pas ..."),
+            ("sentinel sentinel-pass \"pw", "sentinel sentinel-pass ..."),
+            ("sentinel sentinel-pass=pw", "sentinel sentinel-pass..."),
+            ("sentinel monitor a b", "sentinel monitor a b"),
+        ] {
+            assert_eq!(read(line).unwrap_err().line, shown);
+        }
     }
 
     #[test]

@@ -6,6 +6,8 @@
 //! dashboards are made for.
 
 use super::human;
+use dovetail_config::text::on_one_line;
+use std::borrow::Cow;
 use std::fmt::{Display, Write as _};
 
 /// The type of a metric in Prometheus.
@@ -162,10 +164,19 @@ impl InfoFields {
     /// One copy of this code serves the hundreds of fields.
     #[inline(never)]
     fn put_line(&mut self, name: &dyn Display, value: &dyn Display) {
-        if self.samples.is_none() {
-            // Writing to a string cannot fail.
-            let _ = write!(self.text, "{name}:{value}\r\n");
+        if self.samples.is_some() {
+            return;
         }
+        let start = self.text.len();
+        // Writing to a string cannot fail.
+        let _ = write!(self.text, "{name}:{value}");
+
+        // Clients and other servers choose some names and values. A line break in them would forge a field.
+        if let Cow::Owned(escaped) = on_one_line(&self.text[start..]) {
+            self.text.truncate(start);
+            self.text.push_str(&escaped);
+        }
+        self.text.push_str("\r\n");
     }
 
     /// Adds a field with a number of bytes, and `<name>_human` with a form such as `1.50M`.

@@ -79,18 +79,18 @@ spec:
           imagePullPolicy: {{ $values.image.pullPolicy }}
           args:
             - /etc/dovetail/dovetail.conf
-            {{- if $values.passwordSecret }}
-            - --requirepass
-            - $(PASSWORD)
-            - --masterauth
-            - $(PASSWORD)
-            {{- end }}
             {{- range .options }}
             - {{ . | quote }}
             {{- end }}
           {{- with $values.passwordSecret }}
+          # Every user of the node could read an argument. The probes get these variables too.
           env:
-            - name: PASSWORD
+            - name: DOVETAIL_REQUIREPASS
+              valueFrom:
+                secretKeyRef:
+                  name: {{ . }}
+                  key: password
+            - name: DOVETAIL_MASTERAUTH
               valueFrom:
                 secretKeyRef:
                   name: {{ . }}

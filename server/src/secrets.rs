@@ -1,0 +1,92 @@
+//! Keeps passwords out of the command line, which every user of the machine can read.
+//!
+//! A secret directive can come from an environment variable instead, which only the process's own user can read.
+//! Most servers overwrite their command line with a title. Process 1 of a container cannot, because the health check
+//! needs its arguments, so it moves them into the environment.
+
+use crate::invocation::{Invocation, Sources};
+use dovetail_config::{Kind, text};
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::{env, fs, io};
+
+/// The variable in which process 1 keeps its arguments, quoted as in a configuration file.
+const HIDDEN_ARGUMENTS: &str = "DOVETAIL_HIDDEN_ARGUMENTS";
+
+/// Adds the secret directives from variables such as `DOVETAIL_REQUIREPASS`. They override the configuration file,
+/// and the options override them. An empty variable does not remove a password.
+pub(crate) fn add_from_environment(sources: &mut Sources) {
+    let mut options = Vec::new();
+    for row in dovetail_config::all().filter(|row| matches!(row.kind, Kind::Secret)) {
+        let variable = format!("DOVETAIL_{}", row.name.replace('-', "_"));
+        if let Some(value) = env::var_os(variable.to_ascii_uppercase())
+            && !value.is_empty()
+        {
+            options.push(format!("--{}", row.name).into_bytes());
+            options.push(value.into_vec());
+        }
+    }
+    options.append(&mut sources.options);
+    sources.options = options;
+}
+
+/// If this is process 1 and `args` have a password, executes the program again with the arguments in the environment.
+/// Returns if there is no need for that.
+///
+/// # Errors
+/// When the program cannot be executed again.
+pub(crate) fn hide_arguments(args: &[OsString], invocation: &Invocation) -> io::Result<()> {
+    let (Invocation::Server(sources) | Invocation::Sentinel(sources)) = invocation else {
+        return Ok(());
+    };
+    // The arguments differ if they are hidden already, or if a program that embeds the server has made them up.
+    let is_command_line = env::args_os().eq(args.iter().cloned());
+    if std::process::id() != 1 || !is_command_line || !has_password(sources) {
+        return Ok(());
+    }
+
+    let quoted = args[1..]
+        .iter()
+        .map(|arg| text::quote(arg.as_encoded_bytes()));
+    let hidden = OsString::from_vec(quoted.collect::<Vec<_>>().join(&b' '));
+    let mut command = Command::new(env::current_exe()?);
+    Err(command.arg0(&args[0]).env(HIDDEN_ARGUMENTS, hidden).exec())
+}
+
+fn has_password(sources: &Sources) -> bool {
+    let mut names = sources.options.iter().filter_map(|option| {
+        // An option may have its values in the same argument.
+        let mut words = option.strip_prefix(b"--")?.split(u8::is_ascii_whitespace);
+        dovetail_config::find(words.next()?)
+    });
+    names.any(|(_, row)| row.may_hold_password())
+}
+
+/// Completes the command line of this process with the arguments that [`hide_arguments`] has hidden.
+pub(crate) fn restore_own_arguments(args: &mut Vec<OsString>) {
+    if std::process::id() == 1
+        && let Some(hidden) = env::var_os(HIDDEN_ARGUMENTS)
+    {
+        restore(args, &hidden);
+    }
+}
+
+/// Like [`restore_own_arguments`], for a health check that has read the command line of process 1.
+pub(crate) fn restore_arguments_of_first_process(args: &mut Vec<OsString>) {
+    let environment = fs::read("/proc/1/environ").unwrap_or_default();
+    let prefix = format!("{HIDDEN_ARGUMENTS}=");
+    let mut variables = environment.split(|byte| *byte == 0);
+    if let Some(hidden) = variables.find_map(|variable| variable.strip_prefix(prefix.as_bytes())) {
+        restore(args, &OsString::from_vec(hidden.to_vec()));
+    }
+}
+
+fn restore(args: &mut Vec<OsString>, hidden: &OsStr) {
+    // After DEBUG RESTART, the variable is still set, but the command line has the arguments too.
+    if args.len() == 1 {
+        let words = text::split(hidden.as_encoded_bytes()).unwrap_or_default();
+        args.extend(words.into_iter().map(OsString::from_vec));
+    }
+}

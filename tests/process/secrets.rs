@@ -1,0 +1,85 @@
+//! Passwords stay out of command lines and logs, and text from others forges no lines.
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use dovetail_tests::process::free_port;
+use dovetail_tests::{Setup, one_poller};
+
+const PASSWORD: &str = "open \"sesame\"";
+
+fn the_server_and_its_health_check_take_the_password_from_the_environment(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = setup.launch().env("DOVETAIL_REQUIREPASS", PASSWORD);
+    let server = launch.config("requirepass older\n").start()?;
+    let mut client = server.client()?;
+    ensure!(client.say("AUTH older")?.is_error());
+    ensure!(client.call(&["AUTH", PASSWORD])?.text() == "OK");
+
+    // Only a health check that has logged in learns that this replica has no data.
+    client.expect("REPLICAOF 127.0.0.1 1", "+OK\r\n")?;
+    client.expect("CONFIG SET replica-serve-stale-data no", "+OK\r\n")?;
+    let checked = Command::new(&setup.program)
+        .args(["--check-ready", "--port", &server.port().to_string()])
+        .env("DOVETAIL_REQUIREPASS", PASSWORD)
+        .output()?;
+    let why = String::from_utf8_lossy(&checked.stderr);
+    ensure!(why.contains("MASTERDOWN"), "{checked:?}");
+    Ok(())
+}
+
+fn an_empty_variable_does_not_remove_the_password(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().env("DOVETAIL_REQUIREPASS", "");
+    let server = launch.config("requirepass older\n").start()?;
+    server.client()?.expect("AUTH older", "+OK\r\n")
+}
+
+fn a_password_that_the_primary_repeats_is_not_logged(setup: &Setup) -> Result<()> {
+    let primary = setup
+        .launch()
+        .config("rename-command AUTH \"\"\n")
+        .start()?;
+    let lines = format!(
+        "masterauth sesame\nreplicaof 127.0.0.1 {}\n",
+        primary.port()
+    );
+    let mut replica = setup.launch().config(&lines).spawn(free_port()?)?;
+    replica.wait_log("unknown command")?;
+
+    let shown = replica.log() + &replica.client()?.say("INFO everything")?.text();
+    ensure!(!shown.contains("sesame"), "{shown}");
+    Ok(())
+}
+
+fn a_line_break_in_an_address_forges_no_line(setup: &Setup) -> Result<()> {
+    const ADDRESS: &str = "host\r\nforged:1";
+    let server = setup.launch().config("hz 10\n").start()?;
+    let mut client = server.client()?;
+    for address in [ADDRESS, "host,port=1"] {
+        ensure!(
+            client
+                .call(&["REPLCONF", "ip-address", address])?
+                .is_error()
+        );
+    }
+
+    ensure!(client.call(&["REPLICAOF", ADDRESS, "1"])?.text() == "OK");
+    client.expect("CONFIG REWRITE", "+OK\r\n")?;
+    for text in [
+        server.log(),
+        client.say("INFO replication")?.text(),
+        std::fs::read_to_string(server.dir().join("server.conf"))?,
+    ] {
+        let is_escaped = text.contains("host\\r\\nforged:1") && !text.contains("\nforged");
+        ensure!(is_escaped, "{text}");
+    }
+    Ok(())
+}
+
+one_poller!(
+    the_server_and_its_health_check_take_the_password_from_the_environment,
+    an_empty_variable_does_not_remove_the_password,
+    a_password_that_the_primary_repeats_is_not_logged,
+    a_line_break_in_an_address_forges_no_line,
+);
