@@ -1,13 +1,17 @@
-//! The `cluster` section of INFO.
+//! The sections `cluster` and `cluster_info` of INFO.
 
 use super::migration_fields;
 use crate::admin::{InfoFields, View, counter, gauge};
 
-/// Writes the `cluster` section of INFO: `cluster_enabled`, and the fields of CLUSTER INFO.
+/// Writes the `cluster` section of INFO, which has only one field in Redis and Valkey.
 pub(crate) fn cluster(view: &View<'_, '_>, out: &mut InfoFields) {
-    let bus = view.ctx.server.cluster.as_deref();
-    out.export(gauge("cluster_enabled"), u8::from(bus.is_some()));
-    let Some(bus) = bus else {
+    let is_enabled = view.ctx.server.cluster.is_some();
+    out.export(gauge("cluster_enabled"), u8::from(is_enabled));
+}
+
+/// Writes Valkey's `cluster_info` section of INFO: the fields of CLUSTER INFO.
+pub(crate) fn cluster_info(view: &View<'_, '_>, out: &mut InfoFields) {
+    let Some(bus) = view.ctx.server.cluster.as_deref() else {
         return;
     };
 

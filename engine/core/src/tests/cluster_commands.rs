@@ -107,6 +107,23 @@ fn slots_are_given_and_taken_all_or_none() {
 }
 
 #[test]
+fn info_shows_the_state_of_the_cluster_in_a_section_of_its_own() {
+    let mut rig = node();
+    check(&mut rig, "info cluster -> $30 # Cluster cluster_enabled:1");
+
+    let client = rig.connect();
+    for (request, is_shown) in [
+        ("info", false),
+        ("info all", true),
+        ("info cluster_info", true),
+    ] {
+        let reply = rig.run(client, &[request]);
+        let has_section = reply.contains("# Cluster Info\r\ncluster_state:fail\r\n");
+        assert_eq!(has_section, is_shown, "{request}: {reply}");
+    }
+}
+
+#[test]
 fn keys_of_a_slot_are_counted_and_listed() {
     let mut rig = node();
     check(

@@ -88,7 +88,7 @@ enum Shown {
 }
 
 /// The title of a section, when it is shown, and the function that writes its fields. The title is also the argument
-/// that selects the section, in upper or lower case.
+/// that selects the section, in upper or lower case, and with `_` for a space.
 type Section = (&'static str, Shown, fn(&View<'_, '_>, &mut InfoFields));
 
 /// All sections, in the order of the reply.
@@ -121,6 +121,7 @@ const SECTIONS: &[Section] = &[
     ("Errorstats", Shown::ByDefault, stats::info::errorstats),
     ("Latencystats", Shown::WithAll, stats::info::latencystats),
     ("Cluster", Shown::ByDefault, cluster::info::cluster),
+    ("Cluster Info", Shown::WithAll, cluster::info::cluster_info),
     ("Keyspace", Shown::ByDefault, stats::info::keyspace),
     ("Hotkeys", Shown::ByDefault, stats::info::hotkeys),
     ("TLS", Shown::WithAll, server::tls),
@@ -174,6 +175,7 @@ pub(crate) fn samples(view: &View<'_, '_>) -> Samples {
         replication::info::replication,
         server::cpu,
         cluster::info::cluster,
+        cluster::info::cluster_info,
         tiering::info::tiered,
         compression::info::compression,
         cdc::info,
@@ -235,7 +237,7 @@ fn is_wanted(title: &str, shown: Shown, args: &Args<'_>, ctx: &ServerCtx<'_>) ->
         .any(|arg| match arg.to_ascii_lowercase().as_slice() {
             b"default" => by_default,
             b"all" | b"everything" => by_default || shown == Shown::WithAll,
-            name => name.eq_ignore_ascii_case(title.as_bytes()),
+            name => name.eq_ignore_ascii_case(title.replace(' ', "_").as_bytes()),
         })
 }
 
