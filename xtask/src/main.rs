@@ -9,6 +9,7 @@
 mod arm64;
 mod book;
 mod budget;
+mod client_suites;
 mod compressed;
 mod docs;
 mod kafka;
@@ -95,6 +96,13 @@ enum Task {
         #[arg(long, value_name = "FOLDER")]
         programs: Option<PathBuf>,
     },
+    /// Run the test suites of client libraries for PHP, Ruby, Perl and Go (needs root on Debian 12). This builds
+    /// nothing: it tests $DOVETAIL_SERVER, or the server in target/ci.
+    ClientSuites {
+        /// The clients whose suites to run; all by default.
+        #[arg(value_name = "CLIENT", value_parser = client_suites::names())]
+        clients: Vec<String>,
+    },
     /// Build the Python wheel, in target/wheels.
     Wheel(wheel::WheelArgs),
     /// Run the tests that apply to the portable fallbacks, which macOS uses. Works on Linux and on macOS.
@@ -167,6 +175,7 @@ fn run(task: Task) -> Result<()> {
         Task::Setup { programs: true, .. } => programs::install(&workspace),
         Task::Setup { .. } => setup::install(&workspace),
         Task::Python { programs } => python::test(&workspace, programs),
+        Task::ClientSuites { clients } => client_suites::run(&workspace, &clients),
         Task::Wheel(args) => wheel::make(&workspace, &args),
         Task::Portable => portable::test(&workspace),
         Task::Macos => macos::link(&workspace),

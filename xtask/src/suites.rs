@@ -9,6 +9,8 @@ pub(crate) enum Program {
     CargoAsRoot,
     /// This program.
     Xtask,
+    /// This program, for the test suites of client libraries. Without root on Debian 12, the suite is not run.
+    XtaskAsDebianRoot,
     /// A nightly cargo that builds with AddressSanitizer. Without a nightly toolchain, the suite is
     /// not run.
     Sanitizer,
@@ -580,6 +582,14 @@ pub(crate) const SUITES: &[Suite] = &[
     target!("programs", "do programs that use Redis do their work with it?")
         .needs(&["build", "setup", "setup-programs"])
         .long(),
+    suite(
+        "client-suites",
+        "do the test suites of clients for PHP, Ruby, Perl and Go pass, as far as they do with Redis?",
+        one!(XtaskAsDebianRoot, "client-suites"),
+    )
+    .needs(SERVERS)
+    .long()
+    .waits(),
     suite(
         "release-budget",
         "is the machine code of the release build within its budget?",

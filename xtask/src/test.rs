@@ -17,6 +17,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use anyhow::{Context, Result, bail};
 
 use crate::TestArgs;
+use crate::client_suites;
 use crate::compressed;
 use crate::setup;
 use crate::suites::{Line, Program, SUITES, Suite, find};
@@ -240,7 +241,7 @@ impl<'a> Runner<'a> {
     fn command(&self, (program, words): &Line) -> Result<Command> {
         let mut command = match program {
             Program::Cargo | Program::CargoAsRoot => cargo(),
-            Program::Xtask => Command::new(&self.program),
+            Program::Xtask | Program::XtaskAsDebianRoot => Command::new(&self.program),
             Program::Sanitizer => self.nightly("-Zsanitizer=address"),
             Program::LeakySanitizer => {
                 let mut command = self.nightly("-Zsanitizer=address");
@@ -325,6 +326,7 @@ fn missing(program: Program) -> Option<String> {
     let component = match program {
         Program::Cargo | Program::Xtask => return None,
         Program::CargoAsRoot => return (!may_mount()).then(|| "no right to mount".to_string()),
+        Program::XtaskAsDebianRoot => return client_suites::missing().map(str::to_string),
         Program::Sanitizer | Program::LeakySanitizer => "rust-std",
         Program::Miri => "miri",
     };
