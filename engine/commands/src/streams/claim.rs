@@ -7,8 +7,8 @@ use super::{
     range_start, record_progress, reply_entry, reply_id, row,
 };
 use crate::common::count_read;
-use dovetail_base::SharedSort;
 use dovetail_base::number::{Digits, parse_i64};
+use dovetail_base::{Micros, Now, SharedSort};
 use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_command::options::{is, parse_positive};
 use dovetail_command::rows::{DELETE, FAST_WRITE, UPDATE, VARIES};
@@ -73,9 +73,9 @@ pub(super) struct Claimer<'a> {
     group: &'a [u8],
     consumer: &'a [u8],
     min_idle_ms: u64,
-    now_ms: u64,
-    /// The delivery time that the claimed entries get, in unix milliseconds.
-    time_ms: u64,
+    now: Now,
+    /// The delivery time that the claimed entries get, in unix microseconds.
+    time_us: u64,
     pub(super) deliveries: Deliveries,
     /// FORCE: also claim entries that are not pending.
     pub(super) is_forced: bool,
@@ -102,14 +102,13 @@ pub(super) enum Claim {
 
 impl<'a> Claimer<'a> {
     fn new(ctx: &Ctx<'_>, args: &Args<'a>) -> Self {
-        let now_ms = ctx.now.unix_ms();
         Self {
             key: ctx.key(args.get(1)),
             group: args.get(2),
             consumer: args.get(3),
             min_idle_ms: 0,
-            now_ms,
-            time_ms: now_ms,
+            now: ctx.now,
+            time_us: ctx.now.unix_us,
             deliveries: Deliveries::OneMore,
             is_forced: false,
             only_ids: false,
@@ -122,7 +121,7 @@ impl<'a> Claimer<'a> {
     pub(super) fn releasing(ctx: &Ctx<'_>, args: &Args<'a>) -> Self {
         Self {
             consumer: b"",
-            time_ms: 0,
+            time_us: 0,
             ..Self::new(ctx, args)
         }
     }
@@ -137,7 +136,7 @@ impl<'a> Claimer<'a> {
     }
 
     fn is_release(&self) -> bool {
-        is_release(self.consumer, self.time_ms)
+        is_release(self.consumer, self.time_us)
     }
 
     /// Checks that the group exists.
@@ -182,7 +181,7 @@ impl<'a> Claimer<'a> {
                     self.group,
                     self.consumer,
                     id,
-                    self.time_ms,
+                    self.time_us / 1000,
                     count,
                     last,
                 );
@@ -229,13 +228,13 @@ impl<'a> Claimer<'a> {
             // FORCE makes an entry of the stream pending: as if delivered once, or never for XNACK.
             None if self.is_forced && exists => Delivery {
                 consumer: None,
-                time_ms: 0,
+                time_us: 0,
                 count: u64::from(!self.is_release()),
             },
             None => return Claim::Skipped,
         };
 
-        let idle_ms = self.now_ms.saturating_sub(former.time_ms);
+        let idle_ms = former.idle_ms(self.now.unix_us);
         if former.consumer.is_some() && idle_ms < self.min_idle_ms {
             return Claim::Skipped;
         }
@@ -243,9 +242,9 @@ impl<'a> Claimer<'a> {
         // A released entry has no consumer.
         let mut consumer = None;
         if !self.is_release() {
-            let (claimer, _) = group.add_consumer(self.consumer, self.now_ms);
+            let (claimer, _) = group.add_consumer(self.consumer, self.now.unix_ms());
             if self.is_activity {
-                group.consumer_mut(claimer).active_ms = Some(self.now_ms);
+                group.consumer_mut(claimer).active_ms = Some(self.now.unix_ms());
             }
             consumer = Some(claimer);
         }
@@ -253,7 +252,7 @@ impl<'a> Claimer<'a> {
         let count = self.deliveries.after(former.count);
         let delivery = Delivery {
             consumer,
-            time_ms: self.time_ms,
+            time_us: self.time_us,
             count,
         };
         group.deliver(id, delivery);
@@ -266,7 +265,7 @@ impl<'a> Claimer<'a> {
     /// Wakes the clients that are blocked in XREADGROUP with CLAIM, if the claimed entries got a delivery time in
     /// the past.
     pub(super) fn wake_claimers(&self, ctx: &mut Ctx<'_>, taken: usize) {
-        if taken > 0 && self.time_ms < self.now_ms {
+        if taken > 0 && self.time_us < self.now.unix_us {
             ctx.keyspace.db(ctx.db).wake_waiters(self.key.bytes);
         }
     }
@@ -369,16 +368,20 @@ impl Claimer<'_> {
                 self.only_ids = true;
             } else if is(arg, "idle") && has_value {
                 let idle_ms = u64::try_from(xclaim_integer(&mut options, "IDLE")?).unwrap_or(0);
-                self.time_ms = self.now_ms.saturating_sub(idle_ms);
+                self.time_us = self
+                    .now
+                    .unix_us
+                    .saturating_sub(Micros::from_millis(idle_ms).0);
             } else if is(arg, "time") && has_value {
                 let time_ms = xclaim_integer(&mut options, "TIME")?;
-                let time_ms = u64::try_from(time_ms).unwrap_or(self.now_ms);
+                let time_us =
+                    u64::try_from(time_ms).map_or(self.now.unix_us, Delivery::time_from_ms);
                 // Keep a future time in a propagated XCLAIM: the clock of the server that wrote it may be ahead of
                 // this server's.
-                self.time_ms = if ctx.replays_records() {
-                    time_ms
+                self.time_us = if ctx.replays_records() {
+                    time_us
                 } else {
-                    time_ms.min(self.now_ms)
+                    time_us.min(self.now.unix_us)
                 };
             } else if is(arg, "retrycount") && has_value {
                 // A negative RETRYCOUNT is ignored.
@@ -397,7 +400,7 @@ impl Claimer<'_> {
         if !is_record {
             // A client must not set the delivery time 0. With an empty consumer name, that time marks an entry that
             // XNACK has released.
-            self.time_ms = self.time_ms.max(1);
+            self.time_us = self.time_us.max(Delivery::time_from_ms(1));
         }
 
         self.deliveries = match count {

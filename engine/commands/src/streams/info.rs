@@ -257,7 +257,7 @@ fn reply_full_group(
 
 /// Writes when and how often an entry was delivered.
 fn reply_delivery(reply: &mut Reply<'_>, delivery: stream::Delivery) {
-    reply.unsigned(delivery.time_ms);
+    reply.unsigned(delivery.time_ms());
     reply.unsigned(delivery.count);
 }
 

@@ -1,6 +1,7 @@
 //! Streams: XPENDING, the pending entries list (PEL) of a consumer group: the entries that no consumer has acknowledged.
 
 use super::{no_group, range_end, range_start, reply_id, reply_millis, row, stream_of};
+use dovetail_base::Micros;
 use dovetail_base::number::Digits;
 use dovetail_command::collections::notify_if_missing;
 use dovetail_command::rows::{READ, VARIES};
@@ -31,7 +32,7 @@ fn xpending(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let key = ctx.key(args.get(1));
     let name = args.get(2);
-    let now_ms = ctx.now.unix_ms();
+    let now_us = ctx.now.unix_us;
     notify_if_missing(ctx, &key);
     let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
     let stream = entry.map(stream_of).transpose()?;
@@ -39,7 +40,7 @@ fn xpending(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let group = group.ok_or_else(|| no_group(key.bytes, name, ""))?;
 
     match range {
-        Some(range) => range.reply(&mut ctx.reply, group, now_ms),
+        Some(range) => range.reply(&mut ctx.reply, group, now_us),
         None => reply_summary(&mut ctx.reply, group),
     }
     Ok(())
@@ -105,7 +106,7 @@ impl<'a> PendingRange<'a> {
 
     /// Writes the pending entries in the range, each with its consumer, idle time and delivery
     /// count.
-    fn reply(&self, reply: &mut Reply<'_>, group: &stream::Group, now_ms: u64) {
+    fn reply(&self, reply: &mut Reply<'_>, group: &stream::Group, now_us: u64) {
         let start = reply.position();
         let mut written = 0;
         let write = |pending: Pending| {
@@ -113,15 +114,13 @@ impl<'a> PendingRange<'a> {
             reply_id(reply, pending.id);
             reply.bulk(group.owner(pending.delivery));
             let delivery = pending.delivery;
-            let idle_ms = delivery
-                .consumer
-                .map(|_| now_ms.saturating_sub(delivery.time_ms));
+            let idle_ms = delivery.consumer.map(|_| delivery.idle_ms(now_us));
             reply_millis(reply, idle_ms);
             reply.unsigned(delivery.count);
             written += 1;
         };
 
-        let until_ms = now_ms.saturating_sub(self.min_idle_ms);
+        let until_us = now_us.saturating_sub(Micros::from_millis(self.min_idle_ms).0);
         let range = self.from..=self.to;
         match self.consumer.map(|name| group.find_consumer(name)) {
             _ if self.from > self.to => {}
@@ -130,7 +129,7 @@ impl<'a> PendingRange<'a> {
             Some(Some(consumer)) => {
                 let pending = group.pending_of(consumer, range);
                 let is_idle = |pending: &Pending| {
-                    self.min_idle_ms == 0 || pending.delivery.time_ms <= until_ms
+                    self.min_idle_ms == 0 || pending.delivery.time_us <= until_us
                 };
                 pending.filter(is_idle).take(self.count).for_each(write);
             }
@@ -140,7 +139,7 @@ impl<'a> PendingRange<'a> {
                 pending.take(self.count).for_each(write);
             }
             None => {
-                let idle = group.pending().delivered_until(until_ms, range);
+                let idle = group.pending().delivered_until(until_us, range);
                 idle.take(self.count).for_each(write);
             }
         }

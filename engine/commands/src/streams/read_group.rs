@@ -10,8 +10,8 @@ use super::{
     check_consumer_memory, has_group, id, no_group, peek, record_progress, reply_deleted,
     reply_entry, reply_id_and_fields, report_new_consumer, row, stream_mut,
 };
-use dovetail_base::Micros;
 use dovetail_base::number::Digits;
+use dovetail_base::{Micros, Now};
 use dovetail_command::collections::propagate_list;
 use dovetail_command::ctx::WakeOn;
 use dovetail_command::paged::Replied;
@@ -73,15 +73,15 @@ impl Wanted {
 struct Reader<'a> {
     group: &'a [u8],
     consumer: &'a [u8],
-    now_ms: u64,
+    now: Now,
     /// The maximum number of entries of each stream.
     count: usize,
     /// NOACK: new entries do not become pending.
     without_ack: bool,
     /// CLAIM: entries that have been idle for this long are taken over first.
     min_idle_ms: Option<u64>,
-    /// The earliest time at which a pending entry may have been idle long enough for CLAIM, in unix milliseconds.
-    retry_at_ms: u64,
+    /// The earliest time at which a pending entry may have been idle long enough for CLAIM, in unix microseconds.
+    retry_at_us: u64,
 }
 
 /// The result of a consumer's read from one stream.
@@ -108,11 +108,11 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut reader = Reader {
         group,
         consumer,
-        now_ms: ctx.now.unix_ms(),
+        now: ctx.now,
         count: request.count,
         without_ack: request.without_ack,
         min_idle_ms: request.min_idle_ms,
-        retry_at_ms: u64::MAX,
+        retry_at_us: u64::MAX,
     };
 
     // With tiering, the reply is streamed if it needs cold entries.
@@ -253,14 +253,14 @@ impl Reader<'_> {
         let group = stream.group_mut(self.group);
         let group = group.ok_or_else(|| self.no_group(key))?;
 
-        let (consumer, is_new) = group.add_consumer(self.consumer, self.now_ms);
-        group.consumer_mut(consumer).seen_ms = self.now_ms;
+        let (consumer, is_new) = group.add_consumer(self.consumer, self.now.unix_ms());
+        group.consumer_mut(consumer).seen_ms = self.now.unix_ms();
         let reading = read(self, stream, consumer, &mut ctx.reply);
 
         let mut last = StreamId::MIN;
         if let Some(group) = stream.group_mut(self.group) {
             if !reading.is_history && !reading.delivered.is_empty() {
-                group.consumer_mut(consumer).active_ms = Some(self.now_ms);
+                group.consumer_mut(consumer).active_ms = Some(self.now.unix_ms());
             }
             // `read` has only collected the deliveries. Apply them to the group now, and
             // note when its oldest pending entry can be claimed, in case the client blocks.
@@ -289,11 +289,14 @@ impl Reader<'_> {
             return;
         };
 
-        let until_ms = self.now_ms.saturating_sub(min_idle_ms);
+        let until_us = self
+            .now
+            .unix_us
+            .saturating_sub(Micros::from_millis(min_idle_ms).0);
         let mut searched = self.count;
         for _ in 0..SEARCHES_MAX {
             let group = stream.group_mut(self.group);
-            let idle = group.map(|group| group.first_idle(until_ms, searched));
+            let idle = group.map(|group| group.first_idle(until_us, searched));
             let deleted_before = reading.deleted.len();
             for pending in idle.unwrap_or_default() {
                 let Some(entry) = stream.get(pending.id) else {
@@ -303,8 +306,9 @@ impl Reader<'_> {
                 if reading.written == self.count || !quota.try_reserve(reply) {
                     break;
                 }
-                let Delivery { time_ms, count, .. } = pending.delivery;
-                reply_claimable(reply, &entry, self.now_ms.saturating_sub(time_ms), count);
+                let count = pending.delivery.count;
+                let idle_ms = pending.delivery.idle_ms(self.now.unix_us);
+                reply_claimable(reply, &entry, idle_ms, count);
                 reading.written += 1;
                 let count = (count + 1).min(DELIVERIES_MAX);
                 reading.delivered.push((pending.id, count));
@@ -404,7 +408,7 @@ impl Reader<'_> {
         for (id, count) in &reading.delivered {
             let delivery = Delivery {
                 consumer: Some(consumer),
-                time_ms: self.now_ms,
+                time_us: self.now.unix_us,
                 count: *count,
             };
             group.deliver(*id, delivery);
@@ -416,20 +420,21 @@ impl Reader<'_> {
         let Some(min_idle_ms) = self.min_idle_ms else {
             return;
         };
-        let retry_at_ms = match group.pending().oldest_ms() {
-            Some(oldest_ms) => oldest_ms.saturating_add(min_idle_ms),
+        let (since_us, wait_ms) = match group.pending().oldest_us() {
+            Some(oldest_us) => (oldest_us, min_idle_ms),
             // Nothing is pending. Check again after the idle time: another consumer may get an entry at any moment.
-            None => self.now_ms.saturating_add(min_idle_ms.max(LOOK_AGAIN_MS)),
+            None => (self.now.unix_us, min_idle_ms.max(LOOK_AGAIN_MS)),
         };
-        self.retry_at_ms = self.retry_at_ms.min(retry_at_ms);
+        let retry_at_us = since_us.saturating_add(Micros::from_millis(wait_ms).0);
+        self.retry_at_us = self.retry_at_us.min(retry_at_us);
     }
 
     /// The time at which the blocked command must run again, even without new entries, to claim entries that have
     /// become idle.
     fn retry_at(&self, ctx: &Ctx<'_>) -> Option<Micros> {
         self.min_idle_ms?;
-        let wait_ms = self.retry_at_ms.saturating_sub(self.now_ms);
-        Some(ctx.now.monotonic.plus(Micros::from_millis(wait_ms)))
+        let wait = Micros(self.retry_at_us.saturating_sub(self.now.unix_us));
+        Some(ctx.now.monotonic.plus(wait))
     }
 
     /// Propagates the effects of a read to the AOF and the replicas. `last` is the group's last delivered id.
@@ -457,7 +462,7 @@ impl Reader<'_> {
                 self.group,
                 self.consumer,
                 *id,
-                self.now_ms,
+                self.now.unix_ms(),
                 *count,
                 last,
             );

@@ -199,7 +199,7 @@ fn stream_of(entries: &[(StreamId, Vec<Vec<u8>>)], pending: &[(StreamId, Vec<u8>
         let is_owned = !consumer.is_empty();
         let delivery = Delivery {
             consumer: is_owned.then(|| group.add_consumer(consumer, 5).0),
-            time_ms: if is_owned { 9 } else { 0 },
+            time_us: if is_owned { 9000 } else { 0 },
             count: *count,
         };
         group.deliver(*id, delivery);

@@ -175,7 +175,7 @@ impl Encoder<'_> {
             }
             let delivery = pending.delivery;
             self.raw(&pending.id.to_bytes());
-            self.time(Some(delivery.time_ms));
+            self.time(Some(delivery.time_ms()));
             self.length(delivery.count);
 
             let Some(consumer) = delivery.consumer else {

@@ -147,13 +147,13 @@ pub struct Consumer {
     pub pending: usize,
 }
 
-/// Whether `name` and `time_ms` are the special values that mark a pending entry as released by XNACK.
+/// Whether `name` and the delivery `time` are the special values that mark a pending entry as released by XNACK.
 ///
 /// A server without XNACK gets a released entry as delivered to the empty name at time 0, and passes it on so. It sees an
 /// ordinary consumer, whose entries any other consumer may claim.
 #[must_use]
-pub const fn is_release(name: &[u8], time_ms: u64) -> bool {
-    name.is_empty() && time_ms == 0
+pub const fn is_release(name: &[u8], time: u64) -> bool {
+    name.is_empty() && time == 0
 }
 
 /// A consumer group.
@@ -290,9 +290,9 @@ impl Group {
     }
 
     /// Up to `most` pending entries that a consumer may claim now: first those released by XNACK, then those
-    /// delivered at or before `time_ms`, oldest first.
-    pub fn first_idle(&mut self, time_ms: u64, most: usize) -> Vec<Pending> {
-        self.pending.first_idle(time_ms, most)
+    /// delivered at or before `time_us`, oldest first.
+    pub fn first_idle(&mut self, time_us: u64, most: usize) -> Vec<Pending> {
+        self.pending.first_idle(time_us, most)
     }
 
     /// Records `delivery` for the pending entry `id`, and takes the entry away from its previous consumer.

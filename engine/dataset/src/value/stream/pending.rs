@@ -26,10 +26,31 @@ pub const DELIVERIES_MAX: u64 = i64::MAX as u64;
 pub struct Delivery {
     /// The number of the consumer that has the entry; see [`super::Group::consumer`]. `None`: it was released.
     pub consumer: Option<u32>,
-    /// When the entry was delivered, in unix milliseconds; 0 if it was released.
-    pub time_ms: u64,
+    /// When the entry was delivered, in unix microseconds; 0 if it was released. With milliseconds, another consumer
+    /// could claim the entry before the minimum idle time is over.
+    pub time_us: u64,
     /// How many times it was delivered. Numbers from 2^32 - 1 on are stored as [`DELIVERIES_MAX`].
     pub count: u64,
+}
+
+impl Delivery {
+    /// The delivery time for `unix_ms` from a command or a snapshot, limited to what can be stored.
+    #[must_use]
+    pub fn time_from_ms(unix_ms: u64) -> u64 {
+        unix_ms.saturating_mul(1000).min(!IS_DELIVERED)
+    }
+
+    /// The delivery time in unix milliseconds, as replies, replicas and snapshots get it.
+    #[must_use]
+    pub const fn time_ms(self) -> u64 {
+        self.time_us / 1000
+    }
+
+    /// The whole milliseconds from the delivery to `now_us`.
+    #[must_use]
+    pub const fn idle_ms(self, now_us: u64) -> u64 {
+        now_us.saturating_sub(self.time_us) / 1000
+    }
 }
 
 /// A pending entry.
@@ -46,9 +67,9 @@ const IS_DELIVERED: u64 = 1 << 63;
 /// The consumer number of a pending entry that XNACK has released, so that no consumer owns it.
 const NO_CONSUMER: u32 = u32::MAX;
 
-/// The sort key (`Stored::sort_key`) of an entry that was delivered at `time_ms`.
-const fn sort_key_at(time_ms: u64) -> u64 {
-    IS_DELIVERED | time_ms
+/// The sort key (`Stored::sort_key`) of an entry that was delivered at `time_us`.
+const fn sort_key_at(time_us: u64) -> u64 {
+    IS_DELIVERED | time_us
 }
 
 /// A pending entry as it is stored. Entries sort in the order in which other consumers claim them.
@@ -72,7 +93,7 @@ impl Stored {
             COUNT_MAX => DELIVERIES_MAX,
             count => count.into(),
         };
-        let (consumer, time_ms) = if self.is_released() {
+        let (consumer, time_us) = if self.is_released() {
             (None, 0)
         } else {
             (Some(self.consumer), self.sort_key & !IS_DELIVERED)
@@ -81,7 +102,7 @@ impl Stored {
             id: self.id,
             delivery: Delivery {
                 consumer,
-                time_ms,
+                time_us,
                 count,
             },
         }
@@ -176,7 +197,7 @@ impl PendingList {
     /// Makes `id` pending with `delivery`. Returns the previous delivery if `id` was pending already.
     pub(super) fn insert(&mut self, id: StreamId, delivery: Delivery) -> Option<Delivery> {
         let sort_key = match delivery.consumer {
-            Some(_) => sort_key_at(delivery.time_ms),
+            Some(_) => sort_key_at(delivery.time_us),
             None => {
                 self.releases += 1;
                 self.releases
@@ -286,14 +307,14 @@ impl PendingList {
         entries.filter(move |entry| entry.delivery.consumer == Some(consumer))
     }
 
-    /// The entries with ids in `range` that were released, or delivered at `time_ms` or before, in order.
+    /// The entries with ids in `range` that were released, or delivered at `time_us` or before, in order.
     pub fn delivered_until(
         &self,
-        time_ms: u64,
+        time_us: u64,
         range: RangeInclusive<StreamId>,
     ) -> impl Iterator<Item = Pending> {
-        let entries = self.select(range, move |page| page.earliest <= sort_key_at(time_ms));
-        entries.filter(move |entry| entry.delivery.time_ms <= time_ms)
+        let entries = self.select(range, move |page| page.earliest <= sort_key_at(time_us));
+        entries.filter(move |entry| entry.delivery.time_us <= time_us)
     }
 
     /// The entries that XNACK has released, in the order of their release.
@@ -308,12 +329,12 @@ impl PendingList {
     }
 
     /// Up to `most` entries that may be claimed: first those released by XNACK, then those
-    /// delivered at or before `time_ms`, oldest first. See [`super::Group::first_idle`].
+    /// delivered at or before `time_us`, oldest first. See [`super::Group::first_idle`].
     ///
     /// # Cost
     /// Constant if no entry is idle. Otherwise it checks each page, and the entries of some pages.
-    pub(super) fn first_idle(&mut self, time_ms: u64, most: usize) -> Vec<Pending> {
-        let latest = sort_key_at(time_ms);
+    pub(super) fn first_idle(&mut self, time_us: u64, most: usize) -> Vec<Pending> {
+        let latest = sort_key_at(time_us);
         if self.earliest > latest {
             return Vec::new();
         }
@@ -344,16 +365,16 @@ impl PendingList {
         sorted.into_iter().map(Stored::get).collect()
     }
 
-    /// A lower bound of all delivery times, in unix milliseconds. 0 if an entry was released; `None` if there are no
+    /// A lower bound of all delivery times, in unix microseconds. 0 if an entry was released; `None` if there are no
     /// entries.
     #[must_use]
-    pub fn oldest_ms(&self) -> Option<u64> {
-        let oldest_ms = if self.earliest < IS_DELIVERED {
+    pub fn oldest_us(&self) -> Option<u64> {
+        let oldest_us = if self.earliest < IS_DELIVERED {
             0
         } else {
             self.earliest & !IS_DELIVERED
         };
-        (!self.is_empty()).then_some(oldest_ms)
+        (!self.is_empty()).then_some(oldest_us)
     }
 
     /// The entries in `range` that are in a page for which `is_wanted` returns true.

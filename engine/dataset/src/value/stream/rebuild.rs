@@ -246,7 +246,7 @@ fn release(name: &[u8], pending: Pending, out: &mut dyn CommandSink) {
 fn claim(name: &[u8], group: &Group, pending: Pending, out: &mut dyn CommandSink) {
     let id = pending.id.text();
     let delivery = pending.delivery;
-    let time = digits(delivery.time_ms);
+    let time = digits(delivery.time_ms());
     let count = digits(delivery.count);
     out.command(&[
         text(b"XCLAIM"),

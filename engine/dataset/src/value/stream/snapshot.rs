@@ -301,7 +301,7 @@ impl Group {
         let consumer = consumer.filter(|number| !is_release(&self.consumer(*number).name, time_ms));
         let delivery = Delivery {
             consumer,
-            time_ms,
+            time_us: Delivery::time_from_ms(time_ms),
             count,
         };
         self.deliver(id, delivery);

@@ -242,7 +242,7 @@ proptest! {
     ) {
         let mut group = Group::new(StreamId::MIN, None);
         let mut model = PendingModel::default();
-        for (seq, consumer, time_ms, action) in steps {
+        for (seq, consumer, time_us, action) in steps {
             let id = StreamId { ms: 1, seq };
             let delivery = match action {
                 0 | 1 => {
@@ -252,14 +252,14 @@ proptest! {
                 }
                 2 => {
                     let most = usize::try_from(seq / 4).unwrap();
-                    let idle = group.first_idle(time_ms, most).into_iter().map(|entry| entry.id);
-                    prop_assert_eq!(idle.collect::<Vec<_>>(), model.first_idle(time_ms, most));
+                    let idle = group.first_idle(time_us, most).into_iter().map(|entry| entry.id);
+                    prop_assert_eq!(idle.collect::<Vec<_>>(), model.first_idle(time_us, most));
                     continue;
                 }
-                3..=5 => Delivery { consumer: None, time_ms: 0, count: 1 },
+                3..=5 => Delivery { consumer: None, time_us: 0, count: 1 },
                 _ => {
                     let (consumer, _) = group.add_consumer(&[b'a' + consumer.to_le_bytes()[0]], 0);
-                    Delivery { consumer: Some(consumer), time_ms, count: 1 }
+                    Delivery { consumer: Some(consumer), time_us, count: 1 }
                 }
             };
             group.deliver(id, delivery);
@@ -276,7 +276,7 @@ proptest! {
             prop_assert_eq!(consumer.pending, expected.len());
         }
         let old = group.pending().delivered_until(until, all).map(|entry| entry.id);
-        prop_assert!(old.eq(model.ids(|delivery| delivery.time_ms <= until)));
+        prop_assert!(old.eq(model.ids(|delivery| delivery.time_us <= until)));
         let released = group.pending().released();
         let in_order = model.first_idle(u64::MAX >> 1, usize::MAX).into_iter();
         let in_order = in_order.filter(|id| model.0[id].0.consumer.is_none());
@@ -314,12 +314,12 @@ impl PendingModel {
         wanted.map(|(id, _)| *id).collect()
     }
 
-    /// The ids of released entries and of those delivered until `time_ms`, as consumers take them over.
-    fn first_idle(&self, time_ms: u64, most: usize) -> Vec<StreamId> {
-        let mut ids = self.ids(|delivery| delivery.time_ms <= time_ms);
+    /// The ids of released entries and of those delivered until `time_us`, as consumers take them over.
+    fn first_idle(&self, time_us: u64, most: usize) -> Vec<StreamId> {
+        let mut ids = self.ids(|delivery| delivery.time_us <= time_us);
         ids.sort_by_key(|id| {
             let (delivery, number) = self.0[id];
-            (delivery.consumer.is_some(), number, delivery.time_ms, *id)
+            (delivery.consumer.is_some(), number, delivery.time_us, *id)
         });
         ids.truncate(most);
         ids
