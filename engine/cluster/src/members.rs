@@ -170,12 +170,16 @@ impl Members {
         }
     }
 
-    /// Removes and bans a node, because another node reports that an operator has removed it.
-    pub(crate) fn on_removal(&mut self, state: &mut NodeState, id: NodeId, secs: u64) {
+    /// Removes and bans a node, because another node reports that an operator has removed it. Returns whether it was
+    /// removed here.
+    pub(crate) fn on_removal(&mut self, state: &mut NodeState, id: NodeId, secs: u64) -> bool {
         let me = state.table.me();
-        if id != me.id && Some(id) != me.primary && state.table.find_member(id).is_some() {
+        let is_removable =
+            id != me.id && Some(id) != me.primary && state.table.find_member(id).is_some();
+        if is_removable {
             self.ban(state, id, Micros::from_secs(secs));
         }
+        is_removable
     }
 
     /// Keeps the node `id` out of the cluster for `span`, and removes it if it is a member.

@@ -74,6 +74,7 @@ impl ClusterBus {
 
         let span = self.state.settings.forgotten_for;
         self.ownership.note_removal(&self.state, id);
+        self.ownership.close_slots_with(id);
         self.members.ban(&mut self.state, id, span);
         if is_member {
             self.state.announce_removal(id, span);
@@ -342,7 +343,8 @@ impl ClusterBus {
                         "Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
                     ));
                 }
-                self.ownership.assign_slot(&mut self.state, slot, owner);
+                self.ownership
+                    .assign_slot(&mut self.state, slot, owner, has_keys);
             }
         }
 
@@ -372,9 +374,9 @@ impl ClusterBus {
 
     /// Applies a CLUSTER SETSLOT that this replica got from its primary, so that the migration can go on after a
     /// failover. The change is not checked against the known owners, because the owner's own claim may arrive later.
-    pub fn follow_slot_change(&mut self, slot: u16, change: SlotChange) {
+    pub fn follow_slot_change(&mut self, slot: u16, change: SlotChange, has_keys: bool) {
         self.ownership
-            .copy_slot_change(&mut self.state, slot, change);
+            .copy_slot_change(&mut self.state, slot, change, has_keys);
     }
 
     /// Replaces this replica's list of open (migrating or importing) slots by the list of its primary.

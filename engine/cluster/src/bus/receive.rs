@@ -290,7 +290,9 @@ impl ClusterBus {
         }
         if let Some((id, secs)) = removed {
             self.ownership.note_removal(&self.state, id);
-            self.members.on_removal(&mut self.state, id, secs);
+            if self.members.on_removal(&mut self.state, id, secs) {
+                self.ownership.close_slots_with(id);
+            }
         }
     }
 

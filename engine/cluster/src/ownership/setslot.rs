@@ -83,11 +83,21 @@ impl Ownership {
     }
 
     /// CLUSTER SETSLOT NODE: gives a slot to its new owner. A primary that has given away its last slot may become a
-    /// replica of that owner.
-    pub(crate) fn assign_slot(&mut self, state: &mut NodeState, slot: u16, owner: NodeKey) {
+    /// replica of that owner. `has_keys`: this server has keys in the slot.
+    pub(crate) fn assign_slot(
+        &mut self,
+        state: &mut NodeState,
+        slot: u16,
+        owner: NodeKey,
+        has_keys: bool,
+    ) {
         let was_mine = state.table.set_owner(slot, Some(owner)) == Some(ME);
         self.unclaimed.remove(slot);
-        let is_import = self.importing.remove(&slot).is_some();
+        let is_import = self.is_importing(slot);
+        let id = state.table.get(owner).map(|node| node.id);
+        if let Some(id) = id {
+            self.close_for_owner(slot, id, owner == ME, has_keys);
+        }
 
         if owner == ME {
             if is_import {
@@ -98,9 +108,8 @@ impl Ownership {
             return;
         }
 
-        self.migrating.remove(&slot);
         let is_emptied = was_mine && state.table.me().slots.is_empty();
-        if let Some(id) = state.table.get(owner).map(|node| node.id)
+        if let Some(id) = id
             && is_emptied
             && state.settings.allows_migration
         {
@@ -108,12 +117,32 @@ impl Ownership {
         }
     }
 
-    /// Applies a CLUSTER SETSLOT that this replica got from its primary.
+    /// Closes `slot` after CLUSTER SETSLOT NODE has named its `owner`, which may be the primary of this shard (`is_mine`).
+    ///
+    /// As in Redis, a source that names itself keeps the slot open if it has keys there: the others may be at the target
+    /// already. So a target that names the source keeps it open too. Otherwise each would redirect clients to the other.
+    fn close_for_owner(&mut self, slot: u16, owner: NodeId, is_mine: bool, has_keys: bool) {
+        if !is_mine || !has_keys {
+            self.migrating.remove(&slot);
+        }
+        if is_mine || self.importing.get(&slot) != Some(&owner) {
+            self.importing.remove(&slot);
+        }
+    }
+
+    /// Closes the slots that move to or from the node `id`, which is being removed. Clients could not be redirected to it.
+    pub(crate) fn close_slots_with(&mut self, id: NodeId) {
+        self.migrating.retain(|_, target| *target != id);
+        self.importing.retain(|_, source| *source != id);
+    }
+
+    /// Applies a CLUSTER SETSLOT that this replica got from its primary. `has_keys` is as for [`Self::assign_slot`].
     pub(crate) fn copy_slot_change(
         &mut self,
         state: &mut NodeState,
         slot: u16,
         change: SlotChange,
+        has_keys: bool,
     ) {
         let primary = state.table.me().primary;
         if primary.is_none() || slot >= SLOTS {
@@ -134,13 +163,13 @@ impl Ownership {
             // shard: then the news is outdated.
             SlotChange::Owner(owner) if Some(owner) == primary => {
                 let source = self.importing.get(&slot).copied();
+                self.close_for_owner(slot, owner, true, has_keys);
                 if source.is_some_and(|id| id == owner || has_shard_of(state, id, slot)) {
                     self.importing.insert(slot, owner);
-                } else {
-                    self.importing.remove(&slot);
                 }
             }
-            _ => self.close_slot(slot),
+            SlotChange::Owner(owner) => self.close_for_owner(slot, owner, false, has_keys),
+            SlotChange::Stable => self.close_slot(slot),
         }
 
         state.note_change();
@@ -159,7 +188,7 @@ impl Ownership {
             } else {
                 SlotChange::Migrating(open.other)
             };
-            self.copy_slot_change(state, open.slot, change);
+            self.copy_slot_change(state, open.slot, change, false);
         }
         state.note_change();
     }

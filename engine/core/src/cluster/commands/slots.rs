@@ -4,7 +4,8 @@ use super::{bus, finish, handover, has_keys, node_id, refusal, require_cluster, 
 use crate::ctx::ServerCtx;
 use dovetail_base::Micros;
 use dovetail_base::hash_slot::slot_of;
-use dovetail_cluster::{SLOTS, SlotChange, SlotSet};
+use dovetail_base::number::Digits;
+use dovetail_cluster::{OpenSlot, SLOTS, SlotChange, SlotSet};
 use dovetail_command::ctx::BlockedOn;
 use dovetail_command::options::{db_indexes, integer, is, is_flush_mode, timeout_millis};
 use dovetail_command::{CmdError, Options, Outcome, Server as _, Wait, refuse};
@@ -27,11 +28,39 @@ pub(super) fn remove(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         .migrations
         .refuse_if_granted(|slot| slots.has(slot))?;
     let released = handover::prepare_release(ctx, &slots)?;
+    let open = bus(ctx)?.open_slots();
     let result = bus(ctx)?.remove_slots(&slots);
     if result.is_ok() {
         handover::release(ctx, &released);
+        close_on_replicas(ctx, &open)?;
     }
     finish(ctx, result)
+}
+
+/// Tells the replicas which of the slots that were `open` are closed now. A promoted replica would otherwise resume their
+/// migration.
+fn close_on_replicas(ctx: &mut ServerCtx<'_>, open: &[OpenSlot]) -> Outcome {
+    if ctx.server.replication.is_replica() || !replicas_follow_slot_changes(ctx) {
+        return Ok(());
+    }
+
+    let still_open: SlotSet = bus(ctx)?
+        .open_slots()
+        .iter()
+        .map(|open| open.slot)
+        .collect();
+    for closed in open.iter().filter(|open| !still_open.has(open.slot)) {
+        let slot = Digits::of_u64(closed.slot.into());
+        ctx.propagation
+            .force_for_replicas(&[b"CLUSTER", b"SETSLOT", slot.as_bytes(), b"STABLE"]);
+    }
+    Ok(())
+}
+
+/// Whether all replicas understand a propagated CLUSTER SETSLOT.
+fn replicas_follow_slot_changes(ctx: &ServerCtx<'_>) -> bool {
+    let mut replicas = ctx.server.replication.replicas().servers();
+    replicas.all(|replica| replica.follows_slot_changes())
 }
 
 /// Parses the slots of CLUSTER ADDSLOTS or DELSLOTS, or the ranges of slots of ADDSLOTSRANGE or DELSLOTSRANGE.
@@ -118,8 +147,10 @@ pub(super) fn flush(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     if has_keys {
         return refuse("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.");
     }
+    let open = bus.open_slots();
     bus.remove_own_slots();
     handover::release(ctx, &released);
+    close_on_replicas(ctx, &open)?;
     ctx.reply.ok();
     Ok(())
 }
@@ -179,10 +210,12 @@ pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let change = read_change(&mut options)?;
     let args_before_timeout = options.position();
     let deadline = read_timeout(ctx, &mut options)?;
+    let is_here = |db: &Db| db.count_in_slot(slot) > 0;
+    let has_keys = matches!(change, SlotChange::Owner(_)) && ctx.keyspace.iter().any(is_here);
 
     if ctx.replays_records() {
         // A replica records its primary's change, so that it can continue the migration if it is promoted.
-        bus(ctx)?.follow_slot_change(slot, change);
+        bus(ctx)?.follow_slot_change(slot, change, has_keys);
         if matches!(change, SlotChange::Importing(_)) {
             ctx.server.migrations.expect_keys(slot);
         }
@@ -198,19 +231,12 @@ pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return handover::set_slot(ctx, slot, change);
     }
 
-    let can_follow = ctx
-        .server
-        .replication
-        .replicas()
-        .servers()
-        .all(|replica| replica.follows_slot_changes());
+    let can_follow = replicas_follow_slot_changes(ctx);
     let waits = can_follow && ctx.server.replication.has_followers() && ctx.may_block();
     // Complete an import only after the replicas know of it. Otherwise a failure of this node could leave the slot
     // without an owner.
     let is_deferred = waits && bus(ctx)?.completes_import(slot, change);
     if !is_deferred {
-        let is_here = |db: &Db| db.count_in_slot(slot) > 0;
-        let has_keys = matches!(change, SlotChange::Owner(_)) && ctx.keyspace.iter().any(is_here);
         let result = bus(ctx)?.set_slot(slot, change, has_keys);
         result.map_err(refusal)?;
     }
