@@ -23,7 +23,7 @@ use dovetail_backends::sys::memory::MappedPages;
 use dovetail_backends::sys::process::CpuScope;
 use dovetail_backends::sys::select::LIMIT;
 use dovetail_backends::sys::{alloc, clock, entropy, process as system, signal};
-use dovetail_base::{ConnId, Endpoint, ListenerId, Micros};
+use dovetail_base::{ConnId, Endpoint, ListenerId, Micros, Now};
 use dovetail_config::Config;
 use dovetail_seam::disk::Disk;
 use dovetail_seam::error::ErrorKind;
@@ -235,6 +235,10 @@ impl LogHost for ServerHost {
 }
 
 impl ProcessHost for ServerHost {
+    fn read_clocks(&mut self) -> Option<Now> {
+        Some(clock::now())
+    }
+
     fn take_signals(&mut self) -> Vec<StopSignal> {
         match &mut self.stop_source {
             StopSource::Signals { interrupted } => signals(&self.log, interrupted),

@@ -66,14 +66,9 @@ fn a_replica_hides_expired_keys_until_the_primary_deletes_them(setup: &Setup) ->
         ] {
             there.expect(words, reply)?;
         }
-
-        // Reading the expired keys on the primary deletes them on both servers. It may still serve them in the millisecond
-        // in which the replica has begun to hide them.
-        until("the expiry times on the primary", || {
-            let value = client.say("GET passing")?;
-            let len = client.say("LLEN passing-list")?;
-            Ok((value == Value::NullBulk && len == Value::Integer(0)).then_some(()))
-        })?;
+        // Reading the expired keys on the primary deletes them on both servers.
+        client.expect("GET passing", "$-1\r\n")?;
+        client.expect("LLEN passing-list", ":0\r\n")?;
         until("the deletions by the primary", || {
             Ok((there.say("DBSIZE")? == Value::Integer(1)).then_some(()))
         })

@@ -56,7 +56,10 @@ pub(super) static LESSON: Lesson = Lesson {
         ),
     ],
     method: "The TTL is only 10 ms, to make a rare race frequent. Both kinds of release use `GETDEL` in place of \
-        `DEL`, so that the reply says whose token was deleted. The times are taken by the clients.",
+        `DEL`, so that the reply says whose token was deleted. The times are taken by the clients. A run of Dovetail \
+        at commit 049c8a43 or earlier shows more locks with two holders than Redis and Valkey do. That was a bug: it \
+        expired keys up to 1 ms early, a tenth of this TTL. Now all three keep a key until the millisecond of its \
+        expiry time is over.",
     command: "lock server=dovetail pause=0,4 ttl=10 work=12 seconds=0.3",
     full_command: "lock pause=0,0.5,1,2,4 ttl=10 work=12 seconds=5",
     peers: Peers::Newest,

@@ -55,9 +55,9 @@ impl Micros {
     }
 }
 
-/// The current time, as the event loop read it when it last woke up.
+/// A reading of both clocks.
 ///
-/// All commands until the next wakeup see this same time, and use it to decide which keys have expired.
+/// The event loop takes one whenever it wakes up. A command, a transaction or a script sees one time from start to end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
     /// The monotonic clock: time since some fixed point.
@@ -81,6 +81,14 @@ impl Now {
     #[must_use]
     pub const fn unix_ms(self) -> u64 {
         self.unix_us / 1_000
+    }
+
+    /// The last unix millisecond that is completely over. Expire times up to this one have passed.
+    ///
+    /// A TTL counts from a time that was rounded down, so it may end anywhere within the millisecond of its expire time.
+    #[must_use]
+    pub const fn last_past_ms(self) -> u64 {
+        self.unix_ms().saturating_sub(1)
     }
 
     /// The wall clock in whole seconds.

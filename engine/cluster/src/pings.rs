@@ -79,6 +79,18 @@ impl Pings {
     }
 }
 
+/// Lets the node timeout count from `now` for the nodes that were pinged or heard at `began`.
+pub(crate) fn restart_silences(state: &mut NodeState, began: Micros, now: Micros) {
+    for key in state.table.keys() {
+        if let Some(node) = state.table.get_mut(key)
+            && (node.heard_at == began || node.ping_sent_at == Some(began))
+            && let Some(sent_at) = &mut node.ping_sent_at
+        {
+            *sent_at = now;
+        }
+    }
+}
+
 /// Over how many timer ticks the check of all connections is spread: one in a small cluster, and at most a thirtieth
 /// of the node timeout.
 fn tick_parts(state: &NodeState) -> u64 {

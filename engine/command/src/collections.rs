@@ -179,9 +179,9 @@ pub fn has_elements(ctx: &Ctx<'_>, key: &Key<'_>, count: usize) -> bool {
     let store = ctx.keyspace.peek_db(ctx.db).store();
     let found = store.find(key.hash, key.bytes);
     // An expired key is hidden from clients, but may stay stored until another server sends its removal.
-    let is_past = |at: Option<u64>| at.is_some_and(|at| ctx.keyspace.is_past(at));
+    let is_due = |at: Option<u64>| at.is_some_and(|at| ctx.keyspace.is_due(at));
     let found =
-        found.filter(|entry| !is_hollow(*entry) && (count > 0 || !is_past(entry.expire_time())));
+        found.filter(|entry| !is_hollow(*entry) && (count > 0 || !is_due(entry.expire_time())));
     let found = found.map(elements_of);
     found == (count > 0).then_some(Some(count))
 }

@@ -187,7 +187,7 @@ pub struct Ctx<'a, S: ?Sized = dyn Server + 'a> {
     pub keyspace: &'a mut Keyspace,
     /// The selected database.
     pub db: DbIndex,
-    /// The current time; all commands of one event loop iteration see the same.
+    /// When the request began. All commands of a transaction or a script see the same time.
     pub now: Now,
     /// The connection that sent the command.
     pub conn: ConnId,

@@ -43,6 +43,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod tiering;
+mod timers;
 mod tracking;
 mod transaction;
 
@@ -387,9 +388,7 @@ impl Machine for Engine {
             }
         }
 
-        if server.replication.waits_for_acks() {
-            client::start_reply_timeouts(server, now.monotonic);
-        }
+        timers::restart_after_long_iteration(server, now.monotonic);
 
         let sleep = if is_script_ready(server) || server.shutdown.is_requested() {
             Micros(0)

@@ -39,6 +39,7 @@ mod start_and_set;
 mod stream_claims;
 mod stream_copies;
 mod streams;
+mod timers;
 mod tracking;
 mod transactions;
 mod units;
@@ -71,6 +72,8 @@ struct Rig {
     out: Outbox,
     peers: Vec<Peer>,
     millis: u64,
+    /// Microseconds that have passed in addition to `millis`.
+    micros: u64,
     /// How far the wall clock was set back.
     behind_millis: u64,
     /// Closed connections stay: the engine gets no `Closed` event for them.
@@ -90,6 +93,7 @@ impl Rig {
             out: Outbox::default(),
             peers: Vec::new(),
             millis: 1_000_000,
+            micros: 0,
             behind_millis: 0,
             keeps_closed_connections: false,
             connect_error: None,
@@ -100,8 +104,8 @@ impl Rig {
 
     const fn now(&self) -> Now {
         Now {
-            monotonic: Micros::from_millis(self.millis),
-            unix_us: (self.millis - self.behind_millis) * 1000,
+            monotonic: Micros(self.millis * 1000 + self.micros),
+            unix_us: (self.millis - self.behind_millis) * 1000 + self.micros,
         }
     }
 

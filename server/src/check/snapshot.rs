@@ -281,7 +281,7 @@ impl Counter {
             self.database.keys.add(bytes);
             if let Some(expire_time) = key.expire_time {
                 self.database.with_ttl += 1;
-                self.database.past += u64::from(expire_time <= self.now_ms);
+                self.database.past += u64::from(expire_time < self.now_ms);
             }
 
             let module_type = self.types.type_of(key.tag, &key.body);

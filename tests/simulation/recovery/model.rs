@@ -169,7 +169,7 @@ impl Model {
     }
 
     fn expire(&mut self, now_ms: u64) {
-        let lives = |value: &Value| value.deadline.is_none_or(|deadline| deadline > now_ms);
+        let lives = |value: &Value| value.deadline.is_none_or(|deadline| deadline >= now_ms);
         self.keys.retain(|_, value| lives(value));
     }
 

@@ -200,6 +200,12 @@ impl ClusterBus {
         self.state.links.find(conn).is_some()
     }
 
+    /// Notes that the iteration that began at `began` has lasted until `now`. Its PINGs leave only now, so the node timeout
+    /// must not count the time in between.
+    pub fn restart_silences(&mut self, began: Micros, now: Micros) {
+        crate::pings::restart_silences(&mut self.state, began, now);
+    }
+
     /// The time at which the bus needs its next iteration, if no event arrives earlier.
     #[must_use]
     pub fn next_tick(&self) -> Micros {

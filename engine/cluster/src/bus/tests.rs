@@ -772,3 +772,22 @@ fn a_node_that_had_failed_before_this_one_joined_can_be_forgotten() {
         .on_told_address(&mut rig.bus.state, None, &entry);
     assert_eq!(rig.bus.state.table.len(), nodes, "it must stay away");
 }
+
+#[test]
+fn the_node_timeout_counts_from_when_the_ping_has_left() {
+    for iteration_secs in [0, 20] {
+        let mut rig = Rig::new(1);
+        rig.connect();
+        let began = rig.now.monotonic;
+        let ended = began.plus(Micros::from_secs(iteration_secs));
+        rig.bus.restart_silences(began, ended);
+
+        rig.now.monotonic = ended.plus(rig.bus.state.settings.node_timeout);
+        rig.end_iteration();
+        assert_eq!(rig.bus.state.table.suspected().count(), 0);
+
+        rig.now.monotonic = rig.bus.pings.tick_due();
+        rig.end_iteration();
+        assert_eq!(rig.bus.state.table.suspected().count(), 3);
+    }
+}

@@ -1,6 +1,6 @@
 //! Streams: adding, trimming and deleting entries, and setting the last id.
 
-use super::idempotent::{Origin, is_addition};
+use super::idempotent::{Origin, expiry_clock_ms, is_addition};
 use super::pages;
 use super::removal::{MISSING, Removed};
 use super::trim::{References, TrimOptions, Trimmed};
@@ -167,6 +167,7 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let limits = node_limits(ctx);
     let now_ms = ctx.now.unix_ms();
+    let expiry_ms = expiry_clock_ms(ctx);
     let db = ctx.keyspace.db(ctx.db);
     let (mut entry, stored) = match db.entry(&key) {
         Lookup::Occupied(entry) => (entry, Stored::Replaced),
@@ -185,7 +186,7 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let stream = stream_mut(&mut entry)?;
     if new_id == NewId::Auto
         && let Some(origin) = &origin
-        && let Some(earlier_id) = origin.find_duplicate(stream, now_ms)
+        && let Some(earlier_id) = origin.find_duplicate(stream, expiry_ms)
     {
         reply_id(&mut ctx.reply, earlier_id);
         return Ok(());
@@ -194,8 +195,8 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let id = new_id.after(stream.last_id(), now_ms)?;
     stream.append(id, args.iter_from(first_field), limits);
     match &origin {
-        Some(origin) => origin.remember(stream, id, now_ms),
-        None => stream.forget_expired_producers(now_ms),
+        Some(origin) => origin.remember(stream, id, expiry_ms),
+        None => stream.forget_expired_producers(expiry_ms),
     }
     let trimmed = trim.map(|trim| trim.run(stream));
     db.changed(key.bytes);

@@ -287,7 +287,7 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("ERR idempotent ID must be non-empty");
     }
 
-    let now_ms = ctx.now.unix_ms();
+    let now_ms = expiry_clock_ms(ctx);
     let retention = retention(ctx);
     // A command from the AOF or the primary may name a deleted entry: its idempotent id still matters, as the
     // producer may retry.
@@ -313,6 +313,11 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     ctx.reply.ok();
     Ok(())
+}
+
+/// The time by which idempotent ids expire: the first unix millisecond that is not over yet.
+pub(super) fn expiry_clock_ms(ctx: &Ctx<'_>) -> u64 {
+    ctx.keyspace.last_past_ms() + 1
 }
 
 #[cfg(test)]

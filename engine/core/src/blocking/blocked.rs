@@ -438,7 +438,7 @@ impl Blocked {
                 .peek_db(waiter.db)
                 .store()
                 .find(key.hash, key.bytes);
-            let is_alive = |at: Option<u64>| at.is_none_or(|at| !keyspace.is_past(at));
+            let is_alive = |at: Option<u64>| at.is_none_or(|at| !keyspace.is_due(at));
             let found = entry.filter(|entry| is_alive(entry.expire_time()));
 
             // The number of elements of a cold value is not known.

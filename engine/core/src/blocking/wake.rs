@@ -8,6 +8,7 @@ use crate::pubsub::pass_on_changes;
 use crate::replication::ReplicationRestriction;
 use crate::server_state::ServerState;
 use crate::stats::reply_with_error;
+use crate::timers::refresh_time;
 use crate::tracking::send_broadcasts;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{ConnId, DbIndex, Micros, OrderedSet};
@@ -21,6 +22,8 @@ impl Dispatcher<'_> {
     pub(crate) fn serve_ready_keys(&mut self) {
         // A command that is served may change keys that other clients wait for.
         while self.ctx.keyspace.has_ready() {
+            // The change may come from a slow script. The idle time of a delivered entry must not include that.
+            refresh_time(&mut self.ctx);
             for (db, key) in self.ctx.keyspace.take_ready() {
                 self.serve_clients_blocked_on(db, &key);
             }

@@ -195,3 +195,18 @@ pub(crate) fn on_cron(server: &mut ServerState) {
         }
     }
 }
+
+/// Lets the idle times and the soft output limits that began in the iteration from `began` to `now` count from `now`.
+pub(crate) fn restart_idle_times(server: &mut ServerState, began: Micros, now: Micros) {
+    let iteration = began..now;
+    for conn in server.clients.rows.iter_mut().flatten() {
+        // A waiting client is not idle, and the log of slow replies measures its wait from `last_active`.
+        if iteration.contains(&conn.session.last_active) && !conn.session.has(SessionFlags::WAITING)
+        {
+            conn.session.last_active = now;
+        }
+        if iteration.contains(&conn.over_soft_limit_since) {
+            conn.over_soft_limit_since = now;
+        }
+    }
+}

@@ -32,7 +32,7 @@ pub(crate) use check::check;
 pub(crate) use close::{close_marked_connections, kill_client, on_end_of_input, remove_client};
 pub(crate) use connection::{Conn, no_socket};
 pub(crate) use eviction::{has_clients_to_close, limit_clients};
-pub(crate) use limits::{check_output_limit, on_cron, on_drained, on_stalled};
+pub(crate) use limits::{check_output_limit, on_cron, on_drained, on_stalled, restart_idle_times};
 pub(crate) use output::Outputs;
 pub(crate) use pause::{HeldSlots, PauseScope, WritePause, pause_writes, resume_writes};
 pub(crate) use postponed::Awaited;

@@ -16,8 +16,6 @@ use dovetail_seam::machine::Machine as _;
 /// The error for a write that too few replicas have acknowledged.
 const UNCERTAIN: &[u8] =
     b"-UNCERTAIN Too few replicas have acknowledged this write in time. It may or may not take effect.\r\n";
-/// A shorter iteration is not worth correcting timeouts for.
-const LONG_ITERATION: Micros = Micros::from_millis(5);
 
 /// Whether a majority must confirm this primary before the linearizable reads of an iteration are
 /// answered.
@@ -119,11 +117,7 @@ fn send_delayed_replies(
 
 /// Lets the timeouts of the replies that this iteration has delayed begin at its end, `now`. Otherwise a slow command would
 /// fail before any replica could answer.
-pub(crate) fn start_reply_timeouts(server: &mut ServerState, now: Micros) {
-    let began = server.now.monotonic;
-    if now.minus(began) < LONG_ITERATION {
-        return;
-    }
+pub(crate) fn start_reply_timeouts(server: &mut ServerState, began: Micros, now: Micros) {
     server.replication.start_round_timeout(began, now);
     for id in &server.outputs.delayed {
         if let Some(conn) = server.clients.get_mut(*id) {

@@ -78,6 +78,8 @@ pub(crate) struct Clients {
     supported: usize,
     /// The clock and the faults of a server with `enable-test-commands`.
     testing: Option<Box<Testing>>,
+    /// The value of `clock_ns` from which a request needs a new reading of the clocks; see `timers`.
+    pub(crate) next_reading_ns: u64,
 }
 
 /// Searches the connections that have no row. It is a separate function, so that the lookups by row stay small.
@@ -123,6 +125,7 @@ impl Clients {
             // No limit until the poller says how many connections it supports.
             supported: usize::MAX,
             testing: None,
+            next_reading_ns: 0,
         }
     }
 

@@ -17,6 +17,7 @@ use crate::client::{Awaited, SessionFlags};
 use crate::ctx::Caller as _;
 use crate::pubsub::send_own_messages;
 use crate::tiering::{Values, await_inputs};
+use crate::timers::refresh_time;
 use crate::tracking::begin_tracked_request;
 use crate::transaction::queue_command;
 use dovetail_command::CommandId;
@@ -32,6 +33,7 @@ impl Dispatcher<'_> {
         command: Result<CommandId, LookupError>,
         args: &Args<'_>,
     ) -> Flow {
+        refresh_time(&mut self.ctx);
         let Some(conn) = self.ctx.server.clients.get_mut(self.ctx.conn) else {
             return Flow::Halt;
         };

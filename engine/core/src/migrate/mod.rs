@@ -344,7 +344,7 @@ impl Migrator {
             return;
         };
 
-        migrating.restart_timeout(server.now);
+        migrating.restart_timeout(server.latest_time());
         match event {
             ConnectionEvent::Open => migrating.greet(server),
             ConnectionEvent::Received(bytes) => {
@@ -411,7 +411,7 @@ impl Migrator {
 
         // Waiting for the disk does not count for the target's timeout.
         if migrating.deadline.is_none() || migrating.waits_for_store() {
-            migrating.restart_timeout(server.now);
+            migrating.restart_timeout(server.latest_time());
         }
 
         let is_late = migrating

@@ -43,6 +43,20 @@ impl Replication {
         self.primary.as_deref()
     }
 
+    /// If the primary was last heard at `began`, lets its silence count from `now`.
+    pub(crate) fn restart_primary_silence(&mut self, began: Micros, now: Micros) {
+        if let Some(primary) = &mut self.primary
+            && primary.last_heard == began
+        {
+            primary.last_heard = now;
+        }
+    }
+
+    /// Whether this primary refuses writes because its process was suspended.
+    pub(crate) const fn is_stalled(&self) -> bool {
+        self.stalled.is_some()
+    }
+
     /// Keeps what is known of the last primary, when only its address has changed or its successor has taken over.
     pub(crate) fn inherit_primary(&mut self, was_online: bool, last_contact: Option<Micros>) {
         if let Some(primary) = &mut self.primary {

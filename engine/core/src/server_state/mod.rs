@@ -270,6 +270,7 @@ impl ServerState {
             "{conn:?} has selected a database that does not exist"
         );
         self.keyspace.set_touching(touching);
+        let now = self.latest_time();
         let buf = replies.unwrap_or(&mut self.no_replies);
 
         Dispatcher {
@@ -277,7 +278,7 @@ impl ServerState {
                 reply: Reply { buf, protocol },
                 db,
                 conn,
-                now: self.keyspace.now().max_of(self.now),
+                now,
                 keyspace: &mut self.keyspace,
                 acl: &mut self.acl,
                 config: &mut self.config,
@@ -317,6 +318,12 @@ impl ServerState {
             debug_children: &mut self.debug_children,
             fanouts: &mut self.fanouts,
         }
+    }
+
+    /// The time of the last request of this iteration, or else the time at which the iteration began.
+    #[inline]
+    pub(crate) fn latest_time(&self) -> Now {
+        self.keyspace.now().max_of(self.now)
     }
 
     /// Turns on or off the propagation of writes to the AOF and the replicas.

@@ -64,11 +64,17 @@ pub(super) struct Clock {
 impl Clock {
     /// Takes a reading of the real clocks, and returns the time for the engine. Its monotonic part stays real.
     pub(super) fn read(&mut self, real: Now) -> Now {
-        self.real = real;
+        // A request of this iteration may have taken a later reading already.
+        self.real = self.real.max_of(real);
         Now {
             monotonic: real.monotonic,
             unix_us: self.unix_us(),
         }
+    }
+
+    /// The unix millisecond to which a test has last set the clock, if any.
+    pub(super) fn set_to_ms(&self) -> Option<u64> {
+        (!self.past.is_empty()).then(|| self.current.shown.unix_ms())
     }
 
     /// The wall time.

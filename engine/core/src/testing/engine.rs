@@ -169,10 +169,7 @@ fn dismantle(mut engine: Engine) -> (Box<dyn Host>, Tables, Config) {
 
 /// Passes a reading of the real clocks to the test clock, and returns the time for the engine.
 fn read_clock(server: &mut ServerState, real: Now) -> Now {
-    let clock = &mut testing(&mut server.clients).clock;
-    let now = clock.read(real);
-    server.keyspace.set_idle_clock(clock.elapsed());
-    now
+    testing(&mut server.clients).read_clock(real, &mut server.keyspace)
 }
 
 /// Does what is due by the test clock, and ends delays. The hooks of the engine then answer the clients.
@@ -183,7 +180,9 @@ fn run_timers(engine: &mut Engine, now: Now) {
 
     // A suspended script must find its keys unchanged.
     if server.scripts.busy.is_none() {
-        server.keyspace.set_now(now);
+        // A request may have taken a later reading before it changed the clock. That reading must not hide the change.
+        let monotonic = server.latest_time().monotonic;
+        server.keyspace.set_now(Now { monotonic, ..now });
         if testing(&mut server.clients).clock.settle() {
             remove_all_due(server);
             announce_own_changes(server);

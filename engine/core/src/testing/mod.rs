@@ -21,6 +21,7 @@ use clock::Clock;
 use dovetail_base::{ConnId, Micros, Now, OrderedSet};
 use dovetail_command::CommandId;
 use dovetail_command::ctx::BlockedOn;
+use dovetail_dataset::keyspace::Keyspace;
 use faults::Faults;
 use timers::Timers;
 
@@ -49,6 +50,16 @@ impl Testing {
             reset_refusal,
             reset_caller: None,
         }
+    }
+
+    /// Passes a reading of the real clocks to the test clock, and returns the time for the engine.
+    pub(crate) fn read_clock(&mut self, real: Now, keyspace: &mut Keyspace) -> Now {
+        let now = self.clock.read(real);
+        keyspace.set_idle_clock(self.clock.elapsed());
+        if let Some(unix_ms) = self.clock.set_to_ms() {
+            keyspace.skip_rest_of_ms(unix_ms);
+        }
+        now
     }
 
     /// Whether the wall clock stands still.

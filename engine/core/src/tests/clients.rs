@@ -412,7 +412,7 @@ fn a_command_on_many_expired_keys_announces_each_once() {
         all.extend([format!("k{n}"), format!("k{n}")]);
     }
     rig.end_iteration();
-    rig.millis += 5;
+    rig.millis += 6;
     let argv: Vec<&[u8]> = all.iter().map(String::as_bytes).collect();
     rig.received(one);
     rig.send(one, &wire(&argv));

@@ -58,7 +58,7 @@ fn many_expired_keys_are_removed_in_slices() {
     rig.fill(conn, "k", 8_000, "PXAT 2000000");
     rig.fill(conn, "later", 100, "PXAT 2000001");
     rig.fill(conn, "never", 10, "");
-    rig.advance_ms(1_000_000);
+    rig.advance_ms(1_000_001);
     assert!(rig.keys() > 7_000, "one slice at a time");
     assert!(
         rig.must_continue(),
@@ -84,7 +84,7 @@ fn no_database_starves_the_expiry_of_another() {
         rig.run(conn, &[&format!("SELECT {db}")]);
         rig.fill(conn, "k", 4000, "PX 10");
     }
-    rig.advance_ms(10);
+    rig.advance_ms(11);
     for _ in 0..30 {
         rig.end_iteration();
     }
@@ -112,7 +112,7 @@ fn a_clock_jump_removes_no_key_too_early() {
     // The clock jumps back by hours: new keys still expire at their time.
     rig.behind_millis = 50_000_000;
     rig.fill(conn, "m", 500, "PX 5000");
-    rig.advance_ms(4999);
+    rig.advance_ms(5000);
     rig.run_until_idle();
     assert_eq!(rig.keys(), 1000);
     rig.advance_ms(1);

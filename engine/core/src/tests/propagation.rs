@@ -231,7 +231,7 @@ fn expired_elements_are_recorded_as_removed_before_a_change_that_depends_on_them
     ];
     rig.run(conn, &fill);
     recorded(&mut rig);
-    rig.advance_ms(5);
+    rig.advance_ms(6);
     let mut removed = recorded(&mut rig);
     removed.sort();
     assert_eq!(removed, ["HDEL h a b", "SREM s a"]);
@@ -464,7 +464,7 @@ fn an_expired_key_is_recorded_as_del_before_the_command_that_found_it() {
     );
     recorded(&mut rig);
     rig.engine.server.keyspace.active_expire = false;
-    rig.advance_ms(10);
+    rig.advance_ms(11);
     rig.run(conn, &["SUNIONSTORE u s t"]);
     assert_eq!(
         recorded(&mut rig),

@@ -16,7 +16,7 @@ fn exec_fails_if_a_watched_key_has_expired() {
     let two = rig.connect();
     for finder in ["PING", "GET k", "DEL k"] {
         rig.run(one, &["SET k v PX 10", "WATCH k"]);
-        rig.millis += 10;
+        rig.millis += 11;
         rig.run(two, &[finder]);
         assert_eq!(attempt(&mut rig, one), FAILED, "{finder}");
     }
@@ -39,13 +39,13 @@ fn exec_runs_if_the_watched_key_had_expired_before_watch() {
         "SWAPDB 0 1",
     ] {
         rig.run(two, &["SET k v PX 10"]);
-        rig.millis += 10;
+        rig.millis += 11;
         rig.run(one, &["WATCH k"]);
         rig.run(two, &[change]);
         assert_eq!(attempt(&mut rig, one), DONE, "{change}");
     }
     rig.run(two, &["SET k v PX 10"]);
-    rig.millis += 10;
+    rig.millis += 11;
     rig.run(one, &["WATCH k"]);
     rig.run(two, &["SET k w"]);
     assert_eq!(attempt(&mut rig, one), FAILED);
@@ -56,7 +56,7 @@ fn watch_removes_no_expired_key_while_writes_are_paused() {
     let mut rig = Rig::new();
     let conn = rig.connect();
     rig.run(conn, &["SET k v PX 10", "CLIENT PAUSE 60000 WRITE"]);
-    rig.millis += 10;
+    rig.millis += 11;
     assert_eq!(rig.run(conn, &["WATCH k", "DBSIZE"]), "+OK\r\n:1\r\n");
 }
 
@@ -67,7 +67,7 @@ fn swapdb_with_an_expired_key_does_not_fail_exec() {
     let two = rig.connect();
     for (finder, pause_ms) in [("PING", 0), ("GET k", 0), ("DEL k", 0), ("PING", 500)] {
         rig.run(two, &["SELECT 1", "SET k v PX 10"]);
-        rig.millis += 10;
+        rig.millis += 11;
         rig.run(one, &["WATCH k"]);
         let swapped = rig.run(two, &["SWAPDB 0 1", "SELECT 0"]);
         assert_eq!(swapped, "+OK\r\n+OK\r\n");

@@ -28,7 +28,7 @@ pub struct SlowestRemovals {
 /// State that all databases share.
 #[derive(Debug, Default)]
 pub(super) struct Common {
-    /// The current time in unix milliseconds, against which expire times are compared.
+    /// The time of readers: expire times up to and including this one have passed. See `Keyspace::last_past_ms`.
     pub(super) now_ms: Cell<u64>,
     /// The wall clock in unix milliseconds. Unlike `now_ms`, it does not depend on how keys expire.
     pub(super) unix_ms: Cell<u64>,

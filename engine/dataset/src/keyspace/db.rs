@@ -128,7 +128,7 @@ impl Db {
         }
     }
 
-    /// The current time in unix milliseconds.
+    /// The latest expire time that has passed for readers, in unix milliseconds.
     #[must_use]
     #[inline]
     pub fn now_ms(&self) -> u64 {

@@ -107,7 +107,7 @@ impl Keyspace {
 
     /// On a writable replica, removes the keys whose expire time was set by a local client and has passed.
     pub fn expire_own_keys(&mut self) {
-        let now_ms = self.now().unix_ms();
+        let now_ms = self.last_past_ms();
         loop {
             let mut noted = self.common.own_expire_times.borrow_mut();
             let due = noted.as_mut().and_then(|noted| noted.take_due(now_ms));
@@ -156,16 +156,16 @@ impl Keyspace {
         let keys = db.store().expire_times_from();
         let elements = db.store().inner_expire_times_from();
         let mut earliest = keys.into_iter().chain(elements);
-        earliest.any(|earliest| earliest <= self.wall_ms)
+        earliest.any(|earliest| earliest <= self.due_ms)
     }
 
     /// Statistics about the expired keys in all databases that have not been removed yet.
     #[must_use]
     pub fn overdue(&self) -> Overdue {
         let mut overdue = Overdue::default();
-        let now_ms = self.wall_ms;
+        let now_ms = self.now.unix_ms();
         for db in &self.dbs {
-            let keys = db.store().due_len(now_ms).min(db.with_ttl());
+            let keys = db.store().due_len(self.due_ms).min(db.with_ttl());
             if keys > 0 {
                 overdue.keys += keys;
                 let earliest = db.store().earliest_expire_time().unwrap_or(now_ms);
@@ -185,7 +185,7 @@ impl Keyspace {
             return;
         };
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
-        let ttl = expire_time.saturating_sub(self.wall_ms) as f64;
+        let ttl = expire_time.saturating_sub(self.now.unix_ms()) as f64;
         let mean_ms = db.ttl_mean_ms;
         db.ttl_mean_ms = if mean_ms == 0.0 {
             ttl

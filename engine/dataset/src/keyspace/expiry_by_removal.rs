@@ -25,16 +25,16 @@ impl Keyspace {
     /// Whether a key or element may have expired that readers still see. [`Self::has_expired_elements`] is true then, too.
     #[must_use]
     pub fn is_expiry_behind(&self) -> bool {
-        self.common.now_ms.get() < self.wall_ms
+        self.common.now_ms.get() < self.due_ms
     }
 
     /// Sets the clock of readers, after the time or the way of expiry has changed.
     pub(super) fn update_expiry_clock(&mut self) {
         self.common.unix_ms.set(self.now.unix_ms());
-        self.wall_ms = if self.is_expiry_suspended {
+        self.due_ms = if self.is_expiry_suspended {
             0
         } else {
-            self.now.unix_ms()
+            self.last_past_ms()
         };
         self.begin_removing_expired();
         self.end_removing_expired();
@@ -42,7 +42,7 @@ impl Keyspace {
 
     /// Lets all that is due count as expired. No command may run before [`Self::end_removing_expired`].
     pub fn begin_removing_expired(&mut self) {
-        self.common.set_now_ms(self.wall_ms);
+        self.common.set_now_ms(self.due_ms);
     }
 
     /// Makes expired keys that were not removed visible again, if expiry is by removal.
@@ -57,8 +57,8 @@ impl Keyspace {
         let times =
             stores.flat_map(|store| [store.expire_times_from(), store.inner_expire_times_from()]);
         let last_ms = times.flatten().min().unwrap_or(u64::MAX).saturating_sub(1);
-        self.common.set_now_ms(self.wall_ms.min(last_ms));
-        let has_expired = self.is_expiry_behind() || self.wall_ms < self.expiry_postponed_until;
+        self.common.set_now_ms(self.due_ms.min(last_ms));
+        let has_expired = self.is_expiry_behind() || self.due_ms < self.expiry_postponed_until;
         self.common.has_expired_elements.set(has_expired);
     }
 

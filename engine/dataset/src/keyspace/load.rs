@@ -146,7 +146,7 @@ impl Keyspace {
         expired: Expired,
     ) -> Result<LoadCounts, Duplicate> {
         let hasher = self.hasher.clone();
-        let now_ms = self.now.unix_ms();
+        let now_ms = self.last_past_ms();
         let common = Rc::clone(&self.common);
         let db = self.load_target(db);
         db.observers.note_gap_in_journal();

@@ -124,8 +124,10 @@ pub struct Keyspace {
     is_expiry_suspended: bool,
     /// Nothing is hidden before it is removed; see `expiry_by_removal`.
     expires_by_removal: bool,
-    /// The wall clock in unix milliseconds, or 0 while expiry is suspended.
-    wall_ms: u64,
+    /// The latest expire time that has passed, or 0 while expiry is suspended.
+    due_ms: u64,
+    /// See [`Self::skip_rest_of_ms`].
+    skipped_ms: Option<u64>,
     /// Whether keys also expire in the background. DEBUG SET-ACTIVE-EXPIRE 0 turns this off.
     pub active_expire: bool,
     /// The contents of flushed databases, which are freed over several event loop iterations.
@@ -194,7 +196,8 @@ impl Keyspace {
             expiry_postponed_until: 0,
             is_expiry_suspended: false,
             expires_by_removal: false,
-            wall_ms: 0,
+            due_ms: 0,
+            skipped_ms: None,
             active_expire: true,
             flushed: FlushedStores::default(),
             offloaded: 0,
@@ -302,18 +305,36 @@ impl Keyspace {
         self.common.change_count.get()
     }
 
-    /// Sets the current time. The executor calls this at the first event of an event loop iteration.
+    /// Sets the current time. The executor calls this between commands.
     ///
-    /// An earlier time than the current one is ignored: DEBUG SLEEP may have moved the time forward within an event
-    /// loop iteration.
+    /// An earlier time than the current one is ignored: the time may have moved on since the event loop iteration began.
     pub fn set_now(&mut self, now: Now) {
         if now != self.now && now.monotonic >= self.now.monotonic {
             self.now = now;
             let idle_now = self.idle_clock.unwrap_or(now.monotonic);
             self.common.access.set_now(idle_now.0);
-            if now.unix_ms() != self.wall_ms && !self.is_expiry_suspended {
+            if now.unix_ms() != self.common.unix_ms.get() && !self.is_expiry_suspended {
                 self.update_expiry_clock();
             }
+        }
+    }
+
+    /// Lets the millisecond `unix_ms` count as over while the clock still shows it.
+    ///
+    /// A test that moves its clock forward by exactly a TTL expects the key to be gone, also if that clock is frozen.
+    pub fn skip_rest_of_ms(&mut self, unix_ms: u64) {
+        if self.skipped_ms.replace(unix_ms) != Some(unix_ms) {
+            self.update_expiry_clock();
+        }
+    }
+
+    /// The last unix millisecond that is over. Expire times are compared with this, never with the clock itself.
+    #[must_use]
+    pub fn last_past_ms(&self) -> u64 {
+        if self.skipped_ms == Some(self.now.unix_ms()) {
+            self.now.unix_ms()
+        } else {
+            self.now.last_past_ms()
         }
     }
 
@@ -346,11 +367,19 @@ impl Keyspace {
         );
     }
 
-    /// Whether an expire time, in unix milliseconds, has passed.
+    /// Whether a stored expire time, in unix milliseconds, has passed.
     #[inline]
     #[must_use]
-    pub fn is_past(&self, expire_time: u64) -> bool {
-        expire_time <= self.wall_ms
+    pub const fn is_due(&self, expire_time: u64) -> bool {
+        expire_time <= self.due_ms
+    }
+
+    /// Whether a command that sets this expire time deletes the key or element instead. Unlike [`Self::is_due`], that
+    /// includes the present millisecond, so that a TTL of 0 deletes at once.
+    #[inline]
+    #[must_use]
+    pub const fn is_past(&self, expire_time: u64) -> bool {
+        self.is_due(expire_time) || (expire_time == self.now.unix_ms() && !self.is_expiry_suspended)
     }
 
     /// The current time, as last set.

@@ -1,7 +1,7 @@
 //! The process: signals, CPU and memory metrics, start and end.
 
 use super::HostError;
-use dovetail_base::Micros;
+use dovetail_base::{Micros, Now};
 use dovetail_config::Config;
 
 /// A signal that asks the process to stop.
@@ -101,6 +101,11 @@ pub trait ProcessHost {
     /// When there is no source of such bits.
     fn secure_random(&mut self, _bytes: &mut [u8]) -> Result<(), HostError> {
         Err(HostError::unsupported("there is no source of secrets here"))
+    }
+    /// Reads the clocks from which the event loop takes its time. `None` if no time passes within an iteration, as in a
+    /// simulation, or if the caller of the engine supplies the time.
+    fn read_clocks(&mut self) -> Option<Now> {
+        None
     }
     /// Blocks the whole event loop, for DEBUG SLEEP.
     fn sleep(&mut self, _micros: u64) {}

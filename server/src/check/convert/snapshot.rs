@@ -127,7 +127,7 @@ impl<'r> Converter<'r> {
             checksum: WriteChecksum::On,
         };
         let mut store = Store::new(Rc::new(HeapPages));
-        store.set_clock(Rc::new(Cell::new(clock::now().unix_ms())));
+        store.set_clock(Rc::new(Cell::new(clock::now().last_past_ms())));
         let types = known_types();
         store.set_context(types.as_context());
         Self {

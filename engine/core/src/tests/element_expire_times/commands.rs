@@ -147,8 +147,10 @@ fn write_with_ttl(rng: &mut Rng, model: &mut Model) -> (String, String) {
         for name in &names {
             let value = if is_hash { "5" } else { "" };
             model.write((&key, is_hash), name, value, expire_time);
+            if matches!(expire_time, NewExpireTime::At(at) if at <= model.now) {
+                model.remove(&key, name);
+            }
         }
-        model.set_now(model.now);
     }
     let (command, keyword, letter) = if is_hash {
         ("HSETEX", "FIELDS", "F")

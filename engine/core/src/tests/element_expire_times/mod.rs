@@ -236,7 +236,7 @@ fn many_fields_that_expire_together_are_removed_in_slices() {
         let line = format!("HSETEX h PXAT 2000000 FIELDS 50{fields}");
         assert_eq!(rig.run(conn, &[&line]), ":1\r\n");
     }
-    rig.millis = 2_000_000;
+    rig.millis = 2_000_001;
     // Commands hide expired elements, but the server removes them later, in small steps.
     assert_eq!(
         rig.run(conn, &["HLEN h", "HGETALL h"]),

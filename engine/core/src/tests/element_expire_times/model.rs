@@ -48,7 +48,7 @@ impl Model {
         self.now = now;
         for collection in self.keys.values_mut() {
             let elements = &mut collection.elements;
-            elements.retain(|_, (_, expire_time)| expire_time.is_none_or(|at| at > now));
+            elements.retain(|_, (_, expire_time)| expire_time.is_none_or(|at| at >= now));
         }
         self.drop_empty();
     }

@@ -424,7 +424,7 @@ impl TieredKeyspace<'_> {
         if counts.skips(
             saved.name,
             saved.expire_time,
-            keyspace.now.unix_ms(),
+            keyspace.last_past_ms(),
             expired,
         ) {
             return Ok(counts);

@@ -286,7 +286,7 @@ impl TieredKeyspace<'_> {
             }
 
             for (mut key, hash) in group.drain(..) {
-                if counts.skips(key.name, key.expire_time, keyspace.now.unix_ms(), expired) {
+                if counts.skips(key.name, key.expire_time, keyspace.last_past_ms(), expired) {
                     continue;
                 }
                 if claims.is_lost(Handle(key.stub.handle)) {

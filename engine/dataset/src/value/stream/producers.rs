@@ -33,9 +33,10 @@ impl Retention {
         ids: 100,
     };
 
-    /// Whether the idempotent id of the entry `added` is older than the retention time.
+    /// Whether the idempotent id of the entry `added` is older than the retention time. Like a key, it lives through its last
+    /// millisecond.
     fn has_expired(self, added: Added, now_ms: u64) -> bool {
-        added.ms.saturating_add(u64::from(self.secs) * 1000) <= now_ms
+        added.ms.saturating_add(u64::from(self.secs) * 1000) < now_ms
     }
 }
 
@@ -398,8 +399,8 @@ mod tests {
         producers.remember(b"p", b"a", id(90_001), 5000);
         producers.check();
         for name in [b"loaded".as_slice(), b"p"] {
-            assert!(producers.find(name, b"a", 6999).is_some());
-            assert_eq!(producers.find(name, b"a", 7000), None);
+            assert!(producers.find(name, b"a", 7000).is_some());
+            assert_eq!(producers.find(name, b"a", 7001), None);
         }
     }
 
@@ -421,12 +422,12 @@ mod tests {
         producers.remember(b"p", b"a", id(5000), 5000);
         producers.remember(b"p", b"b", id(6000), 6000);
         producers.check();
-        assert_eq!(producers.find(b"p", b"a", 6999), Some(id(5000)));
-        assert_eq!(producers.find(b"p", b"a", 7000), None);
-        assert_eq!(producers.find(b"p", b"b", 7999), Some(id(6000)));
+        assert_eq!(producers.find(b"p", b"a", 7000), Some(id(5000)));
+        assert_eq!(producers.find(b"p", b"a", 7001), None);
+        assert_eq!(producers.find(b"p", b"b", 8000), Some(id(6000)));
         assert_eq!(producers.find(b"q", b"b", 6000), None);
         assert_eq!(
-            producers.remembered(7000),
+            producers.remembered(7001),
             [(&b"p"[..], vec![(&b"b"[..], id(6000))])]
         );
     }
