@@ -417,6 +417,16 @@ impl Propagation {
         self.replace_with(&argv);
     }
 
+    /// The bytes with which the running command `args` is propagated.
+    #[must_use]
+    pub fn command_bytes(&self, args: &Args<'_>) -> usize {
+        if self.replacement_records == 0 {
+            args.wire_bytes()
+        } else {
+            self.replacement.len()
+        }
+    }
+
     /// Resets the state that belongs to one command. Call it before each command.
     #[inline]
     pub fn begin_command(&mut self) {

@@ -26,6 +26,7 @@ mod migrate;
 mod migrate_in_units;
 mod modules;
 mod older_servers;
+mod open_slots;
 mod propagation;
 mod received;
 mod received_files;

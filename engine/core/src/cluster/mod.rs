@@ -158,6 +158,10 @@ impl Node {
         if let Some(previous) = previous {
             // A shard that has received its first slot from this node needs the modules' state too.
             server.fanouts.new_owners.extend(new_shards(previous, view));
+
+            let owner = |view: &ClusterView, slot| view.owner(slot).map(|node| node.id);
+            let has_moved = |slot| owner(previous, slot) != owner(view, slot);
+            server.stats.reset_slot_usages(&has_moved);
         }
 
         self.follow_slot_owners(server);

@@ -1,5 +1,6 @@
 //! Propagates the changes of a command to the AOF and the replicas.
 
+use super::request_slots;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::persistence::PersistenceState;
 use crate::replication::Replication;
@@ -50,6 +51,9 @@ pub(crate) fn end_record(
     if is_needed && (row.is_renamed || row.is_newer) && ctx.propagation.is_as_sent() {
         choose_record(ctx, command, args);
     }
+    if has_changed && ctx.server.stats.slot_usages().is_some() {
+        count_replicated_bytes(ctx, command, args);
+    }
     ctx.propagation.end_command(db, args, is_needed);
 
     if is_needed {
@@ -67,6 +71,16 @@ pub(crate) fn end_record(
         ctx.propagation.end_unit_of_removals();
     } else {
         ctx.propagation.end_unit();
+    }
+}
+
+/// Adds what the replicas get of a write to the output of its slot in CLUSTER SLOT-STATS.
+#[cold]
+fn count_replicated_bytes(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
+    if let Some(slot) = request_slots(ctx, command, args).first {
+        let replicas = ctx.server.replication.replicas().servers().count();
+        let bytes = replicas * ctx.propagation.command_bytes(args);
+        ctx.server.stats.count_slot_output(slot, bytes);
     }
 }
 

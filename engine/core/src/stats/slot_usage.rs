@@ -10,7 +10,7 @@ pub(crate) struct SlotUsage {
     pub(crate) nanos: u64,
     /// The bytes of the requests.
     pub(crate) bytes_in: u64,
-    /// The bytes of the replies.
+    /// The bytes of the replies, and of the changes that replicas get.
     pub(crate) bytes_out: u64,
 }
 
@@ -31,6 +31,15 @@ impl SlotUsages {
     pub(crate) fn of(&self, slot: u16) -> SlotUsage {
         let usage = self.0.get(usize::from(slot));
         usage.copied().unwrap_or_default()
+    }
+
+    /// Sets the counters of the slots for which `has_moved` is true to 0.
+    pub(crate) fn reset(&mut self, has_moved: &dyn Fn(u16) -> bool) {
+        for (slot, usage) in (0..SLOTS).zip(&mut self.0) {
+            if has_moved(slot) {
+                *usage = SlotUsage::default();
+            }
+        }
     }
 
     /// Adds a request.

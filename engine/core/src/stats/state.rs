@@ -251,14 +251,28 @@ impl Stats {
         self.slot_usages.as_ref()
     }
 
+    /// Resets the counters for CLUSTER SLOT-STATS of the slots for which `has_moved` is true.
+    pub(crate) fn reset_slot_usages(&mut self, has_moved: &dyn Fn(u16) -> bool) {
+        if let Some(usages) = &mut self.slot_usages {
+            usages.reset(has_moved);
+        }
+    }
+
     /// Counts the bytes that the subscribers of the shard channel `channel` have got.
     pub(crate) fn count_shard_message(&mut self, channel: &[u8], bytes: usize) {
+        if self.slot_usages.is_some() {
+            self.count_slot_output(slot_of(channel), bytes);
+        }
+    }
+
+    /// Counts bytes that were sent for `slot`, other than replies.
+    pub(crate) fn count_slot_output(&mut self, slot: u16, bytes: usize) {
         if let Some(usages) = &mut self.slot_usages {
             let usage = SlotUsage {
                 bytes_out: bytes as u64,
                 ..SlotUsage::default()
             };
-            usages.add(slot_of(channel), usage);
+            usages.add(slot, usage);
         }
     }
 

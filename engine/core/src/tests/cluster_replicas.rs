@@ -10,15 +10,15 @@ use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, WriteOptions, Wr
 use std::fmt::Write as _;
 
 /// The slots of these keys.
-const A: u16 = 15_495;
-const B: u16 = 3_300;
+pub(super) const A: u16 = 15_495;
+pub(super) const B: u16 = 3_300;
 
-fn id(number: usize) -> String {
+pub(super) fn id(number: usize) -> String {
     number.to_string().repeat(40)
 }
 
 /// Three primaries with these slots, and this node: the role in its line, and its own slots.
-fn record(own_role: &str, own_slots: &str, others: [&str; 3]) -> ClusterRecord {
+pub(super) fn record(own_role: &str, own_slots: &str, others: [&str; 3]) -> ClusterRecord {
     let mut text = format!(
         "{} 10.0.0.9:7000@17000 myself,{own_role} 0 0 9 connected {own_slots}\n",
         id(9)
@@ -33,7 +33,7 @@ fn record(own_role: &str, own_slots: &str, others: [&str; 3]) -> ClusterRecord {
 }
 
 /// A replica of node 1, which owns slot B. Node 2 owns A. Returns a client, and the connection of the primary.
-fn replica() -> (Rig, usize, usize) {
+pub(super) fn replica() -> (Rig, usize, usize) {
     restarted_replica("", format!("+CONTINUE {HISTORY}\r\n").as_bytes())
 }
 
@@ -62,7 +62,7 @@ fn restarted_replica(open: &str, answer: &[u8]) -> (Rig, usize, usize) {
 }
 
 /// The primary sends a command. What it changes may be followed by the next iteration.
-fn hear(rig: &mut Rig, primary: usize, command: &str) {
+pub(super) fn hear(rig: &mut Rig, primary: usize, command: &str) {
     let argv: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
     rig.send(primary, &wire(&argv));
     rig.end_iteration();
@@ -70,7 +70,7 @@ fn hear(rig: &mut Rig, primary: usize, command: &str) {
 }
 
 /// The slots that the node shows as open.
-fn open_slots(rig: &mut Rig, client: usize) -> String {
+pub(super) fn open_slots(rig: &mut Rig, client: usize) -> String {
     let nodes = rig.run(client, &["cluster nodes"]);
     let own = nodes.lines().find(|line| line.contains("myself")).unwrap();
     let open = own.split(' ').filter(|word| word.starts_with('['));

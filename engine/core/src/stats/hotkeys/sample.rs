@@ -44,13 +44,19 @@ pub(in crate::stats) fn count_keys(
     });
     let slot = || first.map(|index| slot_of(args.get(index)));
 
+    // The reply to a replicated write is not sent.
+    let sent_bytes = if ctx.replays_records() {
+        0
+    } else {
+        cost.reply_bytes
+    };
     if let Some(usages) = &mut ctx.server.stats.slot_usages
         && let Some(slot) = slot()
     {
         let usage = SlotUsage {
             nanos: cost.nanos,
             bytes_in: args.wire_bytes() as u64,
-            bytes_out: cost.reply_bytes as u64,
+            bytes_out: sent_bytes as u64,
         };
         usages.add(slot, usage);
     }
