@@ -157,7 +157,7 @@ const KEY_COMMANDS: &[&str] = &[
     "BGSAVE",
 ];
 
-/// Commands for a run in which fields and members expire. `@soon` is the time of one of the next jumps of the clock. The hashes `@s`
+/// Commands for a run in which fields and members expire. `@soon` has just passed at one of the next jumps of the clock. The hashes `@s`
 /// and the sets `@t` are so small that they move as a whole.
 const EXPIRING_COMMANDS: &[&str] = &[
     "HPEXPIREAT @h|@s @soon FIELDS 8 @m @m @m @m @m @m @few @few",
@@ -268,7 +268,7 @@ impl Pair {
             "few" => format!("element-{:04}", rng.below(12)),
             "soon" => {
                 let later = Micros(JUMP.0 * (1 + rng.below(2)));
-                at(self.jumped_to.plus(later).0).unix_ms().to_string()
+                at(self.jumped_to.plus(later).0).last_past_ms().to_string()
             }
             "long" => self.word("@m").repeat(30),
             "i" => (rng.below(2 * ELEMENTS).cast_signed() - ELEMENTS.cast_signed()).to_string(),
