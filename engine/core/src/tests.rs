@@ -26,6 +26,7 @@ mod migrate;
 mod migrate_in_units;
 mod modules;
 mod older_servers;
+mod open_slots;
 mod propagation;
 mod received;
 mod received_files;
@@ -39,6 +40,7 @@ mod start_and_set;
 mod stream_claims;
 mod stream_copies;
 mod streams;
+mod timers;
 mod tracking;
 mod transactions;
 mod units;
@@ -71,6 +73,8 @@ struct Rig {
     out: Outbox,
     peers: Vec<Peer>,
     millis: u64,
+    /// Microseconds that have passed in addition to `millis`.
+    micros: u64,
     /// How far the wall clock was set back.
     behind_millis: u64,
     /// Closed connections stay: the engine gets no `Closed` event for them.
@@ -90,6 +94,7 @@ impl Rig {
             out: Outbox::default(),
             peers: Vec::new(),
             millis: 1_000_000,
+            micros: 0,
             behind_millis: 0,
             keeps_closed_connections: false,
             connect_error: None,
@@ -100,8 +105,8 @@ impl Rig {
 
     const fn now(&self) -> Now {
         Now {
-            monotonic: Micros::from_millis(self.millis),
-            unix_us: (self.millis - self.behind_millis) * 1000,
+            monotonic: Micros(self.millis * 1000 + self.micros),
+            unix_us: (self.millis - self.behind_millis) * 1000 + self.micros,
         }
     }
 

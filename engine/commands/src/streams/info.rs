@@ -1,7 +1,7 @@
 //! XINFO: the state of a stream, its groups and their consumers.
 
 use super::groups::no_such_group;
-use super::idempotent::retention;
+use super::idempotent::{expiry_clock_ms, retention};
 use super::pages;
 use super::{reply_entries, reply_entry, reply_id, reply_millis, row, stream_of};
 use dovetail_command::budget::BYTES_PER_STEP;
@@ -131,7 +131,7 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     // The fields depend on the Redis version that the server claims: 8.6 adds those of IDMP.
     let version = ctx.config.process.redis_version;
-    let now_ms = ctx.now.unix_ms();
+    let expiry_ms = expiry_clock_ms(ctx);
     let has_producers = version.has(8, 6);
     let producer_fields = if has_producers { PRODUCER_FIELDS } else { 0 };
     let last_fields = if full.is_some() {
@@ -143,7 +143,7 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply.map(COUNTER_FIELDS + producer_fields + last_fields);
     reply_counters(reply, stream);
     if has_producers {
-        reply_producers(reply, stream, retention, now_ms);
+        reply_producers(reply, stream, retention, expiry_ms);
     }
 
     if let Some(count) = full {
@@ -259,7 +259,7 @@ fn reply_full_group(
 
 /// Writes when and how often an entry was delivered.
 fn reply_delivery(reply: &mut Reply<'_>, delivery: stream::Delivery) {
-    reply.unsigned(delivery.time_ms);
+    reply.unsigned(delivery.time_ms());
     reply.unsigned(delivery.count);
 }
 

@@ -65,9 +65,10 @@ impl Db {
 impl Keyspace {
     /// Frees expired idempotent ids for about `steps` steps in each database. Call it periodically.
     pub fn forget_idempotent_ids(&mut self, steps: u32) {
+        let now_ms = self.last_past_ms() + 1;
         for db in &mut self.dbs {
             if !db.idempotent_streams.names.is_empty() {
-                db.forget_idempotent_ids(self.wall_ms, steps);
+                db.forget_idempotent_ids(now_ms, steps);
             }
         }
     }
