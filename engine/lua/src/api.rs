@@ -249,6 +249,10 @@ pub(super) fn execute(lua: &Lua<'_>) -> Result<()> {
 #[inline]
 pub(super) fn push_reply(lua: &Lua<'_>) -> Result<Return> {
     let reply = lua.link().buffers.reply.borrow();
+    if reply.len() > sys::STRING_BYTES_MAX {
+        return Err(sys::Refusal::OutOfMemory.into());
+    }
+
     let bytes: &[u8] = match reply.as_contiguous() {
         Some(bytes) => bytes,
         None => &reply.to_vec(),

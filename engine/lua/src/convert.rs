@@ -141,8 +141,8 @@ fn push_verbatim(lua: &Lua<'_>, whole: &[u8]) -> Result<()> {
     );
     let format = Value::String(whole.get(..FORMAT_BYTES).unwrap_or_default());
     let text = Value::String(whole.get(FORMAT_BYTES + 1..).unwrap_or_default());
-    lua.push_table(0, 2, |table| {
-        lua.define_values(table, &[("format", format), ("string", text)])
+    lua.push_table(0, 0, |table| {
+        lua.define_values(table, &[("string", text), ("format", format)])
     })
 }
 
@@ -154,7 +154,8 @@ fn push_pairs(
     push_value: fn(&Lua<'_>, &mut Wire<'_>) -> Result<()>,
 ) -> Result<()> {
     let len = len.unwrap_or(0);
-    lua.push_table(0, len, |table| {
+    // Room in advance would give the keys another order than they have in Redis.
+    lua.push_table(0, 0, |table| {
         for _ in 0..len {
             push_next(lua, wire)?;
             push_value(lua, wire)?;

@@ -21,13 +21,13 @@ mod stack;
 mod tests;
 
 pub(crate) use inspect::Frame;
-pub(crate) use stack::{PAIR_SLOTS, Refusal, Stack, Table, Value};
+pub(crate) use stack::{PAIR_SLOTS, Refusal, STRING_BYTES_MAX, Stack, Table, Value};
 
 use heap::Heap;
 use mlua_sys::{self as ffi, lua_CFunction, lua_Debug, lua_State};
 use stack::Common;
 use std::cell::Cell;
-use std::ffi::{CStr, c_int, c_void};
+use std::ffi::{CStr, c_int, c_uint, c_void};
 use std::ops::{ControlFlow, Deref};
 use std::ptr::{self, NonNull};
 
@@ -496,4 +496,22 @@ unsafe extern "C" fn allocate<C>(
             .reallocate(block.cast(), old_len, new_len)
     }
     .cast()
+}
+
+/// The hash by which our patched Lua finds a string in its string table: see `build/patch.rs`.
+///
+/// # Safety
+/// Unless `len` is 0, `bytes` must point to that many readable bytes.
+#[unsafe(no_mangle)]
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "any 32 bits of the hash do"
+)]
+unsafe extern "C" fn dovetail_lua_string_hash(bytes: *const u8, len: usize) -> c_uint {
+    if len == 0 {
+        return 0;
+    }
+    // SAFETY: the caller's promise.
+    let bytes = unsafe { std::slice::from_raw_parts(bytes, len) };
+    xxhash_rust::xxh3::xxh3_64(bytes) as c_uint
 }

@@ -12,6 +12,9 @@ use std::ptr::{self, NonNull};
 
 /// The slots that filling or traversing a table needs, for a key and its value.
 pub(crate) const PAIR_SLOTS: usize = 2;
+/// The longest string. Our patched Lua has 32 bits for a length, and adds one for the final NUL. Lua code reaches the
+/// memory limit long before.
+pub(crate) const STRING_BYTES_MAX: usize = u32::MAX as usize - 1;
 /// The most slots that one call may use.
 const SLOTS_MAX: c_int = 8000;
 /// The most elements or fields for which a new table gets room in advance.
@@ -199,7 +202,7 @@ impl Stack {
 
         // The stack grows by doubling, and a script could fill the new half. So its calls must stay within the limit.
         self.heap().may_fail.set(self.is_native);
-        // SAFETY: in the Lua that `mlua-sys` builds, this reports a failed allocation instead of raising an error.
+        // SAFETY: in the Lua of `lua-src`, this reports a failed allocation instead of raising an error.
         let has_grown = unsafe { ffi::lua_checkstack(self.state, slots) } != 0;
         self.heap().may_fail.set(false);
         if !has_grown {
@@ -251,10 +254,11 @@ impl Stack {
             Value::Boolean(value) => unsafe { ffi::lua_pushboolean(state, value.into()) },
             // SAFETY: as above.
             Value::Number(value) => unsafe { ffi::lua_pushnumber(state, value) },
-            // SAFETY: as above. Lua copies the bytes. If they are its own, their string is pinned.
-            Value::String(bytes) => unsafe {
-                ffi::lua_pushlstring_(state, bytes.as_ptr().cast(), bytes.len());
-            },
+            Value::String(bytes) => {
+                assert!(bytes.len() <= STRING_BYTES_MAX, "a string is too long");
+                // SAFETY: as above. Lua copies the bytes. If they are its own, their string is pinned.
+                unsafe { ffi::lua_pushlstring_(state, bytes.as_ptr().cast(), bytes.len()) };
+            }
             // SAFETY: as above.
             Value::Null => unsafe { ffi::lua_pushlightuserdata(state, ptr::null_mut()) },
             Value::Table(Table(object)) | Value::Function(object) | Value::Thread(object) => {

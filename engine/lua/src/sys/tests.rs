@@ -1,7 +1,7 @@
 //! Tests of the heap, and of the checks that keep the interface safe.
 
 use super::heap::Heap;
-use super::{Context, Failed, HookEvent, Lua, Refusal, Value, run};
+use super::{Context, Failed, HookEvent, Lua, Refusal, Value, dovetail_lua_string_hash, run};
 use dovetail_base::rng::Rng;
 use std::ops::ControlFlow;
 use std::ptr;
@@ -169,4 +169,18 @@ fn a_table_keeps_its_keys_wherever_the_memory_runs_out() {
         });
     }
     assert!(failures > 0);
+}
+
+#[test]
+fn every_byte_of_a_string_changes_its_place_in_the_string_table() {
+    // SAFETY: the pointer and the length are those of a slice.
+    let hash = |text: &[u8]| unsafe { dovetail_lua_string_hash(text.as_ptr(), text.len()) };
+    for len in [1, 31, 32, 100, 1000] {
+        let original = vec![b'a'; len];
+        for index in 0..len {
+            let mut changed = original.clone();
+            changed[index] = b'b';
+            assert_ne!(hash(&changed), hash(&original), "byte {index} of {len}");
+        }
+    }
 }
