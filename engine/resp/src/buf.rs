@@ -82,6 +82,14 @@ impl ReplyBuf {
         Some(&mut self.bytes)
     }
 
+    /// Makes room for about `bytes` more bytes at once, unless that would exceed the limit. Doubling a large buffer step
+    /// by step copies it, and touches twice as many fresh pages.
+    pub fn reserve(&mut self, bytes: usize) {
+        if self.bytes.len().saturating_add(bytes) <= self.most {
+            self.room(bytes);
+        }
+    }
+
     #[cold]
     #[inline(never)]
     fn grow(&mut self, bytes: usize) -> bool {
