@@ -14,6 +14,7 @@ mod hot_keys;
 mod limits;
 mod memory;
 mod observe;
+mod script_replies;
 
 use anyhow::Result;
 use dovetail_tests::oracle::NewerServer;

@@ -20,6 +20,8 @@ const REPLY_STEPS_MAX: usize = VALUE_STEPS << 25;
 const TOO_DEEP_STEPS: usize = VALUE_STEPS << 15;
 /// How long the reply of a script may be, in bytes. The last string may exceed it.
 const REPLY_BYTES_MAX: usize = 1 << 30;
+/// The length of the format of a verbatim string, such as `txt`.
+const FORMAT_BYTES: usize = 3;
 
 /// A reader for a RESP reply.
 pub(super) struct Wire<'a> {
@@ -133,7 +135,6 @@ fn push_array(lua: &Lua<'_>, wire: &mut Wire<'_>, len: usize) -> Result<()> {
 
 /// Pushes a verbatim string as a table with its format and its text.
 fn push_verbatim(lua: &Lua<'_>, whole: &[u8]) -> Result<()> {
-    const FORMAT_BYTES: usize = 3;
     debug_assert_eq!(
         whole.get(FORMAT_BYTES),
         Some(&b':'),
@@ -318,10 +319,7 @@ impl Writer<'_, '_> {
             (Stored::Set, Value::Table(set)) => {
                 self.write_set(set).unwrap_or_else(|_killed| self.abandon());
             }
-            (Stored::BigNumber, Value::String(digits)) => {
-                let digits = String::from_utf8_lossy(digits).replace(['\r', '\n'], " ");
-                self.reply.big_number(&digits);
-            }
+            (Stored::BigNumber, Value::String(text)) => write_big_number(self.reply, text),
             (Stored::Verbatim, Value::Table(verbatim)) => return self.write_verbatim(verbatim),
             _ => return false,
         }
@@ -365,16 +363,12 @@ impl Writer<'_, '_> {
     fn write_verbatim(&mut self, verbatim: Table<'_>) -> bool {
         let lua = self.lua;
         let format = Stored::Format.with_field(lua, verbatim, |format| match format {
-            Value::String(format) => {
-                // Only three characters count, of at most four bytes each.
-                let format = String::from_utf8_lossy(&format[..format.len().min(12)]);
-                Some(format.chars().take(3).collect::<String>())
-            }
+            Value::String(format) => Some(verbatim_format(format)),
             _ => None,
         });
         Stored::String.with_field(lua, verbatim, |text| match (format, text) {
             (Some(format), Value::String(text)) => {
-                self.reply.verbatim(&format, text);
+                self.reply.verbatim_in_format(format, text);
                 true
             }
             _ => false,
@@ -404,14 +398,39 @@ pub(super) fn as_line(text: &[u8]) -> &[u8] {
     &text[..memchr::memchr(0, text).unwrap_or(text.len())]
 }
 
-/// Writes a simple string. Line ends inside the text become spaces.
-fn write_status(reply: &mut Reply<'_>, text: &[u8]) {
-    let clean = |byte: &u8| match byte {
-        b'\r' | b'\n' => b' ',
-        other => *other,
+/// Cuts the format of a verbatim string to its fixed length, or pads it with spaces.
+fn verbatim_format(given: &[u8]) -> [u8; FORMAT_BYTES] {
+    let given = as_line(&given[..given.len().min(FORMAT_BYTES)]);
+    let mut format = [b' '; FORMAT_BYTES];
+    format[..given.len()].copy_from_slice(given);
+    format
+}
+
+/// Writes a big number. Text that is not an integer becomes a bulk string, as it does in RESP2: clients close the
+/// connection if they cannot parse a number.
+fn write_big_number(reply: &mut Reply<'_>, text: &[u8]) {
+    let digits = match text {
+        [b'-' | b'+', digits @ ..] | digits => digits,
     };
+    let is_integer = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
+    match std::str::from_utf8(text) {
+        Ok(number) if is_integer => reply.big_number(number),
+        _ => reply.bulk(&without_line_ends(text).collect::<Vec<u8>>()),
+    }
+}
+
+/// Writes a simple string.
+fn write_status(reply: &mut Reply<'_>, text: &[u8]) {
     let mut line = vec![b'+'];
-    line.extend(text.iter().map(clean));
+    line.extend(without_line_ends(text));
     line.extend_from_slice(b"\r\n");
     reply.raw(&line);
+}
+
+/// The bytes of `text`, with a space for each CR and LF.
+fn without_line_ends(text: &[u8]) -> impl Iterator<Item = u8> {
+    text.iter().map(|byte| match byte {
+        b'\r' | b'\n' => b' ',
+        other => *other,
+    })
 }

@@ -343,12 +343,18 @@ impl Reply<'_> {
 
     /// Writes a verbatim string; `format` has three letters, such as `txt`. RESP2: a bulk string.
     pub fn verbatim(&mut self, format: &str, text: &[u8]) {
-        debug_assert_eq!(format.len(), 3, "a format has three letters");
+        let format = format.as_bytes().try_into();
+        debug_assert!(format.is_ok(), "a format has three letters");
+        self.verbatim_in_format(format.unwrap_or(*b"txt"), text);
+    }
+
+    /// Like [`Self::verbatim`], for a format of any three bytes.
+    pub fn verbatim_in_format(&mut self, format: [u8; 3], text: &[u8]) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text),
             Protocol::Resp3 => {
                 self.header(b'=', i64::try_from(text.len() + 4).unwrap_or(i64::MAX));
-                self.raw(format.as_bytes());
+                self.raw(&format);
                 self.raw(b":");
                 self.raw(text);
                 self.raw(b"\r\n");
