@@ -229,11 +229,11 @@ fn pcall(lua: &mut Lua<'_>) -> Result<Return> {
         return Ok(Return::Values(lua.arg_count()));
     }
 
+    // Any other table is an error object of the script, and keeps its fields.
+    let is_text = |err: Value<'_>| matches!(err, Value::String(_) | Value::Number(_));
     lua.push(Value::Boolean(false));
     match lua.arg(1) {
-        Some(Value::Table(error))
-            if Stored::Err.with_field(lua, error, |text| !matches!(text, Value::Nil)) =>
-        {
+        Some(Value::Table(error)) if Stored::Err.with_field(lua, error, is_text) => {
             Stored::Err.push(lua);
             error.get();
         }
