@@ -58,7 +58,8 @@ impl Resources {
         self.allowance.cpu_percent.unwrap_or(0)
     }
 
-    /// Computes `maxmemory` and `maxmemory-clients` from the available memory, where they are set to `auto`.
+    /// Computes `maxmemory`, `maxmemory-clients` and the spare memory of `command-max-memory` from the available
+    /// memory, where they are set to `auto`.
     pub(crate) fn choose(&self, config: &mut Config) {
         let all = self.memory_bytes();
         if config.memory.maxmemory.is_auto && config.memory.maxmemory.bytes == 0 {
@@ -71,6 +72,15 @@ impl Resources {
                 0 => all / 4,
                 // Clients get half of what `maxmemory` leaves, but at least a sixteenth of all memory.
                 bytes => (all.saturating_sub(bytes) / 2).max(all / 16),
+            };
+        }
+
+        if let MemoryOrPercent::Auto(spare) = &mut config.limits.command_max_memory {
+            *spare = match config.memory.maxmemory.bytes {
+                // The budget of every command is then a share of all memory.
+                0 => 0,
+                // A script and the copy of its reply fit into the half that clients do not get.
+                bytes => all.saturating_sub(bytes) / 4,
             };
         }
     }
@@ -214,6 +224,17 @@ mod tests {
         assert_eq!(clients(1024, 0, auto), 256);
         assert_eq!(clients(1024, 0, MemoryOrPercent::Bytes(0)), 0);
         assert_eq!(clients(1024, 500, MemoryOrPercent::Percent(10)), 50);
+    }
+
+    #[test]
+    fn a_command_may_use_a_quarter_of_what_maxmemory_leaves() {
+        for (maxmemory, spare) in [(64, 240), (1000, 6), (2000, 0), (0, 0)] {
+            let mut config = Config::default();
+            config.memory.maxmemory = (maxmemory * MIB).into();
+            resources(Some(1024 * MIB)).choose(&mut config);
+            let chosen = config.limits.command_max_memory.bytes(maxmemory * MIB);
+            assert_eq!(chosen, spare * MIB, "maxmemory {maxmemory}mb");
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::net::UdpSocket;
 
 use anyhow::{Context, Result, bail, ensure};
 use dovetail_tests::value::{escape, request};
-use dovetail_tests::{Address, Client, Setup, each_poller, until};
+use dovetail_tests::{Address, Client, Setup, each_poller, one_poller, until};
 
 fn clients_beyond_maxclients_are_refused(setup: &Setup) -> Result<()> {
     let launch = setup.launch().option("maxclients", "3");
@@ -352,6 +352,24 @@ fn a_string_never_grows_over_proto_max_bulk_len(setup: &Setup) -> Result<()> {
     }
     client.expect("EXISTS k", ":0\r\n")
 }
+
+fn a_full_cache_accepts_a_value_that_an_empty_one_would(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("maxmemory", "32mb");
+    let server = launch.start()?;
+    let mut client = server.client()?;
+    // The second string has 21 MB, which exceeds what is free and the 8 MB of the automatic budget together.
+    client.expect("SETRANGE first 26000000 x", ":26000001\r\n")?;
+    client.expect("SETBIT second 168000000 1", ":0\r\n")?;
+    client.expect("DEL first second", ":2\r\n")?;
+
+    if setup.is_dovetail() {
+        let reply = client.say("SETRANGE larger 100000000 x")?;
+        ensure!(reply.text().starts_with("OOM the command"), "{reply}");
+    }
+    Ok(())
+}
+
+one_poller!(a_full_cache_accepts_a_value_that_an_empty_one_would);
 
 each_poller!(
     clients_beyond_maxclients_are_refused,

@@ -159,7 +159,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         self.check_work_budget(args, passes / REPEATS)
     }
 
-    /// Checks that the command may add `bytes` to the dataset: what is free below `maxmemory`, and its share beyond that.
+    /// Checks that the command may add `bytes` to the dataset: see [`Self::growth_limit`].
     ///
     /// # Errors
     /// An `OOM` error.
@@ -178,7 +178,8 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         excess > 0 && excess > self.limits().memory && !self.ignores_maxmemory()
     }
 
-    /// How many bytes the command may add to the dataset, if it wants to add at most `wanted`.
+    /// How many bytes the command may add to the dataset, if it wants to add at most `wanted`: what is free below
+    /// `maxmemory` and its share beyond that, or [`Self::spare_memory`].
     #[must_use]
     pub fn growth_limit(&mut self, wanted: u64) -> u64 {
         let share = self.limits().memory;
@@ -188,7 +189,20 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         // The cap keeps the sum with the memory in use exact.
         let wanted = wanted.min(u64::MAX / 2);
         let free = wanted.saturating_sub(self.excess_memory_after(wanted));
-        wanted.min(free.saturating_add(share))
+
+        // A full cache accepts a value that would fit if it were empty, provided that the machine has room for both.
+        let spare = self.spare_memory().min(self.config.memory.maxmemory.bytes);
+        wanted.min(free.saturating_add(share).max(spare))
+    }
+
+    /// The bytes beyond `maxmemory` that the machine can spare for one command. 0 if the operator has set
+    /// `command-max-memory`, so that this limit stays in force.
+    #[must_use]
+    pub const fn spare_memory(&self) -> u64 {
+        match self.config.limits.command_max_memory {
+            MemoryOrPercent::Auto(bytes) => bytes,
+            MemoryOrPercent::Bytes(_) | MemoryOrPercent::Percent(_) => 0,
+        }
     }
 
     /// The bytes of input of the running command: its request, and the value of each key once. O(keys).

@@ -130,6 +130,14 @@ impl Scripts {
         self.vm.as_ref().map_or(0, |vm| vm.buffers().memory.get())
     }
 
+    /// The bytes that finished scripts and functions have left to the garbage collector. They do not count towards
+    /// `maxmemory`: a script that only reads would otherwise make a full cache evict keys or refuse writes.
+    #[must_use]
+    pub fn garbage_memory(&self) -> usize {
+        let vms = [&self.vm, &self.functions.vm].into_iter().flatten();
+        vms.map(|vm| vm.buffers().garbage.get()).sum()
+    }
+
     /// Memory of the cache in bytes, without the VM.
     #[must_use]
     pub fn cache_memory(&self) -> usize {

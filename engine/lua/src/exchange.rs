@@ -252,9 +252,13 @@ pub struct SharedBuffers {
     pub change_targets: Cell<ChangeTargets>,
     /// Memory of the VM in bytes.
     pub memory: Cell<usize>,
+    /// The most bytes that finished scripts have left to the garbage collector.
+    pub garbage: Cell<usize>,
+    /// The settings for the next script or library.
+    pub settings: Cell<ApiSettings>,
     /// The bytes that the budget of its command allows the next script; `None` for no limit but that of the VM.
     pub budget_bytes: Cell<Option<usize>>,
-    /// The bytes that `maxmemory` has free. The heap of the next script may take them on top of its budget.
+    /// The bytes that `maxmemory` has free, or that the machine can spare. The heap of the next script may take them on top of its budget.
     pub free_bytes: Cell<usize>,
     /// The steps that the budget of its command allows for the reply of the next script; `None` for no limit but that of the VM.
     pub budget_steps: Cell<Option<usize>>,

@@ -52,6 +52,7 @@ impl<'a> EngineLink<'a> {
     /// Yields to the executor while no script runs, and returns the next piece of work.
     pub(super) fn wait_for_work(&self, lua: &Lua<'_>, step: Yield) -> Resume {
         self.buffers.memory.set(lua.heap().reserved());
+        self.buffers.garbage.set(self.memory.garbage(lua));
         self.yielder.suspend(step)
     }
 

@@ -1,6 +1,6 @@
 //! How much memory a VM may use, and when it collects garbage.
 //!
-//! The limit consists of the budget of the running script, what `maxmemory` has free, and room for the loaded code.
+//! The limit consists of the budget of the running script, the memory that is free, and room for the loaded code.
 //! Invariant: only loading code adds to that room. Nothing that a script or a function leaves in the heap does.
 
 use crate::api::Lua;
@@ -81,9 +81,22 @@ impl<'a> Memory<'a> {
         self.share().saturating_add(free).min(MEMORY_BYTES_MAX)
     }
 
-    /// The bytes that one call or reply may copy out of the VM: all that it holds once, and its share for repeated strings.
+    /// The bytes that one call or reply may copy out of the VM: all that it holds once, and its share or its
+    /// unused memory for repeated strings. Lua keeps equal strings only once, even if they are the values of many keys.
     pub(super) fn copy_limit(&self, lua: &Lua<'_>) -> usize {
-        (self.share() + lua.heap().used()).min(MEMORY_BYTES_MAX)
+        let repeated = self.share().max(lua.heap().left());
+        repeated
+            .saturating_add(lua.heap().used())
+            .min(MEMORY_BYTES_MAX)
+    }
+
+    /// The bytes that are neither code nor known to be alive, while no script runs. What functions have added to their
+    /// variables is among them only until the next full collection, which one budget of growth causes.
+    pub(super) fn garbage(&self, lua: &Lua<'_>) -> usize {
+        let kept = self.live_bytes.get().max(self.code_bytes.get());
+        let bytes = lua.heap().reserved().saturating_sub(kept);
+        // `maxmemory` counts whole blocks of the global allocator, which are up to a quarter larger.
+        bytes + bytes / 4
     }
 
     /// The memory that the VM may use even if `maxmemory` has nothing free.

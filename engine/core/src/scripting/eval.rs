@@ -447,7 +447,7 @@ impl Dispatcher<'_> {
 
         if called.is_ok() && nested.ctx.reply.buf.len() > REPLY_KEPT_BYTES {
             // The script may hold the largest value that it reads.
-            let input = usize::try_from(nested.ctx.input(&argv.args())).unwrap_or(usize::MAX);
+            let input = input_of_call(&mut nested.ctx, &argv.args());
             buffers
                 .budget_bytes
                 .update(|bytes| bytes.map(|bytes| bytes.max(input)));
@@ -816,6 +816,15 @@ pub(crate) fn run_script_slice(server: &mut ServerState) -> Option<ConnId> {
     Some(conn)
 }
 
+/// The bytes of data that the command `args` has just read for a script.
+fn input_of_call(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> usize {
+    // A command such as KEYS names no key, so its reply is the measure. Only a reply that repeats data can be larger
+    // than the dataset.
+    let replied = ctx.reply.buf.len() as u64;
+    let unnamed = ctx.input_with_unnamed_keys(args).min(replied);
+    usize::try_from(ctx.input(args).max(unnamed)).unwrap_or(usize::MAX)
+}
+
 /// Tells `vm` the limits of the script that it runs next.
 fn give_budget(ctx: &mut ServerCtx<'_>, vm: &LuaVm, args: &Args<'_>) {
     let limits = ctx.limits();
@@ -825,6 +834,9 @@ fn give_budget(ctx: &mut ServerCtx<'_>, vm: &LuaVm, args: &Args<'_>) {
         .memory
         .saturating_add(ctx.config.memory.maxmemory.bytes);
     let free = ctx.growth_limit(most).saturating_sub(limits.memory);
+    // A full cache has nothing free, although its machine may have plenty.
+    let free = free.max(ctx.spare_memory());
+
     buffers.budget_bytes.set(usize::try_from(bytes).ok());
     buffers
         .free_bytes

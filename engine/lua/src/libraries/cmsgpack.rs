@@ -2,7 +2,7 @@
 //!
 //! Source: the MessagePack specification, <https://github.com/msgpack/msgpack/blob/master/spec.md>.
 
-use super::{Indexes, OUTPUT_BYTES, RESULTS_MAX};
+use super::{Indexes, OUTPUT_BYTES};
 use crate::api::Lua;
 use crate::call::Native;
 use crate::numbers::{exact_integer, truncated};
@@ -316,13 +316,12 @@ fn unpack(lua: &Lua<'_>, input: &[u8], limit: i64, offset: Option<f64>) -> Resul
     };
     let mut count = 0;
     while input.at < len && (limit == 0 || count < limit) {
-        if count == RESULTS_MAX {
+        // One slot for the value, and one for the offset.
+        if lua.reserve(2).is_err() {
             let text = "stack overflow (too many return values at once; use unpack_one or \
                         unpack_limit instead.)";
             return Err(raise::text(lua, text));
         }
-        // One slot for the value, and one for the offset.
-        lua.reserve(2)?;
         input.value(0)?;
         count += 1;
     }

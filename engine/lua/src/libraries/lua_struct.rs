@@ -1,6 +1,5 @@
 //! The `struct` library: packs and unpacks numbers and strings by a format string.
 
-use super::RESULTS_MAX;
 use crate::api::Lua;
 use crate::numbers::truncated;
 use crate::pace::Steps;
@@ -284,7 +283,7 @@ fn unpack(lua: &mut Lua<'_>) -> Result<Return> {
 
         if let Some(value) = value {
             // One slot for the value, and one for the position.
-            if count == RESULTS_MAX || lua.reserve(2).is_err() {
+            if lua.reserve(2).is_err() {
                 return Err(raise::text(lua, "stack overflow (too many results)"));
             }
             lua.check_memory()?;

@@ -14,8 +14,6 @@ use crate::numbers::exact_integer;
 use crate::raise::{Error, Result};
 use crate::sys::{Table, Value};
 
-/// How many values a function may return.
-const RESULTS_MAX: usize = 7900;
 /// The first size of the buffer in which a function builds its result, in bytes.
 const OUTPUT_BYTES: usize = 2048;
 

@@ -268,3 +268,19 @@ fn loaded_code_does_not_take_memory_from_scripts() {
     let reply = run_script(&mut scripts, &format!("local kept = {{}} {GROW}"));
     assert_eq!(reply, ":1\r\n");
 }
+
+#[test]
+fn only_what_scripts_have_left_behind_counts_as_garbage() {
+    let mut scripts = with_small_budget();
+    let hoard = "local kept = {} redis.register_function('hoard', function() \
+                 for i = 1, 100 do kept[i] = ('y'):rep(2e4) .. i end end)";
+    load(&mut scripts.functions, "hoard", hoard);
+    call(&mut scripts.functions, "hoard");
+    assert!(
+        scripts.garbage_memory() < 200_000,
+        "variables are not garbage"
+    );
+
+    run_script(&mut scripts, "return #('x'):rep(3e5)");
+    assert!(scripts.garbage_memory() > 300_000);
+}
