@@ -1,6 +1,7 @@
 //! Slow scripts, and scripts while memory is full or writes are paused, when their declared flags matter.
 
 use anyhow::{Context, Result, ensure};
+use dovetail_tests::durable::field;
 use dovetail_tests::{Client, Server, Setup, each_poller, one_poller, until};
 
 const BUSY: &str = "-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN \
@@ -310,7 +311,83 @@ fn client_pause_write_does_not_delay_scripts_without_writes(setup: &Setup) -> Re
     Ok(())
 }
 
+/// Stores `count` keys with names of 1 KB, and sets `maxmemory` to 500 KB more than they take.
+fn fill_cache(client: &mut Client, count: usize) -> Result<()> {
+    let fill = "local prefix = 'seen:' .. ('x'):rep(1000) \
+                for i = 1, ARGV[1] do redis.call('SET', prefix .. i, 1) end";
+    client.call(&["EVAL", fill, "0", &count.to_string()])?;
+    client.expect("SCRIPT FLUSH", "+OK\r\n")?;
+
+    let used: u64 = field(client, "used_memory")?.parse()?;
+    let limit = format!("CONFIG SET maxmemory {}", used + 500_000);
+    client.expect(&limit, "+OK\r\n")
+}
+
+fn a_script_can_clear_a_full_cache_whatever_its_budget_is(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("command-max-memory", "100kb");
+    let server = launch.start()?;
+    let mut client = server.client()?;
+    fill_cache(&mut client, 3000)?;
+
+    let clear = "local keys = redis.call('KEYS', 'seen:*') \
+                 for i = 1, #keys, 500 do redis.call('DEL', unpack(keys, i, math.min(i + 499, #keys))) end \
+                 return #keys";
+    let reply = client.call(&["EVAL", clear, "0"])?;
+    ensure!(reply.integer() == Some(3000), "{reply}");
+    client.expect("DBSIZE", ":0\r\n")
+}
+
+fn a_script_on_a_full_cache_may_use_spare_memory_of_the_machine(setup: &Setup) -> Result<()> {
+    let (_server, mut client) = with_full_memory(setup)?;
+    // Each takes 40 MB, which is more than four times the smallest automatic budget.
+    let hold = "local text, list = ('x'):rep(1e6), {} for i = 1, 40 do list[i] = text .. i end return #list";
+    let repeat = "local text, list = ('x'):rep(1e6), {} for i = 1, 40 do list[i] = text end \
+                  return redis.call('EXISTS', unpack(list))";
+    for (source, expected) in [(hold, 40), (repeat, 0)] {
+        client.expect("CONFIG SET command-max-memory 8mb", "+OK\r\n")?;
+        let reply = client.call(&["EVAL", source, "0"])?;
+        ensure!(reply.text().contains("not enough memory"), "{reply}");
+
+        client.expect("CONFIG SET command-max-memory auto", "+OK\r\n")?;
+        let reply = client.call(&["EVAL", source, "0"])?;
+        ensure!(reply.integer() == Some(expected), "{reply}");
+    }
+    Ok(())
+}
+
+fn garbage_of_a_script_does_not_fill_the_cache(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    fill_cache(&mut client, 3000)?;
+
+    // In one pipeline, so that no idle time lets the server collect the garbage.
+    let count = vec!["EVAL", "return #redis.call('KEYS', '*')", "0"];
+    let replies = client.pipeline(&[count, vec!["SET", "k", "v"]])?;
+    ensure!(!replies[1].is_error(), "{}", replies[1]);
+    Ok(())
+}
+
+fn the_deprecated_api_can_be_enabled(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("lua-enable-deprecated-api", "yes");
+    let server = launch.start()?;
+    let mut client = server.client()?;
+    let body = "local function read() return answer end setfenv(read, { answer = 42 }) \
+                return getfenv(1) == _G and getfenv(read).answer + read()";
+    let library = format!("#!lua name=l\nredis.register_function('f', function() {body} end)");
+    client.call(&["FUNCTION", "LOAD", &library])?;
+
+    for request in [["EVAL", body, "0"], ["FCALL", "f", "0"]] {
+        let reply = client.call(&request)?;
+        ensure!(reply.integer() == Some(84), "{reply}");
+    }
+    Ok(())
+}
+
 one_poller!(
+    a_script_can_clear_a_full_cache_whatever_its_budget_is,
+    a_script_on_a_full_cache_may_use_spare_memory_of_the_machine,
+    garbage_of_a_script_does_not_fill_the_cache,
+    the_deprecated_api_can_be_enabled,
     with_full_memory_the_flags_of_a_script_decide,
     rejected_and_failed_calls_of_scripts_are_counted,
     a_transaction_respects_the_flags_of_its_scripts,

@@ -81,8 +81,8 @@ pub use number::{memory_text, parse_memory};
 pub use rewrite::rewrite_users;
 pub use setting::{Kind, MemoryOrPercent, OrAuto, Secret, Setting, Source, SourceAddress, Text};
 
-/// The version of Redis whose behaviour and texts this server follows. Written files and Lua scripts get this
-/// version; clients and operators see the value of the directive `redis-version` instead.
+/// The version of Redis that written files and payloads name as their origin. Clients, scripts and operators
+/// see the value of the directive `redis-version` instead.
 pub const REDIS_VERSION: &str = "7.2.4";
 
 /// All settings. The default is the configuration of a server without a file and options.

@@ -246,6 +246,12 @@ fn or_empty(argv: Vec<u8>) -> Vec<u8> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClaimedVersion(pub [u16; 3]);
 
+impl Default for ClaimedVersion {
+    fn default() -> Self {
+        Self([8, 8, 0])
+    }
+}
+
 impl ClaimedVersion {
     /// Whether this is the version `major.minor`, or a newer one.
     #[must_use]

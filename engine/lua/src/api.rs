@@ -2,7 +2,7 @@
 
 use crate::call::{as_bytes, to_decimal};
 use crate::debugger::Debugger;
-use crate::exchange::{Resume, Yield};
+use crate::exchange::{ApiSettings, Permission, Resume, Yield};
 use crate::libraries::JsonSettings;
 use crate::link::EngineLink;
 use crate::lua_vm::Environment;
@@ -15,6 +15,7 @@ use crate::{convert, pace};
 use dovetail_base::double::DoubleText;
 use dovetail_base::general::format_general;
 use dovetail_base::number::write_i64;
+use dovetail_config::ClaimedVersion;
 use dovetail_resp::Protocol;
 use dovetail_seam::log_event::LogLevel;
 use dovetail_seam::replication::ChangeTargets;
@@ -43,6 +44,8 @@ pub(super) struct Api<'a> {
     pub(super) random: Random,
     /// The settings of `cjson`.
     pub(super) json: Cell<JsonSettings>,
+    /// The settings that the global variables reflect. `None` before the first script.
+    pub(super) settings: Cell<Option<ApiSettings>>,
 }
 
 impl<'a> Api<'a> {
@@ -54,6 +57,7 @@ impl<'a> Api<'a> {
             loading: Cell::default(),
             random: Random::default(),
             json: Cell::default(),
+            settings: Cell::default(),
         }
     }
 
@@ -109,7 +113,9 @@ impl<'a> Lua<'a> {
 /// Pushes the `redis` table.
 pub(super) fn push_redis(lua: &Lua<'_>, environment: Environment) -> Result<()> {
     lua.push_table(0, 0, |redis| {
-        add_log_and_version(lua, redis)?;
+        add_logging(lua, redis)?;
+        lua.push(Value::Table(redis));
+        Stored::Redis.pop(lua);
         lua.define(
             redis,
             &[
@@ -151,20 +157,33 @@ pub(super) fn push_redis(lua: &Lua<'_>, environment: Environment) -> Result<()> 
     })
 }
 
-/// Adds the entries of the `redis` table for logging and the version. Scripts get them, and so do libraries during
-/// FUNCTION LOAD.
-pub(super) fn add_log_and_version(lua: &Lua<'_>, redis: Table<'_>) -> Result<()> {
+/// Adds the entries of the `redis` table for logging. Scripts get them, and so do libraries during FUNCTION LOAD.
+pub(super) fn add_logging(lua: &Lua<'_>, redis: Table<'_>) -> Result<()> {
     lua.define(redis, &[("log", log)])?;
-    let version = dovetail_config::REDIS_VERSION.as_bytes();
     let constants = [
         ("LOG_DEBUG", Value::Number(0.0)),
         ("LOG_VERBOSE", Value::Number(1.0)),
         ("LOG_NOTICE", Value::Number(2.0)),
         ("LOG_WARNING", Value::Number(3.0)),
-        ("REDIS_VERSION_NUM", Value::Number(0x0007_0204.into())),
-        ("REDIS_VERSION", Value::String(version)),
     ];
     lua.define_values(redis, &constants)
+}
+
+/// Sets the version in the `redis` tables of scripts and of libraries that are being loaded.
+pub(super) fn set_version(lua: &Lua<'_>, version: ClaimedVersion) -> Result<()> {
+    let text = version.to_string();
+    // The number has one byte for each part: 8.8.0 is 0x080800.
+    let [major, minor, patch] = version.0.map(f64::from);
+    let number = (major * 256.0 + minor) * 256.0 + patch;
+
+    let constants = [
+        ("REDIS_VERSION_NUM", Value::Number(number)),
+        ("REDIS_VERSION", Value::String(text.as_bytes())),
+    ];
+    for stored in [Stored::Redis, Stored::RedisWhileLoading] {
+        stored.with_table(lua, |redis| lua.define_values(redis, &constants))?;
+    }
+    Ok(())
 }
 
 /// `redis.call(command, ...)`: runs a command and returns its reply. An error reply is raised.
@@ -356,7 +375,12 @@ fn set_change_targets(lua: &mut Lua<'_>) -> Result<Return> {
 fn check_permission(lua: &mut Lua<'_>) -> Result<Return> {
     store_args(lua)?;
     match lua.link().suspend(lua, Yield::AclCheck)? {
-        Resume::Permission(Some(allowed)) => lua.result(Value::Boolean(allowed)),
+        Resume::Permission(Permission::Allowed) => lua.result(Value::Boolean(true)),
+        Resume::Permission(Permission::Denied) => lua.result(Value::Boolean(false)),
+        Resume::Permission(Permission::WrongArity) => {
+            let line = "ERR Wrong number of args for redis.acl_check_cmd()";
+            Err(raise::reply(line))
+        }
         _ => {
             let line = "ERR Invalid command passed to redis.acl_check_cmd()";
             Err(raise::reply(line))

@@ -5,6 +5,7 @@
 
 use super::debugger::Transcript;
 use super::shebang::Declared;
+use dovetail_config::{ClaimedVersion, Config};
 use dovetail_resp::{Args, Protocol, ReplyBuf, Span};
 use dovetail_seam::log_event::LogLevel;
 use dovetail_seam::replication::ChangeTargets;
@@ -79,8 +80,8 @@ pub enum Resume {
     Continue,
     /// Continue, and yield more often: the script ran too long before the last `Yield::Tick`.
     Hurry,
-    /// The answer to `Yield::AclCheck`: whether the ACL rules allow the command; `None` if there is no such command.
-    Permission(Option<bool>),
+    /// The answer to `Yield::AclCheck`.
+    Permission(Permission),
     /// The answer to `Yield::Clock`: the time used, in nanoseconds, for `os.clock`.
     Clock(u64),
     /// End the script with an error that it cannot catch.
@@ -145,6 +146,39 @@ impl KillReason {
             Self::BadInput => "protocol error",
         }
     }
+}
+
+/// The directives that change the global variables of scripts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ApiSettings {
+    /// The value of `redis.REDIS_VERSION`.
+    pub(super) version: ClaimedVersion,
+    /// Whether scripts have `getfenv` and `setfenv`.
+    pub(super) has_deprecated_api: bool,
+}
+
+impl ApiSettings {
+    /// The settings in `config`.
+    #[must_use]
+    pub const fn of(config: &Config) -> Self {
+        Self {
+            version: config.process.redis_version,
+            has_deprecated_api: config.test_aids.lua_enable_deprecated_api,
+        }
+    }
+}
+
+/// The answer to [`Yield::AclCheck`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Permission {
+    /// The ACL rules allow the command.
+    Allowed,
+    /// The ACL rules forbid the command, or one of its keys or channels.
+    Denied,
+    /// There is no such command.
+    UnknownCommand,
+    /// The command does not take this number of arguments.
+    WrongArity,
 }
 
 /// A function that a library has registered while it was loaded.

@@ -8,7 +8,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::exchange::{KillReason, Resume, ScriptOutcome, Yield};
+use super::exchange::{ApiSettings, KillReason, Resume, ScriptOutcome, Yield};
 use super::lua_vm::{Environment, LuaVm, NO_VM};
 use super::shebang::{self, Declared};
 use bytes::Bytes;
@@ -68,6 +68,8 @@ pub struct Loader<'l> {
     pub is_replay: bool,
     /// The bytes that the budget of the command allows the library; `None` for no limit but that of the VM.
     pub budget_bytes: Option<usize>,
+    /// The settings with which the library runs.
+    pub settings: ApiSettings,
     /// Gets the lines that the library logs.
     pub log: &'l mut dyn FnMut(LogLevel, &str),
 }
@@ -301,7 +303,7 @@ impl Functions {
         loader: &mut Loader<'_>,
     ) -> LoadResult<Library> {
         // Create the VM if there is none, or if the last one has failed.
-        self.revive()?;
+        self.revive(loader.settings)?;
         let vm = self.vm.as_mut().ok_or(NO_VM)?;
 
         let first_id = self.next_id;
@@ -339,7 +341,7 @@ impl Functions {
     ///
     /// # Errors
     /// When there is no memory for it.
-    pub fn revive(&mut self) -> LoadResult<()> {
+    pub fn revive(&mut self, settings: ApiSettings) -> LoadResult<()> {
         if self.vm.as_ref().is_some_and(|vm| !vm.has_ended()) {
             return Ok(());
         }
@@ -348,6 +350,7 @@ impl Functions {
         let mut loader = Loader {
             is_replay: true,
             budget_bytes: None,
+            settings,
             // Discard the log lines: the library already logged them when it was first loaded.
             log: &mut |_, _| {},
         };
@@ -407,6 +410,7 @@ fn run_library(
 ) -> LoadResult<()> {
     vm.set_source(code);
     vm.buffers().budget_bytes.set(loader.budget_bytes);
+    vm.buffers().settings.set(loader.settings);
     // The time limit is counted in ticks: the periodic yields of running Lua code.
     let ticks_max = if loader.is_replay {
         REPLAY_TICKS_MAX

@@ -36,7 +36,8 @@ mod tests;
 pub use cache::{ScriptId, Scripts, Sha};
 pub use debugger::Transcript;
 pub use exchange::{
-    ArgBuffer, KillReason, NestedErrors, Registration, Resume, ScriptOutcome, SharedBuffers, Yield,
+    ApiSettings, ArgBuffer, KillReason, NestedErrors, Permission, Registration, Resume,
+    ScriptOutcome, SharedBuffers, Yield,
 };
 pub use functions::{Function, Functions, Library, Loader, RestorePolicy};
 pub use lua_vm::{Environment, LuaVm};

@@ -136,6 +136,9 @@ globals._G = proxy
 local redis = readonly_proxy(refusing_unknown(native.redis_while_loading))
 local while_loading = refusing_unknown({ redis = redis, server = redis })
 
+-- Scripts get these only if the configuration says so.
+local getfenv, setfenv = getfenv, setfenv
+
 -- Nothing reads Lua's own global variables any more, and the collector would visit them in each cycle.
 local originals = _G
 for name in raw_next, originals do
@@ -143,4 +146,4 @@ for name in raw_next, originals do
 end
 
 return globals, while_loading, proxy_metatable, proxy, hidden, raw_next, globals.next, long_gmatch, long_gsub,
-  run_in_coroutine
+  run_in_coroutine, getfenv, setfenv

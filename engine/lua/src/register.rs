@@ -7,6 +7,7 @@ use crate::memory::HEAP_FACTOR;
 use crate::raise::{self, Error, Result};
 use crate::serve::keep_compiled;
 use crate::shebang::{Declared, INVALID_NAME, is_valid_name};
+use crate::stored::Stored;
 use crate::sys::{Return, Table, Value};
 use std::borrow::Cow;
 
@@ -17,7 +18,9 @@ const COMPARISON_STEPS: usize = 64;
 /// the same result on every server.
 pub(super) fn push_redis_while_loading(lua: &Lua<'_>) -> Result<()> {
     lua.push_table(0, 0, |redis| {
-        api::add_log_and_version(lua, redis)?;
+        api::add_logging(lua, redis)?;
+        lua.push(Value::Table(redis));
+        Stored::RedisWhileLoading.pop(lua);
         lua.define(redis, &[("register_function", register_function)])
     })
 }

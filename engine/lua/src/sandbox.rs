@@ -3,12 +3,13 @@
 //! Lua 5.1 has no read-only tables. So the tables that all scripts share are hidden, and a script gets a proxy for
 //! each: an empty table whose metatable reads the hidden one and refuses writes. prelude.lua creates the proxies.
 //! Invariant: no function returns a hidden table, or the metatable of a proxy, to a script. A script could change
-//! them, and so decide what the scripts of other users do.
+//! them, and so decide what the scripts of other users do. `lua-enable-deprecated-api` gives up that isolation, because
+//! `setfenv` can replace the global variables of later scripts.
 
 use crate::api::{self, Lua};
 use crate::call::{Native, as_bytes, type_name};
 use crate::convert::as_line;
-use crate::exchange::{Resume, Yield};
+use crate::exchange::{ApiSettings, Resume, Yield};
 use crate::link::Watch;
 use crate::lua_vm::Environment;
 use crate::numbers::{leading_short_decimal, truncated_to_i32};
@@ -26,7 +27,7 @@ const UNPACK_MAX: f64 = 8000.0;
 const SOURCE_PIECE_BYTES: usize = 512;
 
 /// What prelude.lua returns, in this order.
-const FROM_PRELUDE: [Stored; 10] = [
+const FROM_PRELUDE: [Stored; 12] = [
     Stored::Globals,
     Stored::GlobalsWhileLoading,
     Stored::GlobalsMetatable,
@@ -37,6 +38,8 @@ const FROM_PRELUDE: [Stored; 10] = [
     Stored::LongGmatch,
     Stored::LongGsub,
     Stored::RunInCoroutine,
+    Stored::Getfenv,
+    Stored::Setfenv,
 ];
 
 /// Replaces the global variables of a new Lua state by those that scripts see.
@@ -78,6 +81,35 @@ pub(super) fn install(lua: &Lua<'_>, environment: Environment) -> Result<()> {
     Stored::GlobalsProxy.push(lua);
     lua.set_globals();
     Ok(())
+}
+
+/// Updates the global variables if the executor has changed the settings since the last script.
+#[inline]
+pub(super) fn follow_settings(lua: &Lua<'_>) -> Result<()> {
+    let settings = lua.link().buffers.settings.get();
+    if lua.context().settings.replace(Some(settings)) == Some(settings) {
+        return Ok(());
+    }
+    apply_settings(lua, settings)
+}
+
+#[cold]
+fn apply_settings(lua: &Lua<'_>, settings: ApiSettings) -> Result<()> {
+    api::set_version(lua, settings.version)?;
+
+    // The directive is fixed at startup, so these functions are never taken away again.
+    if !settings.has_deprecated_api {
+        return Ok(());
+    }
+    Stored::Globals.with_table(lua, |globals| {
+        for (name, function) in [("getfenv", Stored::Getfenv), ("setfenv", Stored::Setfenv)] {
+            lua.define_with(globals, name, || {
+                function.push(lua);
+                Ok(())
+            })?;
+        }
+        Ok(())
+    })
 }
 
 /// Makes the proxy `_G` show this table of global variables.

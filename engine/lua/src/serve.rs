@@ -217,6 +217,7 @@ impl Runner<'_, '_> {
     ) -> Result<ScriptOutcome> {
         let lua = self.lua;
         let link = lua.link();
+        sandbox::follow_settings(lua)?;
         // Compiled scripts or a lower budget may have brought the limit near.
         link.memory.collect_if_near_limit(lua);
         lua.heap().set_limit(link.memory.limit());

@@ -30,6 +30,12 @@ pub(super) enum Stored {
     GlobalsMetatable,
     /// The proxy `_G`.
     GlobalsProxy,
+    /// The hidden table `redis`, and the one that a library sees while it is loaded.
+    Redis,
+    RedisWhileLoading,
+    /// The functions that are global variables only under `lua-enable-deprecated-api`.
+    Getfenv,
+    Setfenv,
     /// The hidden table of each proxy.
     Hidden,
     /// Lua's own `next`, and the one that scripts see.

@@ -83,9 +83,10 @@ group! {
         supervised: Supervision = Supervision::No,
         "supervised", choice::<Supervision>(), StartOnly, Live;
 
-        /// The Redis version that `INFO` and `HELLO` report. Some clients enable features based on it. Others
-        /// reject reply fields that they do not expect from that version, so the server omits newer fields.
-        redis_version: ClaimedVersion = ClaimedVersion([8, 8, 0]),
+        /// The Redis version that `INFO` and `HELLO` report, and that scripts find in `redis.REDIS_VERSION`. Some
+        /// clients enable features based on it. Others reject reply fields that they do not expect from that
+        /// version, so the server omits newer fields.
+        redis_version: ClaimedVersion = ClaimedVersion::default(),
         "redis-version",
         Kind::Checked { shape: "a version such as 8.2.0", check: |_| Ok(()) }, Mutable, Live;
 

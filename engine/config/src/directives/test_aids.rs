@@ -7,9 +7,6 @@ use crate::setting::{Kind, Text};
 const NO_DEFAULT_RESP: &str =
     "Every connection starts with RESP2. Remove this setting, and send HELLO 3 to switch to RESP3.";
 
-const NO_DEPRECATED_LUA: &str = "Dovetail does not provide getfenv, setfenv or newproxy. Remove this setting, and \
-    rewrite any scripts that use them.";
-
 group! {
     /// Directives for tests and debugging. CONFIG GET shows them by their exact name only.
     TestAids at test_aids {
@@ -50,10 +47,11 @@ group! {
         "use-exit-on-panic", Kind::Bool, Mutable,
         Later("a panic always ends the process with an error"), Hidden;
 
-        /// Whether scripts may use deprecated functions.
+        /// Whether scripts have `getfenv` and `setfenv`. With them, a script can change what the scripts of other
+        /// users do. Unlike in Redis, `newproxy` stays unavailable.
         lua_enable_deprecated_api: bool = false,
         "lua-enable-deprecated-api" | "lua-enable-insecure-api", Kind::Bool, StartOnly,
-        Missing(NO_DEPRECATED_LUA), Hidden;
+        Live, Hidden;
 
         /// Whether a replica receives the snapshot over a separate connection.
         repl_rdb_channel: bool = false,

@@ -6,7 +6,6 @@ use dovetail_base::rng::Rng;
 use dovetail_command::Outcome;
 use dovetail_command::options::{integer, is};
 use dovetail_command::rows::FAST_READ;
-use dovetail_config::REDIS_VERSION;
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[ServerSpec] = &[row("lolwut", -1, "5.0.0", FAST_READ, lolwut).doc(
@@ -28,7 +27,8 @@ fn lolwut(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     {
         integer(version)?;
     }
-    let text = format!("{}Redis ver. {REDIS_VERSION}\n", drawing(ctx.rng));
+    let version = ctx.config.process.redis_version;
+    let text = format!("{}Redis ver. {version}\n", drawing(ctx.rng));
     ctx.reply.verbatim("txt", text.as_bytes());
     Ok(())
 }

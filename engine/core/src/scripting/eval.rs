@@ -30,7 +30,8 @@ use dovetail_command::budget::request_input;
 use dovetail_command::spec::{Flags, Traits};
 use dovetail_command::{CmdError, CommandId, Outcome};
 use dovetail_lua::{
-    BusyFunction, BusyScript, Callee, KillReason, LuaVm, Resume, ScriptOutcome, ScriptRun, Yield,
+    ApiSettings, BusyFunction, BusyScript, Callee, KillReason, LuaVm, Permission, Resume,
+    ScriptOutcome, ScriptRun, Yield,
 };
 use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
 use dovetail_seam::host::{Conversation, DebugFork};
@@ -329,6 +330,7 @@ impl Dispatcher<'_> {
         let room = self.ctx.reply.buf.most().max(REPLY_KEPT_BYTES);
         vm.buffers().result.borrow_mut().limit(room);
         give_budget(&mut self.ctx, &vm, args);
+        vm.buffers().settings.set(ApiSettings::of(self.ctx.config));
 
         let first_step = run.begin(self.ctx.reply.protocol, self.ctx.replays_records());
         let mut running = RunningScript {
@@ -403,11 +405,7 @@ impl Dispatcher<'_> {
                 }
                 Yield::AclCheck => {
                     let argv = running.vm.buffers().argv.borrow();
-                    let args = argv.args();
-                    let command = self.ctx.commands.resolve(&args).ok();
-                    Resume::Permission(
-                        command.map(|command| is_allowed_by_rules(&self.ctx, command, &args)),
-                    )
+                    Resume::Permission(permission(&self.ctx, &argv.args()))
                 }
                 Yield::Clock => Resume::Clock((self.ctx.clock_ns)()),
                 Yield::Finished(end) => return VmEnd::Finished(end),
@@ -749,6 +747,21 @@ impl Dispatcher<'_> {
         }
 
         self.end_suspension(suspended, reply, now);
+    }
+}
+
+/// Answers `redis.acl_check_cmd` for the request `args`.
+fn permission(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Permission {
+    let Ok(command) = ctx.commands.resolve(args) else {
+        return Permission::UnknownCommand;
+    };
+    if !ctx.commands.row(command).spec.accepts(args) {
+        return Permission::WrongArity;
+    }
+    if is_allowed_by_rules(ctx, command, args) {
+        Permission::Allowed
+    } else {
+        Permission::Denied
     }
 }
 

@@ -16,7 +16,9 @@ use dovetail_command::{CmdError, Flags, Group, Outcome, refuse};
 use dovetail_dataset::rdb::dump::{
     FunctionPayloadError, dump_functions, for_older_servers, restore_functions,
 };
-use dovetail_lua::{BusyFunction, Callee, Function, Functions, Library, Loader, RestorePolicy};
+use dovetail_lua::{
+    ApiSettings, BusyFunction, Callee, Function, Functions, Library, Loader, RestorePolicy,
+};
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::log_event;
 use std::borrow::Cow;
@@ -101,7 +103,9 @@ fn call(ctx: &mut ServerCtx<'_>, args: &Args<'_>, access: Access) -> Outcome {
     let functions = &mut ctx.server.scripts.functions;
     let function = functions.find(args.get(1)).cloned();
     let function = function.ok_or("ERR Function not found")?;
-    functions.revive().map_err(error_line)?;
+    functions
+        .revive(ApiSettings::of(ctx.config))
+        .map_err(error_line)?;
     let keys = key_count(args, CmdError::fixed("ERR Bad number of keys provided"))?;
     super::commands::prepare_run(ctx, args, Callee::Function(function), keys, access)
 }
@@ -200,6 +204,7 @@ fn change<T>(
     let mut loader = Loader {
         is_replay: ctx.replays_records(),
         budget_bytes: usize::try_from(ctx.limits().memory).ok(),
+        settings: ApiSettings::of(ctx.config),
         log: &mut |level, line| ctx.host.log(log_event::SCRIPT_LINE.at(level), line),
     };
     let done = change(&mut ctx.server.scripts.functions, &mut loader).map_err(error_line)?;

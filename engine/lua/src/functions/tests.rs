@@ -18,6 +18,7 @@ fn load(functions: &mut Functions, source: &str, replaces: bool) -> String {
     let mut loader = Loader {
         is_replay: false,
         budget_bytes: None,
+        settings: ApiSettings::default(),
         log: &mut |_, _| {},
     };
     let done = functions.load(source.as_bytes(), replaces, &mut loader);
@@ -30,6 +31,7 @@ fn restore(functions: &mut Functions, sources: &[String], policy: RestorePolicy)
     let mut loader = Loader {
         is_replay: false,
         budget_bytes: None,
+        settings: ApiSettings::default(),
         log: &mut |_, _| {},
     };
     let sources: Vec<Vec<u8>> = sources
@@ -44,7 +46,7 @@ fn restore(functions: &mut Functions, sources: &[String], policy: RestorePolicy)
 
 /// Calls a function without arguments.
 fn call(functions: &mut Functions, name: &str) -> String {
-    functions.revive().unwrap();
+    functions.revive(ApiSettings::default()).unwrap();
     let id = functions.find(name.as_bytes()).unwrap().id;
     let vm = functions.vm.as_mut().unwrap();
     vm.buffers().argv.borrow_mut().clear();

@@ -35,16 +35,8 @@ use std::ptr::{self, NonNull};
 /// every use after free.
 const SPARE_BYTES_MAX: usize = if cfg!(test) { 0 } else { 512 << 10 };
 /// The global functions that are removed from a new state. `newproxy` creates userdata, `load` runs Lua code inside the
-/// parser, `getfenv` and `setfenv` reach hidden tables, and the others use files.
-const REMOVED: &[&CStr] = &[
-    c"dofile",
-    c"getfenv",
-    c"load",
-    c"loadfile",
-    c"newproxy",
-    c"print",
-    c"setfenv",
-];
+/// parser, and the others use files.
+const REMOVED: &[&CStr] = &[c"dofile", c"load", c"loadfile", c"newproxy", c"print"];
 /// The messages that Lua creates outside its own protected calls, where a failed allocation would end the process. They
 /// need no allocation while an equal string is alive.
 const KEPT_MESSAGES: &[&CStr] = &[

@@ -5,7 +5,7 @@
 use super::hostile::with_small_budget;
 use super::sharing::{run_callee, run_script};
 use super::*;
-use crate::{Functions, Loader};
+use crate::{ApiSettings, Functions, Loader};
 
 const KILLED: Yield = Yield::Finished(ScriptOutcome::Failed { counted: false });
 const REPLIED: Yield = Yield::Finished(ScriptOutcome::Replied);
@@ -162,6 +162,7 @@ fn load(functions: &mut Functions, name: &str, code: &str) {
     let mut loader = Loader {
         is_replay: false,
         budget_bytes: Some(1 << 20),
+        settings: ApiSettings::default(),
         log: &mut |_, _| {},
     };
     let source = format!("#!lua name={name}\n{code}");

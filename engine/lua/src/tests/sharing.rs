@@ -1,7 +1,7 @@
 //! Tests that a script leaves nothing behind that another one can see.
 
 use super::*;
-use crate::{Functions, Loader};
+use crate::{ApiSettings, Functions, Loader, Permission};
 use dovetail_test_depth::by_depth;
 
 /// The source of a function that visits and spoils all that a script can get at. In a quick run it
@@ -29,7 +29,7 @@ fn run(vm: &mut LuaVm, with: Resume) -> String {
                 reply.tail().extend_from_slice(text.as_bytes());
                 Resume::Reply
             }
-            Yield::AclCheck => Resume::Permission(Some(true)),
+            Yield::AclCheck => Resume::Permission(Permission::Allowed),
             Yield::Clock => Resume::Clock(1),
             Yield::Tick | Yield::Log { .. } => Resume::Continue,
             end => {
@@ -104,6 +104,7 @@ fn a_function_leaves_nothing_behind_for_other_libraries() {
     let mut loader = Loader {
         is_replay: false,
         budget_bytes: None,
+        settings: ApiSettings::default(),
         log: &mut |_, _| {},
     };
     let walk = walk_source();

@@ -20,7 +20,7 @@ use dovetail_dataset::keyspace::{Duplicate, Expired, Keyspace, LoadCounts};
 use dovetail_dataset::rdb::{
     Batch, CACHE_FIELD_PREFIX, Event, PushReader, ReadOptions, Reader, VerifyChecksum,
 };
-use dovetail_lua::{Functions, Loader, Scripts};
+use dovetail_lua::{ApiSettings, Functions, Loader, Scripts};
 use dovetail_quorum::Marker;
 use dovetail_seam::host::Host;
 use dovetail_seam::log_event::{self, LogLevel};
@@ -135,7 +135,8 @@ pub(super) fn load_keys(
             Event::Function(source) => {
                 let functions = loading.functions.as_mut();
                 let functions = functions.unwrap_or(&mut server.scripts.functions);
-                load_library(functions, source, &mut |level, line| {
+                let settings = ApiSettings::of(&server.config);
+                load_library(functions, source, settings, &mut |level, line| {
                     server.host.log(log_event::SCRIPT_LINE.at(level), line)
                 })
                 .map_err(located)?;
@@ -407,7 +408,10 @@ impl SnapshotCheck {
     pub fn check_event(&mut self, event: &Event<'_>) -> Result<(), String> {
         match event {
             Event::Select(index) => self.db = database(*index, self.databases)?,
-            Event::Function(source) => load_library(&mut self.functions, source, &mut |_, _| {})?,
+            Event::Function(source) => {
+                let settings = ApiSettings::default();
+                load_library(&mut self.functions, source, settings, &mut |_, _| {})?;
+            }
             Event::Keys(batch) => self.note_keys(batch).map_err(|why| why.to_string())?,
             Event::Aux { .. }
             | Event::ModuleBlock(_)
@@ -452,11 +456,13 @@ pub(crate) fn check_snapshot(reader: &mut PushReader, databases: usize) -> LoadR
 fn load_library(
     functions: &mut Functions,
     source: &[u8],
+    settings: ApiSettings,
     log: &mut dyn FnMut(LogLevel, &str),
 ) -> LoadResult<()> {
     let mut loader = Loader {
         is_replay: true,
         budget_bytes: None,
+        settings,
         log,
     };
     let loaded = functions.load(source, false, &mut loader);
