@@ -79,8 +79,9 @@ impl Resources {
             *spare = match config.memory.maxmemory.bytes {
                 // The budget of every command is then a share of all memory.
                 0 => 0,
-                // A script and the copy of its reply fit into the half that clients do not get.
-                bytes => all.saturating_sub(bytes) / 4,
+                // A script must fit into the half that clients do not get. With its copied arguments or reply, and the
+                // freed pages that growing buffers leave behind, it can take several times the size of its heap.
+                bytes => all.saturating_sub(bytes) / 16,
             };
         }
     }
@@ -227,8 +228,8 @@ mod tests {
     }
 
     #[test]
-    fn a_command_may_use_a_quarter_of_what_maxmemory_leaves() {
-        for (maxmemory, spare) in [(64, 240), (1000, 6), (2000, 0), (0, 0)] {
+    fn a_command_may_use_a_sixteenth_of_what_maxmemory_leaves() {
+        for (maxmemory, spare) in [(64, 60), (992, 2), (2000, 0), (0, 0)] {
             let mut config = Config::default();
             config.memory.maxmemory = (maxmemory * MIB).into();
             resources(Some(1024 * MIB)).choose(&mut config);

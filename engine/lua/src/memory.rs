@@ -84,7 +84,8 @@ impl<'a> Memory<'a> {
     /// The bytes that one call or reply may copy out of the VM: all that it holds once, and its share or its
     /// unused memory for repeated strings. Lua keeps equal strings only once, even if they are the values of many keys.
     pub(super) fn copy_limit(&self, lua: &Lua<'_>) -> usize {
-        let repeated = self.share().max(lua.heap().left());
+        // Only half, because the buffer for the copy grows by doubling.
+        let repeated = self.share().max(lua.heap().left() / 2);
         repeated
             .saturating_add(lua.heap().used())
             .min(MEMORY_BYTES_MAX)

@@ -61,7 +61,7 @@ group! {
         /// needs more fails without changing anything, except that a script keeps the changes it has already
         /// made. A command can always use four times the combined size of its request and the values it
         /// refers to. A script can use four times this limit, plus any free memory below maxmemory. With
-        /// `auto`, a script or a new value of up to maxmemory can also use a quarter of the memory above
+        /// `auto`, a script or a new value of up to maxmemory can also use a sixteenth of the memory above
         /// maxmemory. All time-sliced queries and their cursors share a single budget of this size.
         command_max_memory: MemoryOrPercent = MemoryOrPercent::Auto(0),
         "command-max-memory", Kind::MemoryOrPercent, Mutable, Live;
