@@ -30,7 +30,8 @@ use dovetail_command::budget::request_input;
 use dovetail_command::spec::{Flags, Traits};
 use dovetail_command::{CmdError, CommandId, Outcome};
 use dovetail_lua::{
-    BusyFunction, BusyScript, Callee, KillReason, LuaVm, Resume, ScriptOutcome, ScriptRun, Yield,
+    ApiSettings, BusyFunction, BusyScript, Callee, KillReason, LuaVm, Permission, Resume,
+    ScriptOutcome, ScriptRun, Yield,
 };
 use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
 use dovetail_seam::host::{Conversation, DebugFork};
@@ -329,6 +330,7 @@ impl Dispatcher<'_> {
         let room = self.ctx.reply.buf.most().max(REPLY_KEPT_BYTES);
         vm.buffers().result.borrow_mut().limit(room);
         give_budget(&mut self.ctx, &vm, args);
+        vm.buffers().settings.set(ApiSettings::of(self.ctx.config));
 
         let first_step = run.begin(self.ctx.reply.protocol, self.ctx.replays_records());
         let mut running = RunningScript {
@@ -403,11 +405,7 @@ impl Dispatcher<'_> {
                 }
                 Yield::AclCheck => {
                     let argv = running.vm.buffers().argv.borrow();
-                    let args = argv.args();
-                    let command = self.ctx.commands.resolve(&args).ok();
-                    Resume::Permission(
-                        command.map(|command| is_allowed_by_rules(&self.ctx, command, &args)),
-                    )
+                    Resume::Permission(permission(&self.ctx, &argv.args()))
                 }
                 Yield::Clock => Resume::Clock((self.ctx.clock_ns)()),
                 Yield::Finished(end) => return VmEnd::Finished(end),
@@ -447,7 +445,7 @@ impl Dispatcher<'_> {
 
         if called.is_ok() && nested.ctx.reply.buf.len() > REPLY_KEPT_BYTES {
             // The script may hold the largest value that it reads.
-            let input = usize::try_from(nested.ctx.input(&argv.args())).unwrap_or(usize::MAX);
+            let input = input_of_call(&mut nested.ctx, &argv.args());
             buffers
                 .budget_bytes
                 .update(|bytes| bytes.map(|bytes| bytes.max(input)));
@@ -752,6 +750,21 @@ impl Dispatcher<'_> {
     }
 }
 
+/// Answers `redis.acl_check_cmd` for the request `args`.
+fn permission(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Permission {
+    let Ok(command) = ctx.commands.resolve(args) else {
+        return Permission::UnknownCommand;
+    };
+    if !ctx.commands.row(command).spec.accepts(args) {
+        return Permission::WrongArity;
+    }
+    if is_allowed_by_rules(ctx, command, args) {
+        Permission::Allowed
+    } else {
+        Permission::Denied
+    }
+}
+
 /// The number of reads of cold values for which all clients have waited.
 fn blocking_reads(ctx: &ServerCtx<'_>) -> u64 {
     let tier = ctx.keyspace.tier();
@@ -816,6 +829,15 @@ pub(crate) fn run_script_slice(server: &mut ServerState) -> Option<ConnId> {
     Some(conn)
 }
 
+/// The bytes of data that the command `args` has just read for a script.
+fn input_of_call(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> usize {
+    // A command such as KEYS names no key, so its reply is the measure. Only a reply that repeats data can be larger
+    // than the dataset.
+    let replied = ctx.reply.buf.len() as u64;
+    let unnamed = ctx.input_with_unnamed_keys(args).min(replied);
+    usize::try_from(ctx.input(args).max(unnamed)).unwrap_or(usize::MAX)
+}
+
 /// Tells `vm` the limits of the script that it runs next.
 fn give_budget(ctx: &mut ServerCtx<'_>, vm: &LuaVm, args: &Args<'_>) {
     let limits = ctx.limits();
@@ -825,6 +847,9 @@ fn give_budget(ctx: &mut ServerCtx<'_>, vm: &LuaVm, args: &Args<'_>) {
         .memory
         .saturating_add(ctx.config.memory.maxmemory.bytes);
     let free = ctx.growth_limit(most).saturating_sub(limits.memory);
+    // A full cache has nothing free, although its machine may have plenty.
+    let free = free.max(ctx.spare_memory());
+
     buffers.budget_bytes.set(usize::try_from(bytes).ok());
     buffers
         .free_bytes
