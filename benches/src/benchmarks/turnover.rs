@@ -43,7 +43,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     rounds: 1,
     measure: |round| {
         round.measure_each(|trial, row| {
-            let target = trial.start_target(&[])?;
+            let mut target = trial.start_target(&[])?;
             target.watched(|server| measure(trial.scenario, server, row))
         })
     },

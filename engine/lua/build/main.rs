@@ -3,7 +3,8 @@
 #![expect(
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "a build script is not part of the engine"
+    clippy::print_stdout,
+    reason = "a build script is not part of the engine, and talks to Cargo"
 )]
 
 mod locate;
