@@ -75,7 +75,7 @@ impl Resources {
             };
         }
 
-        if let MemoryOrPercent::Auto(spare) = &mut config.limits.command_max_memory {
+        if let MemoryOrPercent::Auto(spare) = &mut config.limits.command_max_memory.0 {
             *spare = match config.memory.maxmemory.bytes {
                 // The budget of every command is then a share of all memory.
                 0 => 0,
@@ -233,7 +233,7 @@ mod tests {
             let mut config = Config::default();
             config.memory.maxmemory = (maxmemory * MIB).into();
             resources(Some(1024 * MIB)).choose(&mut config);
-            let chosen = config.limits.command_max_memory.bytes(maxmemory * MIB);
+            let chosen = config.limits.command_max_memory.0.bytes(maxmemory * MIB);
             assert_eq!(chosen, spare * MIB, "maxmemory {maxmemory}mb");
         }
     }

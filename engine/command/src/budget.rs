@@ -78,7 +78,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
 
         let limits = &self.config.limits;
         let maxmemory = self.config.memory.maxmemory.bytes;
-        let memory = match limits.command_max_memory {
+        let memory = match limits.command_max_memory.0 {
             MemoryOrPercent::Bytes(bytes) => bytes,
             _ if maxmemory == 0 => match limits.maxmemory_clients {
                 // The server has chosen this from the memory that the process may use.
@@ -199,7 +199,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
     /// `command-max-memory`, so that this limit stays in force.
     #[must_use]
     pub const fn spare_memory(&self) -> u64 {
-        match self.config.limits.command_max_memory {
+        match self.config.limits.command_max_memory.0 {
             MemoryOrPercent::Auto(bytes) => bytes,
             MemoryOrPercent::Bytes(_) | MemoryOrPercent::Percent(_) => 0,
         }

@@ -79,7 +79,9 @@ pub use members::{MemberAddress, MemberList};
 pub use memory_limit::MemoryLimit;
 pub use number::{memory_text, parse_memory};
 pub use rewrite::rewrite_users;
-pub use setting::{Kind, MemoryOrPercent, OrAuto, Secret, Setting, Source, SourceAddress, Text};
+pub use setting::{
+    CommandMemory, Kind, MemoryOrPercent, OrAuto, Secret, Setting, Source, SourceAddress, Text,
+};
 
 /// The version of Redis that written files and payloads name as their origin. Clients, scripts and operators
 /// see the value of the directive `redis-version` instead.

@@ -475,6 +475,28 @@ impl Setting for MemoryOrPercent {
     }
 }
 
+/// The value of `command-max-memory`. The number in `auto` is the machine's spare memory, and not the limit itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CommandMemory(pub MemoryOrPercent);
+
+impl Setting for CommandMemory {
+    fn parse(&self, kind: &Kind, argv: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
+        self.0.parse(kind, argv, source).map(Self)
+    }
+
+    fn render(&self, kind: &Kind) -> Vec<u8> {
+        match self.0 {
+            // A program that restores the setting from this text would make the spare memory the limit.
+            MemoryOrPercent::Auto(_) => AUTO.to_vec(),
+            limit => limit.render(kind),
+        }
+    }
+
+    fn file_text(&self, kind: &Kind) -> Vec<u8> {
+        self.0.file_text(kind)
+    }
+}
+
 /// The local address of outgoing connections; `None` lets the system choose it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SourceAddress(pub Option<IpAddr>);

@@ -3,7 +3,7 @@
 use super::{LONG, int, memory};
 use crate::directive::group;
 use crate::lists::{ClientClass, OutputLimit, OutputLimits, STANDARD_OUTPUT_LIMITS};
-use crate::setting::{Kind, MemoryOrPercent};
+use crate::setting::{CommandMemory, Kind, MemoryOrPercent};
 
 group! {
     /// Limits on connections, requests, replies and client memory.
@@ -63,7 +63,7 @@ group! {
         /// refers to. A script can use four times this limit, plus any free memory below maxmemory. With
         /// `auto`, a script or a new value of up to maxmemory can also use a sixteenth of the memory above
         /// maxmemory. All time-sliced queries and their cursors share a single budget of this size.
-        command_max_memory: MemoryOrPercent = MemoryOrPercent::Auto(0),
+        command_max_memory: CommandMemory = CommandMemory(MemoryOrPercent::Auto(0)),
         "command-max-memory", Kind::MemoryOrPercent, Mutable, Live;
 
         /// Maximum number of steps that one command can take while other clients wait; 0 means no limit. A

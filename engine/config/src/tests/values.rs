@@ -221,6 +221,14 @@ fn a_limit_that_the_server_has_chosen_is_shown_as_a_number_and_written_as_auto()
 }
 
 #[test]
+fn the_spare_memory_is_not_shown_as_the_limit_of_a_command() {
+    let kind = &Kind::MemoryOrPercent;
+    let shown = |limit| crate::CommandMemory(limit).render(kind);
+    assert_eq!(shown(MemoryOrPercent::Auto(1 << 20)), b"auto");
+    assert_eq!(shown(MemoryOrPercent::Bytes(1 << 20)), b"1048576");
+}
+
+#[test]
 fn single_accepts_exactly_one_word() {
     assert_eq!(single(&[b"a"]), Ok(&b"a"[..]));
     assert_eq!(single(&[]), Err(ConfigError::WRONG_ARITY));
