@@ -7,6 +7,7 @@ use dovetail_tests::durable::{
     aof_folder, await_child, await_field, await_no_child, contents, ensure_same, field, manifest,
     start_in_dir, stop, with_stopped_child,
 };
+use dovetail_tests::replicas::{await_replication, quick_replication, replicate_from};
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::value::Value;
 use dovetail_tests::{Launch, Setup, one_poller, until};
@@ -476,6 +477,26 @@ fn waitaof_waits_for_the_first_rewrite_to_end(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+fn waitaof_counts_a_replica_only_after_its_first_rewrite(setup: &Setup) -> Result<()> {
+    let primary = quick_replication(setup.launch()).start()?;
+    let replica = setup.start()?;
+    replicate_from(&replica, primary.port())?;
+    await_replication(&replica)?;
+    let mut client = primary.client()?;
+    fill(&mut client)?;
+    client.expect("WAIT 1 0", ":1\r\n")?;
+
+    let mut operator = replica.client()?;
+    slow_down(&mut operator, 1_000_000)?;
+    operator.expect("CONFIG SET appendonly yes", "+OK\r\n")?;
+    ensure!(client.say("WAITAOF 0 1 100")? == nothing(), "no base file");
+
+    operator.expect("CONFIG SET appendonly no", "+OK\r\n")?;
+    slow_down(&mut operator, 0)?;
+    operator.expect("CONFIG SET appendonly yes", "+OK\r\n")?;
+    client.expect("WAITAOF 0 1 0", "*2\r\n:0\r\n:1\r\n")
+}
+
 /// A client blocked in WAITAOF must get a reply.
 fn waitaof_ends_when_the_log_is_switched_off(setup: &Setup) -> Result<()> {
     let server = logging(setup).start()?;
@@ -514,5 +535,6 @@ one_poller!(
     aof_use_rdb_preamble_can_change_at_runtime,
     waitaof_replies_once_the_log_is_synced,
     waitaof_waits_for_the_first_rewrite_to_end,
+    waitaof_counts_a_replica_only_after_its_first_rewrite,
     waitaof_ends_when_the_log_is_switched_off,
 );

@@ -393,12 +393,15 @@ impl PersistenceState {
     /// Whether a restart would find the changes up to `offset` in the AOF.
     #[must_use]
     pub(crate) fn is_in_aof(&self, offset: u64) -> bool {
-        // Changes from before the AOF was switched on are only in its first base file. While the backend is being
-        // switched, the old AOF has them.
+        self.keeps_aof() && !self.awaits_first_base() && self.progress().durable_offset >= offset
+    }
+
+    /// Whether the AOF still lacks the changes from before it was switched on, which only its first base file has.
+    #[must_use]
+    pub(crate) fn awaits_first_base(&self) -> bool {
+        // While the backend is being switched, the old AOF has them.
         let progress = self.progress();
-        let awaits_first_base =
-            progress.needs_base && progress.failure.is_none() && self.transition.is_none();
-        self.keeps_aof() && !awaits_first_base && progress.durable_offset >= offset
+        progress.needs_base && progress.failure.is_none() && self.transition.is_none()
     }
 
     /// The commands that persistence refuses now, because of a disk error or because the dataset is loading.

@@ -155,7 +155,9 @@ impl Follower {
         let vote = acknowledged_offset(server, durable);
 
         let offset = Digits::of_u64(offset);
-        let durable = durable.map(Digits::of_u64);
+        // Without its first base file, the AOF would not survive a restart.
+        let has_base = !server.persistence.awaits_first_base();
+        let durable = durable.filter(|_| has_base).map(Digits::of_u64);
         let vote = vote.map(Digits::of_u64);
         let mut argv = vec![b"REPLCONF".as_slice(), b"ACK", offset.as_bytes()];
         if let Some(durable) = &durable {
