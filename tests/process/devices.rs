@@ -122,6 +122,7 @@ fn a_converted_snapshot_is_written_to_a_pipe(setup: &Setup) -> Result<()> {
         .current_dir(server.dir())
         .output()?;
     ensure!(converted.status.success(), "{converted:?}");
+    ensure!(converted.stdout.is_empty(), "{converted:?}");
     pipe.ensure_got("REDIS0010")
 }
 

@@ -38,6 +38,7 @@ mod trial;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser as _};
+use dovetail_backends::sys::file::is_device_or_pipe;
 use dovetail_dataset::rdb::Format;
 use dovetail_server::command_line::check::Arguments;
 use json_report::Entry;
@@ -83,7 +84,12 @@ fn convert(format: Format, args: &Arguments) -> Option<Status> {
     };
     match convert::convert(&request) {
         Ok(report) => {
-            print(&report);
+            if is_device_or_pipe(output) {
+                // The pipe may be standard output, where the report would become part of the snapshot.
+                let _ignored = io::stderr().write_all(report.as_bytes());
+            } else {
+                print(&report);
+            }
             Some(Status::Whole)
         }
         Err(error) => {
