@@ -188,10 +188,14 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         }
         // The cap keeps the sum with the memory in use exact.
         let wanted = wanted.min(u64::MAX / 2);
-        let free = wanted.saturating_sub(self.excess_memory_after(wanted));
+        let excess_after = self.excess_memory_after(wanted);
+        let free = wanted.saturating_sub(excess_after);
 
         // A full cache accepts a value that would fit if it were empty, provided that the machine has room for both.
-        let spare = self.spare_memory().min(self.config.memory.maxmemory.bytes);
+        // Nothing is evicted during a script or a transaction, so its earlier commands may have taken that room.
+        let taken = excess_after.saturating_sub(wanted);
+        let spare = self.spare_memory().saturating_sub(taken);
+        let spare = spare.min(self.config.memory.maxmemory.bytes);
         wanted.min(free.saturating_add(share).max(spare))
     }
 

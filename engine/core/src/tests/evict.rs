@@ -3,6 +3,7 @@
 use super::propagation::recorded;
 use super::*;
 use dovetail_base::DbIndex;
+use dovetail_config::{CommandMemory, MemoryOrPercent};
 use dovetail_dataset::keyspace::Evicted;
 use dovetail_seam::eviction::{
     Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyEntry, PolicyMemory,
@@ -573,6 +574,27 @@ fn a_script_is_refused_memory_only_if_there_was_none_when_it_began() {
         "+OK\r\n",
         "a script that has written may finish"
     );
+}
+
+#[test]
+fn the_commands_of_a_script_share_the_spare_memory() {
+    let script = b"redis.call('del', 'k') return redis.call('setrange', 'k', 12000000, 'x')";
+    for (excess, expected) in [(1_000_000, ":12000001"), (FAR, "-OOM the command")] {
+        let mut options = EngineOptions::bare(FAMILIES, 1);
+        options.config.limits.command_max_memory = CommandMemory(MemoryOrPercent::Auto(FAR));
+        let host = MemoryHost::default();
+        options.host = Box::new(host.clone());
+        let mut rig = Rig::with(options);
+        let conn = rig.connect();
+        rig.run(conn, &["SET k v"]);
+        rig.limit(conn, LIMIT);
+
+        host.held.set(LIMIT + excess);
+        rig.send(conn, &wire(&[b"EVAL", script, b"0"]));
+        rig.end_iteration();
+        let reply = rig.received(conn);
+        assert!(reply.starts_with(expected), "{reply}");
+    }
 }
 
 #[test]
