@@ -78,7 +78,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
 
         let limits = &self.config.limits;
         let maxmemory = self.config.memory.maxmemory.bytes;
-        let memory = match limits.command_max_memory {
+        let memory = match limits.command_max_memory.0 {
             MemoryOrPercent::Bytes(bytes) => bytes,
             _ if maxmemory == 0 => match limits.maxmemory_clients {
                 // The server has chosen this from the memory that the process may use.
@@ -188,10 +188,14 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         }
         // The cap keeps the sum with the memory in use exact.
         let wanted = wanted.min(u64::MAX / 2);
-        let free = wanted.saturating_sub(self.excess_memory_after(wanted));
+        let excess_after = self.excess_memory_after(wanted);
+        let free = wanted.saturating_sub(excess_after);
 
         // A full cache accepts a value that would fit if it were empty, provided that the machine has room for both.
-        let spare = self.spare_memory().min(self.config.memory.maxmemory.bytes);
+        // Nothing is evicted during a script or a transaction, so its earlier commands may have taken that room.
+        let taken = excess_after.saturating_sub(wanted);
+        let spare = self.spare_memory().saturating_sub(taken);
+        let spare = spare.min(self.config.memory.maxmemory.bytes);
         wanted.min(free.saturating_add(share).max(spare))
     }
 
@@ -199,7 +203,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
     /// `command-max-memory`, so that this limit stays in force.
     #[must_use]
     pub const fn spare_memory(&self) -> u64 {
-        match self.config.limits.command_max_memory {
+        match self.config.limits.command_max_memory.0 {
             MemoryOrPercent::Auto(bytes) => bytes,
             MemoryOrPercent::Bytes(_) | MemoryOrPercent::Percent(_) => 0,
         }
