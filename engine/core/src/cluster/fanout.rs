@@ -313,7 +313,7 @@ impl Fanouts {
             awaited: Awaited::Connection,
             may_reconnect: true,
             reader: ValueReader::new(room),
-            since: server.now.monotonic,
+            since: server.latest_time().monotonic,
         };
 
         match self.idle.reuse(&call.setup) {
@@ -328,7 +328,7 @@ impl Fanouts {
     fn connect_call(&mut self, server: &mut ServerState, mut call: Call) {
         call.awaited = Awaited::Connection;
         call.may_reconnect = false;
-        call.since = server.now.monotonic;
+        call.since = server.latest_time().monotonic;
         let ticket = connect_to_node(
             server,
             Purpose::Fanout,

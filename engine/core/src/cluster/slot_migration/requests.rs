@@ -56,7 +56,7 @@ impl SlotRequests {
             name,
             ticket: connect_to_node(server, Purpose::SlotMigration, source, to),
             reader: ValueReader::new(REPLY_BYTES_MAX),
-            began_at: server.now.monotonic,
+            began_at: server.latest_time().monotonic,
             has_id: true,
         });
     }
