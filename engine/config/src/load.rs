@@ -124,7 +124,12 @@ impl fmt::Display for LoadError {
                 }
             }
             Self::Open { path, reason } => {
+                // A URL that was mistaken for a file may contain a password.
                 let path = String::from_utf8_lossy(path);
+                let path = match path.split_once(':') {
+                    Some((start, rest)) if rest.contains('@') => format!("{start}..."),
+                    _ => path.into_owned(),
+                };
                 writeln!(f, "Fatal error, can't open config file '{path}': {reason}")
             }
             Self::Conflict(reason) => {
@@ -154,13 +159,17 @@ fn redacted(line: &[u8], reason: &ConfigError) -> String {
     if matches!(row.kind, Kind::Secret) {
         return text::first_words(&line, 1);
     }
-    if matches!(row.name, "user" | "sentinel" | "masteruser") {
+    if matches!(
+        row.name,
+        "user" | "sentinel" | "masteruser" | "rename-command"
+    ) {
         return text::first_words(&line, 2);
     }
 
     // A password may also be in a URL, or follow a directive that has lost its line break or its dashes.
+    let is_url = |word: &str| word.contains("://") || word.contains(':') && word.contains('@');
     let hides_more =
-        |word: &str| word.contains("://") || row_of(word).is_some_and(Directive::may_hold_password);
+        |word: &str| is_url(word) || row_of(word).is_some_and(Directive::may_hold_password);
     if let Some(position) = words.position(hides_more) {
         return text::first_words(&line, position + 2);
     }
@@ -179,6 +188,9 @@ fn advice(line: &[u8], reason: &ConfigError) -> Option<String> {
     let mut argv = line.split(u8::is_ascii_whitespace);
     let arg = argv.next()?;
     let Some((name, row)) = find(arg) else {
+        if let Some((name, _)) = arg.split(|byte| *byte == b'=').next().and_then(find) {
+            return Some(format!("Write a space instead of '=' after '{name}'."));
+        }
         let shown = text::first_words(&String::from_utf8_lossy(arg), 1);
         let unknown = format!("There is no directive '{shown}'.");
         return Some(match nearest(arg, super::settable_names()) {

@@ -497,6 +497,8 @@ fn an_error_shows_no_password_of_a_mistyped_line() {
         ("\"requirepass\" hunter2 more", "\"requirepass\" ..."),
         ("nats://ann:hunter2@a", "nats..."),
         ("replicaof redis://:hunter2@a:1", "replicaof redis..."),
+        ("replicaof ann:hunter2@a", "replicaof ann..."),
+        ("rename-command a hunter2 b", "rename-command a ..."),
         ("port 1 requirepass hunter2", "port 1 requirepass ..."),
         ("masteruser ann hunter2", "masteruser ann ..."),
         ("sentinel auth-pass db hunter2", "sentinel auth-pass ..."),

@@ -223,7 +223,7 @@ fn a_limit_that_the_server_has_chosen_is_shown_as_a_number_and_written_as_auto()
 #[test]
 fn the_spare_memory_is_not_shown_as_the_limit_of_a_command() {
     let kind = &Kind::MemoryOrPercent;
-    let shown = |limit| crate::CommandMemory(limit).render(kind);
+    let shown = |limit| CommandMemory(limit).render(kind);
     assert_eq!(shown(MemoryOrPercent::Auto(1 << 20)), b"auto");
     assert_eq!(shown(MemoryOrPercent::Bytes(1 << 20)), b"1048576");
 }
