@@ -116,6 +116,11 @@ fn a_bad_configuration_stops_the_start_with_line_and_reason(setup: &Setup) -> Re
             Some((name, _)) if setup.is_dovetail() && reason.starts_with("Bad directive") => {
                 format!(">>> '{name} ...'")
             }
+            // The new name of a command is used like a password.
+            Some(("rename-command", _)) if setup.is_dovetail() => {
+                let words: Vec<&str> = bad_line.split(' ').take(2).collect();
+                format!(">>> '{}", words.join(" "))
+            }
             _ => format!(">>> '{bad_line}'"),
         };
         for part in ["FATAL CONFIG FILE ERROR", &at, &quoted, reason] {
