@@ -21,6 +21,11 @@ const LEFT_OUT: &[(&str, &str, &str)] = &[
     ("commands", "memory_usage_of_every_type", MEASURES_MEMORY),
     (
         "commands",
+        "a_full_cache_accepts_a_value_that_an_empty_one_would",
+        "with a store, a string may be larger than maxmemory",
+    ),
+    (
+        "commands",
         "memory_commands_report_plausible_values",
         MEASURES_MEMORY,
     ),

@@ -213,7 +213,7 @@ fn plugin_index_is_drawn_beside_the_graph() {
 fn a_full_cache_is_turned_over_with_and_without_ttls() {
     let params = "turnover server=dovetail bytes=200 memory=300k turnovers=2";
     let record = compare(&folder("turnover"), params, &[]).unwrap();
-    assert_measured(&record, &["dovetail"]);
+    assert_measured(&record, &["dovetail-epoll"]);
     assert_eq!(record.matches("\"fewest keys\"").count(), 2);
 }
 
