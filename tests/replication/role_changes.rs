@@ -6,9 +6,10 @@ use std::{fs, thread};
 use anyhow::{Result, anyhow, ensure};
 use dovetail_tests::dataset::fill;
 use dovetail_tests::durable::{
-    Findings, await_no_child, contents, ensure_same, field, last_increment, records, start_in_dir,
+    Findings, await_field, await_no_child, contents, ensure_same, field, last_increment, records,
+    start_in_dir,
 };
-use dovetail_tests::oracle::launch_redis7;
+use dovetail_tests::oracle::{launch_redis7, launch_redis88};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, ensure_same_data, quick_replication, replicate_from,
@@ -40,6 +41,108 @@ one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     the_log_of_a_replica_is_complete_after_a_full_resync_and_a_kill,
     a_primary_that_waits_for_a_replica_before_it_ends_has_saved_already,
+    an_old_primary_rejoins_after_a_failover,
+    #[ignore = "needs Redis 8.8"]
+    an_old_primary_rejoins_after_a_failover_to_redis,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    an_old_primary_rejoins_after_two_failovers_and_a_restart,
+    a_promoted_replica_keeps_its_data_if_it_restarts_with_its_old_configuration,
+}
+
+fn with_synced_aof(setup: &Setup) -> Launch {
+    without_pings(setup.launch())
+        .option("appendonly", "yes")
+        .option("appendfsync", "always")
+}
+
+/// Starts a primary with a few keys, and makes `replicas` follow it.
+fn start_primary_of(launch: &Launch, replicas: &[&Server]) -> Result<Server> {
+    let primary = launch.start()?;
+    primary
+        .client()?
+        .expect("MSET key old a 1 b 2", "+OK\r\n")?;
+    for replica in replicas {
+        replicate_from(replica, primary.port())?;
+        await_replication(replica)?;
+        await_same_offset(&[&primary, replica])?;
+        await_field(&mut replica.client()?, "aof_rewrite_scheduled", "0")?;
+        await_no_child(&mut replica.client()?)?;
+    }
+    Ok(primary)
+}
+
+/// Promotes `new`. Both servers then get a write that the other one lacks.
+fn promote_and_diverge(old: &Server, new: &Server) -> Result<()> {
+    new.client()?.expect("REPLICAOF NO ONE", "+OK\r\n")?;
+    old.client()?.expect("SET late 1", "+OK\r\n")?;
+    new.client()?.expect("SET key new", "+OK\r\n")
+}
+
+/// Kills `server`, and starts it again with `primary` in its configuration.
+fn restart_as_replica(launch: &Launch, server: Server, primary: &Server) -> Result<Server> {
+    let address = format!("127.0.0.1 {}", primary.port());
+    let following = launch.clone().option("replicaof", &address);
+    start_in_dir(&following, server.into_dir())
+}
+
+fn ensure_rejoins(launch: &Launch, server: Server, primary: &Server) -> Result<()> {
+    let server = restart_as_replica(launch, server, primary)?;
+    await_replication(&server)?;
+    let mut client = server.client()?;
+    client.expect("MGET key late", "*2\r\n$3\r\nnew\r\n$-1\r\n")
+}
+
+fn rejoin_after_failover(launch: &Launch, new: &Launch) -> Result<()> {
+    let new = new.start()?;
+    let ahead = launch.start()?;
+    let old = start_primary_of(launch, &[&new, &ahead])?;
+    promote_and_diverge(&old, &new)?;
+    await_same_offset(&[&old, &ahead])?;
+
+    ensure_rejoins(launch, old, &new)?;
+    ensure_rejoins(launch, ahead, &new)
+}
+
+fn an_old_primary_rejoins_after_a_failover(setup: &Setup) -> Result<()> {
+    let launch = with_synced_aof(setup);
+    rejoin_after_failover(&launch, &launch)
+}
+
+fn an_old_primary_rejoins_after_a_failover_to_redis(setup: &Setup) -> Result<()> {
+    rejoin_after_failover(&with_synced_aof(setup), &without_pings(launch_redis88()?))
+}
+
+fn an_old_primary_rejoins_after_two_failovers_and_a_restart(setup: &Setup) -> Result<()> {
+    let launch = with_synced_aof(setup);
+    let second = launch.start()?;
+    let third = launch.start()?;
+    let first = start_primary_of(&launch, &[&second, &third])?;
+
+    // The third server learns of the first promotion in a partial resync.
+    second.client()?.expect("REPLICAOF NO ONE", "+OK\r\n")?;
+    replicate_from(&third, second.port())?;
+    await_replication(&third)?;
+    ensure_counts(&second, "0", "1")?;
+    first.client()?.expect("SET late 1", "+OK\r\n")?;
+
+    promote_and_diverge(&second, &third)?;
+    let third = start_in_dir(&launch, third.into_dir())?;
+    ensure_rejoins(&launch, first, &third)?;
+    ensure_rejoins(&launch, second, &third)
+}
+
+fn a_promoted_replica_keeps_its_data_if_it_restarts_with_its_old_configuration(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = with_synced_aof(setup);
+    let new = launch.start()?;
+    let old = start_primary_of(&launch, &[&new])?;
+    promote_and_diverge(&old, &new)?;
+
+    let old = start_in_dir(&launch, old.into_dir())?;
+    let mut new = restart_as_replica(&launch, new, &old)?;
+    new.wait_log("This replica keeps its own data")?;
+    new.client()?.expect("GET key", "$3\r\nnew\r\n")
 }
 
 /// Shuts a server down with a snapshot.

@@ -25,6 +25,8 @@ pub struct ServerReport {
     pub tail_dropped_at: u64,
     /// Whether its current replication ID began with a start without data. Only Dovetail reports it.
     pub has_started_empty: bool,
+    /// Whether this process has ever received data from a primary.
+    pub has_been_replica: bool,
     /// The number of its keys.
     pub keys: u64,
 }
@@ -36,6 +38,7 @@ impl ServerReport {
         let mut run_id = Vec::new();
         let mut is_primary = false;
         let mut has_started_empty = false;
+        let mut has_been_replica = false;
         let mut keys = 0;
         let mut id = None;
         let mut previous = None;
@@ -61,6 +64,7 @@ impl ServerReport {
                 b"master_replid_ancestors" => ancestors = Ancestors::read(value),
                 b"master_tail_dropped_at" => tail_dropped_at = parse_u64(value).unwrap_or(0),
                 b"master_replid_origin" => has_started_empty = value == b"empty",
+                b"total_net_repl_input_bytes" => has_been_replica = value != b"0",
                 // `db0:keys=5,expires=0,avg_ttl=0`
                 _ if name.starts_with(b"db") => {
                     let count = value.strip_prefix(b"keys=").unwrap_or_default();
@@ -84,28 +88,60 @@ impl ServerReport {
             ancestors,
             tail_dropped_at,
             has_started_empty,
+            has_been_replica,
             keys,
         })
+    }
+
+    /// Whether the server's data have left the stream `id` because a replica was promoted.
+    fn has_promotion_from(&self, id: ReplicationId) -> bool {
+        if !self.ancestors.is_empty() {
+            return self.ancestors.has_promotion_from(id);
+        }
+
+        // Redis and Valkey do not say why their ID has changed. But only a promotion turns a replica into a primary.
+        let is_previous = self.history.previous.is_some_and(|(left, _)| left == id);
+        is_previous && self.is_primary && self.has_been_replica
     }
 }
 
 /// The maximum number of earlier replication IDs that a server remembers.
 const ANCESTORS_MAX: usize = 8;
 
-/// The earlier replication IDs of a dataset, each with the offset up to which the dataset has its changes. A primary
-/// gets a new ID with each start, and its snapshot may be several starts old.
+/// The word after an earlier replication ID that the dataset has left in a promotion.
+const PROMOTED: &str = "promoted";
+
+/// A stream that a dataset has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Ancestor {
+    id: ReplicationId,
+    /// The offset up to which the dataset has the changes of the stream.
+    end: u64,
+    /// Whether a replica was promoted there. Later changes of the stream were then given up, and not lost in a restart.
+    is_promotion: bool,
+}
+
+/// The earlier replication IDs of a dataset, oldest first. A primary gets a new ID with each start, and its snapshot may
+/// be several starts old.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Ancestors([Option<(ReplicationId, u64)>; ANCESTORS_MAX]);
+pub struct Ancestors([Option<Ancestor>; ANCESTORS_MAX]);
 
 impl Ancestors {
     /// Notes that the dataset has the changes of the stream `id` up to offset `end`.
     pub fn add(&mut self, id: ReplicationId, end: u64) {
-        let former = self
-            .0
-            .iter()
-            .position(|known| known.is_some_and(|known| known.0 == id));
+        self.add_fork(id, end, false);
+    }
+
+    /// Like [`Self::add`]. `is_promotion` says that the dataset has left the stream because a replica was promoted.
+    pub(super) fn add_fork(&mut self, id: ReplicationId, end: u64, is_promotion: bool) {
+        let is_same = |known: &Option<Ancestor>| known.is_some_and(|known| known.id == id);
+        let former = self.0.iter().position(is_same);
         self.0[former.unwrap_or(0)..].rotate_left(1);
-        self.0[ANCESTORS_MAX - 1] = Some((id, end));
+        self.0[ANCESTORS_MAX - 1] = Some(Ancestor {
+            id,
+            end,
+            is_promotion,
+        });
     }
 
     /// Notes that the earlier history of the dataset is unknown, because it was loaded from an AOF after a crash.
@@ -113,19 +149,19 @@ impl Ancestors {
         self.add(ReplicationId::NONE, 0);
     }
 
-    fn ids(&self) -> impl Iterator<Item = ReplicationId> {
-        self.0.iter().flatten().map(|(id, _)| *id)
+    fn ids(&self) -> impl DoubleEndedIterator<Item = ReplicationId> {
+        self.0.iter().flatten().map(|known| known.id)
     }
 
-    /// Parses the text `id:offset,id:offset` that [`fmt::Display`] writes.
+    /// Parses the text that [`fmt::Display`] writes.
     #[must_use]
     pub fn read(text: &[u8]) -> Self {
         let mut known = Self::default();
-        for pair in text.split(|byte| *byte == b',') {
-            let mut words = pair.split(|byte| *byte == b':');
+        for entry in text.split(|byte| *byte == b',') {
+            let mut words = entry.split(|byte| *byte == b':');
             let id = words.next().and_then(ReplicationId::parse);
             if let Some((id, end)) = id.zip(words.next().and_then(parse_u64)) {
-                known.add(id, end);
+                known.add_fork(id, end, words.next() == Some(PROMOTED.as_bytes()));
             }
         }
         known
@@ -137,10 +173,18 @@ impl Ancestors {
         self.0[ANCESTORS_MAX - 1].is_none()
     }
 
+    fn find(&self, id: ReplicationId) -> Option<&Ancestor> {
+        self.0.iter().flatten().find(|known| known.id == id)
+    }
+
     /// The offset up to which the dataset has the changes of the stream `id`.
     pub(super) fn end_of(&self, id: ReplicationId) -> Option<u64> {
-        let mut known = self.0.iter().flatten();
-        known.find(|(known, _)| *known == id).map(|(_, end)| *end)
+        self.find(id).map(|known| known.end)
+    }
+
+    /// Whether the dataset has left the stream `id` because a replica was promoted.
+    pub(super) fn has_promotion_from(&self, id: ReplicationId) -> bool {
+        self.find(id).is_some_and(|known| known.is_promotion)
     }
 
     /// Whether it is known how much of the stream `id` the dataset has. A crash erases that for the streams before it.
@@ -150,23 +194,25 @@ impl Ancestors {
 
     /// Notes that no earlier stream is shared beyond `offset`.
     pub(super) fn limit_to(&mut self, offset: u64) {
-        for (_, end) in self.0.iter_mut().flatten() {
-            *end = offset.min(*end);
+        for known in self.0.iter_mut().flatten() {
+            known.end = offset.min(known.end);
         }
     }
 
     pub(super) fn include(&self, id: ReplicationId, offset: u64) -> bool {
-        let mut known = self.0.iter().flatten();
-        known.any(|(known, end)| *known == id && offset <= *end)
+        self.end_of(id).is_some_and(|end| offset <= end)
     }
 }
 
-/// `id:offset,id:offset`
+/// `id:offset,id:offset:promoted`
 impl fmt::Display for Ancestors {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, (id, end)) in self.0.iter().flatten().enumerate() {
+        for (index, known) in self.0.iter().flatten().enumerate() {
             let comma = if index > 0 { "," } else { "" };
-            write!(out, "{comma}{id}:{end}")?;
+            write!(out, "{comma}{}:{}", known.id, known.end)?;
+            if known.is_promotion {
+                write!(out, ":{PROMOTED}")?;
+            }
         }
         Ok(())
     }
@@ -231,7 +277,7 @@ impl DatasetSummary {
             known.add(id, end);
         }
         if let Some((id, end)) = other.history.previous {
-            known.add(id, end);
+            known.add_fork(id, end, other.has_promotion_from(id));
         }
         known
     }
@@ -257,6 +303,23 @@ impl DatasetSummary {
         }
     }
 
+    /// Whether a failover has replaced these data with those of `other`: where the two histories part, the other one
+    /// continues with a promotion, and this one does not.
+    fn is_superseded_by(&self, other: &ServerReport) -> bool {
+        let Some((own_id, _)) = self.place else {
+            return false;
+        };
+
+        let theirs = self.ancestors_of(other);
+        let is_shared = |id: &ReplicationId| {
+            *id != ReplicationId::NONE && (*id == other.history.id || theirs.end_of(*id).is_some())
+        };
+        let last_shared = self.ancestors.ids().chain([own_id]).rfind(is_shared);
+        last_shared.is_some_and(|id| {
+            other.has_promotion_from(id) && (id == own_id || !self.ancestors.has_promotion_from(id))
+        })
+    }
+
     /// Why this server must not replace its data with those of `other`. `None` if it may.
     #[must_use]
     pub fn refusal(
@@ -278,7 +341,8 @@ impl DatasetSummary {
             return None;
         }
 
-        let must_keep_all = data_loss_policy == DataLossPolicy::Nothing;
+        let must_keep_all = data_loss_policy == DataLossPolicy::Nothing
+            && (self.are_acknowledged || !self.is_superseded_by(other));
         let has_dropped_tail = self
             .tail_dropped_at
             .is_some_and(|accepted| accepted < other.tail_dropped_at);
@@ -429,6 +493,75 @@ mod tests {
                 100,
             );
             assert_eq!(verdict(&later, &other), expected, "{end}");
+        }
+    }
+
+    /// The report of a Dovetail primary with 100 keys and these earlier IDs.
+    fn descendant(ancestors: &str) -> ServerReport {
+        let ancestors = Ancestors::read(ancestors.as_bytes());
+        let last = ancestors.ids().next_back().unwrap();
+        let previous = (last.to_string(), ancestors.end_of(last).unwrap());
+        ServerReport {
+            ancestors,
+            ..report(NEW, Some((&previous.0, previous.1)), 99)
+        }
+    }
+
+    #[test]
+    fn a_promotion_gives_up_the_last_writes_and_a_restart_does_not() {
+        let cases = [
+            (format!("{OWN}:499:promoted"), None),
+            // The promoted server has restarted since, or was replaced in turn.
+            (format!("{OWN}:499:promoted,{OTHER}:600"), None),
+            (format!("{OWN}:499:promoted,{OTHER}:600:promoted"), None),
+            // The promotion is not what has cost the writes.
+            (format!("{OTHER}:300:promoted,{OWN}:499"), Some(true)),
+            (format!("{OWN}:499,{OTHER}:600:promoted"), Some(false)),
+        ];
+        for (ancestors, expected) in cases {
+            let other = descendant(&ancestors);
+            assert_eq!(other.ancestors.to_string(), ancestors);
+            assert_eq!(verdict(&dataset_summary(), &other), expected, "{ancestors}");
+        }
+    }
+
+    #[test]
+    fn a_promotion_costs_neither_acknowledged_writes_nor_most_keys() {
+        let promoted = descendant(&format!("{OWN}:499:promoted"));
+        let acknowledged = DatasetSummary {
+            are_acknowledged: true,
+            ..dataset_summary()
+        };
+        assert_eq!(verdict(&acknowledged, &promoted), Some(true));
+
+        let small = ServerReport {
+            keys: 49,
+            ..promoted
+        };
+        assert_eq!(verdict(&dataset_summary(), &small), Some(false));
+    }
+
+    #[test]
+    fn a_server_that_has_restarted_gives_way_to_a_promoted_one_unless_it_was_promoted_too() {
+        let promoted = descendant(&format!("{OTHER}:300:promoted"));
+        for (ending, expected) in [("", None), (":promoted", Some(true))] {
+            let own = DatasetSummary {
+                ancestors: Ancestors::read(format!("{OTHER}:310{ending}").as_bytes()),
+                ..dataset_summary()
+            };
+            assert_eq!(verdict(&own, &promoted), expected, "{ending}");
+        }
+    }
+
+    #[test]
+    fn a_redis_primary_was_promoted_if_its_process_has_been_a_replica() {
+        for (bytes, expected) in [(0, Some(true)), (171, None)] {
+            let info = format!(
+                "total_net_repl_input_bytes:{bytes}\r\nrole:master\r\nmaster_replid:{NEW}\r\n\
+                 master_replid2:{OWN}\r\nsecond_repl_offset:500\r\ndb0:keys=100\r\n"
+            );
+            let other = ServerReport::read(info.as_bytes()).unwrap();
+            assert_eq!(verdict(&dataset_summary(), &other), expected, "{bytes}");
         }
     }
 

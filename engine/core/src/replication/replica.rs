@@ -443,7 +443,11 @@ fn on_handshake_event(
         HandshakeEvent::Continue(id) => {
             end_promotion(server);
             if let Some(id) = id.filter(|id| *id != server.replication.history.id) {
-                server.replication.change_id(id);
+                let left = server.replication.history.id;
+                let primary = server.replication.primary();
+                let is_promotion =
+                    primary.is_some_and(|primary| primary.ancestors.has_promotion_from(left));
+                server.replication.change_id(id, is_promotion);
                 let line = format!("Master replication ID changed to {id}");
                 server.host.log(log_event::REPLICATION_ID_CHANGED, &line);
                 // This server's own replicas learn the new id when they reconnect.

@@ -373,7 +373,7 @@ pub(super) fn begin_role(
             // Replicas that are at this offset can resync partially. New changes get a new replication id, because
             // the former primary may have made different changes after this offset.
             let id = ReplicationId::draw(&mut server.rng);
-            server.replication.change_id(id);
+            server.replication.change_id(id, false);
         }
     }
     if replicaof.is_none() {

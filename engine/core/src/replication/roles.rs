@@ -51,7 +51,9 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
         "only a primary hands over its role"
     );
     let id = ReplicationId::draw(ctx.rng);
-    ctx.server.replication.change_id(id);
+    // A primary that has only copied lost data back was not chosen by anyone, and a nominee is not confirmed yet.
+    let is_promotion = primary.recovery.is_none() && !ctx.server.replication.is_linearizable();
+    ctx.server.replication.change_id(id, is_promotion);
     ctx.server.replication.adopt_own_changes();
     ctx.server.replication.is_streaming = true;
     // A replica that resumes at this offset may have a different database selected, so the next record needs a

@@ -607,11 +607,11 @@ impl Replication {
         self.is_streaming = true;
     }
 
-    /// Continues the stream under another replication ID.
-    pub(super) fn change_id(&mut self, id: ReplicationId) {
+    /// Continues the stream under another replication ID. `is_promotion` says that a promoted replica has begun that ID.
+    pub(super) fn change_id(&mut self, id: ReplicationId, is_promotion: bool) {
         let end = self.backlog.end();
         if id != self.history.id {
-            self.ancestors.add(self.history.id, end);
+            self.ancestors.add_fork(self.history.id, end, is_promotion);
 
             // A replica that is behind still gets a part of the old stream from its new primary.
             let fork = self
