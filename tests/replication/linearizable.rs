@@ -2,7 +2,7 @@
 
 use crate::shard::{Shard, await_field, await_serving};
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::field;
+use dovetail_tests::durable::{field, last_increment, start_in_dir, stop};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, ensure_same_digests, replicate_from,
 };
@@ -30,6 +30,8 @@ one_poller! {
     servers_that_may_have_lost_writes_wait_for_all_members,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_primary_that_has_lost_its_disk_gets_the_data_back,
+    a_clean_restart_keeps_the_vote_and_a_later_crash_does_not,
+    a_clean_shutdown_does_not_vouch_for_an_aof_that_was_truncated_afterwards,
     a_new_replica_takes_the_place_of_a_lost_one,
     failover_swaps_the_roles_without_a_full_resync,
     an_operator_can_go_on_without_a_majority,
@@ -294,6 +296,60 @@ fn servers_that_may_have_lost_writes_wait_for_all_members(setup: &Setup) -> Resu
     await_serving(&servers[1])?;
     servers[1].wait_log("A majority has confirmed this server")?;
     servers[1].client()?.expect("GET owner", BOB)
+}
+
+/// Starts a shard whose servers sync their AOFs once a second.
+fn start_with_aofs(setup: &Setup) -> Result<Shard> {
+    let shard = start(setup.launch().option("appendonly", "yes"))?;
+    for server in shard.all() {
+        await_field(server, "aof_rewrite_scheduled", |count| count == "0")?;
+        await_field(server, "aof_rewrite_in_progress", |count| count == "0")?;
+    }
+    Ok(shard)
+}
+
+fn a_clean_restart_keeps_the_vote_and_a_later_crash_does_not(setup: &Setup) -> Result<()> {
+    let mut shard = start_with_aofs(setup)?;
+    drop(shard.servers.pop());
+    shard.servers[0].client()?.expect("SET owner bob", OK)?;
+
+    // Both remaining servers are needed for a majority. The last write of the primary is not confirmed yet.
+    let replica = stop(shard.servers.remove(1))?;
+    let mut primary = shard.servers.remove(0);
+    let mut client = primary.client()?;
+    client.send_raw(b"SET unconfirmed 1\r\nSHUTDOWN NOW\r\n")?;
+    primary.wait_exit()?;
+    let primary = start_in_dir(&shard.launch, primary.into_dir())?;
+    let replica = start_in_dir(&shard.launch, replica)?;
+    replicate_from(&replica, primary.port())?;
+    await_serving(&primary)?;
+    primary.client()?.expect("GET owner", BOB)?;
+
+    // The second start shows that a clean shutdown does not bring back a vote that was lost.
+    for server in [primary, replica] {
+        let crashed = start_in_dir(&shard.launch, server.into_dir())?;
+        ensure!(field(&mut crashed.client()?, "quorum_complete")? == "0");
+        let stopped = start_in_dir(&shard.launch, stop(crashed)?)?;
+        ensure!(field(&mut stopped.client()?, "quorum_complete")? == "0");
+    }
+    Ok(())
+}
+
+fn a_clean_shutdown_does_not_vouch_for_an_aof_that_was_truncated_afterwards(
+    setup: &Setup,
+) -> Result<()> {
+    let mut shard = start_with_aofs(setup)?;
+    shard.servers[0].client()?.expect("SET owner cat", OK)?;
+    let path = last_increment(shard.servers[0].dir())?;
+    let older = std::fs::read(&path)?;
+    shard.servers[0].client()?.expect("SET owner bob", OK)?;
+
+    let dir = stop(shard.servers.remove(0))?;
+    std::fs::write(&path, older)?;
+    let mut server = start_in_dir(&shard.launch, dir)?;
+    server.wait_log("The AOF has lost writes")?;
+    ensure!(field(&mut server.client()?, "quorum_complete")? == "0");
+    Ok(())
 }
 
 fn a_primary_that_has_lost_its_disk_gets_the_data_back(setup: &Setup) -> Result<()> {

@@ -49,7 +49,7 @@ pub(crate) fn prepare_shutdown(
         let is_stored = is_stored
             && ctx.server.scripts.busy.is_none()
             && !ctx.server.persistence.is_debug_child();
-        // Record the counters, so that `keep_cold_values` can tell whether anything changes after
+        // Record the counters, so that `is_all_stored` can tell whether anything changes after
         // this.
         ctx.server.persistence.resuming.stored_at = is_stored.then(|| change_counters(ctx));
     }
@@ -70,8 +70,8 @@ pub(crate) fn keep_cold_values(server: &mut ServerState) {
     }
 
     let begun = (server.clock_ns)();
+    let is_stored = is_all_stored(server);
     let mut ctx = server.ctx();
-    let is_stored = ctx.server.persistence.resuming.stored_at == Some(change_counters(&ctx));
     let (persistence, mut context) = save_context(&mut ctx);
     let kept = if is_stored {
         persistence.write_resume_file(&mut context)
@@ -85,6 +85,12 @@ pub(crate) fn keep_cold_values(server: &mut ServerState) {
         Err(why) => format!("The cold values are not kept for the next start: {why}"),
     };
     ctx.host.log(log_event::TIERED_NOTE, &line);
+}
+
+/// Whether the shutdown has put all changes on disk: in the AOF if there is one, and otherwise in a snapshot.
+pub(crate) fn is_all_stored(server: &mut ServerState) -> bool {
+    let counters = change_counters(&server.ctx());
+    server.persistence.resuming.stored_at == Some(counters)
 }
 
 /// Numbers of which at least one changes with the dataset, or with its position in the replication stream.

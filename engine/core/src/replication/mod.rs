@@ -63,7 +63,7 @@ pub(crate) use primary::note_overrun;
 pub(crate) use primary_state::{Primary, PrimaryConn};
 pub(crate) use quorum::{
     DISCOVERY_COMMANDS, chained_members, change_shard, check_publisher, check_requirements,
-    foreign_replicas, has_lease, leave_shard, next_election_step, on_member_event,
+    foreign_replicas, has_lease, keep_vote, leave_shard, next_election_step, on_member_event,
     warn_of_sentinel, why_unconfirmed, write_marker,
 };
 pub(crate) use received_stream::Stream;

@@ -9,10 +9,10 @@ use crate::client::{Requests, WritePause, pause_writes, resume_writes};
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
 use crate::persistence::{
-    PersistenceState, RunningSave, cancel_running_save, keep_cold_values, prepare_shutdown,
-    start_save,
+    PersistenceState, RunningSave, cancel_running_save, is_all_stored, keep_cold_values,
+    prepare_shutdown, start_save,
 };
-use crate::replication::{Replica, replica_address};
+use crate::replication::{Replica, keep_vote, replica_address};
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::Micros;
@@ -185,6 +185,9 @@ pub(crate) fn finish_shutdown(server: &mut ServerState) {
     server.shutdown.finish();
     if let Some(bus) = &mut server.cluster {
         bus.finish(server.now);
+    }
+    if server.persistence.keeps_aof() && is_all_stored(server) {
+        keep_vote(server);
     }
     keep_cold_values(server);
 }

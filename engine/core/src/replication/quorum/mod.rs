@@ -270,6 +270,20 @@ fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
     }
 }
 
+/// Lets this server keep its vote in the next start. Call it last in a shutdown that has synced all changes to the AOF.
+///
+/// A later crash cannot reuse this. The next process acknowledges only what is on its disk, until it has stored that it is
+/// no longer durable.
+pub(crate) fn keep_vote(server: &mut ServerState) {
+    // Without the position, the next start could not tell whether the AOF is still the one that was synced.
+    if synced::record_last(server)
+        && let Some(quorum) = &mut server.replication.quorum
+    {
+        quorum.is_durable = true;
+        file::save(server);
+    }
+}
+
 /// Leaves the shard, because another `replication-mode` was chosen.
 fn close(server: &mut ServerState) {
     nominee::end_copying(server);

@@ -27,6 +27,13 @@ struct Line {
 }
 
 impl Line {
+    const fn of(marker: &Marker) -> Self {
+        Self {
+            shard: marker.shard,
+            position: marker.position,
+        }
+    }
+
     fn text(self) -> String {
         let fields = format!("{} {}", self.shard, self.position);
         format!("{fields} {:016x}\n", checksum(fields.as_bytes()))
@@ -94,11 +101,7 @@ impl SyncedFile {
             self.unsynced.pop_back();
         }
 
-        let line = Line {
-            shard: marker.shard,
-            position: marker.position,
-        };
-        self.unsynced.push_back((end, line));
+        self.unsynced.push_back((end, Line::of(marker)));
     }
 
     /// Forgets the markers that wait for a sync, because their data were replaced.
@@ -137,13 +140,26 @@ impl SyncedFile {
     }
 }
 
+/// Appends the last marker of the data, which must be on disk. Returns whether the file has it now.
+pub(super) fn record_last(server: &mut ServerState) -> bool {
+    let Some(quorum) = server.replication.quorum.as_deref_mut() else {
+        return false;
+    };
+    let Some(line) = quorum.voter.marker().map(Line::of) else {
+        return false;
+    };
+
+    let disk = server.persistence.disk();
+    quorum.synced.append(&mut *disk.borrow_mut(), line).is_ok()
+}
+
 /// Appends the last marker that has reached the disk, if there is a new one. Call it before that marker is acknowledged.
 pub(super) fn record(server: &mut ServerState) {
     let Some(quorum) = server.replication.quorum.as_deref_mut() else {
         return;
     };
     let progress = server.persistence.progress();
-    // Any other server loses its vote in each restart.
+    // Any other server loses its vote in a crash.
     if !quorum.is_durable || progress.needs_base {
         return;
     }
