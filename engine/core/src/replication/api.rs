@@ -1,14 +1,13 @@
 //! The interface of replication for other features, which never write its fields.
 
 use super::backlog::Backlog;
-use super::data_loss::Ancestors;
-use super::history::{History, ReplicationId};
+use super::history::{Ancestors, History, ReplicationId};
 use super::primary_state::Primary;
 use super::quorum::{check_changes, check_member_changes};
 use super::replicas::Replicas;
-use super::restart_check::RestartCheck;
 use super::roles::start_streaming;
 use super::state::{Replication, ResyncCounts};
+use super::trust::RestartCheck;
 use crate::ctx::ServerCtx;
 use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_config::{Apply, Changes, Config, SetError};

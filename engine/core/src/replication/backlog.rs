@@ -6,8 +6,7 @@
 //! Cost: appending copies once. Full blocks are sent to replicas without a copy.
 //! Units: offsets are bytes since the start of the stream.
 
-use super::data_loss::Ancestors;
-use super::history::ReplicationId;
+use super::history::{Ancestors, ReplicationId};
 use bytes::Bytes;
 use dovetail_resp::ReplyBuf;
 use std::collections::VecDeque;

@@ -1,12 +1,11 @@
 //! REPLICAOF, ROLE, and the commands that replicas and primaries send to each other, such as PSYNC and REPLCONF.
 
-use super::data_loss::DataLossPolicy;
 use super::failover::FailoverPhase;
 use super::handshake::COMPLETE;
 use super::history::ReplicationId;
 use super::primary_state::{Primary, PrimaryConn};
 use super::replicas::{Replica, SnapshotParts, Stage};
-use super::restart_check::Offer;
+use super::trust::{DataLossPolicy, Offer};
 use super::{failover, quorum, restart, roles};
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};

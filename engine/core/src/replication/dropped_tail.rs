@@ -2,7 +2,7 @@
 //!
 //! Shape: the time of the last such loss is in a file in `dir`, and in INFO. A replica takes it over when it agrees to follow its
 //! primary. So a server with an earlier time has data from before the loss, however often either of them has restarted.
-//! Not here: the refusal (`data_loss`).
+//! Not here: the refusal (`trust`).
 
 use super::restart::primary_in_cluster;
 use crate::persistence::{folder, read_text, replace_text};

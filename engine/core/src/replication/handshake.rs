@@ -4,11 +4,11 @@
 //! [`HandshakeEvent`]. It does no I/O and does not touch the dataset.
 //! Source: the PSYNC protocol of Redis 2.8 and later.
 
-use super::data_loss::ServerReport;
 use super::history::ReplicationId;
 use super::replicas::MODULE_CAPA;
 use super::seeding::{SEED_CAPA, SEED_HEADER};
 use super::snapshot_framing::SnapshotEnd;
+use super::trust::ServerReport;
 use dovetail_aof::write::command;
 use dovetail_base::number::parse_u64;
 use std::collections::VecDeque;

@@ -1,5 +1,6 @@
-//! The replication ID of a stream (`replid`), and the ID that it had before a failover (`replid2`).
+//! The replication ID of a stream (`replid`), and the IDs that it had before failovers and restarts.
 
+use dovetail_base::number::parse_u64;
 use dovetail_base::rng::Rng;
 use std::fmt;
 
@@ -88,6 +89,119 @@ impl History {
     pub fn continues(&self, id: ReplicationId, offset: u64) -> bool {
         let is_before = |(previous, end): (ReplicationId, u64)| id == previous && offset <= end;
         id == self.id || self.previous.is_some_and(is_before)
+    }
+}
+
+/// The maximum number of earlier replication IDs that a server remembers.
+const ANCESTORS_MAX: usize = 8;
+
+/// The word after an earlier replication ID that the dataset has left in a promotion.
+const PROMOTED: &str = "promoted";
+
+/// A stream that a dataset has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Ancestor {
+    id: ReplicationId,
+    /// The offset up to which the dataset has the changes of the stream.
+    end: u64,
+    /// Whether a replica was promoted there. Later changes of the stream were then given up, and not lost in a restart.
+    is_promotion: bool,
+}
+
+/// The earlier replication IDs of a dataset, oldest first. A primary gets a new ID with each start, and its snapshot may
+/// be several starts old.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Ancestors([Option<Ancestor>; ANCESTORS_MAX]);
+
+impl Ancestors {
+    /// Notes that the dataset has the changes of the stream `id` up to offset `end`.
+    pub fn add(&mut self, id: ReplicationId, end: u64) {
+        self.add_fork(id, end, false);
+    }
+
+    /// Like [`Self::add`]. `is_promotion` says that the dataset has left the stream because a replica was promoted.
+    pub(super) fn add_fork(&mut self, id: ReplicationId, end: u64, is_promotion: bool) {
+        let is_same = |known: &Option<Ancestor>| known.is_some_and(|known| known.id == id);
+        let former = self.0.iter().position(is_same);
+        self.0[former.unwrap_or(0)..].rotate_left(1);
+        self.0[ANCESTORS_MAX - 1] = Some(Ancestor {
+            id,
+            end,
+            is_promotion,
+        });
+    }
+
+    /// Notes that the earlier history of the dataset is unknown, because it was loaded from an AOF after a crash.
+    pub fn add_unknown(&mut self) {
+        self.add(ReplicationId::NONE, 0);
+    }
+
+    pub(super) fn ids(&self) -> impl DoubleEndedIterator<Item = ReplicationId> {
+        self.0.iter().flatten().map(|known| known.id)
+    }
+
+    /// Parses the text that [`fmt::Display`] writes.
+    #[must_use]
+    pub fn read(text: &[u8]) -> Self {
+        let mut known = Self::default();
+        for entry in text.split(|byte| *byte == b',') {
+            let mut words = entry.split(|byte| *byte == b':');
+            let id = words.next().and_then(ReplicationId::parse);
+            if let Some((id, end)) = id.zip(words.next().and_then(parse_u64)) {
+                known.add_fork(id, end, words.next() == Some(PROMOTED.as_bytes()));
+            }
+        }
+        known
+    }
+
+    /// Whether no earlier replication ID is known.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0[ANCESTORS_MAX - 1].is_none()
+    }
+
+    fn find(&self, id: ReplicationId) -> Option<&Ancestor> {
+        self.0.iter().flatten().find(|known| known.id == id)
+    }
+
+    /// The offset up to which the dataset has the changes of the stream `id`.
+    pub(super) fn end_of(&self, id: ReplicationId) -> Option<u64> {
+        self.find(id).map(|known| known.end)
+    }
+
+    /// Whether the dataset has left the stream `id` because a replica was promoted.
+    pub(super) fn has_promotion_from(&self, id: ReplicationId) -> bool {
+        self.find(id).is_some_and(|known| known.is_promotion)
+    }
+
+    /// Whether it is known how much of the stream `id` the dataset has. A crash erases that for the streams before it.
+    pub(super) fn can_judge(&self, id: ReplicationId) -> bool {
+        self.end_of(id).is_some() || self.end_of(ReplicationId::NONE).is_none()
+    }
+
+    /// Notes that no earlier stream is shared beyond `offset`.
+    pub(super) fn limit_to(&mut self, offset: u64) {
+        for known in self.0.iter_mut().flatten() {
+            known.end = offset.min(known.end);
+        }
+    }
+
+    pub(super) fn include(&self, id: ReplicationId, offset: u64) -> bool {
+        self.end_of(id).is_some_and(|end| offset <= end)
+    }
+}
+
+/// `id:offset,id:offset:promoted`
+impl fmt::Display for Ancestors {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, known) in self.0.iter().flatten().enumerate() {
+            let comma = if index > 0 { "," } else { "" };
+            write!(out, "{comma}{}:{}", known.id, known.end)?;
+            if known.is_promotion {
+                write!(out, ":{PROMOTED}")?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -1,12 +1,12 @@
 //! A replica's information about its primary, and the state of the connection to it.
 
-use super::data_loss::{Ancestors, DataLossPolicy, DatasetSummary, SyncRefusal};
 use super::failover::Promotion;
 use super::handshake::Handshake;
-use super::history::ReplicationId;
+use super::history::{Ancestors, ReplicationId};
 use super::received_stream::Stream;
 use super::seeding::Unpacker;
 use super::snapshot_framing::SnapshotReceiver;
+use super::trust::{DataLossPolicy, DatasetSummary, SyncRefusal};
 use dovetail_aof::Reader;
 use dovetail_base::{Endpoint, Micros};
 use dovetail_config::Text;

@@ -5,17 +5,18 @@
 //! the replica, and becomes the primary again ([`Recovery`]). Meanwhile it refuses commands; if that takes long,
 //! Sentinel promotes the replica. A replication log is such a replica, and one that is known to exist: the server serves
 //! no data before the log has answered.
-//! Not here: the errors that clients get, which are in `state`.
+//! Not here: whom to wait for (`trust`), and the errors that clients get (`restriction`).
 
 use super::apply::execute_received;
-use super::data_loss::DataLossPolicy;
 use super::history::ReplicationId;
 use super::primary_state::{PrimaryConn, Recovery};
-use super::restart_check::{LogWait, Offer, REPLICA_WAIT, RestartCheck};
-use super::restriction::ReplicationRestriction;
 use super::roles;
 use super::stall::sentinel_clients;
 use super::state::StreamPosition;
+use super::trust::{
+    DataLossPolicy, LogWait, Offer, REPLICA_WAIT, ReplicationRestriction, RestartCheck, Start,
+    Storage, Witness,
+};
 use crate::NEVER;
 use crate::client::WritePause;
 use crate::ctx::ServerCtx;
@@ -40,32 +41,30 @@ pub(crate) fn primary_in_cluster(server: &ServerState) -> Option<(Text, u16)> {
     Some((Text::from(node.address.host()?.as_str()), port))
 }
 
-/// Begins to wait for replicas and the log after a restart, unless none of them can have data that this server lacks.
-fn begin_restart_check(server: &mut ServerState) {
+/// Who may have data that this restarted primary lacks.
+fn witness(server: &ServerState, is_empty: bool) -> Witness {
     let replication = &server.replication;
-    // A confirming link leads to a replication log, which stores changes that this server may lack.
-    // Even an intact AOF may be an old one, and writes on top of it would be lost when the log answers. Only in a
-    // cluster is the wait limited: its nodes learn of a successor over the bus, and accept no REPLICAOF to end it.
-    let log = if !replication.has_confirming_link() {
-        LogWait::Over
-    } else if replication.must_compare || server.cluster.is_none() {
-        LogWait::Unlimited
-    } else {
-        LogWait::Limited
-    };
-
-    let is_empty = server.keyspace.iter().all(Db::is_empty);
     // If none of these is true, nothing can be missing: the data was loaded from the AOF, or was never sent to a replica.
     let may_lack_data =
         is_empty || replication.last_change.is_some() || replication.waits_for_acks();
-    let may_have_replicas = server
-        .cluster
-        .as_deref()
-        .is_none_or(|bus| bus.has_replicas());
-    let asks_replicas = may_lack_data && may_have_replicas && !replication.is_complete;
-    if !asks_replicas && log == LogWait::Over {
-        return;
+
+    match server.cluster.as_deref() {
+        Some(_) if replication.has_confirming_link() => Witness::LogInCluster,
+        None if replication.has_confirming_link() => Witness::Log,
+        Some(bus) if !bus.has_replicas() => Witness::Nobody,
+        _ if may_lack_data => Witness::Replicas,
+        _ => Witness::Nobody,
     }
+}
+
+/// Begins to wait for replicas and the log after a restart, unless none of them can have data that this server lacks.
+fn begin_restart_check(server: &mut ServerState, storage: Storage) {
+    server.replication.is_complete = storage == Storage::SyncedAof;
+    server.replication.must_compare = storage == Storage::Doubtful;
+    let is_empty = server.keyspace.iter().all(Db::is_empty);
+    let Start::Check(log) = storage.start(witness(server, is_empty)) else {
+        return;
+    };
 
     if log != LogWait::Over {
         let line = "Not serving clients until the replication log confirms that this server's data is current";
@@ -282,7 +281,7 @@ fn continue_recovery(server: &mut ServerState) {
     server.replication.must_compare = !has_all;
 
     if !has_all && server.replication.has_confirming_link() {
-        begin_restart_check(server);
+        begin_restart_check(server, Storage::Doubtful);
     }
 }
 
@@ -386,11 +385,12 @@ pub(super) fn begin_role(
     // In a linearizable shard, the election compares the data by their markers (quorum positions),
     // so no restart check is needed.
     if replicaof.is_none() && !(has_marker && server.replication.is_linearizable()) {
-        // With `appendfsync always` each write is on disk before its reply is sent.
-        let is_synced = server.config.persistence.appendfsync == AppendFsync::Always;
-        server.replication.is_complete = has_intact_aof && is_synced;
-        server.replication.must_compare = !has_intact_aof;
-        begin_restart_check(server);
+        let storage = match server.config.persistence.appendfsync {
+            _ if !has_intact_aof => Storage::Doubtful,
+            AppendFsync::Always => Storage::SyncedAof,
+            _ => Storage::IntactAof,
+        };
+        begin_restart_check(server, storage);
     }
 
     update_recording(&mut server.ctx());

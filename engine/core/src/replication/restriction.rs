@@ -2,36 +2,9 @@
 
 use super::failover::Promotion;
 use super::state::Replication;
+use super::trust::{ReplicationRestriction, ServeRules, Standing};
 use dovetail_base::Micros;
 use dovetail_config::{Config, Text};
-
-/// The commands that this server refuses now because of its replication state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ReplicationRestriction {
-    /// No command is refused.
-    #[default]
-    None,
-    /// Writes are refused: this server is a replica.
-    ReadOnly,
-    /// Commands that use the dataset are refused: the replica is not in sync with its primary.
-    Stale {
-        /// Whether writes would be refused even if the replica were in sync.
-        is_read_only: bool,
-    },
-    /// Writes are refused: fewer than `min-replicas-to-write` replicas are connected.
-    TooFewReplicas,
-    /// Commands that use the dataset are refused: no majority confirms that this server is the primary.
-    NoQuorum {
-        /// Clients of a cluster expect another error.
-        is_in_cluster: bool,
-    },
-    /// Writes are refused: the process was suspended and may have been replaced as primary.
-    Stalled,
-    /// Commands that use the dataset are refused: this primary has restarted and lost data that a replica still has.
-    BehindReplica,
-    /// Commands that use the dataset are refused: this primary has restarted, and its log has not confirmed its data.
-    AwaitsLog,
-}
 
 /// The error of a primary that no majority confirms. Its first word makes client libraries look for the primary again.
 pub(crate) const fn no_quorum_error(is_in_cluster: bool) -> &'static str {
@@ -112,41 +85,33 @@ impl Replication {
 
     /// Updates which commands are refused.
     pub(crate) fn update_restriction(&mut self, now: Micros, config: &Config) {
-        let settings = &config.replication;
-        let no_quorum = ReplicationRestriction::NoQuorum {
+        let rules = ServeRules {
+            is_read_only: config.replication.replica_read_only,
+            serves_stale_data: config.replication.replica_serve_stale_data,
             is_in_cluster: config.cluster.cluster_enabled,
         };
-
-        // The first matching arm wins. `Some` is a replica, and `None` a primary.
-        self.restriction = match &self.primary {
-            Some(_) if self.is_copying_as_nominee() => no_quorum,
-            // A restarted primary follows its own replica to get lost data back.
-            Some(primary) if primary.recovery.is_some() => ReplicationRestriction::BehindReplica,
-            // During a FAILOVER clients are paused, not refused: their writes go to the new primary or
-            // continue here.
-            Some(primary) if primary.promotion != Promotion::NotNeeded && !self.needs_majority => {
-                ReplicationRestriction::None
-            }
-            Some(primary) if !primary.is_online() && !settings.replica_serve_stale_data => {
-                ReplicationRestriction::Stale {
-                    is_read_only: settings.replica_read_only,
-                }
-            }
-            Some(_) if settings.replica_read_only => ReplicationRestriction::ReadOnly,
-            Some(_) => ReplicationRestriction::None,
-            None if self.needs_majority && !self.is_confirmed_primary() => no_quorum,
-            // `gives_way`: this restarted primary waits for a replica with more data to replace it.
-            None if self.gives_way() => ReplicationRestriction::BehindReplica,
-            None if self.refuses_for_log(now) => ReplicationRestriction::AwaitsLog,
-            None if self.stalled.is_some() => ReplicationRestriction::Stalled,
-            None if self.lacks_replicas(now, config) => ReplicationRestriction::TooFewReplicas,
-            None => ReplicationRestriction::None,
-        };
+        self.restriction = self.standing(now, config).restriction(rules);
     }
 
-    fn refuses_for_log(&self, now: Micros) -> bool {
+    fn standing(&self, now: Micros, config: &Config) -> Standing {
         let check = self.restart_check.as_ref();
-        check.is_some_and(|check| check.refuses_requests(now))
+
+        // The first matching arm wins. `Some` is a replica, and `None` a primary.
+        match &self.primary {
+            Some(_) if self.is_copying_as_nominee() => Standing::Unconfirmed,
+            Some(primary) if primary.recovery.is_some() => Standing::LostData,
+            Some(primary) if primary.promotion != Promotion::NotNeeded && !self.needs_majority => {
+                Standing::HandingOver
+            }
+            Some(primary) if primary.is_online() => Standing::Following,
+            Some(_) => Standing::Disconnected,
+            None if self.needs_majority && !self.is_confirmed_primary() => Standing::Unconfirmed,
+            None if self.gives_way() => Standing::LostData,
+            None if check.is_some_and(|check| check.refuses_requests(now)) => Standing::AwaitingLog,
+            None if self.stalled.is_some() => Standing::Stalled,
+            None if self.lacks_replicas(now, config) => Standing::LackingReplicas,
+            None => Standing::Leading,
+        }
     }
 
     fn lacks_replicas(&self, now: Micros, config: &Config) -> bool {

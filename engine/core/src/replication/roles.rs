@@ -3,14 +3,13 @@
 //! Before a command changes the role, the dispatcher executes the changes that a replica has received.
 
 use super::aof_stream::describe_heartbeats;
-use super::data_loss::DataLossPolicy;
 use super::disconnect::close_primary_conn;
 use super::failover::{FailoverPhase, Promotion};
 use super::history::ReplicationId;
 use super::primary_state::Primary;
 use super::quorum::write_last_marker;
 use super::replicas::Replica;
-use super::restart_check::{LogWait, RestartCheck};
+use super::trust::{DataLossPolicy, LogWait, RestartCheck};
 use crate::blocking::UnblockReason;
 use crate::client::{Clients, Conn, SessionFlags, WritePause, pause_writes};
 use crate::ctx::ServerCtx;

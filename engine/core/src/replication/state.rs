@@ -12,17 +12,15 @@
 use super::aof_stream::StreamWriter;
 use super::backlog::Backlog;
 use super::backlog_sizer::{BacklogSizer, bytes_for_log};
-use super::data_loss::Ancestors;
 use super::failover::{FailoverPhase, PendingFailover, Promotion};
-use super::history::{History, ReplicationId};
+use super::history::{Ancestors, History, ReplicationId};
 use super::overruns::Overruns;
 use super::own_changes::OwnChanges;
 use super::primary_state::{Primary, PrimaryConn};
 use super::quorum::{Election, Quorum};
 use super::received_stream::Stream;
 use super::replicas::{FileTransfer, Replica, Replicas, Stage};
-use super::restart_check::RestartCheck;
-use super::restriction::ReplicationRestriction;
+use super::trust::{ReplicationRestriction, RestartCheck};
 
 use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_config::Config;

@@ -3,14 +3,14 @@
 //! Shape: at the end of the handshake, the replica compares its data with what the primary reports. If it would lose
 //! data, it does not send PSYNC: it offers its data to the primary, and tries again later. Meanwhile the primary can
 //! copy the data, or an operator, Sentinel or the cluster can promote the replica.
-//! Not here: the comparison (`super::data_loss`), and what the primary does with an offer
+//! Not here: the comparison (`super::trust`), and what the primary does with an offer
 //! ([`super::restart`]).
 
-use super::data_loss::DatasetSummary;
 use super::disconnect::PrimaryLost;
 use super::dropped_tail;
 use super::primary_state::PrimaryConn;
 use super::quorum::{SyncPermission, advance_vote, leave_for_other_mode};
+use super::trust::DatasetSummary;
 use crate::outbound::send_bytes;
 use crate::server_state::ServerState;
 use dovetail_cluster::NodeId;

@@ -4,11 +4,11 @@ use super::{Stage, acknowledges_from_disk, file};
 use crate::NEVER;
 use crate::ctx::ServerCtx;
 use crate::outbound::send_bytes;
-use crate::replication::data_loss::DataLossPolicy;
 use crate::replication::disconnect::{PrimaryLost, disconnect_replicas};
 use crate::replication::failover::{Promotion, end_promotion, on_promotion_refused};
 use crate::replication::history::ReplicationId;
 use crate::replication::primary_state::PrimaryConn;
+use crate::replication::trust::DataLossPolicy;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_cluster::ClusterBus;
@@ -26,7 +26,7 @@ const DOWNTIME_PER_REPORT_PERIOD: u64 = 8;
 pub(crate) enum SyncPermission {
     /// It waits for the next report of the other server.
     Pending,
-    /// It may, unless the other server seems to have lost data (`data_loss`).
+    /// It may, unless the other server seems to have lost data (`trust`).
     UnlessDataLoss,
     /// It may: the other server is in the same shard, and is not behind.
     Granted,

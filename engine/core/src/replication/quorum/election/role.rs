@@ -5,10 +5,10 @@
 
 use super::{Election, timeout};
 use crate::dispatch::flush_propagation;
-use crate::replication::data_loss::DataLossPolicy;
 use crate::replication::disconnect::reconnect_to_primary;
 use crate::replication::failover::{FailoverPhase, abort_failover, end_promotion};
 use crate::replication::primary_state::PrimaryConn;
+use crate::replication::trust::DataLossPolicy;
 use crate::replication::{execute_received, roles};
 use crate::server_state::ServerState;
 use dovetail_config::{MemberAddress, Text};

@@ -5,7 +5,8 @@
 //! because this server may have accepted new writes by then. A server with a replication log also waits for the answer
 //! of that log ([`LogWait`]).
 
-use super::history::ReplicationId;
+use super::resume::LogWait;
+use crate::replication::history::ReplicationId;
 use dovetail_base::Micros;
 use dovetail_config::Text;
 use dovetail_seam::replication::LINK_HOST;
@@ -27,33 +28,20 @@ const OFFERS_MAX: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Offer {
     /// The replication ID of the data.
-    pub(super) id: ReplicationId,
+    pub(in crate::replication) id: ReplicationId,
     /// The offset up to which the other server has the data.
-    pub(super) offset: u64,
+    pub(in crate::replication) offset: u64,
     /// The address of the server that has the data.
-    pub(super) host: Text,
+    pub(in crate::replication) host: Text,
     /// The port of the server that has the data.
-    pub(super) port: u16,
+    pub(in crate::replication) port: u16,
 }
 
 impl Offer {
     /// Whether the replication log has the data, and not a server.
-    pub(super) fn is_of_log(&self) -> bool {
+    pub(in crate::replication) fn is_of_log(&self) -> bool {
         self.host.as_bytes() == LINK_HOST.as_bytes()
     }
-}
-
-/// How a primary waits for its replication log to confirm that its data are current.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LogWait {
-    /// There is no log, or it has confirmed the data.
-    Over,
-    /// An operator has promoted this follower. Only writes wait, until [`WAIT_FOR_LOG`] or a refusal.
-    AfterPromotion,
-    /// A node of a cluster has loaded an intact AOF. It serves no data until [`WAIT_FOR_LOG`].
-    Limited,
-    /// The data may be old or missing. The server serves none until the log or an operator decides.
-    Unlimited,
 }
 
 /// The state of a restarted primary while it checks whether its replicas have data that it has lost.
@@ -62,15 +50,15 @@ pub(crate) struct RestartCheck {
     /// When the check began.
     since: Micros,
     /// The dataset's change counter when the check began, to tell whether clients have written since.
-    pub(super) changes: u64,
+    pub(in crate::replication) changes: u64,
     /// Whether writes wait until the check is over. A server that started empty and has no log accepts writes until
     /// the first offer, because it cannot know whether it ever had data.
-    pub(super) holds_writes: bool,
+    pub(in crate::replication) holds_writes: bool,
     log: LogWait,
     /// Whether the log has refused this server, at the last call of [`Self::note_log`].
     is_refused_by_log: bool,
     /// Since when this server has refused commands, so that a replica with more data is promoted in its place.
-    pub(super) gives_way_since: Option<Micros>,
+    pub(in crate::replication) gives_way_since: Option<Micros>,
     offers: Vec<Offer>,
     /// After the first offer: until when other servers can make a better one.
     others_due: Option<Micros>,
@@ -79,7 +67,12 @@ pub(crate) struct RestartCheck {
 impl RestartCheck {
     /// Begins the check.
     #[must_use]
-    pub(super) fn new(now: Micros, changes: u64, holds_writes: bool, log: LogWait) -> Self {
+    pub(in crate::replication) fn new(
+        now: Micros,
+        changes: u64,
+        holds_writes: bool,
+        log: LogWait,
+    ) -> Self {
         Self {
             since: now,
             changes,
@@ -93,7 +86,7 @@ impl RestartCheck {
     }
 
     /// Records that another server has data that this one has lost.
-    pub(super) fn add_offer(&mut self, now: Micros, offer: Offer) {
+    pub(in crate::replication) fn add_offer(&mut self, now: Micros, offer: Offer) {
         // A write from now on would be discarded, or would keep this server from taking its data back.
         self.holds_writes = true;
         self.others_due.get_or_insert(now.plus(WAIT_FOR_OTHERS));
@@ -106,7 +99,7 @@ impl RestartCheck {
     }
 
     /// Records what the log has said. It asks for changes only if it has found the data of this server current.
-    pub(super) fn note_log(&mut self, has_asked: bool, is_refused: bool) {
+    pub(in crate::replication) fn note_log(&mut self, has_asked: bool, is_refused: bool) {
         self.is_refused_by_log = is_refused;
 
         if has_asked {
@@ -118,13 +111,13 @@ impl RestartCheck {
 
     /// Whether reads wait like writes, because the log has not confirmed the data.
     #[must_use]
-    pub(super) const fn holds_reads(&self) -> bool {
+    pub(in crate::replication) const fn holds_reads(&self) -> bool {
         matches!(self.log, LogWait::Limited | LogWait::Unlimited)
     }
 
     /// Whether requests for data get an error instead of waiting, because the log will not confirm the data soon.
     #[must_use]
-    pub(super) fn refuses_requests(&self, now: Micros) -> bool {
+    pub(in crate::replication) fn refuses_requests(&self, now: Micros) -> bool {
         let is_late = now.minus(self.since) >= HOLD_REQUESTS_FOR;
         self.holds_reads() && self.awaits_log(now) && (is_late || self.is_refused_by_log)
     }
@@ -147,7 +140,7 @@ impl RestartCheck {
     /// Whether the wait is over: the log is not awaited, and the time is up or the `missing` number of servers have
     /// made an offer. After the first offer, other servers get some time for theirs.
     #[must_use]
-    pub(super) fn has_heard_enough(&self, now: Micros, missing: usize) -> bool {
+    pub(in crate::replication) fn has_heard_enough(&self, now: Micros, missing: usize) -> bool {
         let has_heard_replicas =
             now.minus(self.since) >= REPLICA_WAIT || self.offers.len() >= missing;
 
@@ -167,13 +160,13 @@ impl RestartCheck {
 
     /// The offer of the replication log, if it has data which this server has lost.
     #[must_use]
-    pub(super) fn offer_of_log(&self) -> Option<&Offer> {
+    pub(in crate::replication) fn offer_of_log(&self) -> Option<&Offer> {
         self.offers.iter().find(|offer| offer.is_of_log())
     }
 
     /// The offer with the most data.
     #[must_use]
-    pub(super) fn best_offer(&self) -> Option<&Offer> {
+    pub(in crate::replication) fn best_offer(&self) -> Option<&Offer> {
         self.offers.iter().max_by_key(|offer| offer.offset)
     }
 }

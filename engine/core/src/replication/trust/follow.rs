@@ -1,0 +1,247 @@
+//! May a replica follow that primary, and so replace its own data?
+//!
+//! Shape: before PSYNC, a replica sends INFO, which every server knows ([`ServerReport`]). From the reply it takes the
+//! [`Evidence`] about the other server's data, and the [`Protection`] that its own data have. These two give the [`Verdict`].
+
+use super::report::ServerReport;
+use crate::replication::history::{Ancestors, History, ReplicationId};
+
+/// How much of its own data a replica may lose when it syncs with its primary.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DataLossPolicy {
+    /// No data may be lost. The primary is the same server as before, or the one in the configuration.
+    #[default]
+    Nothing,
+    /// The last few writes may be lost. Sentinel has chosen this primary, and the previous one may have been ahead.
+    LastWrites,
+    /// All data may be lost. An operator has asked for this primary, or the nodes of the cluster have agreed on it.
+    Everything,
+}
+
+/// Describes the data that a server would discard if it followed another server.
+#[derive(Clone, Debug)]
+pub struct DatasetSummary {
+    /// The `run_id` of the primary that this server followed last. If that same process lacks keys, commands have
+    /// deleted them: they were not lost.
+    pub source: Option<Vec<u8>>,
+    /// The replication ID of the data, and the offset after their last change. `None` if unknown: the data come from
+    /// an AOF, or the server has never had a replica.
+    pub place: Option<(ReplicationId, u64)>,
+    /// The earlier replication IDs of the data.
+    pub ancestors: Ancestors,
+    /// The last [`ServerReport::tail_dropped_at`] that these data have accepted. `None` if their holder keeps no record of that.
+    pub tail_dropped_at: Option<u64>,
+    /// Keys that have not expired.
+    pub keys: u64,
+    /// `replica-min-keys-percent`: if the replication IDs do not show who has more data, the other server must have
+    /// at least this percentage of `keys`.
+    pub keys_min_percent: u64,
+    /// Whether writes were confirmed to clients only after replicas had them. Then no write may be lost, so a
+    /// primary with an unknown replication history is refused.
+    pub are_acknowledged: bool,
+}
+
+/// Why a replica refuses to sync with a primary: it would lose data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SyncRefusal {
+    /// Which data the other server lacks, as text for the server's log.
+    pub reason: String,
+    /// Whether the replica can offer its data to the other server, because that server would lose nothing by taking
+    /// them.
+    pub is_offer: bool,
+}
+
+/// Which of its data a replica must not lose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Protection {
+    /// None: it has no keys, the check is turned off, or it was told to give them up.
+    Off,
+    /// Most keys. A failover has given up the last writes.
+    MostKeys,
+    /// Every write that the other server is known to lack.
+    AllWrites,
+    /// Every write that the other server is not known to have, because clients were told that it is safe.
+    Acknowledged,
+}
+
+/// What is known about the other server's data, compared with the replica's. The first that applies counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Evidence {
+    /// Its history includes the replica's last change, or the replica's data came from this very process.
+    HasAll,
+    /// It has dropped the damaged end of its AOF since the replica last followed it.
+    DroppedTail,
+    /// The replica does not know the position of its own data.
+    Incomparable,
+    /// Clients have written all its keys since it started without data.
+    StartedEmpty,
+    /// It has an earlier state of the replica's history.
+    Older,
+    /// It has another history.
+    Unrelated,
+    /// It does not know where its data come from.
+    NoHistory,
+}
+
+/// What a replica does about its primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Follow,
+    /// It follows if the other server has enough keys.
+    CountKeys,
+    /// It keeps its data.
+    Keep,
+    /// It keeps its data, and offers them to the other server.
+    Offer,
+    /// It keeps its data, and offers them if the other server has no keys to lose.
+    OfferIfEmpty,
+}
+
+impl Evidence {
+    const fn verdict(self, protection: Protection) -> Verdict {
+        match (self, protection) {
+            (Self::HasAll, _) | (_, Protection::Off) => Verdict::Follow,
+            (Self::Incomparable, _)
+            | (_, Protection::MostKeys)
+            | (Self::NoHistory, Protection::AllWrites) => Verdict::CountKeys,
+            // No offer: an AOF has no offsets, so the replica may lack more writes than the other server has dropped.
+            (Self::DroppedTail, _) => Verdict::Keep,
+            (Self::StartedEmpty | Self::Older | Self::NoHistory, _) => Verdict::Offer,
+            (Self::Unrelated, _) => Verdict::OfferIfEmpty,
+        }
+    }
+
+    /// Why a replica keeps its data without counting keys.
+    const fn reason(self) -> &'static str {
+        match self {
+            Self::DroppedTail => "it has dropped the damaged end of its AOF",
+            Self::StartedEmpty => "it has restarted without data",
+            Self::Older => "it has come back with older data",
+            Self::NoHistory => "it has restarted, and may lack acknowledged writes",
+            Self::HasAll | Self::Incomparable | Self::Unrelated => "it has other data",
+        }
+    }
+}
+
+impl DatasetSummary {
+    /// The earlier replication IDs of the data of server `other`: those in its INFO, plus those that this server can
+    /// infer.
+    #[must_use]
+    pub fn ancestors_of(&self, other: &ServerReport) -> Ancestors {
+        let mut known = other.ancestors;
+        if known.is_empty()
+            && let Some((id, end)) = self.place
+            && other.history.continues(id, end)
+        {
+            known = self.ancestors;
+            known.add(id, end);
+        }
+        if let Some((id, end)) = other.history.previous {
+            known.add_fork(id, end, other.has_promotion_from(id));
+        }
+        known
+    }
+
+    /// How many keys a primary must have at least to replace this dataset, if the replication IDs do not show who is
+    /// ahead.
+    #[must_use]
+    pub const fn keys_min(&self) -> u64 {
+        let hundredths = self.keys.saturating_mul(self.keys_min_percent);
+        hundredths.div_ceil(100)
+    }
+
+    /// The replication IDs of `other` that can be compared with this server's. Leaves out its previous ID if the
+    /// origin of its data is unknown and it shares no earlier ID with this server: that ID then proves nothing.
+    fn comparable_history(&self, other: &ServerReport) -> History {
+        let own = || self.ancestors.ids().chain(self.place.map(|(id, _)| id));
+        let is_common = |id| id != ReplicationId::NONE && own().any(|own| own == id);
+        let is_unknown = other.ancestors.include(ReplicationId::NONE, 0);
+        if is_unknown && !other.ancestors.ids().any(is_common) {
+            History::new(other.history.id)
+        } else {
+            other.history
+        }
+    }
+
+    /// Whether a failover has replaced these data with those of `other`: where the two histories part, the other one
+    /// continues with a promotion, and this one does not.
+    fn is_superseded_by(&self, other: &ServerReport) -> bool {
+        let Some((own_id, _)) = self.place else {
+            return false;
+        };
+
+        let theirs = self.ancestors_of(other);
+        let is_shared = |id: &ReplicationId| {
+            *id != ReplicationId::NONE && (*id == other.history.id || theirs.end_of(*id).is_some())
+        };
+        let last_shared = self.ancestors.ids().chain([own_id]).rfind(is_shared);
+        last_shared.is_some_and(|id| {
+            other.has_promotion_from(id) && (id == own_id || !self.ancestors.has_promotion_from(id))
+        })
+    }
+
+    fn protection(&self, other: &ServerReport, policy: DataLossPolicy) -> Protection {
+        match policy {
+            _ if self.keys_min() == 0 => Protection::Off,
+            DataLossPolicy::Everything => Protection::Off,
+            DataLossPolicy::LastWrites => Protection::MostKeys,
+            DataLossPolicy::Nothing if self.are_acknowledged => Protection::Acknowledged,
+            DataLossPolicy::Nothing if self.is_superseded_by(other) => Protection::MostKeys,
+            DataLossPolicy::Nothing => Protection::AllWrites,
+        }
+    }
+
+    /// Compares these data with those of `other`, whose comparable history is `theirs`.
+    fn evidence(&self, other: &ServerReport, theirs: &History) -> Evidence {
+        let is_source = other.is_primary && self.source.as_ref() == Some(&other.run_id);
+        let has_change = |(id, end)| theirs.continues(id, end) || other.ancestors.include(id, end);
+        if is_source || self.place.is_some_and(has_change) {
+            return Evidence::HasAll;
+        }
+        if self
+            .tail_dropped_at
+            .is_some_and(|accepted| accepted < other.tail_dropped_at)
+        {
+            return Evidence::DroppedTail;
+        }
+        let Some((own_id, _)) = self.place else {
+            return Evidence::Incomparable;
+        };
+
+        match theirs.previous {
+            _ if other.has_started_empty && self.ancestors.end_of(theirs.id).is_none() => {
+                Evidence::StartedEmpty
+            }
+            Some((id, end)) if id == own_id || self.ancestors.include(id, end) => Evidence::Older,
+            Some(_) => Evidence::Unrelated,
+            None => Evidence::NoHistory,
+        }
+    }
+
+    /// Why this server must not replace its data with those of `other`. `None` if it may.
+    #[must_use]
+    pub fn refusal(&self, other: &ServerReport, policy: DataLossPolicy) -> Option<SyncRefusal> {
+        let theirs = self.comparable_history(other);
+        let evidence = self.evidence(other, &theirs);
+        let mut reason = evidence.reason().to_owned();
+
+        let is_offer = match evidence.verdict(self.protection(other, policy)) {
+            Verdict::Follow => return None,
+            Verdict::CountKeys if other.keys >= self.keys_min() => return None,
+            Verdict::CountKeys => {
+                reason = format!(
+                    "it has only {} keys, and this server has {}",
+                    other.keys, self.keys
+                );
+                theirs.previous.is_none() || other.keys == 0
+            }
+            Verdict::Keep => false,
+            Verdict::Offer => true,
+            Verdict::OfferIfEmpty => other.keys == 0,
+        };
+        Some(SyncRefusal { reason, is_offer })
+    }
+}
+
+#[cfg(test)]
+mod tests;

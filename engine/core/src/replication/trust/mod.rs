@@ -1,0 +1,21 @@
+//! Decides whose data to trust: may this server serve, may it follow that primary, and can it resume after a restart?
+//!
+//! Shape: each answer is a pure function of named states, and decision 0022 has its table. Nothing here sees the server.
+//! Not here: collecting the inputs and acting on the answers (`restriction`, `sync_refusal`, `restart`), and the votes of a
+//! linearizable shard (`quorum`).
+
+#[cfg(test)]
+mod documented;
+mod follow;
+mod report;
+mod restart_check;
+mod resume;
+mod serve;
+
+pub(super) use follow::SyncRefusal;
+pub use follow::{DataLossPolicy, DatasetSummary};
+pub(super) use report::ServerReport;
+pub(super) use restart_check::{Offer, REPLICA_WAIT, RestartCheck};
+pub(super) use resume::{LogWait, Start, Storage, Witness};
+pub(crate) use serve::ReplicationRestriction;
+pub(super) use serve::{ServeRules, Standing};

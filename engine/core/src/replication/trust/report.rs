@@ -1,0 +1,99 @@
+//! What another server says about its data in INFO.
+
+use crate::replication::history::{Ancestors, History, ReplicationId};
+use dovetail_base::number::parse_u64;
+
+/// A server's description of its role, history and data, from its reply to INFO.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServerReport {
+    /// The `run_id`, which changes with each start of the server.
+    pub run_id: Vec<u8>,
+    /// Whether it is a primary.
+    pub is_primary: bool,
+    /// The server's current and previous replication IDs.
+    pub history: History,
+    /// The server's older replication IDs. Only Dovetail reports them.
+    pub ancestors: Ancestors,
+    /// When a primary of its data last dropped the damaged end of its AOF, in unix milliseconds. 0 if none has.
+    pub tail_dropped_at: u64,
+    /// Whether its current replication ID began with a start without data. Only Dovetail reports it.
+    pub has_started_empty: bool,
+    /// Whether this process has ever received data from a primary.
+    pub has_been_replica: bool,
+    /// The number of its keys.
+    pub keys: u64,
+}
+
+impl ServerReport {
+    /// Parses the reply to INFO. `None` if it has no replication ID.
+    #[must_use]
+    pub fn read(info: &[u8]) -> Option<Self> {
+        let mut run_id = Vec::new();
+        let mut is_primary = false;
+        let mut has_started_empty = false;
+        let mut has_been_replica = false;
+        let mut keys = 0;
+        let mut id = None;
+        let mut previous = None;
+        let mut first_own = None;
+        let mut ancestors = Ancestors::default();
+        let mut tail_dropped_at = 0;
+
+        for line in info.split(|byte| *byte == b'\n') {
+            let line = line.strip_suffix(b"\r").unwrap_or(line);
+            let Some(colon) = line.iter().position(|byte| *byte == b':') else {
+                continue;
+            };
+
+            let name = &line[..colon];
+            let value = &line[colon + 1..];
+            match name {
+                b"run_id" => run_id = value.to_vec(),
+                b"role" => is_primary = value == b"master",
+                b"master_replid" => id = ReplicationId::parse(value),
+                b"master_replid2" => previous = ReplicationId::parse(value),
+                // -1 if there is no previous ID.
+                b"second_repl_offset" => first_own = parse_u64(value),
+                b"master_replid_ancestors" => ancestors = Ancestors::read(value),
+                b"master_tail_dropped_at" => tail_dropped_at = parse_u64(value).unwrap_or(0),
+                b"master_replid_origin" => has_started_empty = value == b"empty",
+                b"total_net_repl_input_bytes" => has_been_replica = value != b"0",
+                // `db0:keys=5,expires=0,avg_ttl=0`
+                _ if name.starts_with(b"db") => {
+                    let count = value.strip_prefix(b"keys=").unwrap_or_default();
+                    let count = count.split(|byte| *byte == b',').next();
+                    keys += count.and_then(parse_u64).unwrap_or(0);
+                }
+                _ => {}
+            }
+        }
+
+        let previous = previous.filter(|id| *id != ReplicationId::NONE);
+        let end = first_own.and_then(|first| first.checked_sub(1));
+        let history = History {
+            id: id?,
+            previous: previous.zip(end),
+        };
+        Some(Self {
+            run_id,
+            is_primary,
+            history,
+            ancestors,
+            tail_dropped_at,
+            has_started_empty,
+            has_been_replica,
+            keys,
+        })
+    }
+
+    /// Whether the server's data have left the stream `id` because a replica was promoted.
+    pub(super) fn has_promotion_from(&self, id: ReplicationId) -> bool {
+        if !self.ancestors.is_empty() {
+            return self.ancestors.has_promotion_from(id);
+        }
+
+        // Redis and Valkey do not say why their ID has changed. But only a promotion turns a replica into a primary.
+        let is_previous = self.history.previous.is_some_and(|(left, _)| left == id);
+        is_previous && self.is_primary && self.has_been_replica
+    }
+}
