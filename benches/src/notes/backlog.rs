@@ -46,14 +46,17 @@ pub(super) static LESSON: Lesson = Lesson {
          timer that fires once a second, but we did not measure the cause.",
     ],
     code: &[
-        ("The backlog", "engine/core/src/replication/backlog.rs"),
+        (
+            "The backlog",
+            "engine/core/src/replication/stream/backlog.rs",
+        ),
         (
             "Choosing between a partial and a full resync",
-            "engine/core/src/replication/resync.rs",
+            "engine/core/src/replication/primary/resync.rs",
         ),
         (
             "Breaking out of the endless resync",
-            "engine/core/src/replication/overruns.rs",
+            "engine/core/src/replication/primary/overruns.rs",
         ),
     ],
     method: "A proxy limits the bandwidth and counts the bytes. The benchmark reads the primary's count of full \

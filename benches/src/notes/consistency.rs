@@ -60,7 +60,10 @@ pub(super) static LESSON: Lesson = Lesson {
             "Counting the confirmations",
             "backends/src/replication/ack_count.rs",
         ),
-        ("The `WAIT` command", "engine/core/src/replication/wait.rs"),
+        (
+            "The `WAIT` command",
+            "engine/core/src/replication/primary/wait.rs",
+        ),
         (
             "The log that stands in for Kafka",
             "benches/src/benchmarks/replication/log.rs",

@@ -1,12 +1,12 @@
 //! The interface of replication for other features, which never write its fields.
 
-use super::backlog::Backlog;
-use super::history::{Ancestors, History, ReplicationId};
-use super::primary_state::Primary;
+use super::primary::replicas::Replicas;
 use super::quorum::{check_changes, check_member_changes};
-use super::replicas::Replicas;
+use super::replica::primary_state::Primary;
 use super::roles::start_streaming;
 use super::state::{Replication, ResyncCounts};
+use super::stream::backlog::Backlog;
+use super::stream::history::{Ancestors, History, ReplicationId};
 use super::trust::RestartCheck;
 use crate::ctx::ServerCtx;
 use dovetail_base::{ConnId, DbIndex, Micros};
@@ -218,7 +218,7 @@ impl Replication {
         let replica = self.replicas.get_mut(conn).expect("it is a replica");
         replica.stage = stage;
         replica.wants_snapshot_only = wants_snapshot_only;
-        replica.full_resync = Some(super::replicas::FullResync {
+        replica.full_resync = Some(super::primary::replicas::FullResync {
             offset: replica.sent_offset,
             allowance: 0,
         });

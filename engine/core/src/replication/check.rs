@@ -1,8 +1,8 @@
 //! Checks of the invariants that replication must satisfy between two iterations.
 //! Only tests call these functions.
 
-use super::failover::Promotion;
-use super::replicas::Stage;
+use super::primary::failover::Promotion;
+use super::primary::replicas::Stage;
 use crate::client::{SessionFlags, WritePause};
 use crate::server_state::ServerState;
 use dovetail_base::ids::PRIMARY;

@@ -1,12 +1,13 @@
 //! REPLICAOF, ROLE, and the commands that replicas and primaries send to each other, such as PSYNC and REPLCONF.
 
-use super::failover::FailoverPhase;
-use super::handshake::COMPLETE;
-use super::history::ReplicationId;
-use super::primary_state::{Primary, PrimaryConn};
-use super::replicas::{Replica, SnapshotParts, Stage};
+use super::primary::failover::FailoverPhase;
+use super::primary::replicas::{Replica, SnapshotParts, Stage};
+use super::primary::{failover, restart};
+use super::replica::handshake::COMPLETE;
+use super::replica::primary_state::{Primary, PrimaryConn};
+use super::stream::history::ReplicationId;
 use super::trust::{DataLossPolicy, Offer};
-use super::{failover, quorum, restart, roles};
+use super::{quorum, roles};
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
 use bytes::Bytes;

@@ -1,10 +1,10 @@
 //! The `replication` section of INFO. Tools and Sentinel depend on its field names.
 
-use super::history::ReplicationId;
-use super::primary_state::{Primary, PrimaryConn};
-use super::received_stream::Stream;
+use super::replica::primary_state::{Primary, PrimaryConn};
+use super::replica::received_stream::Stream;
 use super::roles::replica_address;
 use super::state::Replication;
+use super::stream::history::ReplicationId;
 use crate::admin::{InfoFields, SampleValue, View, gauge};
 
 /// Writes the `replication` section of INFO: the role, the primary, the replicas and their offsets.

@@ -1,77 +1,53 @@
 //! Replication: what the engine does for its replicas and with its primary.
 //!
-//! Shape: as a primary the engine sends every replica the changes after that replica's offset
-//! (`primary`), and a snapshot first if it needs one (`resync`). As a replica it talks to its primary
-//! (`replica`, `receive_snapshot`) and executes the changes that it receives (`apply`). `quorum`, `failover`, `restart` and `stall`
-//! decide whether a primary may accept writes. The state that commands show and change is in `state`.
+//! Shape: the folders are the roles. `primary` sends every replica the changes after its offset, and a snapshot first if it needs
+//! one. `replica` receives and executes them. `stream` has what both share, `trust` decides whose data count, and `quorum` makes
+//! a shard linearizable. `seeding` has both ends of a seed. The files here serve all roles: `state` has what commands show and change.
 //! Invariant: changes are passed on to replicas before the client gets its reply, in the same order as to
 //! the AOF.
 
-mod aof_stream;
 mod api;
-mod apply;
-mod backlog;
-mod backlog_sizer;
 mod check;
 pub(crate) mod commands;
-mod disconnect;
-mod disk_backlog;
-mod dropped_tail;
-mod durable_offset;
-mod failover;
-mod field_ttls;
-mod handshake;
-mod history;
 pub(crate) mod info;
-mod link_stream;
-mod links;
-mod missing_modules;
-mod overruns;
-mod own_changes;
 mod primary;
-mod primary_state;
 mod quorum;
-mod receive_snapshot;
-mod received_stream;
 mod replica;
-mod replicas;
-mod restart;
 mod restriction;
-mod resync;
 pub(crate) mod roles;
 mod seeding;
-mod snapshot_framing;
-mod stall;
 mod state;
-mod sync_refusal;
+mod stream;
 mod trust;
-pub(crate) mod wait;
 
-pub(crate) use aof_stream::{SavedBacklog, StreamLoader, describe_heartbeats, keep_aof_current};
 pub(crate) use api::apply_config;
-pub(crate) use apply::{execute_received, has_arg};
 pub(crate) use check::check;
-pub(crate) use disconnect::reconnect_to_primary;
-pub(crate) use dropped_tail::record_dropped_tail;
-pub(crate) use failover::FailoverPhase;
-pub use handshake::{Handshake, HandshakeEvent, ReplicaInfo};
-pub use history::{Ancestors, ReplicationId};
-pub(crate) use links::Links;
-pub(crate) use primary::note_overrun;
-pub(crate) use primary_state::{Primary, PrimaryConn};
+pub(crate) use primary::failover::FailoverPhase;
+pub(crate) use primary::replicas::{Replica, SnapshotParts, Stage};
+pub(crate) use primary::restart::primary_in_cluster;
+pub(crate) use primary::resync::forget_replica;
+pub(crate) use primary::send::note_overrun;
+pub(crate) use primary::wait;
 pub(crate) use quorum::{
     DISCOVERY_COMMANDS, chained_members, change_shard, check_publisher, check_requirements,
     foreign_replicas, has_lease, keep_vote, leave_shard, next_election_step, on_member_event,
     warn_of_sentinel, why_unconfirmed, write_marker,
 };
-pub(crate) use received_stream::Stream;
-pub(crate) use replicas::{Replica, SnapshotParts, Stage};
-pub(crate) use restart::primary_in_cluster;
+pub(crate) use replica::apply::{execute_received, has_arg};
+pub(crate) use replica::disconnect::reconnect_to_primary;
+pub use replica::handshake::{Handshake, HandshakeEvent, ReplicaInfo};
+pub(crate) use replica::primary_state::{Primary, PrimaryConn};
+pub(crate) use replica::received_stream::Stream;
+pub use replica::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 pub(crate) use restriction::no_quorum_error;
-pub(crate) use resync::forget_replica;
 pub(crate) use roles::replica_address;
-pub use snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 pub(crate) use state::{Replication, StreamPosition};
+pub(crate) use stream::aof_stream::{
+    SavedBacklog, StreamLoader, describe_heartbeats, keep_aof_current,
+};
+pub(crate) use stream::dropped_tail::record_dropped_tail;
+pub use stream::history::{Ancestors, ReplicationId};
+pub(crate) use stream::links::Links;
 pub(crate) use trust::ReplicationRestriction;
 pub use trust::{DataLossPolicy, DatasetSummary};
 
@@ -79,17 +55,17 @@ use crate::AT_ONCE;
 use crate::outbound::ConnectionEvent;
 use crate::persistence::{FinishedSave, Loaded, Loader, record_expired};
 use crate::server_state::ServerState;
-use disk_backlog::{DiskBacklog, limit_kept_files};
 use dovetail_base::Micros;
 use dovetail_seam::machine::ConnectTicket;
-use failover::{continue_failover, next_failover_step, note_final_offset};
-use missing_modules::warn_of_missing_modules;
-use primary::{Sender, check_replicas};
-use receive_snapshot::fail_loading_from_primary;
-use replica::{Follower, next_contact};
-use restart::{begin_role, continue_restart_check, next_restart_check};
-use resync::Snapshots;
-use stall::{continue_after_stall, next_stall_wakeup};
+use primary::disk_backlog::{DiskBacklog, limit_kept_files};
+use primary::failover::{continue_failover, next_failover_step, note_final_offset};
+use primary::missing_modules::warn_of_missing_modules;
+use primary::restart::{begin_role, continue_restart_check, next_restart_check};
+use primary::resync::Snapshots;
+use primary::send::{Sender, check_replicas};
+use primary::stall::{continue_after_stall, next_stall_wakeup};
+use replica::connection::{Follower, next_contact};
+use replica::receive_snapshot::fail_loading_from_primary;
 
 /// The work of replication that continues over several iterations.
 #[derive(Debug, Default)]
@@ -127,7 +103,7 @@ impl Replicator {
                 expired,
                 marker,
             } => {
-                server.replication.tail_dropped_at = dropped_tail::stored(server);
+                server.replication.tail_dropped_at = stream::dropped_tail::stored(server);
                 let place = place.map(|place| *place);
                 // A server that has lost its files creates a blank AOF, and may restart again before it has its data back.
                 let has_intact_aof = has_aof && !may_lack_writes;
@@ -235,7 +211,7 @@ impl Replicator {
 
     /// The state of sending the expire times of elements to replicas; for tests.
     #[cfg(test)]
-    pub(crate) const fn field_ttls(&mut self) -> &mut field_ttls::FieldTtls {
+    pub(crate) const fn field_ttls(&mut self) -> &mut primary::field_ttls::FieldTtls {
         &mut self.snapshots.field_ttls
     }
 

@@ -1,6 +1,6 @@
 //! Which commands a server refuses because of its role and its replicas, and with which error.
 
-use super::failover::Promotion;
+use super::primary::failover::Promotion;
 use super::state::Replication;
 use super::trust::{ReplicationRestriction, ServeRules, Standing};
 use dovetail_base::Micros;

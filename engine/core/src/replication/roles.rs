@@ -2,13 +2,13 @@
 //!
 //! Before a command changes the role, the dispatcher executes the changes that a replica has received.
 
-use super::aof_stream::describe_heartbeats;
-use super::disconnect::close_primary_conn;
-use super::failover::{FailoverPhase, Promotion};
-use super::history::ReplicationId;
-use super::primary_state::Primary;
+use super::primary::failover::{FailoverPhase, Promotion};
+use super::primary::replicas::Replica;
 use super::quorum::write_last_marker;
-use super::replicas::Replica;
+use super::replica::disconnect::close_primary_conn;
+use super::replica::primary_state::Primary;
+use super::stream::aof_stream::describe_heartbeats;
+use super::stream::history::ReplicationId;
 use super::trust::{DataLossPolicy, LogWait, RestartCheck};
 use crate::blocking::UnblockReason;
 use crate::client::{Clients, Conn, SessionFlags, WritePause, pause_writes};

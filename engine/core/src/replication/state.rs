@@ -9,17 +9,17 @@
 //! Not here: encoding changes (`dovetail_command::propagation`), snapshots (`persistence::write_dataset`), sending and receiving
 //! (`primary`, `replica`).
 
-use super::aof_stream::StreamWriter;
-use super::backlog::Backlog;
-use super::backlog_sizer::{BacklogSizer, bytes_for_log};
-use super::failover::{FailoverPhase, PendingFailover, Promotion};
-use super::history::{Ancestors, History, ReplicationId};
-use super::overruns::Overruns;
-use super::own_changes::OwnChanges;
-use super::primary_state::{Primary, PrimaryConn};
+use super::primary::failover::{FailoverPhase, PendingFailover, Promotion};
+use super::primary::overruns::Overruns;
+use super::primary::replicas::{FileTransfer, Replica, Replicas, Stage};
 use super::quorum::{Election, Quorum};
-use super::received_stream::Stream;
-use super::replicas::{FileTransfer, Replica, Replicas, Stage};
+use super::replica::own_changes::OwnChanges;
+use super::replica::primary_state::{Primary, PrimaryConn};
+use super::replica::received_stream::Stream;
+use super::stream::aof_stream::StreamWriter;
+use super::stream::backlog::Backlog;
+use super::stream::backlog_sizer::{BacklogSizer, bytes_for_log};
+use super::stream::history::{Ancestors, History, ReplicationId};
 use super::trust::{ReplicationRestriction, RestartCheck};
 
 use dovetail_base::{ConnId, DbIndex, Micros};

@@ -7,7 +7,7 @@
 use super::nominee::{Ballot, Campaign};
 use super::{MarkedState, Stage, acknowledges_from_disk};
 use crate::ctx::ServerCtx;
-use crate::replication::replicas::{self, Replica};
+use crate::replication::primary::replicas::{self, Replica};
 use crate::replication::state::Replication;
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};

@@ -5,9 +5,9 @@
 
 use super::archive::Unpacker;
 use crate::persistence::{Loader, ReceivedSeed, seed_format};
-use crate::replication::disconnect::PrimaryLost;
-use crate::replication::primary_state::{Primary, PrimaryConn};
-use crate::replication::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
+use crate::replication::replica::disconnect::PrimaryLost;
+use crate::replication::replica::primary_state::{Primary, PrimaryConn};
+use crate::replication::replica::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 use crate::server_state::ServerState;
 use dovetail_dataset::keyspace::Db;
 use dovetail_seam::log_event;

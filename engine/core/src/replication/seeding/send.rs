@@ -6,10 +6,10 @@
 use super::SEED_HEADER;
 use super::archive::Packer;
 use crate::persistence::{WriteBackProgress, obstacle_to_seeding, write_back_for_seed};
-use crate::replication::history::ReplicationId;
-use crate::replication::primary::drop_replica;
-use crate::replication::replicas::{Replica, SnapshotParts, Stage, SyncCommand};
-use crate::replication::resync::{WINDOW_BYTES, replica_name};
+use crate::replication::primary::replicas::{Replica, SnapshotParts, Stage, SyncCommand};
+use crate::replication::primary::resync::{WINDOW_BYTES, replica_name};
+use crate::replication::primary::send::drop_replica;
+use crate::replication::stream::history::ReplicationId;
 use crate::server_state::ServerState;
 use dovetail_base::ConnId;
 use dovetail_dataset::keyspace::cold::WriteBack;

@@ -4,7 +4,7 @@
 //! [`Evidence`] about the other server's data, and the [`Protection`] that its own data have. These two give the [`Verdict`].
 
 use super::report::ServerReport;
-use crate::replication::history::{Ancestors, History, ReplicationId};
+use crate::replication::stream::history::{Ancestors, History, ReplicationId};
 
 /// How much of its own data a replica may lose when it syncs with its primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

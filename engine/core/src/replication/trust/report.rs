@@ -1,6 +1,6 @@
 //! What another server says about its data in INFO.
 
-use crate::replication::history::{Ancestors, History, ReplicationId};
+use crate::replication::stream::history::{Ancestors, History, ReplicationId};
 use dovetail_base::number::parse_u64;
 
 /// A server's description of its role, history and data, from its reply to INFO.

@@ -6,7 +6,7 @@
 //! of that log ([`LogWait`]).
 
 use super::resume::LogWait;
-use crate::replication::history::ReplicationId;
+use crate::replication::stream::history::ReplicationId;
 use dovetail_base::Micros;
 use dovetail_config::Text;
 use dovetail_seam::replication::LINK_HOST;

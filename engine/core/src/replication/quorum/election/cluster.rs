@@ -8,7 +8,7 @@
 
 use super::peer::{Listing, Peer};
 use super::{Election, role, timeout};
-use crate::replication::primary_state::PrimaryConn;
+use crate::replication::replica::primary_state::PrimaryConn;
 use crate::replication::state::Replication;
 use crate::replication::{execute_received, roles};
 use crate::server_state::ServerState;

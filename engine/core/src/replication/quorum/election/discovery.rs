@@ -6,7 +6,7 @@
 use super::{Election, Peer};
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, server_spec};
 use crate::pubsub::{Publication, Topic, deliver};
-use crate::replication::failover::fail_over_to_any;
+use crate::replication::primary::failover::fail_over_to_any;
 use crate::server_state::ServerState;
 use dovetail_command::rows::{ADMIN, CLIENTS_ONLY};
 use dovetail_command::{CmdError, Flags, Group, Outcome, docs, refuse};

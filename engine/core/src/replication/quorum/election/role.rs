@@ -5,9 +5,9 @@
 
 use super::{Election, timeout};
 use crate::dispatch::flush_propagation;
-use crate::replication::disconnect::reconnect_to_primary;
-use crate::replication::failover::{FailoverPhase, abort_failover, end_promotion};
-use crate::replication::primary_state::PrimaryConn;
+use crate::replication::primary::failover::{FailoverPhase, abort_failover, end_promotion};
+use crate::replication::replica::disconnect::reconnect_to_primary;
+use crate::replication::replica::primary_state::PrimaryConn;
 use crate::replication::trust::DataLossPolicy;
 use crate::replication::{execute_received, roles};
 use crate::server_state::ServerState;

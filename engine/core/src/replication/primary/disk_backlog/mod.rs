@@ -1,0 +1,143 @@
+//! The backlog on disk: serves a partial resync from the AOF when the backlog in memory is too short (decision 0055).
+//!
+//! Shape: the AOF describes the replication stream (`aof_stream`), and the backend keeps the incremental files that
+//! rewrites replace. A replica first waits while a [`Cursor`] looks for its offset ([`Stage::Searching`]). If the files
+//! have it, the replica gets `+CONTINUE` and then the stream, as fast as it reads ([`Stage::CatchingUp`]). It goes online
+//! when it reaches the backlog in memory. Each replica costs at most one slice of a file per iteration.
+//!
+//! Invariant: a replica gets only batches that have passed their checks and belong to this server's history. If the files
+//! end early or have a gap, the replica is disconnected. Its next PSYNC then finds nothing, and gets a full resync.
+
+mod cursor;
+
+use super::replicas::{Stage, SyncCommand};
+use super::resync::{accept_partial_resync, queue_full_resync, replica_name};
+use super::send::drop_replica;
+use crate::server_state::ServerState;
+use cursor::{Cursor, Slice};
+use dovetail_base::ConnId;
+
+/// A replica gets more of the stream only while its connection has fewer unsent bytes than this.
+const WINDOW_BYTES: usize = 1 << 20;
+
+/// Sends replicas the part of the stream that only the disk has.
+#[derive(Debug, Default)]
+pub(in crate::replication) struct DiskBacklog {
+    cursors: Vec<(ConnId, Cursor)>,
+    /// Some cursor can continue without waiting for an event.
+    pub(in crate::replication) has_more_to_read: bool,
+}
+
+impl DiskBacklog {
+    /// Reads the next slice for each replica that resumes from disk.
+    #[inline]
+    pub(in crate::replication) fn serve_replicas(&mut self, server: &mut ServerState) {
+        self.has_more_to_read = false;
+        if self.cursors.is_empty() && server.replication.replicas.is_empty() {
+            return;
+        }
+
+        // The cursors that stay in `earlier` belong to replicas that have gone. Dropping one closes its file.
+        let mut earlier = std::mem::take(&mut self.cursors);
+        let replicas = &server.replication.replicas;
+        for id in replicas.conns(&|row| row.stage.reads_from_disk()) {
+            if server.clients.conn_to_write_to(id).is_none() {
+                continue;
+            }
+            let known = earlier.iter().position(|(conn, _)| *conn == id);
+            let mut cursor = known.map_or_else(Cursor::default, |at| earlier.swap_remove(at).1);
+
+            match self.serve(server, id, &mut cursor) {
+                Ok(()) => self.cursors.push((id, cursor)),
+                Err(why) => {
+                    give_up(server, id, &why);
+                    // The snapshot for a full resync begins in the next iteration.
+                    self.has_more_to_read = true;
+                }
+            }
+        }
+    }
+
+    /// Continues the partial resync of the replica `id`. Fails with the reason if the files cannot complete it.
+    fn serve(
+        &mut self,
+        server: &mut ServerState,
+        id: ConnId,
+        cursor: &mut Cursor,
+    ) -> Result<(), String> {
+        let Some(row) = server.replication.replicas.get_mut(id) else {
+            return Ok(());
+        };
+        let (stage, offset, supports_psync2) = (row.stage, row.sent_offset, row.supports_psync2);
+        if !server.has_output_room(id, WINDOW_BYTES) {
+            return Ok(());
+        }
+
+        let stream = match cursor.read(&server.persistence, &server.replication, offset)? {
+            Slice::Read(stream) => stream,
+            Slice::Pending => return Ok(()),
+        };
+        self.has_more_to_read = true;
+        if stream.is_empty() {
+            return Ok(());
+        }
+
+        if stage == Stage::Searching {
+            accept_partial_resync(server, id, offset, supports_psync2);
+        }
+        let sent_offset = offset + stream.len() as u64;
+        server.splice_output(id, stream);
+
+        let replication = &mut server.replication;
+        let has_caught_up = replication.backlog.covers(sent_offset);
+        if let Some(row) = replication.replicas.get_mut(id) {
+            row.sent_offset = sent_offset;
+            if has_caught_up {
+                row.stage = Stage::Online;
+            }
+        }
+        if has_caught_up {
+            replication.wants_acks |= replication.waits_for_acks();
+            server.update_restriction();
+        }
+        Ok(())
+    }
+}
+
+/// Ends the partial resync of the replica `id`, because the files cannot complete it.
+fn give_up(server: &mut ServerState, id: ConnId, why: &str) {
+    let Some(row) = server.replication.replicas.get_mut(id) else {
+        return;
+    };
+    let offset = row.sent_offset;
+    let reason = format!(
+        "it needs the changes after offset {offset}, but {why} (see repl-backlog-size and repl-backlog-disk-size)"
+    );
+
+    if row.stage == Stage::Searching {
+        // Acknowledgements are capped at this offset, and the replica has been sent nothing.
+        row.sent_offset = 0;
+        server.replication.resyncs.refused += 1;
+        queue_full_resync(server, id, SyncCommand::Psync, reason);
+    } else {
+        let line = format!(
+            "Disconnecting replica {}: {reason}",
+            replica_name(server, id)
+        );
+        drop_replica(&mut *server.host, &mut server.clients, id, &line);
+    }
+}
+
+/// Tells the persistence backend how many bytes of replaced files to keep. Without a stream, no replica can use any.
+pub(in crate::replication) fn limit_kept_files(server: &mut ServerState) {
+    if server.is_loading() {
+        return;
+    }
+
+    let bytes = if server.replication.has_stream() {
+        server.config.replication.repl_backlog_disk_size
+    } else {
+        0
+    };
+    server.persistence.keep_backlog(bytes, &server.config);
+}

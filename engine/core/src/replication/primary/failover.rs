@@ -1,0 +1,366 @@
+//! FAILOVER: a primary pauses writes, waits until a replica has all changes ([`PendingFailover`]), becomes its replica,
+//! and asks it to promote itself ([`Promotion`]).
+//!
+//! Invariant: while it is unclear whether this server or the target of a failover is the primary, this
+//! server accepts no writes.
+
+use super::replicas::{Replica, Stage};
+use crate::NEVER;
+use crate::client::{Clients, WritePause, pause_writes, resume_writes};
+use crate::ctx::ServerCtx;
+use crate::replication::Replication;
+use crate::replication::quorum::{check_role_change, handover_timeout};
+use crate::replication::roles::{self, replica_address};
+use crate::server_state::ServerState;
+use dovetail_base::Micros;
+use dovetail_command::options::is;
+use dovetail_command::{CmdError, Options, Outcome, refuse};
+use dovetail_config::Text;
+use dovetail_resp::Args;
+use dovetail_seam::log_event;
+
+/// A FAILOVER that waits until the target has all changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PendingFailover {
+    /// Address and port of the target. `None` for the first replica that has all changes.
+    target: Option<(String, u16)>,
+    /// When the wait ends.
+    deadline: Micros,
+    /// Whether the target is promoted at the deadline even if it lacks changes, which are then lost.
+    is_forced: bool,
+}
+
+/// The last step of a FAILOVER: the state of this server's request that the target become the primary.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Promotion {
+    /// The target is a primary already, or this server has asked for no promotion.
+    #[default]
+    NotNeeded,
+    /// The target was not asked yet, so this server can still become the primary again.
+    Pending,
+    /// The target was asked, and its reply is expected on this connection.
+    Requested,
+    /// The target was asked, but the connection was lost before the reply: it may have been promoted.
+    Unknown,
+}
+
+/// Progress of a FAILOVER, for INFO.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FailoverPhase {
+    /// There is no failover.
+    None,
+    /// The target does not have all changes yet.
+    WaitingForSync,
+    /// The target is promoting itself.
+    InProgress,
+}
+
+impl FailoverPhase {
+    /// The name in INFO.
+    #[must_use]
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::None => "no-failover",
+            Self::WaitingForSync => "waiting-for-sync",
+            Self::InProgress => "failover-in-progress",
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct FailoverRequest {
+    target: Option<(String, u16)>,
+    is_forced: bool,
+    is_abort: bool,
+    timeout: Option<Micros>,
+}
+
+impl FailoverRequest {
+    /// Parses the options of FAILOVER. Each may appear once, and ABORT only alone.
+    fn parse(args: &Args<'_>) -> Result<Self, CmdError> {
+        let mut request = Self::default();
+        let mut options = Options::from(args, 1);
+        while let Some(arg) = options.next() {
+            if is(arg, "to") && request.target.is_none() && options.left() >= 2 {
+                let host = String::from_utf8_lossy(options.value()?).into_owned();
+                let port = u16::try_from(options.integer()?).map_err(|_| CmdError::NotInteger)?;
+                request.target = Some((host, port));
+            } else if is(arg, "timeout") && request.timeout.is_none() {
+                let millis = u64::try_from(options.integer()?).unwrap_or(0);
+                if millis == 0 {
+                    return refuse("ERR FAILOVER timeout must be greater than 0");
+                }
+                request.timeout = Some(Micros::from_millis(millis));
+            } else if is(arg, "force") && !request.is_forced {
+                request.is_forced = true;
+            } else if is(arg, "abort") && args.len() == 2 {
+                request.is_abort = true;
+            } else {
+                return Err(CmdError::Syntax);
+            }
+        }
+        Ok(request)
+    }
+}
+
+/// `FAILOVER [TO host port [FORCE]] [TIMEOUT ms] | ABORT`: hands the role of primary to a replica.
+/// Replies OK when the failover has begun or was cancelled.
+pub(in crate::replication) fn failover(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    if ctx.server.cluster.is_some() {
+        return refuse(
+            "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
+        );
+    }
+    check_role_change(ctx)?;
+
+    let request = FailoverRequest::parse(args)?;
+    let state = ctx.server.replication.failover();
+    if request.is_abort {
+        if state == FailoverPhase::None {
+            return refuse("ERR No failover in progress.");
+        }
+        abort_failover(ctx);
+        ctx.reply.ok();
+        return Ok(());
+    }
+    begin_failover(ctx, request)
+}
+
+/// Like `FAILOVER` without options.
+pub(in crate::replication) fn fail_over_to_any(ctx: &mut ServerCtx<'_>) -> Outcome {
+    begin_failover(ctx, FailoverRequest::default())
+}
+
+/// Pauses writes so that the target can catch up, and replies OK.
+fn begin_failover(ctx: &mut ServerCtx<'_>, request: FailoverRequest) -> Outcome {
+    let state = ctx.server.replication.failover();
+    if let Some(text) = refusal(ctx, &request, state) {
+        return refuse(text);
+    }
+
+    let to = match &request.target {
+        Some((host, port)) => format!("{host}:{port}"),
+        None => "any replica".to_owned(),
+    };
+    let line = format!("FAILOVER requested to {to}.");
+    ctx.host.log(log_event::FAILOVER_REQUESTED, &line);
+
+    debug_assert!(
+        ctx.server.replication.pending_failover.is_none(),
+        "the writes that the other failover has stopped would never run"
+    );
+    pause_writes(ctx, WritePause::Failover);
+    // With an election, a target that has failed must not stop the shard.
+    let default_timeout = ctx
+        .config
+        .has_members()
+        .then(|| handover_timeout(ctx.config));
+    let timeout = request.timeout.or(default_timeout).unwrap_or(Micros::NEVER);
+    ctx.server.replication.pending_failover = Some(PendingFailover {
+        target: request.target,
+        deadline: ctx.now.monotonic.plus(timeout),
+        is_forced: request.is_forced,
+    });
+    debug_assert!(
+        ctx.server.replication.failover() == FailoverPhase::WaitingForSync,
+        "a second FAILOVER or a REPLICAOF would not be refused"
+    );
+
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Returns the error text if FAILOVER cannot begin now; `None` if it can.
+fn refusal(
+    ctx: &ServerCtx<'_>,
+    request: &FailoverRequest,
+    state: FailoverPhase,
+) -> Option<&'static str> {
+    let replication = &ctx.server.replication;
+    let is_target = |row: &&Replica| {
+        let address = replica_address(row, ctx.server.clients).map(|address| (address, row.port));
+        request.target.is_none() || address == request.target
+    };
+    let target = replication.replicas.servers().find(is_target);
+    let lacks_timeout_or_target = request.timeout.is_none() || request.target.is_none();
+
+    if state != FailoverPhase::None {
+        Some("ERR FAILOVER already in progress.")
+    } else if replication.is_replica() {
+        Some("ERR FAILOVER is not valid when server is a replica.")
+    } else if replication.replicas.count() == 0 {
+        Some("ERR FAILOVER requires connected replicas.")
+    } else if request.is_forced && lacks_timeout_or_target {
+        Some("ERR FAILOVER with force option requires both a timeout and target HOST and IP.")
+    } else if target.is_none() {
+        Some("ERR FAILOVER target HOST and PORT is not a replica.")
+    } else if request.target.is_some() && target.is_some_and(|row| !may_take_over(replication, row))
+    {
+        Some("ERR FAILOVER target is not in quorum-members.")
+    } else if request.target.is_some() && target.is_some_and(|row| row.stage != Stage::Online) {
+        Some("ERR FAILOVER target replica is not online.")
+    } else {
+        None
+    }
+}
+
+/// Whether the replica may become the primary. If the shard has an election, only its members may.
+fn may_take_over(replication: &Replication, row: &Replica) -> bool {
+    match row.ballot {
+        Some(ballot) => replication.is_eligible(ballot.id()),
+        None => !replication.has_election(),
+    }
+}
+
+/// How often a failover checks whether all delayed replies have been sent.
+const CHECK_PERIOD: Micros = Micros::from_millis(1);
+
+/// Notes the offset at which the stream ends, now that writes are stopped, and asks the replicas once to
+/// acknowledge it.
+pub(in crate::replication) fn note_final_offset(clients: &Clients, replication: &mut Replication) {
+    debug_assert!(
+        clients.are_writes_paused(),
+        "the stream has no end while clients write"
+    );
+    // The offset is not final while a MIGRATE runs, because that will still remove keys.
+    let is_first =
+        replication.final_offset.is_none() && !clients.has_write_pause(WritePause::Migration);
+    if is_first {
+        replication.final_offset = Some(replication.backlog.end());
+    }
+    replication.wants_acks = is_first;
+}
+
+/// Fails over if a suitable replica has all changes. Aborts, or forces it, if the time is up.
+pub(in crate::replication) fn continue_failover(server: &mut ServerState) {
+    let Some(pending_failover) = server.replication.pending_failover.clone() else {
+        return;
+    };
+
+    let is_late = pending_failover.deadline <= server.now.monotonic;
+    let synced_target = synced_failover_target(&server.replication, &server.clients);
+    let (state, (address, port)) = match (synced_target, pending_failover.target) {
+        // Send the delayed replies before failing over: a replica has now acknowledged their writes.
+        (Some(_), _) if has_delayed_writes(server) && !is_late => return,
+        (Some(target), _) => ("is synced", target),
+        (None, Some(target)) if is_late && pending_failover.is_forced => {
+            ("time out exceeded", target)
+        }
+        (None, _) if is_late => {
+            let line = "FAILOVER aborted: no replica has caught up before the timeout";
+            server.host.log(log_event::FAILOVER_ABORTED, line);
+            abort_failover(&mut server.ctx());
+            return;
+        }
+        (None, _) => return,
+    };
+
+    let line = format!("Failover target {address}:{port} {state}, failing over.");
+    server.host.log(log_event::FAILOVER_STARTED, &line);
+    fail_over_to(server, Text::from(address.as_str()), port);
+}
+
+fn has_delayed_writes(server: &ServerState) -> bool {
+    let mut conns = server.clients.all();
+    server.outputs.has_delayed_replies() && conns.any(|conn| conn.delayed().has_changes())
+}
+
+/// A replica that has all changes and may become the primary: its address and port.
+fn synced_failover_target(replication: &Replication, clients: &Clients) -> Option<(String, u16)> {
+    let pending_failover = replication.pending_failover.as_ref()?;
+    let offset = replication.final_offset?;
+    let has_all = |row: &&Replica| row.is_follower() && row.acked_offset >= offset;
+    let rows = replication.replicas.servers().filter(has_all);
+    let declines = |row: &Replica| {
+        let is_named = pending_failover.target.is_some();
+        !is_named
+            && row
+                .ballot
+                .is_some_and(|ballot| replication.declines_election(ballot.id()))
+    };
+    let rows = rows.filter(|row| may_take_over(replication, row) && !declines(row));
+    let mut rows = rows.filter_map(|row| Some((replica_address(row, clients)?, row.port)));
+    rows.find(|row| {
+        pending_failover
+            .target
+            .as_ref()
+            .is_none_or(|target| target == row)
+    })
+}
+
+fn fail_over_to(server: &mut ServerState, address: Text, port: u16) {
+    server.replication.pending_failover = None;
+    roles::hand_over_to(&mut server.ctx(), address, port);
+    debug_assert!(
+        server.replication.is_replica(),
+        "writes would stay stopped: there is no new primary"
+    );
+    server.update_restriction();
+}
+
+/// Completes a failover once the target replies as a primary. From now on, this server refuses writes with READONLY.
+pub(in crate::replication) fn end_promotion(server: &mut ServerState) {
+    if let Some(primary) = &mut server.replication.primary
+        && std::mem::take(&mut primary.promotion) != Promotion::NotNeeded
+    {
+        server.update_restriction();
+        roles::redirect_blocked_clients(&mut server.ctx());
+        resume_writes(&mut server.ctx(), WritePause::Failover);
+    }
+}
+
+/// Handles the target's refusal to become the primary.
+pub(in crate::replication) fn on_promotion_refused(server: &mut ServerState) {
+    match &mut server.replication.primary {
+        Some(primary) if primary.promotion == Promotion::Requested => {
+            primary.promotion = Promotion::Pending;
+        }
+        // The target got an earlier request before the connection was lost. It refuses this one because it is the
+        // primary already.
+        _ => end_promotion(server),
+    }
+}
+
+/// Handles the loss of the connection to the target of a failover. If the target was not yet asked to become the
+/// primary, this server stays the primary.
+pub(in crate::replication) fn on_failover_target_lost(server: &mut ServerState) {
+    let timeout = server.repl_timeout();
+    let Some(primary) = &mut server.replication.primary else {
+        return;
+    };
+    match primary.promotion {
+        // The target cannot be reached: an operator or Sentinel must decide which server is the primary.
+        Promotion::Unknown if server.now.monotonic.minus(primary.down_since) > timeout => {
+            end_promotion(server);
+        }
+        Promotion::NotNeeded | Promotion::Unknown => {}
+        Promotion::Requested => primary.promotion = Promotion::Unknown,
+        Promotion::Pending => abort_failover(&mut server.ctx()),
+    }
+}
+
+/// When [`continue_failover`] must run next, if no event comes before.
+pub(in crate::replication) fn next_failover_step(server: &ServerState) -> Micros {
+    match &server.replication.pending_failover {
+        // Check again soon: the last delayed replies may have been sent since the last check.
+        Some(pending_failover)
+            if synced_failover_target(&server.replication, &server.clients).is_some() =>
+        {
+            pending_failover
+                .deadline
+                .min(server.now.monotonic.plus(CHECK_PERIOD))
+        }
+        Some(pending_failover) => pending_failover.deadline,
+        None => NEVER,
+    }
+}
+
+/// Aborts a failover: this server stays the primary, or becomes it again.
+pub(in crate::replication) fn abort_failover(ctx: &mut ServerCtx<'_>) {
+    if ctx.server.replication.pending_failover.take().is_none() {
+        let line = "MASTER MODE enabled (failover aborted)";
+        ctx.host.log(log_event::FAILOVER_ABORTED, line);
+        roles::become_primary(ctx);
+    }
+    resume_writes(ctx, WritePause::Failover);
+}

@@ -1,0 +1,167 @@
+//! Sends the expire times (TTLs) of hash fields and set members to replicas that cannot read them in a
+//! snapshot.
+//!
+//! Redis 7.4 and later and Valkey 9 encode these expire times differently, and older servers have none. Such a replica
+//! gets the hashes and sets without expire times, and the expire times follow as commands, in small steps. Meanwhile the
+//! server tells the replica to remove the elements that expire.
+
+use crate::client::Clients;
+use crate::replication::Replication;
+use crate::server_state::ServerState;
+use dovetail_base::DbIndex;
+use dovetail_base::number::Digits;
+use dovetail_command::cold::with_value;
+use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::value::expiring::{is_expiring_tag, scan_expire_times};
+use dovetail_dataset::value::rebuild::ExpireTimeCommand;
+use dovetail_dataset::value::{Kind, kind_of};
+
+/// How many hash-table buckets, of keys or of elements, the search for expire times visits in an iteration.
+const STEPS_PER_ITERATION: u32 = 64;
+
+/// The position of the scan that sends replicas the expire times of hash fields and set members.
+#[derive(Debug, Default)]
+struct TtlWalk {
+    /// The database where the search for keys continues.
+    db: DbIndex,
+    /// The position among the keys of the database.
+    cursor: u64,
+    /// The keys found so far whose elements have expire times to send.
+    found: Vec<FoundKey>,
+}
+
+/// A key with expire times that are still to be sent.
+#[derive(Debug)]
+struct FoundKey {
+    /// The database of the key. The search may have gone on to the next one.
+    db: DbIndex,
+    key: Box<[u8]>,
+    /// The scan cursor among the key's elements.
+    cursor: u64,
+}
+
+/// Sends the expire times of hash fields and set members to replicas whose snapshot has left them out.
+#[derive(Debug, Default)]
+pub(crate) struct FieldTtls {
+    walk: Option<TtlWalk>,
+}
+
+impl FieldTtls {
+    /// Begins to send the expire times of all elements to the replicas.
+    pub(crate) fn begin_walk(&mut self) {
+        self.walk = Some(TtlWalk::default());
+    }
+
+    /// Whether [`Self::send_some`] has something to do: to send expire times, or to give up because there is no stream.
+    pub(crate) fn has_work(&self, server: &ServerState) -> bool {
+        self.walk.is_some()
+            && (!has_ttl_stream(server) || !must_ttls_wait(&server.replication, &server.clients))
+    }
+
+    /// Propagates some expire times of elements as commands. It reads their current values, so it can run at any time
+    /// between other changes.
+    pub(in crate::replication) fn send_some(&mut self, server: &mut ServerState) {
+        let Some(mut walk) = self.walk.take() else {
+            return;
+        };
+        if !has_ttl_stream(server) {
+            return;
+        }
+
+        for _ in 0..STEPS_PER_ITERATION {
+            if must_ttls_wait(&server.replication, &server.clients) {
+                break;
+            }
+
+            // Send the keys that the scan has found before scanning further.
+            if let Some(mut found) = walk.found.pop() {
+                let reads = blocking_reads(server);
+                found.cursor = record_field_ttls(server, &found);
+                if found.cursor != 0 {
+                    walk.found.push(found);
+                }
+                // A read from disk has blocked the executor: leave the rest to the next iteration.
+                if blocking_reads(server) > reads {
+                    break;
+                }
+                continue;
+            }
+
+            let db = walk.db;
+            if db.index() >= server.keyspace.count() {
+                return;
+            }
+            let mut collect_key = |entry: Entry<'_>| {
+                if is_expiring_tag(entry.tag()) {
+                    walk.found.push(FoundKey {
+                        db,
+                        key: entry.key().into(),
+                        cursor: 0,
+                    });
+                }
+            };
+            walk.cursor = server
+                .keyspace
+                .peek_db(db)
+                .scan(walk.cursor, &mut collect_key);
+            if walk.cursor == 0 {
+                walk.db.0 += 1;
+            }
+        }
+
+        self.walk = Some(walk);
+    }
+}
+
+/// How often all clients have waited for the cold store.
+fn blocking_reads(server: &ServerState) -> u64 {
+    let tier = server.keyspace.tier();
+    tier.map_or(0, |tier| tier.stats().blocking_reads)
+}
+
+/// Whether this server is a primary with a replication stream, through which the expire times of elements can be sent.
+fn has_ttl_stream(server: &ServerState) -> bool {
+    let replication = &server.replication;
+    replication.streams() && !replication.is_replica() && server.propagation.is_recording()
+}
+
+/// Whether sending the expire times of elements must wait: while no replica is connected (one may come back and resume
+/// from the backlog), and while writes are paused (in a failover the stream must stop growing).
+fn must_ttls_wait(replication: &Replication, clients: &Clients) -> bool {
+    replication.replicas.is_empty() || clients.are_writes_paused()
+}
+
+/// Propagates the expire times of some elements of a key. Returns the next cursor, 0 at the end.
+fn record_field_ttls(server: &mut ServerState, found: &FoundKey) -> u64 {
+    let db = found.db;
+    let key = &*found.key;
+    let cursor = found.cursor;
+    let name = server.keyspace.key(key);
+    let entry = server.keyspace.peek_db(db).peek(&name);
+    let Some(entry) = entry.filter(|entry| is_expiring_tag(entry.tag())) else {
+        return 0;
+    };
+    let command = match kind_of(entry) {
+        Kind::Hash => ExpireTimeCommand::FIELDS,
+        _ => ExpireTimeCommand::MEMBERS,
+    };
+    let propagation = &mut server.propagation;
+    let mut record = |element: &[u8], at| {
+        let at = Digits::of_u64(at);
+        let name = command.name.as_bytes();
+        let keyword = command.keyword.as_bytes();
+        propagation.record_optional(db, &[name, key, at.as_bytes(), keyword, b"1", element]);
+    };
+    if !entry.is_cold() {
+        return scan_expire_times(entry, cursor, &mut record);
+    }
+
+    // Read a cold value only once. If that fails, the replica still gets the removal of each element that expires.
+    let _unreadable = with_value(&server.keyspace, entry, |entry| {
+        let mut cursor = scan_expire_times(entry, 0, &mut record);
+        while cursor != 0 {
+            cursor = scan_expire_times(entry, cursor, &mut record);
+        }
+    });
+    0
+}

@@ -1,0 +1,16 @@
+//! What a server does for its replicas, and what it does to stay or stop being the primary.
+//!
+//! Shape: `resync` answers PSYNC, and `send` sends the stream to the `replicas`. `failover`, `restart` and `stall` hold back
+//! writes while another server may be the better primary.
+
+pub(super) mod disk_backlog;
+pub(super) mod failover;
+pub(super) mod field_ttls;
+pub(super) mod missing_modules;
+pub(super) mod overruns;
+pub(super) mod replicas;
+pub(super) mod restart;
+pub(super) mod resync;
+pub(super) mod send;
+pub(super) mod stall;
+pub(crate) mod wait;

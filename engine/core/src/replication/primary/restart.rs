@@ -1,0 +1,420 @@
+//! Protects a restarted primary, which may have lost data that its replicas still have.
+//!
+//! Shape: for some seconds, the server waits for its former replicas. A replica that has the lost data offers it
+//! (`replica::sync_refusal`). In a cluster, that replica then takes over. Otherwise this server copies the data from
+//! the replica, and becomes the primary again ([`Recovery`]). Meanwhile it refuses commands; if that takes long,
+//! Sentinel promotes the replica. A replication log is such a replica, and one that is known to exist: the server serves
+//! no data before the log has answered.
+//! Not here: whom to wait for (`trust`), and the errors that clients get (`restriction`).
+
+use super::stall::sentinel_clients;
+use crate::NEVER;
+use crate::client::WritePause;
+use crate::ctx::ServerCtx;
+use crate::dispatch::{flush_propagation, update_recording};
+use crate::replication::Replication;
+use crate::replication::replica::apply::execute_received;
+use crate::replication::replica::primary_state::{PrimaryConn, Recovery};
+use crate::replication::roles;
+use crate::replication::state::StreamPosition;
+use crate::replication::stream::history::ReplicationId;
+use crate::replication::trust::{
+    DataLossPolicy, LogWait, Offer, REPLICA_WAIT, ReplicationRestriction, RestartCheck, Start,
+    Storage, Witness,
+};
+use crate::server_state::ServerState;
+use dovetail_base::Micros;
+use dovetail_config::{AppendFsync, Config, Text};
+use dovetail_dataset::keyspace::Db;
+use dovetail_seam::log_event::{self, LogLevel};
+use dovetail_seam::replication::{LINK_HOST, LinkStatus};
+
+/// How long a restarted primary waits for Sentinel to promote the server that has its lost data, if it cannot copy
+/// that data back.
+const SENTINEL_WAIT: Micros = Micros::from_secs(60);
+
+/// The address of this node's primary in the cluster, if this node is a replica and knows the address.
+pub(crate) fn primary_in_cluster(server: &ServerState) -> Option<(Text, u16)> {
+    let view = server.cluster.as_deref()?.present_view();
+    let node = view.my_primary()?;
+    let port = node.port(server.config.tls.tls_replication);
+    Some((Text::from(node.address.host()?.as_str()), port))
+}
+
+/// Who may have data that this restarted primary lacks.
+fn witness(server: &ServerState, is_empty: bool) -> Witness {
+    let replication = &server.replication;
+    // If none of these is true, nothing can be missing: the data was loaded from the AOF, or was never sent to a replica.
+    let may_lack_data =
+        is_empty || replication.last_change.is_some() || replication.waits_for_acks();
+
+    match server.cluster.as_deref() {
+        Some(_) if replication.has_confirming_link() => Witness::LogInCluster,
+        None if replication.has_confirming_link() => Witness::Log,
+        Some(bus) if !bus.has_replicas() => Witness::Nobody,
+        _ if may_lack_data => Witness::Replicas,
+        _ => Witness::Nobody,
+    }
+}
+
+/// Begins to wait for replicas and the log after a restart, unless none of them can have data that this server lacks.
+fn begin_restart_check(server: &mut ServerState, storage: Storage) {
+    server.replication.is_complete = storage == Storage::SyncedAof;
+    server.replication.must_compare = storage == Storage::Doubtful;
+    let is_empty = server.keyspace.iter().all(Db::is_empty);
+    let Start::Check(log) = storage.start(witness(server, is_empty)) else {
+        return;
+    };
+
+    if log != LogWait::Over {
+        let line = "Not serving clients until the replication log confirms that this server's data is current";
+        server
+            .host
+            .log(log_event::REPLICATION_LOG.at(LogLevel::Notice), line);
+    }
+    // Note a start with neither data nor history. INFO reports it, so that replicas keep their
+    // data.
+    if is_empty
+        && server.replication.last_change.is_none()
+        && server.replication.ancestors.is_empty()
+    {
+        server.replication.blank_id = Some(server.replication.history.id);
+    }
+
+    let changes = server.keyspace.change_count();
+    // A server with data holds back writes until the check is over.
+    let holds_writes = !is_empty;
+    let check = RestartCheck::new(server.now.monotonic, changes, holds_writes, log);
+    server.replication.restart_check = Some(check);
+    hold_writes(server);
+}
+
+/// After a restart, ends the wait for replicas when it is over, and recovers from them the data that this server has
+/// lost.
+pub(in crate::replication) fn continue_restart_check(server: &mut ServerState) {
+    continue_recovery(server);
+    if server.replication.restart_check.is_some() {
+        listen_to_log(server);
+    }
+    if let Some(check) = &server.replication.restart_check {
+        match check.gives_way_since {
+            Some(since) => continue_giving_way(server, since),
+            None if has_heard_replicas(server, check) => match check.best_offer().cloned() {
+                Some(offer) => accept_offer(server, offer),
+                None => end_restart_check(server),
+            },
+            None => {}
+        }
+    }
+    hold_writes(server);
+}
+
+/// Whether a restarted primary can stop waiting: enough replicas have reported their data, or the time is up.
+fn has_heard_replicas(server: &ServerState, check: &RestartCheck) -> bool {
+    let missing = witnesses(&server.replication, &server.config)
+        .saturating_sub(server.replication.replicas.iter().count());
+    check.has_heard_enough(server.now.monotonic, missing)
+}
+
+/// Tells the check what the replication log has said, and begins or ends to refuse requests because of it.
+fn listen_to_log(server: &mut ServerState) {
+    let replication = &mut server.replication;
+    let has_asked = replication.replicas.iter().any(|row| row.conn.is_link());
+    let mut reports = replication
+        .added_links
+        .iter()
+        .filter_map(|link| link.status());
+    let is_refused = reports.any(|status| status.state == LinkStatus::REFUSED);
+    let Some(check) = &mut replication.restart_check else {
+        return;
+    };
+    check.note_log(has_asked, is_refused);
+
+    let refuses = check.refuses_requests(server.now.monotonic);
+    let has_refused = replication.restriction == ReplicationRestriction::AwaitsLog;
+    if refuses == has_refused {
+        return;
+    }
+    server.update_restriction();
+
+    if server.replication.restriction == ReplicationRestriction::AwaitsLog {
+        let line = "The replication log has not confirmed that this server's data is current, so clients get errors. \
+            See replication_log_problem in INFO for the reason. To serve the data anyway, send REPLICAOF NO ONE";
+        server.host.log(log_event::RESTART_FENCED, line);
+        server.clients.wake_postponed();
+    }
+}
+
+fn end_restart_check(server: &mut ServerState) {
+    let check = server.replication.restart_check.take();
+    if check.is_some_and(|check| check.holds_reads()) {
+        let line = "The replication log has not answered: continuing as master with the data of the AOF. If another \
+                    server has taken over meanwhile, new writes will not reach the log";
+        server.host.log(log_event::WRITES_MAY_BE_LOST, line);
+    }
+    server.update_restriction();
+}
+
+/// Handles the offer of another server that has data which this server has lost.
+fn accept_offer(server: &mut ServerState, offer: Offer) {
+    let Some(check) = &mut server.replication.restart_check else {
+        return;
+    };
+    let address = format!("{} {}", offer.host.to_text(), offer.port);
+    let has_new_data = server.keyspace.change_count() != check.changes;
+    // A log cannot take over.
+    let line = if let Some(bus) = &mut server.cluster
+        && !offer.is_of_log()
+    {
+        check.gives_way_since = Some(server.now.monotonic);
+        bus.offer_takeover();
+        format!("The replica {address} has data that this server has lost, and takes over")
+    } else if has_new_data && !has_arbiter(server) {
+        server.replication.restart_check = None;
+        report_conflict(&mut server.ctx(), &address);
+        server.update_restriction();
+        return;
+    } else {
+        begin_recovery(server, &offer);
+        format!("Recovering the data that this server has lost from {address}")
+    };
+    server.host.log(log_event::RESTART_FENCED, &line);
+
+    if has_new_data {
+        let line = "The writes that this server has accepted since it started are discarded in favor of the \
+            recovered data. Set min-replicas-to-write 1 to refuse such writes";
+        server.host.log(log_event::WRITES_MAY_BE_LOST, line);
+    }
+    server.update_restriction();
+}
+
+/// Reports, once, that the server at `address` has lost data which this server can no longer take back.
+pub(in crate::replication) fn report_conflict(ctx: &mut ServerCtx<'_>, address: &str) {
+    // The replica repeats its offer every second, so a server that is busy can report a later one.
+    let is_busy = ctx.server.scripts.busy.is_some() || ctx.server.persistence.is_loading();
+    let replication = &mut *ctx.server.replication;
+    if is_busy || replication.is_replica() || replication.has_reported_conflict {
+        return;
+    }
+    replication.has_reported_conflict = true;
+
+    let line = format!(
+        "{address} has data that this server has lost. This server has already served clients, so both keep their \
+         own data. If {address} is a primary, REPLICAOF {address} replaces this server's data with a copy of it"
+    );
+    ctx.host.log(log_event::WRITES_MAY_BE_LOST, &line);
+
+    // Only a stream has a position to save with the data. After a restart, it shows the replica that these are other data.
+    roles::start_streaming(ctx);
+}
+
+/// Whether writes accepted since the restart may be discarded. They may if they were never guaranteed: their replies
+/// wait for replicas, or Sentinel may replace this primary.
+fn has_arbiter(server: &ServerState) -> bool {
+    server.replication.waits_for_acks() || sentinel_clients(server).next().is_some()
+}
+
+/// Makes this server a replica of the offering server, until it has copied the lost data.
+fn begin_recovery(server: &mut ServerState, offer: &Offer) {
+    flush_propagation(&mut server.ctx());
+    server.replication.return_to_previous_id();
+    roles::become_replica_of(
+        &mut server.ctx(),
+        offer.host.clone(),
+        offer.port,
+        DataLossPolicy::Everything,
+    );
+    if let Some(primary) = server.replication.primary.as_deref_mut() {
+        primary.recovery = Some(Recovery {
+            id: offer.id,
+            offset: offer.offset,
+            since: server.now.monotonic,
+        });
+    }
+}
+
+/// Makes this server the primary again once it has copied its lost data back from a replica, or cannot do so.
+fn continue_recovery(server: &mut ServerState) {
+    let Some(primary) = server.replication.primary.as_deref_mut() else {
+        return;
+    };
+    let Some(recovery) = primary.recovery else {
+        return;
+    };
+    let is_online = primary.is_online();
+    // Whether the data come from a replica, as opposed to the replication log.
+    let is_from_replica = primary.host.as_bytes() != LINK_HOST.as_bytes();
+    let has_id = server.replication.history.id == recovery.id;
+    if is_online && is_from_replica && !has_id {
+        // Give up copying the data back: the other server has become a primary meanwhile, so stay its replica.
+        primary.recovery = None;
+        server.update_restriction();
+        return;
+    }
+    let has_all = is_online && has_id && server.replication.backlog.end() >= recovery.offset;
+    let is_stuck = if is_from_replica {
+        !is_online && !primary.is_syncing()
+    } else {
+        // The handshake with a log lasts until its broker has found the changes.
+        matches!(primary.conn, PrimaryConn::Down(_))
+    };
+    let has_failed =
+        is_stuck && server.now.monotonic.minus(recovery.since) >= replacement_wait(server);
+
+    let (event, line) = if has_all {
+        let line = "The lost data has been recovered: continuing as master";
+        (log_event::ROLE_CHANGED, line)
+    } else if has_failed && !is_from_replica {
+        let line =
+            "The lost data could not be read from the replication log: comparing with it again";
+        (log_event::RESTART_FENCED, line)
+    } else if has_failed {
+        let line = "The lost data could not be copied: continuing as master without it. The other server still has \
+            it";
+        (log_event::WRITES_MAY_BE_LOST, line)
+    } else {
+        return;
+    };
+    server.host.log(event, line);
+    execute_received(server);
+    roles::become_primary(&mut server.ctx());
+    server.replication.must_compare = !has_all;
+
+    if !has_all && server.replication.has_confirming_link() {
+        begin_restart_check(server, Storage::Doubtful);
+    }
+}
+
+/// For a cluster primary that has lost data: keeps asking a replica to take over, until one does or the time is up.
+fn continue_giving_way(server: &mut ServerState, since: Micros) {
+    if server.now.monotonic.minus(since) < replacement_wait(server) {
+        if let Some(bus) = &mut server.cluster {
+            bus.offer_takeover();
+        }
+        return;
+    }
+
+    let check = server.replication.restart_check.as_ref();
+    if let Some(offer) = check.and_then(RestartCheck::offer_of_log).cloned() {
+        accept_offer(server, offer);
+        return;
+    }
+
+    let line = "No replica has taken over in time: continuing as master without the data that this server has lost. \
+        The replica still has it";
+    server.host.log(log_event::WRITES_MAY_BE_LOST, line);
+    server.replication.restart_check = None;
+    server.update_restriction();
+}
+
+/// How long a primary that has lost data waits for another server to replace it, or to return the data.
+fn replacement_wait(server: &ServerState) -> Micros {
+    match server.cluster.is_some() {
+        true => {
+            Micros::from_millis(server.config.cluster.cluster_node_timeout_ms).plus(REPLICA_WAIT)
+        }
+        false if sentinel_clients(server).next().is_some() => SENTINEL_WAIT,
+        false => REPLICA_WAIT,
+    }
+}
+
+/// When the check for data lost in a restart must run next, unless an event comes first.
+pub(in crate::replication) fn next_restart_check(server: &ServerState) -> Micros {
+    let now = server.now.monotonic;
+    let check = server.replication.restart_check.as_ref();
+    let recovery = server
+        .replication
+        .primary
+        .as_deref()
+        .and_then(|primary| primary.recovery);
+    let recovery_end = recovery.map(|recovery| recovery.since.plus(replacement_wait(server)));
+    let recovery_end = recovery_end.filter(|end| *end > now).unwrap_or(NEVER);
+    recovery_end.min(check.map_or(NEVER, |check| check.next_deadline(now)))
+}
+
+/// How many servers must report their data to be sure that at least one of them has every acknowledged write.
+fn witnesses(replication: &Replication, config: &Config) -> usize {
+    match replication.min_acks() {
+        0 => 1,
+        // One more than the replicas that may lack a write.
+        acks => config
+            .replication
+            .replication_copies
+            .saturating_sub(acks)
+            .max(1) as usize,
+    }
+}
+
+/// Starts as a primary or a replica, as configured, once the stored dataset is loaded. `place` is the dataset's
+/// replication id and offset, if known. `has_aof` says that it was loaded from an AOF that is neither blank nor damaged, and
+/// `has_marker` that it is that of a linearizable shard.
+pub(in crate::replication) fn begin_role(
+    server: &mut ServerState,
+    place: Option<StreamPosition>,
+    has_intact_aof: bool,
+    has_marker: bool,
+) {
+    debug_assert!(
+        !server.is_loading_any() && !server.replication.is_replica(),
+        "the role at the start is chosen once, when the stored dataset is loaded"
+    );
+
+    let replicaof = if server.cluster.is_some() {
+        primary_in_cluster(server)
+    } else {
+        server.config.replication.replicaof.0.clone()
+    };
+
+    if let Some(place) = place {
+        server.replication.resume(place);
+        server.replication.no_replicas_since = Some(server.now.monotonic);
+        if replicaof.is_none() {
+            // Replicas that are at this offset can resync partially. New changes get a new replication id, because
+            // the former primary may have made different changes after this offset.
+            let id = ReplicationId::draw(&mut server.rng);
+            server.replication.change_id(id, false);
+        }
+    }
+    if replicaof.is_none() {
+        server.replication.adopt_own_changes();
+    }
+    if has_intact_aof && place.is_none() {
+        server.replication.ancestors.add_unknown();
+    }
+
+    // In a linearizable shard, the election compares the data by their markers (quorum positions),
+    // so no restart check is needed.
+    if replicaof.is_none() && !(has_marker && server.replication.is_linearizable()) {
+        let storage = match server.config.persistence.appendfsync {
+            _ if !has_intact_aof => Storage::Doubtful,
+            AppendFsync::Always => Storage::SyncedAof,
+            _ => Storage::IntactAof,
+        };
+        begin_restart_check(server, storage);
+    }
+
+    update_recording(&mut server.ctx());
+    // Map the offset of the next propagated change to the end of the replication stream.
+    let end = server.propagation.end_offset();
+    server.replication.align(end);
+
+    if let Some((host, port)) = replicaof {
+        roles::become_replica_of(&mut server.ctx(), host, port, DataLossPolicy::Nothing);
+        let line = "Before turning into a replica, using my own master parameters to synthesize \
+                            a cached master: I may be able to synchronize with the new master with just \
+                            a partial transfer.";
+        server.host.log(log_event::ROLE_CHANGED, line);
+    } else if server.replication.waits_for_acks() {
+        roles::start_streaming(&mut server.ctx());
+    }
+    server.update_restriction();
+}
+
+/// Pauses writes while this restarted primary may be missing data.
+fn hold_writes(server: &mut ServerState) {
+    let check = server.replication.restart_check.as_ref();
+    let primary = server.replication.primary.as_deref();
+    let is_wanted = check.is_some_and(|check| check.holds_writes)
+        || primary.is_some_and(|primary| primary.recovery.is_some());
+    server.set_write_pause(WritePause::RestartCheck, is_wanted);
+}

@@ -1,0 +1,753 @@
+//! PSYNC on the primary: partial and full resync for replicas (`syncCommand` in Redis).
+//!
+//! Shape: a PSYNC is answered at the end of the iteration. If the backlog has all changes that the replica lacks,
+//! they are sent, from memory or from disk (`disk_backlog`).
+//! Otherwise the replica waits for a snapshot: a child writes it into a file, or sends it
+//! directly (diskless). One snapshot serves all replicas that wait when it begins. The backlog keeps the
+//! changes since then for them. A new replica with tiering can get a checkpoint instead (`seeding`).
+
+use super::field_ttls::FieldTtls;
+use super::replicas::{FileTransfer, FullResync, Replica, SnapshotParts, Stage, SyncCommand};
+use super::send::drop_replica;
+use crate::client::Clients;
+use crate::dispatch::flush_propagation;
+use crate::persistence::{
+    FinishedSave, PersistenceState, check_save, report_fork, save_context, start_save,
+};
+use crate::replication::Replication;
+use crate::replication::replica::primary_state::Primary;
+use crate::replication::roles;
+use crate::replication::seeding::Seeder;
+use crate::replication::stream::history::ReplicationId;
+use crate::server_state::ServerState;
+use bytes::Bytes;
+use dovetail_base::{ConnId, Micros};
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::rdb::Format;
+use dovetail_seam::disk::{DiskResult, Open};
+use dovetail_seam::log_event::{self, LogValue};
+use dovetail_seam::persistence::{Save, SaveKind};
+
+/// A replica gets more of the snapshot only while its connection has fewer unsent bytes than this.
+pub(in crate::replication) const WINDOW_BYTES: usize = 2 << 20;
+/// Bytes of a snapshot's file that are read at a time.
+const PIECE_BYTES: u64 = 256 << 10;
+/// A diskless snapshot is given up when it has held back writes for this long.
+const WRITES_HELD_MAX: Micros = Micros::from_secs(2);
+/// After a full resync has exceeded the output limit, the next one may keep changes in the free memory divided by this.
+/// The rest is left for the dataset, and for copy-on-write.
+const FREE_MEMORY_SHARE: u64 = 4;
+
+/// Makes and sends the snapshots that replicas need.
+#[derive(Debug, Default)]
+pub(in crate::replication) struct Snapshots {
+    /// The 40 random digits that mark the end of the diskless snapshot that is being sent.
+    eof_mark: Option<ReplicationId>,
+    /// The child that writes a snapshot into a file only because replicas need it.
+    file_child: Option<u64>,
+    /// Since when writes wait because the diskless snapshot keeps the store for cold values full.
+    holds_writes_since: Option<Micros>,
+    /// Set after such a snapshot was given up. The next one goes into a file, so it ends whatever the replicas do.
+    prefers_file: bool,
+    seeder: Seeder,
+    /// Sends replicas the expire times of elements that their snapshot has left out.
+    pub(in crate::replication) field_ttls: FieldTtls,
+    /// Some replica has got the maximum bytes of a snapshot for one iteration, and more are ready.
+    pub(in crate::replication) has_more_to_send: bool,
+}
+
+impl Snapshots {
+    /// Replies to the replicas that have sent PSYNC or SYNC in this iteration. Returns whether one begins to follow the stream.
+    pub(in crate::replication) fn answer_psync_requests(
+        &mut self,
+        server: &mut ServerState,
+    ) -> bool {
+        drop_replicas_without_snapshot(server);
+        // Requests wait during a slow script, and while this restarted primary may lack data that
+        // its replicas still have.
+        if server.scripts.busy.is_some() || server.replication.delays_replicas() {
+            return false;
+        }
+
+        let mut has_continued = false;
+        let asking: Vec<_> = server
+            .replication
+            .replicas
+            .iter()
+            .filter(|row| matches!(row.stage, Stage::PsyncRequested(_) | Stage::SyncRequested))
+            .filter(|row| !row.conn.is_link() || server.replication.released_to_links().is_some())
+            .map(|row| (row.conn, row.stage, row.supports_psync2))
+            .collect();
+        for (id, stage, supports_psync2) in asking {
+            // A replication link sends PSYNC only after it has compared its data with this server's, if that was
+            // needed.
+            server.replication.must_compare &= !id.is_link();
+            roles::start_streaming(&mut server.ctx());
+            // In a linearizable shard, the new replica needs a quorum marker with all fields.
+            server.replication.repeat_marker();
+
+            let Stage::PsyncRequested(place) = stage else {
+                let reason = "it has asked for a full resync".to_owned();
+                queue_full_resync(server, id, SyncCommand::Sync, reason);
+                continue;
+            };
+            match partial_resync_offset(server, id, place) {
+                Ok(offset) if !server.replication.backlog.covers(offset) => {
+                    if let Some(row) = server.replication.replicas.get_mut(id) {
+                        row.stage = Stage::Searching;
+                        row.sent_offset = offset;
+                    }
+                    has_continued = true;
+                }
+                Ok(offset) => {
+                    accept_partial_resync(server, id, offset, supports_psync2);
+                    has_continued = true;
+                }
+                Err(reason) => {
+                    if place.is_some() {
+                        server.replication.resyncs.refused += 1;
+                    }
+                    queue_full_resync(server, id, SyncCommand::Psync, reason);
+                }
+            }
+        }
+
+        self.begin_replica_snapshot(server) || has_continued
+    }
+
+    /// Begins a snapshot for the replicas that wait, unless it is better to wait for more replicas. Returns whether it has begun.
+    fn begin_replica_snapshot(&mut self, server: &mut ServerState) -> bool {
+        Seeder::refuse_unsuited(server);
+        let mut waiting: Vec<_> = server
+            .replication
+            .replicas
+            .iter()
+            .filter(|row| matches!(row.stage, Stage::WaitingForSnapshot(_)))
+            .filter(|row| row.seed_format.is_none() || !self.seeder.is_sending())
+            .filter(|row| {
+                retry_after_overrun(&server.clients, &server.replication, row)
+                    .is_none_or(|retry_at| retry_at <= server.now.monotonic)
+            })
+            .cloned()
+            .collect();
+        let oldest = waiting.iter().min_by_key(|row| row.sync_since);
+        let Some(oldest) = oldest else {
+            return false;
+        };
+        let (waiting_since, parts) = (oldest.sync_since, oldest.parts);
+        let is_seed = oldest.seed_format.is_some();
+        // Serve only replicas that want the same parts of the dataset. The other replicas wait for the next snapshot.
+        waiting.retain(|row| row.parts == parts && row.seed_format.is_some() == is_seed);
+
+        let is_early =
+            parts == SnapshotParts::ALL && waits_for_more(server, &waiting, waiting_since);
+        let is_busy = server.persistence.running_save().is_some() || server.is_loading_any();
+        if is_early || is_busy || server.clients.are_writes_paused() {
+            return false;
+        }
+        if is_seed {
+            return self.begin_seed(server, &waiting);
+        }
+
+        let configured = server.config.persistence.rdb_format.into();
+        let file_format = server.keyspace.snapshot_format(configured);
+        let format = if parts.keys {
+            format_for(&mut waiting, configured, file_format, &server.keyspace)
+        } else {
+            Format::Redis7
+        };
+
+        // Prefer diskless if the snapshot omits some data: the server would load such a file at its next start.
+        let is_complete = format == file_format && parts == SnapshotParts::ALL;
+        let wants_diskless = server.config.replication.repl_diskless_sync;
+        let prefers_diskless = (wants_diskless && !self.prefers_file) || !is_complete;
+        let is_diskless = prefers_diskless && waiting.iter().all(|row| row.supports_eof);
+        if !is_diskless {
+            self.prefers_file = false;
+        }
+
+        let done = if is_diskless {
+            self.start_diskless_snapshot(server, format, parts)
+        } else {
+            start_save(&mut server.ctx(), SaveKind::Snapshot)
+        };
+        debug_assert!(
+            done.is_err() || server.persistence.running_save().is_some(),
+            "replicas would wait for a snapshot that no process writes"
+        );
+        self.file_child =
+            (done.is_ok() && !is_diskless).then_some(server.persistence.saves_begun());
+
+        for row in waiting {
+            match &done {
+                Ok(()) => self.announce_snapshot(server, &row, is_diskless),
+                Err(why) => {
+                    let line = format!("BGSAVE for replication failed: {why}");
+                    drop_replica(&mut *server.host, &mut server.clients, row.conn, &line);
+                }
+            }
+        }
+        done.is_ok()
+    }
+
+    /// Works towards the checkpoint with which the `waiting` replicas are seeded. Returns whether it has begun.
+    fn begin_seed(&mut self, server: &mut ServerState, waiting: &[Replica]) -> bool {
+        if !self.seeder.prepare(server) {
+            return false;
+        }
+        let started = start_save(&mut server.ctx(), SaveKind::Base);
+        for row in waiting {
+            match &started {
+                Ok(()) => self.announce_snapshot(server, row, false),
+                Err(why) => Seeder::refuse(server, row.conn, why),
+            }
+        }
+        started.is_ok()
+    }
+
+    /// Tells a replica about the snapshot that has just begun, and records the offset at which it
+    /// is.
+    fn announce_snapshot(&self, server: &mut ServerState, row: &Replica, is_diskless: bool) {
+        let offset = server.replication.backlog.end();
+        // The serial number of the save that has just begun.
+        let child = server.persistence.saves_begun();
+
+        if row.stage == Stage::WaitingForSnapshot(SyncCommand::Psync) {
+            let id = server.replication.history.id;
+            let line = format!("+FULLRESYNC {id} {offset}\r\n");
+            server.append_output(row.conn, line.as_bytes());
+        }
+        if is_diskless && let Some(mark) = self.eof_mark {
+            let line = format!("$EOF:{mark}\r\n");
+            server.append_output(row.conn, line.as_bytes());
+        }
+
+        // If the last full resync has hit the output buffer limit, allow this one more memory.
+        let has_overrun = retry_after_overrun(&server.clients, &server.replication, row).is_some();
+        let allowance = if has_overrun {
+            let available = server.host.process_stats().available_memory;
+            available.saturating_sub(server.used_memory()) / FREE_MEMORY_SHARE
+        } else {
+            0
+        };
+
+        // In a linearizable shard, the new replica needs a quorum marker with all fields.
+        server.replication.repeat_marker();
+        if let Some(replica) = server.replication.replicas.get_mut(row.conn) {
+            replica.sent_offset = offset;
+            replica.full_resync = Some(FullResync { offset, allowance });
+            replica.stage = if is_diskless {
+                Stage::ReceivingSnapshot(child)
+            } else {
+                Stage::WaitingForFile(child)
+            };
+        }
+    }
+
+    /// Starts a snapshot that is sent without a file. Forces a SELECT before the next change, because the replica has
+    /// not seen the earlier ones.
+    fn start_diskless_snapshot(
+        &mut self,
+        server: &mut ServerState,
+        format: Format,
+        parts: SnapshotParts,
+    ) -> Result<(), String> {
+        // A random ID serves as the EOF mark, which ends a snapshot of unknown length.
+        let id = ReplicationId::draw(&mut server.rng);
+        let mut ctx = server.ctx();
+        flush_propagation(&mut ctx);
+        ctx.propagation.force_select();
+
+        let (persistence, mut context) = save_context(&mut ctx);
+        let how = persistence.start_replica_snapshot(&mut context, format, parts)?;
+        report_fork(&mut ctx);
+        drop(ctx);
+
+        self.eof_mark = Some(id);
+        self.holds_writes_since = None;
+        // This format cannot hold the expire times of fields and members, so they follow as
+        // commands.
+        if server.keyspace.snapshot_format(format) != format {
+            self.field_ttls.begin_walk();
+        }
+
+        let line = format!("Background RDB transfer started {how}");
+        server.host.log(log_event::REPLICA_SNAPSHOT_STARTED, &line);
+        Ok(())
+    }
+
+    /// Sends more of the snapshots to the replicas that receive one.
+    pub(in crate::replication) fn continue_sending_snapshots(&mut self, server: &mut ServerState) {
+        self.has_more_to_send = self.seeder.send_pieces(server);
+        if server.replication.replicas.is_empty() {
+            return;
+        }
+
+        if self.eof_mark.is_some() {
+            self.forward_child_output(server);
+            self.give_up_if_writes_wait(server);
+        }
+
+        let transfers: Vec<_> = server
+            .replication
+            .replicas
+            .iter()
+            .filter_map(|row| match row.stage {
+                Stage::ReceivingFile(transfer) => Some((row.conn, transfer)),
+                _ => None,
+            })
+            .collect();
+        for (id, transfer) in transfers {
+            if server.has_output_room(id, WINDOW_BYTES) {
+                self.send_file_piece(server, id, transfer);
+            }
+        }
+    }
+
+    /// Drops the receivers of the diskless snapshot if writes wait for its end. It runs at the pace of the slowest
+    /// replica, so that could take any time.
+    fn give_up_if_writes_wait(&mut self, server: &mut ServerState) {
+        let tier = server.keyspace.tier();
+        let holds_writes = tier.is_some_and(|tier| tier.waits_for_snapshot())
+            && (server.fetching.has_writers() || server.ctx().excess_memory() > 0);
+        if !holds_writes {
+            self.holds_writes_since = None;
+            return;
+        }
+
+        let now = server.now.monotonic;
+        let since = *self.holds_writes_since.get_or_insert(now);
+        if now.minus(since) < WRITES_HELD_MAX {
+            return;
+        }
+
+        self.holds_writes_since = None;
+        for id in diskless_receivers(&server.persistence, &server.replication) {
+            self.prefers_file = true;
+            let line = format!(
+                "Disconnecting replica {}: the cold values that its snapshot keeps have filled the store, and writes \
+                 wait. The next full resync uses a file. More space for tiering avoids this",
+                replica_name(server, id)
+            );
+            drop_replica(&mut *server.host, &mut server.clients, id, &line);
+        }
+    }
+
+    /// Cancels the running snapshot if only replicas have needed it, and all of them have disconnected.
+    pub(in crate::replication) fn end_unneeded_snapshot(&mut self, server: &mut ServerState) {
+        if self.eof_mark.is_none() && self.file_child.is_none() {
+            return;
+        }
+
+        // The serial number of the latest save.
+        let child = server.persistence.saves_begun();
+        if server
+            .replication
+            .replicas
+            .iter()
+            .any(|row| row.stage.save_number() == Some(child))
+        {
+            return;
+        }
+
+        let was_for_replicas = self.file_child.take() == Some(child);
+        self.eof_mark = None;
+        let line = match server.persistence.running_save() {
+            Some(save) if save.is_for_replicas() => {
+                "Diskless rdb transfer, last replica dropped, killing fork child."
+            }
+            // With save points, the file is useful even without replicas.
+            Some(_)
+                if was_for_replicas
+                    && server.persistence.save_points(&server.config).is_empty() =>
+            {
+                "The last replica that waited for this snapshot has gone, killing fork child."
+            }
+            _ => return,
+        };
+
+        server.host.log(log_event::SAVE_KILLED, line);
+        let mut ctx = server.ctx();
+        let (persistence, mut context) = save_context(&mut ctx);
+        persistence.cancel_save(&mut context);
+    }
+
+    /// Passes the child's output on to all receiving replicas, as fast as the slowest one accepts it.
+    fn forward_child_output(&mut self, server: &mut ServerState) {
+        let receivers = diskless_receivers(&server.persistence, &server.replication);
+        debug_assert!(
+            !receivers.is_empty(),
+            "the snapshot is read although no replica wants it"
+        );
+
+        while receivers
+            .iter()
+            .all(|id| server.has_output_room(*id, WINDOW_BYTES))
+        {
+            let Some(piece) = server.persistence.take_replica_snapshot(&mut *server.host) else {
+                // The child may have finished: check now instead of waiting for the next cron cycle.
+                if let Some(ended) = check_save(server) {
+                    self.end_snapshot_for_replicas(server, &ended);
+                }
+                return;
+            };
+
+            self.has_more_to_send = true;
+            for id in &receivers {
+                if let Some(conn) = server.clients.conn_to_write_to(*id) {
+                    conn.output_mut().splice(piece.clone());
+                }
+            }
+        }
+    }
+
+    /// Handles the end of a snapshot: ends a diskless transfer, or begins to send the file to the replicas that wait
+    /// for it.
+    pub(in crate::replication) fn end_snapshot_for_replicas(
+        &mut self,
+        server: &mut ServerState,
+        ended: &FinishedSave,
+    ) {
+        match ended.save() {
+            None => self.end_diskless_transfer(server, ended.failure()),
+            Some(save) if save.purpose == SaveKind::Snapshot => {
+                begin_sending_file(server, save, ended.failure());
+            }
+            Some(_) => self.seeder.begin_sending(server, ended.failure()),
+        }
+    }
+
+    /// Ends a diskless snapshot: sends the EOF mark to its receivers, or disconnects them on
+    /// `failure`.
+    fn end_diskless_transfer(&mut self, server: &mut ServerState, failure: Option<&str>) {
+        let Some(mark) = self.eof_mark.take() else {
+            return;
+        };
+
+        let receivers = diskless_receivers(&server.persistence, &server.replication);
+        if let Some(why) = failure {
+            let line = format!("Background transfer error: {why}");
+            server.host.log(log_event::REPLICA_SNAPSHOT_FAILED, &line);
+            for id in receivers {
+                server.clients.close_now(id);
+            }
+            return;
+        }
+
+        for id in &receivers {
+            server.append_output(*id, mark.as_bytes());
+            if let Some(row) = server.replication.replicas.get_mut(*id) {
+                row.stage = Stage::Loading;
+                row.last_heard = server.now.monotonic;
+            }
+            close_if_snapshot_only(&mut server.replication, &mut server.clients, *id);
+        }
+
+        let line = format!(
+            "Diskless rdb transfer, done reading from pipe, {} replicas still up.",
+            receivers.len()
+        );
+        server.host.log(log_event::REPLICA_SNAPSHOT_SENT, &line);
+    }
+
+    /// Sends the next piece of the RDB file to the replica `id`, and closes the file after the last
+    /// one.
+    fn send_file_piece(
+        &mut self,
+        server: &mut ServerState,
+        id: ConnId,
+        mut transfer: FileTransfer,
+    ) {
+        let wanted = PIECE_BYTES.min(transfer.len - transfer.at);
+        let mut piece = vec![0; usize::try_from(wanted).unwrap_or(0)];
+        let disk = server.persistence.disk();
+        let read = disk
+            .borrow_mut()
+            .read(transfer.file, transfer.at, &mut piece);
+        let failure = match read {
+            Ok(read) if read == piece.len() => None,
+            Ok(_) => Some("the file is shorter than before".to_owned()),
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(why) = failure {
+            let line = format!("Read error sending DB to replica: {why}");
+            drop_replica(&mut *server.host, &mut server.clients, id, &line);
+            return;
+        }
+
+        transfer.at += wanted;
+        if let Some(conn) = server.clients.conn_to_write_to(id) {
+            conn.output_mut().splice(Bytes::from(piece));
+        }
+        server
+            .replication
+            .note_file_sent(id, transfer, server.now.monotonic);
+
+        if transfer.at < transfer.len {
+            self.has_more_to_send = true;
+            return;
+        }
+
+        disk.borrow_mut().close(transfer.file);
+        let replica = replica_name(server, id);
+        let line = format!("Synchronization with replica {replica} succeeded");
+        let fields = [("replica", LogValue::Text(&replica))];
+        server
+            .host
+            .log_with(log_event::REPLICA_SYNCED, &line, &fields);
+        close_if_snapshot_only(&mut server.replication, &mut server.clients, id);
+    }
+}
+
+/// Whether the snapshot for the `waiting` replicas is delayed for others that may come (`repl-diskless-sync-delay`). The
+/// first one has asked at the time `first`.
+fn waits_for_more(server: &ServerState, waiting: &[Replica], first: Micros) -> bool {
+    let settings = &server.config.replication;
+    let supports_eof = waiting.iter().all(|row| row.supports_eof);
+    let delay = u64::from(settings.repl_diskless_sync_delay_secs);
+    let max_replicas = settings.repl_diskless_sync_max_replicas as usize;
+
+    // Do not delay the snapshot for a restarted primary that copies its data back: it serves no client until
+    // then.
+    let is_recovering = server
+        .replication
+        .primary
+        .as_deref()
+        .is_some_and(Primary::needs_data);
+    // Nor for a replica without which a linearizable shard may not serve.
+    let replication = &server.replication;
+    let is_serving = replication.is_confirmed_primary() && replication.released() > 0;
+    let is_needed = !is_serving && waiting.iter().any(|row| row.ballot.is_some());
+
+    settings.repl_diskless_sync
+        && !(is_recovering || is_needed)
+        && supports_eof
+        && server.now.monotonic.minus(first).as_secs() < delay
+        && (max_replicas == 0 || waiting.len() < max_replicas)
+}
+
+/// Disconnects replicas whose snapshot was cancelled, for example by FLUSHALL. They already know its
+/// offset, so they must reconnect and ask again.
+fn drop_replicas_without_snapshot(server: &mut ServerState) {
+    let running = server
+        .persistence
+        .running_save()
+        .map(|_| server.persistence.saves_begun());
+    let abandoned = server.replication.replicas.conns(&|row| {
+        let is_cancelled = |save| running != Some(save);
+        row.stage.save_number().is_some_and(is_cancelled)
+            && server.has_output_room(row.conn, usize::MAX)
+    });
+    for id in abandoned {
+        let line = "The snapshot for a replica was cancelled: disconnecting it, so that it asks for another";
+        drop_replica(&mut *server.host, &mut server.clients, id, line);
+    }
+}
+
+/// The address and port of a replica, for the server's log.
+pub(in crate::replication) fn replica_name(server: &ServerState, id: ConnId) -> String {
+    let mut rows = server.replication.replicas.iter();
+    let row = rows.find(|row| row.conn == id);
+    row.map_or_else(String::new, |row| roles::replica_name(row, &server.clients))
+}
+
+/// The earliest time for the next snapshot of a replica whose last full resync has exceeded the output limit.
+fn retry_after_overrun(
+    clients: &Clients,
+    replication: &Replication,
+    row: &Replica,
+) -> Option<Micros> {
+    let name = roles::replica_name(row, clients);
+    replication.overruns.retry_at(&name)
+}
+
+/// Lets the replica `id` wait for a snapshot, and logs the `reason`. It has asked with `command`.
+pub(in crate::replication) fn queue_full_resync(
+    server: &mut ServerState,
+    id: ConnId,
+    command: SyncCommand,
+    reason: String,
+) {
+    let replica = replica_name(server, id);
+    let line = format!("Full resync requested by replica {replica}: {reason}");
+    let fields = [
+        ("replica", LogValue::Text(&replica)),
+        ("reason", LogValue::Text(&reason)),
+    ];
+    server
+        .host
+        .log_with(log_event::REPLICA_FULL_RESYNC, &line, &fields);
+
+    server.replication.resyncs.full += 1;
+    server.replication.resyncs.last_reason = reason;
+    if let Some(row) = server.replication.replicas.get_mut(id) {
+        row.stage = Stage::WaitingForSnapshot(command);
+    }
+}
+
+/// The offset from which the replica `conn` can continue, or why it needs a full resync. `place` is its
+/// replication id and offset.
+fn partial_resync_offset(
+    server: &ServerState,
+    conn: ConnId,
+    place: Option<(ReplicationId, u64)>,
+) -> Result<u64, String> {
+    let Some((id, offset)) = place else {
+        return Err("it has no offset to continue from".to_owned());
+    };
+
+    let replication = &server.replication;
+    if replication.has_diverged_from(id) {
+        return Err("this server changed data on its own before it was promoted".to_owned());
+    }
+
+    // Each restart of a primary changes its ID, so a replica can be several IDs behind.
+    let is_earlier = replication.backlog.descends_from(id, offset);
+    if !replication.history.continues(id, offset) && !is_earlier {
+        let own_id = replication.history.id;
+        return Err(format!(
+            "its replication id {id} at offset {offset} does not match this server's ({own_id})"
+        ));
+    }
+
+    let begin = replication.backlog.begin();
+    let has_files =
+        server.persistence.keeps_aof() && server.config.replication.repl_backlog_disk_size > 0;
+    // A replication log needs the published messages, and must stop at the changes that a majority has confirmed.
+    let may_be_on_disk = has_files && offset < begin && !conn.is_link();
+    if replication.backlog.covers(offset) || may_be_on_disk {
+        return Ok(offset);
+    }
+    let end = replication.backlog.end();
+    Err(format!(
+        "it needs the changes after offset {offset}, but the backlog has only {begin} to {end} (see \
+             repl-backlog-size)"
+    ))
+}
+
+/// Accepts a partial resync: the changes from `offset` on follow.
+pub(in crate::replication) fn accept_partial_resync(
+    server: &mut ServerState,
+    id: ConnId,
+    offset: u64,
+    supports_psync2: bool,
+) {
+    let (stage, source) = if server.replication.backlog.covers(offset) {
+        (Stage::Online, "backlog")
+    } else {
+        (Stage::CatchingUp, "backlog on disk")
+    };
+    let missing_bytes = server.replication.backlog.end() - offset;
+    let line = if supports_psync2 {
+        format!("+CONTINUE {}\r\n", server.replication.history.id)
+    } else {
+        "+CONTINUE\r\n".to_owned()
+    };
+    server.append_output(id, line.as_bytes());
+    server.replication.resyncs.partial += 1;
+    server.replication.wants_acks |= server.replication.waits_for_acks();
+    if let Some(row) = server.replication.replicas.get_mut(id) {
+        row.stage = stage;
+        row.sent_offset = offset;
+        row.acked_offset = offset;
+        row.last_heard = server.now.monotonic;
+    }
+
+    let replica = replica_name(server, id);
+    let line = format!(
+        "Partial resynchronization request from {replica} accepted. Sending {missing_bytes} bytes of \
+             {source} starting from offset {}.",
+        offset + 1
+    );
+    let fields = [
+        ("replica", LogValue::Text(&replica)),
+        ("bytes", LogValue::Number(missing_bytes)),
+    ];
+    server
+        .host
+        .log_with(log_event::REPLICA_PARTIAL_RESYNC, &line, &fields);
+    server.update_restriction();
+}
+
+fn diskless_receivers(persistence: &PersistenceState, replication: &Replication) -> Vec<ConnId> {
+    let stage = Stage::ReceivingSnapshot(persistence.saves_begun());
+    replication.replicas.conns(&|row| row.stage == stage)
+}
+
+/// Opens the RDB file of `save` for each replica that waits for it, and sends its length. Drops
+/// these replicas if the save has failed.
+fn begin_sending_file(server: &mut ServerState, save: &Save, failure: Option<&str>) {
+    let stage = Stage::WaitingForFile(server.persistence.saves_begun());
+    for id in server.replication.replicas.conns(&|row| row.stage == stage) {
+        let opened = match failure {
+            Some(why) => Err(why.to_owned()),
+            None => {
+                open_snapshot_file(&server.persistence, save).map_err(|error| error.to_string())
+            }
+        };
+
+        match opened {
+            Ok(transfer) => {
+                server.append_output(id, format!("${}\r\n", transfer.len).as_bytes());
+                if let Some(row) = server.replication.replicas.get_mut(id) {
+                    row.stage = Stage::ReceivingFile(transfer);
+                }
+            }
+            Err(why) => {
+                let line = format!("SYNC failed. Can't open/stat DB after BGSAVE: {why}");
+                drop_replica(&mut *server.host, &mut server.clients, id, &line);
+            }
+        }
+    }
+}
+
+fn open_snapshot_file(persistence: &PersistenceState, save: &Save) -> DiskResult<FileTransfer> {
+    let disk = persistence.disk();
+    let mut disk = disk.borrow_mut();
+    let file = disk.open(&save.target, Open::Read)?;
+    let len = disk.len(file).inspect_err(|_| disk.close(file))?;
+    Ok(FileTransfer { file, at: 0, len })
+}
+
+/// Closes the connection of a client that asked only for the snapshot, such as `redis-cli --rdb`.
+fn close_if_snapshot_only(replication: &mut Replication, clients: &mut Clients, id: ConnId) {
+    let row = replication.replicas.get_mut(id);
+    if row.is_some_and(|row| row.wants_snapshot_only) {
+        clients.close_after_reply(id);
+    }
+}
+
+/// Forgets a replica that has disconnected, or whose connection has another purpose now.
+pub(crate) fn forget_replica(server: &mut ServerState, id: ConnId) {
+    if let Some(row) = server.replication.replicas.get_mut(id)
+        && let Stage::ReceivingFile(copying) = row.stage
+    {
+        server.persistence.disk().borrow_mut().close(copying.file);
+    }
+    server.replication.remove_replica(id, server.now.monotonic);
+    server.update_restriction();
+}
+
+/// Chooses the format of the next snapshot for replicas; `file_format` is the format used on disk. Replicas that
+/// need another format are removed from `waiting`, and get the next snapshot.
+///
+/// A client that wants only the snapshot, such as `redis-cli --rdb`, makes a backup, which must be complete.
+/// Replicas that might not understand `file_format` get the oldest format that has all keys, and then the expire times of
+/// elements. Redis does not name its version, so only the `configured` format can say that all replicas read that of 8.8.
+fn format_for(
+    waiting: &mut Vec<Replica>,
+    configured: Format,
+    file_format: Format,
+    keyspace: &Keyspace,
+) -> Format {
+    let common = match configured {
+        Format::Redis88 => configured,
+        _ => keyspace.format_for_types(Format::Redis7),
+    };
+    let reads_files = |row: &Replica| row.reads_element_expire_times || row.wants_snapshot_only;
+    if file_format == common || waiting.iter().all(reads_files) {
+        return file_format;
+    }
+    waiting.retain(|row| !row.wants_snapshot_only);
+    common
+}

@@ -1,0 +1,117 @@
+//! The stall guard: a primary whose process was suspended refuses writes until it knows that it is still the primary.
+//!
+//! Shape: while the process or its machine was suspended, Sentinel may have made another server the
+//! primary. Writes that this server acknowledges before it learns this would be lost. If a replica
+//! or Sentinel still sends something, the server accepts writes again; without that, it does so
+//! after a second.
+//! Invariant: only the time in which the event loop sleeps counts. A command that takes long does not: the process
+//! runs, and what clients have sent meanwhile is only late.
+//! Not here: the error that clients get, which is in `state`.
+
+use super::replicas::Replica;
+use super::send::Sender;
+use crate::NEVER;
+use crate::client::Conn;
+use crate::replication::Replication;
+use crate::replication::Replicator;
+use crate::replication::state::Stall;
+use crate::server_state::ServerState;
+use dovetail_base::Micros;
+use dovetail_seam::log_event;
+
+/// After the process was frozen, how long writes are refused if no replica or Sentinel sends anything.
+const WAIT: Micros = Micros::from_secs(1);
+
+impl Replicator {
+    /// Notes that the next iteration is due at `due` at the latest. A much later start shows that the process was frozen.
+    #[inline]
+    pub(crate) fn expect_wakeup_at(&mut self, server: &ServerState, due: Micros) {
+        let guard = server.replication.stall_guard(&server.config);
+        self.stall_deadline = match guard {
+            Some(guard) if server.replication.has_followers() => due.plus(guard),
+            _ => NEVER,
+        };
+    }
+
+    /// Detects that the process was frozen, as by SIGSTOP. Call it first in an iteration, before any write is accepted.
+    #[inline]
+    pub(crate) fn detect_stall(&mut self, server: &mut ServerState) {
+        if server.now.monotonic > self.stall_deadline {
+            self.begin_stall(server);
+        }
+    }
+
+    #[cold]
+    fn begin_stall(&mut self, server: &mut ServerState) {
+        let late = server.now.monotonic.minus(self.stall_deadline);
+        self.stall_deadline = NEVER;
+        if !server.replication.has_followers() {
+            return;
+        }
+        let guard = server.replication.stall_guard(&server.config);
+        let line = format!(
+            "The server was suspended for {} ms: writes are refused until a replica or Sentinel confirms that \
+             this is still the master",
+            late.plus(guard.unwrap_or_default()).as_millis()
+        );
+        server.host.log(log_event::SERVER_SUSPENDED, &line);
+        server.replication.stalled = Some(Stall {
+            since: server.now.monotonic,
+            offset: None,
+        });
+        server.update_restriction();
+    }
+}
+
+/// After the process was frozen, asks the replicas for an acknowledgement. Accepts writes again when one arrives, or
+/// when Sentinel sends a command.
+#[inline]
+pub(in crate::replication) fn continue_after_stall(server: &mut ServerState, sender: &mut Sender) {
+    let Some(stall) = &mut server.replication.stalled else {
+        return;
+    };
+    let since = stall.since;
+    debug_assert!(
+        since <= server.now.monotonic,
+        "the suspension is not over yet"
+    );
+
+    let Some(offset) = stall.offset else {
+        // Old acknowledgements may still be in the sockets. Send a PING: only a new acknowledgement can reach its
+        // offset.
+        stall.offset = Some(server.replication.backlog.end() + 1);
+        sender.ping_now();
+        server.replication.wants_acks = true;
+        return;
+    };
+
+    let has_answered = |row: &Replica| row.acked_offset >= offset;
+    let is_confirmed = server.replication.replicas.servers().any(has_answered);
+    let is_confirmed = is_confirmed || has_sentinel_spoken(server, since);
+    if is_confirmed || server.now.monotonic >= since.plus(WAIT) {
+        server.replication.stalled = None;
+        server.update_restriction();
+    }
+}
+
+/// Whether Sentinel has sent something in this iteration. The first iteration after the suspension does not count: it handles
+/// what was sent before or during the suspension.
+fn has_sentinel_spoken(server: &ServerState, since: Micros) -> bool {
+    let has_spoken = |conn: &Conn| conn.session().last_active() == server.now.monotonic;
+    server.now.monotonic > since && sentinel_clients(server).any(has_spoken)
+}
+
+/// The connections of Sentinel processes.
+pub(in crate::replication) fn sentinel_clients(
+    server: &ServerState,
+) -> impl Iterator<Item = &Conn> {
+    let conns = (0..server.clients.slots()).filter_map(|slot| server.clients.at(slot));
+    conns.filter(|conn| conn.session().is_sentinel())
+}
+
+/// When a primary whose process was frozen accepts writes again, even if it hears from no other server.
+#[inline]
+pub(in crate::replication) fn next_stall_wakeup(replication: &Replication) -> Micros {
+    let stalled = replication.stalled.as_ref();
+    stalled.map_or(NEVER, |stall| stall.since.plus(WAIT))
+}

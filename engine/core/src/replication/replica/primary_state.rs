@@ -1,0 +1,648 @@
+//! A replica's information about its primary, and the state of the connection to it.
+
+use super::handshake::Handshake;
+use super::received_stream::Stream;
+use super::snapshot_framing::SnapshotReceiver;
+use crate::replication::primary::failover::Promotion;
+use crate::replication::seeding::Unpacker;
+use crate::replication::stream::history::{Ancestors, ReplicationId};
+use crate::replication::trust::{DataLossPolicy, DatasetSummary, SyncRefusal};
+use dovetail_aof::Reader;
+use dovetail_base::{Endpoint, Micros};
+use dovetail_config::Text;
+use dovetail_dataset::rdb::PushReader;
+use dovetail_seam::disk::FileId;
+use dovetail_seam::machine::ConnectTicket;
+use std::path::PathBuf;
+
+/// A snapshot that is being received.
+#[derive(Debug)]
+pub(crate) struct Receiving {
+    /// Finds the end of the snapshot and checks it.
+    pub(in crate::replication) receiver: SnapshotReceiver,
+    /// The temporary file. `None` if the snapshot is loaded while it arrives, or is a seed.
+    pub(in crate::replication) file: Option<ReceivedFile>,
+    /// Writes the files, if the primary sends a seed.
+    pub(in crate::replication) seed: Option<Unpacker>,
+    /// The replication ID and offset of the snapshot. `None` after a plain SYNC, which does not
+    /// report them.
+    place: Option<(ReplicationId, u64)>,
+}
+
+/// The temporary file for a snapshot from the primary. It is loaded once it is complete.
+#[derive(Debug)]
+pub(crate) struct ReceivedFile {
+    /// The file.
+    pub(in crate::replication) id: FileId,
+    /// The path of the file.
+    pub(in crate::replication) path: PathBuf,
+    /// Parses the snapshot while it arrives, so that the old dataset is discarded only if the new one can be loaded.
+    pub(in crate::replication) check: PushReader,
+    /// The number of keys that `check` has found.
+    pub(in crate::replication) keys: u64,
+}
+
+/// The state of the connection to the primary.
+#[derive(Debug)]
+pub(crate) enum PrimaryConn {
+    /// Not connected. The next attempt is at this time.
+    Down(Micros),
+    /// Connecting.
+    Connecting(ConnectTicket),
+    /// Exchanging the handshake, or waiting for the snapshot that the primary has announced in it.
+    Handshaking(ConnectTicket, Box<Handshake>),
+    /// Receiving the snapshot.
+    Receiving(ConnectTicket, Box<Receiving>),
+    /// Loading the snapshot, which has this replication ID and offset.
+    Loading(ConnectTicket, Option<(ReplicationId, u64)>),
+    /// Receiving changes.
+    Online(ConnectTicket, Box<Stream>),
+}
+
+impl PrimaryConn {
+    /// The connection, if there is one.
+    #[must_use]
+    pub(crate) const fn ticket(&self) -> Option<ConnectTicket> {
+        match self {
+            Self::Down(_) => None,
+            Self::Connecting(ticket)
+            | Self::Handshaking(ticket, _)
+            | Self::Receiving(ticket, _)
+            | Self::Loading(ticket, _)
+            | Self::Online(ticket, _) => Some(*ticket),
+        }
+    }
+
+    /// The replication ID and offset of the snapshot that is announced or being received, if the primary has sent them.
+    pub(in crate::replication) fn snapshot_place(&self) -> Option<(ReplicationId, u64)> {
+        match self {
+            Self::Handshaking(_, handshake) => handshake.announced,
+            Self::Receiving(_, receiving) => receiving.place,
+            _ => None,
+        }
+    }
+
+    /// The state's name in ROLE.
+    #[must_use]
+    pub(crate) const fn name(&self) -> &'static str {
+        match self {
+            Self::Down(_) => "connect",
+            Self::Connecting(_) => "connecting",
+            Self::Handshaking(_, handshake) if handshake.announced.is_none() => "handshake",
+            Self::Handshaking(..) | Self::Receiving(..) | Self::Loading(..) => "sync",
+            Self::Online(..) => "connected",
+        }
+    }
+}
+
+/// The time until the next attempt to connect. It doubles with each full resync that fails.
+const RETRY: Micros = Micros::from_secs(1);
+/// How often `RETRY` may double, for each [`FailureKind`].
+const TRANSIENT_DOUBLINGS_MAX: u32 = 3;
+const UNSUPPORTED_DOUBLINGS_MAX: u32 = 10;
+
+/// After this many connections in a row that have lasted less than `RETRY` and brought no change,
+/// the next attempt no longer follows at once.
+const SHORT_CONNECTIONS_MAX: u32 = 4;
+/// The first such pause. It doubles up to `RETRY`.
+const SHORT_CONNECTION_PAUSE: Micros = Micros::from_millis(10);
+
+/// The time between two acknowledgements, and between the first ones after a full resync.
+const ACK_PERIOD: Micros = Micros::from_secs(1);
+const FIRST_ACK_PERIOD: Micros = Micros::from_millis(5);
+
+/// Why the connection to the primary has ended. The kind decides when the next attempt is made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FailureKind {
+    /// The connection was lost, or a resync has failed. The next attempt may succeed.
+    Transient,
+    /// The primary has data or commands that this version does not support, or more data than fit here. That rarely
+    /// changes soon, and each attempt costs the primary a snapshot.
+    Unsupported,
+}
+
+/// Failed attempts to follow the primary.
+#[derive(Debug, Default)]
+struct SyncFailures {
+    /// Failures in a row.
+    count: u32,
+    /// Why the last attempt failed.
+    last_error: String,
+    /// How long the replica must stay online until these failures are forgotten.
+    probation: Micros,
+    /// Connections in a row that the primary has accepted, and that have ended at once without a change.
+    short_connections: u32,
+    /// The replication offset when the last connection ended.
+    last_offset: u64,
+}
+
+impl SyncFailures {
+    /// Counts a connection that has ended after being online for `lifetime`. Returns the time until the next attempt.
+    fn end_connection(&mut self, lifetime: Micros) -> Micros {
+        if lifetime >= RETRY {
+            self.short_connections = 0;
+            return Micros(0);
+        }
+
+        self.short_connections = self.short_connections.saturating_add(1);
+        let Some(doublings) = self
+            .short_connections
+            .checked_sub(SHORT_CONNECTIONS_MAX + 1)
+        else {
+            return Micros(0);
+        };
+        Micros(SHORT_CONNECTION_PAUSE.0 << doublings.min(RETRY.0.ilog2())).min(RETRY)
+    }
+
+    /// Counts a failure. Returns the time until the next attempt.
+    fn back_off(&mut self, doublings_max: u32) -> Micros {
+        let wait = Micros(RETRY.0 << self.count.min(doublings_max));
+        self.count = self.count.saturating_add(1);
+        self.probation = self.probation.max(wait);
+        wait
+    }
+}
+
+/// The state of a primary that has lost data and temporarily replicates from one of its own replicas to get them
+/// back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Recovery {
+    /// The replication ID of the lost data that this server gets back.
+    pub(in crate::replication) id: ReplicationId,
+    /// The offset at which this server has all the lost data back.
+    pub(in crate::replication) offset: u64,
+    /// When this server asked the replica for the data.
+    pub(in crate::replication) since: Micros,
+}
+
+/// The primary of a replica.
+#[derive(Debug)]
+pub(crate) struct Primary {
+    /// The configured host name or address.
+    pub(in crate::replication) host: Text,
+    /// The port.
+    pub(in crate::replication) port: u16,
+    /// The resolved address. `None` until the name is resolved.
+    pub(in crate::replication) peer: Option<Endpoint>,
+    /// The connection.
+    pub(in crate::replication) conn: PrimaryConn,
+    /// When the primary last sent something.
+    pub(in crate::replication) last_heard: Micros,
+    /// Since when the replica has not been online.
+    pub(in crate::replication) down_since: Micros,
+    /// When the replica last came online.
+    online_since: Micros,
+    /// Why this replica cannot execute the next change. The next connection then asks for a full resync.
+    pub(in crate::replication) stop_reason: Option<String>,
+    /// The changes that were received and not executed when the connection ended. The next connection waits for them.
+    pub(in crate::replication) leftover: Option<Box<Stream>>,
+    /// Whether this replica has completed a sync with this primary since it was configured. If so, it still has
+    /// every write that it has acknowledged.
+    pub(in crate::replication) was_online: bool,
+    /// In a cluster: when this replica last heard from its previous primary. Set only while it still has the data of
+    /// that primary.
+    pub(in crate::replication) predecessor_contact: Option<Micros>,
+    /// When the next acknowledgement (REPLCONF ACK) is due.
+    pub(in crate::replication) next_ack: Micros,
+    /// Set from the end of a full resync until the primary sends something.
+    pub(in crate::replication) awaits_first_change: bool,
+    /// Set from the start of a full resync for which this replica has asked for a seed, until it is online.
+    pub(in crate::replication) has_asked_for_seed: bool,
+    failures: SyncFailures,
+    /// Changes that arrived while the snapshot was being loaded. They are executed after it.
+    unapplied: Vec<u8>,
+    /// During a FAILOVER: the state of this server's request that its new primary promote itself.
+    pub(in crate::replication) promotion: Promotion,
+    /// How much of its own data this replica may lose when it syncs with the primary.
+    pub(in crate::replication) data_loss_policy: DataLossPolicy,
+    /// The `run_id` of the primary process that this replica followed last.
+    pub(in crate::replication) run_id: Option<Vec<u8>>,
+    /// The earlier replication IDs of the primary's data.
+    pub(in crate::replication) ancestors: Ancestors,
+    /// In a linearizable shard: the primary's previous replication ID, and the offset at which that has ended.
+    pub(in crate::replication) fork: Option<(ReplicationId, u64)>,
+    /// Why this replica keeps its data and does not follow the primary.
+    pub(in crate::replication) refusal: Option<SyncRefusal>,
+    /// The minimum number of keys in the primary's snapshot. A smaller one is refused, so that this replica keeps
+    /// its data.
+    pub(in crate::replication) keys_min: u64,
+    /// Set while this server temporarily replicates from one of its own replicas, to get back data that it has lost.
+    pub(in crate::replication) recovery: Option<Recovery>,
+}
+
+impl Primary {
+    /// A primary to which no connection was made yet.
+    #[must_use]
+    pub(crate) fn new(host: Text, port: u16, now: Micros) -> Self {
+        Self {
+            host,
+            port,
+            peer: None,
+            conn: PrimaryConn::Down(now),
+            last_heard: now,
+            down_since: now,
+            online_since: now,
+            stop_reason: None,
+            leftover: None,
+            was_online: false,
+            predecessor_contact: None,
+            next_ack: now,
+            awaits_first_change: false,
+            has_asked_for_seed: false,
+            failures: SyncFailures::default(),
+            unapplied: Vec::new(),
+            promotion: Promotion::NotNeeded,
+            data_loss_policy: DataLossPolicy::Nothing,
+            run_id: None,
+            ancestors: Ancestors::default(),
+            fork: None,
+            refusal: None,
+            keys_min: 0,
+            recovery: None,
+        }
+    }
+
+    /// Writes the request that follows the handshake to `out`: PSYNC, or an offer of this replica's `dataset_summary` if the
+    /// primary has lost them. `id` and `offset` are this replica's position in the stream. Returns whether the request asks
+    /// for a partial resync.
+    ///
+    /// # Errors
+    /// Which data the primary lacks, if this replica keeps its own and does not follow.
+    pub(in crate::replication) fn end_handshake(
+        &mut self,
+        dataset_summary: &DatasetSummary,
+        id: ReplicationId,
+        offset: u64,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, String> {
+        let PrimaryConn::Handshaking(_, handshake) = &mut self.conn else {
+            return Ok(false);
+        };
+        let report = handshake.report.as_ref();
+        let promotes = self.promotion != Promotion::NotNeeded;
+
+        if !handshake.has_offered && !promotes {
+            // If the primary has not reported what data it has, decide later, by the number of keys in its snapshot.
+            let is_unknown =
+                report.is_none() && self.data_loss_policy != DataLossPolicy::Everything;
+            self.keys_min = if is_unknown {
+                dataset_summary.keys_min()
+            } else {
+                0
+            };
+            self.refusal =
+                report.and_then(|report| dataset_summary.refusal(report, self.data_loss_policy));
+        }
+        // The primary has answered the offer with `+COMPLETE`: it has lost nothing after all.
+        if handshake.is_complete {
+            self.refusal = None;
+        }
+
+        if let Some(refusal) = &self.refusal {
+            if !refusal.is_offer || handshake.has_offered {
+                return Err(refusal.reason.clone());
+            }
+            handshake.send_offer(id, offset, out);
+            return Ok(false);
+        }
+
+        self.run_id = report.map(|report| report.run_id.clone());
+        self.ancestors = report
+            .map(|report| dataset_summary.ancestors_of(report))
+            .unwrap_or_default();
+        if self.promotion == Promotion::Pending {
+            self.promotion = Promotion::Requested;
+        }
+
+        if promotes {
+            handshake.send_failover_psync(id, offset, out);
+            return Ok(true);
+        }
+        // A replica that has stopped at a change which it cannot execute needs a full resync.
+        let is_partial = self.stop_reason.is_none();
+        handshake.send_psync(is_partial.then_some((id, offset)), out);
+        Ok(is_partial)
+    }
+
+    /// Whether [`Self::end_handshake`] would keep the data of `dataset_summary`, and not ask for a sync.
+    pub(in crate::replication) fn would_refuse(&self, dataset_summary: &DatasetSummary) -> bool {
+        let PrimaryConn::Handshaking(_, handshake) = &self.conn else {
+            return false;
+        };
+        let report = handshake.report.as_ref();
+        let refusal =
+            report.and_then(|report| dataset_summary.refusal(report, self.data_loss_policy));
+        refusal.is_some() && !handshake.is_complete && self.promotion == Promotion::NotNeeded
+    }
+
+    /// Whether the primary has lost data that this replica can give back. The replica then offers them instead of
+    /// syncing.
+    #[must_use]
+    pub(in crate::replication) fn needs_data(&self) -> bool {
+        let refusal = self.refusal.as_ref();
+        refusal.is_some_and(|refusal| refusal.is_offer)
+    }
+
+    /// Asserts that the flags agree with the state of the connection.
+    pub(in crate::replication) fn check(&self) {
+        assert!(
+            self.unapplied.is_empty()
+                || matches!(self.conn, PrimaryConn::Loading(..) | PrimaryConn::Down(_)),
+            "{} bytes of an older connection would be executed as changes",
+            self.unapplied.len()
+        );
+        assert!(
+            self.leftover.is_none() || matches!(self.conn, PrimaryConn::Down(_)),
+            "the primary would send changes again that are still to be executed"
+        );
+        assert!(
+            !self.is_online() || (self.was_online && self.stop_reason.is_none()),
+            "this replica follows its primary, but would not continue after a lost connection"
+        );
+        assert!(
+            self.promotion != Promotion::Requested || self.conn.ticket().is_some(),
+            "the reply to the promotion is expected on a connection that is closed"
+        );
+        assert!(
+            self.promotion == Promotion::NotNeeded || !self.is_online(),
+            "the target of a failover sends changes, but writes are still paused"
+        );
+    }
+
+    /// Whether this is the primary at `host` and `port`.
+    #[must_use]
+    pub(crate) fn is_at(&self, host: &Text, port: u16) -> bool {
+        self.port == port && self.host.as_bytes().eq_ignore_ascii_case(host.as_bytes())
+    }
+
+    /// Whether the primary has the IP address of `peer` and listens on `port`.
+    #[must_use]
+    pub(in crate::replication) fn is_served_by(&self, peer: &Endpoint, port: u16) -> bool {
+        match (&self.peer, peer) {
+            (Some(Endpoint::Ip(own)), Endpoint::Ip(other)) => {
+                own.ip().to_canonical() == other.ip().to_canonical() && own.port() == port
+            }
+            _ => false,
+        }
+    }
+
+    /// Notes that the connection `ticket` to `peer` is being opened. A replication link has no `peer`.
+    pub(in crate::replication) fn begin_connecting(
+        &mut self,
+        ticket: ConnectTicket,
+        peer: Option<Endpoint>,
+        now: Micros,
+    ) {
+        self.conn = PrimaryConn::Connecting(ticket);
+        self.peer = peer;
+        self.last_heard = now;
+        // These changes follow a snapshot that was not loaded.
+        self.unapplied = Vec::new();
+    }
+
+    /// Ends the handshake: the next byte from the primary belongs to its snapshot.
+    pub(in crate::replication) fn begin_receiving(
+        &mut self,
+        receiver: SnapshotReceiver,
+        file: Option<ReceivedFile>,
+    ) {
+        let ticket = self.conn.ticket();
+        let place = self.conn.snapshot_place();
+        debug_assert!(ticket.is_some(), "a snapshot arrives without a connection");
+        if let Some(ticket) = ticket {
+            let receiving = Receiving {
+                receiver,
+                file,
+                seed: None,
+                place,
+            };
+            self.conn = PrimaryConn::Receiving(ticket, Box::new(receiving));
+        }
+    }
+
+    /// Like [`Self::begin_receiving`], for a seed.
+    pub(in crate::replication) fn begin_receiving_seed(
+        &mut self,
+        receiver: SnapshotReceiver,
+        seed: Unpacker,
+    ) {
+        self.begin_receiving(receiver, None);
+        if let PrimaryConn::Receiving(_, receiving) = &mut self.conn {
+            receiving.seed = Some(seed);
+        }
+    }
+
+    /// Notes that the snapshot is complete and will replace the dataset. Returns the connection and what was received.
+    pub(in crate::replication) fn end_receiving(
+        &mut self,
+    ) -> Option<(ConnectTicket, Box<Receiving>)> {
+        let loading = PrimaryConn::Loading(self.conn.ticket()?, self.conn.snapshot_place());
+        let PrimaryConn::Receiving(ticket, receiving) = std::mem::replace(&mut self.conn, loading)
+        else {
+            debug_assert!(false, "there is no snapshot to load");
+            return None;
+        };
+        self.was_online = false;
+        self.predecessor_contact = None;
+        Some((ticket, receiving))
+    }
+
+    /// Keeps changes that arrive while the snapshot is being loaded, until [`Self::go_online`].
+    pub(in crate::replication) fn keep_early_changes(&mut self, bytes: &[u8]) {
+        self.unapplied.extend_from_slice(bytes);
+    }
+
+    /// Begins to read the primary's changes, from `offset` on.
+    pub(in crate::replication) fn go_online(
+        &mut self,
+        ticket: ConnectTicket,
+        offset: u64,
+        now: Micros,
+    ) {
+        debug_assert!(
+            self.unapplied.is_empty() || matches!(self.conn, PrimaryConn::Loading(..)),
+            "these changes belong to another connection"
+        );
+        self.conn = PrimaryConn::Online(ticket, self.take_early_changes(offset));
+        self.was_online = true;
+        self.has_asked_for_seed = false;
+        self.stop_reason = None;
+        self.data_loss_policy = DataLossPolicy::Nothing;
+        self.online_since = now;
+        self.last_heard = now;
+    }
+
+    /// Notes that the snapshot at `offset` is loaded. The connection may have ended meanwhile.
+    pub(in crate::replication) fn end_loading(&mut self, offset: u64, now: Micros) {
+        self.stop_reason = None;
+        self.awaits_first_change = true;
+        self.next_ack = now.plus(FIRST_ACK_PERIOD);
+        if !self.unapplied.is_empty() {
+            self.leftover = Some(self.take_early_changes(offset));
+        }
+    }
+
+    /// A stream that begins at `offset` with the changes that have arrived while the snapshot was being loaded.
+    fn take_early_changes(&mut self, offset: u64) -> Box<Stream> {
+        // Accept values of any length: the primary has applied its own limit.
+        let mut stream = Stream::new(Reader::for_stream(offset).with_arg_limit(u64::MAX));
+        stream.take(&std::mem::take(&mut self.unapplied));
+        Box::new(stream)
+    }
+
+    /// The received changes: those of the present connection, or those that the last one has left.
+    #[must_use]
+    pub(in crate::replication) fn stream(&self) -> Option<&Stream> {
+        match &self.conn {
+            PrimaryConn::Online(_, stream) => Some(stream),
+            _ => self.leftover.as_deref(),
+        }
+    }
+
+    /// Like [`Self::stream`], to execute the changes.
+    pub(in crate::replication) fn stream_mut(&mut self) -> Option<&mut Stream> {
+        match &mut self.conn {
+            PrimaryConn::Online(_, stream) => Some(stream),
+            _ => self.leftover.as_deref_mut(),
+        }
+    }
+
+    /// Disconnects, and schedules the next attempt at `again`. Returns the old connection, which the caller
+    /// closes. The received changes stay: this replica may have their only copy.
+    pub(in crate::replication) fn disconnect(&mut self, now: Micros, again: Micros) -> PrimaryConn {
+        debug_assert!(now <= again, "the next attempt to connect is in the past");
+        if let PrimaryConn::Online(_, stream) = &mut self.conn {
+            self.down_since = now;
+            self.leftover = stream.has_unexecuted().then(|| Box::new(stream.lend()));
+        }
+        std::mem::replace(&mut self.conn, PrimaryConn::Down(again))
+    }
+
+    /// Notes the replication `offset` at the end of a connection. One that has brought changes is no reason to back off.
+    pub(in crate::replication) fn note_progress(&mut self, offset: u64) {
+        if offset != self.failures.last_offset {
+            self.failures.last_offset = offset;
+            self.failures.short_connections = 0;
+        }
+    }
+
+    /// Disconnects because of `error`, and schedules the next attempt. Returns the old connection, which the caller
+    /// closes, and whether the error differs from the last one.
+    pub(crate) fn fail(
+        &mut self,
+        now: Micros,
+        kind: FailureKind,
+        error: &str,
+    ) -> (PrimaryConn, bool) {
+        debug_assert!(
+            !error.is_empty(),
+            "the log would not say why the connection has ended"
+        );
+
+        let lifetime = now.minus(self.online_since);
+        // A connection that has outlasted its probation resets the backoff.
+        if self.is_online() && lifetime >= self.failures.probation {
+            self.failures = SyncFailures {
+                short_connections: self.failures.short_connections,
+                last_offset: self.failures.last_offset,
+                ..SyncFailures::default()
+            };
+        }
+
+        // Reconnect after a fixed pause if only the connection attempt has failed. A failed full
+        // resync is expensive, so the pause doubles each time.
+        let wait = match kind {
+            FailureKind::Transient if self.is_online() => self.failures.end_connection(lifetime),
+            FailureKind::Transient if !self.is_syncing() => RETRY,
+            FailureKind::Transient => self.failures.back_off(TRANSIENT_DOUBLINGS_MAX),
+            FailureKind::Unsupported => {
+                // Otherwise a change that fails every few seconds would cost a full resync each time.
+                self.failures.probation = Micros(RETRY.0 << UNSUPPORTED_DOUBLINGS_MAX);
+                self.failures.back_off(UNSUPPORTED_DOUBLINGS_MAX)
+            }
+        };
+
+        let is_new_error = self.failures.last_error != error;
+        error.clone_into(&mut self.failures.last_error);
+        (self.disconnect(now, now.plus(wait)), is_new_error)
+    }
+
+    /// Whether a connection or an attempt to connect has failed since the backoff was last reset.
+    #[must_use]
+    pub(crate) fn has_failed(&self) -> bool {
+        !self.failures.last_error.is_empty()
+    }
+
+    /// When the data of this replica were last up to date. `None` if that is not known.
+    #[must_use]
+    pub(crate) fn last_contact(&self, now: Micros) -> Option<Micros> {
+        match (self.was_online, self.is_online()) {
+            (true, true) => Some(now),
+            (true, false) => Some(self.down_since),
+            (false, _) => self.predecessor_contact,
+        }
+    }
+
+    /// The time between two acknowledgements. After a diskless snapshot, Redis and Valkey hold back their changes until
+    /// an acknowledgement arrives after their child has ended. So it is short while no change has come.
+    #[must_use]
+    pub(in crate::replication) fn ack_period(&self, now: Micros) -> Micros {
+        if self.is_online() && self.awaits_first_change {
+            Micros(now.minus(self.online_since).0 / 4).clamp(FIRST_ACK_PERIOD, ACK_PERIOD)
+        } else {
+            ACK_PERIOD
+        }
+    }
+
+    /// Whether the replica receives changes.
+    #[must_use]
+    pub(in crate::replication) const fn is_online(&self) -> bool {
+        matches!(self.conn, PrimaryConn::Online(..))
+    }
+
+    /// Whether a full resync is in progress.
+    #[must_use]
+    pub(crate) const fn is_syncing(&self) -> bool {
+        match &self.conn {
+            PrimaryConn::Handshaking(_, handshake) => handshake.announced.is_some(),
+            conn => matches!(conn, PrimaryConn::Receiving(..) | PrimaryConn::Loading(..)),
+        }
+    }
+
+    /// How long the replica has not been online, in seconds. `None` while it is.
+    #[must_use]
+    pub(crate) fn down_secs(&self, now: Micros) -> Option<u64> {
+        (!self.is_online()).then(|| now.minus(self.down_since).as_secs())
+    }
+
+    /// Why this replica cannot execute the next change. The next connection then asks for a full resync.
+    pub(crate) fn stop_reason(&self) -> Option<&str> {
+        self.stop_reason.as_deref()
+    }
+
+    /// Whether this replica has completed a sync with this primary since it was configured. If so, it still has
+    /// every write that it has acknowledged.
+    pub(crate) const fn was_online(&self) -> bool {
+        self.was_online
+    }
+
+    /// The configured host name or address.
+    pub(crate) const fn host(&self) -> &Text {
+        &self.host
+    }
+
+    /// The port.
+    pub(crate) const fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// The connection.
+    pub(crate) const fn conn(&self) -> &PrimaryConn {
+        &self.conn
+    }
+
+    /// When the primary last sent something.
+    pub(crate) const fn last_heard(&self) -> Micros {
+        self.last_heard
+    }
+}

@@ -1,0 +1,343 @@
+//! A replica receives the snapshot of a full resync.
+//!
+//! Shape: the old dataset is kept until the snapshot was received without an error, and was found to be readable. The snapshot
+//! is written to a file and then loaded; or it is loaded while it is received, if the old dataset is empty or
+//! `repl-diskless-load swapdb` keeps it in service. While loading, the replica reads no changes: the primary buffers them.
+
+use super::connection::{Follower, begin_streaming};
+use super::disconnect::{PrimaryLost, disconnect_replicas, on_primary_lost};
+use super::durable_offset::LoggedOffsets;
+use super::primary_state::{Primary, PrimaryConn, ReceivedFile, Receiving};
+use super::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
+use super::sync_refusal::refusal;
+use crate::cluster::{SlotStates, follow_snapshot};
+use crate::dispatch::update_recording;
+use crate::outbound::set_reading;
+use crate::persistence::{Loader, check_snapshot, receiving_options, restart_aof};
+use crate::replication::seeding::{load_seed, unpack_seed};
+use crate::replication::stream::aof_stream::StreamLoader;
+use crate::replication::stream::history::ReplicationId;
+use crate::server_state::ServerState;
+use bytes::Bytes;
+use dovetail_base::DbIndex;
+use dovetail_base::ids::PRIMARY;
+use dovetail_config::DisklessLoad;
+use dovetail_dataset::keyspace::Db;
+use dovetail_dataset::rdb::PushReader;
+use dovetail_seam::disk::{DiskError, FileId, Open};
+use dovetail_seam::log_event;
+use dovetail_seam::persistence::SharedDisk;
+use dovetail_seam::poller::Reading;
+
+/// The log lines for when a snapshot begins to load, and for when it cannot be loaded.
+const LOADING_BEGINS: &str = "MASTER <-> REPLICA sync: Loading DB in memory";
+const CANNOT_LOAD: &str = "Failed trying to load the MASTER synchronization DB";
+
+impl Follower {
+    /// Consumes the part of `bytes` that belongs to the primary's snapshot, and loads the snapshot when it is
+    /// complete.
+    pub(in crate::replication) fn on_snapshot_bytes(
+        &mut self,
+        server: &mut ServerState,
+        loader: &mut Loader,
+        bytes: &mut &[u8],
+    ) -> Result<(), PrimaryLost> {
+        let Some(PrimaryConn::Receiving(_, receiving)) = server.replication.primary_conn_mut()
+        else {
+            return Ok(());
+        };
+
+        let disk = server.persistence.disk();
+        let Receiving { receiver, file, .. } = &mut **receiving;
+        let mut write = |part: &[u8]| {
+            if let Some(file) = file {
+                file.check.push(Bytes::copy_from_slice(part));
+                return write_all(&disk, file.id, part);
+            }
+            loader.add_bytes(part);
+            Ok(())
+        };
+        let state = receiver.receive(bytes, &mut write).map_err(cannot_write)?;
+        if state == ReceiveState::Damaged {
+            let line = "The snapshot from MASTER is damaged: its checksum is wrong. The old dataset is kept, \
+                        and another snapshot is requested";
+            return Err(PrimaryLost::new(line));
+        }
+
+        let is_complete = state == ReceiveState::Complete;
+        if let Some(file) = file {
+            if is_complete {
+                file.check.finish();
+            }
+            let checked = check_snapshot(&mut file.check, server.keyspace.count());
+            file.keys += checked.map_err(|why| {
+                PrimaryLost::unsupported(format!("{CANNOT_LOAD}: the snapshot of MASTER {why}"))
+            })?;
+        }
+
+        if !is_complete {
+            return Ok(());
+        }
+
+        // The number of keys is known only for a file, which is checked while it arrives.
+        if let Some(keys) = file.as_ref().map(|file| file.keys)
+            && keys < server.replication.snapshot_keys_min()
+        {
+            let reason = format!("it has only {keys} keys");
+            return Err(refusal(&reason, server.cluster.is_some()));
+        }
+        self.end_snapshot_transfer(server, loader);
+        Ok(())
+    }
+
+    /// Like [`Self::on_snapshot_bytes`], for a seed.
+    pub(in crate::replication) fn on_seed_bytes(
+        &mut self,
+        server: &mut ServerState,
+        bytes: &mut &[u8],
+    ) -> Result<(), PrimaryLost> {
+        if let Some(primary) = server.replication.primary.as_deref_mut()
+            && let Some(seed) = unpack_seed(primary, bytes)?
+        {
+            end_transfer(server);
+            self.received_seed = Some(seed);
+        }
+        Ok(())
+    }
+
+    /// Ends the transfer of a complete snapshot, which replaces the old dataset at the end of the iteration.
+    fn end_snapshot_transfer(&mut self, server: &mut ServerState, loader: &mut Loader) {
+        let Some(receiving) = end_transfer(server) else {
+            return;
+        };
+        let Some(ReceivedFile { id, path, .. }) = receiving.file else {
+            loader.add_bytes(&[]);
+            return;
+        };
+        server.persistence.disk().borrow_mut().close(id);
+        self.received_file = Some((path, receiving.receiver.received));
+    }
+
+    /// With tiering, stops reading a snapshot that is loaded while it arrives, as long as the loader is behind. The
+    /// loader may have to wait for the disk, and the rest of the snapshot may be larger than memory.
+    #[inline]
+    pub(in crate::replication) fn pace_snapshot(
+        &mut self,
+        server: &mut ServerState,
+        loader: &Loader,
+    ) {
+        let Some(&PrimaryConn::Receiving(ticket, _)) = server.replication.primary_conn() else {
+            self.slowed = None;
+            return;
+        };
+        let is_behind = server.keyspace.tier().is_some() && loader.is_behind();
+        let slowed = is_behind.then_some(ticket);
+        if std::mem::replace(&mut self.slowed, slowed) != slowed {
+            let reading = if is_behind { Reading::Off } else { Reading::On };
+            set_reading(server, ticket, reading);
+        }
+    }
+
+    /// Begins to load the snapshot that was received into a file, if there is one. Not while a script is
+    /// suspended: it would find the old dataset gone.
+    #[inline]
+    pub(in crate::replication) fn load_received_file(
+        &mut self,
+        server: &mut ServerState,
+        loader: &mut Loader,
+    ) {
+        if self.received_seed.is_some() {
+            self.load_received_seed(server, loader);
+        }
+        let Some((path, len)) = self.received_file.take() else {
+            return;
+        };
+        debug_assert!(
+            server.scripts.busy.is_none(),
+            "the dataset of a suspended script must not change"
+        );
+
+        let Some(&PrimaryConn::Loading(_, place)) = server.replication.primary_conn() else {
+            // The connection was lost. Discard the file: the next connection continues from the old dataset.
+            server.persistence.disk().borrow_mut().start_removal(&path);
+            return;
+        };
+
+        let line = "MASTER <-> REPLICA sync: Flushing old data";
+        server.host.log(log_event::PRIMARY_SNAPSHOT, line);
+        server.host.log(log_event::PRIMARY_SNAPSHOT, LOADING_BEGINS);
+        loader.begin_loading_from_primary(server, &path, len);
+        // The old dataset is deleted: even if the connection fails now, its offset is no longer valid.
+        self.adopt_position(server, place);
+    }
+
+    /// Begins to load the seed that was received, unless the connection was lost meanwhile.
+    #[cold]
+    fn load_received_seed(&mut self, server: &mut ServerState, loader: &mut Loader) {
+        let seed = self.received_seed.take();
+        let conn = server.replication.primary_conn();
+        let (Some(seed), Some(&PrimaryConn::Loading(_, place))) = (seed, conn) else {
+            return;
+        };
+        match load_seed(server, loader, &seed) {
+            Ok(()) => self.adopt_position(server, place),
+            Err(lost) => on_primary_lost(server, &lost),
+        }
+    }
+
+    /// Adopts the primary's replication id and offset for the new dataset. If the primary did not send them, uses a
+    /// random id, so that no partial resync can follow.
+    fn adopt_position(&mut self, server: &mut ServerState, place: Option<(ReplicationId, u64)>) {
+        let (id, offset) = place.unwrap_or_else(|| (ReplicationId::draw(&mut server.rng), 0));
+        server
+            .replication
+            .adopt_snapshot(id, offset, place.is_some());
+        server.replication.note_replicated_changes(&server.keyspace);
+        // Forget which stream offsets are in the AOF: they belong to the old replication id.
+        self.logged = LoggedOffsets::default();
+    }
+
+    /// Finishes loading the primary's snapshot. `slot_states` are the migrating slots that it lists. The changes that
+    /// follow it begin in database `db`. `stream` has the part of the primary's backlog that the snapshot contains.
+    pub(in crate::replication) fn end_loading_from_primary(
+        &mut self,
+        server: &mut ServerState,
+        db: DbIndex,
+        slot_states: &SlotStates,
+        stream: StreamLoader,
+    ) {
+        server.replication.db = db;
+        if let Some(conn) = server.clients.get_mut(PRIMARY) {
+            conn.session_mut().select(db);
+        }
+
+        // If the connection was lost while loading, the next one continues from the snapshot's offset.
+        if let Some(&PrimaryConn::Loading(ticket, place)) = server.replication.primary_conn() {
+            self.adopt_position(server, place);
+            begin_streaming(server, ticket);
+            set_reading(server, ticket, Reading::On);
+            let line = "MASTER <-> REPLICA sync: Finished with success";
+            server.host.log(log_event::PRIMARY_SYNCED, line);
+        }
+
+        let (id, offset) = (server.replication.id(), server.replication.backlog.end());
+        stream.restore_backlog(&mut server.replication, id, offset);
+        server.replication.describe_from_here();
+        if let Some(primary) = server.replication.primary.as_deref_mut() {
+            primary.end_loading(offset, server.now.monotonic);
+        }
+        self.send_ack(server, offset);
+        follow_snapshot(server, slot_states);
+        update_recording(&mut server.ctx());
+        restart_aof(&mut server.ctx());
+    }
+}
+
+/// Stops reading from the primary until its snapshot is loaded, and returns what was received.
+fn end_transfer(server: &mut ServerState) -> Option<Box<Receiving>> {
+    let primary = server.replication.primary.as_deref_mut();
+    let (ticket, receiving) = primary.and_then(Primary::end_receiving)?;
+    set_reading(server, ticket, Reading::Off);
+    disconnect_replicas(&server.replication, &mut server.clients);
+    Some(receiving)
+}
+
+/// Begins to receive a snapshot: the next byte from the primary is its first.
+pub(in crate::replication) fn receive_snapshot(
+    server: &mut ServerState,
+    loader: &mut Loader,
+    ends: SnapshotEnd,
+) -> Result<(), PrimaryLost> {
+    let receiver = SnapshotReceiver::new(ends);
+    let file = prepare_snapshot_target(server, loader, receiver.total().unwrap_or(0))?;
+    let is_loaded_now = file.is_none();
+
+    let destination = if is_loaded_now { "parser" } else { "disk" };
+    let line = match receiver.total() {
+        Some(bytes) => {
+            format!("MASTER <-> REPLICA sync: receiving {bytes} bytes from master to {destination}")
+        }
+        None => format!(
+            "MASTER <-> REPLICA sync: receiving streamed RDB from master with EOF to {destination}"
+        ),
+    };
+    server.host.log(log_event::PRIMARY_SNAPSHOT, &line);
+    if is_loaded_now {
+        server.host.log(log_event::PRIMARY_SNAPSHOT, LOADING_BEGINS);
+    }
+
+    if let Some(primary) = server.replication.primary.as_deref_mut() {
+        primary.begin_receiving(receiver, file);
+    }
+    Ok(())
+}
+
+/// Opens a file for a snapshot of `len` bytes. Returns `None` if the snapshot is loaded while it is
+/// received, because the old dataset is empty or stays in service.
+fn prepare_snapshot_target(
+    server: &mut ServerState,
+    loader: &mut Loader,
+    len: u64,
+) -> Result<Option<ReceivedFile>, PrimaryLost> {
+    let is_swapped = server.config.replication.repl_diskless_load == DisklessLoad::SwapDb;
+    let is_empty = server.keyspace.iter().all(Db::is_empty);
+    // Loading directly skips the check of the number of keys, which needs the whole file first.
+    let is_direct = is_empty || (is_swapped && server.replication.snapshot_keys_min() == 0);
+    if is_direct && loader.begin_async_loading(server, len) {
+        server
+            .persistence
+            .set_async_loading(is_swapped, &server.config);
+        return Ok(None);
+    }
+
+    let check = PushReader::for_check(receiving_options(server));
+    let no_memory = || PrimaryLost::new("There is no memory for checking a snapshot");
+    let check = check.ok_or_else(no_memory)?;
+
+    let path = server.persistence.temporary(server.now, &server.config);
+    let id = server
+        .persistence
+        .disk()
+        .borrow_mut()
+        .open(&path, Open::Create);
+    Ok(Some(ReceivedFile {
+        id: id.map_err(cannot_write)?,
+        path,
+        check,
+        keys: 0,
+    }))
+}
+
+/// Handles a snapshot of the primary that cannot be loaded. `keeps_dataset` says that the old dataset is still there;
+/// if not, this server has no data and must try again soon.
+pub(in crate::replication) fn fail_loading_from_primary(
+    server: &mut ServerState,
+    why: &str,
+    keeps_dataset: bool,
+) {
+    let line = format!("{CANNOT_LOAD}: {why}");
+    let lost = if keeps_dataset {
+        PrimaryLost::unsupported(line)
+    } else {
+        PrimaryLost {
+            keeps_history: false,
+            ..PrimaryLost::new(line)
+        }
+    };
+    on_primary_lost(server, &lost);
+}
+
+fn write_all(disk: &SharedDisk, file: FileId, mut part: &[u8]) -> Result<(), DiskError> {
+    while !part.is_empty() {
+        let taken = disk.borrow_mut().write(file, part)?;
+        debug_assert!(taken > 0, "the disk takes nothing: this loop would not end");
+        part = &part[taken..];
+    }
+    Ok(())
+}
+
+fn cannot_write(error: DiskError) -> PrimaryLost {
+    PrimaryLost::new(format!(
+        "Write error or short write writing to the DB dump file needed for MASTER <-> REPLICA synchronization: {error}"
+    ))
+}

@@ -1,0 +1,144 @@
+//! Changes that a replica receives from its primary. The bytes are kept until they are executed, and then
+//! appended to the backlog.
+
+use crate::replication::stream::backlog::Backlog;
+use dovetail_aof::Reader;
+use dovetail_resp::OwnedArgs;
+
+/// The incoming replication stream.
+#[derive(Debug)]
+pub(crate) struct Stream {
+    /// Parses the commands. Its offsets are those of the replication stream.
+    pub(in crate::replication) reader: Reader,
+    /// An unfinished transaction: the offset of its MULTI, and the commands so far.
+    pub(in crate::replication) queue: Option<(u64, Vec<OwnedArgs>)>,
+    /// The primary's command that waits for a long computation, such as a large BITOP: its offset and its arguments.
+    pub(in crate::replication) postponed: Option<(u64, OwnedArgs)>,
+    /// The offset of the primary's last GETACK, until it is answered.
+    pub(in crate::replication) ack_requested_at: Option<u64>,
+    /// Reading from the connection is paused, because too many bytes are waiting.
+    pub(in crate::replication) is_paused: bool,
+    /// The next change waits for the store for cold values.
+    pub(in crate::replication) waits_for_store: bool,
+    /// Received bytes that are not in the backlog yet.
+    pending: Vec<u8>,
+    has_news: bool,
+    /// The memory of the stream that [`Self::lend`] has returned.
+    lent_memory: usize,
+}
+
+impl Stream {
+    /// A stream that continues at the offset of `reader`.
+    #[must_use]
+    pub(crate) fn new(reader: Reader) -> Self {
+        Self {
+            reader,
+            queue: None,
+            postponed: None,
+            ack_requested_at: None,
+            is_paused: false,
+            waits_for_store: false,
+            pending: Vec::new(),
+            has_news: false,
+            lent_memory: 0,
+        }
+    }
+
+    /// Returns the stream, and leaves an empty one that reports its memory until the caller puts it back.
+    #[must_use]
+    pub(crate) fn lend(&mut self) -> Self {
+        let stream = std::mem::replace(self, Self::new(Reader::for_stream(0)));
+        self.lent_memory = stream.memory();
+        stream
+    }
+
+    /// The bytes of memory in the buffers.
+    #[must_use]
+    pub(crate) fn memory(&self) -> usize {
+        self.reader.memory() + self.pending.capacity() + self.lent_memory
+    }
+
+    /// Frees the room that large changes have needed, but keeps `needed` bytes in each buffer.
+    pub(in crate::replication) fn trim(&mut self, needed: usize) {
+        // Otherwise a large change is arriving, and the buffers would grow again.
+        if self.pending.is_empty() {
+            self.pending.shrink_to(needed);
+            self.reader.trim(needed);
+        }
+    }
+
+    /// Adds received bytes.
+    pub(crate) fn take(&mut self, bytes: &[u8]) {
+        self.pending.extend_from_slice(bytes);
+        self.has_news |= !bytes.is_empty();
+        self.reader.push(bytes);
+    }
+
+    /// Number of received bytes that are not in the backlog yet.
+    #[must_use]
+    pub(in crate::replication) fn pending_bytes(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// Whether there is work to do: bytes have arrived since the last [`Self::pass_on`], or a change is postponed.
+    #[must_use]
+    pub(crate) const fn has_news(&self) -> bool {
+        self.has_news || self.postponed.is_some()
+    }
+
+    /// Whether complete changes may have been received that are not executed yet.
+    #[must_use]
+    pub(in crate::replication) const fn has_unexecuted(&self) -> bool {
+        self.has_news() || (self.waits_for_store && !self.pending.is_empty())
+    }
+
+    /// Moves the executed bytes, those before offset `until`, to `backlog`. The backlog must end where the pending
+    /// bytes begin.
+    pub(crate) fn pass_on(&mut self, until: u64, backlog: &mut Backlog) {
+        self.has_news = false;
+        let executed = until.saturating_sub(backlog.end());
+        debug_assert!(
+            executed <= self.pending.len() as u64,
+            "{executed} bytes were executed, but only {} were received: offsets would differ from the \
+             primary's",
+            self.pending.len()
+        );
+
+        let len = usize::try_from(executed).unwrap_or(usize::MAX);
+        let len = len.min(self.pending.len());
+        backlog.append(&self.pending[..len]);
+        self.pending.drain(..len);
+        debug_assert!(
+            until <= backlog.end(),
+            "changes up to offset {until} were executed, but this server's replicas get only those up \
+             to {}",
+            backlog.end()
+        );
+    }
+
+    /// The primary's command that waits for a long computation, such as a large BITOP: its offset and its arguments.
+    pub(crate) const fn postponed(&self) -> Option<&(u64, OwnedArgs)> {
+        self.postponed.as_ref()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_complete_commands_and_transactions_reach_the_backlog() {
+        let wire = b"*1\r\n$4\r\nPING\r\n*1\r\n$5\r\nMULTI\r\n*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nEXEC\r\n*1\r\n";
+        let mut backlog = Backlog::new(100);
+        let mut stream = Stream::new(Reader::new(100));
+        let mut ends = Vec::new();
+        for byte in wire {
+            stream.take(&[*byte]);
+            while stream.reader.next_item().unwrap().is_some() {}
+            stream.pass_on(stream.reader.cut_at(), &mut backlog);
+            ends.push(backlog.end() - 100);
+        }
+        ends.dedup();
+        assert_eq!(ends, [0, 14, 57]);
+    }
+}
