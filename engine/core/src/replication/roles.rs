@@ -2,15 +2,14 @@
 //!
 //! Before a command changes the role, the dispatcher executes the changes that a replica has received.
 
-use super::aof_stream::describe_heartbeats;
-use super::data_loss::DataLossPolicy;
-use super::disconnect::close_primary_conn;
-use super::failover::{FailoverPhase, Promotion};
-use super::history::ReplicationId;
-use super::primary_state::Primary;
+use super::primary::failover::{FailoverPhase, Promotion};
+use super::primary::replicas::Replica;
 use super::quorum::write_last_marker;
-use super::replicas::Replica;
-use super::restart_check::{LogWait, RestartCheck};
+use super::replica::disconnect::close_primary_conn;
+use super::replica::primary_state::Primary;
+use super::stream::aof_stream::describe_heartbeats;
+use super::stream::history::ReplicationId;
+use super::trust::{DataLossPolicy, LogWait, RestartCheck};
 use crate::blocking::UnblockReason;
 use crate::client::{Clients, Conn, SessionFlags, WritePause, pause_writes};
 use crate::ctx::ServerCtx;
@@ -51,7 +50,9 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
         "only a primary hands over its role"
     );
     let id = ReplicationId::draw(ctx.rng);
-    ctx.server.replication.change_id(id);
+    // A primary that has only copied lost data back was not chosen by anyone, and a nominee is not confirmed yet.
+    let is_promotion = primary.recovery.is_none() && !ctx.server.replication.is_linearizable();
+    ctx.server.replication.change_id(id, is_promotion);
     ctx.server.replication.adopt_own_changes();
     ctx.server.replication.is_streaming = true;
     // A replica that resumes at this offset may have a different database selected, so the next record needs a

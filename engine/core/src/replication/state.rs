@@ -9,20 +9,18 @@
 //! Not here: encoding changes (`dovetail_command::propagation`), snapshots (`persistence::write_dataset`), sending and receiving
 //! (`primary`, `replica`).
 
-use super::aof_stream::StreamWriter;
-use super::backlog::Backlog;
-use super::backlog_sizer::{BacklogSizer, bytes_for_log};
-use super::data_loss::Ancestors;
-use super::failover::{FailoverPhase, PendingFailover, Promotion};
-use super::history::{History, ReplicationId};
-use super::overruns::Overruns;
-use super::own_changes::OwnChanges;
-use super::primary_state::{Primary, PrimaryConn};
+use super::primary::failover::{FailoverPhase, PendingFailover, Promotion};
+use super::primary::overruns::Overruns;
+use super::primary::replicas::{FileTransfer, Replica, Replicas, Stage};
 use super::quorum::{Election, Quorum};
-use super::received_stream::Stream;
-use super::replicas::{FileTransfer, Replica, Replicas, Stage};
-use super::restart_check::RestartCheck;
-use super::restriction::ReplicationRestriction;
+use super::replica::own_changes::OwnChanges;
+use super::replica::primary_state::{Primary, PrimaryConn};
+use super::replica::received_stream::Stream;
+use super::stream::aof_stream::StreamWriter;
+use super::stream::backlog::Backlog;
+use super::stream::backlog_sizer::{BacklogSizer, bytes_for_log};
+use super::stream::history::{Ancestors, History, ReplicationId};
+use super::trust::{ReplicationRestriction, RestartCheck};
 
 use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_config::Config;
@@ -607,11 +605,11 @@ impl Replication {
         self.is_streaming = true;
     }
 
-    /// Continues the stream under another replication ID.
-    pub(super) fn change_id(&mut self, id: ReplicationId) {
+    /// Continues the stream under another replication ID. `is_promotion` says that a promoted replica has begun that ID.
+    pub(super) fn change_id(&mut self, id: ReplicationId, is_promotion: bool) {
         let end = self.backlog.end();
         if id != self.history.id {
-            self.ancestors.add(self.history.id, end);
+            self.ancestors.add_fork(self.history.id, end, is_promotion);
 
             // A replica that is behind still gets a part of the old stream from its new primary.
             let fork = self
