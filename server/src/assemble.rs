@@ -23,16 +23,13 @@ use dovetail_backends::lazyfree::Lazyfree;
 use dovetail_backends::resolver::Resolver;
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_backends::sys::memory::MappedPages;
-use dovetail_backends::sys::{alloc, clock, entropy, process as system};
+use dovetail_backends::sys::{alloc, entropy, process as system};
 use dovetail_cluster::ClusterBus;
-use dovetail_commands::FAMILIES;
 use dovetail_config::{Config, Facility, Permission};
-use dovetail_core::commands::SERVER_FAMILIES;
-use dovetail_core::{Engine, EngineOptions, HTTP_ENDPOINTS, Reset, TestEngine};
+use dovetail_core::{Engine, EngineOptions, Reset, TestEngine};
 use dovetail_seam::disk::Disk as _;
 use dovetail_seam::host::{Host, ProcessInfo};
 use dovetail_seam::log_event::LogEvent;
-use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -245,27 +242,13 @@ impl EngineParts {
         let cold = cold::open(&config, backends.cold_stores(), wake, descriptors)?;
 
         Ok(EngineOptions {
-            server_families: SERVER_FAMILIES,
-            families: FAMILIES,
-            modules: backends.modules(),
-            indexes: backends.added_indexes(),
-            http_endpoints: HTTP_ENDPOINTS,
-            config,
-            seed: entropy::seed()?,
             pages: Rc::<MappedPages>::clone(&self.pages),
-            host,
             identity: self.identity.clone(),
-            disk: Rc::new(RefCell::new(disk)),
-            persistence: backends.persistence(),
-            policies: backends.eviction_policies(),
-            compressors: backends.compressors(),
             cold,
-            ack_policies: backends.ack_policies(),
             replication_links,
             change_sink,
             cluster,
-            clock_ns: clock::clock_ns,
-            debugs_scripts: true,
+            ..backends.engine_options(config, host, disk)?
         })
     }
 

@@ -2,22 +2,32 @@
 
 use crate::cold;
 use dovetail_backends::compression::COMPRESSORS;
+use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::eviction::POLICIES;
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::poller::{POLLERS, PollerEntry};
 use dovetail_backends::replication::ACK_POLICIES;
 use dovetail_backends::sys::eventfd::Waker;
+use dovetail_backends::sys::memory::MappedPages;
+use dovetail_backends::sys::{clock, entropy};
 use dovetail_command::module::{self, Module};
+use dovetail_commands::FAMILIES;
 use dovetail_config::{BackendName, Cdc, Config, Selector, UnknownBackend};
+use dovetail_core::commands::SERVER_FAMILIES;
+use dovetail_core::{EngineOptions, HTTP_ENDPOINTS};
 use dovetail_engine::{INDEXES, MODULES};
 use dovetail_seam::cdc::ChangeSink;
 use dovetail_seam::cold::ColdStoreEntry;
 use dovetail_seam::compression::{CompressorEntry, compressor_names};
 use dovetail_seam::eviction::{PolicyEntry, maxmemory_policies, tiered_policies};
+use dovetail_seam::host::{Host, ProcessInfo};
 use dovetail_seam::index::IndexType;
 use dovetail_seam::persistence::{PersistenceEntry, backend_names};
+use dovetail_seam::poller::SystemError;
 use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink, replication_modes};
+use std::cell::RefCell;
 use std::fmt;
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// The most bytes of a backend's name.
@@ -318,6 +328,42 @@ impl Backends {
         let registered = self.register(&mut config);
         debug_assert!(registered.is_ok(), "the defaults name built-in backends");
         config
+    }
+
+    /// The options of an engine that has all commands and these backends, but no cold store and no peers yet. The server
+    /// and `dovetail-check` both begin with them, so the checker can load whatever the server can.
+    ///
+    /// # Errors
+    /// When the system gives no random seed.
+    pub fn engine_options(
+        &self,
+        config: Config,
+        host: Box<dyn Host>,
+        disk: SystemDisk,
+    ) -> Result<EngineOptions, SystemError> {
+        Ok(EngineOptions {
+            server_families: SERVER_FAMILIES,
+            families: FAMILIES,
+            modules: self.modules,
+            indexes: self.indexes,
+            http_endpoints: HTTP_ENDPOINTS,
+            config,
+            seed: entropy::seed()?,
+            pages: Rc::new(MappedPages::new()),
+            host,
+            identity: ProcessInfo::default(),
+            disk: Rc::new(RefCell::new(disk)),
+            persistence: self.persistence,
+            policies: self.eviction_policies,
+            compressors: self.compressors,
+            cold: None,
+            ack_policies: self.ack_policies,
+            replication_links: Vec::new(),
+            change_sink: None,
+            cluster: None,
+            clock_ns: clock::clock_ns,
+            debugs_scripts: true,
+        })
     }
 
     /// Limits the directives in `config` to the names of these backends: the built-in names, and then the added ones.

@@ -6,8 +6,8 @@ use dovetail_command::module::types_of;
 use dovetail_command::opaque::module_name;
 use dovetail_dataset::rdb::{BlockPosition, ModuleBlock};
 use dovetail_dataset::value::module::{ModuleTypes, StoredType};
-use dovetail_engine::MODULES;
 use dovetail_seam::value_type::ModuleValue as _;
+use dovetail_server::Backends;
 
 /// The maximum number of entries in [`ModuleCounts`]. Without a limit, a hostile file could use up the memory by giving
 /// every key a different type.
@@ -15,7 +15,8 @@ const ROWS_MAX: usize = 1024;
 
 /// The types whose values this program reads and checks.
 pub(crate) fn known_types() -> ModuleTypes {
-    types_of(MODULES).expect("the modules that come with Dovetail have different types")
+    types_of(Backends::default().modules())
+        .expect("the modules that come with Dovetail have different types")
 }
 
 /// The values of one type, or the blocks of one type at one place.
@@ -37,7 +38,7 @@ impl ModuleData {
 
     /// The name of the module, if it is known.
     pub(crate) fn module(self) -> Option<&'static str> {
-        module_name(MODULES, self.of.name)
+        module_name(Backends::default().modules(), self.of.name)
     }
 
     /// The place of the data in the file, as the reports name it.

@@ -14,8 +14,7 @@ use crate::source::SourceFile;
 use dovetail_aof::Manifest;
 use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::persistence::files_in_manifest;
-use dovetail_backends::sys::memory::MappedPages;
-use dovetail_backends::sys::{clock, entropy};
+use dovetail_backends::sys::clock;
 use dovetail_base::Now;
 use dovetail_config::{Config, RdbFormat, SavePoints, Text};
 use dovetail_core::EngineOptions;
@@ -28,11 +27,10 @@ use dovetail_seam::persistence::{
     AofStart, FileRole, Format, PersistError, PersistResult, Persistence, PersistenceEntry,
     Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
 };
-use std::cell::RefCell;
+use dovetail_server::Backends;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::task::Poll;
 
 /// How many databases an AOF may use.
@@ -94,7 +92,6 @@ pub(crate) fn begin_replay(
 ) -> Result<Embedded, String> {
     config.persistence.appendfilename = text_of(log)?;
     config.persistence.save = SavePoints(Vec::new());
-    let seed = entropy::seed().map_err(|error| error.to_string())?;
 
     let cold = match first_file(log) {
         Some(base) => store_for(&base, tiered_dir)?,
@@ -104,14 +101,12 @@ pub(crate) fn begin_replay(
         config.tiered.store = "log".into();
     }
 
+    // The engine differs from that of a server only in the two parts that would change files.
+    let of_server = Backends::default().engine_options(config, host, SystemDisk::new());
     let options = EngineOptions {
-        config,
         cold,
-        pages: Rc::new(MappedPages::new()),
-        host,
-        disk: Rc::new(RefCell::new(SystemDisk::new())),
         persistence: &[READ_ONLY],
-        ..dovetail_engine::options(seed)
+        ..of_server.map_err(|error| error.to_string())?
     };
     Embedded::new(options, clock::now()).map_err(|error| error.to_string())
 }
