@@ -10,11 +10,14 @@ use std::thread;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::ballast::{ballast_keys, for_all_ballast, with_little_memory, write_ballast};
-use dovetail_tests::durable::{contents, ensure_same, refused, start_in_dir};
+use dovetail_tests::durable::{
+    Start, aof_folder, contents, ensure_same, refused, start_in, start_in_dir, stop,
+};
+use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::programs::{run, run_any};
 use dovetail_tests::setup::{by_depth, checker};
-use dovetail_tests::{Client, Server, Setup, one_poller, until};
+use dovetail_tests::{Client, Launch, Server, Setup, one_poller, until};
 
 use crate::checkpoints::{checkpoint, kill, start_checkpointed, with_checkpoints};
 
@@ -29,6 +32,15 @@ one_poller! {
     a_damaged_value_is_named_and_the_others_are_restored,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_backup_is_not_started_with_the_store_of_its_server,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    the_checker_loads_and_converts_compressed_values_and_modules,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    damage_to_any_file_of_a_backup_is_refused,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_backup_can_be_on_another_file_system_than_the_aof_or_the_store,
+    a_truncation_does_not_make_a_damaged_backup_look_intact,
+    #[ignore = "needs Redis 7.0"]
+    redis_continues_a_backup_and_gives_it_back,
     a_failed_backup_leaves_nothing_behind,
     a_client_needs_permission_and_stays_in_the_directory,
     a_clone_of_a_backup_can_be_rolled_back_in_time,
@@ -220,6 +232,236 @@ fn a_backup_is_not_started_with_the_store_of_its_server(setup: &Setup) -> Result
     ensure!(refusal.log.contains("dir is a backup"), "{}", refusal.log);
     let restored = start_in_dir(&launch.without("tiered-dir"), refusal.dir)?;
     ensure_same(&expected, &contents(&mut restored.client()?)?)
+}
+
+/// The number of values that [`write_documents`] writes.
+const DOCUMENTS: usize = 40;
+
+/// A server that moves every value to its store at once.
+fn with_all_cold(setup: &Setup) -> Launch {
+    with_checkpoints(setup)
+        .option("tiered-spill-all", "yes")
+        .option("maxmemory", "100mb")
+}
+
+fn document(number: usize) -> String {
+    format!("document {number}, ").repeat(100)
+}
+
+fn write_documents(client: &mut Client) -> Result<()> {
+    for number in 0..DOCUMENTS {
+        let reply = client.call(&["SET", &format!("doc:{number}"), &document(number)])?;
+        ensure!(!reply.is_error(), "{reply}");
+    }
+    Ok(())
+}
+
+fn the_checker_loads_and_converts_compressed_values_and_modules(setup: &Setup) -> Result<()> {
+    let launch = with_all_cold(setup)
+        .option("tiered-compression", "lz4")
+        .option("value-compression", "lz4")
+        .option("value-compression-always", "yes");
+    let live = launch.start()?;
+    let mut client = live.client()?;
+    write_documents(&mut client)?;
+    client.expect("FT.CREATE names PREFIX 1 user: SCHEMA name TAG", "+OK\r\n")?;
+    client.expect("HSET user:1 name Ann", ":1\r\n")?;
+    client.expect("JSON.SET list $ [1]", "+OK\r\n")?;
+    checkpoint(&live)?;
+    for command in [
+        "APPEND doc:1 !",
+        "HSET user:1 name Bob",
+        "JSON.ARRAPPEND list $ 2",
+    ] {
+        ensure!(!client.say(command)?.is_error(), "{command}");
+    }
+
+    let backup = back_up(&live, "first")?;
+    let (report, is_intact) = check(&[], &backup)?;
+    ensure!(is_intact, "{report}");
+
+    let copy = TempDir::new()?;
+    let convert = ["--convert", "redis8", &backup.display().to_string()];
+    let (report, is_converted) = check(&convert, &aof_folder(copy.path()))?;
+    ensure!(is_converted, "{report}");
+    let converted = start_in_dir(&setup.launch().option("appendonly", "yes"), copy)?;
+    let mut client = converted.client()?;
+    ensure!(client.say("GET doc:0")?.text() == document(0));
+    ensure!(client.say("GET doc:1")?.text() == document(1) + "!");
+    client.expect("JSON.GET list", "$5\r\n[1,2]\r\n")?;
+    client.expect("HGET user:1 name", "$3\r\nBob\r\n")
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Harm {
+    FlipBit,
+    Truncate,
+    Remove,
+}
+
+/// A clone of `backup` in which the file at `path` is damaged.
+fn harmed_clone(backup: &Path, path: &Path, harm: Harm) -> Result<TempDir> {
+    let clone = clone_of(backup)?;
+    let mut bytes = fs::read(path)?;
+    let path = clone.path().join(path.strip_prefix(backup)?);
+    fs::remove_file(&path)?;
+
+    // Inside a value, a flipped bit leaves the format intact.
+    let value = bytes.windows(8).position(|text| text == b"document");
+    let flipped = value.unwrap_or(bytes.len() / 2);
+    // So does a truncation before the last command.
+    let command = bytes.windows(3).rposition(|text| text == b"\r\n*");
+    let kept = command.map_or(bytes.len() / 2, |at| at + 2);
+    match harm {
+        Harm::FlipBit => bytes[flipped] ^= 1,
+        Harm::Truncate => bytes.truncate(kept),
+        Harm::Remove => return Ok(clone),
+    }
+    fs::write(path, bytes)?;
+    Ok(clone)
+}
+
+/// Checks that a server fails the read of one document, and has all others.
+fn ensure_one_document_is_refused(server: &Server) -> Result<()> {
+    let mut client = server.client()?;
+    let mut errors = 0;
+    for number in 0..DOCUMENTS {
+        let reply = client.say(&format!("GET doc:{number}"))?;
+        ensure!(reply.is_error() || reply.text() == document(number));
+        errors += usize::from(reply.is_error());
+    }
+    ensure!(errors == 1, "{errors} reads have failed");
+    Ok(())
+}
+
+fn damage_to_any_file_of_a_backup_is_refused(setup: &Setup) -> Result<()> {
+    let with_backend = |backend| setup.launch().option("persistence-backend", backend);
+    for launch in [
+        with_all_cold(setup).option("tiered-compression", "none"),
+        with_backend("aof"),
+        with_backend("hybrid"),
+        with_backend("hybrid").option("rdbchecksum", "no"),
+    ] {
+        let launch = launch
+            .option("rdbcompression", "no")
+            .option("value-compression", "none");
+        let live = launch.start()?;
+        let mut client = live.client()?;
+        write_documents(&mut client)?;
+        checkpoint(&live)?;
+        // After a long value, a backup links the incremental file and begins another one.
+        client.call(&["SET", "long", &"document".repeat(40_000)])?;
+        back_up(&live, "first")?;
+        client.expect("SET short document", "+OK\r\n")?;
+        let backup = back_up(&live, "second")?;
+        let (report, is_intact) = check(&[], &backup)?;
+        ensure!(is_intact, "{report}");
+
+        // The empty files only guard against mistakes in the configuration.
+        let mut files = files_in(&backup)?;
+        files.retain(|_, bytes| !bytes.is_empty());
+        ensure!(files.len() >= 4, "{:?}", files.keys());
+        for path in files.keys() {
+            for harm in [Harm::FlipBit, Harm::Truncate, Harm::Remove] {
+                let context = format!("{harm:?} {}", path.display());
+                let clone = harmed_clone(&backup, path, harm)?;
+                let (report, is_intact) = check(&["--no-replay"], clone.path())?;
+                ensure!(!is_intact, "{context}: {report}");
+
+                match start_in(&launch, clone)? {
+                    Start::Refused(refusal) => refusal.ensure_clean_exit().context(context)?,
+                    // A start reads no cold values, so a damaged one is refused when a client asks for it.
+                    Start::Up(server) => {
+                        let is_cold = path.starts_with(backup.join("tiered"));
+                        ensure!(is_cold && harm == Harm::FlipBit, "{context}: it starts");
+                        ensure_one_document_is_refused(&server).context(context)?;
+                    }
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Removes a directory when it is dropped.
+struct Removed(PathBuf);
+
+impl Drop for Removed {
+    fn drop(&mut self) {
+        let _ignored = fs::remove_dir_all(&self.0);
+    }
+}
+
+fn a_backup_can_be_on_another_file_system_than_the_aof_or_the_store(setup: &Setup) -> Result<()> {
+    // Where there is no second file system, only the simulation covers the copies.
+    let shared_memory = Some(PathBuf::from("/dev/shm")).filter(|path| path.is_dir());
+    let parent = shared_memory.unwrap_or_else(std::env::temp_dir);
+    for backups_are_beside_store in [true, false] {
+        let other = Removed(parent.join(format!("dovetail-backups-{}", std::process::id())));
+        let at = |name| other.0.join(name).display().to_string();
+        let mut launch = with_all_cold(setup).option("tiered-dir", &at("store"));
+        if backups_are_beside_store {
+            launch = launch.option("hotbackup-dir", &at("backups"));
+        }
+        let live = launch.start()?;
+        write_documents(&mut live.client()?)?;
+        checkpoint(&live)?;
+        // After a restart, the files of the store are complete, so a backup tries to link them.
+        let live = start_in_dir(&launch, kill(live)?)?;
+        let expected = contents(&mut live.client()?)?;
+        let backup = back_up(&live, "first")?;
+
+        let copy = TempDir::new()?;
+        run(
+            Command::new("cp")
+                .arg("-R")
+                .arg(backup.join("."))
+                .arg(copy.path()),
+            b"",
+        )?;
+        let restored = start_in_dir(&with_checkpoints(setup), copy)?;
+        ensure_same(&expected, &contents(&mut restored.client()?)?)?;
+    }
+    Ok(())
+}
+
+fn a_truncation_does_not_make_a_damaged_backup_look_intact(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("persistence-backend", "aof");
+    let live = launch.option("aof-timestamp-enabled", "yes").start()?;
+    live.client()?.expect("SET a document", "+OK\r\n")?;
+    let backup = back_up(&live, "first")?;
+
+    let path = aof_folder(&backup).join("appendonly.aof.1.incr.aof");
+    let clone = harmed_clone(&backup, &path, Harm::FlipBit)?;
+    let files = files_in(clone.path())?;
+    let (report, is_fixed) = check(&["--fix", "--yes"], clone.path())?;
+    ensure!(!is_fixed && report.contains("its checksum"), "{report}");
+    ensure!(files_in(clone.path())? == files, "{report}");
+
+    // Alone, the file shows no sign of the flipped bit, and its end seems torn.
+    let path = clone.path().join(path.strip_prefix(&backup)?);
+    let bytes = fs::read(&path)?;
+    fs::write(&path, &bytes[..bytes.len() - 1])?;
+    let (report, is_fixed) = check(&["--fix", "--yes"], &path)?;
+    ensure!(!is_fixed && report.contains("its checksum"), "{report}");
+    Ok(())
+}
+
+fn redis_continues_a_backup_and_gives_it_back(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("appendonly", "yes");
+    let live = launch.start()?;
+    live.client()?.expect("INCR count", ":1\r\n")?;
+    let mut dir = clone_of(&back_up(&live, "first")?)?;
+
+    let redis = launch_redis7()?.option("appendonly", "yes");
+    for (count, launch) in (2..).zip([&redis, &launch, &launch]) {
+        let server = start_in_dir(launch, dir)?;
+        server
+            .client()?
+            .expect("INCR count", &format!(":{count}\r\n"))?;
+        dir = stop(server)?;
+    }
+    Ok(())
 }
 
 fn a_failed_backup_leaves_nothing_behind(setup: &Setup) -> Result<()> {

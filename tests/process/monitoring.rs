@@ -1,10 +1,13 @@
 //! Monitoring over HTTP: `metrics-port`. Bad visitors must not disturb the clients.
 
+use std::fs;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::deadline::TIMEOUT;
+use dovetail_tests::durable::{field, start_in_dir, stop};
 use dovetail_tests::process::{Launch, Server, free_port};
 use dovetail_tests::setup::{by_depth, usable_pollers};
 use dovetail_tests::{Client, Setup, each_poller, until};
@@ -283,6 +286,40 @@ fn metrics_have_the_names_types_and_labels_of_the_exporter(setup: &Setup) -> Res
     Ok(())
 }
 
+fn the_last_backup_is_shown_also_after_a_restart(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("appendonly", "yes");
+    let (server, port) = start(&launch)?;
+    let sample = |name: &str| -> Result<i64> {
+        let metrics = Visitor::connect(port)?.get("/metrics")?.1;
+        let prefix = format!("dovetail_hotbackup_last_{name} ");
+        let found = metrics.lines().find_map(|line| line.strip_prefix(&prefix));
+        Ok(found.context(prefix)?.parse()?)
+    };
+    ensure!(sample("age_seconds")? == -1 && sample("timestamp_seconds")? == 0);
+
+    let mut client = server.client()?;
+    client.expect("SET a 1", "+OK\r\n")?;
+    let backup = PathBuf::from(client.say("HOTBACKUP first")?.text());
+    let mut bytes = 0;
+    for folder in fs::read_dir(backup)? {
+        for file in fs::read_dir(folder?.path())? {
+            bytes += file?.metadata()?.len();
+        }
+    }
+    let time = sample("timestamp_seconds")?;
+    ensure!(time > 0 && sample("age_seconds")? >= 0);
+    ensure!(sample("size_bytes")? == i64::try_from(bytes)?);
+
+    // A failed backup does not count.
+    client.expect("SET b 2", "+OK\r\n")?;
+    ensure!(client.say("HOTBACKUP first")?.is_error());
+    let server = start_in_dir(&launch, stop(server)?)?;
+    let mut client = server.client()?;
+    ensure!(field(&mut client, "hotbackup_last_time")? == time.to_string());
+    ensure!(field(&mut client, "hotbackup_last_size")? == bytes.to_string());
+    Ok(())
+}
+
 fn each_figure_of_a_cluster_has_a_metric(setup: &Setup) -> Result<()> {
     let (server, port) = start(&setup.launch().option("cluster-enabled", "yes"))?;
     let info = server.client()?.say("CLUSTER INFO")?.text();
@@ -342,6 +379,7 @@ each_poller!(
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     metrics_have_the_names_types_and_labels_of_the_exporter,
     documents_are_served_beside_the_clients,
+    the_last_backup_is_shown_also_after_a_restart,
     the_port_can_be_opened_and_closed_at_runtime,
     clients_are_served_while_visitors_misbehave,
     readiness_tells_loading_from_ready,

@@ -1,21 +1,52 @@
-//! Builds the directory of a hot backup from a list of files. It waits for the disk, so it runs in a background job.
+//! Builds the directory of a hot backup from a list of files, and verifies its checksums.
 //!
+//! Cost: a build waits for the disk, so it runs in a background job. It reads the AOF files that have no checksum of their
+//! own, and the files that it cannot link.
 //! Invariant: the manifest gets its name last, when everything else is durable. A directory that has a manifest is therefore
 //! a complete backup, even after a power failure.
 
 use super::files::Files;
-use dovetail_seam::backup::{BackupFile, BackupPart, BackupRequest, BackupSizes, Contents};
+use dovetail_aof::names::{self, BaseFormat};
+use dovetail_aof::{Manifest, ManifestEntry};
+use dovetail_seam::backup::{BackupPart, BackupRequest, BackupSizes, Contents};
 use dovetail_seam::disk::DiskError;
-use dovetail_seam::error::{ErrorKind, SeamError};
+use dovetail_seam::error::SeamError;
+use dovetail_seam::persistence::{PersistError, PersistResult};
 use std::path::{Path, PathBuf};
+
+/// The errors of a hard link for which a copy is the remedy: the file is on another file system, the file system has no
+/// hard links, or the file has too many.
+const CANNOT_LINK: [i32; 5] = [
+    libc::EXDEV,
+    libc::EPERM,
+    libc::ENOTSUP,
+    libc::ENOSYS,
+    libc::EMLINK,
+];
+/// The length of the checksum at the end of a snapshot or a checkpoint.
+const SNAPSHOT_CHECKSUM_BYTES: usize = 8;
 
 /// The AOF's share of a backup.
 #[derive(Debug)]
 pub(super) struct AofFiles {
     /// The base file and the incremental files.
     pub(super) data: BackupPart,
-    /// The file that lists them, in the same directory.
-    pub(super) manifest: BackupFile,
+    /// The list of those files, without checksums so far.
+    pub(super) manifest: Manifest,
+    /// The beginning of their names (`appendfilename`).
+    pub(super) prefix: String,
+}
+
+/// Fails if the file at `path` does not match the checksum in its `entry`. Later bytes are not compared, because Redis
+/// appends to a restored backup without changing the manifest.
+pub(super) fn verify(files: &Files, path: &Path, entry: &ManifestEntry) -> PersistResult<()> {
+    let Some((len, expected)) = entry.bytes.zip(entry.checksum) else {
+        return Ok(());
+    };
+    if files.checksum(path, len)? == Some(expected) {
+        return Ok(());
+    }
+    Err(PersistError::DamagedBackup(path.to_path_buf()))
 }
 
 /// Makes the backup. After a failure it removes its files and directories, so that the name can be used again.
@@ -79,12 +110,48 @@ impl Builder<'_> {
         }
 
         let folder = self.root.join(&aof.data.name);
-        let temporary = folder.join(format!("temp-{}", aof.manifest.name));
-        let manifest = folder.join(&aof.manifest.name);
-        self.add(temporary.clone(), &aof.manifest.contents)?;
+        let mut listed = aof.manifest.clone();
+        for entry in listed.base.iter_mut().chain(&mut listed.incrs) {
+            self.add_checksum(&folder.join(&entry.name), entry, &aof.prefix)?;
+        }
+
+        let temporary = folder.join(names::manifest_temporary(&aof.prefix));
+        let manifest = folder.join(names::manifest(&aof.prefix));
+        self.add(temporary.clone(), &Contents::Bytes(listed.to_bytes()))?;
         self.files.rename(&temporary, &manifest)?;
         self.created.push(manifest);
         Ok(self.files.sync_folder(&folder)?)
+    }
+
+    /// Gives `entry` the length of the file at `path`, and its checksum unless the file has one itself.
+    fn add_checksum(
+        &self,
+        path: &Path,
+        entry: &mut ManifestEntry,
+        prefix: &str,
+    ) -> Result<(), SeamError> {
+        // A file that has become shorter than the manifest says must not pass for complete.
+        let len = entry.bytes.max(self.files.len_of(path)?).unwrap_or(0);
+        entry.bytes = Some(len);
+
+        let is_snapshot = [BaseFormat::Rdb, BaseFormat::Checkpoint]
+            .into_iter()
+            .any(|format| entry.name == names::base(prefix, entry.seq, format));
+        if is_snapshot && self.ends_with_checksum(path, len)? {
+            return Ok(());
+        }
+
+        let checksum = self.files.checksum(path, len)?;
+        entry.checksum = Some(checksum.ok_or_else(|| too_short(path, len))?);
+        Ok(())
+    }
+
+    /// Whether the snapshot at `path` has a checksum. With `rdbchecksum no`, it ends with zeros instead.
+    fn ends_with_checksum(&self, path: &Path, len: u64) -> Result<bool, DiskError> {
+        let mut end = [0; SNAPSHOT_CHECKSUM_BYTES];
+        let at = len.saturating_sub(end.len() as u64);
+        self.files.read_at(path, at, &mut end)?;
+        Ok(end != [0; SNAPSHOT_CHECKSUM_BYTES])
     }
 
     /// Fails if `folder` has files. Writing to one of them could change the live file that it is linked to.
@@ -117,15 +184,10 @@ impl Builder<'_> {
         self.sizes.files += 1;
 
         match contents {
-            Contents::Immutable(source) => {
-                let linked = self.files.disk().link(source, &path);
-                linked.map_err(|error| self.explain_failed_link(error))?;
-                self.sizes.linked_bytes += self.files.len_of(&path)?.unwrap_or(0);
-            }
+            Contents::Immutable(source) => self.link_or_copy(source, &path)?,
             Contents::Prefix { path: source, len } => {
                 if self.files.copy_start(source, &path, *len)? < *len {
-                    let why = format!("{} has fewer than {len} bytes", source.display());
-                    return Err(SeamError::damaged(why));
+                    return Err(too_short(source, *len));
                 }
                 self.sizes.copied_bytes += len;
             }
@@ -137,16 +199,19 @@ impl Builder<'_> {
         Ok(())
     }
 
-    fn explain_failed_link(&self, error: DiskError) -> SeamError {
-        if error.cause.errno != libc::EXDEV {
-            return error.into();
+    fn link_or_copy(&mut self, source: &Path, path: &Path) -> Result<(), DiskError> {
+        let linked = self.files.disk().link(source, path);
+        match linked {
+            Ok(()) => self.sizes.linked_bytes += self.files.len_of(path)?.unwrap_or(0),
+            Err(error) if CANNOT_LINK.contains(&error.cause.errno) => {
+                self.sizes.copied_bytes += self.files.copy(source, path)?;
+            }
+            Err(error) => return Err(error),
         }
-        let why = format!(
-            "{} and {} are on different file systems, which a hard link cannot span. Put dir, tiered-dir and \
-             hotbackup-dir on one mount, or use BGSAVE",
-            error.path.display(),
-            self.root.display()
-        );
-        SeamError::new(ErrorKind::Unsupported, why).with_source(error)
+        Ok(())
     }
+}
+
+fn too_short(path: &Path, len: u64) -> SeamError {
+    SeamError::damaged(format!("{} has fewer than {len} bytes", path.display()))
 }

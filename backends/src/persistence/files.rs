@@ -1,10 +1,11 @@
 //! File operations of all persistence modes, on their own handle to the disk.
 
+use dovetail_aof::FileChecksum;
 use dovetail_seam::disk::{Disk, DiskResult, FileId, FinishedSync, Open, Sync};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// The size of the buffer for copying a file.
+/// The size of the buffer for copying or reading a whole file.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// A handle to the disk. Its clones share the open files.
@@ -104,6 +105,30 @@ impl Files {
             bytes.truncate(got);
             Ok(bytes)
         })
+    }
+
+    /// The checksum of the first `len` bytes of a file; `None` if it has fewer.
+    pub(super) fn checksum(&self, path: &Path, len: u64) -> DiskResult<Option<u64>> {
+        self.with(path, Open::Read, |file| {
+            let mut checksum = FileChecksum::default();
+            let mut piece = vec![0; PIECE_BYTES];
+            let mut at = 0;
+            while at < len {
+                piece.truncate(usize::try_from(len - at).unwrap_or(usize::MAX));
+                let got = self.disk().read(file, at, &mut piece)?;
+                if got == 0 {
+                    return Ok(None);
+                }
+                checksum.add(&piece[..got]);
+                at += got as u64;
+            }
+            Ok(Some(checksum.value()))
+        })
+    }
+
+    /// Fills `into` from the offset `at` of a file, as far as the file goes.
+    pub(super) fn read_at(&self, path: &Path, at: u64, into: &mut [u8]) -> DiskResult<usize> {
+        self.with(path, Open::Read, |file| self.disk().read(file, at, into))
     }
 
     fn write_whole(&self, file: FileId, mut bytes: &[u8]) -> DiskResult<()> {

@@ -7,10 +7,12 @@
 //! Files without any manifest are different: they are an AOF whose manifest was lost, so loading fails.
 
 use super::backlog::KeptFiles;
+use super::backup;
 use super::files::Files;
 use dovetail_aof::names::{self, BaseFormat, FileKind as Kind};
 use dovetail_aof::{Manifest, ManifestEntry};
 use dovetail_base::SharedSort;
+use dovetail_seam::backup::LastBackup;
 use dovetail_seam::disk::DiskResult;
 use dovetail_seam::persistence::{
     BacklogFile, FileRole, Format, PersistError, PersistResult, Save, SaveKind, Settings,
@@ -22,6 +24,8 @@ use std::path::{Path, PathBuf};
 const MANIFEST_BYTES_MAX: usize = 1 << 20;
 /// The text of a manifest without files.
 const EMPTY_MANIFEST: &[u8] = b"# This log has not begun.\n";
+/// The longest text that describes the last hot backup: two numbers, a space and a newline.
+const LAST_BACKUP_BYTES_MAX: usize = 42;
 
 /// The result of replacing the manifest.
 #[derive(Debug)]
@@ -66,6 +70,7 @@ pub(super) struct Folder {
     has_manifest: bool,
     /// The replaced files that are kept for replicas.
     backlog: KeptFiles,
+    last_backup: Option<LastBackup>,
 }
 
 impl Folder {
@@ -79,6 +84,7 @@ impl Folder {
             manifest: Manifest::default(),
             has_manifest: false,
             backlog: KeptFiles::default(),
+            last_backup: None,
         }
     }
 
@@ -113,6 +119,10 @@ impl Folder {
     pub(super) fn load(&mut self) -> PersistResult<()> {
         let found = self.files.names(&self.path)?;
         self.backlog = KeptFiles::find(&self.path, &self.prefix, &found);
+        if found.contains(&names::last_backup(&self.prefix)) {
+            self.last_backup = self.read_last_backup();
+        }
+
         let name = names::manifest(&self.prefix);
         if found.contains(&name) {
             self.manifest = self.read(&self.at(&name))?;
@@ -143,6 +153,38 @@ impl Folder {
             return Err(unusable("it names no file".to_owned()));
         }
         Ok(manifest)
+    }
+
+    /// If the AOF is a hot backup, reads the files for which the manifest has a checksum. Fails if one is damaged.
+    pub(super) fn verify_checksums(&self) -> PersistResult<()> {
+        let mut listed = self.manifest.loaded();
+        listed.try_for_each(|file| backup::verify(&self.files, &self.at(&file.name), file))
+    }
+
+    pub(super) const fn last_backup(&self) -> Option<LastBackup> {
+        self.last_backup
+    }
+
+    /// Remembers a complete backup, also for the next start.
+    pub(super) fn record_backup(&mut self, backup: LastBackup) {
+        self.last_backup = Some(backup);
+        let path = self.at(&names::last_backup(&self.prefix));
+        let text = format!("{} {}\n", backup.unix_secs, backup.bytes);
+        // A clone of this directory may share the old file. Only INFO needs the new one, so a failure is no error.
+        self.files.discard(&path);
+        drop(self.files.make(&path, text.as_bytes()));
+    }
+
+    /// `None` if the file is unreadable, or a crash has left it incomplete.
+    fn read_last_backup(&self) -> Option<LastBackup> {
+        let path = self.at(&names::last_backup(&self.prefix));
+        let text = self.files.read_start(&path, LAST_BACKUP_BYTES_MAX).ok()?;
+        let line = str::from_utf8(&text).ok()?.strip_suffix('\n')?;
+        let (unix_secs, bytes) = line.split_once(' ')?;
+        Some(LastBackup {
+            unix_secs: unix_secs.parse().ok()?,
+            bytes: bytes.parse().ok()?,
+        })
     }
 
     /// Whether an AOF exists, that is, whether the manifest lists any file to load.

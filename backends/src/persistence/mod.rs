@@ -19,6 +19,8 @@ mod folder;
 mod jobs;
 mod rdb;
 
+use dovetail_aof::ManifestEntry;
+use dovetail_seam::disk::Disk;
 use dovetail_seam::persistence::{
     Format, PersistResult, PersistenceEntry, Settings, SharedDisk, StoredFile,
 };
@@ -46,14 +48,29 @@ pub static PERSISTENCE_MODES: &[PersistenceEntry] = &[
 /// The files that a starting server loads for the `manifest` at this path. Nothing on the disk is changed.
 ///
 /// # Errors
-/// When the server refuses the manifest, or a file is missing or too short.
+/// When the server refuses the manifest, or a file is missing, too short, or a damaged part of a hot backup.
 pub fn files_in_manifest(
     disk: &SharedDisk,
     settings: &Settings,
     manifest: &Path,
 ) -> PersistResult<Vec<StoredFile>> {
     let files = Files::new(disk.borrow().new_handle());
-    Folder::of_manifest(files, settings, manifest)?.stored_files()
+    let folder = Folder::of_manifest(files, settings, manifest)?;
+    let stored = folder.stored_files()?;
+    folder.verify_checksums()?;
+    Ok(stored)
+}
+
+/// Compares the file at `path` with the checksum that a hot backup has in its `entry`, as a starting server does.
+///
+/// # Errors
+/// When they differ, or the file cannot be read.
+pub fn verify_backup_file(
+    disk: &dyn Disk,
+    path: &Path,
+    entry: &ManifestEntry,
+) -> PersistResult<()> {
+    backup::verify(&Files::new(disk.new_handle()), path, entry)
 }
 
 /// Opens an AOF mode. Its base files have `base_format` until the settings change.

@@ -106,6 +106,39 @@ fn begin(previous: u64) -> Digest {
     digest
 }
 
+/// The CRC-64/XZ of a whole file, which the manifest of a hot backup lists.
+#[derive(Clone, Default)]
+pub struct FileChecksum(Digest);
+
+impl FileChecksum {
+    /// The checksum of `bytes`.
+    #[must_use]
+    pub fn of(bytes: &[u8]) -> u64 {
+        let mut checksum = Self::default();
+        checksum.add(bytes);
+        checksum.value()
+    }
+
+    /// Adds the next bytes of the file.
+    pub fn add(&mut self, bytes: &[u8]) {
+        self.0.write(bytes);
+    }
+
+    /// The checksum of the bytes so far.
+    #[must_use]
+    pub fn value(&self) -> u64 {
+        self.0.sum64()
+    }
+}
+
+impl fmt::Debug for FileChecksum {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_tuple("FileChecksum")
+            .field(&self.value())
+            .finish()
+    }
+}
+
 /// A parsed `#DT:` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Line {
@@ -135,7 +168,7 @@ impl Line {
     }
 }
 
-fn hex(digits: &[u8]) -> Option<u64> {
+pub(super) fn hex(digits: &[u8]) -> Option<u64> {
     let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     if digits.len() != CRC_DIGITS || !digits.iter().all(is_digit) {
         return None;

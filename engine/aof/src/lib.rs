@@ -20,6 +20,6 @@ pub mod record;
 mod tests;
 pub mod write;
 
-pub use checksum::ChecksumWriter;
+pub use checksum::{ChecksumWriter, FileChecksum};
 pub use manifest::{Manifest, ManifestEntry, ManifestError};
 pub use record::{AofError, AofItem, FormatError, Reader, Tail};

@@ -2,9 +2,11 @@
 //!
 //! Format: one line per file, `file NAME seq NUMBER type b|h|i` (base, history, incremental). Some servers
 //! add the replication offsets at the beginning and end of an incremental file. This server adds the length
-//! of every incremental file except the last.
+//! of every incremental file except the last. The manifest of a hot backup also has checksums: of the files, and
+//! in its first line, which other servers take for a comment, of itself.
 //! Source: the behaviour and error texts of Redis 7.0 to 8.0 and Valkey 9.
 
+use super::checksum::{FileChecksum, hex};
 use super::names::{self, BaseFormat, FileKind};
 use dovetail_base::number::{parse_i64, parse_u64};
 use dovetail_config::text;
@@ -16,6 +18,9 @@ const LINE_BYTES_MAX: usize = 1024;
 /// Each line has these keys, with a value after each.
 const REQUIRED_KEYS: [&[u8]; 3] = [b"file", b"seq", b"type"];
 const ARGS_MIN: usize = 2 * REQUIRED_KEYS.len();
+
+/// The beginning of the line that has the checksum of all later lines. It comes first, so that a truncation cannot remove it.
+const OWN_CHECKSUM: &str = "#DT:backup crc64=";
 
 /// The highest allowed sequence number.
 const SEQ_MAX: u64 = 1 << 62;
@@ -33,6 +38,8 @@ pub struct ManifestEntry {
     pub end_offset: Option<i64>,
     /// The length of the file when the server started the next one. Only this server writes it; others ignore it.
     pub bytes: Option<u64>,
+    /// In a hot backup, the [`FileChecksum`] of the first `bytes` bytes. `None` for a file that ends with its own checksum.
+    pub checksum: Option<u64>,
 }
 
 impl ManifestEntry {
@@ -45,6 +52,7 @@ impl ManifestEntry {
             start_offset: None,
             end_offset: None,
             bytes: None,
+            checksum: None,
         }
     }
 }
@@ -67,6 +75,8 @@ pub enum ManifestErrorKind {
     NonMonotonic,
     /// The file name is a path.
     Path,
+    /// The manifest belongs to a hot backup, and its own checksum is wrong or missing.
+    Checksum,
 }
 
 /// Why a manifest is invalid.
@@ -90,6 +100,9 @@ impl fmt::Display for ManifestError {
             ManifestErrorKind::DuplicateBase => "Found duplicate base file information",
             ManifestErrorKind::NonMonotonic => "Found a non-monotonic sequence number",
             ManifestErrorKind::Path => "File can't be a path, just a filename",
+            ManifestErrorKind::Checksum => {
+                "It does not match its checksum, so this hot backup is damaged"
+            }
         })?;
         if self.line > 0 {
             write!(out, " (line {}: '{}')", self.line, self.text)?;
@@ -122,15 +135,17 @@ impl Manifest {
     /// Parses the text of a manifest. Lines that begin with `#` are comments.
     ///
     /// # Errors
-    /// At the first invalid line.
+    /// At the first invalid line, or if the checksum is wrong.
     pub fn parse(text: &[u8]) -> Result<Self, ManifestError> {
+        let of_whole = |reason| ManifestError {
+            line: 0,
+            text: String::new(),
+            reason,
+        };
         if text.is_empty() {
-            return Err(ManifestError {
-                line: 0,
-                text: String::new(),
-                reason: ManifestErrorKind::Empty,
-            });
+            return Err(of_whole(ManifestErrorKind::Empty));
         }
+
         let mut manifest = Self::default();
         for (index, line) in text.split_inclusive(|byte| *byte == b'\n').enumerate() {
             manifest.take_line(line).map_err(|reason| ManifestError {
@@ -139,7 +154,26 @@ impl Manifest {
                 reason,
             })?;
         }
+
+        // Damage can hide either the first line or the checksums of the files, so each of them demands the check.
+        let is_backup = manifest.has_checksums() || text.starts_with(OWN_CHECKSUM.as_bytes());
+        if is_backup && !matches_own_checksum(text) {
+            return Err(of_whole(ManifestErrorKind::Checksum));
+        }
         Ok(manifest)
+    }
+
+    fn has_checksums(&self) -> bool {
+        let mut files = self.loaded().chain(&self.history);
+        files.any(|file| file.checksum.is_some())
+    }
+
+    /// Removes the checksums of a hot backup, whose files are about to become live data.
+    pub fn remove_checksums(&mut self) {
+        let loaded = self.base.iter_mut().chain(&mut self.incrs);
+        for file in loaded.chain(&mut self.history) {
+            file.checksum = None;
+        }
     }
 
     fn take_line(&mut self, line: &[u8]) -> Result<(), ManifestErrorKind> {
@@ -179,6 +213,10 @@ impl Manifest {
             for file in files {
                 write_line(&mut out, file, kind);
             }
+        }
+
+        if self.has_checksums() {
+            return [own_checksum_line(&out).into_bytes(), out].concat();
         }
         out
     }
@@ -259,6 +297,17 @@ impl Manifest {
     }
 }
 
+/// The first line of a hot backup's manifest, whose other lines are `rest`.
+fn own_checksum_line(rest: &[u8]) -> String {
+    format!("{OWN_CHECKSUM}{:016x}\n", FileChecksum::of(rest))
+}
+
+fn matches_own_checksum(text: &[u8]) -> bool {
+    let first_len = memchr::memchr(b'\n', text).map_or(0, |end| end + 1);
+    let (first, rest) = text.split_at(first_len);
+    first == own_checksum_line(rest).as_bytes()
+}
+
 /// Parses a line of `key value` pairs. Unknown keys are ignored.
 fn parse_line(line: &[u8]) -> Result<(ManifestEntry, Kind), ManifestErrorKind> {
     use ManifestErrorKind::{Format, UnknownType};
@@ -289,6 +338,7 @@ fn parse_line(line: &[u8]) -> Result<(ManifestEntry, Kind), ManifestErrorKind> {
             (b"startoffset", _) => listed.start_offset = Some(parse_i64(value).ok_or(Format)?),
             (b"endoffset", _) => listed.end_offset = Some(parse_i64(value).ok_or(Format)?),
             (b"bytes", _) => listed.bytes = Some(parse_u64(value).ok_or(Format)?),
+            (b"crc64", _) => listed.checksum = Some(hex(value).ok_or(Format)?),
             _ => {}
         }
     }
@@ -341,6 +391,9 @@ fn write_line(out: &mut Vec<u8>, file: &ManifestEntry, kind: char) {
     }
     if let Some(bytes) = file.bytes {
         out.extend_from_slice(format!(" bytes {bytes}").as_bytes());
+    }
+    if let Some(checksum) = file.checksum {
+        out.extend_from_slice(format!(" crc64 {checksum:016x}").as_bytes());
     }
 
     out.push(b'\n');

@@ -52,6 +52,12 @@ pub fn manifest_temporary(prefix: &str) -> String {
     format!("temp-{prefix}.manifest")
 }
 
+/// The name of the file with the time and the size of the last hot backup.
+#[must_use]
+pub fn last_backup(prefix: &str) -> String {
+    format!("{prefix}.last-backup")
+}
+
 /// The name of the base file with sequence number `seq`.
 #[must_use]
 pub fn base(prefix: &str, seq: u64, format: BaseFormat) -> String {

@@ -679,3 +679,25 @@ fn peeking_shows_the_complete_commands_and_takes_none() {
         assert_eq!(peek(invalid.as_bytes(), 3), (0, Vec::new()));
     }
 }
+
+#[test]
+fn every_change_to_the_manifest_of_a_backup_is_detected() {
+    let plain = b"file a seq 1 type b bytes 90\nfile b seq 1 type i bytes 9\n";
+    let mut manifest = Manifest::parse(plain).unwrap();
+    manifest.incrs[0].checksum = Some(FileChecksum::of(b"123456789"));
+    let text = manifest.to_bytes();
+    assert!(text.ends_with(b" bytes 9 crc64 995dc9bbdf1939fa\n"));
+    assert_eq!(Manifest::parse(&text).unwrap(), manifest);
+
+    for at in 0..text.len() {
+        assert!(Manifest::parse(&text[..at]).is_err(), "cut at {at}");
+        for bit in 0..8 {
+            let mut damaged = text.clone();
+            damaged[at] ^= 1 << bit;
+            assert!(Manifest::parse(&damaged).is_err(), "bit {bit} of {at}");
+        }
+    }
+
+    manifest.remove_checksums();
+    assert_eq!(manifest.to_bytes(), plain);
+}

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 /// Where the bytes of a [`BackupFile`] come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Contents {
-    /// The whole file at this path, which never changes again. The backup shares it through a hard link.
+    /// The whole file at this path, which never changes again. The backup gets a hard link, or else a copy.
     Immutable(PathBuf),
     /// The first `len` bytes of a file that can still grow. The backup gets a copy.
     Prefix {
@@ -62,4 +62,13 @@ pub struct BackupSizes {
     pub linked_bytes: u64,
     /// The bytes that were written for the backup.
     pub copied_bytes: u64,
+}
+
+/// The latest complete backup of an AOF.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastBackup {
+    /// When the backup began, in unix seconds. It has all changes before that time.
+    pub unix_secs: u64,
+    /// The total length of its files, linked or copied.
+    pub bytes: u64,
 }

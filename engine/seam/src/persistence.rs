@@ -27,7 +27,7 @@
 //!
 //! Offsets are positions in the engine's stream of records, in bytes.
 
-use super::backup::{BackupRequest, BackupSizes};
+use super::backup::{BackupRequest, BackupSizes, LastBackup};
 use super::disk::{Disk, DiskError};
 use super::save_file::{BackgroundSave, Packer};
 use crate::error::{ErrorKind, SeamError};
@@ -279,6 +279,8 @@ pub enum PersistError {
     NoManifest(PathBuf, String),
     /// The AOF file at this path is too short: it had this many bytes when the AOF switched to the next file.
     Truncated(PathBuf, u64),
+    /// The file at this path belongs to a hot backup, and lacks the length or the checksum that the manifest gives it.
+    DamagedBackup(PathBuf),
     /// The file at this path has changed its length since it was loaded.
     Changed(PathBuf),
     /// The engine runs without persistence.
@@ -295,6 +297,7 @@ impl PersistError {
             | Self::Missing(_)
             | Self::NoManifest(..)
             | Self::Truncated(..)
+            | Self::DamagedBackup(_)
             | Self::Changed(_) => ErrorKind::Damaged,
             Self::NoPersistence => ErrorKind::Unsupported,
         }
@@ -331,6 +334,11 @@ impl fmt::Display for PersistError {
             Self::Truncated(path, bytes) => write!(
                 out,
                 "{} is truncated: it had {bytes} bytes when the log continued in the next file",
+                path.display()
+            ),
+            Self::DamagedBackup(path) => write!(
+                out,
+                "{} does not match its checksum in the manifest, so this hot backup is damaged. Restore another copy",
                 path.display()
             ),
             Self::Changed(path) => {
@@ -471,6 +479,10 @@ pub trait Persistence: fmt::Debug {
         Poll::Ready(Err(SeamError::invalid(
             "persistence was reconfigured during the backup. Remove its directory and try again",
         )))
+    }
+    /// The latest complete hot backup, which an earlier process may have made. It must not wait for the disk.
+    fn last_backup(&self) -> Option<LastBackup> {
+        None
     }
     /// The path of the base file of the open AOF, as of the last finished save. `None` if the backend has no such file.
     fn base_file(&self) -> Option<PathBuf> {

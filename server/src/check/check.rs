@@ -2,13 +2,13 @@
 
 use super::report::{Checked, Damage, FileReport, Role, Unreadable, Verdict};
 use super::source::SourceFile;
-use super::{checkpoint, folder, log, snapshot};
+use super::{backup, checkpoint, folder, log, snapshot};
 use dovetail_aof::names::BaseFormat;
 use dovetail_aof::{Manifest, Tail};
 use dovetail_command::opaque::module_of_command;
 use dovetail_dataset::rdb::{RdbError, RdbErrorKind};
-use dovetail_engine::MODULES;
 use dovetail_resp::split_args;
+use dovetail_server::Backends;
 use dovetail_server::command_line::check::Arguments;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -124,7 +124,9 @@ fn check_manifest(path: &Path, manifest: PathBuf, args: &Arguments) -> Checked {
         } else {
             Place::BeforeOthers
         };
-        files.push(check_file(folder.join(&entry.name), role, place, args));
+        let mut file = check_file(folder.join(&entry.name), role, place, args);
+        backup::verify(&mut file, entry);
+        files.push(file);
     }
 
     Checked {
@@ -310,7 +312,7 @@ fn check_log(
 /// The verdict on an AOF with the command `name`, if that belongs to a module that Dovetail does not have.
 fn verdict_on_command(name: &[u8]) -> Option<Verdict> {
     Some(Verdict::Module {
-        module: module_of_command(MODULES, name)?,
+        module: module_of_command(Backends::default().modules(), name)?,
         command: name.escape_ascii().to_string(),
     })
 }

@@ -8,6 +8,7 @@
 //! | `source` | reads files in pieces and shows the progress |
 //! | `snapshot`, `modules`, `log` | count the contents of snapshots and AOFs |
 //! | `checkpoint`, `salvage` | verify the cold values of a checkpoint; give up the damaged ones, after asking |
+//! | `backup` | verifies the checksums in the manifest of a hot backup, and updates them for a truncation |
 //! | `trial` | loads an AOF as a server does |
 //! | `counts` | counters of bounded size |
 //! | `report` | the results |
@@ -19,6 +20,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backup;
 mod check;
 mod checkpoint;
 mod convert;

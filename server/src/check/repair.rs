@@ -258,6 +258,7 @@ fn cut(plan: &Plan<'_>) -> Result<Cut> {
         );
     }
 
+    super::backup::shorten_checksum(path, plan.to)?;
     file.set_len(plan.to).map_err(failed("cut"))?;
     file.sync_all().map_err(failed("sync"))?;
     Ok(Cut {

@@ -75,6 +75,8 @@ pub(crate) enum Damage {
     /// The file is empty, although its name says that it should be a snapshot.
     Empty,
     Manifest(ManifestError),
+    /// The file does not match the checksum in the manifest of its hot backup.
+    Checksum,
     /// The store of a checkpoint has lost values or pages of this number of keys, or a file.
     Cold(usize),
 }
@@ -92,6 +94,7 @@ impl fmt::Display for Damage {
             Self::Missing => out.write_str("the manifest lists it, but it does not exist"),
             Self::Empty => out.write_str("it is empty, but a snapshot never is"),
             Self::Manifest(error) => error.fmt(out),
+            Self::Checksum => out.write_str("it does not match its checksum in the manifest"),
             Self::Cold(0) => out.write_str("a file in tiered-dir is not as it was written"),
             Self::Cold(keys) => write!(
                 out,

@@ -105,14 +105,14 @@ fn consequences(values: &ColdValues) -> String {
 }
 
 /// Gives a new file the owner and the permissions of `model`, so that the server can use it after a repair by root.
-fn imitate(file: &File, model: &Metadata) -> io::Result<()> {
+pub(crate) fn imitate(file: &File, model: &Metadata) -> io::Result<()> {
     if file.metadata()?.uid() != model.uid() {
         fchown(file, Some(model.uid()), Some(model.gid()))?;
     }
     file.set_permissions(model.permissions())
 }
 
-fn sync_folder_of(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_folder_of(path: &Path) -> io::Result<()> {
     File::open(folder_of(path))?.sync_all()
 }
 

@@ -193,11 +193,26 @@ fn a_backup_during_a_rewrite_does_not_wait_for_it_and_loses_nothing() {
 }
 
 #[test]
-fn a_failed_backup_names_the_remedy_and_frees_its_name() {
+fn a_file_that_cannot_be_linked_is_copied() {
+    let lines = "appendonly yes";
+    for errno in [libc::EXDEV, libc::EPERM, libc::EMLINK] {
+        let mut server = Counting::new(1, lines, LONG);
+        server.disk.fail_nth(Call::Link, 2, errno);
+        assert_eq!(server.ask("HOTBACKUP first").text(), BACKUP);
+        server.ask("INCR count");
+
+        let disk = server.lose_power();
+        let mut restored = Counting::start(&disk, &format!("{lines}\ndir {BACKUP}"));
+        assert_eq!(restored.count(), 1);
+    }
+}
+
+#[test]
+fn a_failed_backup_names_the_cause_and_frees_its_name() {
     let mut server = Counting::new(1, "appendonly yes", LONG);
-    server.disk.fail_nth(Call::Link, 2, libc::EXDEV);
+    server.disk.fail_nth(Call::Link, 2, libc::ENOSPC);
     let error = server.ask("HOTBACKUP first").text();
-    assert!(error.contains("different file systems"), "{error}");
+    assert!(error.contains("No space left"), "{error}");
     assert!(aof_files(&server.disk, BACKUP).is_empty());
 
     assert_eq!(server.ask("HOTBACKUP first").text(), BACKUP);

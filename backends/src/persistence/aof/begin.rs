@@ -103,6 +103,9 @@ impl Opener<'_> {
         }
 
         let mut manifest = self.folder.manifest().clone();
+        // Only the first start from a backup has to read its files twice.
+        manifest.remove_checksums();
+
         // A file that is linked to a backup must not change, so the AOF then continues in a new one.
         let is_own = |part: &&StoredFile| !self.files.disk().is_linked(&part.path);
         let increment = match manifest.incrs.last_mut().zip(parts.last().filter(is_own)) {

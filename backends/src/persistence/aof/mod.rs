@@ -21,7 +21,7 @@ use super::files::Files;
 use super::folder::Folder;
 use super::rdb;
 use dovetail_base::Now;
-use dovetail_seam::backup::{BackupRequest, BackupSizes};
+use dovetail_seam::backup::{BackupRequest, BackupSizes, LastBackup};
 use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::{
     AofEnd, AofStart, BacklogFile, Format, PersistError, PersistResult, Persistence, Progress,
@@ -98,7 +98,9 @@ impl Persistence for Log {
             let notes = Vec::new();
             return Ok(StoredFiles { files, notes });
         }
-        let stored = self.opener().find_stored()?;
+        let mut opener = self.opener();
+        let stored = opener.find_stored()?;
+        opener.folder.verify_checksums()?;
         self.loaded_files = Some(stored.files.clone());
         Ok(stored)
     }
@@ -194,6 +196,10 @@ impl Persistence for Log {
     fn poll_backup(&mut self) -> Poll<Result<BackupSizes, SeamError>> {
         let open = self.open.as_mut().ok_or(PersistError::NoPersistence)?;
         open.poll_backup()
+    }
+
+    fn last_backup(&self) -> Option<LastBackup> {
+        self.open.as_ref()?.last_backup()
     }
 
     fn base_file(&self) -> Option<PathBuf> {

@@ -130,8 +130,8 @@ group! {
         appenddirname: Text = Text::from("appendonlydir"),
         "appenddirname", bare_name(check_appenddirname), StartOnly, Live;
 
-        /// Directory in which HOTBACKUP creates its backups; a relative path is resolved against `dir`. It must be on the same
-        /// file system as `dir` and `tiered-dir`, because the backups consist of hard links.
+        /// Directory in which HOTBACKUP creates its backups; a relative path is resolved against `dir`. Files on the same file
+        /// system are linked, and all others are copied. With tiering, choose the file system of `tiered-dir`.
         hotbackup_dir: Text = Text::from("backups"),
         "hotbackup-dir", Kind::PlainText, StartOnly, Live;
 

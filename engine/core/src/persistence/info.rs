@@ -17,6 +17,7 @@ pub(crate) fn persistence(view: &View<'_, '_>, out: &mut InfoFields) {
     rewrites(view, out);
     if persistence.keeps_aof() {
         log(view, out);
+        last_backup(view, out);
     }
     if let Some(load) = &persistence.load {
         loading(view, load, out);
@@ -157,6 +158,28 @@ fn log(view: &View<'_, '_>, out: &mut InfoFields) {
     out.export(gauge("aof_delayed_fsync"), progress.delayed_fsyncs);
     out.put("aof_longest_delay_usec", progress.longest_write_delay.0);
     out.put("persistence", persistence.name());
+}
+
+/// Writes the time, the age and the size of the last complete hot backup.
+fn last_backup(view: &View<'_, '_>, out: &mut InfoFields) {
+    let last = view.ctx.server.persistence.store.last_backup();
+    let now = view.ctx.now.unix_secs();
+
+    let time = gauge("hotbackup_last_time")
+        .own("hotbackup_last_timestamp_seconds")
+        .help("When the last complete hot backup began, or 0 if there is none.");
+    out.export(time, last.map_or(0, |last| last.unix_secs));
+
+    let age = gauge("hotbackup_last_age_sec")
+        .own("hotbackup_last_age_seconds")
+        .help("The age of the last complete hot backup, or -1 if there is none.");
+    let age_secs = last.map(|last| now.saturating_sub(last.unix_secs));
+    out.export(age, seconds(age_secs));
+
+    let size = gauge("hotbackup_last_size")
+        .own("hotbackup_last_size_bytes")
+        .help("The total length of the files of the last complete hot backup.");
+    out.export(size, last.map_or(0, |last| last.bytes));
 }
 
 /// Writes the progress of loading the dataset, with an estimate of the remaining time.

@@ -9,9 +9,11 @@ use super::super::super::backup::{AofFiles, build};
 use super::super::super::files::Files;
 use super::super::rewrite::FolderChange;
 use super::{HeldChanges, Listing, OpenAof, Rewrite, to_result};
-use dovetail_aof::{Manifest, names};
+use dovetail_aof::Manifest;
 use dovetail_base::Now;
-use dovetail_seam::backup::{BackupFile, BackupPart, BackupRequest, BackupSizes, Contents};
+use dovetail_seam::backup::{
+    BackupFile, BackupPart, BackupRequest, BackupSizes, Contents, LastBackup,
+};
 use dovetail_seam::error::SeamError;
 use std::task::Poll;
 
@@ -27,6 +29,7 @@ pub(super) enum Backup {
     Waiting {
         request: BackupRequest,
         end: u64,
+        unix_secs: u64,
     },
     Linking,
     /// The backup has ended with this result, which the engine has not collected yet.
@@ -54,8 +57,11 @@ impl OpenAof {
         if may_rotate && self.writer.increment().len > COPIED_BYTES_MAX {
             self.rotations.push_back(HeldChanges::default());
         }
-        let end = self.appended;
-        self.backup = Backup::Waiting { request, end };
+        self.backup = Backup::Waiting {
+            request,
+            end: self.appended,
+            unix_secs: now.unix_secs(),
+        };
         self.work(now);
         Ok(())
     }
@@ -74,10 +80,19 @@ impl OpenAof {
         }
     }
 
+    pub(in super::super) const fn last_backup(&self) -> Option<LastBackup> {
+        self.folder.last_backup()
+    }
+
     /// Starts the job of the waiting backup if its changes are written, or fails the backup. No rotation may be pending. Returns
     /// whether the backup has stopped waiting.
     pub(super) fn start_linking(&mut self) -> bool {
-        let Backup::Waiting { request, end } = &self.backup else {
+        let Backup::Waiting {
+            request,
+            end,
+            unix_secs,
+        } = &self.backup
+        else {
             return false;
         };
         if let Err(error) = self.expect_complete() {
@@ -88,12 +103,19 @@ impl OpenAof {
             return false;
         }
 
-        let request = request.clone();
+        let (request, unix_secs) = (request.clone(), *unix_secs);
         let aof = self.files_so_far();
         // The job has its own handle, so that its syncs never hold up a write to the AOF.
         let files = Files::new(self.folder_jobs.new_handle());
         self.backup = Backup::Linking;
-        self.change_folder(move |_| FolderChange::BackedUp(build(&files, &request, &aof)));
+        self.change_folder(move |folder| {
+            let built = build(&files, &request, &aof);
+            if let Ok(sizes) = &built {
+                let bytes = sizes.linked_bytes + sizes.copied_bytes;
+                folder.record_backup(LastBackup { unix_secs, bytes });
+            }
+            FolderChange::BackedUp(built)
+        });
         true
     }
 
@@ -135,10 +157,8 @@ impl OpenAof {
                 name: self.settings.aof_folder.clone(),
                 files,
             },
-            manifest: BackupFile {
-                name: names::manifest(&self.settings.log),
-                contents: Contents::Bytes(manifest.to_bytes()),
-            },
+            manifest,
+            prefix: self.settings.log.clone(),
         }
     }
 }
