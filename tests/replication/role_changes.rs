@@ -47,6 +47,7 @@ one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     an_old_primary_rejoins_after_two_failovers_and_a_restart,
     a_promoted_replica_keeps_its_data_if_it_restarts_with_its_old_configuration,
+    a_primary_that_restarts_as_a_replica_with_older_data_is_not_followed,
 }
 
 fn with_synced_aof(setup: &Setup) -> Launch {
@@ -143,6 +144,27 @@ fn a_promoted_replica_keeps_its_data_if_it_restarts_with_its_old_configuration(
     let mut new = restart_as_replica(&launch, new, &old)?;
     new.wait_log("This replica keeps its own data")?;
     new.client()?.expect("GET key", "$3\r\nnew\r\n")
+}
+
+fn a_primary_that_restarts_as_a_replica_with_older_data_is_not_followed(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = with_synced_aof(setup);
+    let without_aof = without_pings(setup.launch());
+    let replica = launch.start()?;
+    let primary = start_primary_of(&without_aof, &[&replica])?;
+    await_no_child(&mut primary.client()?)?;
+    primary.client()?.expect("SAVE", "+OK\r\n")?;
+    primary.client()?.expect("SET key new", "+OK\r\n")?;
+    await_same_offset(&[&primary, &replica])?;
+
+    // Some orchestrators start every server as a replica of nobody, and then promote one.
+    let orphan = without_aof.option("replicaof", "127.0.0.1 1");
+    let primary = start_in_dir(&orphan, primary.into_dir())?;
+    primary.client()?.expect("REPLICAOF NO ONE", "+OK\r\n")?;
+    let mut replica = restart_as_replica(&launch, replica, &primary)?;
+    replica.wait_log("This replica keeps its own data")?;
+    replica.client()?.expect("GET key", "$3\r\nnew\r\n")
 }
 
 /// Shuts a server down with a snapshot.
