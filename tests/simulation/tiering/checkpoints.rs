@@ -302,6 +302,26 @@ fn after_a_change_to_another_backend_its_files_have_all_values() {
 }
 
 #[test]
+fn info_shows_a_pending_rewrite_until_the_checkpoint_is_replaced() {
+    let mut rig = Rig::new(CHECKPOINTS);
+    rig.fill(0..KEYS);
+    rig.pass(Micros::from_secs(1));
+    rewrite(&mut rig);
+
+    let conn = rig.node.connect();
+    let commands = ["CONFIG SET persistence-backend hybrid", "INFO persistence"];
+    let info = rig.node.ask_all(conn, &commands).remove(1).text();
+    let pending = ["aof_rewrite_scheduled:1", "aof_rewrite_in_progress:1"];
+    assert!(pending.iter().any(|line| info.contains(line)), "{info}");
+
+    rig.until("aof_rewrite_scheduled", 0);
+    rig.until("aof_rewrite_in_progress", 0);
+    let mut rig = rig.after_power_failure("appendonly yes");
+    assert!(rig.metric("tiered_total_stashes") > 0);
+    rig.expect_values(0..KEYS);
+}
+
+#[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_crash_during_the_change_to_another_backend_loses_nothing() {
     for backend in cases_by_depth(1, ["hybrid", "aof"]) {

@@ -247,6 +247,15 @@ impl PersistenceState {
         })
     }
 
+    /// Whether a rewrite has yet to replace the checkpoint, after a switch to an AOF that contains the cold values.
+    pub(super) fn must_replace_checkpoint(&self) -> bool {
+        let is_stored = matches!(
+            self.checkpoint,
+            StoredCheckpoint::Committed | StoredCheckpoint::Possible
+        );
+        is_stored && self.keeps_aof() && !self.store.writes_checkpoints()
+    }
+
     /// Whether AOF rewrites must wait for the end of a hot backup or of a seed.
     pub(super) fn postpones_rewrites(&self, keyspace: &Keyspace) -> bool {
         // A rewrite holds back writes until its first job has run, and that would queue behind the job of a backup.

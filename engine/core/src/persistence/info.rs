@@ -102,7 +102,9 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
         u8::from(is_rewriting || is_writing_back),
     );
     // Enabling `appendonly` inside a transaction also schedules a rewrite, which begins at the end of the iteration.
-    let is_scheduled = persistence.rewrite_scheduled || persistence.switch_scheduled;
+    let is_scheduled = persistence.rewrite_scheduled
+        || persistence.switch_scheduled
+        || (persistence.must_replace_checkpoint() && !is_rewriting);
     out.export(
         gauge("aof_rewrite_scheduled"),
         u8::from(is_scheduled && !is_writing_back),
