@@ -277,7 +277,7 @@ pub enum PersistError {
     Missing(PathBuf),
     /// This directory has files of an AOF but no manifest. The string is the name of one file.
     NoManifest(PathBuf, String),
-    /// The AOF file at this path is too short: it had this many bytes when the AOF switched to the next file.
+    /// The AOF file at this path is too short: the manifest says that it had this many bytes.
     Truncated(PathBuf, u64),
     /// The file at this path belongs to a hot backup, and lacks the length or the checksum that the manifest gives it.
     DamagedBackup(PathBuf),
@@ -333,7 +333,7 @@ impl fmt::Display for PersistError {
             ),
             Self::Truncated(path, bytes) => write!(
                 out,
-                "{} is truncated: it had {bytes} bytes when the log continued in the next file",
+                "{} is truncated: it had {bytes} bytes, according to the manifest",
                 path.display()
             ),
             Self::DamagedBackup(path) => write!(
