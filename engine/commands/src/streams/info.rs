@@ -1,7 +1,7 @@
 //! XINFO: the state of a stream, its groups and their consumers.
 
 use super::groups::no_such_group;
-use super::idempotent::{expiry_clock_ms, retention};
+use super::idempotent::retention;
 use super::pages;
 use super::{reply_entries, reply_entry, reply_id, reply_millis, row, stream_of};
 use dovetail_command::budget::BYTES_PER_STEP;
@@ -131,7 +131,6 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     // The fields depend on the Redis version that the server claims: 8.6 adds those of IDMP.
     let version = ctx.config.process.redis_version;
-    let expiry_ms = expiry_clock_ms(ctx);
     let has_producers = version.has(8, 6);
     let producer_fields = if has_producers { PRODUCER_FIELDS } else { 0 };
     let last_fields = if full.is_some() {
@@ -143,7 +142,7 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply.map(COUNTER_FIELDS + producer_fields + last_fields);
     reply_counters(reply, stream);
     if has_producers {
-        reply_producers(reply, stream, retention, expiry_ms);
+        reply_producers(reply, stream, retention);
     }
 
     if let Some(count) = full {
@@ -189,16 +188,15 @@ fn repeated_name_bytes(stream: &Stream, count: usize) -> u64 {
 const PRODUCER_FIELDS: usize = 6;
 
 /// Writes the fields about the idempotent producers of a stream. `retention` applies if the stream has no producers.
-fn reply_producers(reply: &mut Reply<'_>, stream: &Stream, retention: Retention, now_ms: u64) {
+fn reply_producers(reply: &mut Reply<'_>, stream: &Stream, retention: Retention) {
     let none = Producers::new(retention);
     let producers = stream.producers().unwrap_or(&none);
     let Retention { secs, ids } = producers.retention();
-    let (tracked_producers, tracked_ids) = producers.tracked(now_ms);
     for (field, value) in [
         ("idmp-duration", secs.into()),
         ("idmp-maxsize", ids.into()),
-        ("pids-tracked", tracked_producers as u64),
-        ("iids-tracked", tracked_ids as u64),
+        ("pids-tracked", producers.len() as u64),
+        ("iids-tracked", producers.ids() as u64),
         ("iids-added", producers.added),
         ("iids-duplicates", producers.duplicates),
     ] {

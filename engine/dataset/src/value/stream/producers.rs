@@ -163,21 +163,6 @@ impl Producers {
         self.ids
     }
 
-    /// The numbers of producers and of their ids, without the expired producers that wait to be freed. Cost: a step for
-    /// each of those.
-    #[must_use]
-    pub fn tracked(&self, now_ms: u64) -> (usize, usize) {
-        let mut tracked = (self.len(), self.ids);
-        for (newest, name) in &self.by_age {
-            if !self.retention.has_expired(*newest, now_ms) {
-                break;
-            }
-            tracked.0 -= 1;
-            tracked.1 -= self.by_name[name].entries.len();
-        }
-        tracked
-    }
-
     /// The entry that a producer has added with the idempotent id `id`.
     #[must_use]
     pub fn find(&self, producer: &[u8], id: &[u8], now_ms: u64) -> Option<StreamId> {
