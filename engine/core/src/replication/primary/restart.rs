@@ -41,7 +41,7 @@ pub(crate) fn primary_in_cluster(server: &ServerState) -> Option<(Text, u16)> {
     Some((Text::from(node.address.host()?.as_str()), port))
 }
 
-/// Who may have data that this restarted primary lacks.
+/// Finds out whether replicas or the replication log may have writes that this primary has lost in its restart.
 fn witness(server: &ServerState, is_empty: bool) -> Witness {
     let replication = &server.replication;
     // If none of these is true, nothing can be missing: the data was loaded from the AOF, or was never sent to a replica.

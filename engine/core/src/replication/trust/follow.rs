@@ -64,7 +64,8 @@ enum Protection {
     Acknowledged,
 }
 
-/// What is known about the other server's data, compared with the replica's. The first that applies counts.
+/// What a replica learns when it compares another server's data with its own, before a sync would replace them. The
+/// replica takes the first variant that applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Evidence {
     /// Its history includes the replica's last change, or the replica's data came from this very process.

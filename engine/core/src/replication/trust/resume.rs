@@ -11,7 +11,8 @@ pub(crate) enum Storage {
     SyncedAof,
 }
 
-/// Who may have data that a restarted primary lacks.
+/// Whether replicas or a replication log may have writes that a primary has lost in its restart. The primary must
+/// allow for that, because a full resync from it would erase those writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Witness {
     /// Its data were never sent to a replica, or its cluster knows none.
