@@ -23,6 +23,12 @@ one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_seed_that_fails_is_followed_by_a_snapshot,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_seed_continues_after_cuts_under_writes,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_replica_joins_a_seed_that_is_under_way,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_replica_whose_seeds_never_end_gets_a_snapshot,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_killed_replica_has_its_old_dataset_or_the_new_one,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_seed_replaces_the_values_that_scripts_have_read_ahead,
@@ -155,6 +161,9 @@ fn two_replicas_share_a_seed_and_one_seeds_a_third(setup: &Setup) -> Result<()> 
 fn a_seed_that_fails_is_followed_by_a_snapshot(setup: &Setup) -> Result<()> {
     let launch = seeding(setup);
     let mut primary = start_filled(&launch)?;
+    primary
+        .client()?
+        .expect("COPY value:0 copy DB 1", ":1\r\n")?;
 
     let proxy = Proxy::to(primary.port())?;
     let flip = ProxyConditions::with(ProxyFault::FlipBit, MIDDLE);
@@ -167,9 +176,6 @@ fn a_seed_that_fails_is_followed_by_a_snapshot(setup: &Setup) -> Result<()> {
     drop(replica);
 
     // These two replicas must free the space of the seed, even if their RDB snapshots fail too.
-    primary
-        .client()?
-        .expect("COPY value:0 copy DB 1", ":1\r\n")?;
     for (directive, value, reason) in [
         ("tiered-max-disk", "1mb", "exceed tiered-max-disk"),
         ("databases", "1", "directive databases"),
@@ -190,6 +196,101 @@ fn a_seed_that_fails_is_followed_by_a_snapshot(setup: &Setup) -> Result<()> {
         .expect("CONFIG SET repl-seed-from-checkpoint no", OK)?;
     let _replica = start_replica(&launch, primary.port())?;
     primary.wait_log("gets an RDB snapshot instead of a seed: this server needs")
+}
+
+/// Lets `replica` connect through `proxy` once, and cuts that connection after `bytes`.
+fn receive_until_cut(replica: &Server, proxy: &Proxy, bytes: u64) -> Result<()> {
+    let silence = ProxyConditions::with(ProxyFault::Silence, bytes);
+    proxy.set(Direction::FromServer, silence);
+    proxy.refuse(false);
+    until("the replica has received its share", || {
+        // This ends the pause before the next attempt.
+        replicate_from(replica, proxy.port())?;
+        let has_begun =
+            field(&mut replica.client()?, "master_sync_read_bytes").is_ok_and(|read| read != "0");
+        Ok((proxy.has_happened(Direction::FromServer) && has_begun).then_some(()))
+    })?;
+
+    proxy.refuse(true);
+    proxy.cut();
+    await_field(&mut replica.client()?, "master_sync_in_progress", "0")
+}
+
+fn a_seed_continues_after_cuts_under_writes(setup: &Setup) -> Result<()> {
+    let launch = seeding(setup).option("repl-backlog-size", "16kb");
+    let primary = start_filled(&launch.clone().option("repl-timeout", "3600"))?;
+    let mut client = primary.client()?;
+    client.call(&[
+        "CONFIG",
+        "SET",
+        "client-output-buffer-limit",
+        "replica 100kb 0 0",
+    ])?;
+    let (replica, proxy) = (launch.start()?, Proxy::to(primary.port())?);
+
+    // The checkpoint that each round asks for would replace both the seed and the changes.
+    for round in 0..4 {
+        receive_until_cut(&replica, &proxy, MIDDLE / 4 + round)?;
+        for at in 0..50 {
+            client.call(&["APPEND", &format!("value:{at}"), &"more".repeat(1000)])?;
+        }
+        client.say("BGREWRITEAOF")?;
+    }
+    proxy.refuse(false);
+    replicate_from(&replica, proxy.port())?;
+
+    ensure_seeded(&replica)?;
+    ensure_same_digests(&[&primary, &replica])?;
+    ensure!(replica.log().matches("continuing the seed").count() == 4);
+    ensure!(counter(&primary, "sync_full")? == 1);
+    let needed = keys() * 4000 + counter(&primary, "master_repl_offset")?;
+    let sent = proxy.carried_by_all(Direction::FromServer);
+    ensure!(sent < needed * 6 / 5, "{sent} bytes instead of {needed}");
+    await_field(&mut client, "aof_rewrite_scheduled", "0")
+}
+
+fn a_replica_joins_a_seed_that_is_under_way(setup: &Setup) -> Result<()> {
+    let launch = seeding(setup).option("repl-backlog-size", "16kb");
+    let primary = start_filled(&launch.clone().option("repl-timeout", "3600"))?;
+    let (first, proxy) = (launch.start()?, Proxy::to(primary.port())?);
+    receive_until_cut(&first, &proxy, MIDDLE)?;
+    let rewrites = counter(&primary, "aof_rewrites")?;
+    write_values(&primary, 1)?;
+
+    // Without a new checkpoint, the changes can only come from the AOF.
+    let mut client = primary.client()?;
+    client.expect("CONFIG SET repl-diskless-sync-delay 3600", OK)?;
+    ensure!(counter(&primary, "aof_rewrites")? == rewrites);
+    let second = start_replica(&launch, primary.port())?;
+    ensure_seeded(&second)?;
+    ensure_same_digests(&[&primary, &second])?;
+
+    // After the next checkpoint, the part that the first replica has is of no use.
+    checkpoint(&primary)?;
+    client.expect("CONFIG SET repl-diskless-sync-delay 0", OK)?;
+    proxy.refuse(false);
+    ensure_seeded(&first)?;
+    ensure_same_digests(&[&primary, &first])?;
+    ensure!(!first.log().contains("continuing the seed"));
+    ensure!(files_in_store(first.dir(), "incoming.")? == 0);
+    Ok(())
+}
+
+fn a_replica_whose_seeds_never_end_gets_a_snapshot(setup: &Setup) -> Result<()> {
+    let launch = seeding(setup);
+    let primary = start_filled(&launch)?;
+    let (replica, proxy) = (launch.start()?, Proxy::to(primary.port())?);
+    for _ in 0..4 {
+        receive_until_cut(&replica, &proxy, MIDDLE)?;
+        primary.client()?.expect("DEBUG CHANGE-REPL-ID", OK)?;
+    }
+
+    proxy.refuse(false);
+    replicate_from(&replica, proxy.port())?;
+    ensure_same_digests(&[&primary, &replica])?;
+    ensure!(replica.log().contains(FELL_BACK));
+    ensure!(files_in_store(replica.dir(), "incoming.")? == 0);
+    Ok(())
 }
 
 fn a_killed_replica_has_its_old_dataset_or_the_new_one(setup: &Setup) -> Result<()> {

@@ -23,6 +23,10 @@ one_poller! {
     a_promoted_replica_serves_the_stream_of_its_former_primary,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_primary_that_has_lost_its_last_write_gets_it_back,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    the_writes_during_a_full_resync_come_from_the_aof,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    rewrites_do_not_wait_for_a_replica_forever,
     published_messages_stay_off_the_disk,
     a_damaged_file_leads_to_a_full_resync,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
@@ -245,6 +249,65 @@ fn a_primary_that_has_lost_its_last_write_gets_it_back(setup: &Setup) -> Result<
     replica.client()?.expect("GET last", "$5\r\nwrite\r\n")?;
     ensure_full_resyncs(&replica, "0")?;
     ensure_full_resyncs(&primary, "0")
+}
+
+/// Starts a replica that does not read its snapshot until it gets SIGCONT, and writes more than its output limit meanwhile.
+fn outgrow_full_resync(launch: &Launch, primary: &mut Server) -> Result<Server> {
+    let mut client = primary.client()?;
+    client.call(&[
+        "CONFIG",
+        "SET",
+        "client-output-buffer-limit",
+        "replica 100kb 0 0",
+    ])?;
+    client.expect(
+        "CONFIG SET repl-diskless-sync-delay 3600 repl-timeout 3600",
+        OK,
+    )?;
+    let replica = replica_of(launch, primary).start()?;
+    primary.wait_log("Full resync requested")?;
+    replica.signal("STOP")?;
+
+    client.expect("CONFIG SET repl-diskless-sync-delay 0", OK)?;
+    primary.wait_log("done reading from pipe")?;
+    write(primary)?;
+    primary.wait_log("so it will get them from the AOF")?;
+    Ok(replica)
+}
+
+fn the_writes_during_a_full_resync_come_from_the_aof(setup: &Setup) -> Result<()> {
+    // The backlog on disk alone would not be enough after a rewrite.
+    let launch = with_aof(setup).option("repl-backlog-disk-size", "1kb");
+    let mut primary = launch.start()?;
+    let replica = outgrow_full_resync(&launch, &mut primary)?;
+    let mut client = primary.client()?;
+    client.say("BGREWRITEAOF")?;
+    write(&primary)?;
+    ensure!(field(&mut client, "aof_rewrite_scheduled")? == "1");
+    ensure!(field(&mut client, "repl_backlog_histlen")?.parse::<u64>()? < 100_000);
+
+    replica.signal("CONT")?;
+    ensure_same_digests(&[&primary, &replica])?;
+    ensure!(field(&mut client, "sync_full")? == "1");
+    await_field(&mut client, "aof_rewrite_scheduled", "0")
+}
+
+fn rewrites_do_not_wait_for_a_replica_forever(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup).option("repl-backlog-disk-size", "1kb");
+    let mut primary = launch.start()?;
+    let replica = outgrow_full_resync(&launch, &mut primary)?;
+    let mut client = primary.client()?;
+    client.say("BGREWRITEAOF")?;
+    until("the writes are larger than the dataset", || {
+        write(&primary)?;
+        Ok((field(&mut client, "aof_rewrite_scheduled")? == "0").then_some(()))
+    })?;
+    await_no_child(&mut client)?;
+
+    replica.signal("CONT")?;
+    ensure_same_digests(&[&primary, &replica])?;
+    ensure!(field(&mut client, "sync_full")? == "2");
+    Ok(())
 }
 
 fn published_messages_stay_off_the_disk(setup: &Setup) -> Result<()> {

@@ -4,7 +4,7 @@ use super::input::Partial;
 use super::postponed::Awaited;
 use super::session::SessionFlags;
 use crate::client::Clients;
-use crate::replication::note_overrun;
+use crate::replication::{leave_changes_to_aof, note_overrun};
 use crate::server_state::ServerState;
 use crate::stats::{Counter, Gauge, Stats};
 use dovetail_base::{ConnId, Micros, Now};
@@ -121,7 +121,7 @@ pub(crate) fn check_output_limit(server: &mut ServerState, id: ConnId) {
         false
     };
 
-    if over_hard || soft_time_is_up {
+    if (over_hard || soft_time_is_up) && !leave_changes_to_aof(server, id) {
         server.stats.add(Counter::OutputLimitCloses, 1);
         let reason = format!("output of {used} bytes is over client-output-buffer-limit");
         server.log_and_close(id, log_event::CLIENT_DROPPED, &reason);

@@ -256,13 +256,13 @@ impl PersistenceState {
         is_stored && self.keeps_aof() && !self.store.writes_checkpoints()
     }
 
-    /// Whether AOF rewrites must wait for the end of a hot backup or of a seed.
+    /// Whether AOF rewrites must wait for the end of a hot backup or of a full resync.
     pub(super) fn postpones_rewrites(&self, keyspace: &Keyspace) -> bool {
         // A rewrite holds back writes until its first job has run, and that would queue behind the job of a backup.
         if self.backup.is_some() {
             return true;
         }
-        if !self.is_checkpoint_pinned() {
+        if !self.is_aof_held {
             return false;
         }
 

@@ -1,6 +1,6 @@
 //! The files of a seed: keeps those of a checkpoint for a new replica, and gives those of a primary to the store.
 //!
-//! Shape: the primary *pins* its checkpoint by postponing the next one. An urgent rewrite begins anyway, and ends the pin.
+//! Shape: the files of a *pinned* checkpoint stay in place until the next rewrite begins. Replication postpones that while it needs them.
 //! A replica receives the files in the store's directory, under names that the store ignores.
 //! Not here: the transfer (`replication::seeding`), and loading the keys (`load`).
 
@@ -81,7 +81,7 @@ pub(crate) fn write_back_for_seed(
 }
 
 impl PersistenceState {
-    /// Keeps the files of the checkpoint that has just been committed, until [`Self::unpin_checkpoint`].
+    /// The files of the checkpoint that has just been committed. They are valid while [`Self::is_checkpoint_pinned`] holds.
     ///
     /// # Errors
     /// When the backend or the store cannot name them.
@@ -103,8 +103,13 @@ impl PersistenceState {
         })
     }
 
-    /// Lets the next checkpoint begin.
-    pub(crate) const fn unpin_checkpoint(&mut self) {
+    /// Sets whether rewrites wait, because a replica needs the present files of the AOF. An urgent one begins anyway.
+    pub(crate) const fn hold_aof(&mut self, is_held: bool) {
+        self.is_aof_held = is_held;
+    }
+
+    /// Notes that a rewrite begins.
+    pub(super) const fn unpin_checkpoint(&mut self) {
         self.is_pinned = false;
     }
 

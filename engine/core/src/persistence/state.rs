@@ -238,8 +238,10 @@ pub(crate) struct PersistenceState {
     /// The state of keeping cold values across a restart.
     pub(super) resuming: Resuming,
     pub(super) checkpoint: StoredCheckpoint,
-    /// Set while replicas are seeded with that checkpoint, unless a rewrite has had to begin.
+    /// Set from when that checkpoint becomes a seed until the next rewrite begins.
     pub(super) is_pinned: bool,
+    /// Set while rewrites wait for a replica.
+    pub(super) is_aof_held: bool,
     pub(super) replay_cost: ReplayCost,
     pub(super) backup: Option<PendingBackup>,
     /// The files to load, if the store for cold values has needed them before loading begins.
@@ -303,6 +305,7 @@ impl PersistenceState {
             resuming: Resuming::default(),
             checkpoint: StoredCheckpoint::None,
             is_pinned: false,
+            is_aof_held: false,
             replay_cost: ReplayCost::default(),
             backup: None,
             found_at_start: None,

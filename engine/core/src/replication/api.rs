@@ -175,7 +175,7 @@ impl Replication {
 
     /// The bytes of output that use memory only for the connection `id`: its `unsent` bytes and, for a replica, the unsent
     /// changes that exceed the normal size of the backlog. If that is `auto`, the changes of the last second never count.
-    /// A snapshot does not count: it is read only as fast as the replica takes it.
+    /// A snapshot and the backlog on disk do not count: they are read only as fast as the replica takes them.
     pub(crate) fn unshared_output_bytes(&self, id: ConnId, unsent: u64, config: &Config) -> u64 {
         let mut rows = self.replicas.iter();
         let Some(row) = rows.find(|row| row.conn == id && row.stage.has_offset()) else {
@@ -185,10 +185,9 @@ impl Replication {
             return 0;
         };
 
-        let (unsent, allowance) = match row.full_resync {
-            Some(resync) => (unsent.min(offset - resync.offset), resync.allowance),
-            None => (unsent, 0),
-        };
+        let resync_offset = row.full_resync.map_or(0, |resync| resync.offset);
+        let allowance = row.full_resync.map_or(0, |resync| resync.allowance);
+        let unsent = unsent.min(offset - resync_offset.max(row.caught_up_offset));
 
         let unsent_changes = self.backlog.end().saturating_sub(offset) + unsent;
         let burst = match config.replication.repl_backlog_size.0 {
@@ -221,6 +220,7 @@ impl Replication {
         replica.full_resync = Some(super::primary::replicas::FullResync {
             offset: replica.sent_offset,
             allowance: 0,
+            uses_aof: false,
         });
     }
 }

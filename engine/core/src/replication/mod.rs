@@ -22,6 +22,7 @@ mod trust;
 
 pub(crate) use api::apply_config;
 pub(crate) use check::check;
+pub(crate) use primary::disk_backlog::leave_changes_to_aof;
 pub(crate) use primary::failover::FailoverPhase;
 pub(crate) use primary::replicas::{Replica, SnapshotParts, Stage};
 pub(crate) use primary::restart::primary_in_cluster;

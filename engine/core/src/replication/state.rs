@@ -4,11 +4,12 @@
 //! changes to the backlog. A replica appends the bytes from its primary unchanged, so that its own replicas
 //! follow the same stream. Each replica is a row of [`Replicas`]; [`Primary`] is the state of a replica's
 //! connection to its primary.
-//! Invariants: 1. the backlog keeps everything that a connected replica has not received; 2. two servers
+//! Invariants: 1. the backlog keeps everything that a connected replica has not received, in memory or on disk; 2. two servers
 //! with the same replication ID and offset have executed the same changes.
 //! Not here: encoding changes (`dovetail_command::propagation`), snapshots (`persistence::write_dataset`), sending and receiving
 //! (`primary`, `replica`).
 
+use super::primary::disk_backlog::AofHold;
 use super::primary::failover::{FailoverPhase, PendingFailover, Promotion};
 use super::primary::overruns::Overruns;
 use super::primary::replicas::{FileTransfer, Replica, Replicas, Stage};
@@ -156,6 +157,8 @@ pub(crate) struct Replication {
     pub(super) resyncs: ResyncCounts,
     /// The replicas whose last full resync has exceeded the output limit.
     pub(super) overruns: Overruns,
+    /// Set while AOF rewrites wait for a full resync.
+    pub(super) aof_hold: Option<AofHold>,
     /// The earliest time for the next line in the server's log about a change that this replica has skipped.
     pub(super) next_skip_log: Micros,
     /// Replication links other than the stream to replicas, such as a log shared between the servers.
@@ -233,6 +236,7 @@ impl Replication {
             available_memory: 0,
             resyncs: ResyncCounts::default(),
             overruns: Overruns::default(),
+            aof_hold: None,
             next_skip_log: Micros(0),
             added_links: Vec::new(),
             slot_changes: None,
@@ -463,7 +467,7 @@ impl Replication {
             }
 
             if row.stage == Stage::Loading {
-                row.stage = Stage::Online;
+                row.begin_changes(&self.backlog);
                 self.backlog_sizer.note_sync(now.minus(row.sync_since));
                 // This first ACK predates the changes made during the sync, so request another one.
                 self.wants_acks |= waits;
@@ -481,13 +485,13 @@ impl Replication {
         }
     }
 
-    /// Notes how much of a snapshot file the replica `conn` has been sent. After the last byte, the replica is online.
+    /// Notes how much of a snapshot file the replica `conn` has been sent. The changes follow the last byte.
     pub(super) fn note_file_sent(&mut self, conn: ConnId, transfer: FileTransfer, now: Micros) {
         if let Some(row) = self.replicas.get_mut(conn) {
             row.stage = Stage::ReceivingFile(transfer);
             row.last_heard = now;
             if transfer.at == transfer.len {
-                row.stage = Stage::Online;
+                row.begin_changes(&self.backlog);
                 self.backlog_sizer.note_sync(now.minus(row.sync_since));
             }
         }

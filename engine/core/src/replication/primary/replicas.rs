@@ -1,10 +1,11 @@
 //! The replicas of this server and the progress of their synchronization.
 
 use crate::replication::quorum::Ballot;
-use crate::replication::seeding::SEED_CAPA;
+use crate::replication::seeding::{SEED_CAPA, SEED_PART_CAPA};
 use crate::replication::stream::backlog::Backlog;
 use crate::replication::stream::history::ReplicationId;
 use bytes::Bytes;
+use dovetail_base::number::parse_u64;
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::disk::FileId;
 use dovetail_seam::value_type::TypeName;
@@ -38,8 +39,8 @@ pub(crate) enum Stage {
     ReceivingSnapshot(u64),
     /// The snapshot is being sent from a file.
     ReceivingFile(FileTransfer),
-    /// A checkpoint and the files of the cold store are being sent instead of a snapshot.
-    ReceivingSeed,
+    /// A checkpoint and the files of the cold store are being sent instead of a snapshot. The replica has been sent this many bytes.
+    ReceivingSeed(u64),
     /// The replica has received the snapshot. Changes are sent once it has loaded it and sent an acknowledgement.
     Loading,
     /// The replica receives changes.
@@ -96,7 +97,7 @@ impl Stage {
             | Self::WaitingForSnapshot(_)
             | Self::WaitingForFile(_)
             | Self::ReceivingSnapshot(_) => Some("wait_bgsave"),
-            Self::ReceivingFile(_) | Self::ReceivingSeed | Self::CatchingUp => Some("send_bulk"),
+            Self::ReceivingFile(_) | Self::ReceivingSeed(_) | Self::CatchingUp => Some("send_bulk"),
             Self::Loading | Self::Online => Some("online"),
         }
     }
@@ -123,7 +124,7 @@ impl Stage {
             || self.reads_from_disk()
             || matches!(
                 self,
-                Self::ReceivingFile(_) | Self::ReceivingSeed | Self::Loading | Self::Online
+                Self::ReceivingFile(_) | Self::ReceivingSeed(_) | Self::Loading | Self::Online
             )
     }
 }
@@ -135,6 +136,8 @@ pub(crate) struct FullResync {
     pub(in crate::replication) offset: u64,
     /// So many bytes of changes do not count towards the output limit, because the last attempt has exceeded it.
     pub(in crate::replication) allowance: u64,
+    /// The backlog in memory does not keep these changes, so the replica will get them from the AOF.
+    pub(in crate::replication) uses_aof: bool,
 }
 
 /// One replica.
@@ -160,6 +163,8 @@ pub(crate) struct Replica {
     pub(in crate::replication) reads_element_expire_times: bool,
     /// The format of the seed that the replica has asked for (`capa seed:FORMAT`), unless it cannot get one.
     pub(in crate::replication) seed_format: Option<Box<[u8]>>,
+    /// The mark of a seed, and the number of its bytes that the replica has already (`capa seed-part:MARK:BYTES`).
+    pub(in crate::replication) seed_part: Option<(ReplicationId, u64)>,
     /// The modules that the replica has announced. Only Dovetail announces any.
     pub(in crate::replication) modules: Vec<Box<[u8]>>,
     /// The module types for which the primary has checked whether the replica can hold them.
@@ -174,6 +179,8 @@ pub(crate) struct Replica {
     pub(in crate::replication) parts: SnapshotParts,
     /// The stream up to this offset has been written to the output of the replica's connection.
     pub(in crate::replication) sent_offset: u64,
+    /// The stream up to this offset has come from the backlog on disk. 0 if none of it has.
+    pub(in crate::replication) caught_up_offset: u64,
     /// How many of the bytes before `sent_offset` are still in the connection's buffers, not written to the socket
     /// yet.
     pub(in crate::replication) unsent_bytes: u64,
@@ -200,6 +207,7 @@ impl Replica {
             supports_psync2: false,
             reads_element_expire_times: false,
             seed_format: None,
+            seed_part: None,
             modules: Vec::new(),
             checked_types: Vec::new(),
             is_warned_of_arrays: false,
@@ -207,6 +215,7 @@ impl Replica {
             wants_snapshot_only: false,
             parts: SnapshotParts::ALL,
             sent_offset: 0,
+            caught_up_offset: 0,
             unsent_bytes: 0,
             acked_offset: 0,
             durable_offset: None,
@@ -224,6 +233,11 @@ impl Replica {
             && format.len() <= SEED_FORMAT_BYTES_MAX
         {
             self.seed_format = Some(format.into());
+        }
+        if let Some(part) = name.strip_prefix(SEED_PART_CAPA.as_bytes()) {
+            let mut fields = part.splitn(2, |byte| *byte == b':');
+            let mark = fields.next().and_then(ReplicationId::parse);
+            self.seed_part = mark.zip(fields.next().and_then(parse_u64));
         }
         if let Some(module) = name.strip_prefix(MODULE_CAPA.as_bytes())
             && self.modules.len().max(module.len()) < MODULES_MAX
@@ -243,8 +257,29 @@ impl Replica {
     /// none at all.
     #[must_use]
     pub(in crate::replication) fn needed_offset(&self) -> Option<u64> {
-        let reads_from_memory = self.stage.has_offset() && !self.stage.reads_from_disk();
+        let reads_from_memory = self.stage.has_offset() && !self.reads_changes_from_aof();
         (reads_from_memory && !self.wants_snapshot_only).then_some(self.sent_offset)
+    }
+
+    /// Whether the replica gets its next changes from the AOF, now or after its snapshot.
+    fn reads_changes_from_aof(&self) -> bool {
+        let uses_aof = self.full_resync.is_some_and(|resync| resync.uses_aof);
+        self.stage.reads_from_disk() || (uses_aof && self.stage != Stage::Online)
+    }
+
+    /// Whether the replica needs files that an AOF rewrite would replace: those with its changes, or those of its seed.
+    pub(in crate::replication) fn needs_aof(&self) -> bool {
+        let is_seeded = self.seed_format.is_some() && self.full_resync.is_some();
+        self.reads_changes_from_aof() || (is_seeded && self.stage != Stage::Online)
+    }
+
+    /// Lets the replica receive the changes after its snapshot.
+    pub(in crate::replication) fn begin_changes(&mut self, backlog: &Backlog) {
+        self.stage = if self.reads_changes_from_aof() && !backlog.covers(self.sent_offset) {
+            Stage::CatchingUp
+        } else {
+            Stage::Online
+        };
     }
 
     /// The offset that counts for the acknowledgement policy. In a linearizable shard, that is the one of the vote.

@@ -4,8 +4,9 @@
 //! they are sent, from memory or from disk (`disk_backlog`).
 //! Otherwise the replica waits for a snapshot: a child writes it into a file, or sends it
 //! directly (diskless). One snapshot serves all replicas that wait when it begins. The backlog keeps the
-//! changes since then for them. A new replica with tiering can get a checkpoint instead (`seeding`).
+//! changes since then for them, in memory or on disk. A new replica with tiering can get a checkpoint instead (`seeding`).
 
+use super::disk_backlog::{await_return, is_held_for_replica};
 use super::field_ttls::FieldTtls;
 use super::replicas::{FileTransfer, FullResync, Replica, SnapshotParts, Stage, SyncCommand};
 use super::send::drop_replica;
@@ -103,6 +104,7 @@ impl Snapshots {
                     accept_partial_resync(server, id, offset, supports_psync2);
                     has_continued = true;
                 }
+                Err(_) if self.seeder.resume(server, id) => has_continued = true,
                 Err(reason) => {
                     if place.is_some() {
                         server.replication.resyncs.refused += 1;
@@ -112,18 +114,18 @@ impl Snapshots {
             }
         }
 
+        has_continued |= self.seeder.admit_waiting(server);
         self.begin_replica_snapshot(server) || has_continued
     }
 
     /// Begins a snapshot for the replicas that wait, unless it is better to wait for more replicas. Returns whether it has begun.
     fn begin_replica_snapshot(&mut self, server: &mut ServerState) -> bool {
-        Seeder::refuse_unsuited(server);
         let mut waiting: Vec<_> = server
             .replication
             .replicas
             .iter()
             .filter(|row| matches!(row.stage, Stage::WaitingForSnapshot(_)))
-            .filter(|row| row.seed_format.is_none() || !self.seeder.is_sending())
+            .filter(|row| row.seed_format.is_none() || !is_held_for_replica(server))
             .filter(|row| {
                 retry_after_overrun(&server.clients, &server.replication, row)
                     .is_none_or(|retry_at| retry_at <= server.now.monotonic)
@@ -235,7 +237,11 @@ impl Snapshots {
         server.replication.repeat_marker();
         if let Some(replica) = server.replication.replicas.get_mut(row.conn) {
             replica.sent_offset = offset;
-            replica.full_resync = Some(FullResync { offset, allowance });
+            replica.full_resync = Some(FullResync {
+                offset,
+                allowance,
+                uses_aof: false,
+            });
             replica.stage = if is_diskless {
                 Stage::ReceivingSnapshot(child)
             } else {
@@ -724,6 +730,7 @@ pub(crate) fn forget_replica(server: &mut ServerState, id: ConnId) {
     {
         server.persistence.disk().borrow_mut().close(copying.file);
     }
+    await_return(server, id);
     server.replication.remove_replica(id, server.now.monotonic);
     server.update_restriction();
 }

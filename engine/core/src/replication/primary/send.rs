@@ -245,7 +245,7 @@ pub(in crate::replication) fn check_replicas(server: &mut ServerState) {
                 server.append_output(row.conn, b"\n");
             }
             // Some replicas send nothing while they receive a snapshot: they are alive if they read it.
-            Stage::ReceivingSnapshot(_) | Stage::ReceivingFile(_) | Stage::ReceivingSeed
+            Stage::ReceivingSnapshot(_) | Stage::ReceivingFile(_) | Stage::ReceivingSeed(_)
                 if is_silent && !server.has_output_room(row.conn, WINDOW_BYTES) =>
             {
                 let line = format!("Disconnecting timedout replica (full sync): {replica}");
@@ -305,7 +305,7 @@ fn free_unused_backlog(server: &mut ServerState) {
     }
 }
 
-/// If the client that has exceeded its output limit is a replica in a full resync, keeps the next one from failing too.
+/// If the client `id`, whose changes this server no longer keeps, is a replica in a full resync, keeps the next one from failing too.
 pub(crate) fn note_overrun(server: &mut ServerState, id: ConnId) {
     let mut rows = server.replication.replicas.iter();
     let Some(row) = rows.find(|row| row.conn == id && row.full_resync.is_some()) else {

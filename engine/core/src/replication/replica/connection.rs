@@ -17,7 +17,7 @@ use crate::persistence::{Loader, ReceivedSeed};
 use crate::replication::Replication;
 use crate::replication::primary::failover::{end_promotion, on_promotion_refused};
 use crate::replication::quorum::{acknowledged_offset, continue_vote};
-use crate::replication::seeding::{note_full_resync, receive_seed, wanted_format};
+use crate::replication::seeding::{note_full_resync, receive_seed, seed_request};
 use crate::replication::stream::links::Links;
 use crate::server_state::ServerState;
 use crate::stats::Counter;
@@ -409,7 +409,7 @@ fn on_open(server: &mut ServerState, ticket: ConnectTicket) {
         version: READABLE_VERSION,
         is_in_cluster: server.cluster.is_some(),
         wants_snapshot_only: false,
-        seed_format: wanted_format(server),
+        seed_request: seed_request(server),
         modules: server
             .commands
             .modules()

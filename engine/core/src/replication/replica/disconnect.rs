@@ -1,6 +1,6 @@
 //! Handles a replica's loss of the connection to its primary.
 
-use super::primary_state::{FailureKind, PrimaryConn};
+use super::primary_state::{FailureKind, PrimaryConn, Receiving};
 use crate::client::Clients;
 use crate::ctx::ServerCtx;
 use crate::memory::reason_to_stop_replica;
@@ -69,7 +69,11 @@ pub(in crate::replication) fn on_primary_lost(server: &mut ServerState, lost: &P
 
     primary.note_progress(offset);
     let (connection, is_new_error) = primary.fail(now.monotonic, lost.kind, &lost.line);
-    close_primary_conn(&mut server.ctx(), connection);
+    if let Some(receiving) = close_primary_conn(&mut server.ctx(), connection)
+        && let Some(primary) = server.replication.primary.as_deref_mut()
+    {
+        primary.seeds.keep(receiving);
+    }
     if !lost.keeps_history {
         // This server's replication history ends here, so its own replicas need a full resync too.
         disconnect_replicas(&server.replication, &mut server.clients);
@@ -88,8 +92,12 @@ pub(in crate::replication) fn on_primary_lost(server: &mut ServerState, lost: &P
     on_failover_target_lost(server);
 }
 
-/// Closes the connection to a former primary, and removes a half-received snapshot.
-pub(in crate::replication) fn close_primary_conn(ctx: &mut ServerCtx<'_>, left: PrimaryConn) {
+/// Closes the connection to a former primary, and removes a half-received snapshot. Returns the transfer that has ended, if
+/// there was one.
+pub(in crate::replication) fn close_primary_conn(
+    ctx: &mut ServerCtx<'_>,
+    left: PrimaryConn,
+) -> Option<Receiving> {
     let server = &mut ctx.server;
     server.clients.on_primary_disconnected();
     if let Some(ticket) = left.ticket() {
@@ -97,13 +105,16 @@ pub(in crate::replication) fn close_primary_conn(ctx: &mut ServerCtx<'_>, left: 
             .outbound
             .close(ticket, Close::Now, &mut server.out.actions);
     }
-    if let PrimaryConn::Receiving(_, receiving) = left
-        && let Some(file) = receiving.file
-    {
+    let PrimaryConn::Receiving(_, receiving) = left else {
+        return None;
+    };
+
+    if let Some(file) = &receiving.file {
         let disk = server.persistence.disk();
         disk.borrow_mut().close(file.id);
         disk.borrow_mut().start_removal(&file.path);
     }
+    Some(*receiving)
 }
 
 /// Closes the connection to the primary. The server then connects again.

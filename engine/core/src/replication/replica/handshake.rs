@@ -6,7 +6,7 @@
 
 use super::snapshot_framing::SnapshotEnd;
 use crate::replication::primary::replicas::MODULE_CAPA;
-use crate::replication::seeding::{SEED_CAPA, SEED_HEADER};
+use crate::replication::seeding::SEED_HEADER;
 use crate::replication::stream::history::ReplicationId;
 use crate::replication::trust::ServerReport;
 use dovetail_aof::write::command;
@@ -43,8 +43,8 @@ pub struct ReplicaInfo {
     pub wants_snapshot_only: bool,
     /// The names of the replica's modules, so that the primary can warn its operator of a missing one.
     pub modules: Vec<&'static str>,
-    /// The format of the seed that the replica would like instead of an RDB snapshot.
-    pub seed_format: Option<String>,
+    /// The capabilities with which the replica asks for a seed instead of an RDB snapshot, if it does.
+    pub seed_request: Vec<String>,
 }
 
 /// Requests in the order in which their replies arrive.
@@ -85,7 +85,7 @@ pub enum HandshakeEvent {
     SyncSent,
     /// The next byte is the first one of the snapshot.
     Snapshot(SnapshotEnd),
-    /// The next byte is the first one of a seed. Only a replica with a [`ReplicaInfo::seed_format`] gets one.
+    /// The next byte is the first one of a seed. Only a replica with a [`ReplicaInfo::seed_request`] gets one.
     Seed(SnapshotEnd),
     /// The primary is not ready. Keep the dataset and the offset, and try again later.
     RetryLater(String),
@@ -149,9 +149,9 @@ impl Handshake {
         let modules = replica.modules.iter();
         let modules: Vec<String> = modules.map(|name| format!("{MODULE_CAPA}{name}")).collect();
         let capabilities = ["eof", "psync2", "element-deadlines"].into_iter();
-        let seed = (replica.seed_format.as_ref()).map(|format| format!("{SEED_CAPA}{format}"));
-        self.asks_for_seed = seed.is_some();
-        let capabilities = capabilities.chain(modules.iter().chain(&seed).map(String::as_str));
+        let seed = &replica.seed_request;
+        self.asks_for_seed = !seed.is_empty();
+        let capabilities = capabilities.chain(modules.iter().chain(seed).map(String::as_str));
         let argv = capabilities.flat_map(|name| [b"capa".as_slice(), name.as_bytes()]);
         self.send_replconf(&argv.collect::<Vec<_>>(), out);
         self.send_replconf(&[b"version", replica.version.as_bytes()], out);

@@ -4,7 +4,7 @@ use super::handshake::Handshake;
 use super::received_stream::Stream;
 use super::snapshot_framing::SnapshotReceiver;
 use crate::replication::primary::failover::Promotion;
-use crate::replication::seeding::Unpacker;
+use crate::replication::seeding::{SeedAttempts, Unpacker};
 use crate::replication::stream::history::{Ancestors, ReplicationId};
 use crate::replication::trust::{DataLossPolicy, DatasetSummary, SyncRefusal};
 use dovetail_aof::Reader;
@@ -206,8 +206,7 @@ pub(crate) struct Primary {
     pub(in crate::replication) next_ack: Micros,
     /// Set from the end of a full resync until the primary sends something.
     pub(in crate::replication) awaits_first_change: bool,
-    /// Set from the start of a full resync for which this replica has asked for a seed, until it is online.
-    pub(in crate::replication) has_asked_for_seed: bool,
+    pub(in crate::replication) seeds: SeedAttempts,
     failures: SyncFailures,
     /// Changes that arrived while the snapshot was being loaded. They are executed after it.
     unapplied: Vec<u8>,
@@ -248,7 +247,7 @@ impl Primary {
             predecessor_contact: None,
             next_ack: now,
             awaits_first_change: false,
-            has_asked_for_seed: false,
+            seeds: SeedAttempts::default(),
             failures: SyncFailures::default(),
             unapplied: Vec::new(),
             promotion: Promotion::NotNeeded,
@@ -406,6 +405,7 @@ impl Primary {
         receiver: SnapshotReceiver,
         file: Option<ReceivedFile>,
     ) {
+        self.seeds.discard_part();
         let ticket = self.conn.ticket();
         let place = self.conn.snapshot_place();
         debug_assert!(ticket.is_some(), "a snapshot arrives without a connection");
@@ -465,7 +465,7 @@ impl Primary {
         );
         self.conn = PrimaryConn::Online(ticket, self.take_early_changes(offset));
         self.was_online = true;
-        self.has_asked_for_seed = false;
+        self.seeds = SeedAttempts::default();
         self.stop_reason = None;
         self.data_loss_policy = DataLossPolicy::Nothing;
         self.online_since = now;

@@ -69,6 +69,11 @@ impl SnapshotReceiver {
         }
     }
 
+    /// How the end of the snapshot is recognized.
+    pub(in crate::replication) const fn ends(&self) -> SnapshotEnd {
+        self.ends
+    }
+
     /// The length of the snapshot, if it is known.
     #[must_use]
     pub const fn total(&self) -> Option<u64> {

@@ -1,16 +1,17 @@
-//! The bytes of a seed: the files of the cold store, then the checkpoint, and a checksum.
+//! The bytes of a seed: the files of the cold store, then the checkpoint, a checksum, and a mark.
 //!
 //! Format: a file is `[length of the name, 1 B] [name] [length, 8 B] [bytes]`. The checkpoint has an empty name. The CRC-64
-//! of all files follows it, as at the end of an RDB snapshot. `docs/formats/checkpoint.md` has the whole exchange.
+//! of all files and the mark follow it, as after a diskless snapshot. `docs/formats/checkpoint.md` has the whole exchange.
 
 use crate::persistence::{ReceivedSeed, Seed};
+use crate::replication::stream::history::ReplicationId;
 use dovetail_base::crc64::Crc64;
 use dovetail_seam::backup::{BackupFile, Contents};
-use dovetail_seam::disk::{DiskResult, FileId, Open, Sync};
+use dovetail_seam::disk::{Disk, DiskResult, FileId, Open, Sync};
 use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::SharedDisk;
-use std::collections::VecDeque;
-use std::path::{Path, PathBuf};
+use std::ops::Range;
+use std::path::Path;
 
 /// The bytes of a file that are read at a time.
 const PIECE_BYTES: u64 = 256 << 10;
@@ -18,19 +19,19 @@ const PIECE_BYTES: u64 = 256 << 10;
 const WRITE_BACK_BYTES: u64 = 4 << 20;
 const CHECKSUM_BYTES: usize = 8;
 
-/// A file that is being read or written. Dropping it closes it.
+/// A file that is being written. Dropping it closes it.
 #[derive(Debug)]
 struct OpenFile {
     disk: SharedDisk,
     id: FileId,
-    /// The bytes that have been read or written, and their final number.
+    /// The bytes that have been written, and their final number.
     at: u64,
     len: u64,
 }
 
 impl OpenFile {
-    fn open(disk: &SharedDisk, path: &Path, how: Open, len: u64) -> DiskResult<Self> {
-        let id = disk.borrow_mut().open(path, how)?;
+    fn create(disk: &SharedDisk, path: &Path, len: u64) -> DiskResult<Self> {
+        let id = disk.borrow_mut().open(path, Open::CreateNew)?;
         Ok(Self {
             disk: disk.clone(),
             id,
@@ -69,93 +70,126 @@ impl Drop for OpenFile {
     }
 }
 
-/// Reads the files of a seed, one piece at a time. It keeps one file open.
+/// Reads any piece of a seed, for any number of replicas.
 #[derive(Debug)]
 pub(super) struct Packer {
     disk: SharedDisk,
-    /// The files that have not been opened yet.
-    files: VecDeque<BackupFile>,
-    reading: Option<(OpenFile, PathBuf)>,
+    /// The headers and the contents of the files, each with the range of the seed that it fills.
+    parts: Vec<(Range<u64>, Contents)>,
+    /// The checksum of the first `summed` bytes, which is as far as any replica has read.
     checksum: Crc64,
+    summed: u64,
+    /// The 40 random digits that end the seed, and identify it.
+    mark: ReplicationId,
 }
 
 impl Packer {
-    pub(super) fn new(disk: SharedDisk, seed: Seed) -> Self {
-        let mut files = VecDeque::from(seed.cold_files);
-        files.push_back(BackupFile {
+    /// # Errors
+    /// When a file is missing, or its name is too long.
+    pub(super) fn new(
+        disk: SharedDisk,
+        seed: Seed,
+        mark: ReplicationId,
+    ) -> Result<Self, SeamError> {
+        let mut files = seed.cold_files;
+        files.push(BackupFile {
             name: String::new(),
             contents: Contents::Immutable(seed.checkpoint),
         });
-        Self {
-            disk,
-            files,
-            reading: None,
-            checksum: Crc64::new(),
+
+        let mut parts = Vec::new();
+        let mut end = 0;
+        for BackupFile { name, contents } in files {
+            let len = match &contents {
+                Contents::Bytes(bytes) => bytes.len() as u64,
+                Contents::Prefix { len, .. } => *len,
+                Contents::Immutable(path) => {
+                    with_file(&mut *disk.borrow_mut(), path, |disk, file| disk.len(file))?
+                }
+            };
+            let name_len = u8::try_from(name.len());
+            let name_len =
+                name_len.map_err(|_| SeamError::invalid(format!("{name} is too long")))?;
+            let header = [&[name_len], name.as_bytes(), &len.to_le_bytes()].concat();
+
+            let start = end + header.len() as u64;
+            parts.push((end..start, Contents::Bytes(header)));
+            end = start + len;
+            parts.push((start..end, contents));
         }
+
+        Ok(Self {
+            disk,
+            parts,
+            checksum: Crc64::new(),
+            summed: 0,
+            mark,
+        })
     }
 
-    /// Whether [`Self::next_piece`] has returned all bytes.
-    pub(super) fn is_finished(&self) -> bool {
-        self.reading.is_none() && self.files.is_empty()
+    pub(super) const fn mark(&self) -> ReplicationId {
+        self.mark
     }
 
-    /// The next bytes of the seed.
+    /// The length of the seed in bytes.
+    pub(super) fn len(&self) -> u64 {
+        self.files_len() + (CHECKSUM_BYTES + self.mark.as_bytes().len()) as u64
+    }
+
+    fn files_len(&self) -> u64 {
+        self.parts.last().map_or(0, |(range, _)| range.end)
+    }
+
+    /// Whether a replica can have been sent the first `len` bytes, and lacks the others.
+    pub(super) fn can_continue_at(&self, len: u64) -> bool {
+        len.min(self.files_len()) <= self.summed && len < self.len()
+    }
+
+    /// The piece of the seed that begins at the byte `at`, for which [`Self::can_continue_at`] must hold.
     ///
     /// # Errors
     /// When a file cannot be read, or is too short.
-    pub(super) fn next_piece(&mut self) -> Result<Vec<u8>, SeamError> {
-        let mut piece = match self.reading.take() {
-            Some((file, path)) => self.continue_file(file, path)?,
-            None => self.begin_file()?,
+    pub(super) fn read(&mut self, at: u64) -> Result<Vec<u8>, SeamError> {
+        let as_index = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+        let part = self.parts.partition_point(|(range, _)| range.end <= at);
+        let Some((range, contents)) = self.parts.get(part) else {
+            let trailer = [&self.checksum.value().to_le_bytes(), self.mark.as_bytes()].concat();
+            return Ok(trailer[as_index(at - self.files_len())..].to_vec());
         };
 
-        self.checksum.update(&piece);
-        if self.is_finished() {
-            piece.extend(self.checksum.value().to_le_bytes());
+        let piece = match contents {
+            Contents::Bytes(bytes) => bytes[as_index(at - range.start)..].to_vec(),
+            Contents::Immutable(path) | Contents::Prefix { path, .. } => {
+                let mut piece = vec![0; as_index(PIECE_BYTES.min(range.end - at))];
+                let read = with_file(&mut *self.disk.borrow_mut(), path, |disk, file| {
+                    disk.read(file, at - range.start, &mut piece)
+                });
+                if read? < piece.len() {
+                    let why = format!("{} has become shorter", path.display());
+                    return Err(SeamError::damaged(why));
+                }
+                piece
+            }
+        };
+
+        if let Some(unsummed) = piece.get(as_index(self.summed - at)..) {
+            self.checksum.update(unsummed);
+            self.summed += unsummed.len() as u64;
         }
         Ok(piece)
     }
+}
 
-    /// Opens the next file, and returns its header.
-    fn begin_file(&mut self) -> Result<Vec<u8>, SeamError> {
-        let Some(BackupFile { name, contents }) = self.files.pop_front() else {
-            return Err(SeamError::invalid("the seed has ended"));
-        };
-        let name_len = u8::try_from(name.len());
-        let name_len = name_len.map_err(|_| SeamError::invalid(format!("{name} is too long")))?;
-        let header = |len: u64| [&[name_len], name.as_bytes(), &len.to_le_bytes()].concat();
-
-        let (path, prefix_len) = match contents {
-            Contents::Bytes(bytes) => return Ok([header(bytes.len() as u64), bytes].concat()),
-            Contents::Immutable(path) => (path, None),
-            Contents::Prefix { path, len } => (path, Some(len)),
-        };
-        let mut file = OpenFile::open(&self.disk, &path, Open::Read, 0)?;
-        file.len = match prefix_len {
-            Some(len) => len,
-            None => self.disk.borrow_mut().len(file.id)?,
-        };
-
-        let header = header(file.len);
-        self.reading = Some((file, path));
-        Ok(header)
-    }
-
-    /// Reads the next bytes of `file`, and keeps it open if it has more.
-    fn continue_file(&mut self, mut file: OpenFile, path: PathBuf) -> Result<Vec<u8>, SeamError> {
-        let mut piece = vec![0; file.share_of(PIECE_BYTES)];
-        let read = self.disk.borrow_mut().read(file.id, file.at, &mut piece);
-        if read? < piece.len() {
-            let why = format!("{} has fewer than {} bytes", path.display(), file.len);
-            return Err(SeamError::damaged(why));
-        }
-
-        file.at += piece.len() as u64;
-        if file.at < file.len {
-            self.reading = Some((file, path));
-        }
-        Ok(piece)
-    }
+/// Opens a file for reading, calls `with`, and closes the file.
+fn with_file<T>(
+    disk: &mut dyn Disk,
+    path: &Path,
+    with: impl FnOnce(&mut dyn Disk, FileId) -> DiskResult<T>,
+) -> DiskResult<T> {
+    let file = disk.open(path, Open::Read)?;
+    let result = with(disk, file);
+    disk.close(file);
+    result
 }
 
 /// What the next byte of a seed belongs to.
@@ -223,7 +257,7 @@ impl Unpacker {
                 [] => self.seed.add_checkpoint(len),
                 name => self.seed.add_cold_file(name, len)?,
             };
-            let file = OpenFile::open(&self.disk, &path, Open::CreateNew, len)?;
+            let file = OpenFile::create(&self.disk, &path, len)?;
             self.expected = Expected::File(file);
         }
 

@@ -9,8 +9,8 @@
 //! | `receive` | on the replica: asks for a seed, and has it loaded |
 //! | `archive` | turns files into bytes, and bytes into files |
 //!
-//! Invariants: 1. only a replica without data is seeded, so a failure loses nothing. 2. a replica asks once. If that
-//! full resync fails, on either side, the next one uses an RDB snapshot.
+//! Invariants: 1. only a replica without data is seeded, so a failure loses nothing. 2. a lost connection costs only
+//! the bytes that have not arrived. 3. if seeds keep failing, on either side, the replica asks for an RDB snapshot.
 //! Not here: keeping the files of a checkpoint, and giving them to a store (`persistence::seed`).
 
 mod archive;
@@ -18,10 +18,14 @@ mod receive;
 mod send;
 
 pub(super) use archive::Unpacker;
-pub(super) use receive::{load_seed, note_full_resync, receive_seed, unpack_seed, wanted_format};
+pub(super) use receive::{
+    SeedAttempts, load_seed, note_full_resync, receive_seed, seed_request, unpack_seed,
+};
 pub(super) use send::Seeder;
 
 /// A replica asks for a seed with a capability that has this prefix, followed by the format that it can import.
 pub(super) const SEED_CAPA: &str = "seed:";
+/// A replica that has a part of a seed says so with this capability, followed by the seed's mark, `:` and the number of bytes.
+pub(super) const SEED_PART_CAPA: &str = "seed-part:";
 /// The line before a seed has this prefix, followed by the mark that ends the seed.
 pub(super) const SEED_HEADER: &str = "$SEED:";

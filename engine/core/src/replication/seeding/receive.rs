@@ -4,19 +4,65 @@
 //! AOF needs no file of the store, and a start from it removes the files that the seed has brought.
 
 use super::archive::Unpacker;
+use super::{SEED_CAPA, SEED_PART_CAPA};
 use crate::persistence::{Loader, ReceivedSeed, seed_format};
 use crate::replication::replica::disconnect::PrimaryLost;
-use crate::replication::replica::primary_state::{Primary, PrimaryConn};
+use crate::replication::replica::primary_state::{Primary, PrimaryConn, Receiving};
 use crate::replication::replica::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 use crate::server_state::ServerState;
 use dovetail_dataset::keyspace::Db;
 use dovetail_seam::log_event;
 use std::fmt::Display;
 
-/// The format of the seed that this replica asks for. `None` if it needs an RDB snapshot.
-pub(in crate::replication) fn wanted_format(server: &ServerState) -> Option<String> {
-    let has_failed = server.replication.primary()?.has_asked_for_seed;
-    seed_format(server).filter(|_| !has_failed && is_blank(server))
+/// A replica begins this many seeds before it asks for an RDB snapshot. It cannot tell a lost connection from a primary
+/// that fails to read its files.
+const ATTEMPTS_MAX: u32 = 3;
+
+/// A replica's attempts to get a seed since it was last online.
+#[derive(Debug, Default)]
+pub(crate) struct SeedAttempts {
+    count: u32,
+    /// The part of the last seed that has arrived before the connection was lost.
+    interrupted: Option<(SnapshotReceiver, Unpacker)>,
+}
+
+impl SeedAttempts {
+    /// Keeps what has arrived over a lost connection, if it is a part of a seed.
+    pub(in crate::replication) fn keep(&mut self, receiving: Receiving) {
+        if self.count <= ATTEMPTS_MAX {
+            self.interrupted = receiving.seed.map(|seed| (receiving.receiver, seed));
+        }
+    }
+
+    /// Removes the files of an interrupted seed.
+    pub(in crate::replication) fn discard_part(&mut self) {
+        self.interrupted = None;
+    }
+
+    /// Makes the next full resync use an RDB snapshot.
+    const fn give_up(&mut self) {
+        self.count = ATTEMPTS_MAX + 1;
+    }
+}
+
+/// The capabilities with which this replica asks for a seed. Empty if it needs an RDB snapshot.
+pub(in crate::replication) fn seed_request(server: &ServerState) -> Vec<String> {
+    let attempts = server.replication.primary().map(|primary| &primary.seeds);
+    let attempts =
+        attempts.filter(|seeds| seeds.count < ATTEMPTS_MAX || seeds.interrupted.is_some());
+    let format = seed_format(server).filter(|_| is_blank(server));
+    let Some((attempts, format)) = attempts.zip(format) else {
+        return Vec::new();
+    };
+
+    let mut request = vec![format!("{SEED_CAPA}{format}")];
+    if let Some((receiver, _)) = &attempts.interrupted
+        && let SnapshotEnd::Marker(mark) = receiver.ends()
+    {
+        let mark = mark.escape_ascii();
+        request.push(format!("{SEED_PART_CAPA}{mark}:{}", receiver.received));
+    }
+    request
 }
 
 /// Whether this server has nothing to lose if a seed fails to load.
@@ -27,24 +73,40 @@ fn is_blank(server: &ServerState) -> bool {
         && tier.is_some_and(|tier| tier.can_import())
 }
 
-/// Notes that the primary has announced a full resync. If that fails, the next one asks for no seed.
+/// Counts the full resync that the primary has announced as an attempt, if this replica has asked for a seed.
 pub(in crate::replication) fn note_full_resync(server: &mut ServerState) {
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return;
     };
-    if primary.has_asked_for_seed {
+    if matches!(&primary.conn, PrimaryConn::Handshaking(_, handshake) if handshake.asks_for_seed) {
+        primary.seeds.count += 1;
+    } else if primary.seeds.count > 0 {
         let line = "MASTER <-> REPLICA sync: the last attempt has failed, so this one uses an RDB snapshot instead of a seed";
         server.host.log(log_event::PRIMARY_SNAPSHOT, line);
-    } else if let PrimaryConn::Handshaking(_, handshake) = &primary.conn {
-        primary.has_asked_for_seed = handshake.asks_for_seed;
     }
 }
 
-/// Begins to receive a seed: the next byte from the primary is its first.
+/// Begins to receive the seed that ends with `ends`. The next byte from the primary is the first one that this replica lacks.
 pub(in crate::replication) fn receive_seed(
     server: &mut ServerState,
     ends: SnapshotEnd,
 ) -> Result<(), PrimaryLost> {
+    let Some(primary) = server.replication.primary.as_deref_mut() else {
+        return Ok(());
+    };
+
+    // The files of another seed are removed here, because the new ones have the same names.
+    let part = primary.seeds.interrupted.take();
+    if let Some((receiver, unpacker)) = part.filter(|(receiver, _)| receiver.ends() == ends) {
+        let received = receiver.received;
+        primary.seeds.count = primary.seeds.count.saturating_sub(1);
+        primary.begin_receiving_seed(receiver, unpacker);
+
+        let line = format!("MASTER <-> REPLICA sync: continuing the seed after {received} bytes");
+        server.host.log(log_event::PRIMARY_SNAPSHOT, &line);
+        return Ok(());
+    }
+
     let seed = ReceivedSeed::begin(server).map_err(failure)?;
     let unpacker = Unpacker::new(server.persistence.disk(), seed);
     if let Some(primary) = server.replication.primary.as_deref_mut() {
@@ -72,14 +134,17 @@ pub(in crate::replication) fn unpack_seed(
     let state = receiving
         .receiver
         .receive(bytes, &mut |part| unpacker.push(part));
-    match state.map_err(failure)? {
-        ReceiveState::Incomplete => Ok(None),
-        ReceiveState::Damaged => Err(failure("its checksum is wrong")),
-        ReceiveState::Complete => {
-            let seed = receiving.seed.take().and_then(Unpacker::finish);
-            seed.map(Some).ok_or_else(|| failure("it is incomplete"))
-        }
+    if matches!(state, Ok(ReceiveState::Incomplete)) {
+        return Ok(None);
     }
+
+    // Any failure from here on is not one of the network, so another seed would probably fail too.
+    primary.seeds.give_up();
+    if state.map_err(failure)? == ReceiveState::Damaged {
+        return Err(failure("its checksum is wrong"));
+    }
+    let seed = receiving.seed.take().and_then(Unpacker::finish);
+    seed.map(Some).ok_or_else(|| failure("it is incomplete"))
 }
 
 /// Gives the files of `seed` to the store, and begins to load its checkpoint. After an error, the dataset is as before.

@@ -1,12 +1,15 @@
 //! The primary's side of seeding: prepares the checkpoint, and sends its files.
 //!
-//! Shape: the replicas that wait together share one checkpoint, and each then reads the files at its own pace. The checkpoint
-//! is pinned meanwhile, so a replica that asks later waits for the next one.
+//! Shape: there is one seed at a time, and each replica reads it at its own pace. A replica can join it later, or continue it
+//! after a lost connection, because the AOF has the changes since its checkpoint.
 
 use super::SEED_HEADER;
 use super::archive::Packer;
 use crate::persistence::{WriteBackProgress, obstacle_to_seeding, write_back_for_seed};
-use crate::replication::primary::replicas::{Replica, SnapshotParts, Stage, SyncCommand};
+use crate::replication::primary::disk_backlog::{can_use_aof, hold_aof};
+use crate::replication::primary::replicas::{
+    FullResync, Replica, SnapshotParts, Stage, SyncCommand,
+};
 use crate::replication::primary::resync::{WINDOW_BYTES, replica_name};
 use crate::replication::primary::send::drop_replica;
 use crate::replication::stream::history::ReplicationId;
@@ -16,13 +19,13 @@ use dovetail_dataset::keyspace::cold::WriteBack;
 use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
 
-/// A seed that is being sent to one replica.
+/// The seed of the AOF's present checkpoint.
 #[derive(Debug)]
-struct Transfer {
-    conn: ConnId,
+struct OfferedSeed {
     packer: Packer,
-    /// The 40 random digits that end the seed.
-    mark: ReplicationId,
+    /// The replication ID and offset of the checkpoint.
+    id: ReplicationId,
+    offset: u64,
 }
 
 /// Seeds new replicas.
@@ -32,20 +35,31 @@ pub(in crate::replication) struct Seeder {
     write_back: Option<WriteBack>,
     /// Whether the write-back can continue without waiting for the disk.
     can_write_back: bool,
-    transfers: Vec<Transfer>,
+    seed: Option<OfferedSeed>,
 }
 
 impl Seeder {
-    /// Switches each waiting replica that cannot be seeded to an RDB snapshot.
-    pub(in crate::replication) fn refuse_unsuited(server: &mut ServerState) {
+    /// Lets each replica that waits for a seed join the one that is under way, or switches it to an RDB snapshot if it cannot be
+    /// seeded. The others wait for the next checkpoint. Returns whether one has joined.
+    pub(in crate::replication) fn admit_waiting(&self, server: &mut ServerState) -> bool {
         let waiting = server.replication.replicas.iter();
         let waiting = waiting.filter(|row| waits_for_seed(row));
-        let refused: Vec<_> = waiting
-            .filter_map(|row| Some((row.conn, obstacle(server, row)?)))
+        let waiting: Vec<_> = waiting
+            .map(|row| (row.conn, obstacle(server, row)))
             .collect();
-        for (id, why) in refused {
-            Self::refuse(server, id, why);
+
+        let mut has_joined = false;
+        for (conn, obstacle) in waiting {
+            match obstacle {
+                Some(why) => Self::refuse(server, conn, why),
+                // An older seed would leave the replica with more changes to replay than a new one.
+                None if server.replication.aof_hold.is_some() => {
+                    has_joined |= self.join(server, conn)
+                }
+                None => {}
+            }
         }
+        has_joined
     }
 
     /// Lets the replica `id` wait for an RDB snapshot instead of a seed.
@@ -58,9 +72,36 @@ impl Seeder {
         server.host.log(log_event::REPLICA_FULL_RESYNC, &line);
     }
 
-    /// Whether files are being sent. A new checkpoint would release them.
-    pub(in crate::replication) const fn is_sending(&self) -> bool {
-        !self.transfers.is_empty()
+    /// Sends the replica `conn` the rest of the seed, if it has received a part of it. Returns whether it does.
+    pub(in crate::replication) fn resume(&self, server: &mut ServerState, conn: ConnId) -> bool {
+        let seed = self.seed.as_ref();
+        let has_part = seed.is_some_and(|seed| seed.received_by(server, conn).is_some());
+        has_part && self.join(server, conn)
+    }
+
+    /// Answers the PSYNC of the replica `conn` with the present seed. Returns false if there is none that it can use.
+    fn join(&self, server: &mut ServerState, conn: ConnId) -> bool {
+        let Some(seed @ &OfferedSeed { id, offset, .. }) = self.seed.as_ref() else {
+            return false;
+        };
+        let uses_aof = !server.replication.backlog.covers(offset);
+        let has_changes =
+            id == server.replication.id() && (!uses_aof || can_use_aof(server, offset));
+        if !has_changes || !server.persistence.is_checkpoint_pinned() {
+            return false;
+        }
+
+        server.append_output(conn, format!("+FULLRESYNC {id} {offset}\r\n").as_bytes());
+        if let Some(row) = server.replication.replicas.get_mut(conn) {
+            row.sent_offset = offset;
+            row.full_resync = Some(FullResync {
+                offset,
+                allowance: 0,
+                uses_aof,
+            });
+        }
+        seed.begin_transfer(server, conn);
+        true
     }
 
     /// Runs a slice of the write-back. Returns whether the checkpoint can begin now. No save may be running.
@@ -79,39 +120,39 @@ impl Seeder {
         server: &mut ServerState,
         failure: Option<&str>,
     ) {
+        self.withdraw_if_replaced(server);
         let stage = Stage::WaitingForFile(server.persistence.saves_begun());
-        for conn in server.replication.replicas.conns(&|row| row.stage == stage) {
-            let seed = match failure {
-                Some(why) => Err(SeamError::invalid(why)),
-                None => server.persistence.pin_checkpoint(&server.keyspace),
-            };
-            let seed = match seed {
-                Ok(seed) => seed,
-                Err(why) => {
-                    give_up(server, conn, &why);
-                    continue;
+        let waiting = server.replication.replicas.conns(&|row| row.stage == stage);
+        let first = server
+            .replication
+            .replicas
+            .iter()
+            .find(|row| row.stage == stage);
+        let Some(offset) = first.map(|row| row.sent_offset) else {
+            return;
+        };
+
+        let files = match failure {
+            Some(why) => Err(SeamError::invalid(why)),
+            None => server.persistence.pin_checkpoint(&server.keyspace),
+        };
+        let mark = ReplicationId::draw(&mut server.rng);
+        match files.and_then(|files| Packer::new(server.persistence.disk(), files, mark)) {
+            Ok(packer) => {
+                let id = server.replication.id();
+                let seed = self.seed.insert(OfferedSeed { packer, id, offset });
+                for conn in waiting {
+                    seed.begin_transfer(server, conn);
                 }
-            };
-
-            let files = seed.cold_files.len();
-            let replica = replica_name(server, conn);
-            let line = format!(
-                "Seeding replica {replica} with the checkpoint and {files} files of the cold store"
-            );
-            server.host.log(log_event::REPLICA_SNAPSHOT_STARTED, &line);
-
-            let mark = ReplicationId::draw(&mut server.rng);
-            server.append_output(conn, format!("{SEED_HEADER}{mark}\r\n").as_bytes());
-            set_stage(server, conn, Stage::ReceivingSeed);
-            let packer = Packer::new(server.persistence.disk(), seed);
-            self.transfers.push(Transfer { conn, packer, mark });
+            }
+            Err(why) => give_up(server, waiting, &why),
         }
     }
 
-    /// Sends each replica the next piece of its seed. Returns whether there is more to do without waiting for an event.
+    /// Sends each replica the next piece of the seed. Returns whether there is more to do without waiting for an event.
     #[inline]
     pub(in crate::replication) fn send_pieces(&mut self, server: &mut ServerState) -> bool {
-        (self.is_sending() || self.write_back.is_some()) && self.continue_seeding(server)
+        (self.seed.is_some() || self.write_back.is_some()) && self.continue_seeding(server)
     }
 
     #[cold]
@@ -121,49 +162,75 @@ impl Seeder {
         }
         let mut has_more = std::mem::take(&mut self.can_write_back);
 
-        self.transfers.retain_mut(|transfer| {
-            let row = server.replication.replicas.get_mut(transfer.conn);
-            if row.is_none_or(|row| row.stage != Stage::ReceivingSeed) {
-                return false;
+        self.withdraw_if_replaced(server);
+        for conn in receivers(server) {
+            if let Some(seed) = &mut self.seed
+                && server.has_output_room(conn, WINDOW_BYTES)
+            {
+                has_more = true;
+                if let Err(why) = seed.send_piece(server, conn) {
+                    self.withdraw(server, &why);
+                }
             }
-            if !server.has_output_room(transfer.conn, WINDOW_BYTES) {
-                return true;
-            }
-
-            has_more = true;
-            if let Err(why) = transfer.send_piece(server) {
-                give_up(server, transfer.conn, &why);
-                return false;
-            }
-            !transfer.packer.is_finished()
-        });
-
-        if !self.is_sending() {
-            server.persistence.unpin_checkpoint();
         }
         has_more
     }
+
+    /// The store reuses the names of the files that it has released, so a seed must not outlive its checkpoint.
+    fn withdraw_if_replaced(&mut self, server: &mut ServerState) {
+        if self.seed.is_some() && !server.persistence.is_checkpoint_pinned() {
+            let why = SeamError::invalid("its checkpoint had to be replaced");
+            self.withdraw(server, &why);
+        }
+    }
+
+    fn withdraw(&mut self, server: &mut ServerState, why: &SeamError) {
+        self.seed = None;
+        give_up(server, receivers(server), why);
+    }
 }
 
-impl Transfer {
-    fn send_piece(&mut self, server: &mut ServerState) -> Result<(), SeamError> {
-        // The store reuses the names of the files that it has released.
-        if !server.persistence.is_checkpoint_pinned() {
-            return Err(SeamError::invalid("its checkpoint had to be replaced"));
-        }
-        let piece = self.packer.next_piece()?;
-        server.splice_output(self.conn, piece);
-        if !self.packer.is_finished() {
-            set_stage(server, self.conn, Stage::ReceivingSeed);
+impl OfferedSeed {
+    /// The bytes of this seed that the replica `conn` has received over earlier connections.
+    fn received_by(&self, server: &mut ServerState, conn: ConnId) -> Option<u64> {
+        let (mark, len) = server.replication.replicas.get_mut(conn)?.seed_part?;
+        (mark == self.packer.mark() && self.packer.can_continue_at(len)).then_some(len)
+    }
+
+    /// Begins to send the seed to the replica `conn`, which has been told its offset.
+    fn begin_transfer(&self, server: &mut ServerState, conn: ConnId) {
+        let received = self.received_by(server, conn).unwrap_or(0);
+        let header = format!("{SEED_HEADER}{}\r\n", self.packer.mark());
+        server.append_output(conn, header.as_bytes());
+        set_stage(server, conn, Stage::ReceivingSeed(received));
+        hold_aof(server, self.offset);
+
+        let line = format!(
+            "Seeding replica {} with the checkpoint and the files of the cold store: {} of {} bytes are left",
+            replica_name(server, conn),
+            self.packer.len() - received,
+            self.packer.len()
+        );
+        server.host.log(log_event::REPLICA_SNAPSHOT_STARTED, &line);
+    }
+
+    fn send_piece(&mut self, server: &mut ServerState, conn: ConnId) -> Result<(), SeamError> {
+        let row = server.replication.replicas.get_mut(conn);
+        let Some(Stage::ReceivingSeed(sent_before)) = row.map(|row| row.stage) else {
+            return Ok(());
+        };
+
+        let piece = self.packer.read(sent_before)?;
+        let sent = sent_before + piece.len() as u64;
+        server.splice_output(conn, piece);
+        if sent < self.packer.len() {
+            set_stage(server, conn, Stage::ReceivingSeed(sent));
             return Ok(());
         }
 
-        server.append_output(self.conn, self.mark.as_bytes());
-        set_stage(server, self.conn, Stage::Loading);
-        let line = format!(
-            "Replica {} has been sent its seed",
-            replica_name(server, self.conn)
-        );
+        set_stage(server, conn, Stage::Loading);
+        let replica = replica_name(server, conn);
+        let line = format!("Replica {replica} has been sent its seed");
         server.host.log(log_event::REPLICA_SNAPSHOT_SENT, &line);
         Ok(())
     }
@@ -171,6 +238,11 @@ impl Transfer {
 
 const fn waits_for_seed(row: &Replica) -> bool {
     row.seed_format.is_some() && matches!(row.stage, Stage::WaitingForSnapshot(_))
+}
+
+fn receivers(server: &ServerState) -> Vec<ConnId> {
+    let replicas = &server.replication.replicas;
+    replicas.conns(&|row| matches!(row.stage, Stage::ReceivingSeed(_)))
 }
 
 /// Why the replica in `row` cannot be seeded, if there is a reason.
@@ -192,9 +264,12 @@ fn set_stage(server: &mut ServerState, conn: ConnId, stage: Stage) {
     }
 }
 
-/// Disconnects a replica that already knows the offset of its seed. It asks for an RDB snapshot next.
-fn give_up(server: &mut ServerState, conn: ConnId, why: &SeamError) {
-    let replica = replica_name(server, conn);
-    let line = format!("Disconnecting replica {replica}, because its seed cannot be sent: {why}");
-    drop_replica(&mut *server.host, &mut server.clients, conn, &line);
+/// Disconnects replicas that already know the offset of their seed. They ask again.
+fn give_up(server: &mut ServerState, conns: Vec<ConnId>, why: &SeamError) {
+    for conn in conns {
+        let replica = replica_name(server, conn);
+        let line =
+            format!("Disconnecting replica {replica}, because its seed cannot be sent: {why}");
+        drop_replica(&mut *server.host, &mut server.clients, conn, &line);
+    }
 }

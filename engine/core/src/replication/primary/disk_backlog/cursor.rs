@@ -11,8 +11,8 @@ use dovetail_seam::disk::{FileId, Open};
 use dovetail_seam::persistence::{BacklogFile, SharedDisk};
 use std::task::Poll;
 
-/// The bytes of a file that are read in one iteration.
-const SLICE_BYTES: usize = 256 << 10;
+/// The bytes of a file that are read at a time.
+pub(super) const SLICE_BYTES: usize = 256 << 10;
 /// Enough for the annotations before the first batch of a file, including both lists of earlier replication IDs.
 const HEAD_BYTES: usize = 4 << 10;
 

@@ -3,39 +3,57 @@
 //! Shape: the AOF describes the replication stream (`aof_stream`), and the backend keeps the incremental files that
 //! rewrites replace. A replica first waits while a [`Cursor`] looks for its offset ([`Stage::Searching`]). If the files
 //! have it, the replica gets `+CONTINUE` and then the stream, as fast as it reads ([`Stage::CatchingUp`]). It goes online
-//! when it reaches the backlog in memory. Each replica costs at most one slice of a file per iteration.
+//! when it reaches the backlog in memory. A full resync ends in the same way if its changes have outgrown the memory (`hold`).
 //!
 //! Invariant: a replica gets only batches that have passed their checks and belong to this server's history. If the files
 //! end early or have a gap, the replica is disconnected. Its next PSYNC then finds nothing, and gets a full resync.
 
 mod cursor;
+mod hold;
+
+pub(crate) use hold::leave_changes_to_aof;
+pub(in crate::replication) use hold::{
+    AofHold, await_return, can_use_aof, hold_aof, is_held_for_replica,
+};
 
 use super::replicas::{Stage, SyncCommand};
 use super::resync::{accept_partial_resync, queue_full_resync, replica_name};
-use super::send::drop_replica;
+use super::send::{drop_replica, note_overrun};
 use crate::server_state::ServerState;
-use cursor::{Cursor, Slice};
+use cursor::{Cursor, SLICE_BYTES, Slice};
 use dovetail_base::ConnId;
 
 /// A replica gets more of the stream only while its connection has fewer unsent bytes than this.
 const WINDOW_BYTES: usize = 1 << 20;
+/// The most slices that are read for a replica in one iteration.
+const SLICES_MAX: u64 = 8;
 
 /// Sends replicas the part of the stream that only the disk has.
 #[derive(Debug, Default)]
 pub(in crate::replication) struct DiskBacklog {
     cursors: Vec<(ConnId, Cursor)>,
+    /// The end of the stream in the last iteration that had a replica.
+    last_end: u64,
     /// Some cursor can continue without waiting for an event.
     pub(in crate::replication) has_more_to_read: bool,
 }
 
 impl DiskBacklog {
-    /// Reads the next slice for each replica that resumes from disk.
+    /// Reads the next slices for each replica that resumes from disk.
     #[inline]
     pub(in crate::replication) fn serve_replicas(&mut self, server: &mut ServerState) {
         self.has_more_to_read = false;
+        if server.replication.aof_hold.is_some() {
+            hold::release_if_over(server);
+        }
         if self.cursors.is_empty() && server.replication.replicas.is_empty() {
             return;
         }
+
+        // A replica would never catch up with clients that write more in one iteration than it reads.
+        let end = server.replication.backlog.end();
+        let growth = end.saturating_sub(std::mem::replace(&mut self.last_end, end));
+        let slices = (1 + 2 * growth / SLICE_BYTES as u64).min(SLICES_MAX);
 
         // The cursors that stay in `earlier` belong to replicas that have gone. Dropping one closes its file.
         let mut earlier = std::mem::take(&mut self.cursors);
@@ -47,7 +65,7 @@ impl DiskBacklog {
             let known = earlier.iter().position(|(conn, _)| *conn == id);
             let mut cursor = known.map_or_else(Cursor::default, |at| earlier.swap_remove(at).1);
 
-            match self.serve(server, id, &mut cursor) {
+            match (0..slices).try_for_each(|_| self.serve(server, id, &mut cursor)) {
                 Ok(()) => self.cursors.push((id, cursor)),
                 Err(why) => {
                     give_up(server, id, &why);
@@ -69,7 +87,7 @@ impl DiskBacklog {
             return Ok(());
         };
         let (stage, offset, supports_psync2) = (row.stage, row.sent_offset, row.supports_psync2);
-        if !server.has_output_room(id, WINDOW_BYTES) {
+        if !stage.reads_from_disk() || !server.has_output_room(id, WINDOW_BYTES) {
             return Ok(());
         }
 
@@ -92,6 +110,7 @@ impl DiskBacklog {
         let has_caught_up = replication.backlog.covers(sent_offset);
         if let Some(row) = replication.replicas.get_mut(id) {
             row.sent_offset = sent_offset;
+            row.caught_up_offset = sent_offset;
             if has_caught_up {
                 row.stage = Stage::Online;
             }
@@ -125,6 +144,7 @@ fn give_up(server: &mut ServerState, id: ConnId, why: &str) {
             replica_name(server, id)
         );
         drop_replica(&mut *server.host, &mut server.clients, id, &line);
+        note_overrun(server, id);
     }
 }
 

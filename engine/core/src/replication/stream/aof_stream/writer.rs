@@ -131,7 +131,7 @@ impl Replication {
     }
 
     /// Whether this server describes the stream in its AOF, if it has one.
-    pub(super) fn describes_stream(&self) -> bool {
+    pub(in crate::replication) fn describes_stream(&self) -> bool {
         self.wants_description() && self.has_position() && !self.aof_stream.is_stopped
     }
 
