@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::ballast::{counter, with_little_memory, write_ballast};
+use dovetail_tests::ballast::write_ballast;
 use dovetail_tests::durable::{
-    Contents, aof_folder, await_field, contents, ensure_same, last_increment, refused,
-    start_in_dir, stop,
+    Contents, aof_folder, contents, ensure_same, last_increment, refused, start_in_dir,
 };
 use dovetail_tests::process::TempDir;
 use dovetail_tests::programs::run_any;
@@ -28,7 +27,6 @@ one_poller! {
     a_repair_with_the_wrong_directory_is_refused,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_converted_checkpoint_has_all_values,
-    a_resume_file_with_damaged_values_is_removed,
 }
 
 const ELEMENTS: usize = 3000;
@@ -223,27 +221,5 @@ fn a_converted_checkpoint_has_all_values(setup: &Setup) -> Result<()> {
     let args = [&*target.to_string_lossy(), "--convert", "redis8"];
     check(&args, &aof, false, &["Nothing was converted"])?;
     ensure!(!target.exists());
-    Ok(())
-}
-
-fn a_resume_file_with_damaged_values_is_removed(setup: &Setup) -> Result<()> {
-    let launch = all_readable(with_little_memory(setup.launch())).option("appendonly", "yes");
-    let server = launch.start()?;
-    write_ballast(&server)?;
-    await_field(&mut server.client()?, "aof_rewrite_in_progress", "0")?;
-    let dir = stop(server)?;
-    let resume = dir.path().join("dump.rdb.resume");
-    check(&[], &resume, true, &[", 0 damaged"])?;
-    damage(dir.path(), &"00001234".repeat(500))?;
-    check(
-        &["--fix", "--yes"],
-        &resume,
-        true,
-        &["ballast:1234", "Removed"],
-    )?;
-    let server = start_in_dir(&launch, dir)?;
-    ensure!(counter(&server, "tiered_entries")? > 0);
-    let value = server.client()?.say("GET ballast:1234")?;
-    ensure!(value.text() == "00001234".repeat(500));
     Ok(())
 }

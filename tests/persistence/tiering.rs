@@ -1,7 +1,6 @@
 //! Snapshots, loading and restarts of a dataset that is larger than memory.
 
 use std::fs;
-use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::ballast::{
@@ -17,19 +16,21 @@ use dovetail_tests::process::{TempDir, tail};
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::{Launch, Server, Setup, one_poller, until};
 
+use crate::checkpoints::{checkpoint, kill, with_checkpoints};
+
 one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-    a_restart_after_a_final_snapshot_reads_and_writes_no_cold_value,
+    a_restart_from_a_checkpoint_reads_and_writes_no_cold_value,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     compressed_values_survive_snapshots_and_a_change_of_the_codec,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     compressed_values_count_with_their_full_length_in_memory,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-    a_resumed_log_goes_on_and_is_replayed_after_a_kill,
+    a_log_goes_on_after_a_restart_and_is_replayed_after_a_kill,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_log_with_a_failing_command_is_replayed_until_it_is_rewritten,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-    a_resume_file_is_not_used_in_any_doubt,
+    without_checkpoints_a_start_discards_an_old_store_and_ignores_other_files,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     keys_that_expire_between_shutdown_and_start_give_up_their_values,
     #[ignore = "needs Redis 7.0"]
@@ -43,8 +44,7 @@ one_poller! {
     the_store_frees_values_again_after_a_child_was_killed,
 }
 
-const RESUMED: &str = "Resuming from dump.rdb.resume";
-const NOT_RESUMED: &str = "The resume file is not used";
+const FROM_CHECKPOINT: &str = ".base.checkpoint: ";
 
 /// A server with little memory whose values move as a whole. With pages it would not fork, and paged values count as hot.
 fn without_pages(setup: &Setup) -> Launch {
@@ -66,6 +66,14 @@ fn stop_saving(mut server: Server) -> Result<TempDir> {
     Ok(server.into_dir())
 }
 
+/// Makes a checkpoint, and starts the server again from it.
+fn restart_from_checkpoint(launch: &Launch, server: Server) -> Result<Server> {
+    checkpoint(&server)?;
+    let server = start_in_dir(launch, stop(server)?)?;
+    ensure_logged(&server, FROM_CHECKPOINT)?;
+    Ok(server)
+}
+
 fn ensure_logged(server: &Server, text: &str) -> Result<()> {
     let log = server.log();
     ensure!(log.contains(text), "no {text:?} in:\n{}", tail(&log));
@@ -79,8 +87,8 @@ fn ensure_no_leak(server: &Server) -> Result<()> {
     await_field(&mut client, "tiered_entries_bytes", "0")
 }
 
-fn a_restart_after_a_final_snapshot_reads_and_writes_no_cold_value(setup: &Setup) -> Result<()> {
-    let launch = without_pages(setup);
+fn a_restart_from_a_checkpoint_reads_and_writes_no_cold_value(setup: &Setup) -> Result<()> {
+    let launch = without_pages(setup).option("persistence-backend", "checkpoint");
     let server = launch.start()?;
     let mut client = server.client()?;
     let document = format!("JSON.SET document $ [{}1]", "1234,".repeat(100));
@@ -93,12 +101,9 @@ fn a_restart_after_a_final_snapshot_reads_and_writes_no_cold_value(setup: &Setup
     client.expect("STRLEN ballast:7", ":4000\r\n")?;
     ensure!(counter(&server, "tiered_hot_entries_with_copy")? > 0);
 
-    let server = start_in_dir(&launch, stop_saving(server)?)?;
-    ensure_logged(&server, RESUMED)?;
-    ensure!(!server.dir().join("dump.rdb.resume").exists());
+    let server = restart_from_checkpoint(&launch, server)?;
     ensure_mostly_cold(&server)?;
     let mut client = server.client()?;
-    client.expect("STRLEN ballast:7", ":4000\r\n")?;
     client.expect("TYPE document", "+ReJSON-RL\r\n")?;
     for name in [
         "tiered_total_fetches",
@@ -147,8 +152,10 @@ fn compressed_values_survive_snapshots_and_a_change_of_the_codec(setup: &Setup) 
         ensure_same(&expected, &contents(&mut server.client()?)?).context(by)?;
     }
 
-    let server = start_in_dir(&plain, stop_saving(server)?)?;
-    ensure_logged(&server, RESUMED)?;
+    // A checkpoint leaves the values as they are, whatever the codec of the next server is.
+    let backend = |launch: Launch| launch.option("persistence-backend", "checkpoint");
+    let server = start_in_dir(&backend(lz4), stop(server)?)?;
+    let server = restart_from_checkpoint(&backend(plain), server)?;
     ensure!(ratio(&server)? > 5.0);
     ensure_same(&expected, &contents(&mut server.client()?)?)?;
     ensure_no_leak(&server)?;
@@ -157,7 +164,7 @@ fn compressed_values_survive_snapshots_and_a_change_of_the_codec(setup: &Setup) 
 }
 
 fn compressed_values_count_with_their_full_length_in_memory(setup: &Setup) -> Result<()> {
-    let launch = with_little_memory(setup.launch()).option("tiered-max-disk", "8mb");
+    let launch = with_checkpoints(setup).option("tiered-max-disk", "8mb");
     let all: Vec<String> = (0..ballast_keys())
         .map(|at| format!("ballast:{at}"))
         .collect();
@@ -170,25 +177,18 @@ fn compressed_values_count_with_their_full_length_in_memory(setup: &Setup) -> Re
     // The ballast fits on this disk only because it is compressed.
     let server = start_filled(&launch)?;
     ensure_refused(&server)?;
-    let server = start_in_dir(&launch, stop_saving(server)?)?;
-    ensure_logged(&server, RESUMED)?;
-    ensure_refused(&server)
+    ensure_refused(&restart_from_checkpoint(&launch, server)?)
 }
 
-fn a_resumed_log_goes_on_and_is_replayed_after_a_kill(setup: &Setup) -> Result<()> {
-    let launch = with_little_memory(setup.launch()).option("appendonly", "yes");
-    let launch = launch.option("aof-checksum", "yes");
-    let mut server = start_filled(&launch)?;
-    server.signal("TERM")?;
-    ensure!(server.wait_exit()? == 0);
-    let mut server = start_in_dir(&launch, server.into_dir())?;
-    ensure_logged(&server, RESUMED)?;
+fn a_log_goes_on_after_a_restart_and_is_replayed_after_a_kill(setup: &Setup) -> Result<()> {
+    let launch = with_checkpoints(setup).option("aof-checksum", "yes");
+    // With timestamps, no further checkpoint shortens the replay.
+    let launch = launch.option("aof-timestamp-enabled", "yes");
+    let server = restart_from_checkpoint(&launch, start_filled(&launch)?)?;
     for_all_ballast(&mut server.client()?, "APPEND", |at| at.to_string())?;
     let expected = contents(&mut server.client()?)?;
-    server.signal("KILL")?;
-    server.wait_exit()?;
 
-    let server = start_in_dir(&launch, server.into_dir())?;
+    let server = start_in_dir(&launch, kill(server)?)?;
     ensure_logged(&server, "DB loaded from incr file")?;
     let blocking = counter(&server, "tiered_blocking_reads")?;
     ensure!(
@@ -202,7 +202,6 @@ fn a_resumed_log_goes_on_and_is_replayed_after_a_kill(setup: &Setup) -> Result<(
     let more = records(&["SELECT 0", "SET appended 1"]);
     fs::write(&path, [fs::read(&path)?, more].concat())?;
     let server = start_in_dir(&launch, dir)?;
-    ensure_logged(&server, NOT_RESUMED)?;
     server.client()?.expect("GET appended", "$1\r\n1\r\n")
 }
 
@@ -223,66 +222,46 @@ fn a_log_with_a_failing_command_is_replayed_until_it_is_rewritten(setup: &Setup)
         }
         dir = stop(server)?;
     }
-    ensure_logged(&start_in_dir(&launch, dir)?, RESUMED)
+    let log = start_in_dir(&launch, dir)?.log();
+    ensure!(!log.contains("'LSET' at byte"), "{}", tail(&log));
+    Ok(())
 }
 
-/// Changes one byte of the resume file, `percent` of the way through it.
-fn damage_resume_file(dir: &Path, percent: usize) -> Result<()> {
-    let path = dir.join("dump.rdb.resume");
-    let mut bytes = fs::read(&path)?;
-    let at = (bytes.len() - 1) * percent / 100;
-    bytes[at] ^= 1;
-    Ok(fs::write(path, bytes)?)
-}
-
-fn a_resume_file_is_not_used_in_any_doubt(setup: &Setup) -> Result<()> {
-    type Change = fn(&Path) -> Result<()>;
-    let changes: [(&str, Change); 4] = [
-        ("its head is damaged", |dir| damage_resume_file(dir, 0)),
-        ("CRC error", |dir| damage_resume_file(dir, 100)),
-        ("does not have the cold values", |dir| {
-            Ok(fs::remove_dir_all(dir.join("tiered"))?)
-        }),
-        ("has changed since the shutdown", |dir| {
-            let snapshot = fs::File::options().write(true).open(dir.join("dump.rdb"))?;
-            Ok(snapshot.set_modified(std::time::UNIX_EPOCH)?)
-        }),
-    ];
+fn without_checkpoints_a_start_discards_an_old_store_and_ignores_other_files(
+    setup: &Setup,
+) -> Result<()> {
     let launch = with_little_memory(setup.launch());
-    let mut server = start_filled(&launch)?;
-    let expected = contents(&mut server.client()?)?;
-    for (reason, change) in changes {
-        let dir = stop_saving(server)?;
-        change(dir.path())?;
-        server = start_in_dir(&launch, dir)?;
-        ensure_logged(&server, NOT_RESUMED)?;
-        ensure_logged(&server, reason)?;
-        ensure!(!server.dir().join("dump.rdb.resume").exists(), "{reason}");
-        if reason == "CRC error" {
-            // Only here keys were loaded before the server gave up.
-            ensure_same(&expected, &contents(&mut server.client()?)?)?;
-            ensure_no_leak(&server)?;
-            write_ballast(&server)?;
-        }
-        ensure_mostly_cold(&server).context(reason)?;
-    }
-    server.client()?.expect("SET unsaved 1", "+OK\r\n")?;
-    let server = start_in_dir(&launch, stop(server)?)?;
-    ensure!(!server.log().contains("resume"), "{}", server.log());
-    server.client()?.expect("EXISTS unsaved", ":0\r\n")
+    let server = start_filled(&launch)?;
+    let mut client = server.client()?;
+    let expected = contents(&mut client)?;
+    client.expect("SAVE", "+OK\r\n")?;
+    for_all_ballast(&mut client, "APPEND", |at| at.to_string())?;
+
+    let dir = kill(server)?;
+    ensure!(fs::read_dir(dir.path().join("tiered"))?.count() > 0);
+    fs::write(dir.path().join("dump.rdb.resume"), "DTRESUM2")?;
+    let server = start_in_dir(&launch, dir)?;
+    ensure_same(&expected, &contents(&mut server.client()?)?)?;
+    ensure_no_leak(&server)?;
+
+    write_ballast(&server)?;
+    let dir = stop_saving(server)?;
+    let left = fs::read_dir(dir.path().join("tiered")).map_or(0, Iterator::count);
+    ensure!(left == 0, "the shutdown has left {left} files in the store");
+    Ok(())
 }
 
 fn keys_that_expire_between_shutdown_and_start_give_up_their_values(setup: &Setup) -> Result<()> {
-    let launch = with_little_memory(setup.launch());
+    let launch = with_checkpoints(setup);
     let server = start_filled(&launch)?;
     let mut client = server.client()?;
     client.expect("DEBUG SET-ACTIVE-EXPIRE 0", "+OK\r\n")?;
     for_all_ballast(&mut client, "PEXPIRE", |at| {
         (1 + at % 2 * 100_000_000).to_string()
     })?;
-    let server = start_in_dir(&launch, stop_saving(server)?)?;
-    ensure_logged(&server, RESUMED)?;
-    ensure!(counter(&server, "rdb_last_load_keys_expired")? == ballast_keys() / 2);
+    let server = restart_from_checkpoint(&launch, server)?;
+    let expired = (ballast_keys() / 2).to_string();
+    await_field(&mut server.client()?, "expired_keys", &expired)?;
     let left = server
         .client()?
         .say("PTTL ballast:1")?

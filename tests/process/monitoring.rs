@@ -187,7 +187,6 @@ fn readiness_tells_loading_from_ready(setup: &Setup) -> Result<()> {
         .map(|n| vec!["SET".to_owned(), format!("k{n}"), "v".to_owned()])
         .collect();
     client.pipeline(&keys)?;
-    // After a clean shutdown, a server with tiering would load all these keys in one step.
     server.signal("KILL")?;
     server.wait_exit()?;
     let port = free_port()?;

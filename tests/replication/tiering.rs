@@ -18,7 +18,7 @@ one_poller! {
     #[ignore = "needs Redis 7.0"]
     a_replica_spills_while_it_loads_and_reads_ahead_for_changes,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-    a_resumed_replica_needs_only_a_partial_resync,
+    a_restarted_replica_needs_only_a_partial_resync,
     a_replica_that_cannot_read_a_value_gets_a_new_snapshot,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_primary_that_cannot_read_a_value_completes_no_snapshot,
@@ -71,7 +71,7 @@ fn a_replica_spills_while_it_loads_and_reads_ahead_for_changes(setup: &Setup) ->
     Ok(())
 }
 
-fn a_resumed_replica_needs_only_a_partial_resync(setup: &Setup) -> Result<()> {
+fn a_restarted_replica_needs_only_a_partial_resync(setup: &Setup) -> Result<()> {
     let primary = start_primary(setup.launch())?;
     let launch = quick_replication(with_little_memory(setup.launch()));
     let launch = launch.option("replicaof", &format!("127.0.0.1 {}", primary.port()));
@@ -81,7 +81,6 @@ fn a_resumed_replica_needs_only_a_partial_resync(setup: &Setup) -> Result<()> {
     ensure!(replica.wait_exit()? == 0);
     append_to_all(&primary)?;
     let replica = start_in_dir(&launch, replica.into_dir())?;
-    ensure!(replica.log().contains("Resuming from"), "{}", replica.log());
     ensure_same_data(&[&primary, &replica])?;
     ensure!(counter(&primary, "sync_full")? == 1);
     Ok(())

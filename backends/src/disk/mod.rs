@@ -126,10 +126,6 @@ impl Disk for SystemDisk {
         self.with(file, "fstat", file::length)
     }
 
-    fn modified(&mut self, file: FileId) -> DiskResult<u64> {
-        self.with(file, "fstat", file::modified)
-    }
-
     fn write(&mut self, file: FileId, bytes: &[u8]) -> DiskResult<usize> {
         if bytes.is_empty() {
             return Ok(0);

@@ -89,13 +89,6 @@ pub(crate) fn length(file: &File) -> Result<u64, SystemError> {
     Ok(metadata(file)?.len())
 }
 
-/// The time of the last change of the file's contents, in nanoseconds since 1970, modulo 2^64.
-pub(crate) fn modified(file: &File) -> Result<u64, SystemError> {
-    let metadata = metadata(file)?;
-    let nanos = metadata.mtime().wrapping_mul(1_000_000_000);
-    Ok(nanos.wrapping_add(metadata.mtime_nsec()).cast_unsigned())
-}
-
 /// Checks that this is a regular file, and not a directory, a pipe or a device.
 pub(crate) fn expect_regular(file: &File) -> Result<(), SystemError> {
     match metadata(file)?.file_type() {

@@ -38,7 +38,7 @@ pub(crate) fn check_server(server: &ServerState) {
 
 /// Asserts that the databases know exactly the keys that clients watch or wait for.
 fn check_keys(server: &ServerState) {
-    // After a clean shutdown, the store has its values before their records are loaded.
+    // After a start from a checkpoint, the store has its values before their records are loaded.
     if !server.is_loading() {
         server.keyspace.check_tier();
     }

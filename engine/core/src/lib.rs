@@ -47,7 +47,7 @@ mod timers;
 mod tracking;
 mod transaction;
 
-pub use crate::persistence::{SnapshotCheck, checkpoint_in_resume_file};
+pub use crate::persistence::SnapshotCheck;
 pub use ctx::{ServerCtx, ServerHandler, ServerSpec, Subsystems, server_spec};
 pub use dovetail_command::ctx::MonotonicClock;
 pub use http::endpoint::HttpEndpoint;

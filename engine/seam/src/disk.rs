@@ -140,14 +140,6 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Those of the system.
     fn len(&mut self, file: FileId) -> DiskResult<u64>;
-    /// A number that changes when the contents of the file change, such as the time of the last change. A
-    /// backend that only one program uses may always return 0.
-    ///
-    /// # Errors
-    /// Those of the system.
-    fn modified(&mut self, _file: FileId) -> DiskResult<u64> {
-        Ok(0)
-    }
     /// Appends `bytes`, or only a prefix of them. Returns how many were written: at least one, unless `bytes` is
     /// empty.
     ///

@@ -503,11 +503,6 @@ pub trait Persistence: fmt::Debug {
     /// # Errors
     /// When some changes may be lost.
     fn close(&mut self, now: Now) -> PersistResult<()>;
-    /// After [`Self::close`] has succeeded: the end of the AOF, as loading it would find it. If this returns `None`,
-    /// the next start must read the AOF, even if the store for cold values has kept its values.
-    fn aof_end(&self) -> Option<AofEnd> {
-        None
-    }
 }
 
 /// An entry in the table of the kinds of persistence.

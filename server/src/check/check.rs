@@ -157,12 +157,8 @@ fn read_file(
     place: Place,
     args: &Arguments,
 ) -> Result<Verdict, Unreadable> {
-    let mut source = SourceFile::open(&report.path)?;
+    let source = SourceFile::open(&report.path)?;
     report.bytes = source.len();
-    // A file named on the command line may be a resume file: check the checkpoint inside it.
-    if report.role == Role::Alone {
-        source.skip_resume_head();
-    }
 
     let head = source.head();
     let file_type = match report.role {

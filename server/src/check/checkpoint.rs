@@ -22,7 +22,6 @@ const BAD_FIELD: Unreadable = Unreadable::because("its cold keys have an unknown
 pub(crate) struct ColdValues {
     /// The directory of the store.
     pub(crate) folder: PathBuf,
-    pub(crate) is_resume_file: bool,
     /// The keys whose whole value is in the store.
     pub(crate) keys: u64,
     pub(crate) paged_keys: u64,
@@ -113,11 +112,11 @@ impl ColdValues {
 }
 
 /// The directory of the store for the checkpoint at `path`: the `given` one, or where a server has it by default.
-fn folder_of_store(path: &Path, is_resume_file: bool, given: Option<&Path>) -> PathBuf {
+fn folder_of_store(path: &Path, given: Option<&Path>) -> PathBuf {
     given.map_or_else(
         || {
             let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-            let dir = path.ancestors().nth(if is_resume_file { 1 } else { 2 });
+            let dir = path.ancestors().nth(2);
             let name = Tiered::default().dir.to_string();
             dir.unwrap_or(Path::new("")).join(name)
         },
@@ -125,12 +124,8 @@ fn folder_of_store(path: &Path, is_resume_file: bool, given: Option<&Path>) -> P
     )
 }
 
-/// Opens a checkpoint. Also returns whether it is in a resume file.
-fn open(path: &Path) -> Result<(Reader<SourceFile>, bool), Unreadable> {
-    let mut source = SourceFile::open(path)?;
-    let is_resume_file = source.skip_resume_head();
-    let reader = Reader::new(source, read_options(1)).accepting_checkpoint();
-    Ok((reader, is_resume_file))
+fn open(path: &Path) -> Result<Reader<SourceFile>, Unreadable> {
+    Ok(Reader::new(SourceFile::open(path)?, read_options(1)).accepting_checkpoint())
 }
 
 fn unreadable(why: impl ToString) -> Unreadable {
@@ -139,9 +134,8 @@ fn unreadable(why: impl ToString) -> Unreadable {
 
 /// Reads all cold values of the intact checkpoint at `path`. `given` is the option `--tiered-dir`.
 pub(crate) fn verify(path: &Path, given: Option<&Path>) -> Result<ColdValues, Unreadable> {
-    let (reader, is_resume_file) = open(path)?;
-    let folder = folder_of_store(path, is_resume_file, given);
-    let mut index = IndexReader::new(reader);
+    let folder = folder_of_store(path, given);
+    let mut index = IndexReader::new(open(path)?);
     let store = cold::inspect(&folder, &mut index);
     let store = store.map_err(|why| unreadable(index.failure().unwrap_or(why.message())))?;
 
@@ -154,13 +148,12 @@ pub(crate) fn verify(path: &Path, given: Option<&Path>) -> Result<ColdValues, Un
 
     let mut values = ColdValues {
         folder,
-        is_resume_file,
         intact: store.values - store.damaged.len() as u64,
         ..ColdValues::default()
     };
 
     // A second pass over the checkpoint finds the keys to which the damaged values belong.
-    let (mut reader, _) = open(path)?;
+    let mut reader = open(path)?;
     loop {
         match reader.next().map_err(unreadable)? {
             Event::Aux { name, value } if let Some(field) = CheckpointField::of(name) => {
@@ -186,7 +179,6 @@ pub(crate) fn store_for(
     if !matches!(format, Ok(BaseFormat::Checkpoint)) {
         return Ok(None);
     }
-    let log =
-        LogStore::read_only(&folder_of_store(base, false, given)).map_err(|why| why.to_string())?;
+    let log = LogStore::read_only(&folder_of_store(base, given)).map_err(|why| why.to_string())?;
     Ok(Some(Box::new(Compressed::new(Box::new(log)))))
 }

@@ -167,10 +167,6 @@ fn fix(mut checked: Checked, args: &Arguments) -> (Entry, Status) {
     let outcome = salvage::salvage(file, values, args.yes, &mut talk(args));
     let outcome = outcome.map(|()| values.clone());
     let remark = match &outcome {
-        Ok(values) if values.is_resume_file => {
-            checked.files.clear();
-            "Removed.\n".to_owned()
-        }
         Ok(_) => {
             checked = examine(&checked.path, args);
             let verdicts = text_report::verdict_text(&checked);

@@ -43,19 +43,12 @@ pub(crate) fn salvage(
 ) -> Result<()> {
     let path = &file.path;
     let _lock = lock_folder(&values.folder).map_err(|why| anyhow!("{why}"))?;
-    if !values.is_resume_file {
-        refuse_other_store(values, has_agreed)?;
-    }
+    refuse_other_store(values, has_agreed)?;
 
     let failed = |error| io_error("ask about", path, &error);
     writeln!(talk, "{}: {}", path.display(), consequences(values)).map_err(failed)?;
     if !has_agreed && !ask(&mut io::stdin().lock(), talk).map_err(failed)? {
         bail!("the answer was not yes");
-    }
-
-    // A resume file only speeds up a restart after a clean shutdown, so it can just be removed.
-    if values.is_resume_file {
-        return fs::remove_file(path).map_err(|error| io_error("remove", path, &error));
     }
 
     // New files get the checkpoint's owner and permissions. The checkpoint gets a list of the lost
@@ -89,10 +82,6 @@ fn refuse_other_store(values: &ColdValues, has_agreed: bool) -> Result<()> {
 }
 
 fn consequences(values: &ColdValues) -> String {
-    if values.is_resume_file {
-        return "this resume file will be removed. The next start then loads the snapshot or the AOF, which has all values."
-            .to_owned();
-    }
     let keys = &values.damaged_keys;
     let paged = keys.iter().filter(|key| key.pages.is_some()).count();
     format!(

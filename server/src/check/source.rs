@@ -1,7 +1,6 @@
 //! Reads a file in pieces, and shows the progress for large files.
 
 use super::report::Unreadable;
-use dovetail_core::checkpoint_in_resume_file;
 use dovetail_dataset::rdb::Source;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, IsTerminal as _, Read as _, Write as _};
@@ -58,14 +57,6 @@ impl SourceFile {
     /// The first bytes of the file, without consuming them. Valid only before the first read.
     pub(crate) fn head(&self) -> &[u8] {
         &self.back
-    }
-
-    /// Makes a resume file look like the checkpoint in it. Returns whether it is one. Call it before the first read.
-    pub(crate) fn skip_resume_head(&mut self) -> bool {
-        let offset = checkpoint_in_resume_file(&self.back).unwrap_or(0);
-        self.back.drain(..offset);
-        self.len -= offset as u64;
-        offset > 0
     }
 
     /// Pushes the bytes that were read last back, so that the next read returns them again. Bytes from an earlier

@@ -225,9 +225,7 @@ fn describe_cold(out: &mut String, values: &ColdValues) {
         put!(out, "  damaged key in database {}: {name} ({part})", key.db);
     }
 
-    if values.is_damaged() && values.is_resume_file {
-        put!(out, "  --fix removes this resume file, which loses nothing");
-    } else if values.is_damaged() {
+    if values.is_damaged() {
         put!(
             out,
             "  --fix gives up these values and pages, and keeps all others"

@@ -31,7 +31,7 @@ File types (detected from the content):
   log          an AOF file, with commands or with a snapshot followed by commands
   manifest     the list of a log's files, which are all checked in order
   directory    a directory that contains a manifest, such as appendonlydir
-  checkpoint   a log's base file under `persistence-backend checkpoint`, or a resume file
+  checkpoint   a log's base file under `persistence-backend checkpoint`
 
 Checking:
   A file counts as intact only if a server can load it. The commands in a log are therefore
@@ -46,8 +46,8 @@ Repairing:
 Checkpoints:
   A checkpoint's cold values are in the server's tiered-dir, so stop the server even for a check.
   The tool reads every value and page, and lists the damaged keys. --fix discards the damaged
-  values and pages, and keeps the rest. Given a resume file, it deletes that file, which loses no
-  data. Converting the log's directory makes a copy that includes all values.
+  values and pages, and keeps the rest. Converting the log's directory makes a copy that includes
+  all values.
 
 Converting:
   --convert copies a snapshot, log or directory into one of these formats:

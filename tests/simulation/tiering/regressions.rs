@@ -98,14 +98,17 @@ fn compaction_ends_although_the_values_fit_badly_into_its_buffers() {
 }
 
 #[test]
-fn the_server_resumes_after_a_shutdown_that_follows_the_removal_of_a_cold_value() {
+fn a_checkpoint_is_loaded_after_a_shutdown_that_follows_the_removal_of_a_cold_value() {
     for before in ["PING", "BGSAVE", "BGREWRITEAOF"] {
-        let lines = "appendonly yes\nsnapshot-method slices\nrdb-key-save-delay 1000000";
+        let lines = "persistence-backend checkpoint\nsnapshot-method slices";
         let mut rig = Rig::with_cold_keys(lines);
+        rig.pass(Micros::from_secs(1));
+        rig.ask("CONFIG SET rdb-key-save-delay 1000000");
         rig.send(&[before, "DEL k0", "SET k1 new", "SHUTDOWN"]);
         let mut rig = rig.restarted(lines);
         let log = rig.node.process.take_lines();
-        assert!(log.iter().any(|it| it.1.starts_with("Resuming")), "{log:?}");
+        let is_checkpoint = |line: &str| line.contains(".base.checkpoint: ");
+        assert!(log.iter().any(|(_, line)| is_checkpoint(line)), "{log:?}");
         assert_eq!(rig.ask("DBSIZE"), Value::Integer(9), "{before}");
         rig.expect_values(2..10);
     }

@@ -24,8 +24,8 @@ use dovetail_base::Now;
 use dovetail_seam::backup::{BackupRequest, BackupSizes, LastBackup};
 use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::{
-    AofEnd, AofStart, BacklogFile, Format, PersistError, PersistResult, Persistence, Progress,
-    Save, SaveKind, Settings, StoredFile, StoredFiles,
+    AofStart, BacklogFile, Format, PersistError, PersistResult, Persistence, Progress, Save,
+    SaveKind, Settings, StoredFile, StoredFiles,
 };
 use dovetail_seam::save_file::{BackgroundSave, Packer};
 use open_aof::OpenAof;
@@ -219,9 +219,5 @@ impl Persistence for Log {
 
     fn close(&mut self, now: Now) -> PersistResult<()> {
         self.open.as_mut().map_or(Ok(()), |open| open.close(now))
-    }
-
-    fn aof_end(&self) -> Option<AofEnd> {
-        self.open.as_ref().map(|open| open.end())
     }
 }

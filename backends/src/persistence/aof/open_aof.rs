@@ -17,8 +17,8 @@ use backup::Backup;
 use dovetail_base::{Micros, Now};
 use dovetail_seam::disk::{DiskError, Sync};
 use dovetail_seam::persistence::{
-    AofEnd, AofFailure, BacklogFile, Format, Fsync, PersistError, PersistResult, Progress, Save,
-    Settings, StoredFile,
+    AofFailure, BacklogFile, Format, Fsync, PersistError, PersistResult, Progress, Save, Settings,
+    StoredFile,
 };
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -311,17 +311,6 @@ impl OpenAof {
         }
         self.poll_sync();
         to_result(self.syncs.failure())
-    }
-
-    /// The end of the last file, once all changes are written.
-    pub(super) fn end(&self) -> AofEnd {
-        let increment = self.writer.increment();
-        let (checksum, ends_with_checksum) = increment.checksum_writer.state();
-        AofEnd {
-            len: increment.len,
-            checksum,
-            ends_with_checksum,
-        }
     }
 
     /// Collects the results of finished jobs and syncs, and starts the ones that are due.

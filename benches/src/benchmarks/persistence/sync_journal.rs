@@ -143,10 +143,6 @@ impl Disk for JournaledDisk {
         self.disk.len(file)
     }
 
-    fn modified(&mut self, file: FileId) -> DiskResult<u64> {
-        self.disk.modified(file)
-    }
-
     fn write(&mut self, file: FileId, bytes: &[u8]) -> DiskResult<usize> {
         self.disk.write(file, bytes)
     }

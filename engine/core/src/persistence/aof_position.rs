@@ -4,6 +4,7 @@
 //! the name of the AOF's last file and the length of all files, so it is ignored if another server or an operator
 //! has changed the AOF meanwhile.
 
+use super::text_file::{append_text, read_text, with_file};
 use crate::replication::{Ancestors, ReplicationId, StreamPosition};
 use dovetail_base::DbIndex;
 use dovetail_config::Config;
@@ -14,8 +15,6 @@ use std::path::PathBuf;
 /// A replication offset read from a file is valid only below this limit. No stream gets that long, so a higher
 /// offset means damage, and could soon overflow the signed 64-bit offsets of the protocol.
 pub(crate) const STORED_OFFSET_LIMIT: u64 = 1 << 62;
-/// An upper bound for the line of the position file, even with all earlier replication IDs and a 255-byte file name.
-const LINE_BYTES_MAX: usize = 1024;
 /// The word that stands for [`StreamPosition::has_own_changes`].
 const OWN_CHANGES: &str = "own-changes";
 
@@ -49,11 +48,9 @@ pub(super) fn write(
     }
     line.push_str(&end);
 
-    let file = disk.open(&path, Open::Create)?;
-    // After a short write, the next start ignores the incomplete line.
-    let written = disk.write(file, line.as_bytes());
-    disk.close(file);
-    Ok(written.map(drop)?)
+    // After a crash in between, the next start ignores the incomplete line.
+    let write = |disk: &mut dyn Disk, file| append_text(disk, file, &line);
+    Ok(with_file(disk, &path, Open::Create, write)?)
 }
 
 /// Reads from the position file the replication position at which this AOF ends, if there is one. Removes that
@@ -64,13 +61,10 @@ pub(super) fn take(
     config: &Config,
 ) -> Option<StreamPosition> {
     let (path, end) = describe(log, config)?;
-    let file = disk.open(&path, Open::Read).ok()?;
-    let mut line = [0; LINE_BYTES_MAX];
-    let len = disk.read(file, 0, &mut line);
-    disk.close(file);
+    let line = read_text(disk, &path);
     disk.remove(&path).ok()?;
 
-    let line = str::from_utf8(&line[..len.ok()?]).ok()?;
+    let line = line.ok()?;
     let mut fields = line.strip_suffix(&end)?.split(' ');
     let id = ReplicationId::parse(fields.next()?.as_bytes())?;
     let offset = fields.next()?.parse().ok()?;

@@ -5,12 +5,12 @@
 //! configuration says, and then switches to the configured backend. Without such a switch there is no marker.
 
 use super::checkpoint::StoredCheckpoint;
-use super::resume::{NO_SUCH_FILE, with_file};
 use super::state::{PersistenceState, folder, settings};
+use super::text_file::{read_text, replace_text};
 use dovetail_base::Now;
 use dovetail_config::{BackendName, Config};
 use dovetail_dataset::rdb;
-use dovetail_seam::disk::{Disk, DiskResult, Open, Sync};
+use dovetail_seam::disk::{Disk, DiskResult};
 use dovetail_seam::persistence::{
     AofFailure, AofStart, Format, NULL, NullPersistence, PersistError, PersistResult, Persistence,
     PersistenceEntry, Progress, Save, SharedDisk, StoredFiles,
@@ -23,8 +23,8 @@ const LOG: &str = "aof";
 const LOG_ON_SNAPSHOT: &str = "hybrid";
 /// The backend that shares the files of these two.
 const LOG_ON_CHECKPOINT: &str = "checkpoint";
-/// No more than this is read of the marker.
-const MARKER_BYTES_MAX: usize = 256;
+/// `ENOENT` ("No such file or directory").
+const NO_SUCH_FILE: i32 = 2;
 
 /// The directives that select the backend.
 #[derive(Clone, Debug)]
@@ -76,9 +76,8 @@ impl Marker {
     }
 
     fn read(&self, disk: &mut dyn Disk) -> DiskResult<Option<String>> {
-        let mut text = [0; MARKER_BYTES_MAX];
-        match with_file(disk, &self.path, |disk, file| disk.read(file, 0, &mut text)) {
-            Ok(len) => Ok(Some(String::from_utf8_lossy(&text[..len]).trim().into())),
+        match read_text(disk, &self.path) {
+            Ok(text) => Ok(Some(text.trim().to_owned())),
             Err(error) if error.cause.errno == NO_SUCH_FILE => Ok(None),
             Err(error) => Err(error),
         }
@@ -86,19 +85,7 @@ impl Marker {
 
     /// Replaces the file atomically and durably.
     fn write(&self, disk: &mut dyn Disk, backend: &str) -> DiskResult<()> {
-        let temporary = self.path.with_extension("backend.temp");
-        let file = disk.open(&temporary, Open::Create)?;
-        let mut fill = |mut rest: &[u8]| {
-            while !rest.is_empty() {
-                rest = &rest[disk.write(file, rest)?..];
-            }
-            disk.sync(file, Sync::Data)
-        };
-        let filled = fill(format!("{backend}\n").as_bytes());
-        disk.close(file);
-        filled?;
-        disk.rename(&temporary, &self.path)?;
-        disk.sync_folder(&self.dir)
+        replace_text(disk, &self.path, &format!("{backend}\n"))
     }
 
     fn remove(&self, disk: &mut dyn Disk) -> DiskResult<()> {

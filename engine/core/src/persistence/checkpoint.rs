@@ -5,11 +5,12 @@
 //! Invariant: the store holds each checkpoint that a start may load, until the whole dataset is in newer files.
 //! Not here: the contents of the file (`dovetail_dataset::keyspace::cold`).
 
+use super::backend;
 use super::load::source::FileSource;
 use super::save::SaveContext;
 use super::schedule::DueSave;
 use super::state::{PersistenceState, settings};
-use super::{backend, resume};
+use super::write_dataset::write_checkpoint;
 use dovetail_aof::names::BaseFormat;
 use dovetail_base::Now;
 use dovetail_config::Config;
@@ -20,7 +21,6 @@ use dovetail_dataset::value::restore::Limits;
 use dovetail_seam::cold::{CheckpointEnd, ColdError, ColdResult, ColdStore, Refusal, StartFrom};
 use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::persistence::{FileRole, SaveKind, StoredFile};
-use std::path::Path;
 use std::task::Poll;
 
 /// A checkpoint is due when the space that only the last one needs is this fraction of the live bytes in the store.
@@ -45,28 +45,19 @@ pub(super) enum StoredCheckpoint {
     Replaced,
 }
 
-/// A store for cold values, with the parameters for starting it.
-pub(super) struct StoreStart<'s> {
-    pub(super) store: &'s mut dyn ColdStore,
-    pub(super) nonce: u64,
-    pub(super) limits: &'s Limits,
-    pub(super) config: &'s Config,
-    /// The hash seed of the checkpoint from which the store has started.
-    hash_seed: Option<u64>,
-}
-
-impl StoreStart<'_> {
-    /// Starts the store from the index in the checkpoint that `source` reads.
-    pub(super) fn with_index_in(&mut self, source: FileSource) -> ColdResult<()> {
-        if self.store.checkpoints().is_none() {
-            return Err(ColdError::unsupported(no_checkpoints(self.config)));
-        }
-        let mut index = index_reader(source, self.limits.clone(), self.config);
-        let started = self.store.start(self.nonce, StartFrom::Index(&mut index));
-        started.map_err(|error| index.failure().map_or(error, ColdError::damaged))?;
-        self.hash_seed = index.seed();
-        Ok(())
+/// Starts `store` from the `index` of a checkpoint. Returns the hash seed of that checkpoint.
+fn start_from_index(
+    store: &mut dyn ColdStore,
+    mut index: IndexReader<FileSource>,
+    config: &Config,
+    nonce: u64,
+) -> ColdResult<Option<u64>> {
+    if store.checkpoints().is_none() {
+        return Err(ColdError::unsupported(no_checkpoints(config)));
     }
+    let started = store.start(nonce, StartFrom::Index(&mut index));
+    started.map_err(|error| index.failure().map_or(error, ColdError::damaged))?;
+    Ok(index.seed())
 }
 
 /// A reader of the store's index in the checkpoint that `source` reads.
@@ -96,8 +87,7 @@ fn no_checkpoints(config: &Config) -> String {
 }
 
 impl PersistenceState {
-    /// Starts the store for cold values: from the checkpoint of the AOF, or from the resume file, or else empty. `executable` is the
-    /// path of this program. Returns the hash seed of that checkpoint or file.
+    /// Starts the store for cold values: from the checkpoint of the AOF, or else empty. Returns the hash seed of that checkpoint.
     /// `nonce` is a random number, with which the store tells its files from those of other
     /// processes.
     ///
@@ -108,13 +98,11 @@ impl PersistenceState {
         store: &mut dyn ColdStore,
         config: &Config,
         limits: &Limits,
-        executable: &Path,
         nonce: u64,
     ) -> ColdResult<Option<u64>> {
         self.check_store(config, store)
             .map_err(ColdError::unsupported)?;
         self.check_store_of_backup(config)?;
-        self.resuming = resume::Resuming::new(&self.disk, executable, &limits.modules);
 
         let stored = self.stored_at_start(config);
         let first = stored.as_ref().ok().and_then(|stored| stored.files.first());
@@ -122,20 +110,16 @@ impl PersistenceState {
         let problem = stored.as_ref().err().cloned();
         self.found_at_start = Some(stored);
 
-        let mut start = StoreStart {
-            store,
-            nonce,
-            limits,
-            config,
-            hash_seed: None,
-        };
         if let Some(base) = &base
-            && self.start_from_base(&mut start, base)?
+            && let Some(source) = self.open_checkpoint(base)?
         {
-            return Ok(start.hash_seed);
-        }
-        if self.resume_cold_store(&mut start) {
-            return Ok(start.hash_seed);
+            let index = index_reader(source, limits.clone(), config);
+            let hash_seed = start_from_index(store, index, config, nonce).map_err(|why| {
+                let name = &base.name;
+                why.wrap(format!("the checkpoint {name} cannot be used: {why}"))
+            })?;
+            self.checkpoint = StoredCheckpoint::Committed;
+            return Ok(hash_seed);
         }
 
         let from = if base.is_some() {
@@ -143,7 +127,7 @@ impl PersistenceState {
         } else {
             StartFrom::Empty
         };
-        let started = start.store.start(nonce, from);
+        let started = store.start(nonce, from);
         // The store may refuse only because the checkpoint was not found.
         started.map_err(|error| match problem {
             Some(problem) => error.wrap(problem),
@@ -152,26 +136,12 @@ impl PersistenceState {
         Ok(None)
     }
 
-    /// Starts the store if `base` is a checkpoint. Returns whether it is one.
-    fn start_from_base(
-        &mut self,
-        start: &mut StoreStart<'_>,
-        base: &StoredFile,
-    ) -> ColdResult<bool> {
+    /// Opens `base` if it is a checkpoint.
+    fn open_checkpoint(&self, base: &StoredFile) -> ColdResult<Option<FileSource>> {
         let unreadable = |why: String| ColdError::new(ErrorKind::Io, why);
         let mut source = FileSource::open(self.disk(), &base.path).map_err(unreadable)?;
-        if source.format().map_err(unreadable)? != BaseFormat::Checkpoint {
-            return Ok(false);
-        }
-        let started = start.with_index_in(source);
-        started.map_err(|why| {
-            why.wrap(format!(
-                "the checkpoint {} cannot be used: {why}",
-                base.name
-            ))
-        })?;
-        self.checkpoint = StoredCheckpoint::Committed;
-        Ok(true)
+        let format = source.format().map_err(unreadable)?;
+        Ok((format == BaseFormat::Checkpoint).then_some(source))
     }
 
     /// Checks that `store` can do what the backend that `config` selects needs.
@@ -296,9 +266,11 @@ impl PersistenceState {
         let mut save = self.store.begin_save(context.now, SaveKind::Base)?;
         self.unpin_checkpoint();
         self.replay_cost.on_rewrite_begun(context.keyspace);
-        let options = self.choose_options(&mut save, context);
+        let mut options = self.choose_options(&mut save, context);
+        // `rdb-key-save-delay` lets tests watch a running save, and nobody can watch this one.
+        options.key_delay_us = 0;
 
-        let written = resume::write_checkpoint(&self.disk, &save, &[], &options, context);
+        let written = write_checkpoint(&mut *self.disk.borrow_mut(), &save, &options, context);
         let mut checkpoint = match written {
             Ok(checkpoint) => checkpoint,
             Err(error) => {

@@ -1,7 +1,6 @@
 //! Saves the dataset at shutdown, before the process ends.
 
 use super::bgsave::{cancel_running_save, save_context};
-use super::checkpoint::StoredCheckpoint;
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
 use crate::replication::describe_heartbeats;
@@ -39,19 +38,15 @@ pub(crate) fn prepare_shutdown(
             ctx.host.log(log_event::STOP_FORCED, line);
         }
 
-        let has_snapshot = save_before_shutdown(ctx, options)?;
+        save_before_shutdown(ctx, options)?;
         if !options.nosave {
             checkpoint_before_shutdown(ctx);
         }
-        let has_aof = close_aof(ctx, options)?;
-        let is_stored = has_aof || (has_snapshot && !ctx.server.persistence.keeps_aof());
         // The AOF lacks the changes of a suspended script.
-        let is_stored = is_stored
+        let is_complete = close_aof(ctx, options)?
             && ctx.server.scripts.busy.is_none()
             && !ctx.server.persistence.is_debug_child();
-        // Record the counters, so that `is_all_stored` can tell whether anything changes after
-        // this.
-        ctx.server.persistence.resuming.stored_at = is_stored.then(|| change_counters(ctx));
+        ctx.server.persistence.aof_closed_at = is_complete.then(|| change_counters(ctx));
     }
 
     let line = "Redis is now ready to exit, bye bye...";
@@ -59,38 +54,10 @@ pub(crate) fn prepare_shutdown(
     Ok(())
 }
 
-/// Keeps the cold values for the next start, if the stored snapshot or AOF has all changes. It is the last work of the
-/// process.
-pub(crate) fn keep_cold_values(server: &mut ServerState) {
-    let has_values = server.keyspace.tier().is_some_and(|tier| tier.has_pages())
-        || server.keyspace.cold_counts().cold > 0;
-    // The next start finds the values of a checkpoint without a resume file.
-    if !has_values || server.persistence.checkpoint != StoredCheckpoint::None {
-        return;
-    }
-
-    let begun = (server.clock_ns)();
-    let is_stored = is_all_stored(server);
-    let mut ctx = server.ctx();
-    let (persistence, mut context) = save_context(&mut ctx);
-    let kept = if is_stored {
-        persistence.write_resume_file(&mut context)
-    } else {
-        Err("this shutdown has left no complete snapshot or append-only file".to_owned())
-    };
-
-    let millis = (ctx.clock_ns)().saturating_sub(begun) / 1_000_000;
-    let line = match kept {
-        Ok(()) => format!("The cold values are kept for the next start, which took {millis} ms"),
-        Err(why) => format!("The cold values are not kept for the next start: {why}"),
-    };
-    ctx.host.log(log_event::TIERED_NOTE, &line);
-}
-
-/// Whether the shutdown has put all changes on disk: in the AOF if there is one, and otherwise in a snapshot.
-pub(crate) fn is_all_stored(server: &mut ServerState) -> bool {
+/// Whether the shutdown has closed an AOF with all changes, and nothing has changed since.
+pub(crate) fn is_all_in_aof(server: &mut ServerState) -> bool {
     let counters = change_counters(&server.ctx());
-    server.persistence.resuming.stored_at == Some(counters)
+    server.persistence.keeps_aof() && server.persistence.aof_closed_at == Some(counters)
 }
 
 /// Numbers of which at least one changes with the dataset, or with its position in the replication stream.
@@ -107,30 +74,24 @@ fn serves_slots(ctx: &ServerCtx<'_>) -> bool {
     view.is_some_and(|view| view.me().primary.is_none() && !view.slots_of_me().is_empty())
 }
 
-/// Writes the final snapshot if one is wanted. Returns whether this shutdown has saved all changes in a snapshot. An
-/// earlier snapshot does not count, because an operator may have replaced its file.
-fn save_before_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<bool, ()> {
-    let stream_end = ctx.server.replication.backlog().end();
-    let changes = ctx.keyspace.change_count();
-    let has_last_save =
-        ctx.server.shutdown.has_last_save(stream_end) && ctx.server.persistence.has_saved(changes);
-
+/// Writes the final snapshot if one is wanted.
+fn save_before_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<(), ()> {
     cancel_running_save(ctx);
     let (persistence, mut context) = save_context(ctx);
     if !persistence.saves_at_end(options, context.config) {
-        return Ok(has_last_save);
+        return Ok(());
     }
 
     let line = "Saving the final RDB snapshot before exiting.";
     context.host.log(log_event::SAVE_STARTED, line);
     if persistence.save_blocking(&mut context).is_ok() {
-        return Ok(true);
+        return Ok(());
     }
 
     if options.force {
         let line = "Error trying to save the DB, exiting anyway.";
         context.host.log(log_event::SAVE_FAILED, line);
-        Ok(false)
+        Ok(())
     } else {
         let line = "Error trying to save the DB, can't exit.";
         context.host.log(log_event::SAVE_FAILED, line);

@@ -15,7 +15,6 @@ mod forkless;
 pub(crate) mod info;
 mod load;
 mod replay_cost;
-mod resume;
 mod save;
 mod schedule;
 mod seed;
@@ -32,13 +31,12 @@ pub(crate) use bgsave::{
     WriteBackProgress, begin_due_save, cancel_running_save, check_save, report_fork, save_context,
     save_empty_snapshot, start_save, write_back_slice, write_snapshot_slice,
 };
-pub(crate) use exit::{is_all_stored, keep_cold_values, prepare_shutdown};
+pub(crate) use exit::{is_all_in_aof, prepare_shutdown};
 pub(crate) use load::end::record_expired;
 pub(crate) use load::reload::{Reload, request_reload};
 pub use load::snapshot::SnapshotCheck;
 pub(crate) use load::snapshot::check_snapshot;
 pub(crate) use load::{Loaded, Loader, receiving_options};
-pub use resume::checkpoint_in_resume_file;
 pub(crate) use save::FinishedSave;
 pub(crate) use seed::{ReceivedSeed, Seed, obstacle_to_seeding, seed_format, write_back_for_seed};
 pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave, folder};

@@ -161,7 +161,7 @@ impl SaveContext<'_> {
 }
 
 /// The progress reporter of a blocking save. It reports nothing, and only sleeps for `rdb-key-save-delay`.
-struct BlockingReporter<'h>(&'h mut dyn Host);
+pub(super) struct BlockingReporter<'h>(pub(super) &'h mut dyn Host);
 
 impl ProgressReporter for BlockingReporter<'_> {
     fn report_keys(&mut self, _keys: u64) {}

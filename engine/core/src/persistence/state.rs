@@ -9,8 +9,8 @@
 use super::backup::PendingBackup;
 use super::checkpoint::StoredCheckpoint;
 use super::replay_cost::ReplayCost;
-use super::resume::Resuming;
-use super::{Reload, aof_position, backend, resume};
+use super::text_file::with_file;
+use super::{Reload, aof_position, backend};
 use dovetail_base::ConnId;
 
 use super::backend::{Selection, Transition};
@@ -22,7 +22,7 @@ use dovetail_dataset::keyspace::LoadCounts;
 use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::keyspace::cold::WriteBack;
 use dovetail_dataset::rdb::{self, VerifyChecksum};
-use dovetail_seam::disk::DiskError;
+use dovetail_seam::disk::{DiskError, Open};
 use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::ChildProgress;
 use dovetail_seam::log_event::{self, LogEvent};
@@ -235,8 +235,8 @@ pub(crate) struct PersistenceState {
     /// The longest fsync of the append-only file that has delayed replies, since the latency monitor last read this
     /// value.
     pub(super) slowest_sync: Micros,
-    /// The state of keeping cold values across a restart.
-    pub(super) resuming: Resuming,
+    /// Set by a shutdown that has closed a complete AOF: the counters of changes and of keys, and the replication offset.
+    pub(super) aof_closed_at: Option<[u64; 3]>,
     pub(super) checkpoint: StoredCheckpoint,
     /// Set while replicas are seeded with that checkpoint, unless a rewrite has had to begin.
     pub(super) is_pinned: bool,
@@ -300,7 +300,7 @@ impl PersistenceState {
             verify_checksums: VerifyChecksum::Yes,
             flush_delay_us: 0,
             slowest_sync: Micros(0),
-            resuming: Resuming::default(),
+            aof_closed_at: None,
             checkpoint: StoredCheckpoint::None,
             is_pinned: false,
             replay_cost: ReplayCost::default(),
@@ -472,9 +472,12 @@ impl PersistenceState {
     /// When the file does not exist or cannot be opened.
     pub(super) fn snapshot_part(&mut self, config: &Config) -> Result<Vec<StoredFile>, String> {
         let path = folder(config).join(config.persistence.dbfilename.to_text());
-        let len = resume::with_file(&mut *self.disk.borrow_mut(), &path, |disk, file| {
-            disk.len(file)
-        });
+        let len = with_file(
+            &mut *self.disk.borrow_mut(),
+            &path,
+            Open::Read,
+            |disk, file| disk.len(file),
+        );
         let len = len.map_err(|error| error.to_string())?;
         Ok(vec![snapshot_file(path, len)])
     }

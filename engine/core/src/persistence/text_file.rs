@@ -3,22 +3,31 @@
 use dovetail_seam::disk::{Disk, DiskResult, FileId, Open, Sync};
 use std::path::Path;
 
+/// Opens a file, calls `work`, and closes the file.
+pub(super) fn with_file<T>(
+    disk: &mut dyn Disk,
+    path: &Path,
+    how: Open,
+    work: impl FnOnce(&mut dyn Disk, FileId) -> DiskResult<T>,
+) -> DiskResult<T> {
+    let file = disk.open(path, how)?;
+    let result = work(disk, file);
+    disk.close(file);
+    result
+}
+
 /// Reads a whole file.
 ///
 /// # Errors
 /// Those of the disk.
 pub(crate) fn read_text(disk: &mut dyn Disk, path: &Path) -> DiskResult<String> {
-    let file = disk.open(path, Open::Read)?;
-    let (mut bytes, mut block) = (Vec::new(), [0; 4096]);
-    let read = loop {
-        match disk.read(file, bytes.len() as u64, &mut block) {
-            Ok(len @ 1..) => bytes.extend_from_slice(&block[..len]),
-            end => break end,
+    with_file(disk, path, Open::Read, |disk, file| {
+        let (mut bytes, mut block) = (Vec::new(), [0; 4096]);
+        while let len @ 1.. = disk.read(file, bytes.len() as u64, &mut block)? {
+            bytes.extend_from_slice(&block[..len]);
         }
-    };
-    disk.close(file);
-
-    read.map(|_| String::from_utf8_lossy(&bytes).into_owned())
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    })
 }
 
 /// Appends all of `text` to an open file, without a sync.
@@ -39,10 +48,10 @@ pub(crate) fn append_text(disk: &mut dyn Disk, file: FileId, text: &str) -> Disk
 /// Those of the disk. The file has either the old or the new text.
 pub(crate) fn replace_text(disk: &mut dyn Disk, path: &Path, text: &str) -> DiskResult<()> {
     let temporary = path.with_added_extension("tmp");
-    let file = disk.open(&temporary, Open::Create)?;
-    let written = append_text(disk, file, text).and_then(|()| disk.sync(file, Sync::Data));
-    disk.close(file);
-    written?;
+    with_file(disk, &temporary, Open::Create, |disk, file| {
+        append_text(disk, file, text)?;
+        disk.sync(file, Sync::Data)
+    })?;
 
     disk.rename(&temporary, path)?;
     disk.sync_folder(path.parent().unwrap_or(path))

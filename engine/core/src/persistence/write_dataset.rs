@@ -4,16 +4,19 @@
 //! complete even after a power failure. It runs in a forked child, or blocking in the server's process.
 
 use super::caches::Caches;
+use super::save::{BlockingReporter, SaveContext};
 use crate::replication::{SavedBacklog, SnapshotParts, StreamPosition};
 use dovetail_aof::{ChecksumWriter, write as log};
 use dovetail_base::DbIndex;
 use dovetail_command::key_commands::{CommandOutput, write_key};
 use dovetail_command::module::ModuleStates;
 use dovetail_config::REDIS_VERSION;
-use dovetail_dataset::keyspace::cold::{ColdSnapshot, DamageSearch, KeyNames, paged_value};
+use dovetail_dataset::keyspace::cold::{
+    CheckpointWriter, ColdSnapshot, DamageSearch, KeyNames, paged_value,
+};
 use dovetail_dataset::keyspace::{AfterVisit, Entry, Keyspace};
 use dovetail_dataset::rdb::{
-    BlockPosition, Format as RdbFormat, ModuleBlock, Sink, Usage, WriteOptions, Writer,
+    BlockPosition, Format as RdbFormat, ModuleBlock, Sink, WriteOptions, Writer,
 };
 use dovetail_lua::Functions;
 use dovetail_seam::cold::{ColdError, Scanned, Scanner};
@@ -102,7 +105,7 @@ pub(super) fn send_snapshot(
 ) -> Result<(), SeamError> {
     let reporter = RefCell::new(reporter);
     let mut dataset = Dataset::new(keyspace, functions, options, &reporter);
-    let sent = write_snapshot(PipeSink(&reporter), SaveKind::Snapshot, &mut dataset);
+    let sent = write_snapshot(PipeSink(&reporter), SaveKind::Snapshot, &mut dataset, None);
     dataset.counter.finish();
     sent
 }
@@ -138,16 +141,42 @@ pub(super) fn write_file(
     let mut dataset = Dataset::new(keyspace, functions, options, &reporter);
 
     let written = match save.format {
-        Format::Rdb => write_snapshot(sink, save.purpose, &mut dataset),
+        Format::Rdb => write_snapshot(sink, save.purpose, &mut dataset, None),
         Format::Commands => write_commands(sink, &mut dataset),
-        Format::Checkpoint => unreachable!("checkpoints are written in slices"),
+        Format::Checkpoint => unreachable!("a checkpoint needs the store to be durable first"),
     };
     dataset.counter.finish();
     file.complete(disk, save, written)
 }
 
+/// Makes the store durable, and writes a checkpoint to the file that `save` describes, while everything else waits. The
+/// caller must report the fate of the file with [`CheckpointWriter::set_end`].
+///
+/// # Errors
+/// Those of the store, and as for [`write_file`].
+pub(super) fn write_checkpoint(
+    disk: &mut dyn Disk,
+    save: &Save,
+    options: &SnapshotOptions,
+    context: &mut SaveContext<'_>,
+) -> Result<CheckpointWriter, SeamError> {
+    let Some(mut checkpoint) = CheckpointWriter::begin(context.keyspace) else {
+        return Err(SeamError::unsupported("the store has no checkpoints"));
+    };
+    checkpoint.wait_until_durable()?;
+
+    let mut file = SaveFile::create(disk, save)?;
+    let sink = FileSink(disk, &mut file);
+    let reporter: &mut dyn ProgressReporter = &mut BlockingReporter(context.host);
+    let reporter = RefCell::new(reporter);
+    let mut dataset = Dataset::new(context.keyspace, context.functions, options, &reporter);
+    let written = write_snapshot(sink, save.purpose, &mut dataset, Some(&mut checkpoint));
+    file.complete(disk, save, written)?;
+    Ok(checkpoint)
+}
+
 /// Writes chunks to a file.
-pub(super) struct FileSink<'d>(pub(super) &'d mut dyn Disk, pub(super) &'d mut SaveFile);
+struct FileSink<'d>(&'d mut dyn Disk, &'d mut SaveFile);
 
 impl Sink for FileSink<'_> {
     type Error = SeamError;
@@ -387,34 +416,25 @@ fn aux_fields(purpose: SaveKind, options: &SnapshotOptions) -> Vec<(&'static str
     fields
 }
 
-/// Writes a key that is not cold. Its value may have cold pages.
-#[inline]
-pub(super) fn write_hot_key<S: Sink<Error = SeamError>>(
-    writer: &mut Writer<S>,
-    db: DbIndex,
-    entry: Entry<'_>,
-    usage: Option<Usage>,
-    key_names: KeyNames,
-) -> Result<(), S::Error> {
-    writer.key(entry, usage)?;
-    writer
-        .take_unreadable()
-        .map_err(|error| unreadable_value(key_names.add_to(error, db, entry.key())))
-}
-
 /// Writes the dataset to `sink` as an RDB snapshot: the head, the hot keys of each database, and
-/// then the cold keys of all databases.
+/// then the cold keys of all databases. A `checkpoint` takes the keys whose values are in the store.
 fn write_snapshot<S: Sink<Error = SeamError>>(
     sink: S,
     purpose: SaveKind,
     dataset: &mut Dataset<'_, '_>,
+    mut checkpoint: Option<&mut CheckpointWriter>,
 ) -> Result<(), S::Error> {
     let options = dataset.options;
     let mut writer = Writer::new(sink, options.encoding);
-    if let Some(cold) = &options.cold {
-        writer.read_pages_from(cold.tier());
+    if let Some(tier) = dataset.keyspace.tier() {
+        writer.read_pages_from(tier);
     }
+
     write_head(&mut writer, purpose, dataset.functions, options)?;
+    if let Some(checkpoint) = &mut checkpoint {
+        CheckpointWriter::write_head(&mut writer, dataset.keyspace)?;
+        while checkpoint.write_index(&mut writer)? {}
+    }
     options.module_caches.write_all(&mut writer)?;
     options.backlog.write_all(&mut writer)?;
 
@@ -434,8 +454,17 @@ fn write_snapshot<S: Sink<Error = SeamError>>(
         let db = dataset.keyspace.peek_db(index);
         writer.select(index.0.into(), db.len() as u64, db.with_ttl() as u64)?;
         let mut write = |entry: Entry<'_>| {
-            let usage = usage.of(index, entry);
-            write_hot_key(&mut writer, index, entry, usage, options.key_names)
+            if let Some(checkpoint) = &mut checkpoint
+                && checkpoint.write_key(&mut writer, index, entry)?
+            {
+                return Ok(());
+            }
+            writer.key(entry, usage.of(index, entry))?;
+            // The value may have cold pages.
+            let read = writer.take_unreadable();
+            read.map_err(|error| {
+                unreadable_value(options.key_names.add_to(error, index, entry.key()))
+            })
         };
         dataset.each(index, clocks, &mut write)?;
     }
@@ -454,6 +483,9 @@ fn write_snapshot<S: Sink<Error = SeamError>>(
         dataset.counter.keys, keys,
         "the number of keys in the snapshot"
     );
+    if let Some(checkpoint) = checkpoint {
+        checkpoint.flush(&mut writer)?;
+    }
     writer.module_blocks(&options.module_blocks, BlockPosition::AfterKeys)?;
     writer.finish().map(drop)
 }

@@ -50,7 +50,6 @@ use dovetail_seam::log_event::LogLevel;
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::outbound::OutboundConnections;
 use slice::Budget;
-use std::path::Path;
 use std::rc::Rc;
 
 /// The connection id under which the server acts without a client.
@@ -148,16 +147,7 @@ impl ServerState {
         )
         .map_err(StartError::Persistence)?;
         if let Some(store) = options.cold {
-            let program = Path::new(&options.identity.executable);
-            let nonce = rng.bits();
-            attach_cold_store(
-                store,
-                &mut keyspace,
-                &mut persistence,
-                &config,
-                program,
-                nonce,
-            )?;
+            attach_cold_store(store, &mut keyspace, &mut persistence, &config, rng.bits())?;
         }
 
         let stats = Stats::new(commands.len());
@@ -433,12 +423,11 @@ fn attach_cold_store(
     keyspace: &mut Keyspace,
     persistence: &mut PersistenceState,
     config: &Config,
-    program: &Path,
     nonce: u64,
 ) -> Result<(), StartError> {
     let limits = keyspace.limits(&config.encodings);
     let hash_seed = persistence
-        .start_cold_store(&mut *store, config, &limits, program, nonce)
+        .start_cold_store(&mut *store, config, &limits, nonce)
         .map_err(|why| StartError::ColdStore(why.to_string()))?;
     persistence.remove_unfinished_seed(&mut *store);
     if let Some(seed) = hash_seed

@@ -9,8 +9,7 @@ use crate::client::{Requests, WritePause, pause_writes, resume_writes};
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
 use crate::persistence::{
-    PersistenceState, RunningSave, cancel_running_save, is_all_stored, keep_cold_values,
-    prepare_shutdown, start_save,
+    PersistenceState, RunningSave, cancel_running_save, is_all_in_aof, prepare_shutdown, start_save,
 };
 use crate::replication::{Replica, keep_vote, replica_address};
 use crate::server_state::ServerState;
@@ -186,10 +185,9 @@ pub(crate) fn finish_shutdown(server: &mut ServerState) {
     if let Some(bus) = &mut server.cluster {
         bus.finish(server.now);
     }
-    if server.persistence.keeps_aof() && is_all_stored(server) {
+    if is_all_in_aof(server) {
         keep_vote(server);
     }
-    keep_cold_values(server);
 }
 
 /// Saves the dataset if needed, and ends the process after this iteration.

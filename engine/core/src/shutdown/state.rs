@@ -79,7 +79,7 @@ impl Shutdown {
     }
 
     /// Whether the final snapshot of that shutdown has begun, at the replication offset `offset`.
-    pub(crate) fn has_last_save(&self, offset: u64) -> bool {
+    pub(super) fn has_last_save(&self, offset: u64) -> bool {
         self.pending.and_then(|pending| pending.saved_at) == Some(offset)
     }
 

@@ -44,7 +44,7 @@ pub struct LoadCounts {
 impl LoadCounts {
     /// Whether `key` is not loaded because its expire time has passed. If so, it is counted.
     #[inline]
-    pub(super) fn skips(
+    fn skips(
         &mut self,
         key: &[u8],
         expire_time: Option<u64>,

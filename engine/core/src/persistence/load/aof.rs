@@ -374,7 +374,6 @@ fn report_failure(
     error: &[u8],
 ) -> LoadResult<()> {
     loading.failed += 1;
-    ctx.server.persistence.resuming.faulty_file = Some(loading.file().path.clone());
 
     let behavior = ctx.config.replication.propagation_error_behavior;
     let stops = behavior == PropagationError::Panic;

@@ -9,7 +9,6 @@ mod aof;
 pub(crate) mod end;
 mod opaque;
 pub(super) mod reload;
-mod resume;
 pub(crate) mod snapshot;
 pub(super) mod source;
 mod spilling;
@@ -41,7 +40,6 @@ use dovetail_seam::log_event;
 use dovetail_seam::persistence::{AofEnd, FileRole, StoredFile};
 use end::{drop_second_dataset, fail_loading, finish_loading, reset_after_loading};
 use reload::may_reload;
-use resume::{Resume, begin_first_load, fall_back, finish_resuming};
 use snapshot::{KEYS_PER_BATCH, SnapshotPart, end_snapshot, load_keys};
 use source::FileSource;
 use spilling::Spilling;
@@ -104,8 +102,6 @@ struct Loading {
     spilling: Spilling,
     /// Fetches the cold values for the commands of the AOF.
     ahead: ReadAhead,
-    /// Set while the resume file is loaded instead of the stored files.
-    resume: Option<Resume>,
     /// Set while a checkpoint is loaded.
     checkpoint: Option<CheckpointLoad>,
 }
@@ -219,11 +215,7 @@ impl Loader {
             server.host.log(log_event::LOAD_NOTE, note);
         }
 
-        let mut loading = begin_first_load(server, stored.files);
-        if loading.reading.is_some() {
-            self.loading = Some(loading);
-            return None;
-        }
+        let mut loading = new_loading(server, stored.files, LoadReason::Start);
         if loading.parts.is_empty() {
             return finish_loading(server, *loading);
         }
@@ -376,14 +368,7 @@ impl Loader {
             Ok(true) if is_async && !has_whole_snapshot(&server.replication) => {
                 "it has more data after its end".to_owned()
             }
-            Ok(true) => {
-                finish_resuming(&mut loading);
-                return finish_loading(server, *loading);
-            }
-            Err(why) if loading.resume.is_some() => {
-                self.loading = Some(fall_back(server, &mut loading, &why));
-                return None;
-            }
+            Ok(true) => return finish_loading(server, *loading),
             Err(why) => why,
         };
 

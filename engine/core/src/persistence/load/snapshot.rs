@@ -215,9 +215,8 @@ fn load_cold_keys(
     field: CheckpointField,
     value: &[u8],
 ) -> LoadResult<()> {
-    let expired = rule_for_expired_keys(server, loading);
     if let Some(checkpoint) = &mut loading.checkpoint {
-        let loaded = checkpoint.load(&mut server.keyspace, field, value, expired);
+        let loaded = checkpoint.load(&mut server.keyspace, field, value);
         let loaded = loaded.map_err(|error| error.to_string())?;
         for loss in checkpoint.take_losses() {
             loading.has_losses = true;

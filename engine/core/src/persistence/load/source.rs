@@ -27,12 +27,6 @@ impl FileSource {
         Ok(Self { disk, file, at: 0 })
     }
 
-    /// Makes the next read begin at offset `at`.
-    pub(in crate::persistence) fn starting_at(mut self, at: u64) -> Self {
-        self.at = at;
-        self
-    }
-
     /// The format with which the file begins.
     ///
     /// # Errors

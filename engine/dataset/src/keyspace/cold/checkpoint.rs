@@ -12,7 +12,7 @@ use super::directory::{Packed, large_zset, pack_paged_key};
 use super::loading::{ColdKeyError, HandleSet, SavedNumbers, SavedType, pack_cold_key};
 use super::{ColdSnapshot, Tier, TieredKeyspace, paged_value};
 use crate::keyspace::compression::saved_dictionaries;
-use crate::keyspace::{Entry, Expired, Keyspace, LoadCounts};
+use crate::keyspace::{Entry, Keyspace, LoadCounts};
 use crate::rdb::{Event, Reader, Sink, Source, Writer};
 use crate::value::zset::UnsavedIndex;
 use crate::value::{Value, object_in_memory};
@@ -103,12 +103,6 @@ impl CheckpointWriter {
             keys_db: DbIndex(0),
             end: CheckpointEnd::Discarded,
         })
-    }
-
-    /// The tier. Values of types that cannot save their directory are written with its pages.
-    #[must_use]
-    pub const fn tier(&self) -> &Rc<Tier> {
-        &self.tier
     }
 
     /// The bytes of memory in its buffer.
@@ -454,7 +448,7 @@ impl CheckpointLoad {
     }
 
     /// Loads one auxiliary `field` of a checkpoint, whose data is `value`. Returns `None` for a
-    /// field that has no keys.
+    /// field that has no keys. Expired keys are loaded too, because the commands that follow a checkpoint may need them.
     ///
     /// # Errors
     /// When the field is damaged, or does not fit the store or this program.
@@ -463,7 +457,6 @@ impl CheckpointLoad {
         keyspace: &mut Keyspace,
         field: CheckpointField,
         value: &[u8],
-        expired: Expired,
     ) -> Result<Option<LoadedKeys>, ColdKeyError> {
         match field {
             // `IndexReader` reads these two.
@@ -472,10 +465,10 @@ impl CheckpointLoad {
             CheckpointField::Types => self.numbers.types = saved_types(keyspace, value),
             CheckpointField::Dictionary => self.numbers.dictionaries.load(keyspace, value)?,
             CheckpointField::Keys => {
-                return self.load_cold_keys(keyspace, value, expired).map(Some);
+                return self.load_cold_keys(keyspace, value).map(Some);
             }
             CheckpointField::PagedKey => {
-                return self.load_paged_key(keyspace, value, expired).map(Some);
+                return self.load_paged_key(keyspace, value).map(Some);
             }
         }
         Ok(None)
@@ -486,14 +479,12 @@ impl CheckpointLoad {
         &mut self,
         keyspace: &mut Keyspace,
         value: &[u8],
-        expired: Expired,
     ) -> Result<LoadedKeys, ColdKeyError> {
         let (db, packed) = split_db(keyspace, value)?;
         let usage = keyspace.usage_reader().of_cold(db);
         let tier = Rc::clone(&self.tier);
         let mut tiering = TieredKeyspace { keyspace, tier };
-        let counts =
-            tiering.load_cold_keys(db, packed, &mut self.claims, &self.numbers, expired, usage)?;
+        let counts = tiering.load_cold_keys(db, packed, &mut self.claims, &self.numbers, usage)?;
         Ok(LoadedKeys { db, counts })
     }
 
@@ -502,13 +493,12 @@ impl CheckpointLoad {
         &mut self,
         keyspace: &mut Keyspace,
         value: &[u8],
-        expired: Expired,
     ) -> Result<LoadedKeys, ColdKeyError> {
         let (db, packed) = split_db(keyspace, value)?;
         let usage = keyspace.usage_reader().of_cold(db);
         let tier = Rc::clone(&self.tier);
         let mut tiering = TieredKeyspace { keyspace, tier };
-        let counts = tiering.load_paged_key(db, packed, &mut self.claims, expired, usage)?;
+        let counts = tiering.load_paged_key(db, packed, &mut self.claims, usage)?;
         Ok(LoadedKeys { db, counts })
     }
 

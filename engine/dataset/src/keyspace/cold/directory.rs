@@ -12,7 +12,7 @@ use super::bytes::NO_CHECKSUM;
 use super::claims::Claims;
 use super::loading::HAS_TTL;
 use super::{ColdKeyError, PageFetch, PageSpill, ReadMode, Tier, TieredKeyspace, paged_value};
-use crate::keyspace::{Entry, Expired, LoadCounts};
+use crate::keyspace::{Entry, LoadCounts};
 use crate::rdb::Usage;
 use crate::rdb::dump::{dump_exactly, restore_within};
 use crate::value::directory::Rehashing;
@@ -415,20 +415,11 @@ impl TieredKeyspace<'_> {
         db: DbIndex,
         packed: &[u8],
         claims: &mut Claims,
-        expired: Expired,
         usage: Option<Usage>,
     ) -> Result<LoadCounts, ColdKeyError> {
         let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
         let saved = PagedKey::unpack(packed).ok_or(ColdKeyError::Damaged)?;
         let mut counts = LoadCounts::default();
-        if counts.skips(
-            saved.name,
-            saved.expire_time,
-            keyspace.last_past_ms(),
-            expired,
-        ) {
-            return Ok(counts);
-        }
 
         let pages = saved.pages.into_iter().map(|page| page.load(tier, claims));
         let pages: Vec<_> = pages.collect::<Result<_, _>>()?;

@@ -8,7 +8,7 @@ use super::claims::Claims;
 use super::spill::{may_spill, spill_wholly, stub_of};
 use super::{Spilled, Tier, TieredKeyspace};
 use crate::keyspace::compression::SavedDictionaries;
-use crate::keyspace::{Entry, Expired, Key, Keyspace, LoadCounts};
+use crate::keyspace::{Entry, Key, Keyspace, LoadCounts};
 use crate::rdb::Usage;
 use crate::value::expiring::is_expiring_tag;
 use crate::value::string::TAG_STRING_COMPRESSED;
@@ -269,7 +269,6 @@ impl TieredKeyspace<'_> {
         mut packed: &[u8],
         claims: &mut Claims,
         numbers: &SavedNumbers,
-        expired: Expired,
         usage: Option<Usage>,
     ) -> Result<LoadCounts, ColdKeyError> {
         let keyspace = &mut *self.keyspace;
@@ -286,9 +285,6 @@ impl TieredKeyspace<'_> {
             }
 
             for (mut key, hash) in group.drain(..) {
-                if counts.skips(key.name, key.expire_time, keyspace.last_past_ms(), expired) {
-                    continue;
-                }
                 if claims.is_lost(Handle(key.stub.handle)) {
                     claims.note_lost_key(db, key.name);
                     continue;

@@ -289,7 +289,7 @@ impl Process {
 
     fn load(&mut self, packed: &[u8]) -> Result<u64, ColdKeyError> {
         let mut tiering = TieredKeyspace::of(&mut self.keyspace).expect("it has a tier");
-        let counts = tiering.load_paged_key(DB, packed, &mut self.claims, Expired::Kept, None);
+        let counts = tiering.load_paged_key(DB, packed, &mut self.claims, None);
         counts.map(|counts| counts.loaded)
     }
 
