@@ -37,6 +37,10 @@ one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     damage_to_any_file_of_a_backup_is_refused,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_file_of_another_backup_is_refused,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_flipped_bit_in_a_cold_file_is_reported_or_harmless,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_backup_can_be_on_another_file_system_than_the_aof_or_the_store,
     a_truncation_does_not_make_a_damaged_backup_look_intact,
     #[ignore = "needs Redis 7.0"]
@@ -216,6 +220,8 @@ fn a_damaged_value_is_named_and_the_others_are_restored(setup: &Setup) -> Result
     );
     let (report, is_repaired) = check(&["--fix", "--yes"], &backup)?;
     ensure!(is_repaired, "{report}");
+    let manifest = fs::read_to_string(aof_folder(&backup).join("appendonly.aof.manifest"))?;
+    ensure!(manifest.contains(" trailer "), "{manifest}");
     let restored = start_in_dir(&launch, clone_of(&backup)?)?;
     ensure_same(&expected, &contents(&mut restored.client()?)?)
 }
@@ -381,6 +387,105 @@ fn damage_to_any_file_of_a_backup_is_refused(setup: &Setup) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// A clone of `backup` in which the file at `path` has these `bytes`.
+fn clone_with(backup: &Path, path: &Path, bytes: &[u8]) -> Result<TempDir> {
+    let clone = clone_of(backup)?;
+    let path = clone.path().join(path.strip_prefix(backup)?);
+    fs::remove_file(&path)?;
+    fs::write(path, bytes)?;
+    Ok(clone)
+}
+
+/// The path of the longest file of `backup` whose name contains `part`, and its bytes.
+fn file_named(backup: &Path, part: &str) -> Result<(PathBuf, Vec<u8>)> {
+    let mut files = files_in(backup)?;
+    files.retain(|path, _| {
+        path.file_name()
+            .is_some_and(|name| name.to_string_lossy().contains(part))
+    });
+    let longest = files.into_iter().max_by_key(|(_, bytes)| bytes.len());
+    longest.with_context(|| format!("no file is named {part}"))
+}
+
+fn a_file_of_another_backup_is_refused(setup: &Setup) -> Result<()> {
+    let hybrid = setup.launch().option("persistence-backend", "hybrid");
+    let tiered = with_all_cold(setup).option("tiered-compression", "none");
+    for (launch, part) in [
+        (&hybrid, ".base."),
+        (&tiered, ".base."),
+        (&tiered, "cold-log.0"),
+    ] {
+        // The other server has more data, so that its file is not refused for its length.
+        let mut backups = Vec::new();
+        for extra_keys in [0, 10] {
+            let live = launch.start()?;
+            let mut client = live.client()?;
+            write_documents(&mut client)?;
+            for number in 0..extra_keys {
+                client.call(&["SET", &format!("extra:{number}"), &document(number)])?;
+            }
+            checkpoint(&live)?;
+            backups.push(clone_of(&back_up(&live, "first")?)?);
+        }
+        let (path, _) = file_named(backups[0].path(), part)?;
+        let (_, foreign) = file_named(backups[1].path(), part)?;
+        let mixed = clone_with(backups[0].path(), &path, &foreign)?;
+
+        let files = files_in(mixed.path())?;
+        for args in [&["--no-replay"][..], &["--fix", "--yes"]] {
+            let (report, is_intact) = check(args, mixed.path())?;
+            ensure!(!is_intact, "{part}: {report}");
+        }
+        ensure!(files_in(mixed.path())? == files, "{part} was repaired");
+        refused(launch, mixed).context(part)?.ensure_clean_exit()?;
+    }
+    Ok(())
+}
+
+fn a_flipped_bit_in_a_cold_file_is_reported_or_harmless(setup: &Setup) -> Result<()> {
+    let launch = with_all_cold(setup)
+        .option("tiered-compression", "none")
+        .option("value-compression", "none");
+    let live = launch.start()?;
+    let mut client = live.client()?;
+    // The file gets live and deleted values, pages, and a delta.
+    let set = |number| vec!["SET".to_owned(), format!("doc:{number}"), document(number)];
+    client.pipeline(&(0..6).map(set).collect::<Vec<_>>())?;
+    let fields: Vec<_> = (0..600)
+        .map(|number| format!("{number} {number:040}"))
+        .collect();
+    client.expect(&format!("HSET hash {}", fields.join(" ")), ":600\r\n")?;
+    checkpoint(&live)?;
+    client.expect("DEL doc:1 doc:4", ":2\r\n")?;
+    client.expect("HSET hash 7 changed", ":0\r\n")?;
+    checkpoint(&live)?;
+    let backup = back_up(&live, "first")?;
+    let expected = contents(&mut client)?;
+
+    // The first 48 bytes have the file's identity and the header of a value. Each flip that passes the checker stays.
+    let (path, mut bytes) = file_named(&backup, "cold-log.0")?;
+    let stride = bytes.len() / by_depth(30, 100);
+    let places = (0..48).step_by(4).chain((48..bytes.len()).step_by(stride));
+    let (mut reported, mut passed) = (0, 0);
+    for at in places {
+        let bit = 1 << (at % 8);
+        bytes[at] ^= bit;
+        let clone = clone_with(&backup, &path, &bytes)?;
+        if check(&["--no-replay"], clone.path())?.1 {
+            passed += 1;
+        } else {
+            reported += 1;
+            bytes[at] ^= bit;
+        }
+    }
+    ensure!(reported > 0 && passed > 0, "{reported} and {passed}");
+
+    // A snapshot reads the file from its beginning to its end, and not only the values.
+    let restored = start_in_dir(&launch, clone_with(&backup, &path, &bytes)?)?;
+    restored.client()?.expect("SAVE", "+OK\r\n")?;
+    ensure_same(&expected, &contents(&mut restored.client()?)?)
 }
 
 /// Removes a directory when it is dropped.

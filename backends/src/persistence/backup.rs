@@ -23,8 +23,6 @@ const CANNOT_LINK: [i32; 5] = [
     libc::ENOSYS,
     libc::EMLINK,
 ];
-/// The length of the checksum at the end of a snapshot or a checkpoint.
-const SNAPSHOT_CHECKSUM_BYTES: usize = 8;
 
 /// The AOF's share of a backup.
 #[derive(Debug)]
@@ -40,13 +38,26 @@ pub(super) struct AofFiles {
 /// Fails if the file at `path` does not match the checksum in its `entry`. Later bytes are not compared, because Redis
 /// appends to a restored backup without changing the manifest.
 pub(super) fn verify(files: &Files, path: &Path, entry: &ManifestEntry) -> PersistResult<()> {
-    let Some((len, expected)) = entry.bytes.zip(entry.checksum) else {
-        return Ok(());
+    let len = entry.bytes.unwrap_or(0);
+    let is_intact = match (entry.checksum, entry.trailer) {
+        (Some(expected), _) => files.checksum(path, len)? == Some(expected),
+        // Whoever loads a snapshot compares its other bytes with the trailer.
+        (None, Some(expected)) => trailer(files, path, len)? == Some(expected),
+        (None, None) => true,
     };
-    if files.checksum(path, len)? == Some(expected) {
+    if is_intact {
         return Ok(());
     }
     Err(PersistError::DamagedBackup(path.to_path_buf()))
+}
+
+/// The checksum at the end of a snapshot or checkpoint of `len` bytes. `None` if the file is shorter, or was written with
+/// `rdbchecksum no` and ends with zeros.
+fn trailer(files: &Files, path: &Path, len: u64) -> Result<Option<u64>, DiskError> {
+    let mut end = [0; size_of::<u64>()];
+    let read = files.read_at(path, len.saturating_sub(end.len() as u64), &mut end)?;
+    let trailer = u64::from_le_bytes(end);
+    Ok((read == end.len() && trailer != 0).then_some(trailer))
 }
 
 /// Makes the backup. After a failure it removes its files and directories, so that the name can be used again.
@@ -123,7 +134,7 @@ impl Builder<'_> {
         Ok(self.files.sync_folder(&folder)?)
     }
 
-    /// Gives `entry` the length of the file at `path`, and its checksum unless the file has one itself.
+    /// Gives `entry` the length of the file at `path`, and its checksum. A snapshot that ends with one is not read.
     fn add_checksum(
         &self,
         path: &Path,
@@ -137,21 +148,14 @@ impl Builder<'_> {
         let is_snapshot = [BaseFormat::Rdb, BaseFormat::Checkpoint]
             .into_iter()
             .any(|format| entry.name == names::base(prefix, entry.seq, format));
-        if is_snapshot && self.ends_with_checksum(path, len)? {
-            return Ok(());
+        if is_snapshot {
+            entry.trailer = trailer(self.files, path, len)?;
         }
-
-        let checksum = self.files.checksum(path, len)?;
-        entry.checksum = Some(checksum.ok_or_else(|| too_short(path, len))?);
+        if entry.trailer.is_none() {
+            let checksum = self.files.checksum(path, len)?;
+            entry.checksum = Some(checksum.ok_or_else(|| too_short(path, len))?);
+        }
         Ok(())
-    }
-
-    /// Whether the snapshot at `path` has a checksum. With `rdbchecksum no`, it ends with zeros instead.
-    fn ends_with_checksum(&self, path: &Path, len: u64) -> Result<bool, DiskError> {
-        let mut end = [0; SNAPSHOT_CHECKSUM_BYTES];
-        let at = len.saturating_sub(end.len() as u64);
-        self.files.read_at(path, at, &mut end)?;
-        Ok(end != [0; SNAPSHOT_CHECKSUM_BYTES])
     }
 
     /// Fails if `folder` has files. Writing to one of them could change the live file that it is linked to.

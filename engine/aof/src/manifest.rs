@@ -40,6 +40,9 @@ pub struct ManifestEntry {
     pub bytes: Option<u64>,
     /// In a hot backup, the [`FileChecksum`] of the first `bytes` bytes. `None` for a file that ends with its own checksum.
     pub checksum: Option<u64>,
+    /// In a hot backup, that own checksum: the last eight of the `bytes` bytes, as a little-endian number. It tells the file
+    /// from an intact one of another backup.
+    pub trailer: Option<u64>,
 }
 
 impl ManifestEntry {
@@ -53,7 +56,14 @@ impl ManifestEntry {
             end_offset: None,
             bytes: None,
             checksum: None,
+            trailer: None,
         }
+    }
+
+    /// Whether the entry belongs to a hot backup, and says which bytes its file has.
+    #[must_use]
+    pub const fn has_checksum(&self) -> bool {
+        self.checksum.is_some() || self.trailer.is_some()
     }
 }
 
@@ -165,7 +175,7 @@ impl Manifest {
 
     fn has_checksums(&self) -> bool {
         let mut files = self.loaded().chain(&self.history);
-        files.any(|file| file.checksum.is_some())
+        files.any(ManifestEntry::has_checksum)
     }
 
     /// Removes the checksums of a hot backup, whose files are about to become live data.
@@ -173,6 +183,7 @@ impl Manifest {
         let loaded = self.base.iter_mut().chain(&mut self.incrs);
         for file in loaded.chain(&mut self.history) {
             file.checksum = None;
+            file.trailer = None;
         }
     }
 
@@ -339,6 +350,7 @@ fn parse_line(line: &[u8]) -> Result<(ManifestEntry, Kind), ManifestErrorKind> {
             (b"endoffset", _) => listed.end_offset = Some(parse_i64(value).ok_or(Format)?),
             (b"bytes", _) => listed.bytes = Some(parse_u64(value).ok_or(Format)?),
             (b"crc64", _) => listed.checksum = Some(hex(value).ok_or(Format)?),
+            (b"trailer", _) => listed.trailer = Some(hex(value).ok_or(Format)?),
             _ => {}
         }
     }
@@ -392,8 +404,10 @@ fn write_line(out: &mut Vec<u8>, file: &ManifestEntry, kind: char) {
     if let Some(bytes) = file.bytes {
         out.extend_from_slice(format!(" bytes {bytes}").as_bytes());
     }
-    if let Some(checksum) = file.checksum {
-        out.extend_from_slice(format!(" crc64 {checksum:016x}").as_bytes());
+    for (key, checksum) in [("crc64", file.checksum), ("trailer", file.trailer)] {
+        if let Some(checksum) = checksum {
+            out.extend_from_slice(format!(" {key} {checksum:016x}").as_bytes());
+        }
     }
 
     out.push(b'\n');

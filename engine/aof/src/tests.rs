@@ -685,6 +685,7 @@ fn every_change_to_the_manifest_of_a_backup_is_detected() {
     let plain = b"file a seq 1 type b bytes 90\nfile b seq 1 type i bytes 9\n";
     let mut manifest = Manifest::parse(plain).unwrap();
     manifest.incrs[0].checksum = Some(FileChecksum::of(b"123456789"));
+    manifest.base.as_mut().unwrap().trailer = Some(0xfeed);
     let text = manifest.to_bytes();
     assert!(text.ends_with(b" bytes 9 crc64 995dc9bbdf1939fa\n"));
     assert_eq!(Manifest::parse(&text).unwrap(), manifest);

@@ -3,6 +3,7 @@
 //! The checkpoint gets the field `cold-lost`. Files of the store that are missing or too short are filled with zeros.
 //! Invariant: no byte that the store has is changed. After a crash in between, another run completes the repair.
 
+use super::backup::replace_checkpoint;
 use super::checkpoint::ColdValues;
 use super::folder::folder_of;
 use super::repair::{ask, io_error};
@@ -55,7 +56,9 @@ pub(crate) fn salvage(
     // values, and missing or short files of the store get the length that its index expects.
     let model = fs::metadata(path).map_err(|error| io_error("look at", path, &error))?;
     if !values.damaged.is_empty() {
-        declare_lost(file, values, &model).map_err(|error| io_error("rewrite", path, &error))?;
+        replace_checkpoint(path, || {
+            declare_lost(file, values).map_err(|error| io_error("rewrite", path, &error))
+        })?;
     }
     for file in values.files.iter().filter(|file| file.fault.is_some()) {
         lengthen(file, &model).map_err(|error| io_error("lengthen", &file.path, &error))?;
@@ -94,30 +97,38 @@ fn consequences(values: &ColdValues) -> String {
 }
 
 /// Gives a new file the owner and the permissions of `model`, so that the server can use it after a repair by root.
-pub(crate) fn imitate(file: &File, model: &Metadata) -> io::Result<()> {
+fn imitate(file: &File, model: &Metadata) -> io::Result<()> {
     if file.metadata()?.uid() != model.uid() {
         fchown(file, Some(model.uid()), Some(model.gid()))?;
     }
     file.set_permissions(model.permissions())
 }
 
-pub(crate) fn sync_folder_of(path: &Path) -> io::Result<()> {
+fn sync_folder_of(path: &Path) -> io::Result<()> {
     File::open(folder_of(path))?.sync_all()
 }
 
 /// Replaces a file that has other hard links by a copy, so that a repair changes neither a backup nor the data of its server.
 pub(crate) fn unshare(path: &Path) -> io::Result<()> {
-    let model = fs::metadata(path)?;
-    if model.nlink() == 1 {
+    if fs::metadata(path)?.nlink() == 1 {
         return Ok(());
     }
+    replace_file(path, |copy| {
+        io::copy(&mut File::open(path)?, copy).map(drop)
+    })
+}
 
+/// Replaces a file atomically by one that `fill` writes. A backup or a server that shares the old file keeps it.
+pub(crate) fn replace_file(
+    path: &Path,
+    fill: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
     let temporary = path.with_added_extension("repairing");
     let replace = || {
-        let mut copy = File::create(&temporary)?;
-        imitate(&copy, &model)?;
-        io::copy(&mut File::open(path)?, &mut copy)?;
-        copy.sync_all()?;
+        let mut file = File::create(&temporary)?;
+        imitate(&file, &fs::metadata(path)?)?;
+        fill(&mut file)?;
+        file.sync_all()?;
         fs::rename(&temporary, path)?;
         sync_folder_of(path)
     };
@@ -163,19 +174,12 @@ fn head_with_losses(values: &ColdValues) -> Vec<u8> {
 }
 
 /// Replaces the checkpoint by a copy that has the field `cold-lost`.
-fn declare_lost(file: &FileReport, values: &ColdValues, model: &Metadata) -> io::Result<()> {
-    let temporary = file.path.with_extension("repairing");
+fn declare_lost(file: &FileReport, values: &ColdValues) -> io::Result<()> {
     let end = file.snapshot.as_ref().map_or(0, |snapshot| snapshot.end);
-    let replace = || {
-        let mut copy = File::create(&temporary)?;
-        imitate(&copy, model)?;
-        let head = head_with_losses(values);
-        copy_with_head(File::open(&file.path)?, end, &head, &mut copy)?;
-        copy.sync_all()?;
-        fs::rename(&temporary, &file.path)?;
-        sync_folder_of(&file.path)
-    };
-    replace().inspect_err(|_| drop(fs::remove_file(&temporary)))
+    let head = head_with_losses(values);
+    replace_file(&file.path, |copy| {
+        copy_with_head(File::open(&file.path)?, end, &head, copy)
+    })
 }
 
 /// Copies a file whose checkpoint ends at `end`, with `head` instead of its magic, and a new checksum.
