@@ -61,6 +61,7 @@ fn trailer(files: &Files, path: &Path, len: u64) -> Result<Option<u64>, DiskErro
 }
 
 /// Makes the backup. After a failure it removes its files and directories, so that the name can be used again.
+/// The files stay if it was [cancelled](Files::cancel).
 pub(super) fn build(
     files: &Files,
     request: &BackupRequest,
@@ -184,6 +185,7 @@ impl Builder<'_> {
 
     /// Creates the file at `path`. Its bytes are durable afterwards, but its name is not.
     fn add(&mut self, path: PathBuf, contents: &Contents) -> Result<(), SeamError> {
+        self.files.expect_not_cancelled(&path)?;
         self.created.push(path.clone());
         self.sizes.files += 1;
 

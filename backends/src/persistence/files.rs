@@ -1,26 +1,53 @@
 //! File operations of all persistence modes, on their own handle to the disk.
 
 use dovetail_aof::FileChecksum;
-use dovetail_seam::disk::{Disk, DiskResult, FileId, FinishedSync, Open, Sync};
+use dovetail_seam::disk::{Disk, DiskError, DiskResult, FileId, FinishedSync, Open, Sync};
+use dovetail_seam::poller::SystemError;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The size of the buffer for copying or reading a whole file.
 const PIECE_BYTES: usize = 256 << 10;
+/// A copy is written back to the disk after this many bytes, so that its sync is short: nothing can cancel a sync.
+const WRITE_BACK_BYTES: u64 = 4 << 20;
 
 /// A handle to the disk. Its clones share the open files.
 #[derive(Clone, Debug)]
-pub(super) struct Files(Arc<Mutex<Box<dyn Disk + Send>>>);
+pub(super) struct Files {
+    disk: Arc<Mutex<Box<dyn Disk + Send>>>,
+    is_cancelled: Arc<AtomicBool>,
+}
 
 impl Files {
     pub(super) fn new(disk: Box<dyn Disk + Send>) -> Self {
-        Self(Arc::new(Mutex::new(disk)))
+        Self {
+            disk: Arc::new(Mutex::new(disk)),
+            is_cancelled: Arc::default(),
+        }
+    }
+
+    /// Makes the job that uses a clone of this handle end soon. From now on, the handle fails to copy files and to compute
+    /// their checksums. It discards none either, because removing large files takes long too.
+    pub(super) fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::Relaxed);
+    }
+
+    /// Fails after [`Self::cancel`]. The error names `path`.
+    pub(super) fn expect_not_cancelled(&self, path: &Path) -> DiskResult<()> {
+        if !self.is_cancelled.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        Err(DiskError {
+            path: path.to_path_buf(),
+            cause: SystemError::new("copy", libc::ECANCELED),
+        })
     }
 
     /// Locks the disk. This never waits, because only one thread uses the files at a time. Drop the result before the
     /// next call of a method of `Files`, which would deadlock.
     pub(super) fn disk(&self) -> MutexGuard<'_, Box<dyn Disk + Send>> {
-        crate::lock(&self.0)
+        crate::lock(&self.disk)
     }
 
     /// Takes the result of an fsync that has ended. The disk is not locked any more when the caller looks at it.
@@ -71,7 +98,9 @@ impl Files {
 
     /// Removes a file that is no longer needed. If that fails, the next start removes it.
     pub(super) fn discard(&self, path: &Path) {
-        drop(self.disk().remove(path));
+        if self.expect_not_cancelled(path).is_ok() {
+            drop(self.disk().remove(path));
+        }
     }
 
     /// Opens a file, runs `work` on it, and closes it.
@@ -114,6 +143,7 @@ impl Files {
             let mut piece = vec![0; PIECE_BYTES];
             let mut at = 0;
             while at < len {
+                self.expect_not_cancelled(path)?;
                 piece.truncate(usize::try_from(len - at).unwrap_or(usize::MAX));
                 let got = self.disk().read(file, at, &mut piece)?;
                 if got == 0 {
@@ -162,6 +192,7 @@ impl Files {
                 let mut piece = vec![0; PIECE_BYTES];
                 let mut at = 0;
                 loop {
+                    self.expect_not_cancelled(from)?;
                     piece.truncate(usize::try_from(limit - at).unwrap_or(usize::MAX));
                     let got = self.disk().read(source, at, &mut piece)?;
                     if got == 0 {
@@ -169,6 +200,9 @@ impl Files {
                     }
                     self.write_whole(copy, &piece[..got])?;
                     at += got as u64;
+                    if at.is_multiple_of(WRITE_BACK_BYTES) {
+                        self.disk().write_back(copy)?;
+                    }
                 }
                 self.sync(copy, Sync::All)?;
                 Ok(at)

@@ -498,7 +498,7 @@ pub trait Persistence: fmt::Debug {
         Poll::Ready(Vec::new())
     }
     /// Writes and syncs everything, and waits for it. Called before the process ends or another kind of
-    /// persistence takes over.
+    /// persistence takes over. It does not wait for the copies of a hot backup, which fails instead.
     ///
     /// # Errors
     /// When some changes may be lost.

@@ -234,6 +234,45 @@ fn a_failed_backup_names_the_cause_and_frees_its_name() {
     assert!(!aof_files(&server.disk, "/data/backups/second").is_empty());
 }
 
+#[test]
+fn closing_the_aof_does_not_wait_for_the_copies_of_a_backup() {
+    for command in [
+        "CONFIG SET appendonly no",
+        "SHUTDOWN NOSAVE",
+        "DEBUG LOADAOF",
+    ] {
+        // With timestamps, the backup copies the whole incremental file.
+        let mut server = Counting::new(1, "appendonly yes\naof-timestamp-enabled yes", LONG);
+        server.node.until("the disk is idle", |node| node.is_idle());
+        server.disk.set_job_steps(1_000..=1_000);
+        let operator = server.node.connect();
+        server.node.send(operator, &["HOTBACKUP first"]);
+        server.node.tick();
+
+        // The simulated disk does not move meanwhile, so only the event loop can run a job.
+        let written = server.disk.stats().bytes;
+        server.node.send(server.conn, &[command]);
+        server.node.tick();
+        let written = server.disk.stats().bytes - written;
+        assert!(
+            written < LONG as u64,
+            "{command} has waited for {written} bytes"
+        );
+        assert!(aof_files(&server.disk, BACKUP).is_empty(), "{command}");
+        if server.node.engine.is_finished() {
+            continue;
+        }
+
+        let mut replies = Vec::new();
+        server.node.until("the backup ends", |node| {
+            replies = node.take_replies(operator);
+            !replies.is_empty()
+        });
+        let keeps_aof = command == "DEBUG LOADAOF";
+        assert_eq!(replies[0].is_error(), !keeps_aof, "{command}: {replies:?}");
+    }
+}
+
 /// The number of values in [`with_cold_writes`]. Few of them fit into memory.
 const KEYS: usize = 150;
 

@@ -106,6 +106,7 @@ pub(super) struct OpenAof {
 impl Drop for OpenAof {
     /// Waits for the running job: it must not change the AOF directory while the next AOF is opened.
     fn drop(&mut self) {
+        self.cancel_backup();
         self.folder_jobs.wait();
     }
 }
@@ -295,9 +296,11 @@ impl OpenAof {
         self.folder.stored_files()
     }
 
-    /// Writes and syncs all changes. An AOF that was just switched on and has no base yet is removed.
+    /// Writes and syncs all changes. An AOF that was just switched on and has no base yet is removed. An unfinished
+    /// backup fails, because its copies can take minutes.
     pub(super) fn close(&mut self, now: Now) -> PersistResult<()> {
         self.now = now;
+        self.cancel_backup();
         self.finish_jobs();
         if self.listing == Listing::NewAof {
             self.files.discard(&self.folder.temporary_increment());
@@ -462,8 +465,10 @@ impl OpenAof {
             FolderChange::Installed(base) => {
                 self.rewrite = Rewrite::Ended(base.and_then(|base| self.on_base_installed(base)));
             }
-            FolderChange::BackedUp(result) => self.backup = Backup::Ended(result),
-            FolderChange::RemovedHistory => {}
+            FolderChange::BackedUp(result) if self.is_linking() => {
+                self.backup = Backup::Ended(result)
+            }
+            FolderChange::BackedUp(_) | FolderChange::RemovedHistory => {}
         }
     }
 
@@ -510,10 +515,18 @@ impl OpenAof {
         Ok(())
     }
 
-    /// Waits until all jobs have ended, including follow-up jobs that start meanwhile.
+    /// Waits until all jobs have ended, including follow-up jobs that start meanwhile. A backup goes on, unless changes
+    /// wait for a switch to a new file, whose job comes after it.
     fn finish_jobs(&mut self) {
-        while self.writer.has_job() || self.folder_jobs.is_running() {
-            let have_results = self.writer.wait_for_job() && self.folder_jobs.wait();
+        loop {
+            let is_in_the_way = !self.is_linking() || !self.rotations.is_empty();
+            let have_results = if self.writer.has_job() {
+                self.writer.wait_for_job()
+            } else if self.folder_jobs.is_running() && is_in_the_way {
+                self.folder_jobs.wait()
+            } else {
+                return;
+            };
             assert!(have_results, "a job of the append-only log has panicked");
             self.work(self.now);
         }

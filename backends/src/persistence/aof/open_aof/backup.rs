@@ -31,7 +31,8 @@ pub(super) enum Backup {
         end: u64,
         unix_secs: u64,
     },
-    Linking,
+    /// The job runs, with this handle to the disk.
+    Linking(Files),
     /// The backup has ended with this result, which the engine has not collected yet.
     Ended(Result<BackupSizes, SeamError>),
 }
@@ -71,13 +72,27 @@ impl OpenAof {
         match std::mem::take(&mut self.backup) {
             Backup::Ended(result) => Poll::Ready(result),
             Backup::None => Poll::Ready(Err(SeamError::invalid(
-                "the AOF was replaced during the backup. Remove its directory and try again",
+                "the AOF was closed during the backup. Remove its directory and try again",
             ))),
             stage => {
                 self.backup = stage;
                 Poll::Pending
             }
         }
+    }
+
+    /// Gives up an unfinished backup. Its job ends soon, so the event loop can wait for it.
+    pub(super) fn cancel_backup(&mut self) {
+        match std::mem::take(&mut self.backup) {
+            Backup::Linking(files) => files.cancel(),
+            ended @ Backup::Ended(_) => self.backup = ended,
+            Backup::None | Backup::Waiting { .. } => {}
+        }
+    }
+
+    /// Whether the running job on the directory is that of a backup that has not been cancelled.
+    pub(super) const fn is_linking(&self) -> bool {
+        matches!(self.backup, Backup::Linking(_))
     }
 
     pub(in super::super) const fn last_backup(&self) -> Option<LastBackup> {
@@ -107,7 +122,7 @@ impl OpenAof {
         let aof = self.files_so_far();
         // The job has its own handle, so that its syncs never hold up a write to the AOF.
         let files = Files::new(self.folder_jobs.new_handle());
-        self.backup = Backup::Linking;
+        self.backup = Backup::Linking(files.clone());
         self.change_folder(move |folder| {
             let built = build(&files, &request, &aof);
             if let Ok(sizes) = &built {
