@@ -156,11 +156,13 @@ impl<'a> ScanOptions<'a> {
         let mut seen = 0;
         let mut steps = self.count.saturating_mul(STEPS_PER_ELEMENT).max(steps_min);
         loop {
-            cursor = step(cursor, &mut seen);
+            let next = step(cursor, &mut seen);
             steps -= 1;
-            if cursor == 0 || seen >= self.count || steps == 0 {
-                return cursor;
+            // The cursor stands still at a page that is on disk.
+            if next == 0 || next == cursor || seen >= self.count || steps == 0 {
+                return next;
             }
+            cursor = next;
         }
     }
 }

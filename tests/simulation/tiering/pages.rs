@@ -602,6 +602,48 @@ fn a_collection_larger_than_memory_is_read_in_pages_saved_and_loaded_within_memo
 
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_scan_with_a_huge_count_reads_only_a_part_of_a_large_collection() {
+    const ELEMENTS: usize = 2 * BIG_ELEMENTS;
+    let cases = [
+        ("HSET big * #", "HSCAN", "NOVALUES"),
+        ("SADD big #", "SSCAN", ""),
+        ("ZADD big * #", "ZSCAN", "NOSCORES"),
+    ];
+    for (add, scan, option) in cases {
+        // The pages would fit into this much memory, so no error hides a call that reads them all.
+        let mut rig = Rig::new(&format!("{BIG_CONFIG}\nmaxmemory 32mb"));
+        add_elements(&mut rig.node, add, ELEMENTS);
+        rig.ask("CONFIG SET maxmemory 2mb");
+        rig.pass(Micros::from_secs(1));
+        rig.ask("CONFIG SET maxmemory 32mb");
+        let pages = rig.metric("tiered_pages");
+
+        let (mut cursor, mut seen) = ("0".to_owned(), BTreeSet::new());
+        loop {
+            let fetches = rig.metric("tiered_total_fetches");
+            let command = format!("{scan} big {cursor} COUNT {} {option}", i64::MAX);
+            let reply = rig.ask(command.trim_end());
+            let fetched = rig.metric("tiered_total_fetches") - fetches;
+            assert!(
+                fetched < pages * 3 / 4,
+                "{scan}: {fetched} of {pages} pages"
+            );
+
+            let [next, elements] = reply.elements() else {
+                panic!("{scan}: {reply}");
+            };
+            seen.extend(elements.elements().iter().map(Value::text));
+            cursor = next.text();
+            if cursor == "0" {
+                break;
+            }
+        }
+        assert_eq!(seen.len(), ELEMENTS, "{scan}");
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn trimming_acknowledged_entries_reads_only_the_oldest_pages() {
     let mut rig = with_big(BIG_TYPES[1][0]);
     rig.ask("XGROUP CREATE big group $");

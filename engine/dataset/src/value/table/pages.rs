@@ -30,6 +30,8 @@ const ELEMENT_BYTES_MAX: usize = 256;
 const DIRECTORY_BYTES: usize = size_of::<(u64, HashRange)>() * 3 / 2 + Page::MEMORY_BYTES;
 /// The memory of the empty buckets, for each cold element.
 const BUCKET_SHARE_BYTES: usize = 2;
+/// One call of a scan needs pages of about this many bytes at most, whatever its COUNT is.
+const SCAN_BYTES_MAX: usize = 1 << 20;
 const IS_COLD: &str = "the page of this element is cold: the row of the command must name it";
 
 /// The positions whose elements have a page.
@@ -232,11 +234,22 @@ impl Table {
         self.page_in_positions(position, position, from);
     }
 
-    /// Pages in about `count` elements from the `cursor` of a scan on.
+    /// Pages in about `count` elements from the `cursor` of a scan on, or fewer if they are too long.
     pub fn page_in_scan(&mut self, cursor: u64, count: u64, from: &mut dyn PageReader) {
         let first = cursor.reverse_bits();
         let span = (u64::MAX / self.len().max(1) as u64).saturating_mul(count);
-        self.page_in_positions(first, first.saturating_add(span), from);
+        let mut last = first.saturating_add(span);
+
+        // Pages that are in memory count too. Otherwise, each attempt of a waiting request would ask for further ones.
+        let mut bytes = 0;
+        for (start, range) in self.pages.iter().flat_map(|pages| pages.from(first)) {
+            bytes += range.page.bytes();
+            if start > last || bytes >= SCAN_BYTES_MAX {
+                last = last.min(range.last);
+                break;
+            }
+        }
+        self.page_in_positions(first, last, from);
     }
 
     /// Pages in the cold ranges that overlap the positions from `first` to `last`.

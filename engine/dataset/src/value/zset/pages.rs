@@ -12,7 +12,6 @@ pub(crate) use directory::UnsavedIndex;
 
 use super::{Direction, Zset};
 use crate::value::pieces::{Content, Layout, Piece};
-use dovetail_base::SharedSort;
 use dovetail_base::varint::{push_text, take_text};
 use dovetail_memory::LeafRef;
 use dovetail_seam::value_type::{DirectoryWriter, Draft, Page, PageReader, PageWriter, Pageable};
@@ -25,6 +24,8 @@ const INDEX_BYTES: usize = 12;
 const LEAF_BYTES: usize = 80 + Page::MEMORY_BYTES;
 /// A split leaves this many members in each leaf.
 const HALF_LEAF: usize = 32;
+/// One call of a scan needs about this many leaves at most, whatever its COUNT is.
+const SCAN_LEAVES_MAX: usize = 256;
 
 /// A place between two members, in the order of scores and then bytes.
 #[derive(Clone, Debug)]
@@ -284,17 +285,21 @@ impl Zset {
         self.page_in_leaf(self.ranked.leaf_of_partition(holds), from)
     }
 
-    /// Pages in about `count` members from the `cursor` of a scan on.
+    /// Pages in about `count` members from the `cursor` of a scan on, or fewer if they are in too many leaves.
     pub fn page_in_scan(&mut self, mut cursor: u64, count: u64, from: &mut dyn PageReader) {
-        let mut leaves = Vec::new();
+        let mut leaves: Vec<LeafRef> = Vec::new();
+        let mut members = 0;
         loop {
-            cursor = self.ranked.leaves_of_scan(cursor, |leaf| leaves.push(leaf));
-            if cursor == 0 || leaves.len() as u64 >= count {
+            cursor = self.ranked.leaves_of_scan(cursor, |leaf| {
+                members += 1;
+                if let Err(at) = leaves.binary_search_by_key(&leaf.id, |known| known.id) {
+                    leaves.insert(at, leaf);
+                }
+            });
+            if cursor == 0 || members >= count || leaves.len() >= SCAN_LEAVES_MAX {
                 break;
             }
         }
-        leaves.shared_sort_by_key(|leaf| leaf.id);
-        leaves.dedup();
         self.page_in_leaves(leaves, from);
     }
 
