@@ -5,6 +5,7 @@ use super::workload::vector;
 use dovetail_base::Micros;
 use dovetail_tests::Value;
 use dovetail_tests::sim::BlockFaults;
+use dovetail_tests::sim::Call;
 
 #[test]
 fn a_stream_without_idempotent_ids_comes_back() {
@@ -111,6 +112,34 @@ fn a_checkpoint_is_loaded_after_a_shutdown_that_follows_the_removal_of_a_cold_va
         assert!(log.iter().any(|(_, line)| is_checkpoint(line)), "{log:?}");
         assert_eq!(rig.ask("DBSIZE"), Value::Integer(9), "{before}");
         rig.expect_values(2..10);
+    }
+}
+
+#[test]
+fn a_job_that_is_popped_while_the_disk_fills_is_delivered() {
+    let cases: [(&str, &[&str]); 4] = [
+        ("everysec", &["LPOP queue"]),
+        ("always", &["LPOP queue"]),
+        ("everysec", &["MULTI", "LPOP queue", "EXEC"]),
+        ("no", &["BLMOVE waiting taken LEFT LEFT 0"]),
+    ];
+    for (fsync, commands) in cases {
+        let mut rig = Rig::new(&format!("appendonly yes\nappendfsync {fsync}"));
+        rig.ask("RPUSH queue job");
+        let files = rig.node.disks.files.clone();
+        files.fail_often(Call::Write, 256, libc::ENOSPC);
+        let worker = rig.send(commands);
+        // This serves the worker if it is blocked, and is refused otherwise.
+        rig.send(&["LMOVE queue waiting LEFT LEFT"]);
+        rig.pass(Micros::from_secs(3));
+        assert_eq!(rig.ask("LLEN queue"), Value::Integer(0), "{commands:?}");
+        assert!(rig.ask("LPOP queue").text().starts_with("MISCONF"));
+        assert_eq!(rig.node.take_replies(worker), [], "{commands:?}");
+
+        files.fail_often(Call::Write, 0, libc::ENOSPC);
+        rig.pass(Micros::from_secs(1));
+        let reply = rig.node.take_replies(worker).pop().expect("a reply");
+        assert!(reply.to_string().contains("job"), "{commands:?}: {reply}");
     }
 }
 

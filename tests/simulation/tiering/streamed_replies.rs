@@ -232,7 +232,7 @@ fn a_read_error_closes_the_connection_with_a_reason() {
 }
 
 #[test]
-fn a_reply_whose_change_the_aof_loses_becomes_an_error() {
+fn a_reply_whose_change_the_aof_lacks_waits_until_the_disk_has_room() {
     let mut rig = with_big(STREAM, "persistence-backend checkpoint");
     rig.ask("CONFIG SET appendfsync always");
     rig.ask("XGROUP CREATE big g 0");
@@ -240,12 +240,14 @@ fn a_reply_whose_change_the_aof_loses_becomes_an_error() {
     let conn = rig.node.connect();
     rig.node.disks.files.fail_often(Call::Write, 256, ENOSPC);
     let commands = ["XREADGROUP GROUP g c NOACK STREAMS big >", "ECHO next"];
-    let replies = rig.node.ask_all(conn, &commands);
-    assert!(
-        replies[0].is_error(),
-        "{}",
-        shortened(&replies[0].to_string())
-    );
+    rig.node.send(conn, &commands);
+    rig.pass(Micros::from_secs(2));
+    assert_eq!(rig.node.take_replies(conn), []);
+
+    rig.node.disks.files.fail_often(Call::Write, 0, ENOSPC);
+    let replies = read_on(&mut rig, conn, 2);
+    let entries = replies[0].elements()[0].elements()[1].elements();
+    assert_eq!(entries.len(), ELEMENTS);
     assert_eq!(replies[1], Value::bulk("next"));
 }
 

@@ -77,6 +77,20 @@ struct Batch {
     read_replies: Vec<Range<usize>>,
 }
 
+impl Batch {
+    /// Whether a reply to a write says more than that the write has happened.
+    fn has_results(&self) -> bool {
+        const OK: &[u8] = b"+OK\r\n";
+        let mut places = self.write_replies.iter();
+        // The lengths come first, because a waiting reply is examined in each iteration and may be too long to copy.
+        if places.clone().any(|place| place.len() != OK.len()) {
+            return true;
+        }
+        let replies = self.replies.to_vec();
+        places.any(|place| replies.get(place.clone()) != Some(OK))
+    }
+}
+
 /// The delayed replies of one connection, in order. The last fields are used in every iteration; their position puts them
 /// next to the hot fields of `Conn`.
 #[derive(Debug, Default)]
@@ -366,11 +380,14 @@ impl DelayedReplies {
     }
 
     /// Ends the wait of replies whose own write lies after offset `logged`, because the AOF cannot be written. They
-    /// become `errors`.
+    /// become `errors`. A reply with a result keeps waiting, and so do all after it: it may have the only copy of a
+    /// popped element.
     pub(super) fn refuse_unlogged(&mut self, logged: u64, errors: Errors<'_>) {
-        let is_logged = |batch: &Batch| batch.own_offset <= logged;
-        let first = self.batches.iter().take_while(|batch| is_logged(batch));
-        self.refuse(first.count()..self.batches.len(), errors);
+        let is_logged = |batch: &&Batch| batch.own_offset <= logged;
+        let first = self.batches.iter().take_while(is_logged).count();
+        let unlogged = self.batches.range(first..);
+        let count = unlogged.take_while(|batch| !batch.has_results()).count();
+        self.refuse(first..first + count, errors);
     }
 
     /// Stops these batches from waiting for the disk and replicas, and replaces the replies that needed them by `errors`.

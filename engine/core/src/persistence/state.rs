@@ -331,7 +331,7 @@ impl PersistenceState {
     }
 
     /// Whether writing the append-only file has failed for so long that replies no longer wait for it. Clients whose
-    /// writes are not in the file get [`Self::error_for_unlogged_writes`].
+    /// writes are not in the file get [`Self::error_for_unlogged_writes`] instead of `OK`.
     #[must_use]
     pub(crate) const fn has_aof_given_up(&self) -> bool {
         self.has_aof_given_up

@@ -121,12 +121,28 @@ fn after_the_timeout_writes_get_an_error_and_reads_their_reply() {
 }
 
 #[test]
+fn a_result_waits_for_the_log_instead_of_becoming_an_error() {
+    for result in [&b"$1\r\nx\r\n"[..], b":10\r\n"] {
+        let mut delayed = DelayedReplies::default();
+        for (offset, text) in (1..).zip([b"+OK\r\n", result, b"+OK\r\n"]) {
+            delayed.note_write_reply(0..text.len());
+            delayed.push(Micros(10), both(offset), offset, reply(text));
+        }
+
+        delayed.refuse_unlogged(0, ERRORS);
+        assert_eq!(delayed.release(both(0), true, 0).to_vec(), b"-");
+        let rest = delayed.release(both(3), false, 0).to_vec();
+        assert_eq!(rest, [result, b"+OK\r\n"].concat());
+    }
+}
+
+#[test]
 fn only_writes_that_the_log_lacks_are_refused() {
     let mut delayed = DelayedReplies::default();
     delayed.note_write_reply(0..1);
     delayed.push(Micros(10), both(9), 5, reply(b"A"));
-    delayed.note_write_reply(1..2);
-    delayed.push(Micros(10), both(9), 9, reply(b"bC"));
+    delayed.note_write_reply(1..6);
+    delayed.push(Micros(10), both(9), 9, reply(b"b+OK\r\n"));
     delayed.refuse_unlogged(5, ERRORS);
     assert!(
         delayed.release(both(4), false, 0).is_empty(),
