@@ -498,16 +498,11 @@ pub trait Persistence: fmt::Debug {
         Poll::Ready(Vec::new())
     }
     /// Writes and syncs everything, and waits for it. Called before the process ends or another kind of
-    /// persistence takes over.
+    /// persistence takes over. It does not wait for the copies of a hot backup, which fails instead.
     ///
     /// # Errors
     /// When some changes may be lost.
     fn close(&mut self, now: Now) -> PersistResult<()>;
-    /// After [`Self::close`] has succeeded: the end of the AOF, as loading it would find it. If this returns `None`,
-    /// the next start must read the AOF, even if the store for cold values has kept its values.
-    fn aof_end(&self) -> Option<AofEnd> {
-        None
-    }
 }
 
 /// An entry in the table of the kinds of persistence.
