@@ -40,4 +40,4 @@ pub(crate) use load::{Loaded, Loader, receiving_options};
 pub(crate) use save::FinishedSave;
 pub(crate) use seed::{ReceivedSeed, Seed, obstacle_to_seeding, seed_format, write_back_for_seed};
 pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave, folder};
-pub(crate) use text_file::{append_text, read_text, replace_text};
+pub(crate) use text_file::{append_text, read_text, replace_text, with_file};

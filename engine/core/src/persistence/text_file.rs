@@ -4,7 +4,7 @@ use dovetail_seam::disk::{Disk, DiskResult, FileId, Open, Sync};
 use std::path::Path;
 
 /// Opens a file, calls `work`, and closes the file.
-pub(super) fn with_file<T>(
+pub(crate) fn with_file<T>(
     disk: &mut dyn Disk,
     path: &Path,
     how: Open,

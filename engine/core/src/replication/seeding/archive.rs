@@ -3,11 +3,11 @@
 //! Format: a file is `[length of the name, 1 B] [name] [length, 8 B] [bytes]`. The checkpoint has an empty name. The CRC-64
 //! of all files and the mark follow it, as after a diskless snapshot. `docs/formats/checkpoint.md` has the whole exchange.
 
-use crate::persistence::{ReceivedSeed, Seed};
+use crate::persistence::{ReceivedSeed, Seed, with_file};
 use crate::replication::stream::history::ReplicationId;
 use dovetail_base::crc64::Crc64;
 use dovetail_seam::backup::{BackupFile, Contents};
-use dovetail_seam::disk::{Disk, DiskResult, FileId, Open, Sync};
+use dovetail_seam::disk::{DiskResult, FileId, Open, Sync};
 use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::SharedDisk;
 use std::ops::Range;
@@ -104,7 +104,9 @@ impl Packer {
                 Contents::Bytes(bytes) => bytes.len() as u64,
                 Contents::Prefix { len, .. } => *len,
                 Contents::Immutable(path) => {
-                    with_file(&mut *disk.borrow_mut(), path, |disk, file| disk.len(file))?
+                    with_file(&mut *disk.borrow_mut(), path, Open::Read, |disk, file| {
+                        disk.len(file)
+                    })?
                 }
             };
             let name_len = u8::try_from(name.len());
@@ -161,9 +163,12 @@ impl Packer {
             Contents::Bytes(bytes) => bytes[as_index(at - range.start)..].to_vec(),
             Contents::Immutable(path) | Contents::Prefix { path, .. } => {
                 let mut piece = vec![0; as_index(PIECE_BYTES.min(range.end - at))];
-                let read = with_file(&mut *self.disk.borrow_mut(), path, |disk, file| {
-                    disk.read(file, at - range.start, &mut piece)
-                });
+                let read = with_file(
+                    &mut *self.disk.borrow_mut(),
+                    path,
+                    Open::Read,
+                    |disk, file| disk.read(file, at - range.start, &mut piece),
+                );
                 if read? < piece.len() {
                     let why = format!("{} has become shorter", path.display());
                     return Err(SeamError::damaged(why));
@@ -178,18 +183,6 @@ impl Packer {
         }
         Ok(piece)
     }
-}
-
-/// Opens a file for reading, calls `with`, and closes the file.
-fn with_file<T>(
-    disk: &mut dyn Disk,
-    path: &Path,
-    with: impl FnOnce(&mut dyn Disk, FileId) -> DiskResult<T>,
-) -> DiskResult<T> {
-    let file = disk.open(path, Open::Read)?;
-    let result = with(disk, file);
-    disk.close(file);
-    result
 }
 
 /// What the next byte of a seed belongs to.
