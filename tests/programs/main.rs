@@ -4,6 +4,5 @@
 
 #![forbid(unsafe_code)]
 
-mod backups;
 mod libraries;
 mod tools;

@@ -12,6 +12,7 @@ mod budget;
 mod client_suites;
 mod compressed;
 mod docs;
+mod guides;
 mod kafka;
 mod lab;
 mod macos;
@@ -78,6 +79,9 @@ enum Task {
         /// Install Apache Kafka and Java instead, for the suite `kafka`. This downloads 1.5 GB.
         #[arg(long, conflicts_with = "programs")]
         kafka: bool,
+        /// Install a Debian with Redis and Valkey, and an S3 service instead, for the suite `guides`. This needs root.
+        #[arg(long, conflicts_with_all = ["programs", "kafka"])]
+        guides: bool,
     },
     /// Build the static programs, the Debian package, the image or the crates, in target/release-artifacts.
     Package(package::PackageArgs),
@@ -172,6 +176,7 @@ fn run(task: Task) -> Result<()> {
         Task::Book(args) => book::run(&workspace, args),
         Task::Surface => surface::run(&workspace),
         Task::Setup { kafka: true, .. } => kafka::install(&workspace),
+        Task::Setup { guides: true, .. } => guides::install(&workspace),
         Task::Setup { programs: true, .. } => programs::install(&workspace),
         Task::Setup { .. } => setup::install(&workspace),
         Task::Python { programs } => python::test(&workspace, programs),

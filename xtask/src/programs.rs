@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::setup::{self, conda_install, npm_install, pip_install};
+use crate::setup::{self, npm_install, pip_install};
 use crate::workspace::{Workspace, apt_install, is_installed, output_of, version_of};
 
 /// The programs for Python, then the packages that they need.
@@ -220,9 +220,6 @@ const NODE: &[&str] = &[
     "socket.io-client@4.8.4",
 ];
 
-/// The programs from conda-forge. Each gets a folder with the name of its package.
-const CONDA: &[(&str, &str)] = &[("rclone", "1.73.3"), ("seaweedfs", "4.18")];
-
 /// The programs from Debian, with their packages. The release of Debian decides which versions they have.
 const DEBIAN: &[(&str, &str)] = &[
     ("nats-server", "nats-server"),
@@ -250,12 +247,6 @@ const PHP: &[(&str, &str)] = &[
 pub(crate) fn install(workspace: &Workspace) -> Result<()> {
     let folder = setup::folder(workspace).join("programs");
     debian().context("programs from Debian's packages")?;
-    for (name, version) in CONDA {
-        let package = format!("{name}={version}");
-        let install = |folder: &Path, packages: &[&str]| conda_install(folder, packages[0]);
-        renew(&folder.join(name), &[&package], "", install)
-            .with_context(|| format!("{name}, which needs `micromamba`"))?;
-    }
     // Compiled packages fit one version of Python only.
     let python = version_of("python3").unwrap_or_default();
     renew(&folder.join("python"), PYTHON, &python, pip_install)?;

@@ -9,7 +9,7 @@ pub(crate) enum Program {
     CargoAsRoot,
     /// This program.
     Xtask,
-    /// This program, for the test suites of client libraries. Without root on Debian 12, the suite is not run.
+    /// This program, for suites that need Debian's packages. Without root on Debian 12, the suite is not run.
     XtaskAsDebianRoot,
     /// A nightly cargo that builds with AddressSanitizer. Without a nightly toolchain, the suite is
     /// not run.
@@ -289,7 +289,7 @@ pub(crate) const SUITES: &[Suite] = &[
             ),
             (
                 Program::Cargo,
-                concat!("clippy ", linted!(), " ", unselected!(), " --test portable --test programs --test replication-log -- -D warnings"),
+                concat!("clippy ", linted!(), " ", unselected!(), " --test guides --test portable --test programs --test replication-log -- -D warnings"),
             ),
         ],
     ),
@@ -582,6 +582,17 @@ pub(crate) const SUITES: &[Suite] = &[
     target!("programs", "do programs that use Redis do their work with it?")
         .needs(&["build", "setup", "setup-programs"])
         .long(),
+    suite(
+        "guides",
+        "do the commands in the operations guides work, with tiering and compression off and on?",
+        &[
+            (Program::XtaskAsDebianRoot, "setup --guides"),
+            (Program::CargoAsRoot, concat!(test_optimized!(), " --test guides")),
+        ],
+    )
+    .needs(SERVERS)
+    .long()
+    .waits(),
     suite(
         "client-suites",
         "do the test suites of clients for PHP, Ruby, Perl and Go pass, as far as they do with Redis?",

@@ -1,0 +1,128 @@
+//! Follows the guides in `docs/operations` as an operator would, with the commands that their Markdown has.
+//!
+//! Each test boots up to three containers with Debian and systemd, so the commands run as they are written: with `sudo`,
+//! `systemctl`, the default ports, and the services of the packages. It needs root, and `cargo x setup --guides`.
+//!
+//! To add a page, list it in [`PAGES`], write a scenario that takes its blocks with [`page::blocks`] and runs them with
+//! [`machine::Machine::follow`], and add the scenario and its sections to the table below.
+
+#![forbid(unsafe_code)]
+
+mod backup;
+mod cluster;
+mod data;
+mod erasure;
+mod machine;
+mod moving;
+mod page;
+mod site;
+mod upgrade;
+
+use anyhow::{Result, ensure};
+
+use moving::Peer::{Redis7, Redis8, Valkey8, Valkey9};
+use page::{Block, all_blocks};
+
+/// The pages, or single sections, in which every shell block must be run or exempt.
+const PAGES: &[&str] = &["backup.md", "moving.md", "upgrade.md"];
+
+/// The blocks that no test runs: the section, how the block begins, and the reason.
+const EXEMPT: &[(&str, &str, &str)] = &[(
+    "upgrade.md#install-the-new-version",
+    "sudo apt install",
+    "it needs the Debian package, which the suite `package` builds and installs",
+)];
+
+/// Each row has a name, a scenario, and the sections whose shell blocks it must all run. It becomes four tests: without
+/// tiering and compression, with each, and with both. A row that ends with `if tiered` becomes the two with tiering.
+macro_rules! scenarios {
+    ($($name:ident: $scenario:expr, $sections:tt $(if $only:ident)?;)+) => {
+        const SECTIONS: &[&[&str]] = &[$(&$sections),+];
+        $(mod $name {
+            scenarios!(@tests $($only)? ($scenario, $sections));
+        })+
+    };
+    (@tests ($scenario:expr, $sections:tt)) => {
+        scenarios!(@test plain Plain ($scenario, $sections));
+        scenarios!(@test compressed Compressed ($scenario, $sections));
+        scenarios!(@tests tiered ($scenario, $sections));
+    };
+    (@tests tiered $row:tt) => {
+        scenarios!(@test tiered Tiered $row);
+        scenarios!(@test both Both $row);
+    };
+    (@test $test:ident $features:ident ($scenario:expr, $sections:tt)) => {
+        #[test]
+        fn $test() -> Result<(), dovetail_tests::setup::ShortError> {
+            use crate::*;
+            Ok(site::Site::test(site::Features::$features, &$sections, $scenario)?)
+        }
+    };
+}
+
+scenarios! {
+    restore_a_nightly_snapshot: backup::nightly_snapshot,
+        ["backup.md#schedule-nightly-backups", "backup.md#restore-everything"];
+    restore_some_keys: backup::some_keys, ["backup.md#make-a-backup", "backup.md#restore-some-keys"];
+    restore_a_hot_backup: backup::hot_backup, ["backup.md#make-a-hot-backup", "backup.md#restore-a-hot-backup/2"];
+    restore_from_s3: backup::through_s3,
+        ["backup.md#back-up-to-s3-with-rclone", "backup.md#restore-a-hot-backup/1"];
+    restore_a_store_on_its_own_disk: backup::store_on_its_own_disk,
+        ["tiering.md#set-it-up", "backup.md#restore-a-hot-backup/3"] if tiered;
+    restore_a_point_in_time: backup::point_in_time, ["backup.md#point-in-time-recovery"];
+    repair_a_backup: backup::damaged_backup, ["backup.md#checksums", "backup.md#repair-a-truncated-aof"];
+    repair_a_value: backup::damaged_value,
+        ["backup.md#if-a-value-is-damaged", "tiering.md#check-and-repair-a-checkpoint"] if tiered;
+
+    erase_deleted_values: erasure::erase, ["partial-resync.md#erase-deleted-values-from-disk"];
+
+    upgrade_a_single_server: upgrade::single_server,
+        ["upgrade.md#install-the-new-version", "upgrade.md#a-single-server"];
+    upgrade_a_primary_and_a_replica: upgrade::primary_and_replica, ["upgrade.md#a-primary-and-a-replica"];
+    upgrade_with_sentinel: upgrade::with_sentinel, ["upgrade.md#with-sentinel"];
+    upgrade_a_cluster: cluster::upgrade, ["cluster.md#create/1", "cluster.md#upgrade"];
+
+    restart_from_redis7: |site| moving::restart(site, Redis7, "no"), ["moving.md#check-first", "moving.md#restart"];
+    restart_from_redis7_with_aof: |site| moving::restart(site, Redis7, "yes"),
+        ["moving.md#after-tiering-or-compression"] if tiered;
+    restart_from_valkey8: |site| moving::restart(site, Valkey8, "yes"), ["moving.md#restart"];
+    swap_ports_with_redis7: |site| moving::without_downtime(site, Redis7), ["moving.md#without-downtime"];
+    swap_ports_with_redis8: |site| moving::without_downtime(site, Redis8), ["moving.md#without-downtime"];
+    swap_ports_with_valkey9: |site| moving::without_downtime(site, Valkey9), ["moving.md#without-downtime"];
+    fail_over_from_redis7: |site| moving::with_sentinel(site, Redis7), ["moving.md#with-sentinel"];
+    fail_over_from_valkey8: |site| moving::with_sentinel(site, Valkey8), ["moving.md#with-sentinel"];
+    migrate_a_cluster: cluster::migrate, ["cluster.md#migrate-from-redis-or-valkey"];
+    convert_files: moving::convert, ["moving.md#files-for-another-server"];
+}
+
+fn must_run(block: &Block) -> bool {
+    let is_exempt = |(section, start, _): &(&str, &str, &str)| {
+        block.section == *section && block.text.starts_with(start)
+    };
+    block.is_shell() && !EXEMPT.iter().any(is_exempt)
+}
+
+#[test]
+fn every_shell_block_is_run_or_exempt() -> Result<()> {
+    let mut tested = Vec::new();
+    for section in SECTIONS.concat() {
+        tested.extend(all_blocks(section)?.into_iter().map(|block| block.position));
+    }
+    for page in PAGES {
+        for block in all_blocks(page)? {
+            let has_test = tested.contains(&block.position);
+            ensure!(
+                has_test || !must_run(&block),
+                "no test runs {}",
+                block.position
+            );
+        }
+    }
+    for (section, start, _) in EXEMPT {
+        let exists = all_blocks(section)?
+            .iter()
+            .any(|block| block.text.starts_with(start));
+        ensure!(exists, "{section} no longer has `{start}`");
+    }
+    Ok(())
+}
