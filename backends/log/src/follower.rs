@@ -112,7 +112,8 @@ async fn full_resync(log: &impl Broker, pipe: &TaskEnd, gap: Option<Gap>) -> Res
     };
     let Some(snapshot) = open_snapshot(log, announcement.filter(is_after_gap)).await? else {
         let why = if log.ask_for_snapshot().await {
-            "The log lacks changes, and a new snapshot is on its way"
+            "The log lacks changes, and the primary was asked for a new snapshot. If this lasts, raise the retention \
+             of the broker: it may delete each snapshot, or the changes after it, before they are read"
         } else {
             "The log lacks changes, and no primary writes a new snapshot"
         };

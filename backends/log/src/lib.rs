@@ -30,6 +30,7 @@ mod fencing;
 mod follower;
 mod log;
 mod message;
+mod pacing;
 mod pipe;
 mod publisher;
 mod requests;

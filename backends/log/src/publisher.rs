@@ -13,6 +13,7 @@ use crate::cutter::Cutter;
 use crate::fencing::Claim;
 use crate::log::End;
 use crate::message::{Announcement, Changes, Message, Position};
+use crate::pacing::Pacing;
 use crate::requests::Responder;
 use crate::source::{ALIVE_INTERVAL, Answer, Source, Wanted, ask};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -46,6 +47,8 @@ const IN_FLIGHT_MAX: usize = 64;
 /// The minimum number of bytes of changes between two snapshots. The changes must also be at least as large as the
 /// last snapshot.
 const SNAPSHOT_INTERVAL_BYTES: u64 = 128 << 20;
+const FUTILE_SNAPSHOTS: &str = "Followers keep asking for a new snapshot, so this server writes them less and less often. \
+    The broker may delete a snapshot, or the changes after it, before a follower has read them. Raise its retention";
 
 /// Writes changes to the log whenever this server is a primary, and retries after errors, until shutdown.
 pub(crate) async fn run<B: Broker>(control: &Arc<Control>, client: &B::Client) {
@@ -165,6 +168,7 @@ struct Publisher<'a, B: Broker> {
     /// The messages that were sent since the running snapshot began.
     marks: VecDeque<Mark>,
     requests: Responder,
+    pacing: Pacing,
 }
 
 /// Writes changes to the log until an error. Returns `Ok` at once if the log refuses this server.
@@ -340,6 +344,17 @@ impl<'a, B: Broker> Publisher<'a, B> {
             removal: JoinSet::new(),
             marks: VecDeque::new(),
             requests,
+            pacing: Pacing::default(),
+        }
+    }
+
+    /// Reports that changes reach the log. That ends all earlier problems, except for snapshots that help no follower.
+    fn report_publishing(&self) {
+        if self.pacing.is_futile() {
+            let problem = FUTILE_SNAPSHOTS.to_owned();
+            self.control.report_problem("publishing", problem);
+        } else {
+            self.control.report_state("publishing");
         }
     }
 
@@ -443,7 +458,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
         self.source.pipe.reuse(sent.changes.bytes);
         self.control.report_sequence(sequence);
         if std::mem::take(&mut self.is_waiting) {
-            self.control.report_state("publishing");
+            self.report_publishing();
             let text = "The log takes changes again: continuing where it ended";
             self.control.note(text.to_owned());
         }
@@ -558,6 +573,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
             match running.await? {
                 Ok(stored) => self.stored_snapshot = Some(stored),
                 Err(error) => {
+                    self.pacing.on_snapshot_ended(Instant::now());
                     let text = format!("There is no new snapshot in the log: {error:#}");
                     self.control.report_problem("publishing", text);
                 }
@@ -567,7 +583,11 @@ impl<'a, B: Broker> Publisher<'a, B> {
         // A snapshot that is ahead of the log may have changes that no majority ever confirms.
         let is_reached = |stored: &mut Stored| stored.position.offset <= self.confirmed.offset;
         if let Some(stored) = self.stored_snapshot.take_if(is_reached) {
-            return self.announce_snapshot(stored).await;
+            self.announce_snapshot(stored).await?;
+            self.pacing.on_snapshot_ended(Instant::now());
+            // This snapshot also serves the followers that have asked for one meanwhile.
+            self.requests.take_snapshot_request();
+            return Ok(());
         }
 
         let is_due = self.since_snapshot >= SNAPSHOT_INTERVAL_BYTES.max(self.snapshot_bytes);
@@ -575,7 +595,13 @@ impl<'a, B: Broker> Publisher<'a, B> {
         if self.is_taking_snapshot() || !self.removal.is_empty() {
             return Ok(());
         }
-        if !self.requests.take_snapshot_request() && !is_due {
+
+        let now = Instant::now();
+        if self.pacing.end_quiet_series(now) && !self.is_waiting {
+            self.report_publishing();
+        }
+        let is_requested = self.requests.take_snapshot_request() && self.pacing.admit(now);
+        if !is_requested && !is_due {
             return Ok(());
         }
 
@@ -629,7 +655,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
         self.next_sequence = sequence + 1;
         self.control.report_sequence(sequence);
         // This ends the problem of an earlier snapshot that has failed.
-        self.control.report_state("publishing");
+        self.report_publishing();
         self.snapshot_bytes = stored.object.bytes;
 
         if let Some(former) = self.last_snapshot.replace(announcement.clone()) {
