@@ -2,7 +2,7 @@
 
 use crate::shard::{Shard, await_field, await_serving};
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::{field, last_increment, start_in_dir, stop};
+use dovetail_tests::durable::{copy_with, field, last_increment, start_in_dir, stop};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, ensure_same_digests, replicate_from,
 };
@@ -32,6 +32,7 @@ one_poller! {
     a_primary_that_has_lost_its_disk_gets_the_data_back,
     a_clean_restart_keeps_the_vote_and_a_later_crash_does_not,
     a_clean_shutdown_does_not_vouch_for_an_aof_that_was_truncated_afterwards,
+    a_restored_copy_of_a_stopped_member_has_no_vote,
     a_new_replica_takes_the_place_of_a_lost_one,
     failover_swaps_the_roles_without_a_full_resync,
     an_operator_can_go_on_without_a_majority,
@@ -349,6 +350,24 @@ fn a_clean_shutdown_does_not_vouch_for_an_aof_that_was_truncated_afterwards(
     let mut server = start_in_dir(&shard.launch, dir)?;
     server.wait_log("The AOF has lost writes")?;
     ensure!(field(&mut server.client()?, "quorum_complete")? == "0");
+    Ok(())
+}
+
+fn a_restored_copy_of_a_stopped_member_has_no_vote(setup: &Setup) -> Result<()> {
+    let mut shard = start_with_aofs(setup)?;
+    shard.servers[0].client()?.expect("SET owner bob", OK)?;
+    let dir = stop(shard.servers.remove(0))?;
+    let promise = std::fs::read(dir.path().join("quorum.conf"))?;
+    let copy = copy_with(dir.path(), "quorum.conf", &promise)?;
+
+    let original = start_in_dir(&shard.launch, dir)?;
+    ensure!(field(&mut original.client()?, "quorum_complete")? == "1");
+    drop(original);
+
+    // The original may have acknowledged writes that the copy lacks.
+    let mut restored = start_in_dir(&shard.launch, copy)?;
+    restored.wait_log("was copied or changed after the shutdown")?;
+    ensure!(field(&mut restored.client()?, "quorum_complete")? == "0");
     Ok(())
 }
 

@@ -217,6 +217,10 @@ impl Disk for SystemDisk {
         file::is_linked(path)
     }
 
+    fn stamp(&mut self, path: &Path) -> DiskResult<u64> {
+        run_at(path, || file::status_changed(path))
+    }
+
     fn remove(&mut self, path: &Path) -> DiskResult<()> {
         run_at(path, || file::unlink(path))
     }

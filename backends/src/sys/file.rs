@@ -115,6 +115,13 @@ pub(crate) fn is_linked(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|metadata| metadata.nlink() > 1)
 }
 
+/// The `ctime` of the file at `path`, in nanoseconds since 1970, modulo 2^64. Unlike the `mtime`, no program can set it.
+pub(crate) fn status_changed(path: &Path) -> Result<u64, SystemError> {
+    let metadata = converted("stat", fs::metadata(path))?;
+    let nanos = metadata.ctime().wrapping_mul(1_000_000_000);
+    Ok(nanos.wrapping_add(metadata.ctime_nsec()).cast_unsigned())
+}
+
 pub(crate) fn truncate(file: &File, len: u64) -> Result<(), SystemError> {
     converted("ftruncate", file.set_len(len))
 }

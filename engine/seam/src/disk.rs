@@ -208,6 +208,14 @@ pub trait Disk: fmt::Debug {
     fn is_linked(&mut self, _path: &Path) -> bool {
         false
     }
+    /// A number that stays the same while nobody touches the file at `path`, and that no copy of the file has, even one
+    /// that preserves its times. A backend whose files nobody can copy may always return 0.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn stamp(&mut self, _path: &Path) -> DiskResult<u64> {
+        Ok(0)
+    }
     /// Removes a file.
     ///
     /// # Errors

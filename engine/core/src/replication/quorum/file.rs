@@ -3,20 +3,26 @@
 //! Shape: a line such as `id 5e0c promise 3@a41f shard 77b2 durable true lease-ms 0`, and one with the last marker that has changed
 //! the members or the state of the shard. The first line ends with a checksum of the rest. The file is replaced as a whole, while clients wait: it changes only with these, the
 //! primary or the configuration.
+//!
+//! If only a clean shutdown has made the server durable, the line ends with `stopped`, and a second file has the stamp of
+//! this one ([`Disk::stamp`]). A copy has another stamp. It gives no vote, because the server may have run since it was made.
 
 use crate::persistence::{folder, read_text, replace_text};
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_base::crc64::checksum;
 use dovetail_quorum::{Epoch, Marker, Members, ServerId, ShardId};
+use dovetail_seam::disk::{Disk, DiskResult};
 use dovetail_seam::log_event;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The time between two attempts to write the file.
 const RETRY: Micros = Micros::from_secs(1);
 /// The text that precedes the checksum in the file.
 const CHECKSUM: &str = " checksum ";
+/// The word that stands for [`PersistentState::is_stopped`].
+const STOPPED: &str = "stopped";
 
 /// The first line of the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +34,8 @@ pub(super) struct PersistentState {
     pub(super) is_durable: bool,
     /// The lease that this server grants with each acknowledgement, in milliseconds.
     pub(super) lease_ms: u32,
+    /// `is_durable` comes from a clean shutdown, and so does not hold for a copy of the file.
+    is_stopped: bool,
 }
 
 impl PersistentState {
@@ -40,6 +48,7 @@ impl PersistentState {
             shard: ShardId::parse(value("shard")?),
             is_durable: value("durable")?.parse().ok()?,
             lease_ms: value("lease-ms")?.parse().ok()?,
+            is_stopped: words.next() == Some(STOPPED),
         })
     }
 }
@@ -47,11 +56,15 @@ impl PersistentState {
 impl fmt::Display for PersistentState {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shard = self.shard.map_or("none".to_owned(), |id| id.to_string());
-        writeln!(
+        write!(
             out,
             "id {} promise {} shard {shard} durable {} lease-ms {}",
             self.id, self.promise, self.is_durable, self.lease_ms
-        )
+        )?;
+        if self.is_stopped {
+            write!(out, " {STOPPED}")?;
+        }
+        writeln!(out)
     }
 }
 
@@ -65,6 +78,8 @@ pub(super) struct PromiseFile {
     change: Option<Marker>,
     /// The file may say that the AOF has all that this server has acknowledged.
     says_durable: bool,
+    /// This process ends, and its shutdown has synced the AOF.
+    is_stopped: bool,
     /// The file was written by a version that did not require checksums.
     pub(super) predates_checksums: bool,
     /// Why the last write has failed, and when the next may be tried.
@@ -89,19 +104,31 @@ impl PromiseFile {
             server.host.log(log_event::QUORUM_PROBLEM, &line);
         }
 
+        let mut state = stored.unwrap_or_else(|| PersistentState {
+            id: ServerId(server.rng.bits()),
+            ..PersistentState::default()
+        });
+        let disk = server.persistence.disk();
+        if state.is_stopped && state.is_durable && !is_original(&mut *disk.borrow_mut(), &path) {
+            state.is_durable = false;
+            let line = format!(
+                "{} was copied or changed after the shutdown, so the data may be old. This server has no vote until it \
+                 is in sync again",
+                path.display()
+            );
+            server.host.log(log_event::QUORUM_PROBLEM, &line);
+        }
+
         let file = Self {
             path,
             stored,
             change: stored.and(change),
             says_durable: stored.is_some_and(|stored| stored.is_durable),
+            is_stopped: false,
             predates_checksums: text.as_ref().is_some_and(|text| !text.contains(CHECKSUM)),
             failure: None,
         };
-        let new = || PersistentState {
-            id: ServerId(server.rng.bits()),
-            ..PersistentState::default()
-        };
-        (file, stored.unwrap_or_else(new))
+        (file, state)
     }
 
     /// The last members of the shard that this server has known.
@@ -161,6 +188,7 @@ pub(super) fn save(server: &mut ServerState) -> bool {
         shard: quorum.voter.shard(),
         is_durable: quorum.is_durable && quorum.voter.is_complete(),
         lease_ms: quorum.lease.millis,
+        is_stopped: quorum.file.is_stopped,
     };
 
     let file = &mut quorum.file;
@@ -194,6 +222,38 @@ pub(super) fn save(server: &mut ServerState) -> bool {
         }
     }
     file.failure.is_none()
+}
+
+/// Like [`save`], for a server that is durable only because it has synced its AOF in a shutdown.
+pub(super) fn save_stopped(server: &mut ServerState) {
+    let Some(quorum) = &mut server.replication.quorum else {
+        return;
+    };
+    quorum.file.is_stopped = true;
+    let path = quorum.file.path.clone();
+
+    let disk = server.persistence.disk();
+    if save(server)
+        && let Err(error) = write_stamp(&mut *disk.borrow_mut(), &path)
+    {
+        let line = format!("This server will have no vote after its next start: {error}");
+        server.host.log(log_event::QUORUM_PROBLEM, &line);
+    }
+}
+
+fn stamp_path(path: &Path) -> PathBuf {
+    path.with_added_extension("stamp")
+}
+
+fn write_stamp(disk: &mut dyn Disk, path: &Path) -> DiskResult<()> {
+    let stamp = disk.stamp(path)?;
+    replace_text(disk, &stamp_path(path), &stamp.to_string())
+}
+
+/// Whether the file at `path` is the very one that the last shutdown has left.
+fn is_original(disk: &mut dyn Disk, path: &Path) -> bool {
+    let written = read_text(disk, &stamp_path(path));
+    matches!((disk.stamp(path), written), (Ok(stamp), Ok(text)) if text == stamp.to_string())
 }
 
 /// Adds the checksum of `text` to its first line, where it outlives a truncation.

@@ -280,7 +280,11 @@ pub(crate) fn keep_vote(server: &mut ServerState) {
         && let Some(quorum) = &mut server.replication.quorum
     {
         quorum.is_durable = true;
-        file::save(server);
+        if syncs_each_write(server) {
+            file::save(server);
+        } else {
+            file::save_stopped(server);
+        }
     }
 }
 
