@@ -32,6 +32,7 @@ one_poller! {
     a_record_that_was_added_to_a_torn_batch_leads_to_a_full_resync,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     kept_files_stay_within_their_limit,
+    a_file_above_the_limit_is_kept_until_newer_writes_fill_the_backlog,
     a_replica_with_writes_of_its_own_does_not_resume_after_a_crash,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     replicas_do_not_resume_from_a_promoted_replica_with_writes_of_its_own,
@@ -132,6 +133,12 @@ fn kept_files(dir: &Path) -> Result<Vec<PathBuf>> {
     files.retain(|path| path.extension().is_some_and(|suffix| suffix == "backlog"));
     files.sort();
     Ok(files)
+}
+
+fn await_kept_files(server: &Server, count: usize) -> Result<()> {
+    until("the removal of old files", || {
+        Ok((kept_files(server.dir())?.len() == count).then_some(()))
+    })
 }
 
 fn contains(bytes: &[u8], text: &str) -> bool {
@@ -287,16 +294,14 @@ fn kept_files_stay_within_their_limit(setup: &Setup) -> Result<()> {
     let launch = with_aof(setup).option("repl-backlog-disk-size", "500kb");
     let primary = launch.start()?;
     let bring_back = crash(start_replica(&launch, &primary)?);
-    for _ in 0..3 {
+    for _ in 0..4 {
         write(&primary)?;
         rewrite(&primary)?;
     }
-    let await_files = |count: usize| {
-        until("the removal of old files", || {
-            Ok((kept_files(primary.dir())?.len() == count).then_some(()))
-        })
-    };
-    await_files(2)?;
+    // The newest 500 kB begin in the third file from the end, and after more writes in the second.
+    await_kept_files(&primary, 3)?;
+    write(&primary)?;
+    await_kept_files(&primary, 2)?;
 
     ensure_same_data(&[&primary, &bring_back(&launch, &primary)?])?;
     ensure_full_resyncs(&primary, "2")?;
@@ -304,7 +309,24 @@ fn kept_files_stay_within_their_limit(setup: &Setup) -> Result<()> {
     primary
         .client()?
         .expect("CONFIG SET repl-backlog-disk-size 0", OK)?;
-    await_files(0)
+    await_kept_files(&primary, 0)
+}
+
+fn a_file_above_the_limit_is_kept_until_newer_writes_fill_the_backlog(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup).option("repl-backlog-disk-size", "150kb");
+    let primary = launch.start()?;
+    let replica = start_replica(&launch, &primary)?;
+    write(&primary)?;
+    await_same_offset(&[&primary, &replica])?;
+    let bring_back = crash(replica);
+
+    let missed = "v".repeat(100_000);
+    primary.client()?.call(&["SET", "missed", &missed])?;
+    rewrite(&primary)?;
+    ensure_resumed(&primary, &bring_back(&launch, &primary)?, "1")?;
+
+    write(&primary)?;
+    await_kept_files(&primary, 0)
 }
 
 fn a_failed_manual_snapshot_leaves_the_backlog_alone(setup: &Setup) -> Result<()> {

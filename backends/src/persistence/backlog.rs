@@ -2,6 +2,9 @@
 //!
 //! Shape: a kept file gets a name of its own and leaves the manifest, so no server ever loads it. Nothing here needs to be
 //! durable: the engine checks what it reads from these files, and a missing one only costs a full resync.
+//!
+//! A file is kept or removed as a whole, and can be far larger than the limit. The file in which the newest bytes begin
+//! therefore exceeds the limit for a while: until the later files, including those of the AOF, have enough bytes without it.
 
 use super::files::Files;
 use dovetail_aof::names;
@@ -19,6 +22,8 @@ pub(super) struct KeptFiles {
     kept: Vec<BacklogFile>,
     /// The limit for their total size, in bytes.
     bytes_max: u64,
+    /// Set if the oldest file exceeds the limit: how many bytes the later ones lack to reach it.
+    missing_bytes: Option<u64>,
 }
 
 impl KeptFiles {
@@ -31,7 +36,10 @@ impl KeptFiles {
         };
         let mut kept: Vec<_> = found.iter().filter_map(file).collect();
         kept.shared_sort_by_key(|file| file.seq);
-        Self { kept, bytes_max: 0 }
+        Self {
+            kept,
+            ..Self::default()
+        }
     }
 
     pub(super) fn files(&self) -> &[BacklogFile] {
@@ -59,22 +67,39 @@ impl KeptFiles {
         true
     }
 
-    /// Removes the oldest files until the rest is within the limit.
+    /// Removes the files that have none of the newest bytes, up to the limit.
     pub(super) fn trim(&mut self, files: &Files) {
+        self.missing_bytes = None;
         let mut room = self.bytes_max;
-        let mut fitting = 0;
+        let mut needed = 0;
         for file in self.kept.iter().rev().take(FILES_MAX) {
-            match files.len_of(&file.path) {
-                Ok(Some(len)) if len < room => room -= len,
-                // The files before a missing one are of no use either.
-                _ => break,
+            if room == 0 {
+                break;
             }
-            fitting += 1;
+            // The files before a missing one are of no use either.
+            let Ok(Some(len)) = files.len_of(&file.path) else {
+                break;
+            };
+            self.missing_bytes = (len > room).then_some(room);
+            room = room.saturating_sub(len);
+            needed += 1;
         }
 
-        let excess = self.kept.len() - fitting;
+        let excess = self.kept.len() - needed;
         for file in self.kept.drain(..excess) {
             files.start_removal(&file.path);
+        }
+    }
+
+    /// Whether the oldest file exceeds the limit, and is no longer needed because the AOF has `aof_bytes` of later changes.
+    pub(super) fn has_spare_file(&self, aof_bytes: u64) -> bool {
+        self.missing_bytes.is_some_and(|bytes| bytes <= aof_bytes)
+    }
+
+    /// Removes the oldest file if it exceeds the limit.
+    pub(super) fn remove_spare_file(&mut self, files: &Files) {
+        if self.missing_bytes.take().is_some() {
+            files.start_removal(&self.kept.remove(0).path);
         }
     }
 }

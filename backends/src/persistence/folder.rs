@@ -479,9 +479,19 @@ impl Folder {
         !self.backlog.files().is_empty()
     }
 
-    /// Removes the kept files that exceed the limit.
+    /// Removes the kept files that lie wholly beyond the limit.
     pub(super) fn trim_backlog(&mut self) {
         self.backlog.trim(&self.files);
+    }
+
+    /// Whether a kept file exceeds the limit, although the later files and `aof_bytes` of changes in the AOF reach it.
+    pub(super) fn has_spare_backlog(&self, aof_bytes: u64) -> bool {
+        self.backlog.has_spare_file(aof_bytes)
+    }
+
+    /// Removes the kept file that exceeds the limit.
+    pub(super) fn remove_spare_backlog(&mut self) {
+        self.backlog.remove_spare_file(&self.files);
     }
 
     /// All incremental files, replaced or not, oldest first.

@@ -489,8 +489,8 @@ pub trait Persistence: fmt::Debug {
         None
     }
     /// Asks the backend to keep the newest incremental files that rewrites replace, up to `bytes` in all, and to remove
-    /// older ones. Before the first call, it adds none, and keeps those that it finds until a rewrite ends. Cheap if
-    /// `bytes` has not changed.
+    /// older ones. One more file stays for as long as it has any of the newest `bytes`. Before the first call, the backend
+    /// adds none, and keeps those that it finds until a rewrite ends. Cheap if `bytes` has not changed.
     fn keep_backlog(&mut self, _bytes: u64) {}
     /// The kept files and the incremental files of the AOF, oldest first. They have the appended records unchanged, and
     /// only the last one grows. `Pending` while a job renames files; its end wakes the event loop.

@@ -399,6 +399,15 @@ impl OpenAof {
             return true;
         }
 
+        let aof_bytes = self.total_bytes().saturating_sub(self.base_bytes);
+        if self.folder.has_spare_backlog(aof_bytes) {
+            self.change_folder(|folder| {
+                folder.remove_spare_backlog();
+                FolderChange::RemovedHistory
+            });
+            return true;
+        }
+
         // Keep the replaced files after a failed fsync: a power loss may bring back a manifest that lists them.
         let is_due = std::mem::take(&mut self.is_history_removal_due)
             && !self.folder.manifest().history.is_empty()
