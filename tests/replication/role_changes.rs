@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow, ensure};
 use dovetail_tests::dataset::fill;
 use dovetail_tests::durable::{
     Findings, await_field, await_no_child, contents, ensure_same, field, last_increment, records,
-    start_in_dir,
+    start_in_dir, stop,
 };
 use dovetail_tests::oracle::{launch_redis7, launch_redis88};
 use dovetail_tests::process::TempDir;
@@ -46,6 +46,8 @@ one_poller! {
     an_old_primary_rejoins_after_a_failover_to_redis,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     an_old_primary_rejoins_after_two_failovers_and_a_restart,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    an_old_primary_rejoins_a_replica_that_has_restarted_before_its_promotion,
     a_promoted_replica_keeps_its_data_if_it_restarts_with_its_old_configuration,
     a_primary_that_restarts_as_a_replica_with_older_data_is_not_followed,
 }
@@ -130,6 +132,27 @@ fn an_old_primary_rejoins_after_two_failovers_and_a_restart(setup: &Setup) -> Re
     let third = start_in_dir(&launch, third.into_dir())?;
     ensure_rejoins(&launch, first, &third)?;
     ensure_rejoins(&launch, second, &third)
+}
+
+fn an_old_primary_rejoins_a_replica_that_has_restarted_before_its_promotion(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = with_synced_aof(setup);
+    let cut_off = launch.clone().option("replicaof", "127.0.0.1 1");
+    for rewrites in [false, true] {
+        let new = launch.start()?;
+        let old = start_primary_of(&launch, &[&new])?;
+        let mut new = start_in_dir(&cut_off, new.into_dir())?;
+        if rewrites {
+            new.client()?.say("BGREWRITEAOF")?;
+            await_no_child(&mut new.client()?)?;
+            new = start_in_dir(&cut_off, stop(new)?)?;
+        }
+
+        promote_and_diverge(&old, &new)?;
+        ensure_rejoins(&launch, old, &new)?;
+    }
+    Ok(())
 }
 
 fn a_promoted_replica_keeps_its_data_if_it_restarts_with_its_old_configuration(

@@ -52,8 +52,9 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     let id = ReplicationId::draw(ctx.rng);
     // A primary that has only copied lost data back was not chosen by anyone, and a nominee is not confirmed yet.
     let is_chosen = primary.recovery.is_none() && !ctx.server.replication.is_linearizable();
-    // A replica that has never synced may be the primary itself, restarted from an old snapshot.
-    let is_promotion = is_chosen && primary.was_online;
+    // A replica whose data do not come from a primary may be the primary itself, restarted from an old snapshot.
+    let has_followed = ctx.server.replication.followed_id == Some(ctx.server.replication.id());
+    let is_promotion = is_chosen && has_followed;
     ctx.server.replication.change_id(id, is_promotion);
     ctx.server.replication.adopt_own_changes();
     ctx.server.replication.is_streaming = true;

@@ -111,6 +111,8 @@ pub(crate) struct Replication {
     /// On a replica: the offset after the last change of the data, not counting later PINGs. A primary does not
     /// update it. `None` if the position of the data in the stream is unknown.
     pub(super) last_change: Option<u64>,
+    /// The last replication ID under which the data have followed a primary. The AOF keeps it.
+    pub(super) followed_id: Option<ReplicationId>,
     /// The primary of this server. `None` if this server is a primary.
     pub(super) primary: Option<Box<Primary>>,
     /// A FAILOVER that waits for its target.
@@ -212,6 +214,7 @@ impl Replication {
             replicas: Replicas::default(),
             db: DbIndex(0),
             last_change: None,
+            followed_id: None,
             primary: None,
             pending_failover: None,
             final_offset: None,

@@ -493,6 +493,7 @@ fn on_handshake_event(
 
 /// Begins to read the stream of changes from the primary.
 pub(in crate::replication) fn begin_streaming(server: &mut ServerState, ticket: ConnectTicket) {
+    server.replication.note_following();
     let offset = server.replication.backlog.end();
     if let Some(primary) = server.replication.primary.as_deref_mut() {
         primary.go_online(ticket, offset, server.now.monotonic);

@@ -25,6 +25,8 @@ pub(crate) struct StreamLoader {
     /// The earlier replication IDs for the next batch.
     ancestors: Ancestors,
     forks: Ancestors,
+    /// The last replication ID under which the data have followed a primary.
+    followed_id: Option<ReplicationId>,
     /// `None` before the first batch.
     stream: Option<Box<Rebuilt>>,
     /// Whether somebody has added, removed or changed a record before the last batch. No later batch describes the data then.
@@ -134,6 +136,7 @@ impl StreamLoader {
         match (Note::parse(text), self.followed()) {
             (Some(Note::Ancestors(ids)), _) => self.ancestors = ids,
             (Some(Note::Forks(ids)), _) => self.forks = ids,
+            (Some(Note::Follows(id)), _) => self.followed_id = Some(id),
             (Some(Note::Batch(batch)), _) => self.begin_batch(batch),
             (Some(Note::Diff(diff)), Some(stream)) => stream.begin_diff(diff),
             (Some(Note::Message(len)), Some(stream)) => match filler(len) {
@@ -256,7 +259,8 @@ impl StreamLoader {
         Some(out)
     }
 
-    /// Gives `replication` the rebuilt backlog, if the loaded data are at its end: at `offset` of the stream `id`.
+    /// Gives `replication` the rebuilt backlog and what the annotations say about it, if the loaded data are at its end: at
+    /// `offset` of the stream `id`.
     pub(crate) fn restore_backlog(
         self,
         replication: &mut Replication,
@@ -273,6 +277,7 @@ impl StreamLoader {
         {
             stream.cut_batch();
             replication.backlog = stream.backlog;
+            replication.followed_id = replication.followed_id.or(self.followed_id);
         }
     }
 

@@ -30,6 +30,8 @@ pub(super) enum Note {
     Ancestors(Ancestors),
     /// For the next batches: up to which offset the stream is the same as that of each earlier replication ID.
     Forks(Ancestors),
+    /// The changes with this replication ID come from a primary.
+    Follows(ReplicationId),
     Batch(Batch),
     Diff(Diff),
     /// The next bytes of a [`Diff`] are a published message of this length, which is not stored.
@@ -91,6 +93,7 @@ impl Note {
         Some(match name {
             "ANCESTORS" => Self::Ancestors(Ancestors::read(fields.as_bytes())),
             "FORKS" => Self::Forks(Ancestors::read(fields.as_bytes())),
+            "FOLLOWS" => Self::Follows(ReplicationId::parse(fields.as_bytes())?),
             "BATCH" if fields == "cut" => Self::Cut,
             "BATCH" if fields == "void" => Self::Void,
             "BATCH" if fields == "select" => Self::OwnSelect,
@@ -128,6 +131,7 @@ impl fmt::Display for Note {
         match self {
             Self::Ancestors(ids) => write!(out, "ANCESTORS:{ids}"),
             Self::Forks(ids) => write!(out, "FORKS:{ids}"),
+            Self::Follows(id) => write!(out, "FOLLOWS:{id}"),
             Self::Batch(Batch {
                 id,
                 begin,

@@ -95,7 +95,7 @@ impl Replication {
             ..Diff::default()
         };
 
-        let notes = self.earlier_id_notes().into_iter();
+        let notes = self.id_notes();
         let notes = notes.chain([Note::Batch(batch), Note::Diff(diff)]);
         let notes = notes.map(|note| Part::Note(note.to_string()));
         let blocks = self.backlog.blocks_from(begin).map(Part::Bytes);

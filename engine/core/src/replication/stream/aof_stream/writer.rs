@@ -202,6 +202,14 @@ impl Replication {
         }
     }
 
+    /// Notes that the stream with the present replication ID comes from a primary, and lets the next batch say so.
+    pub(in crate::replication) fn note_following(&mut self) {
+        let id = self.history.id;
+        if self.followed_id.replace(id) != Some(id) {
+            self.aof_stream.named = None;
+        }
+    }
+
     /// Prepares for an AOF that is being turned on.
     pub(crate) fn describe_new_aof(&mut self) {
         // Without an AOF, a replica has no records that would show its own changes.
@@ -334,7 +342,7 @@ impl Replication {
         let id = self.history.id;
         // The earlier IDs are long, and change only together with the ID.
         if !writer.has_named(id) {
-            for note in self.earlier_id_notes() {
+            for note in self.id_notes() {
                 note.write(&mut out);
             }
             self.aof_stream.named = Some((id, batch.end_offset));
@@ -397,11 +405,14 @@ impl Replication {
         &records[written..]
     }
 
-    pub(super) fn earlier_id_notes(&self) -> [Note; 2] {
-        [
+    /// The annotations that say where the present replication ID comes from.
+    pub(super) fn id_notes(&self) -> impl Iterator<Item = Note> {
+        let earlier = [
             Note::Ancestors(self.ancestors),
             Note::Forks(self.backlog.earlier_ids()),
-        ]
+        ];
+        let followed = self.followed_id.filter(|id| *id == self.history.id);
+        earlier.into_iter().chain(followed.map(Note::Follows))
     }
 }
 
