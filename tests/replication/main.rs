@@ -17,6 +17,7 @@ mod filters;
 mod idempotent_ids;
 mod linearizable;
 mod mixed_servers;
+mod published_messages;
 mod real_cuts;
 mod replies;
 mod role_changes;

@@ -81,6 +81,7 @@ pub(super) fn take(
     Some(StreamPosition {
         id,
         offset,
+        last_change: offset,
         db: DbIndex(db),
         ancestors: Ancestors::read(fields.next()?.as_bytes()),
         has_own_changes: fields.next() == Some(OWN_CHANGES),

@@ -371,6 +371,9 @@ fn aux_fields(purpose: SaveKind, options: &SnapshotOptions) -> Vec<(&'static str
         fields.push(("repl-stream-db", position.db.0.to_string()));
         fields.push(("repl-id", position.id.to_string()));
         fields.push(("repl-offset", position.offset.to_string()));
+        if position.last_change < position.offset {
+            fields.push(("repl-last-change", position.last_change.to_string()));
+        }
         if !position.ancestors.is_empty() {
             fields.push(("repl-ancestors", position.ancestors.to_string()));
         }

@@ -136,7 +136,8 @@ fn follow(
             primary.run_id.clone_from(&previous.run_id);
         }
         None if ctx.server.replication.is_streaming => {
-            ctx.server.replication.last_change = Some(ctx.server.replication.backlog.end());
+            let end = ctx.server.replication.backlog.end();
+            ctx.server.replication.last_change.get_or_insert(end);
         }
         None => ctx.server.replication.last_change = None,
     }
@@ -170,6 +171,7 @@ pub(crate) fn start_streaming(ctx: &mut ServerCtx<'_>) {
     }
     flush_propagation(ctx);
     ctx.server.replication.is_streaming = true;
+    ctx.server.replication.last_change = Some(ctx.server.replication.backlog.end());
     ctx.server.replication.no_replicas_since = None;
     update_recording(ctx);
     debug_assert!(

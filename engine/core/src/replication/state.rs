@@ -39,6 +39,8 @@ pub(crate) struct StreamPosition {
     pub(crate) id: ReplicationId,
     /// The replication offset: how many bytes of the stream have been executed.
     pub(crate) offset: u64,
+    /// An offset after which the stream has changed no data. It is at most `offset`.
+    pub(crate) last_change: u64,
     /// The selected database at this offset.
     pub(crate) db: DbIndex,
     /// The earlier replication IDs of this stream. A replica that was disconnected for long knows only one of these.
@@ -108,8 +110,8 @@ pub(crate) struct Replication {
     pub(super) replicas: Replicas,
     /// The selected database at the end of the stream.
     pub(super) db: DbIndex,
-    /// On a replica: the offset after the last change of the data, not counting later PINGs. A primary does not
-    /// update it. `None` if the position of the data in the stream is unknown.
+    /// An offset after which the stream has changed no data: only heartbeats and published messages follow. `None` if the
+    /// position of the data in the stream is unknown.
     pub(super) last_change: Option<u64>,
     /// The last replication ID under which the data have followed a primary. The AOF keeps it.
     pub(super) followed_id: Option<ReplicationId>,
@@ -187,6 +189,7 @@ impl ReplicationLink for Replication {
 
     fn send(&mut self, changes: ChangeBatch<'_>) {
         self.backlog.append(changes.bytes);
+        self.last_change = Some(self.backlog.end());
         self.db = changes.db;
         debug_assert_eq!(
             changes.end_offset.wrapping_add(self.log_to_stream_offset),
@@ -514,6 +517,7 @@ impl Replication {
         self.has_position().then(|| StreamPosition {
             id: self.history.id,
             offset: self.backlog.end(),
+            last_change: self.last_change.unwrap_or(self.backlog.end()),
             db: self.db,
             ancestors: self.ancestors,
             has_own_changes: false,
@@ -584,7 +588,7 @@ impl Replication {
         if self.backlog.end() != position.offset {
             self.backlog = Backlog::new(position.offset);
         }
-        self.last_change = Some(position.offset);
+        self.last_change = Some(position.last_change);
         self.db = position.db;
         self.describe_from_here();
         if position.has_own_changes {

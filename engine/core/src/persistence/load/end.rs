@@ -105,12 +105,18 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
 /// The replication position at which the loaded AOF ends. It comes from the annotations in the AOF, or from the file that
 /// a clean shutdown has left. After a failed command, a repair or an edit, the data are not those of that position.
 fn position_in_aof(server: &mut ServerState, loading: &Loading) -> Option<StreamPosition> {
-    let at_shutdown = server
+    let mut at_shutdown = server
         .persistence
         .take_aof_position(&loading.parts, &server.config);
     let databases = server.config.limits.databases;
     let described = loading.stream.position();
     let described = described.filter(|position| position.db.0 < databases);
+    // Only the annotations show where the last change is.
+    if let Some((stored, described)) = at_shutdown.as_mut().zip(described)
+        && (stored.id, stored.offset) == (described.id, described.offset)
+    {
+        stored.last_change = described.last_change;
+    }
 
     let replication = &mut server.replication;
     if at_shutdown.is_none() && described.is_some() {

@@ -127,6 +127,7 @@ impl Loading {
 struct SnapshotPosition {
     id: Option<ReplicationId>,
     offset: Option<u64>,
+    last_change: Option<u64>,
     db: Option<u32>,
     ancestors: Ancestors,
     has_own_changes: bool,
@@ -135,9 +136,11 @@ struct SnapshotPosition {
 impl SnapshotPosition {
     /// The position in the replication stream, if the header had all its fields.
     fn place(self) -> Option<StreamPosition> {
+        let offset = self.offset?;
         Some(StreamPosition {
             id: self.id?,
-            offset: self.offset?,
+            offset,
+            last_change: self.last_change.map_or(offset, |last| last.min(offset)),
             db: DbIndex(self.db?),
             ancestors: self.ancestors,
             has_own_changes: self.has_own_changes,

@@ -282,6 +282,7 @@ fn read_aux_field(
     match name {
         b"repl-id" => place.id = ReplicationId::parse(value),
         b"repl-ancestors" => place.ancestors = Ancestors::read(value),
+        b"repl-last-change" => place.last_change = number(),
         b"repl-own-changes" => place.has_own_changes = true,
         b"repl-offset" => place.offset = number().filter(|offset| *offset < STORED_OFFSET_LIMIT),
         b"repl-stream-db" => {

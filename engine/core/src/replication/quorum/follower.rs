@@ -7,6 +7,7 @@ use crate::outbound::send_bytes;
 use crate::replication::primary::failover::{Promotion, end_promotion, on_promotion_refused};
 use crate::replication::replica::disconnect::{PrimaryLost, disconnect_replicas};
 use crate::replication::replica::primary_state::PrimaryConn;
+use crate::replication::replica::rewind::rewind;
 use crate::replication::stream::history::ReplicationId;
 use crate::replication::trust::DataLossPolicy;
 use crate::server_state::ServerState;
@@ -156,7 +157,7 @@ fn answer_report(
             }
             let is_safe = other.data.is_some();
             primary.fork = former;
-            rewind(server, former);
+            rewind_to_fork(server, former);
             Ok(if is_safe {
                 SyncPermission::Granted
             } else {
@@ -182,20 +183,15 @@ fn answer_report(
 
 /// Forgets the end of the stream if the new primary lacks it, and it has no change of the data. Otherwise a request for an
 /// acknowledgement that only this replica has received would cost a full resync.
-fn rewind(server: &mut ServerState, former: Option<(ReplicationId, u64)>) {
-    let replication = &mut server.replication;
+fn rewind_to_fork(server: &mut ServerState, former: Option<(ReplicationId, u64)>) {
+    let replication = &server.replication;
     let marked = replication.quorum.as_ref().and_then(|quorum| quorum.marked);
     if let Some(((id, end), marked)) = former.zip(marked)
         && id == replication.history.id
-        && (marked.offset..replication.backlog.end()).contains(&end)
-        && replication.history.previous.is_none_or(|(_, at)| at <= end)
+        && marked.offset <= end
         && marked.changes == server.keyspace.change_count()
     {
-        disconnect_replicas(replication, &mut server.clients);
-        replication.backlog.truncate(end);
-        replication.aof_stream.rewind(end);
-        replication.last_change = replication.last_change.min(Some(end));
-        replication.final_offset = None;
+        rewind(server, end);
     }
 }
 

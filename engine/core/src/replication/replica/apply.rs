@@ -36,6 +36,8 @@ use dovetail_seam::replication::Boundary;
 
 /// The shortest time between two lines in the server's log about skipped changes.
 const SKIP_LOG_PAUSE: Micros = Micros::from_secs(10);
+/// The commands in a stream that leave the data as they are.
+const WITHOUT_DATA: [&[u8]; 5] = [b"ping", b"publish", b"spublish", b"select", b"cluster"];
 /// An error with one of these phrases says that a command cannot be parsed.
 const PARSE_ERRORS: [&str; 7] = [
     "syntax",
@@ -147,7 +149,6 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
     server.replication.look_for_own_changes(&server.keyspace);
     // Each change must find the same keys as on the primary, which sends the deletions itself.
     server.keyspace.suspend_expiry(true);
-    let changes = server.keyspace.change_count();
     let mut replies = ReplyBuf::new();
     let done = apply_commands(
         &mut server.dispatcher(PRIMARY, &mut replies),
@@ -176,9 +177,6 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
         "offsets differ from those of the primary"
     );
 
-    if server.keyspace.change_count() != changes {
-        server.replication.last_change = Some(executed);
-    }
     if let Some(conn) = server.clients.get(PRIMARY) {
         server.replication.db = conn.session().db();
     }
@@ -256,6 +254,7 @@ fn apply_commands(
             stream.postponed = Some((start, args));
             return Ok(());
         }
+        note_change(&mut dispatcher.ctx, &stream.reader);
     }
 
     let server = &dispatcher.ctx.server;
@@ -296,6 +295,9 @@ fn apply_commands(
             && let Some((start, queue)) = stream.queue.take()
         {
             apply_transaction(dispatcher, start, &queue)?;
+            if queue.iter().any(|args| may_change_data(&args.args())) {
+                note_change(&mut dispatcher.ctx, &stream.reader);
+            }
         } else if let Some((_, queue)) = &mut stream.queue {
             queue.push(OwnedArgs::copy_of(&args));
         } else if name.eq_ignore_ascii_case(b"ping") && args.try_get(1).is_some_and(Marker::is_one)
@@ -309,8 +311,23 @@ fn apply_commands(
                 stream.postponed = Some((start, OwnedArgs::copy_of(&args)));
                 return Ok(());
             }
+            if may_change_data(&args) {
+                note_change(&mut dispatcher.ctx, &stream.reader);
+            }
         }
     }
+}
+
+fn may_change_data(args: &Args<'_>) -> bool {
+    let name = args.get(0);
+    !WITHOUT_DATA
+        .iter()
+        .any(|known| name.eq_ignore_ascii_case(known))
+}
+
+/// Notes that the command or transaction that `reader` has just read was a change of the data.
+fn note_change(ctx: &mut ServerCtx<'_>, reader: &Reader) {
+    ctx.server.replication.last_change = Some(reader.cut_at());
 }
 
 /// Notes which records the stream up to `offset` has caused, so that the AOF can describe where the two differ.

@@ -5,6 +5,7 @@ use super::durable_offset::LoggedOffsets;
 use super::handshake::{Handshake, HandshakeEvent, ReplicaInfo};
 use super::primary_state::PrimaryConn;
 use super::receive_snapshot::receive_snapshot;
+use super::rewind::restart_handshakes;
 use super::sync_refusal::end_handshake;
 use crate::NEVER;
 use crate::client::no_socket;
@@ -97,6 +98,10 @@ impl Follower {
             // The vote may move the offset back.
             Some(PrimaryConn::Handshaking(..)) if is_voter => {
                 self.logged = LoggedOffsets::default()
+            }
+            // So may the handshake of any other replica.
+            Some(PrimaryConn::Handshaking(..)) => {
+                self.logged.limit_to(server.replication.backlog.end());
             }
             _ => {}
         }
@@ -456,6 +461,7 @@ fn on_handshake_event(
                 server.host.log(log_event::REPLICATION_ID_CHANGED, &line);
                 // This server's own replicas learn the new id when they reconnect.
                 disconnect_replicas(&server.replication, &mut server.clients);
+                restart_handshakes(server);
             }
 
             let line = "MASTER <-> REPLICA sync: Master accepted a Partial Resynchronization.";

@@ -30,6 +30,15 @@ impl LoggedOffsets {
         self.marks.push_back((end, place));
     }
 
+    /// Notes that the stream ends at `end`. If it was longer, the offsets after that will belong to other changes.
+    pub(in crate::replication) fn limit_to(&mut self, end: u64) {
+        for (_, place) in &mut self.marks {
+            *place = end.min(*place);
+        }
+        self.durable = self.durable.min(end);
+        self.awaited = self.awaited.map(|place| place.min(end));
+    }
+
     /// Returns the offset up to which the primary's stream is on disk, given that the AOF is on disk up to its own
     /// offset `durable`.
     pub(in crate::replication) fn durable(&mut self, durable: u64) -> u64 {

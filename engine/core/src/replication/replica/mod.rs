@@ -12,5 +12,6 @@ pub(super) mod own_changes;
 pub(super) mod primary_state;
 pub(super) mod receive_snapshot;
 pub(super) mod received_stream;
+pub(super) mod rewind;
 pub(super) mod snapshot_framing;
 pub(super) mod sync_refusal;

@@ -8,6 +8,7 @@
 
 use super::disconnect::PrimaryLost;
 use super::primary_state::PrimaryConn;
+use super::rewind::rewind_to_primary;
 use crate::outbound::send_bytes;
 use crate::replication::quorum::{SyncPermission, advance_vote, leave_for_other_mode};
 use crate::replication::stream::dropped_tail;
@@ -62,6 +63,7 @@ pub(in crate::replication) fn end_handshake(
     }
     if !is_refused {
         accept_dropped_tail(server);
+        rewind_to_primary(server);
     }
 
     let id = server.replication.history.id;

@@ -86,6 +86,15 @@ impl ServerReport {
         })
     }
 
+    /// The offset at which the server's data have left the stream `id`. `None` if they still have that ID, or never had it.
+    pub(in crate::replication) fn fork_from(&self, id: ReplicationId) -> Option<u64> {
+        match self.history.previous {
+            _ if id == self.history.id => None,
+            Some((previous, end)) if previous == id => Some(end),
+            _ => self.ancestors.end_of(id),
+        }
+    }
+
     /// Whether the server's data have left the stream `id` because a replica was promoted.
     pub(super) fn has_promotion_from(&self, id: ReplicationId) -> bool {
         if !self.ancestors.is_empty() {

@@ -64,6 +64,8 @@ struct Rebuilt {
     /// The end of the last complete change.
     position: StreamPosition,
     alignment: Alignment,
+    /// The offset after which the stream has had no records. `None` until the change of the last record has ended.
+    last_change: Option<u64>,
     /// The bytes of the stream. They can end with a part of the next change.
     backlog: Backlog,
     /// The database that is selected at the end of `backlog`.
@@ -193,11 +195,14 @@ impl StreamLoader {
 
         // A batch can repeat the heartbeats at the end of a base file, or replace those that a new primary has not had.
         let begin = batch.begin.offset;
-        let (mut backlog, scratch) = match self.stream.take() {
-            Some(last) if last.alignment == Alignment::Exact && begin <= last.position.offset => {
-                (last.backlog, last.scratch)
-            }
-            _ => (Backlog::new(begin), Vec::new()),
+        let (mut backlog, last_change, scratch) = match self.stream.take() {
+            Some(last) if last.alignment == Alignment::Exact && begin <= last.position.offset => (
+                last.backlog,
+                last.last_change.min(Some(begin)),
+                last.scratch,
+            ),
+            // The batch of a snapshot has changes, but no records.
+            _ => (Backlog::new(begin), Some(batch.end), Vec::new()),
         };
         backlog.truncate(begin);
         backlog.set_earlier_ids(self.forks);
@@ -206,11 +211,13 @@ impl StreamLoader {
             position: StreamPosition {
                 id: batch.id,
                 offset: begin,
+                last_change: begin,
                 db: batch.begin.db,
                 ancestors: self.ancestors,
                 has_own_changes: false,
             },
             alignment: Alignment::Exact,
+            last_change,
             backlog,
             db: batch.begin.db,
             batch,
@@ -230,7 +237,11 @@ impl StreamLoader {
     pub(crate) fn position(&self) -> Option<StreamPosition> {
         let stream = self.stream.as_ref()?;
         let is_exact = stream.alignment == Alignment::Exact && stream.origin == Origin::Verified;
-        (is_exact && !self.is_altered).then_some(stream.position)
+        let offset = stream.position.offset;
+        (is_exact && !self.is_altered).then_some(StreamPosition {
+            last_change: stream.last_change.map_or(offset, |last| last.min(offset)),
+            ..stream.position
+        })
     }
 
     /// Whether the annotations prove that somebody has changed the records.
@@ -334,6 +345,7 @@ impl Rebuilt {
 
     fn add_record(&mut self, args: &Args<'_>, len: u64) {
         let is = |name: &[u8]| args.get(0).eq_ignore_ascii_case(name);
+        self.last_change = None;
         self.encode(args, len);
         if self.unread_record_bytes == 0 && !is(b"ping") {
             self.origin = Origin::Exceeded;
@@ -424,6 +436,9 @@ impl Rebuilt {
         if end > self.batch.end {
             self.alignment = Alignment::Lost;
         } else if self.alignment != Alignment::Lost && !is_in_change {
+            if end > self.position.offset {
+                self.last_change.get_or_insert(end);
+            }
             self.alignment = Alignment::Exact;
             self.position.offset = end;
             self.position.db = self.db;
