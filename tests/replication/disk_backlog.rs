@@ -326,6 +326,8 @@ fn published_messages_stay_off_the_disk(setup: &Setup) -> Result<()> {
     for len in 0..120 {
         client.say(&format!("PUBLISH channel secret{}", "x".repeat(len)))?;
     }
+    // The backlog in memory cannot hold this one until the next write.
+    client.call(&["PUBLISH", "channel", &"secret".repeat(50_000)])?;
     write(&primary)?;
     ensure_resumed(&primary, &bring_back(&launch, &primary)?, "1")?;
 

@@ -67,6 +67,7 @@ use primary::send::{Sender, check_replicas};
 use primary::stall::{continue_after_stall, next_stall_wakeup};
 use replica::connection::{Follower, next_contact};
 use replica::receive_snapshot::fail_loading_from_primary;
+use stream::aof_stream::describe_before_trimming;
 
 /// The work of replication that continues over several iterations.
 #[derive(Debug, Default)]
@@ -192,6 +193,7 @@ impl Replicator {
         self.disk_backlog.serve_replicas(server);
         self.sender.send_changes(server);
         if !server.replication.backlog.is_empty() {
+            describe_before_trimming(server);
             server.replication.trim(&server.config);
         }
         if server.now.monotonic >= self.next_second {

@@ -32,5 +32,5 @@ mod writer;
 pub(in crate::replication) use decoder::{FileStart, StreamDecoder};
 pub(crate) use loader::StreamLoader;
 pub(crate) use saved::SavedBacklog;
-pub(in crate::replication) use writer::{StreamWriter, aof_has_id};
+pub(in crate::replication) use writer::{StreamWriter, aof_has_id, describe_before_trimming};
 pub(crate) use writer::{describe_heartbeats, keep_aof_current};

@@ -491,6 +491,20 @@ pub(crate) fn keep_aof_current(server: &mut ServerState) {
     }
 }
 
+/// Describes the heartbeats and messages that the backlog is about to drop. The backlog on disk would have a gap otherwise.
+#[inline]
+pub(in crate::replication) fn describe_before_trimming(server: &mut ServerState) {
+    let replication = &server.replication;
+    let undescribed =
+        (replication.backlog.end()).saturating_sub(replication.aof_stream.described.offset);
+    if undescribed > 0
+        && server.persistence.keeps_aof()
+        && undescribed > replication.backlog_bytes(&server.config)
+    {
+        describe_heartbeats(&mut server.ctx());
+    }
+}
+
 /// Writes a batch with the commands that only replicas have got since the last one. A restarted primary would
 /// otherwise be behind its replicas and its log. In a linearizable shard, the log never gets beyond the last marker.
 pub(crate) fn describe_heartbeats(ctx: &mut ServerCtx<'_>) {
