@@ -14,8 +14,8 @@ use zstd::zstd_safe::{
 
 /// On JSON values of about 1 KB, level 3 saves 4 % more memory, and takes a third longer to compress.
 const LEVEL: i32 = 1;
-/// On the same values, a dictionary of twice the size saves no more memory.
-const DICTIONARY_BYTES: usize = 32 << 10;
+/// On HTML, a dictionary of the library's usual 110 KB is no better at this level, and sometimes much worse.
+const DICTIONARY_BYTES: usize = 60 << 10;
 
 /// Two contexts of the library, each of which has digested the dictionary.
 struct Zstd {
@@ -93,5 +93,9 @@ impl Compressor for Zstd {
 
     fn poll_training(&mut self) -> Poll<Vec<u8>> {
         self.training.poll()
+    }
+
+    fn memory(&self) -> usize {
+        self.encoder.sizeof() + self.decoder.sizeof()
     }
 }

@@ -27,6 +27,9 @@ use std::task::Poll;
 /// The longest value that the engine compresses.
 pub const VALUE_BYTES_MAX: usize = 256 << 10;
 
+/// The most bytes of samples that a training gets. With half as many, Zstandard sometimes reaches only half the ratio on HTML.
+pub const SAMPLE_BYTES_MAX: usize = 4 << 20;
+
 /// Values, or their beginnings, from which a dictionary is trained. None of them is empty.
 #[derive(Clone, Debug, Default)]
 pub struct Samples {
@@ -35,6 +38,15 @@ pub struct Samples {
 }
 
 impl Samples {
+    /// No samples, with room for this many `bytes`.
+    #[must_use]
+    pub fn with_capacity(bytes: usize) -> Self {
+        Self {
+            bytes: Vec::with_capacity(bytes),
+            lens: Vec::new(),
+        }
+    }
+
     /// Adds a sample.
     pub fn push(&mut self, sample: &[u8]) {
         debug_assert!(!sample.is_empty(), "a sample is not empty");
@@ -95,14 +107,19 @@ pub trait Compressor: fmt::Debug {
     /// Only when `compressed` is damaged, with the kind [`Damaged`](crate::error::ErrorKind::Damaged).
     fn decompress(&mut self, compressed: &[u8], into: &mut [u8]) -> Result<(), SeamError>;
 
-    /// Begins to train a dictionary for values like `samples`, which have up to 256 KiB in all. If an earlier training is
-    /// still running, its result is discarded.
+    /// Begins to train a dictionary for values like `samples`, which are in random order and have up to
+    /// [`SAMPLE_BYTES_MAX`] in all. If an earlier training is still running, its result is discarded.
     fn start_training(&mut self, samples: Samples);
 
     /// Returns the new dictionary once the training has ended. It is empty if the training has failed, for example because
     /// there were too few samples. The engine calls this every few milliseconds from [`Self::start_training`] until it is
     /// ready, so the backend need not wake the event loop.
     fn poll_training(&mut self) -> Poll<Vec<u8>>;
+
+    /// The bytes of memory that the compressor keeps, for `INFO`.
+    fn memory(&self) -> usize {
+        0
+    }
 }
 
 /// Opens a compressor with a dictionary. Fails if the dictionary is damaged, or if the build lacks the algorithm.

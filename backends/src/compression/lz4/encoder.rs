@@ -52,6 +52,10 @@ impl fmt::Debug for Encoder {
 }
 
 impl Encoder {
+    pub(super) const fn memory(&self) -> usize {
+        self.window.capacity() + size_of::<Tables>()
+    }
+
     /// Indexes `dictionary`, which has at most [`DISTANCE_MAX`] bytes.
     pub(super) fn new(dictionary: &[u8]) -> Self {
         let mut tables = Box::new(Tables {

@@ -69,6 +69,10 @@ impl Compressor for Lz4 {
     fn poll_training(&mut self) -> Poll<Vec<u8>> {
         self.training.poll()
     }
+
+    fn memory(&self) -> usize {
+        self.encoder.memory()
+    }
 }
 
 /// The eight bytes at `at`, as a number.

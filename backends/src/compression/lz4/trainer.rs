@@ -12,6 +12,7 @@ use dovetail_seam::compression::Samples;
 /// With this size, the first 4 KiB of a value can reach the whole dictionary.
 const DICTIONARY_BYTES: usize = 60 << 10;
 const SEGMENT_BYTES: usize = 256;
+const SEGMENTS_MAX: usize = DICTIONARY_BYTES / SEGMENT_BYTES;
 /// An epoch is at least this long, so that there is something to choose from.
 const EPOCH_BYTES_MIN: usize = 3 * SEGMENT_BYTES;
 const WORD_BITS: u32 = 18;
@@ -20,23 +21,22 @@ const WORD_BITS: u32 = 18;
 #[must_use]
 pub fn train(samples: &Samples) -> Vec<u8> {
     let bytes = samples.bytes();
-    let windows = bytes.windows(size_of::<u64>());
-    let words: Vec<usize> = windows
-        .map(|window| hash(word_at(window, 0), WORD_BITS))
-        .collect();
     let mut counts = Counts {
         in_samples: vec![0; 1 << WORD_BITS],
         in_segment: vec![0; 1 << WORD_BITS],
     };
-    for word in &words {
-        counts.in_samples[*word] += 1;
+    for word in words_of(bytes) {
+        counts.in_samples[word] += 1;
     }
 
-    let epoch_len = (words.len() / (DICTIONARY_BYTES / SEGMENT_BYTES)).max(EPOCH_BYTES_MIN);
-    let epochs = words.chunks_exact(epoch_len).zip(bytes.chunks(epoch_len));
+    // The words of all samples would take eight times their memory, so only those of one epoch are kept.
+    let word_count = words_of(bytes).len();
+    let epoch_len = (word_count / SEGMENTS_MAX).max(EPOCH_BYTES_MIN);
     let mut segments = Vec::new();
-    for (words, bytes) in epochs.take(DICTIONARY_BYTES / SEGMENT_BYTES) {
-        let start = counts.best_segment(words);
+    for epoch in 0..SEGMENTS_MAX.min(word_count / epoch_len) {
+        let bytes = &bytes[epoch * epoch_len..];
+        let words = Vec::from_iter(words_of(bytes).take(epoch_len));
+        let start = counts.best_segment(&words);
         for word in &words[start..][..SEGMENT_BYTES] {
             counts.in_samples[*word] = 0;
         }
@@ -46,6 +46,12 @@ pub fn train(samples: &Samples) -> Vec<u8> {
     // The first segments have the most frequent words. At the end of the dictionary, long values can still reach them.
     segments.reverse();
     segments.concat()
+}
+
+/// The hash of the word at each position of `bytes`.
+fn words_of(bytes: &[u8]) -> impl ExactSizeIterator<Item = usize> {
+    let windows = bytes.windows(size_of::<u64>());
+    windows.map(|window| hash(word_at(window, 0), WORD_BITS))
 }
 
 /// How often each word occurs, by its hash.

@@ -48,6 +48,15 @@ fn dictionaries(report: &CompressionReport, out: &mut InfoFields) {
         .help("Dictionaries in memory: the current one, and older ones that strings still need.");
     out.export(metric, report.dictionaries);
     out.put("compression_dictionary_bytes", report.dictionary_bytes);
+    let metric = gauge("compression_dictionaries_memory")
+        .own("compression_dictionaries_memory_bytes")
+        .help("The memory of all dictionaries, with the working memory of their backends.");
+    out.export_size(metric, report.dictionaries_memory as u64);
+    let metric = gauge("compression_samples_memory")
+        .own("compression_samples_memory_bytes")
+        .help("The memory of the samples for the next dictionary.");
+    out.export_size(metric, report.samples_memory as u64);
+
     let metric = counter("compression_trainings")
         .own("compression_trainings_total")
         .help("Dictionaries that were trained, whether or not they were better.");

@@ -12,7 +12,7 @@ use dovetail_seam::log_event;
 /// The length of a slice of the sweep, in nanoseconds and in buckets of keys.
 const SLICE_NANOS: u64 = 500_000;
 const SLICE_STEPS: u32 = 1024;
-/// How often an idle server asks whether the training has ended.
+/// How often an idle server asks whether the training has ended, or the cold store is ready.
 const POLL_PERIOD: Micros = Micros::from_millis(5);
 /// After compression is switched off, strings are decompressed only while less than this percentage of `maxmemory` is used.
 const DECOMPRESS_PERCENT: u64 = 90;
@@ -51,24 +51,27 @@ impl CompressionJob {
     #[inline(never)]
     fn work(&mut self, server: &mut ServerState) {
         let now = server.now;
-        if let Some(trial) = server.keyspace.train_dictionary(now.monotonic) {
+        let maxmemory = server.config.memory.maxmemory.bytes;
+        if let Some(trial) = server.keyspace.train_dictionary(now.monotonic, maxmemory) {
             server
                 .host
                 .log(log_event::COMPRESSION_NOTE, &describe(&trial));
         }
 
+        let mut waits_for_store = false;
         if server.keyspace.is_sweeping() && !self.is_postponed && self.pace.is_due(now) {
             if must_postpone_sweep(server) {
                 self.is_postponed = true;
             } else {
-                let nanos = sweep_slice(server);
+                let (nanos, can_go_on) = sweep_slice(server);
                 self.pace.rest(now, nanos);
+                waits_for_store = !can_go_on;
             }
         }
 
-        self.due = if server.keyspace.is_sweeping() && !self.is_postponed {
+        self.due = if server.keyspace.is_sweeping() && !self.is_postponed && !waits_for_store {
             Some(self.pace.next())
-        } else if server.keyspace.is_training_dictionary() {
+        } else if waits_for_store || server.keyspace.is_training_dictionary() {
             Some(now.monotonic.plus(POLL_PERIOD))
         } else {
             None
@@ -76,22 +79,23 @@ impl CompressionJob {
     }
 }
 
-/// Runs one slice of the sweep, and returns its nanoseconds.
-fn sweep_slice(server: &mut ServerState) -> u64 {
+/// Runs one slice of the sweep. Returns its nanoseconds, and false if it waits for the cold store.
+fn sweep_slice(server: &mut ServerState) -> (u64, bool) {
     let mut slice = TimeSlice::begin(server, Job::Compression).limited(SLICE_NANOS, SLICE_STEPS);
     let Some(limit) = decompression_limit(&server.config) else {
-        server.keyspace.sweep_strings(&mut || slice.goes_on());
-        return slice.finish(server);
+        let can_go_on = server.keyspace.sweep_strings(&mut || slice.goes_on());
+        return (slice.finish(server), can_go_on);
     };
 
     // A whole slice can decompress megabytes, so take single steps and check the memory in between.
-    while server.keyspace.is_sweeping() && server.used_memory() < limit {
-        server.keyspace.sweep_strings(&mut || false);
+    let mut can_go_on = true;
+    while can_go_on && server.keyspace.is_sweeping() && server.used_memory() < limit {
+        can_go_on = server.keyspace.sweep_strings(&mut || false);
         if !slice.goes_on() {
             break;
         }
     }
-    slice.finish(server)
+    (slice.finish(server), can_go_on)
 }
 
 /// The used memory, in bytes, at which the sweep stops decompressing: switching compression off must not cause evictions or
@@ -106,6 +110,10 @@ fn must_postpone_sweep(server: &mut ServerState) -> bool {
     // After a fork, copy-on-write would copy every page that the sweep changes. A snapshot in slices would buffer every
     // string that the sweep changes, however slow its receiver is.
     if server.persistence.running_save().is_some() {
+        return true;
+    }
+    // Cold strings cannot be read before loading has ended, nor in a child that was forked for SCRIPT DEBUG.
+    if server.is_loading_any() || server.persistence.is_debug_child() {
         return true;
     }
     decompression_limit(&server.config).is_some_and(|limit| server.used_memory() >= limit)

@@ -8,6 +8,9 @@ use dovetail_tests::sim::SimDisk;
 use std::ops::Range;
 
 const LZ4: &str = "value-compression lz4\n";
+/// With this limit, the server takes as few samples as for its first dictionary.
+const FEW_SAMPLES: &str = "maxmemory 8mb\n";
+const CHECKPOINTS: &str = "persistence-backend checkpoint\nappendfsync always\n";
 /// The length of each value.
 const LEN: usize = 2000;
 /// So many values are enough to train a dictionary.
@@ -63,6 +66,28 @@ impl Rig {
         self.pass(1);
     }
 
+    /// Lets `secs` pass in one step, and then waits for the background work.
+    fn skip(&mut self, secs: u64) {
+        let end = self.node.now.plus(Micros::from_secs(secs));
+        self.node.advance(end);
+        self.pass(1);
+    }
+
+    /// Like [`Self::fill`], in one pipeline and without a wait.
+    fn write(&mut self, family: u64, numbers: Range<u64>) {
+        let set = |number| format!("SET k{number} {}", text(family, number, LEN));
+        let replies = self
+            .node
+            .ask_all(self.conn, &Vec::from_iter(numbers.map(set)));
+        assert!(replies.iter().all(|reply| *reply == Value::ok()));
+    }
+
+    fn spill_all(&mut self) {
+        self.run("CONFIG SET tiered-spill-all yes");
+        self.pass(1);
+        self.run("CONFIG SET tiered-spill-all no");
+    }
+
     fn expect_texts(&mut self, family: u64, numbers: Range<u64>) {
         for number in numbers {
             let got = self.ask(&format!("GET k{number}")).text();
@@ -111,16 +136,21 @@ fn existing_strings_are_compressed_and_decompressed_without_counting_as_changed(
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn drifting_data_gets_a_new_dictionary_and_the_old_one_goes_with_its_last_string() {
-    let mut rig = Rig::new(LZ4);
+    let mut rig = Rig::new(&format!("{LZ4}{FEW_SAMPLES}"));
+    rig.fill(0, 0..KEYS);
     rig.fill(0, 0..KEYS);
     rig.pass(60);
     rig.fill(0, 0..700);
-    assert_eq!(rig.metric("compression_trainings"), 1, "the data is alike");
+    rig.pass(60);
+    assert_eq!(rig.metric("compression_trainings"), 2, "the data is alike");
+    assert_eq!(rig.metric("compression_samples_memory"), 0);
 
     rig.fill(1, 1..700);
-    rig.fill(1, 1..700);
-    assert_eq!(rig.metric("compression_trainings"), 2);
+    assert!((200_000..=256 << 10).contains(&rig.metric("compression_samples_memory")));
+    rig.pass(60);
+    assert_eq!(rig.metric("compression_trainings"), 3);
     assert_eq!(rig.metric("compression_dictionaries"), 2);
+    assert!(rig.metric("compression_dictionaries_memory") > 4 * 50_000);
     assert!((0..700).all(|number| rig.is_small(number)));
     rig.expect_texts(0, 0..1);
 
@@ -187,7 +217,6 @@ fn with_cold_strings(lines: &str) -> Rig {
 
 #[test]
 fn cold_strings_stay_compressed_and_a_checkpoint_keeps_their_dictionary() {
-    const CHECKPOINTS: &str = "persistence-backend checkpoint\nappendfsync always\n";
     let mut rig = with_cold_strings(CHECKPOINTS);
     assert!(rig.metric("tiered_entries_bytes") < KEYS * LEN as u64 / 2);
     rig.run("BGREWRITEAOF");
@@ -216,4 +245,82 @@ fn a_snapshot_in_slices_keeps_the_dictionary_of_cold_strings_that_are_deleted_me
     assert!(!rig.uses_compression());
 
     rig.restart("").expect_texts(0, 0..KEYS);
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn data_that_has_drifted_during_a_restart_gets_a_new_dictionary() {
+    let lines = format!("{CHECKPOINTS}{FEW_SAMPLES}");
+    let mut rig = with_cold_strings(&lines);
+    rig.run("BGREWRITEAOF");
+    rig.pass(2);
+
+    let mut rig = rig.restart(&format!("{lines}{LZ4}"));
+    rig.fill(1, KEYS..2 * KEYS);
+    rig.pass(3);
+    assert!((KEYS..2 * KEYS).all(|number| rig.is_small(number)));
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_dictionary_suits_all_strings_of_its_round_and_not_only_the_first() {
+    let mut rig = Rig::new(&format!("{LZ4}{FEW_SAMPLES}"));
+    rig.fill(0, 0..KEYS);
+    rig.write(1, 0..2 * KEYS);
+    rig.write(2, 2 * KEYS..4 * KEYS);
+    rig.pass(3);
+    assert_eq!(rig.metric("compression_trainings"), 2);
+    assert!(rig.is_small(0) && rig.is_small(4 * KEYS - 1));
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn cold_strings_do_not_use_up_the_dictionaries() {
+    const KINDS: u64 = 70;
+    const EACH: u64 = 12;
+    let lines = format!("{CHECKPOINTS}value-compression-always yes\n");
+    let mut rig = Rig::on(
+        &Disks::tiered(1),
+        &format!("{lines}{LZ4}"),
+        Micros::from_secs(1),
+    );
+    for kind in 0..KINDS {
+        rig.write(kind, kind * EACH..(kind + 1) * EACH);
+        rig.pass(1);
+        rig.spill_all();
+        assert!(rig.metric("compression_dictionaries") <= 16);
+    }
+    assert_eq!(rig.metric("compression_trainings"), KINDS);
+
+    rig.run("CONFIG SET value-compression inverted");
+    rig.run("BGREWRITEAOF");
+    rig.pass(2);
+    let mut rig = rig.restart(&format!("{lines}value-compression inverted\n"));
+    for kind in 0..KINDS {
+        rig.expect_texts(kind, kind * EACH..(kind + 1) * EACH);
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_week_of_drifting_data_needs_few_dictionaries_and_few_writes() {
+    const HOURS_PER_FAMILY: u64 = 2;
+    const FAMILIES: u64 = 7 * 24 / HOURS_PER_FAMILY;
+    let lines = format!("{LZ4}{FEW_SAMPLES}hz 2\n");
+    let mut rig = Rig::on(&Disks::tiered(1), &lines, Micros::from_secs(1));
+    for family in 0..FAMILIES {
+        rig.write(family, family * KEYS..(family + 1) * KEYS);
+        rig.skip(60);
+        assert!(rig.is_small(family * KEYS), "family {family}");
+        rig.spill_all();
+        rig.skip(HOURS_PER_FAMILY * 3600);
+        assert!(rig.metric("compression_dictionaries") <= 16);
+    }
+
+    // Each string was spilled once, and rewritten at most once.
+    assert!(rig.metric("tiered_total_stashes") <= 2 * FAMILIES * KEYS);
+    assert_eq!(rig.metric("tiered_hot_entries"), 0);
+    for family in 0..FAMILIES {
+        rig.expect_texts(family, family * KEYS..family * KEYS + 3);
+    }
 }

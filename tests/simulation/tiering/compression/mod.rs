@@ -67,6 +67,10 @@ impl Compressor for Simulated {
         }
         Poll::Ready(lz4::train(&std::mem::take(&mut self.samples)))
     }
+
+    fn memory(&self) -> usize {
+        self.lz4.memory()
+    }
 }
 
 /// A text of `len` bytes whose words occur in all texts of its `family`, but seldom twice in one. So it shrinks only with a

@@ -2,12 +2,14 @@
 //!
 //! Shape: a string is compressed when it is written, with the *current* dictionary. The first dictionary of a backend is
 //! empty. `training` samples the strings that are written, and replaces the current dictionary when it finds a better one.
-//! The `sweep` converts the strings that are stored already, and frees the dictionaries that no record needs. `saved` puts
-//! dictionaries into checkpoints, because a cold string stays compressed.
+//! The `sweep` converts the strings that are stored already, and frees the dictionaries that no record needs. `retirement` keeps
+//! their number small. `saved` puts dictionaries into checkpoints, because a cold string stays compressed.
 //! Invariants: 1. compressing and decompressing are not changes: no client, AOF or replica learns of them. 2. only strings
 //! that were set as a whole are compressed, because one that was edited in place is likely to be edited again.
 //! Not here: how a compressed string is read (`value::compressed`); when the background work runs (`core::compression`).
 
+mod reservoir;
+mod retirement;
 mod saved;
 mod sweep;
 mod training;
@@ -24,7 +26,7 @@ use dovetail_base::Micros;
 use dovetail_config::ValueCompression;
 use dovetail_memory::{CompressedCounts, NewBody, Store};
 use dovetail_seam::compression::{CompressorEntry, VALUE_BYTES_MAX};
-use dovetail_seam::error::{ErrorKind, SeamError};
+use dovetail_seam::error::SeamError;
 use std::cell::{Cell, RefCell};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -32,7 +34,7 @@ use sweep::Sweep;
 use training::Trainer;
 
 /// The numbers that dictionaries can have. 0 is left out, because the note of a stub is 0 for all other strings.
-const NUMBERS: RangeInclusive<u8> = 1..=64;
+const NUMBERS: RangeInclusive<u8> = 1..=u8::MAX;
 /// Compression must save this fraction of a string: one byte of eight.
 const SAVING_MIN: usize = 8;
 /// [`looks_random`] looks at this many bytes of a string.
@@ -60,6 +62,10 @@ pub struct CompressionReport {
     pub dictionaries: usize,
     /// The length of the current dictionary in bytes; 0 before the first one is trained.
     pub dictionary_bytes: usize,
+    /// The memory of all dictionaries and their compressors, in bytes.
+    pub dictionaries_memory: usize,
+    /// The memory of the samples for the next dictionary, in bytes.
+    pub samples_memory: usize,
     /// Whether a dictionary is being trained.
     pub is_training: bool,
     /// Whether stored strings are being converted.
@@ -127,6 +133,8 @@ pub(super) struct Compression {
     state: RefCell<State>,
     /// Holds the output of the compressor until it is copied into a record.
     buffer: RefCell<Vec<u8>>,
+    /// Seeds the choice of samples.
+    seed: u64,
 }
 
 impl Compression {
@@ -134,6 +142,7 @@ impl Compression {
         Self {
             short_len: Cell::new(INLINE_BYTES_MAX),
             dictionaries: Rc::new(Dictionaries::new(seed)),
+            seed,
             ..Self::default()
         }
     }
@@ -197,8 +206,8 @@ impl Compression {
         }
 
         // The trainer also sees the strings that do not shrink, because they may with another dictionary.
-        current.trainer.observe(text, body.len(), rules);
-        let is_worthwhile = rules.is_forced || body.len() <= text.len() - text.len() / SAVING_MIN;
+        current.trainer.observe(text, body.len());
+        let is_worthwhile = rules.is_forced || saves_enough(text.len(), body.len());
         if is_worthwhile {
             state.stats.compressed += 1;
         } else {
@@ -217,30 +226,32 @@ impl Compression {
             return Ok(Current {
                 number: newest.number,
                 backend,
-                trainer: Trainer::new(&newest.bytes),
+                trainer: Trainer::new(&newest.bytes, self.seed),
             });
         }
         drop(list);
 
-        let number = self.free_number()?;
+        let number = self.free_number();
         let compressor = (backend.open)(&[])?;
         self.dictionaries.add(number, backend, &[], compressor);
         Ok(Current {
             number,
             backend,
-            trainer: Trainer::new(&[]),
+            trainer: Trainer::new(&[], self.seed),
         })
     }
 
-    fn free_number(&self) -> Result<u8, SeamError> {
+    fn free_number(&self) -> u8 {
         let list = self.dictionaries.list();
         let is_free = |number: &u8| list.iter().all(|known| known.number != *number);
-        NUMBERS.into_iter().find(is_free).ok_or_else(|| {
-            let why = "too many dictionaries are still needed by cold strings. Overwrite or delete those, or read them \
-                       back into memory";
-            SeamError::new(ErrorKind::Exhausted, why)
-        })
+        let free = NUMBERS.into_iter().find(is_free);
+        free.expect("training stops long before the numbers run out")
     }
+}
+
+/// Whether it is worth storing `new_len` bytes instead of `old_len`.
+const fn saves_enough(old_len: usize, new_len: usize) -> bool {
+    new_len <= old_len - old_len / SAVING_MIN
 }
 
 /// Whether `text` seems to be compressed or encrypted already. It looks at a few bytes, which is much cheaper than an attempt
@@ -317,8 +328,12 @@ impl Keyspace {
 
     /// Starts and polls the training of dictionaries. Call it often. `now` is monotonic. Returns the result of a training that
     /// has ended, or why its dictionary cannot be used.
-    pub fn train_dictionary(&mut self, now: Micros) -> Option<Result<Trial, SeamError>> {
-        self.common.compression.train(now)
+    pub fn train_dictionary(
+        &mut self,
+        now: Micros,
+        maxmemory: u64,
+    ) -> Option<Result<Trial, SeamError>> {
+        self.common.compression.train(now, maxmemory)
     }
 
     /// Whether a dictionary is being trained, so that [`Self::train_dictionary`] must be called again soon.
@@ -356,7 +371,9 @@ impl Keyspace {
         let list = compression.dictionaries.list();
 
         let mut strings = CompressedCounts::default();
+        let mut dictionaries_memory = 0;
         for dictionary in &*list {
+            dictionaries_memory += dictionary.bytes.len() + dictionary.compressor.memory();
             strings += self.compressed_with(dictionary.number);
         }
         let in_use = list.iter().find(|known| Some(known.number) == current);
@@ -364,6 +381,8 @@ impl Keyspace {
             strings,
             dictionaries: list.len(),
             dictionary_bytes: in_use.map_or(0, |dictionary| dictionary.bytes.len()),
+            dictionaries_memory,
+            samples_memory: state.current.as_ref().map_or(0, |it| it.trainer.memory()),
             is_training: self.is_training_dictionary(),
             is_sweeping: state.sweep.is_running(),
             cache: compression.dictionaries.cache.borrow().stats,

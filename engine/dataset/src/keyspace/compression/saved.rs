@@ -8,6 +8,9 @@ use crate::keyspace::cold::ColdKeyError;
 use dovetail_base::OrderedMap;
 use dovetail_seam::error::SeamError;
 
+/// No server has written more dictionaries than 64. A file with more than this many could use up their numbers.
+const SAVED_MAX: usize = 128;
+
 /// The fields with the dictionaries of `keyspace`.
 pub(in crate::keyspace) fn saved_dictionaries(keyspace: &Keyspace) -> Vec<Vec<u8>> {
     let list = keyspace.common.compression.dictionaries.list();
@@ -34,7 +37,7 @@ impl SavedDictionaries {
         let (&[number, name_len], rest) = field.split_first_chunk().ok_or(ColdKeyError::Damaged)?;
         let split = rest.split_at_checked(name_len.into());
         let (name, bytes) = split.ok_or(ColdKeyError::Damaged)?;
-        if keyspace.needs_dictionary(number) {
+        if keyspace.needs_dictionary(number) || self.0.len() >= SAVED_MAX {
             return Err(ColdKeyError::Damaged);
         }
 

@@ -1,0 +1,100 @@
+//! Decides which dictionaries are retired, and where their strings go.
+//!
+//! Shape: the newest dictionaries stay. If there are too many older ones, those with the fewest strings are retired. Their
+//! cold strings move to the old dictionary that is nearest in age. That one has more strings, so it is retired later or never.
+//! If they moved to the current dictionary instead, each retirement would write them to the cold store again.
+//! Invariant: the decision depends only on the order of the dictionaries and on their counts, which a checkpoint keeps.
+
+use super::Current;
+use crate::keyspace::Keyspace;
+use crate::value::compressed::Dictionary;
+
+/// This many of the newest dictionaries are not retired, and this many of the others.
+const NEW_KEPT: usize = 4;
+const OLD_KEPT: usize = 6;
+/// No training begins while there are this many dictionaries. Empty ones for two backends can still be added, which makes 16.
+pub(super) const DICTIONARIES_MAX: usize = 14;
+
+/// What a sweep does with the strings of a dictionary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fate {
+    /// Nothing.
+    Kept,
+    /// Its successor is much better. A hot string moves to the current dictionary if that makes it shorter.
+    Outdone { current: u8 },
+    /// It is empty, or its backend is not in use. A hot string is stored as a write would store it now.
+    Unused,
+    /// There are too many dictionaries. Hot strings move to the current one, and cold strings to `heir`.
+    Retired { current: u8, heir: u8 },
+}
+
+impl Fate {
+    /// Whether the sweep reads and rewrites cold strings too.
+    pub(super) const fn includes_cold(self) -> bool {
+        matches!(self, Self::Retired { .. })
+    }
+}
+
+/// The number and the fate of each dictionary, from the oldest to the newest.
+#[derive(Debug)]
+pub(super) struct Fates(pub(super) Vec<(u8, Fate)>);
+
+impl Fates {
+    pub(super) fn of(&self, number: u8) -> Fate {
+        let found = self.0.iter().find(|(known, _)| *known == number);
+        found.map_or(Fate::Kept, |(_, fate)| *fate)
+    }
+}
+
+/// The fate of `dictionary`, unless there are too many.
+fn usual_fate(dictionary: &Dictionary, current: Option<&Current>, outdone: &[u8]) -> Fate {
+    let Some(current) = current else {
+        return Fate::Unused;
+    };
+    if dictionary.number == current.number {
+        Fate::Kept
+    } else if dictionary.bytes.is_empty() || dictionary.backend.name != current.backend.name {
+        Fate::Unused
+    } else if outdone.contains(&dictionary.number) {
+        let current = current.number;
+        Fate::Outdone { current }
+    } else {
+        Fate::Kept
+    }
+}
+
+impl Keyspace {
+    /// Decides the fate of each dictionary. `outdone` are the numbers of those whose successors are much better.
+    pub(super) fn fates(&self, current: Option<&Current>, outdone: &[u8]) -> Fates {
+        let list = self.common.compression.dictionaries.list();
+        let usual = |known: &Dictionary| (known.number, usual_fate(known, current, outdone));
+        let mut fates = Vec::from_iter(list.iter().map(usual));
+        let Some(current) = current.map(|current| current.number) else {
+            return Fates(fates);
+        };
+
+        // The old dictionaries that stay, each with the number of its strings and its place in the list.
+        let mut old = Vec::new();
+        for (place, (number, _)) in fates.iter().enumerate().rev().skip(NEW_KEPT) {
+            if *number != current {
+                let counts = self.compressed_with(*number);
+                old.push((counts.hot + counts.cold, place));
+            }
+        }
+        let mut retired = Vec::new();
+        while old.len() > OLD_KEPT
+            && let Some(&smallest) = old.iter().min()
+        {
+            old.retain(|other| *other != smallest);
+            retired.push(smallest.1);
+        }
+
+        old.retain(|(_, place)| fates[*place].1 != Fate::Unused);
+        for place in retired {
+            let nearest = old.iter().min_by_key(|(_, other)| other.abs_diff(place));
+            let heir = nearest.map_or(current, |(_, other)| fates[*other].0);
+            fates[place].1 = Fate::Retired { current, heir };
+        }
+        Fates(fates)
+    }
+}
