@@ -13,8 +13,13 @@ struct Wanted {
     value: i64,
 }
 
-/// These two have options of Valkey 9.2.
+/// `BGREWRITEAOF` has the option `FAST`, and the others have options of Valkey 9.2.
 const WANTED: &[Wanted] = &[
+    Wanted {
+        command: "bgrewriteaof",
+        field: "arity",
+        value: -1,
+    },
     Wanted {
         command: "exec",
         field: "arity",

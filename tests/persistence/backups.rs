@@ -151,7 +151,7 @@ fn backups_under_traffic_and_checkpoints_are_consistent(setup: &Setup) -> Result
             let has_written = || Ok((acknowledged.load(Ordering::SeqCst) >= enough).then_some(()));
             until("the client writes", has_written)?;
             // An error only says that a checkpoint is running already.
-            live.client()?.say("BGREWRITEAOF")?;
+            live.client()?.say("BGREWRITEAOF FAST")?;
             backups.push((enough, back_up(&live, &round.to_string())?));
         }
         Ok(backups)

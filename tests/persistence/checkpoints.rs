@@ -32,7 +32,7 @@ pub(crate) fn with_checkpoints(setup: &Setup) -> Launch {
 pub(crate) fn checkpoint(server: &Server) -> Result<()> {
     let mut client = server.client()?;
     // An error says that the server has begun one by itself, with older data.
-    while client.say("BGREWRITEAOF")?.is_error() {
+    while client.say("BGREWRITEAOF FAST")?.is_error() {
         await_field(&mut client, "aof_rewrite_in_progress", "0")?;
     }
     await_field(&mut client, "aof_rewrite_scheduled", "0")?;

@@ -11,6 +11,7 @@ mod corrupt;
 mod damaged_store;
 mod descriptors;
 mod disk_errors;
+mod erasure;
 mod idempotent_ids;
 mod kill_under_load;
 mod payloads;

@@ -305,7 +305,7 @@ fn a_checkpoint_waits_until_the_seed_is_sent(setup: &Setup) -> Result<()> {
     // The next checkpoint removes all files of the seed.
     let rewrites = counter(&primary, "aof_rewrites")?;
     client.expect("FLUSHALL", OK)?;
-    client.say("BGREWRITEAOF")?;
+    client.say("BGREWRITEAOF FAST")?;
     await_field(&mut client, "tiered_entries_bytes", "0")?;
     ensure!(field(&mut client, "aof_rewrite_scheduled")? == "1");
     ensure!(counter(&primary, "aof_rewrites")? == rewrites);

@@ -218,7 +218,7 @@ fn a_log_with_a_failing_command_is_replayed_until_it_is_rewritten(setup: &Setup)
         ensure_logged(&server, "'LSET' at byte")?;
         if is_rewritten {
             let mut client = server.client()?;
-            ensure!(!client.say("BGREWRITEAOF")?.is_error());
+            ensure!(!client.say("BGREWRITEAOF FAST")?.is_error());
             await_field(&mut client, "aof_rewrite_in_progress", "0")?;
         }
         dir = stop(server)?;

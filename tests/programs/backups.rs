@@ -163,7 +163,7 @@ fn write(server: &Server, keys: std::ops::Range<u64>, text: &str) -> Result<()> 
 
     // An error says that the server has begun one by itself, with older data.
     until("a checkpoint begins", || {
-        Ok((!client.say("BGREWRITEAOF")?.is_error()).then_some(()))
+        Ok((!client.say("BGREWRITEAOF FAST")?.is_error()).then_some(()))
     })?;
     await_no_child(&mut client)
 }

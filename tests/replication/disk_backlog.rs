@@ -70,7 +70,7 @@ fn start_replica(launch: &Launch, primary: &Server) -> Result<Server> {
 
 fn rewrite(server: &Server) -> Result<()> {
     let mut client = server.client()?;
-    client.say("BGREWRITEAOF")?;
+    client.say("BGREWRITEAOF FAST")?;
     await_no_child(&mut client)
 }
 

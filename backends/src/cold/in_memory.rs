@@ -116,6 +116,11 @@ impl ColdStore for InMemory {
 
     fn end_scan(&mut self) {}
 
+    /// It has no files.
+    fn begin_erasure(&mut self) -> bool {
+        true
+    }
+
     fn allows_child(&self) -> bool {
         true
     }

@@ -81,6 +81,19 @@ pub enum Scanned {
     End,
 }
 
+/// The state of an erasure; see [`ColdStore::begin_erasure`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Erasing {
+    /// Values are being copied out of the files that must go.
+    Copying,
+    /// The disk has no room for more copies, until the next checkpoint releases the files that were emptied so far.
+    NeedsCheckpoint,
+    /// Files of this many bytes only wait for their removal, or for the end of the checkpoints that hold them.
+    Removing(u64),
+    /// No file has the removed values any longer.
+    Done,
+}
+
 /// The sizes and counters of a store. All are in bytes unless their names say otherwise.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ColdSizes {
@@ -211,6 +224,21 @@ pub trait ColdStore: fmt::Debug {
 
     /// Whether [`Scanner::Child`] may scan this store. If not, snapshots are written in slices.
     fn allows_child(&self) -> bool;
+
+    /// Begins to erase the bytes of all values that were removed so far from the files. Returns false if the store cannot do
+    /// that, which is the default.
+    fn begin_erasure(&mut self) -> bool {
+        false
+    }
+
+    /// Continues the erasure. The engine calls it about once a millisecond, unless it pauses or abandons the erasure. The store
+    /// should then soon stop copying.
+    ///
+    /// # Errors
+    /// When values cannot be copied, for example because the disk lacks the room. No value is lost.
+    fn poll_erasure(&mut self) -> ColdResult<Erasing> {
+        Ok(Erasing::Done)
+    }
 
     /// The checkpoints of this store, if it has any. Without them, dropping the store removes its files, and each start loads
     /// all values from a snapshot or AOF.

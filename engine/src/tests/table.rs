@@ -155,8 +155,14 @@ const NOT_COMPARED: Flags = Flags::ALLOW_BUSY
     .union(Flags::NO_MULTI)
     .union(Flags::MAY_REPLICATE);
 
-/// Commands that have options of Valkey 9.2 after the arguments that Redis knows.
-const WITH_MORE_OPTIONS: &[&str] = &["cluster|replicate", "exec", "move", "sismember"];
+/// Commands that have options of Valkey 9.2 or of Dovetail after the arguments that Redis knows.
+const WITH_MORE_OPTIONS: &[&str] = &[
+    "bgrewriteaof",
+    "cluster|replicate",
+    "exec",
+    "move",
+    "sismember",
+];
 
 /// A command in the format of [`FACTS`].
 fn facts_of(row: &Row) -> String {

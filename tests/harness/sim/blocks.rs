@@ -192,6 +192,13 @@ impl SimBlocks {
         self.0.borrow_mut().faults = faults;
     }
 
+    /// Whether any file has the bytes `text`.
+    #[must_use]
+    pub fn contains(&self, text: &[u8]) -> bool {
+        let has_text = |file: &File| file.bytes.windows(text.len()).any(|it| it == text);
+        self.0.borrow().files.values().any(has_text)
+    }
+
     /// Changes one bit for good, in the first place of each file that has the bytes `text`.
     pub fn damage(&self, text: &[u8]) {
         for file in self.0.borrow_mut().files.values_mut() {

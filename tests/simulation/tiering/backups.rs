@@ -155,7 +155,7 @@ fn neither_the_running_server_nor_a_restored_one_changes_the_files_of_the_other(
             assert_eq!(server.count(), if dir == "/data" { 3 } else { 2 });
             assert!(aof_files(&disk, "/data") == live_files);
             server.ask("INCR count");
-            server.ask("BGREWRITEAOF");
+            server.ask("BGREWRITEAOF FAST");
             server.node.until("the rewrite ends", |node| {
                 node.metric(server.conn, "aof_rewrites") == 1
             });
@@ -170,7 +170,7 @@ fn a_backup_during_a_rewrite_does_not_wait_for_it_and_loses_nothing() {
     let lines = "appendonly yes\nappendfsync always\nsnapshot-method slices";
     let mut server = Counting::new(1, lines, LONG);
     server.ask("CONFIG SET rdb-key-save-delay 2000000");
-    server.ask("BGREWRITEAOF");
+    server.ask("BGREWRITEAOF FAST");
     server.ask(&format!("SET later {}", "x".repeat(LONG)));
     server.ask("INCR count");
     assert_eq!(server.ask("HOTBACKUP first").text(), BACKUP);
@@ -242,7 +242,7 @@ fn with_cold_writes(lines: &str, rounds: usize) -> Rig {
     let mut rig = Rig::new(lines);
     rig.fill(0..KEYS);
     rig.until("aof_rewrite_in_progress", 0);
-    rig.ask("BGREWRITEAOF");
+    rig.ask("BGREWRITEAOF FAST");
     rig.until("aof_rewrite_in_progress", 0);
     // Keeps the store's garbage from starting a checkpoint.
     rig.ask("CONFIG SET aof-timestamp-enabled yes");
@@ -306,7 +306,7 @@ fn cold_writes_start_a_checkpoint_although_the_aof_is_short_and_cold_reads_do_no
     let lines = format!("{AUTOMATIC}\nauto-aof-rewrite-min-size 1");
     let mut rig = with_cold_writes(&lines, 0);
     // The second checkpoint has nothing to write back, and so is cheap.
-    rig.ask("BGREWRITEAOF");
+    rig.ask("BGREWRITEAOF FAST");
     rig.until("aof_rewrite_in_progress", 0);
     rig.ask("CONFIG SET aof-timestamp-enabled no");
     let rewrites = rig.metric("aof_rewrites");

@@ -36,7 +36,7 @@ fn checkpointed() -> Rig {
 /// Rewrites the AOF, and checks that this succeeds.
 pub(super) fn rewrite(rig: &mut Rig) {
     rig.until("aof_rewrite_in_progress", 0);
-    assert!(!rig.ask("BGREWRITEAOF").is_error());
+    assert!(!rig.ask("BGREWRITEAOF FAST").is_error());
     rig.until("aof_rewrite_in_progress", 0);
     let info = rig.ask("INFO persistence").text();
     assert!(info.contains("aof_last_bgrewrite_status:ok"), "{info}");
@@ -139,10 +139,10 @@ fn a_write_back_is_a_part_of_its_rewrite_and_leaves_large_values_alone() {
     let rewrites = rig.metric("aof_rewrites");
     let stashed = rig.metric("tiered_total_stashed_bytes");
     rig.cold.stall(rig.node.now.plus(Micros::from_secs(2)));
-    assert!(rig.ask("BGREWRITEAOF").text().ends_with("started"));
+    assert!(rig.ask("BGREWRITEAOF FAST").text().ends_with("started"));
     assert_eq!(rig.metric("aof_rewrite_in_progress"), 1);
     assert_eq!(rig.metric("aof_rewrites"), rewrites, "it has not begun");
-    assert!(rig.ask("BGSAVE").is_error() && rig.ask("BGREWRITEAOF").is_error());
+    assert!(rig.ask("BGSAVE").is_error() && rig.ask("BGREWRITEAOF FAST").is_error());
     rig.until("aof_rewrite_in_progress", 0);
     assert_eq!(rig.metric("aof_rewrites"), rewrites + 1);
     let stashed = rig.metric("tiered_total_stashed_bytes") - stashed;
@@ -225,7 +225,7 @@ fn the_directory_of_a_large_sorted_set_is_written_in_steps() {
         rig.until("aof_rewrite_in_progress", 0);
 
         // Each step takes a second, and this is the only key.
-        assert!(!rig.ask("BGREWRITEAOF").is_error());
+        assert!(!rig.ask("BGREWRITEAOF FAST").is_error());
         rig.pass(Micros::from_millis(1_500));
         assert_eq!(rig.metric("current_save_keys_processed"), 0);
         assert_eq!(rig.metric("aof_rewrite_in_progress"), 1);

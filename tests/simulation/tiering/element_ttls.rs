@@ -179,7 +179,7 @@ fn fields_on_disk_keep_their_ttls_after_a_restart_and_expire_without_a_command()
     for lines in [CHECKPOINTS, COMMANDS_ONLY] {
         let mut rig = with_expiring_hashes(lines);
         rig.until("aof_rewrite_in_progress", 0);
-        rig.ask("BGREWRITEAOF");
+        rig.ask("BGREWRITEAOF FAST");
         rig.until("aof_rewrite_in_progress", 0);
         if lines == CHECKPOINTS {
             assert!(rig.metric("aof_base_size") < 100_000, "it has no values");

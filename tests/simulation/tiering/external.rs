@@ -443,7 +443,7 @@ fn a_transaction_and_a_replay_of_the_aof_run_the_operation_without_pausing() {
     // A checkpoint begins while there are temporary pages, and has the directory of an earlier result.
     let command = "ZINTERSTORE z 2 u a";
     let conn = pair.begin(command);
-    pair.rig.ask("BGREWRITEAOF");
+    pair.rig.ask("BGREWRITEAOF FAST");
     pair.finish(command, conn);
     pair.rig.until("aof_rewrite_in_progress", 0);
     pair.expect_equal("SORT b STORE l");

@@ -170,7 +170,7 @@ impl Life {
                         "CONFIG SET persistence-backend {}",
                         pick(&mut run.rng, &BACKENDS)
                     ),
-                    _ => "BGREWRITEAOF".to_owned(),
+                    _ => "BGREWRITEAOF FAST".to_owned(),
                 };
                 self.send(run, ADMIN, vec![vec![command]]);
             }
@@ -452,7 +452,7 @@ impl Life {
     fn shut_down(&mut self, run: &mut Run) -> Result<(), String> {
         self.repair(run);
         self.is_shutting_down = true;
-        let save = pick(&mut run.rng, &["PING", "BGSAVE", "BGREWRITEAOF"]);
+        let save = pick(&mut run.rng, &["PING", "BGSAVE", "BGREWRITEAOF FAST"]);
         self.send(run, ADMIN, vec![vec![save.to_owned()]]);
         for _ in 0..run.rng.below(4) {
             self.act(run);

@@ -26,6 +26,7 @@ mod contents;
 mod damage;
 mod element_ttls;
 mod endings;
+mod erasure;
 mod evicting;
 mod external;
 mod fetching;

@@ -64,7 +64,7 @@ fn the_buffers_for_a_snapshot_of_cold_values_take_no_room_from_hot_ones() {
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_buffers_of_a_save_in_slices_evict_no_key() {
-    for command in ["BGSAVE", "BGREWRITEAOF"] {
+    for command in ["BGSAVE", "BGREWRITEAOF FAST"] {
         for compression in ["yes", "no"] {
             let mut rig = Rig::new(&format!(
                 "maxmemory-policy allkeys-lru\nsnapshot-method slices\nappendonly yes\nrdbcompression {compression}"
@@ -99,7 +99,7 @@ fn compaction_ends_although_the_values_fit_badly_into_its_buffers() {
 
 #[test]
 fn the_server_resumes_after_a_shutdown_that_follows_the_removal_of_a_cold_value() {
-    for before in ["PING", "BGSAVE", "BGREWRITEAOF"] {
+    for before in ["PING", "BGSAVE", "BGREWRITEAOF FAST"] {
         let lines = "appendonly yes\nsnapshot-method slices\nrdb-key-save-delay 1000000";
         let mut rig = Rig::with_cold_keys(lines);
         rig.send(&[before, "DEL k0", "SET k1 new", "SHUTDOWN"]);

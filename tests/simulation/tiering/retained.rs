@@ -88,7 +88,7 @@ fn a_writer_that_waits_for_a_snapshot_goes_on_when_memory_is_below_the_limit() {
 #[test]
 fn a_reload_does_not_wait_for_a_rewrite_that_keeps_the_store_full() {
     let mut rig = half_full("appendonly yes\nsnapshot-method slices\nrdb-key-save-delay 1000000");
-    rig.ask("BGREWRITEAOF");
+    rig.ask("BGREWRITEAOF FAST");
     rig.ask("CONFIG SET rdb-key-save-delay 0");
     assert_eq!(rig.ask("DEBUG RELOAD"), Value::ok());
     rig.expect_values(0..KEYS);

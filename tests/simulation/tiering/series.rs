@@ -125,7 +125,7 @@ fn labels_rules_and_cold_samples_outlive_a_restart() {
         let mut rig = with_series(lines);
         rig.until("aof_rewrite_in_progress", 0);
         page_out_all(&mut rig);
-        rig.ask("BGREWRITEAOF");
+        rig.ask("BGREWRITEAOF FAST");
         rig.until("aof_rewrite_in_progress", 0);
         if lines == CHECKPOINTS {
             assert!(rig.metric("aof_base_size") < 100_000, "it has no samples");

@@ -253,7 +253,7 @@ fn a_checkpoint_during_a_reply_in_slices_keeps_a_copy_and_frees_the_deleted_orig
     rig.ask("HDEL changed 1 2 3");
     let reader = rig.send(&["HKEYS big"]);
     // Only the reply has the value of `big` now.
-    let writer = rig.send(&["DEL big", "BGREWRITEAOF"]);
+    let writer = rig.send(&["DEL big", "BGREWRITEAOF FAST"]);
     assert_eq!(rig.node.take_replies(reader), []);
     assert_eq!(reply_of(&mut rig.node, reader).elements().len(), ELEMENTS);
     assert_eq!(rig.replies(writer)[0], "1");

@@ -61,7 +61,7 @@ fn with_collections(lines: &str, letter: char, keys: u64, elements: u64) -> Rig 
 }
 
 /// Pushes all that can leave memory out of it, with strings that are deleted afterwards.
-fn push_out(rig: &mut Rig) {
+pub(super) fn push_out(rig: &mut Rig) {
     for _ in 0..3 {
         rig.fill(0..100);
     }

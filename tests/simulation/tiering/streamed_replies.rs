@@ -109,7 +109,7 @@ fn the_sent_part_of_a_slice_counts_as_memory_of_its_client() {
 fn a_reply_outlives_its_value() {
     let mut rig = with_big(LIST, "persistence-backend checkpoint");
     let conn = stopped_client(&mut rig, &[ALL]);
-    for command in ["RPOP big", "DEBUG RELOAD", "FLUSHALL", "BGREWRITEAOF"] {
+    for command in ["RPOP big", "DEBUG RELOAD", "FLUSHALL", "BGREWRITEAOF FAST"] {
         assert!(!rig.ask(command).is_error(), "{command}");
     }
     rig.until("aof_rewrite_in_progress", 0);

@@ -85,7 +85,7 @@ fn each_kind_of_aof_base_restores_a_paged_string() {
             rig.ask(command);
         }
         rig.until("aof_rewrite_in_progress", 0);
-        assert!(!rig.ask("BGREWRITEAOF").is_error());
+        assert!(!rig.ask("BGREWRITEAOF FAST").is_error());
         rig.until("aof_rewrite_in_progress", 0);
         if backend == "checkpoint" {
             assert!(rig.metric("aof_base_size") < 10 * PAGE_BYTES);
@@ -274,7 +274,7 @@ fn a_huge_sparse_bitmap_is_never_joined() {
     }
 
     rig.until("aof_rewrite_in_progress", 0);
-    rig.ask("BGREWRITEAOF");
+    rig.ask("BGREWRITEAOF FAST");
     rig.until("aof_rewrite_in_progress", 0);
     assert!(rig.metric("aof_base_size") < 100_000);
     let mut rig = rig.after_power_failure(lines);

@@ -20,8 +20,8 @@ use dovetail_base::Micros;
 use dovetail_config::Compression;
 use dovetail_seam::backup::BackupFile;
 use dovetail_seam::cold::{
-    CheckpointEnd, Checkpoints, ColdError, ColdResult, ColdSizes, ColdStore, FileLayout, Handle,
-    ImportedFile, ReadVisitor, Refusal, Scanned, Scanner, StartFrom, VALUE_BYTES_MAX,
+    CheckpointEnd, Checkpoints, ColdError, ColdResult, ColdSizes, ColdStore, Erasing, FileLayout,
+    Handle, ImportedFile, ReadVisitor, Refusal, Scanned, Scanner, StartFrom, VALUE_BYTES_MAX,
 };
 use lengths::{Lengths, LengthsWriter};
 use std::collections::VecDeque;
@@ -273,6 +273,14 @@ impl ColdStore for Compressed {
 
     fn wait_until_ready(&mut self) {
         self.inner.wait_until_ready();
+    }
+
+    fn begin_erasure(&mut self) -> bool {
+        self.inner.begin_erasure()
+    }
+
+    fn poll_erasure(&mut self) -> ColdResult<Erasing> {
+        self.inner.poll_erasure()
     }
 
     fn begin_scan(&mut self) {

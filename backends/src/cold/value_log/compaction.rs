@@ -65,6 +65,11 @@ impl Compaction {
         self.running.is_some()
     }
 
+    /// The file that is being compacted.
+    pub(super) fn file(&self) -> Option<FileId> {
+        self.running.as_ref().map(|(id, _)| *id)
+    }
+
     pub(super) fn copied_bytes(&self) -> u64 {
         self.copied_bytes
     }
@@ -119,11 +124,8 @@ impl Compaction {
             let live_share = (file.live_bytes() << 20) / file.len as u64;
             (file.failed_sync.is_none(), live_share)
         });
-        if let Some((id, file)) = emptiest {
-            self.running = Some((id, Walk::new(token, [(id, file.end())], self.ahead_bytes)));
-            self.search_again();
-            // The walk counts as a user, which keeps the file.
-            files[id].users += 1;
+        if let Some((id, _)) = emptiest {
+            self.begin_file(token, id, files);
             return Micros::NEVER;
         }
 
@@ -135,6 +137,15 @@ impl Compaction {
         // The debt is how far compaction is behind the puts. There is no space to reclaim now.
         self.forget_debt();
         self.next_search.time
+    }
+
+    /// Begins to compact the closed file `id`.
+    pub(super) fn begin_file(&mut self, token: u64, id: FileId, files: &mut Files) {
+        let walk = Walk::new(token, [(id, files[id].end())], self.ahead_bytes);
+        self.running = Some((id, walk));
+        self.search_again();
+        // The walk counts as a user, which keeps the file.
+        files[id].users += 1;
     }
 
     /// Copies the next records, as far as they are read and the write buffers have room. Returns false if it had to

@@ -70,6 +70,8 @@ pub(super) struct DataFile {
     pub(super) failed_compactions: u32,
     /// The earliest time for the next attempt of compaction.
     pub(super) compact_from: Micros,
+    /// Whether it had dead records when an erasure began.
+    pub(super) must_be_erased: bool,
 }
 
 impl DataFile {
@@ -79,6 +81,11 @@ impl DataFile {
         (self.rounded_live_bytes * self.record_bytes)
             .checked_div(self.rounded_bytes)
             .unwrap_or(0)
+    }
+
+    /// Whether it has any bytes of values that were removed or moved.
+    pub(super) const fn has_dead_records(&self) -> bool {
+        self.rounded_live_bytes < self.rounded_bytes || self.tail > 0
     }
 
     /// The offset at which the records end.
@@ -187,6 +194,11 @@ impl Files {
 
     pub(super) fn is_removing(&self) -> bool {
         self.removals_in_flight > 0
+    }
+
+    /// Whether files are about to be removed, and the last attempt has not failed.
+    pub(super) fn has_removals(&self, now: Micros) -> bool {
+        self.obsolete_bytes > self.checkpoint_bytes && now >= self.remove_from
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (FileId, &DataFile)> {

@@ -10,6 +10,20 @@ use dovetail_seam::cold::ColdError;
 /// The pause after a request for the file has failed.
 const PAUSE: Micros = Micros::from_secs(1);
 
+/// A test of whether the disk has some more room. The file grows by that much, and shrinks again.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Probe {
+    #[default]
+    None,
+    /// The next request asks for this many more bytes.
+    Wanted(u64),
+    Growing,
+    Shrinking,
+    Passed,
+    /// The disk lacks the room. Unlike a shortage, this refuses no values.
+    Failed(ColdError),
+}
+
 /// The state of the reserve file.
 #[derive(Debug, Default)]
 pub(super) struct Reserve {
@@ -20,6 +34,7 @@ pub(super) struct Reserve {
     shortage: Option<ColdError>,
     /// The earliest time for the next request.
     ask_from: Micros,
+    probe: Probe,
 }
 
 impl Reserve {
@@ -35,6 +50,22 @@ impl Reserve {
     /// Notes that a write has found the disk full.
     pub(super) fn on_full_disk(&mut self, error: ColdError) {
         self.shortage = Some(error);
+    }
+
+    pub(super) fn probe(&self) -> &Probe {
+        &self.probe
+    }
+
+    /// Begins to test whether the disk has room for `bytes` besides the reserve.
+    pub(super) fn begin_probe(&mut self, bytes: u64) {
+        self.probe = Probe::Wanted(bytes);
+    }
+
+    /// Forgets the result of the probe, if it has one.
+    pub(super) fn forget_probe(&mut self) {
+        if matches!(self.probe, Probe::Passed | Probe::Failed(_)) {
+            self.probe = Probe::None;
+        }
     }
 
     /// Lets the next request start at once, because space was freed.
@@ -58,13 +89,20 @@ impl Reserve {
         // `shortage` is the error that has shown that the disk is full.
         let must_remove = wanted == 0 || self.shortage.is_some();
         let has_wanted_size = (wanted - wanted / 4..=wanted * 2).contains(&self.bytes);
-        let operation = if must_remove && self.bytes > 0 {
+        let operation = if must_remove && (self.bytes > 0 || self.probe == Probe::Shrinking) {
             Operation::Remove
+        } else if self.probe == Probe::Shrinking {
+            Operation::Allocate(wanted)
         } else if are_writes_failing {
             return Micros::NEVER;
         } else if has_wanted_size {
             self.shortage = None;
-            return Micros::NEVER;
+            let Probe::Wanted(more) = self.probe else {
+                return Micros::NEVER;
+            };
+            self.probe = Probe::Growing;
+            self.end_pause();
+            Operation::Allocate(wanted + more)
         } else {
             Operation::Allocate(wanted)
         };
@@ -79,6 +117,12 @@ impl Reserve {
 
     pub(super) fn on_ended(&mut self, operation: &Operation, result: IoResult, device: &Device) {
         self.has_request = false;
+        match self.probe {
+            Probe::Growing => return self.on_grown(result, device),
+            Probe::Shrinking => self.probe = Probe::Passed,
+            _ => {}
+        }
+
         if result.is_err() {
             self.ask_from = device.now.plus(PAUSE);
         }
@@ -87,6 +131,20 @@ impl Reserve {
             let fault = result.err().filter(|&fault| is_out_of_space(fault));
             self.shortage = fault.map(|fault| device.error(FileId::RESERVE, fault));
         } else if result.is_ok() {
+            self.bytes = 0;
+        }
+    }
+
+    fn on_grown(&mut self, result: IoResult, device: &Device) {
+        self.probe = match result {
+            Ok(()) => Probe::Shrinking,
+            Err(fault) if is_out_of_space(fault) => {
+                Probe::Failed(device.error(FileId::RESERVE, fault))
+            }
+            // The file system cannot tell, so the copies must find out.
+            Err(_) => Probe::Passed,
+        };
+        if result.is_err() {
             self.bytes = 0;
         }
     }

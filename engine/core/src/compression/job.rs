@@ -4,7 +4,7 @@ use crate::NEVER;
 use crate::server_state::{Pace, ServerState, TimeSlice};
 use crate::stats::Job;
 use dovetail_base::Micros;
-use dovetail_config::{BackendName, Config};
+use dovetail_config::BackendName;
 use dovetail_dataset::keyspace::compression::Trial;
 use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
@@ -82,7 +82,7 @@ impl CompressionJob {
 /// Runs one slice of the sweep. Returns its nanoseconds, and false if it waits for the cold store.
 fn sweep_slice(server: &mut ServerState) -> (u64, bool) {
     let mut slice = TimeSlice::begin(server, Job::Compression).limited(SLICE_NANOS, SLICE_STEPS);
-    let Some(limit) = decompression_limit(&server.config) else {
+    let Some(limit) = decompression_limit(server) else {
         let can_go_on = server.keyspace.sweep_strings(&mut || slice.goes_on());
         return (slice.finish(server), can_go_on);
     };
@@ -99,11 +99,14 @@ fn sweep_slice(server: &mut ServerState) -> (u64, bool) {
 }
 
 /// The used memory, in bytes, at which the sweep stops decompressing: switching compression off must not cause evictions or
-/// refused writes. `None` if compression is on, or if there is no `maxmemory`.
-fn decompression_limit(config: &Config) -> Option<u64> {
+/// refused writes. `None` if compression is on, or if there is no `maxmemory`. An erasure cannot wait for free memory
+/// either, and need not, because it has a cold store.
+fn decompression_limit(server: &ServerState) -> Option<u64> {
+    let config = &server.config;
     let is_off = config.compression.backend == BackendName::NONE;
     let maxmemory = config.memory.maxmemory.bytes;
-    (is_off && maxmemory > 0).then_some(maxmemory / 100 * DECOMPRESS_PERCENT)
+    let has_limit = is_off && maxmemory > 0 && !server.keyspace.has_tainted_dictionaries();
+    has_limit.then_some(maxmemory / 100 * DECOMPRESS_PERCENT)
 }
 
 fn must_postpone_sweep(server: &mut ServerState) -> bool {
@@ -116,7 +119,7 @@ fn must_postpone_sweep(server: &mut ServerState) -> bool {
     if server.is_loading_any() || server.persistence.is_debug_child() {
         return true;
     }
-    decompression_limit(&server.config).is_some_and(|limit| server.used_memory() >= limit)
+    decompression_limit(server).is_some_and(|limit| server.used_memory() >= limit)
 }
 
 /// The line for the server's log about a training that has ended.

@@ -213,8 +213,9 @@ impl PersistenceState {
         // A checkpoint that frees less than it writes is not worth it.
         let cost = self.progress.base_size + self.written_back.min(sizes.live_bytes);
         let is_worthwhile = reclaimable_bytes > (sizes.live_bytes / RECLAIMABLE_SHARE).max(cost);
-        // With timestamps, an operator may want to go back to before the deletions that have left this space.
-        let is_worthwhile = is_worthwhile && !config.persistence.aof_timestamp_enabled;
+        // With timestamps, an operator may want to go back to before the deletions that have left this space, unless they are being erased.
+        let keeps_history = config.persistence.aof_timestamp_enabled && !self.is_erasing();
+        let is_worthwhile = is_worthwhile && !keeps_history;
         let is_needed = reclaimable_bytes > 0 && matches!(tier.refusal(), Some(Refusal::Failed(_)));
         let replay_bytes_max = cost
             .max(config.persistence.auto_aof_rewrite_min_size)

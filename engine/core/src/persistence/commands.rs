@@ -2,6 +2,7 @@
 
 use super::backup::hotbackup;
 use super::bgsave::{cancel_running_save, save_context, start_rewrite, start_save};
+use super::erasure::start_erasure;
 use super::state::RunningSave;
 use crate::admin::row;
 use crate::ctx::{ServerCtx, ServerSpec};
@@ -17,8 +18,8 @@ const SAVES: Flags = Flags::ADMIN
     .union(Flags::NO_ASYNC_LOADING);
 
 pub(crate) const SPECS: &[ServerSpec] = &[
-    row("bgrewriteaof", 1, "1.0.0", SAVES, bgrewriteaof)
-        .doc("", "Rewrites the append-only file in the background."),
+    row("bgrewriteaof", -1, "1.0.0", SAVES, bgrewriteaof)
+        .doc("[FAST]", "Rewrites the append-only file in the background. Without `FAST`, it also erases deleted values from the cold store."),
     row("bgsave", -1, "1.0.0", SAVES, bgsave)
         .history(&[("3.2.2", "`SCHEDULE`."), ("8.1.0", "`CANCEL`.")])
         .doc(
@@ -48,21 +49,35 @@ pub(crate) const SPECS: &[ServerSpec] = &[
         .doc("", "Saves the dataset and blocks the server meanwhile."),
 ];
 
-/// Replies: that the rewrite was started, or will start after the current save.
-fn bgrewriteaof(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+/// `BGREWRITEAOF [FAST]`: without `FAST`, deleted values are first erased from the cold store and the dictionaries. Replies that
+/// the rewrite was started, or will start after the current save.
+fn bgrewriteaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let mut options = Options::from(args, 1);
+    let is_fast = options.take("fast");
+    // Redis knows no option, and answers each with this error.
+    let wrong_arity = |_| CmdError::Arity("bgrewriteaof".into());
+    options.end().map_err(wrong_arity)?;
+
     let running = running_save(ctx);
-    if running == Some(SaveKind::Base) {
+    if running == Some(SaveKind::Base) || ctx.server.persistence.is_erasing() {
         return refuse("ERR Background append only file rewriting already in progress");
     }
+    let erases = !is_fast && ctx.server.persistence.schedule_erasure(ctx.keyspace);
+
     // A save must not begin in the middle of a transaction.
     let must_wait = ctx.server.persistence.postpones_rewrites(ctx.keyspace);
     if running.is_some() || must_wait || !ctx.may_block() {
-        ctx.server.persistence.rewrite_scheduled = true;
+        ctx.server.persistence.rewrite_scheduled |= !erases;
         ctx.reply
             .simple("Background append only file rewriting scheduled");
         return Ok(());
     }
-    start_rewrite(ctx).map_err(|_| {
+    let started = if erases {
+        start_erasure(ctx)
+    } else {
+        start_rewrite(ctx)
+    };
+    started.map_err(|_| {
         "ERR Can't execute an AOF background rewriting. Please check the server logs for more information."
     })?;
     ctx.reply
@@ -117,11 +132,12 @@ fn cancel_bgsave(ctx: &mut ServerCtx<'_>) -> Outcome {
     Ok(())
 }
 
-/// The kind of save that the server runs. A write-back counts as a rewrite, because it is the first step of one.
+/// The kind of save that the server runs. A write-back or an erasure counts as a rewrite, because it is a step of one.
 fn running_save(ctx: &ServerCtx<'_>) -> Option<SaveKind> {
     let persistence = &*ctx.server.persistence;
     let running = persistence.running_save().map(RunningSave::purpose);
-    running.or(persistence.write_back.as_ref().map(|_| SaveKind::Base))
+    let is_preparing = persistence.write_back.is_some() || persistence.is_erasing();
+    running.or(is_preparing.then_some(SaveKind::Base))
 }
 
 /// Replies: unix seconds of the last successful save; before the first one, the start of the server.

@@ -1,5 +1,6 @@
 //! The `persistence` section of INFO.
 
+use super::erasure::ErasureStatus;
 use super::state::LoadProgress;
 use crate::admin::{InfoFields, Metric, View, gauge};
 
@@ -97,17 +98,19 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
 
     out.export(gauge("aof_enabled"), u8::from(persistence.keeps_aof()));
     let is_writing_back = persistence.write_back.is_some();
+    let is_erasing = persistence.is_erasing();
     out.export(
         gauge("aof_rewrite_in_progress"),
-        u8::from(is_rewriting || is_writing_back),
+        u8::from(is_rewriting || is_writing_back || is_erasing),
     );
     // Enabling `appendonly` inside a transaction also schedules a rewrite, which begins at the end of the iteration.
     let is_scheduled = persistence.rewrite_scheduled
         || persistence.switch_scheduled
+        || persistence.erasure.is_some()
         || (persistence.must_replace_checkpoint() && !is_rewriting);
     out.export(
         gauge("aof_rewrite_scheduled"),
-        u8::from(is_scheduled && !is_writing_back),
+        u8::from(is_scheduled && !is_writing_back && !is_erasing),
     );
 
     out.export(
@@ -121,9 +124,15 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
     );
     export_status(
         gauge("aof_last_bgrewrite_status"),
-        record.failure.is_none(),
+        record.failure.is_none() && persistence.last_erasure != ErasureStatus::Failed,
         out,
     );
+    if view.ctx.keyspace.tier().is_some() {
+        out.put(
+            "aof_last_erasure_status",
+            persistence.last_erasure.keyword(),
+        );
+    }
 
     out.put("aof_rewrites", record.count);
     let failures = record.failures_in_a_row;

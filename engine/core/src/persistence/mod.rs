@@ -10,6 +10,7 @@ mod bgsave;
 mod caches;
 mod checkpoint;
 pub(crate) mod commands;
+mod erasure;
 mod exit;
 mod forkless;
 pub(crate) mod info;
@@ -32,6 +33,7 @@ pub(crate) use bgsave::{
     WriteBackProgress, begin_due_save, cancel_running_save, check_save, report_fork, save_context,
     save_empty_snapshot, start_save, write_back_slice, write_snapshot_slice,
 };
+pub(crate) use erasure::erase_slice;
 pub(crate) use exit::{is_all_stored, keep_cold_values, prepare_shutdown};
 pub(crate) use load::end::record_expired;
 pub(crate) use load::reload::{Reload, request_reload};

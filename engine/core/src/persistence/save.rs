@@ -366,6 +366,7 @@ impl PersistenceState {
         let line = format!("{activity} terminated with success");
         context.log(log_event::SAVE_ENDED, &line);
         if purpose == SaveKind::Base {
+            self.note_rewrite_for_erasure();
             let line = "Background AOF rewrite finished successfully";
             context.log(log_event::SAVE_ENDED, line);
         }
@@ -486,6 +487,7 @@ impl PersistenceState {
     pub(super) fn kill_rewrite(&mut self, context: &mut SaveContext<'_>) {
         self.rewrite_scheduled = false;
         self.write_back = None;
+        self.cancel_erasure();
         if self.is_rewriting()
             && let Some(running) = &self.running
         {

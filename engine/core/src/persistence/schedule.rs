@@ -60,6 +60,10 @@ impl PersistenceState {
             let why = "Writes are refused because the last snapshot failed. Saving...";
             return due(SaveKind::Snapshot, Some(why.to_owned()));
         }
+        // An erasure counts as a running rewrite. Saves that can wait would pause it, perhaps again and again.
+        if self.erasure.is_some() {
+            return None;
+        }
         if let Some(point) = self.save_point(now, changes, config) {
             let SavePoint { seconds, changes } = point;
             let why = format!("{changes} changes in {seconds} seconds. Saving...");

@@ -8,6 +8,7 @@
 
 use super::backup::PendingBackup;
 use super::checkpoint::StoredCheckpoint;
+use super::erasure::{ErasureStatus, RunningErasure};
 use super::replay_cost::ReplayCost;
 use super::resume::Resuming;
 use super::{Reload, aof_position, backend, resume};
@@ -206,6 +207,9 @@ pub(crate) struct PersistenceState {
     pub(super) write_back: Option<WriteBack>,
     /// The bytes that the last one has written.
     pub(super) written_back: u64,
+    /// The erasure that `BGREWRITEAOF` has asked for, and the result of the last one.
+    pub(super) erasure: Option<RunningErasure>,
+    pub(super) last_erasure: ErasureStatus,
     /// The backend is switched at the end of this iteration.
     pub(super) switch_scheduled: bool,
     /// Results of snapshots.
@@ -286,6 +290,8 @@ impl PersistenceState {
             rewrite_scheduled: false,
             write_back: None,
             written_back: 0,
+            erasure: None,
+            last_erasure: ErasureStatus::None,
             switch_scheduled: false,
             snapshots: SaveHistory::default(),
             rewrites: SaveHistory::default(),

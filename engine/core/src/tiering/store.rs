@@ -1,7 +1,7 @@
 //! The hook of the cold store: starts its reads and writes, and logs its failures.
 
 use crate::ctx::ServerCtx;
-use crate::persistence::write_back_slice;
+use crate::persistence::{erase_slice, write_back_slice};
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{DbIndex, Micros};
@@ -76,8 +76,11 @@ impl StoreDriver {
 
         // The write-back runs before the writers that wait for the store, or they could postpone a
         // checkpoint forever.
-        if server.scripts.busy.is_none() && write_back_slice(server) {
-            self.due = Some(AT_ONCE);
+        if server.scripts.busy.is_none() {
+            self.due = self.due.min(Some(erase_slice(server)));
+            if write_back_slice(server) {
+                self.due = Some(AT_ONCE);
+            }
         }
     }
 

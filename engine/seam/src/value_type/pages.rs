@@ -179,4 +179,48 @@ pub trait Pageable {
     fn save_directory(&self, _out: &mut dyn DirectoryWriter) -> bool {
         false
     }
+
+    /// For the erasure of deleted elements: drops all [`Draft`]s, and shows the pages that the value has, hot or cold, from
+    /// `position` on. The first position is 0. `visit` may replace a page by one with the same bytes. If it returns false, the
+    /// value may stop, and returns the position of the next page. `None` if no page is left.
+    ///
+    /// The default shows copies of the pages in the directory, or else of the cold pages. So a type must implement this if it uses
+    /// drafts, or keeps hot pages without a directory. Otherwise erasures fail.
+    fn visit_pages(
+        &mut self,
+        _position: u64,
+        visit: &mut dyn FnMut(&mut Page) -> bool,
+    ) -> Option<u64> {
+        let mut shown = ShownPages(visit, Vec::new());
+        if !self.save_directory(&mut shown) {
+            self.page_in(&mut shown);
+        }
+        None
+    }
+}
+
+/// Shows each page to a visitor, and discards the other bytes of a directory.
+struct ShownPages<'v>(&'v mut dyn FnMut(&mut Page) -> bool, Vec<u8>);
+
+impl DirectoryWriter for ShownPages<'_> {
+    fn page(&mut self, page: &Page) {
+        self.0(&mut page.clone());
+    }
+
+    fn elements(&mut self, _: &[u8], _: usize) {}
+
+    fn bytes(&mut self) -> &mut Vec<u8> {
+        &mut self.1
+    }
+}
+
+impl PageReader for ShownPages<'_> {
+    fn read(&mut self, page: &Page) -> Option<Vec<u8>> {
+        self.page(page);
+        None
+    }
+
+    fn is_full(&self) -> bool {
+        false
+    }
 }

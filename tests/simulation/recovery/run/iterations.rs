@@ -280,8 +280,8 @@ impl RecoveryRun {
 
     fn admin(&mut self, server: &mut SimServer) -> Result<(), String> {
         const LINES: &[&str] = &[
-            "BGREWRITEAOF",
-            "BGREWRITEAOF",
+            "BGREWRITEAOF FAST",
+            "BGREWRITEAOF FAST",
             "BGREWRITEAOF",
             "BGSAVE",
             "BGSAVE SCHEDULE",
@@ -306,7 +306,7 @@ impl RecoveryRun {
         let count = LINES.len() - usize::from(self.kind == Kind::Garbage);
         let line = LINES[below(&mut self.rng, count)];
         // With `appendonly no`, BGREWRITEAOF would write a log that the model does not cover.
-        let makes_log = line == "BGREWRITEAOF" && !self.config.persistence.appendonly;
+        let makes_log = line.starts_with("BGREWRITEAOF") && !self.config.persistence.appendonly;
         if makes_log || !self.clients[ADMIN].asked.is_empty() {
             return self.idle(server);
         }

@@ -219,7 +219,7 @@ fn with_cold_strings(lines: &str) -> Rig {
 fn cold_strings_stay_compressed_and_a_checkpoint_keeps_their_dictionary() {
     let mut rig = with_cold_strings(CHECKPOINTS);
     assert!(rig.metric("tiered_entries_bytes") < KEYS * LEN as u64 / 2);
-    rig.run("BGREWRITEAOF");
+    rig.run("BGREWRITEAOF FAST");
     rig.pass(2);
 
     // The new process compresses nothing, but it still needs the dictionary.
@@ -252,7 +252,7 @@ fn a_snapshot_in_slices_keeps_the_dictionary_of_cold_strings_that_are_deleted_me
 fn data_that_has_drifted_during_a_restart_gets_a_new_dictionary() {
     let lines = format!("{CHECKPOINTS}{FEW_SAMPLES}");
     let mut rig = with_cold_strings(&lines);
-    rig.run("BGREWRITEAOF");
+    rig.run("BGREWRITEAOF FAST");
     rig.pass(2);
 
     let mut rig = rig.restart(&format!("{lines}{LZ4}"));
@@ -293,7 +293,7 @@ fn cold_strings_do_not_use_up_the_dictionaries() {
     assert_eq!(rig.metric("compression_trainings"), KINDS);
 
     rig.run("CONFIG SET value-compression inverted");
-    rig.run("BGREWRITEAOF");
+    rig.run("BGREWRITEAOF FAST");
     rig.pass(2);
     let mut rig = rig.restart(&format!("{lines}value-compression inverted\n"));
     for kind in 0..KINDS {
@@ -313,7 +313,7 @@ fn a_week_of_drifting_data_needs_few_dictionaries_and_few_writes() {
         rig.skip(60);
         assert!(rig.is_small(family * KEYS), "family {family}");
         rig.spill_all();
-        rig.skip(HOURS_PER_FAMILY * 3600);
+        (0..HOURS_PER_FAMILY).for_each(|_| rig.skip(3600));
         assert!(rig.metric("compression_dictionaries") <= 16);
     }
 

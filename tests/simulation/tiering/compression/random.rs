@@ -85,7 +85,7 @@ const CHANGES: &[&str] = &[
     "CONFIG SET snapshot-method slices",
     "CONFIG SET aof-use-rdb-preamble no",
     "BGSAVE",
-    "BGREWRITEAOF",
+    "BGREWRITEAOF FAST",
     "BGREWRITEAOF",
 ];
 

@@ -2,6 +2,7 @@
 //! completed request to its part.
 
 mod checkpoints;
+mod erasure;
 mod inspect;
 
 pub use inspect::{DamagedFile, Inspection};
@@ -21,8 +22,8 @@ use super::scan::Scan;
 use super::sizes::LogSizes;
 use dovetail_base::Micros;
 use dovetail_seam::cold::{
-    Checkpoints, ColdError, ColdResult, ColdSizes, ColdStore, Handle, ReadVisitor, Refusal,
-    Scanned, Scanner, StartFrom, VALUE_BYTES_MAX,
+    Checkpoints, ColdError, ColdResult, ColdSizes, ColdStore, Erasing, Handle, ReadVisitor,
+    Refusal, Scanned, Scanner, StartFrom, VALUE_BYTES_MAX,
 };
 
 /// Compaction begins when the files take this much space, in percent of the live bytes. A lower number saves space,
@@ -60,6 +61,8 @@ pub struct LogStore {
     is_started: bool,
     /// False if the store is read-only: its copies would fill the memory.
     compacts: bool,
+    /// Set if an erasure has lacked the room for its next file, and has asked for a checkpoint.
+    has_asked_for_checkpoint: bool,
 }
 
 impl LogStore {
@@ -86,6 +89,7 @@ impl LogStore {
             has_news: false,
             is_started: false,
             compacts: true,
+            has_asked_for_checkpoint: false,
         }
     }
 
@@ -252,6 +256,9 @@ impl LogStore {
     }
 
     fn begin_compaction(&mut self) -> Micros {
+        if self.begin_erasing_file() {
+            return Micros::NEVER;
+        }
         if !self.compacts || !self.wants_compaction() {
             self.compaction.forget_debt();
             return Micros::NEVER;
@@ -443,6 +450,15 @@ impl ColdStore for LogStore {
 
     fn allows_child(&self) -> bool {
         true
+    }
+
+    fn begin_erasure(&mut self) -> bool {
+        self.mark_files_to_erase();
+        true
+    }
+
+    fn poll_erasure(&mut self) -> ColdResult<Erasing> {
+        self.continue_erasure()
     }
 
     fn checkpoints(&mut self) -> Option<&mut dyn Checkpoints> {

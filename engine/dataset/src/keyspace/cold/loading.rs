@@ -98,6 +98,11 @@ impl HandleSet {
         self.0[index] |= 1 << (handle % 8);
     }
 
+    pub(super) fn contains(&self, handle: u32) -> bool {
+        let byte = self.0.get(handle as usize / 8);
+        byte.is_some_and(|byte| byte & (1 << (handle % 8)) != 0)
+    }
+
     /// Removes `handle`, and returns whether it was in the set.
     pub(super) fn remove(&mut self, handle: u32) -> bool {
         let bit = 1 << (handle % 8);

@@ -8,6 +8,7 @@
 //! `directory` of a paged one. `write_back` precedes it, and `claims` gives the handles back to their keys. Commands go through many
 //! pages in `slices`, compute from them in `external` operations, and a `batch` reads values ahead. `strings` decides which strings
 //! are split into pages. `frozen_bytes` and `samples` feed streamed replies, and `damage` finds the key of an unreadable value.
+//! `erasure` removes what is left of deleted values.
 //! Invariants: 1. spilling and fetching are not changes: no client, AOF or replica learns of them. 2. a value stays
 //! in the store while a record has its handle, while it is being read, and while a snapshot runs. 3. nothing reads
 //! the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
@@ -19,6 +20,7 @@ mod checkpoint;
 mod claims;
 mod damage;
 mod directory;
+mod erasure;
 mod expired_elements;
 pub mod external;
 mod fetch;
@@ -42,6 +44,7 @@ pub use checkpoint::{
 pub use claims::Loss;
 pub use damage::{DamageSearch, KeyNames};
 pub use directory::pages_of_paged_key;
+pub use erasure::{Erased, Erasure};
 pub use fetch::Share;
 pub use frozen::FrozenValue;
 pub use frozen_bytes::FrozenBytes;

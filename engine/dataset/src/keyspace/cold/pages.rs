@@ -82,6 +82,9 @@ pub(super) struct Paging {
     pub(super) handles: HandleSet,
     count: usize,
     bytes: u64,
+    /// The pages from before the last erasure that may have deleted elements, and their number.
+    suspects: HandleSet,
+    suspect_count: usize,
     /// About the memory of all directories.
     kept_bytes: u64,
     released: (Arc<Sender<PageInfo>>, Receiver<PageInfo>),
@@ -114,6 +117,8 @@ impl Paging {
             handles: HandleSet::default(),
             count: 0,
             bytes: 0,
+            suspects: HandleSet::default(),
+            suspect_count: 0,
             kept_bytes: 0,
             released: (Arc::new(sender), receiver),
             cache: [map(0), map(0)],
@@ -133,6 +138,24 @@ impl Paging {
 
     pub(super) const fn count(&self) -> usize {
         self.count
+    }
+
+    /// Makes each present page a suspect, until it is dropped or cleared.
+    pub(super) fn suspect_all(&mut self) {
+        self.suspects = self.handles.clone();
+        self.suspect_count = self.count;
+    }
+
+    pub(super) const fn suspects(&self) -> usize {
+        self.suspect_count
+    }
+
+    pub(super) fn is_suspect(&self, handle: Handle) -> bool {
+        self.suspects.contains(handle.0)
+    }
+
+    pub(super) fn clear_suspect(&mut self, handle: Handle) {
+        self.suspect_count -= usize::from(self.suspects.remove(handle.0));
     }
 
     pub(super) const fn buffer_memory(&self) -> usize {
@@ -220,6 +243,7 @@ impl Paging {
             };
             self.take_cached(handle);
             self.handles.remove(handle.0);
+            self.clear_suspect(handle);
             self.count -= 1;
             self.bytes -= u64::from(bytes);
             self.kept_bytes -= u64::from(kept_bytes);

@@ -216,12 +216,12 @@ impl Compression {
         is_worthwhile
     }
 
-    /// The newest dictionary of `backend`. If it has none, an empty one is added.
+    /// The newest dictionary of `backend` that is not tainted. If it has none, an empty one is added.
     fn newest_of(&self, backend: CompressorEntry) -> Result<Current, SeamError> {
         let list = self.dictionaries.list();
         let newest = list
             .iter()
-            .rfind(|known| known.backend.name == backend.name);
+            .rfind(|known| known.backend.name == backend.name && !known.is_tainted);
         if let Some(newest) = newest {
             return Ok(Current {
                 number: newest.number,

@@ -8,6 +8,7 @@
 use super::Current;
 use crate::keyspace::Keyspace;
 use crate::value::compressed::Dictionary;
+use dovetail_seam::error::SeamError;
 
 /// This many of the newest dictionaries are not retired, and this many of the others.
 const NEW_KEPT: usize = 4;
@@ -26,12 +27,14 @@ pub(super) enum Fate {
     Unused,
     /// There are too many dictionaries. Hot strings move to the current one, and cold strings to `heir`.
     Retired { current: u8, heir: u8 },
+    /// It may contain deleted values. Each string, hot or cold, is stored as a write would store it now.
+    Tainted,
 }
 
 impl Fate {
     /// Whether the sweep reads and rewrites cold strings too.
     pub(super) const fn includes_cold(self) -> bool {
-        matches!(self, Self::Retired { .. })
+        matches!(self, Self::Retired { .. } | Self::Tainted)
     }
 }
 
@@ -48,6 +51,9 @@ impl Fates {
 
 /// The fate of `dictionary`, unless there are too many.
 fn usual_fate(dictionary: &Dictionary, current: Option<&Current>, outdone: &[u8]) -> Fate {
+    if dictionary.is_tainted {
+        return Fate::Tainted;
+    }
     let Some(current) = current else {
         return Fate::Unused;
     };
@@ -64,6 +70,43 @@ fn usual_fate(dictionary: &Dictionary, current: Option<&Current>, outdone: &[u8]
 }
 
 impl Keyspace {
+    /// Retires all dictionaries and drops the samples, because they may contain deleted values. Compression starts afresh, and
+    /// trains on the strings that the sweep converts.
+    pub(in crate::keyspace) fn taint_dictionaries(&self) {
+        let compression = &self.common.compression;
+        let state = &mut *compression.state.borrow_mut();
+        compression.dictionaries.taint();
+
+        // An empty dictionary always works (`Compressor`, rule 3). If not, it is safer to stop compressing.
+        let backend = state.current.take().map(|current| current.backend);
+        state.current = backend.and_then(|backend| compression.newest_of(backend).ok());
+        if self.has_tainted_dictionaries() {
+            state.sweep.begin();
+        }
+    }
+
+    /// Whether an erasure has retired dictionaries that are not freed yet.
+    #[must_use]
+    pub fn has_tainted_dictionaries(&self) -> bool {
+        let list = self.common.compression.dictionaries.list();
+        list.iter().any(|known| known.is_tainted)
+    }
+
+    /// Frees the tainted dictionaries whose strings the sweep has converted. Returns whether all are gone.
+    ///
+    /// # Errors
+    /// Why the sweep cannot convert a cold string.
+    pub(in crate::keyspace) fn free_tainted_dictionaries(&mut self) -> Result<bool, SeamError> {
+        if self.has_tainted_dictionaries() {
+            self.tidy_compression();
+        }
+        if !self.has_tainted_dictionaries() {
+            return Ok(true);
+        }
+        let failure = self.common.compression.state.borrow().sweep.failure.clone();
+        failure.map_or(Ok(false), Err)
+    }
+
     /// Decides the fate of each dictionary. `outdone` are the numbers of those whose successors are much better.
     pub(super) fn fates(&self, current: Option<&Current>, outdone: &[u8]) -> Fates {
         let list = self.common.compression.dictionaries.list();
@@ -75,8 +118,8 @@ impl Keyspace {
 
         // The old dictionaries that stay, each with the number of its strings and its place in the list.
         let mut old = Vec::new();
-        for (place, (number, _)) in fates.iter().enumerate().rev().skip(NEW_KEPT) {
-            if *number != current {
+        for (place, (number, fate)) in fates.iter().enumerate().rev().skip(NEW_KEPT) {
+            if *number != current && *fate != Fate::Tainted {
                 let counts = self.compressed_with(*number);
                 old.push((counts.hot + counts.cold, place));
             }

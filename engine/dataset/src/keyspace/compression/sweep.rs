@@ -12,8 +12,7 @@ use crate::value::string::{StringRef, TAG_STRING, TAG_STRING_COMPRESSED, len_of}
 use crate::value::{Value, compressed};
 use dovetail_base::{DbIndex, Micros};
 use dovetail_memory::{Body, NewBody};
-use dovetail_seam::cold::Refusal;
-use dovetail_seam::error::{ErrorKind, SeamError};
+use dovetail_seam::error::SeamError;
 
 /// The shortest time between two sweeps that only look for strings which an earlier one has left.
 const PAUSE: Micros = Micros::from_secs(10);
@@ -48,7 +47,7 @@ pub(super) struct Sweep {
     /// The numbers of the dictionaries that are [`Fate::Outdone`] until the sweep ends.
     pub(super) outdone: Vec<u8>,
     /// Why the running or last sweep has left a cold string as it was.
-    failure: Option<SeamError>,
+    pub(super) failure: Option<SeamError>,
     /// See [`PAUSE`].
     pause_ends: Micros,
 }
@@ -247,8 +246,11 @@ impl Keyspace {
         let Some(cold) = &mut sweep.cold else {
             return true;
         };
-        let refusal = self.tier().and_then(|tier| tier.refusal());
-        if cold.reads.awaited().is_some() || refusal == Some(Refusal::Busy) {
+        // Without room in the store, the converted string would have to stay in memory.
+        let has_room = self
+            .tier()
+            .map_or(Ok(true), |tier| tier.has_room_to_rewrite());
+        if cold.reads.awaited().is_some() || has_room == Ok(false) {
             return false;
         }
         let Some((db, name)) = cold.keys.pop() else {
@@ -256,16 +258,7 @@ impl Keyspace {
             return true;
         };
 
-        // Without room in the store, the converted string would have to stay in memory.
-        let converted = match refusal {
-            None => self.convert_cold(db, &name, fates),
-            Some(Refusal::Failed(error)) => Err(error),
-            Some(_) => Err(SeamError::new(
-                ErrorKind::NoSpace,
-                "the cold store has reached tiered-max-disk",
-            )),
-        };
-        if let Err(error) = converted {
+        if let Err(error) = has_room.and_then(|_| self.convert_cold(db, &name, fates)) {
             sweep.failure = Some(error);
         }
         true

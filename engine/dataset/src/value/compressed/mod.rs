@@ -29,6 +29,8 @@ pub(crate) struct Dictionary {
     pub(crate) backend: CompressorEntry,
     pub(crate) bytes: Box<[u8]>,
     pub(crate) compressor: Box<dyn Compressor>,
+    /// Set if it may contain values that an erasure must remove. It never becomes the current one again.
+    pub(crate) is_tainted: bool,
 }
 
 /// The dictionaries of a keyspace, which all its databases share.
@@ -78,7 +80,15 @@ impl Dictionaries {
             backend,
             bytes: bytes.into(),
             compressor,
+            is_tainted: false,
         });
+    }
+
+    /// Marks all dictionaries that are not empty as tainted.
+    pub(crate) fn taint(&self) {
+        for dictionary in &mut *self.list.borrow_mut() {
+            dictionary.is_tainted = !dictionary.bytes.is_empty();
+        }
     }
 
     /// Frees the dictionaries for whose numbers `is_needed` returns false.

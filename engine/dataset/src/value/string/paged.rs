@@ -596,6 +596,16 @@ impl Pageable for PagedString {
         }
     }
 
+    fn visit_pages(
+        &mut self,
+        position: u64,
+        visit: &mut dyn FnMut(&mut Page) -> bool,
+    ) -> Option<u64> {
+        self.hot.values_mut().for_each(|hot| hot.draft = None);
+        let mut rest = self.stored.range_mut(usize::try_from(position).ok()?..);
+        rest.find_map(|(number, page)| (!visit(page)).then_some(*number as u64 + 1))
+    }
+
     fn save_directory(&self, out: &mut dyn DirectoryWriter) -> bool {
         push(out.bytes(), self.len as u64);
         push(out.bytes(), self.page_bytes as u64);

@@ -507,6 +507,18 @@ impl Pageable for Table {
         self.page_in_positions(0, u64::MAX, from);
     }
 
+    fn visit_pages(
+        &mut self,
+        position: u64,
+        visit: &mut dyn FnMut(&mut Page) -> bool,
+    ) -> Option<u64> {
+        let pages = self.pages.as_mut()?;
+        pages.drafts = Drafts::default();
+        let mut ranges = pages.ranges.range_mut(position..);
+        let last = ranges.find_map(|(_, it)| (!visit(&mut it.page)).then_some(it.last))?;
+        last.checked_add(1)
+    }
+
     fn save_directory(&self, out: &mut dyn DirectoryWriter) -> bool {
         let Some(pages) = &self.pages else {
             return false;

@@ -413,6 +413,18 @@ impl Pageable for Zset {
         self.page_in_ranks(0..self.len(), from);
     }
 
+    fn visit_pages(
+        &mut self,
+        position: u64,
+        visit: &mut dyn FnMut(&mut Page) -> bool,
+    ) -> Option<u64> {
+        let pages = self.pages.as_mut()?;
+        pages.drafts.clear();
+        let rest = pages.by_leaf.get_mut(usize::try_from(position).ok()?..)?;
+        let is_last = |page: &mut Option<Page>| page.as_mut().is_some_and(|page| !visit(page));
+        Some(position + rest.iter_mut().position(is_last)? as u64 + 1)
+    }
+
     fn save_directory(&self, out: &mut dyn DirectoryWriter) -> bool {
         let pages = self.pages.as_deref();
         pages.map(|pages| self.save_leaves(pages, out)).is_some()

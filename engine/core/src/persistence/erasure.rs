@@ -1,0 +1,200 @@
+//! `BGREWRITEAOF` with tiering: erases deleted values from the cold store and the dictionaries, and then rewrites the AOF.
+//!
+//! Shape: an erasure pauses for each save. Checkpoints thus go on, and release the files that it has emptied so far.
+//! Invariant: the status is `ok` only if a rewrite has begun after the preparation, and the emptied files are gone.
+//! Not here: the steps themselves (`dovetail_dataset::keyspace::cold::Erasure`).
+
+use super::bgsave::start_rewrite;
+use super::state::PersistenceState;
+use crate::ctx::ServerCtx;
+use crate::server_state::{ServerState, TimeSlice};
+use crate::stats::Job;
+use crate::{AT_ONCE, NEVER};
+use dovetail_base::Micros;
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::keyspace::cold::{Erased, Erasure};
+use dovetail_seam::error::SeamError;
+use dovetail_seam::log_event;
+
+/// The length of a slice, in nanoseconds and in steps.
+const SLICE_NANOS: u64 = 500_000;
+const SLICE_STEPS: u32 = 1024;
+/// The command itself takes this many steps. They are enough to begin the rewrite if there is nothing to erase.
+const FIRST_STEPS: u32 = 8;
+/// How often a waiting erasure looks at what it waits for.
+const POLL_PERIOD: Micros = Micros::from_millis(1);
+
+/// The result of an erasure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ErasureStatus {
+    /// None has ended since the start, or one is running.
+    #[default]
+    None,
+    Ok,
+    /// The store cannot erase, or the rewrite has failed or was cancelled.
+    Incomplete,
+    /// A step of the erasure itself has failed.
+    Failed,
+}
+
+impl ErasureStatus {
+    /// The value of `aof_last_erasure_status`.
+    pub(super) const fn keyword(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Ok => "ok",
+            Self::Incomplete => "incomplete",
+            Self::Failed => "err",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// It waits for the end of a save or of a transaction.
+    Scheduled,
+    Preparing,
+    Rewriting,
+    /// The rewrite has succeeded, and the store removes its emptied files.
+    Rewritten,
+}
+
+/// An erasure that has not ended.
+#[derive(Debug)]
+pub(super) struct RunningErasure {
+    steps: Erasure,
+    stage: Stage,
+    /// The status if all further stages succeed.
+    status: ErasureStatus,
+    next_step: Micros,
+}
+
+impl PersistenceState {
+    /// Schedules an erasure with its rewrite. Returns false if there is no cold store, so that a rewrite alone erases everything.
+    pub(super) fn schedule_erasure(&mut self, keyspace: &Keyspace) -> bool {
+        self.last_erasure = ErasureStatus::None;
+        self.erasure = Erasure::begin(keyspace).map(|steps| RunningErasure {
+            steps,
+            stage: Stage::Scheduled,
+            status: ErasureStatus::Ok,
+            next_step: AT_ONCE,
+        });
+        self.erasure.is_some()
+    }
+
+    /// Whether an erasure has begun and not ended. For clients, that is a running AOF rewrite.
+    pub(super) fn is_erasing(&self) -> bool {
+        let erasure = self.erasure.as_ref();
+        erasure.is_some_and(|erasure| erasure.stage != Stage::Scheduled)
+    }
+
+    /// Notes that an AOF rewrite has succeeded.
+    pub(super) fn note_rewrite_for_erasure(&mut self) {
+        if let Some(erasure) = &mut self.erasure
+            && erasure.stage == Stage::Rewriting
+        {
+            erasure.stage = Stage::Rewritten;
+        }
+    }
+
+    pub(super) fn cancel_erasure(&mut self) {
+        if self.erasure.take().is_some() {
+            self.last_erasure = ErasureStatus::Incomplete;
+        }
+    }
+}
+
+/// Takes the first steps of the scheduled erasure. No save may be running.
+///
+/// # Errors
+/// When its rewrite is due already, and cannot start.
+pub(super) fn start_erasure(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
+    let mut steps = 1..FIRST_STEPS;
+    advance(ctx, &mut || steps.next().is_some())
+}
+
+/// Runs a slice of the erasure, if there is one. Returns when the next is due.
+pub(crate) fn erase_slice(server: &mut ServerState) -> Micros {
+    let persistence = &server.persistence;
+    let Some(erasure) = &persistence.erasure else {
+        return NEVER;
+    };
+    let is_paused = persistence.running.is_some()
+        || persistence.rewrite_scheduled
+        || persistence.is_debug_child
+        || persistence.postpones_rewrites(&server.keyspace)
+        || server.is_loading_any();
+    if is_paused {
+        return NEVER;
+    }
+
+    if server.now.monotonic >= erasure.next_step {
+        let mut slice = TimeSlice::begin(server, Job::Snapshot).limited(SLICE_NANOS, SLICE_STEPS);
+        // A rewrite that cannot start is logged and counted already.
+        drop(advance(&mut server.ctx(), &mut || slice.goes_on()));
+        slice.finish(server);
+    }
+    let erasure = server.persistence.erasure.as_ref();
+    erasure.map_or(NEVER, |erasure| erasure.next_step)
+}
+
+/// Takes steps as long as `goes_on` returns true, and then moves on to the next stage if this one is over.
+fn advance(ctx: &mut ServerCtx<'_>, goes_on: &mut dyn FnMut() -> bool) -> Result<(), String> {
+    let Some(mut erasure) = ctx.server.persistence.erasure.take() else {
+        return Ok(());
+    };
+    let erased = match erasure.stage {
+        Stage::Scheduled | Stage::Preparing => {
+            erasure.stage = Stage::Preparing;
+            let mut erased = erasure.steps.prepare(ctx.keyspace);
+            while erased == Ok(Erased::More) && goes_on() {
+                erased = erasure.steps.prepare(ctx.keyspace);
+            }
+            erased
+        }
+        // No rewrite is running or scheduled, so it has failed or was cancelled.
+        Stage::Rewriting if erasure.status == ErasureStatus::Ok => {
+            erasure.status = ErasureStatus::Incomplete;
+            Ok(Erased::Done)
+        }
+        Stage::Rewritten if erasure.status == ErasureStatus::Ok => {
+            erasure.steps.finish(ctx.keyspace)
+        }
+        Stage::Rewriting | Stage::Rewritten => Ok(Erased::Done),
+    };
+
+    erasure.next_step = AT_ONCE;
+    match &erased {
+        Ok(Erased::Waiting) => erasure.next_step = ctx.now.monotonic.plus(POLL_PERIOD),
+        Ok(Erased::NeedsCheckpoint) => ctx.server.persistence.schedule_rewrite(),
+        Ok(Erased::Unsupported) => {
+            erasure.status = ErasureStatus::Incomplete;
+            let line = "This tiered-store cannot erase deleted values from its files. A restart removes them";
+            ctx.host.log(log_event::TIERED_NOTE, line);
+        }
+        Ok(Erased::More | Erased::Done) => {}
+        Err(why) => {
+            erasure.status = ErasureStatus::Failed;
+            log_failure(ctx, why);
+        }
+    }
+
+    let is_over = matches!(erased, Ok(Erased::Done | Erased::Unsupported) | Err(_));
+    if is_over && erasure.stage != Stage::Preparing {
+        ctx.server.persistence.last_erasure = erasure.status;
+        return Ok(());
+    }
+    if is_over {
+        erasure.stage = Stage::Rewriting;
+    }
+    ctx.server.persistence.erasure = Some(erasure);
+    // The rewrite follows a failure too: the client has asked for it, and on a full disk it frees the emptied files.
+    if is_over { start_rewrite(ctx) } else { Ok(()) }
+}
+
+fn log_failure(ctx: &mut ServerCtx<'_>, why: &SeamError) {
+    let line = format!(
+        "Can't erase deleted values from disk: {why}. No data is lost. Remove the cause, and run BGREWRITEAOF again"
+    );
+    ctx.host.log(log_event::SAVE_FAILED, &line);
+}

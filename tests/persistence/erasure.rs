@@ -1,0 +1,111 @@
+//! After `BGREWRITEAOF`, no file has a deleted value: neither the cold store, nor a dictionary, nor a later hot backup.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use dovetail_tests::durable::{await_field, field};
+use dovetail_tests::{Client, Launch, Setup, one_poller, until};
+
+use crate::checkpoints::checkpoint;
+
+one_poller! {
+    a_deleted_value_is_in_no_cold_file_and_no_later_backup,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    deleted_values_are_in_no_dictionary,
+}
+
+const OK: &str = "+OK\r\n";
+
+fn with_checkpoints(setup: &Setup) -> Launch {
+    let launch = setup.launch().option("tiered-store", "log");
+    launch.option("persistence-backend", "checkpoint")
+}
+
+/// Whether any file below `path` has `text`.
+fn has_text(path: &Path, text: &str) -> Result<bool> {
+    if !path.is_dir() {
+        // The server may remove a file at any time.
+        let bytes = fs::read(path).unwrap_or_default();
+        return Ok(String::from_utf8_lossy(&bytes).contains(text));
+    }
+    for entry in fs::read_dir(path)? {
+        if has_text(&entry?.path(), text)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn spill_all(client: &mut Client) -> Result<()> {
+    client.expect("CONFIG SET tiered-spill-all yes", OK)?;
+    await_field(client, "tiered_hot_entries", "0")?;
+    client.expect("CONFIG SET tiered-spill-all no", OK)
+}
+
+fn erase(client: &mut Client) -> Result<()> {
+    until("the erasure begins", || {
+        Ok((!client.say("BGREWRITEAOF")?.is_error()).then_some(()))
+    })?;
+    await_field(client, "aof_rewrite_in_progress", "0")?;
+    ensure!(field(client, "aof_last_erasure_status")? == "ok");
+    Ok(())
+}
+
+fn a_deleted_value_is_in_no_cold_file_and_no_later_backup(setup: &Setup) -> Result<()> {
+    let launch = with_checkpoints(setup).option("tiered-compression", "none");
+    let server = launch.start()?;
+    let mut client = server.client()?;
+    let value = |number: usize| format!("<value-{number}>").repeat(100);
+    for number in 0..50 {
+        client.call(&["SET", &format!("k{number}"), &value(number)])?;
+    }
+    spill_all(&mut client)?;
+    client.say("DEL k7")?;
+    checkpoint(&server)?;
+    ensure!(has_text(server.dir(), "<value-7>")?);
+
+    erase(&mut client)?;
+    ensure!(!has_text(server.dir(), "<value-7>")?);
+    ensure!(!client.say("HOTBACKUP later")?.is_error());
+    ensure!(!has_text(server.dir(), "<value-7>")?);
+    ensure!(client.say("GET k8")?.text() == value(8));
+    Ok(())
+}
+
+fn deleted_values_are_in_no_dictionary(setup: &Setup) -> Result<()> {
+    const KEYS: usize = 400;
+    const SECRET: &str = "the-secret-of-a-user";
+    let launch = with_checkpoints(setup).option("value-compression", "lz4");
+    let server = launch
+        .option("value-compression-always", "yes")
+        .option("tiered-min-value-size", "0")
+        .start()?;
+    let mut client = server.client()?;
+
+    // Every other session has the secret. The others stay, and need the same dictionary.
+    let session = |number: usize| {
+        let user = [SECRET, "somebody-else"][number % 2];
+        format!("{user}:{number}:{}", "role=reader;".repeat(70))
+    };
+    for number in 0..KEYS {
+        client.call(&["SET", &format!("k{number}"), &session(number)])?;
+    }
+    until("a dictionary is trained", || {
+        Ok((field(&mut client, "compression_trainings")? != "0").then_some(()))
+    })?;
+    await_field(&mut client, "compression_sweep_in_progress", "0")?;
+    spill_all(&mut client)?;
+    for number in (0..KEYS).step_by(2) {
+        client.say(&format!("DEL k{number}"))?;
+    }
+    checkpoint(&server)?;
+    ensure!(has_text(&server.dir().join("appendonlydir"), SECRET)?);
+
+    erase(&mut client)?;
+    ensure!(!has_text(server.dir(), SECRET)?);
+    for number in (1..KEYS).step_by(2) {
+        ensure!(client.say(&format!("GET k{number}"))?.text() == session(number));
+    }
+    Ok(())
+}
