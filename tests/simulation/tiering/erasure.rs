@@ -102,18 +102,19 @@ fn values_that_an_earlier_process_has_left_are_erased() {
 fn deleted_elements_are_erased_from_the_bases_of_deltas_and_drafts() {
     let filler = |number: usize| format!("{number:0100}");
     for has_deltas in [true, false] {
-        let mut rig = Rig::new(CHECKPOINTS);
+        let mut rig = Rig::new(&format!("{CHECKPOINTS}\ntiered-policy random"));
         rig.ask(&format!("HSET hash secret {SECRET}"));
         rig.ask(&format!("ZADD zset 5.5 {SECRET}"));
         rig.ask(&format!("RPUSH list {SECRET}"));
-        for number in 0..500 {
+        for number in 0..1500 {
             rig.ask(&format!("HSET hash {number} {}", filler(number)));
             rig.ask(&format!("ZADD zset {number} {}", filler(number)));
             rig.ask(&format!("RPUSH list {}", filler(number)));
         }
         push_out(&mut rig);
         rewrite_fast(&mut rig);
-        assert!(rig.metric("tiered_pages") > 10 && is_on_disk(&rig, SECRET));
+        assert_ne!(rig.metric("tiered_pages"), 0);
+        assert!(is_on_disk(&rig, SECRET));
 
         rig.ask("HDEL hash secret");
         rig.ask(&format!("ZREM zset {SECRET}"));

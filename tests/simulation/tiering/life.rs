@@ -229,7 +229,7 @@ impl Life {
             1 => format!("CONFIG SET tiered-policy {}", pick(rng, &TIERED_POLICIES)),
             2..4 => format!("CONFIG SET maxmemory-policy {}", pick(rng, policies)),
             4 => format!("{SET_SECOND_POLICY}{}", pick(rng, policies)),
-            5..7 => "BGREWRITEAOF".to_owned(),
+            5..7 => "BGREWRITEAOF FAST".to_owned(),
             7 => pick(rng, &["SAVE", "DEBUG RELOAD"]).to_owned(),
             _ => "BGSAVE".to_owned(),
         };

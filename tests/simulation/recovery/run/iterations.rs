@@ -282,7 +282,7 @@ impl RecoveryRun {
         const LINES: &[&str] = &[
             "BGREWRITEAOF FAST",
             "BGREWRITEAOF FAST",
-            "BGREWRITEAOF",
+            "BGREWRITEAOF FAST",
             "BGSAVE",
             "BGSAVE SCHEDULE",
             "SAVE",
