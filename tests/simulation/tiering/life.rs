@@ -170,7 +170,7 @@ impl Life {
                         "CONFIG SET persistence-backend {}",
                         pick(&mut run.rng, &BACKENDS)
                     ),
-                    _ => "BGREWRITEAOF".to_owned(),
+                    _ => "BGREWRITEAOF FAST".to_owned(),
                 };
                 self.send(run, ADMIN, vec![vec![command]]);
             }
@@ -229,7 +229,7 @@ impl Life {
             1 => format!("CONFIG SET tiered-policy {}", pick(rng, &TIERED_POLICIES)),
             2..4 => format!("CONFIG SET maxmemory-policy {}", pick(rng, policies)),
             4 => format!("{SET_SECOND_POLICY}{}", pick(rng, policies)),
-            5..7 => "BGREWRITEAOF".to_owned(),
+            5..7 => "BGREWRITEAOF FAST".to_owned(),
             7 => pick(rng, &["SAVE", "DEBUG RELOAD"]).to_owned(),
             _ => "BGSAVE".to_owned(),
         };
@@ -452,7 +452,7 @@ impl Life {
     fn shut_down(&mut self, run: &mut Run) -> Result<(), String> {
         self.repair(run);
         self.is_shutting_down = true;
-        let save = pick(&mut run.rng, &["PING", "BGSAVE", "BGREWRITEAOF"]);
+        let save = pick(&mut run.rng, &["PING", "BGSAVE", "BGREWRITEAOF FAST"]);
         self.send(run, ADMIN, vec![vec![save.to_owned()]]);
         for _ in 0..run.rng.below(4) {
             self.act(run);

@@ -65,7 +65,7 @@ fn the_buffers_for_a_snapshot_of_cold_values_take_no_room_from_hot_ones() {
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_buffers_of_a_save_in_slices_evict_no_key() {
-    for command in ["BGSAVE", "BGREWRITEAOF"] {
+    for command in ["BGSAVE", "BGREWRITEAOF FAST"] {
         for compression in ["yes", "no"] {
             let mut rig = Rig::new(&format!(
                 "maxmemory-policy allkeys-lru\nsnapshot-method slices\nappendonly yes\nrdbcompression {compression}"
@@ -100,7 +100,7 @@ fn compaction_ends_although_the_values_fit_badly_into_its_buffers() {
 
 #[test]
 fn a_checkpoint_is_loaded_after_a_shutdown_that_follows_the_removal_of_a_cold_value() {
-    for before in ["PING", "BGSAVE", "BGREWRITEAOF"] {
+    for before in ["PING", "BGSAVE", "BGREWRITEAOF FAST"] {
         let lines = "persistence-backend checkpoint\nsnapshot-method slices";
         let mut rig = Rig::with_cold_keys(lines);
         rig.pass(Micros::from_secs(1));
