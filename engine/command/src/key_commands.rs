@@ -234,7 +234,10 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
         for arg in args {
             arg.with_text(self.key, |text| log::bulk(out, text));
         }
-        self.out.flush_if_full();
+        // The output can end a write with a checksum line, which must not split a command.
+        if self.room == 0 {
+            self.out.flush_if_full();
+        }
     }
 
     fn command(&mut self, args: &[Arg<'_>]) {

@@ -192,9 +192,18 @@ fn automatic_rewrites_pause_after_three_failures(setup: &Setup) -> Result<()> {
     await_no_child(&mut client)
 }
 
-/// The commands for a large value do not fit into one write.
 fn a_base_of_commands_holds_large_values(setup: &Setup) -> Result<()> {
-    let launch = logging(setup).option("aof-use-rdb-preamble", "no");
+    rewrite_large_values_as_commands(logging(setup))
+}
+
+/// Each write ends with a checksum line, which must not land in the middle of a command.
+fn a_base_of_commands_with_checksums_holds_large_values(setup: &Setup) -> Result<()> {
+    rewrite_large_values_as_commands(logging(setup).option("aof-checksum", "yes"))
+}
+
+/// The commands for a large value do not fit into one write.
+fn rewrite_large_values_as_commands(launch: Launch) -> Result<()> {
+    let launch = launch.option("aof-use-rdb-preamble", "no");
     let server = launch.start()?;
     let mut client = server.client()?;
     let commands = ["RPUSH", "SADD", "HSET", "ZADD"];
@@ -212,6 +221,7 @@ fn a_base_of_commands_holds_large_values(setup: &Setup) -> Result<()> {
     }
     let long = "y".repeat(1 << 20);
     client.expect(&format!("SET text {long}"), "+OK\r\n")?;
+    client.expect(&format!("RPUSH texts {long} short"), ":2\r\n")?;
     client.expect("BGREWRITEAOF", REWRITING)?;
     await_no_child(&mut client)?;
     let expected = contents(&mut client)?;
@@ -525,6 +535,7 @@ one_poller!(
     no_appendfsync_on_rewrite_delays_syncs_until_the_rewrite_ends,
     automatic_rewrites_pause_after_three_failures,
     a_base_of_commands_holds_large_values,
+    a_base_of_commands_with_checksums_holds_large_values,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     appendonly_can_be_switched_on_and_off_at_runtime,
     a_server_killed_while_appendonly_is_switched_on_starts_without_a_log,
