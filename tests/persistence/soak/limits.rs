@@ -1,4 +1,4 @@
-//! The limits of a server in the soak: its resident memory, its space on the disk, and its open files.
+//! The limits of a server in the soak: its resident memory, its disk space, its files, its descriptors and its dictionaries.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -7,15 +7,17 @@ use std::{fmt, fs};
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::Server;
 
-use super::Settings;
+use super::round::{MB, Round};
 
-const MB: u64 = 1 << 20;
 /// The memory of the buffers of the store, the AOF and the clients, and what the allocator keeps.
 const BUFFERS: u64 = 48 * MB;
 /// The space of the store's reserve, and of its files that are not full.
 const RESERVE: u64 = 96 * MB;
 /// The store has about 200 files, and keeps some more for the last checkpoint.
 const OPEN_FILES: u64 = 512;
+/// A backup links the files of the store, and the backlog on disk has up to 256.
+const FILES: u64 = 2 * OPEN_FILES + 256;
+const DICTIONARIES: u64 = 16;
 
 /// A value with its limit.
 struct Gauge {
@@ -42,43 +44,59 @@ pub(super) struct Limits {
     memory: Gauge,
     disk: Gauge,
     files: Gauge,
+    open_files: Gauge,
+    dictionaries: Gauge,
 }
 
 impl Limits {
     /// The limits for a server that is still empty.
-    pub(super) fn new(server: &Server, settings: &Settings) -> Result<Self> {
+    pub(super) fn new(server: &Server, round: &Round) -> Result<Self> {
         // One copy is a backup or a snapshot for a replica. Without checkpoints, a rewrite also needs two base files
         // that contain all values.
-        let copies = if settings.backend == "checkpoint" {
-            4
+        let copies = if round.has_checkpoints() { 4 } else { 7 };
+        let disk = copies * round.data_bytes() + round.backlog_bytes() + RESERVE;
+
+        // Without tiering, a replica can hold two datasets while it loads one.
+        let values = if round.has("tiering") {
+            round.maxmemory() * 3 / 2
         } else {
-            7
+            round.data_bytes() * 4
         };
-        let disk = copies * settings.data_bytes() + settings.backlog_bytes() + RESERVE;
+        // A replica can be two bursts behind.
+        let memory = peak_resident_bytes(server)? + values + 2 * round.burst_bytes() + BUFFERS;
+
         let gauge = |name, limit| Gauge {
             name,
             limit,
             peak: 0,
         };
-        let memory = peak_resident_bytes(server)? + settings.maxmemory * 3 / 2 + BUFFERS;
         Ok(Self {
             memory: gauge("resident MB", memory / MB),
             disk: gauge("MB on disk", disk / MB),
-            files: gauge("open files", OPEN_FILES),
+            files: gauge("files", FILES),
+            open_files: gauge("open files", OPEN_FILES),
+            dictionaries: gauge("dictionaries", DICTIONARIES),
         })
     }
 
-    pub(super) fn check(&mut self, server: &Server) -> Result<()> {
+    pub(super) fn check(&mut self, server: &Server, dictionaries: u64) -> Result<()> {
         self.memory.note(peak_resident_bytes(server)? / MB)?;
-        self.disk.note(space_of(server.dir()) / MB)?;
-        let files = fs::read_dir(format!("/proc/{}/fd", server.pid()))?;
-        self.files.note(files.count() as u64)
+        self.dictionaries.note(dictionaries)?;
+
+        let mut usage = Usage::default();
+        usage.add(server.dir());
+        self.disk.note(usage.bytes / MB)?;
+        self.files.note(usage.files)?;
+
+        let descriptors = fs::read_dir(format!("/proc/{}/fd", server.pid()))?;
+        self.open_files.note(descriptors.count() as u64)
     }
 }
 
 impl fmt::Display for Limits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, {}, {}", self.memory, self.disk, self.files)
+        write!(f, "{}, {}, {}, ", self.memory, self.disk, self.files)?;
+        write!(f, "{}, {}", self.open_files, self.dictionaries)
     }
 }
 
@@ -89,9 +107,20 @@ fn peak_resident_bytes(server: &Server) -> Result<u64> {
     Ok(1024 * kilobytes.parse::<u64>()?)
 }
 
-/// The bytes that all files below `path` take on the disk. The server may remove some meanwhile.
-fn space_of(path: &Path) -> u64 {
-    let own = fs::metadata(path).map_or(0, |file| 512 * file.blocks());
-    let entries = fs::read_dir(path).into_iter().flatten().flatten();
-    own + entries.map(|entry| space_of(&entry.path())).sum::<u64>()
+/// The number of some files, and the bytes that they take on the disk.
+#[derive(Default)]
+struct Usage {
+    files: u64,
+    bytes: u64,
+}
+
+impl Usage {
+    /// Adds `path` and all files below it. The server may remove some meanwhile.
+    fn add(&mut self, path: &Path) {
+        self.files += 1;
+        self.bytes += fs::metadata(path).map_or(0, |file| 512 * file.blocks());
+        for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+            self.add(&entry.path());
+        }
+    }
 }

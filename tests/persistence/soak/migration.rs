@@ -1,25 +1,24 @@
 //! The scenario with two cluster nodes: all keys migrate back and forth under traffic, and either node is killed on the way.
 
-use std::thread;
+use std::path::Path;
 use std::time::{Duration, Instant};
+use std::{slice, thread};
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::Value;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::Settings;
-use super::node::{End, Node, field_of, lasting_port, wait_until};
+use super::node::{End, Node, check_backup, field_of, lasting_port, wait_until};
+use super::round::Round;
 use super::schedule::{Effect, Schedule};
-use super::traffic::Traffic;
+use super::traffic::{Traffic, saturate};
 use super::worker::Worker;
 
 /// The slots with all keys. Each node keeps one other slot, because it would become a replica if it lost them all.
 const SLOTS: &str = "1 16382";
 /// A write that changes nothing. Only the node that serves the slots accepts it.
 const PROBE: &str = "DEL probe";
-/// The number of faults between two reports of the progress.
-const REPORTED_EVERY: u32 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
@@ -39,8 +38,12 @@ const FAULTS: [Fault; 4] = [
     Fault::KillNewOwner,
 ];
 
+pub(super) fn fault_names() -> Vec<String> {
+    FAULTS.map(|fault| format!("{fault:?}")).into()
+}
+
 struct Scenario<'a> {
-    settings: &'a Settings,
+    round: &'a Round,
     /// The node that has all keys, and is the source of the next migration.
     owner: Node,
     other: Node,
@@ -49,22 +52,22 @@ struct Scenario<'a> {
     migration_time: Duration,
 }
 
-pub(super) fn soak(settings: &Settings) -> Result<()> {
+pub(super) fn soak(round: &Round) -> Result<()> {
     // A slow node must not count as failed.
-    let launch = (settings.tiered())
+    let launch = (round.launch()?)
         .option("cluster-enabled", "yes")
         .option("cluster-node-timeout", "60000")
-        .option("repl-timeout", "600");
+        .option("replication-copies", "1");
     let bus_ports = [lasting_port()?, lasting_port()?];
     let [first, second] = bus_ports.map(|port| {
         let launch = launch.clone();
         launch.option("cluster-port", &port.to_string())
     });
     let mut scenario = Scenario {
-        settings,
-        owner: Node::start("node A", first, settings)?,
-        other: Node::start("node B", second, settings)?,
-        rng: SmallRng::seed_from_u64(settings.seed),
+        round,
+        owner: Node::start("A", first, round)?,
+        other: Node::start("B", second, round)?,
+        rng: SmallRng::seed_from_u64(round.seed),
         migration_time: Duration::ZERO,
     };
 
@@ -81,42 +84,29 @@ pub(super) fn soak(settings: &Settings) -> Result<()> {
 impl Scenario<'_> {
     fn run(&mut self) -> Result<()> {
         self.await_one_owner()?;
-        let mut traffic = Traffic::fill(self.settings, &mut self.owner, &mut self.rng)?;
+        let mut traffic = Traffic::fill(self.round, &mut self.owner, &mut self.rng)?;
 
-        let mut schedule = Schedule::new(&FAULTS, self.settings.duration);
+        let mut schedule = Schedule::new(self.round, &FAULTS, &[], &mut self.rng);
         while let Some(fault) = schedule.next(&mut self.rng) {
-            let number = schedule.attempts() + 1;
-            let effect = self.inject(fault, &mut traffic, &schedule);
-            let effect = effect.with_context(|| format!("fault {number}, {fault:?}"))?;
-            schedule.record(fault, effect)?;
-
-            if number.is_multiple_of(REPORTED_EVERY) {
-                self.report(&traffic, &schedule)?;
-            }
+            let outcome = self.inject(fault, &mut traffic);
+            schedule.record(fault, outcome)?;
         }
 
-        self.report(&traffic, &schedule)?;
-        self.settings.report(&self.owner.peaks())?;
-        self.settings.report(&self.other.peaks())
-    }
-
-    fn report(&self, traffic: &Traffic, schedule: &Schedule<Fault>) -> Result<()> {
-        let summary = traffic.summary()?;
-        let line = format!("all data agree after {summary}, {schedule}");
-        self.settings.report(&line)
+        let backup = self.owner.run("HOTBACKUP soak")?.text();
+        check_backup(Path::new(&backup))?;
+        traffic.report_end(self.round, &schedule, [&self.owner, &self.other])
     }
 
     /// Starts a migration under traffic, injects the fault, and checks the node that has the slots in the end.
-    fn inject(
-        &mut self,
-        fault: Fault,
-        traffic: &mut Traffic,
-        schedule: &Schedule<Fault>,
-    ) -> Result<Effect> {
+    fn inject(&mut self, fault: Fault, traffic: &mut Traffic) -> Result<Effect> {
         let source_port = self.owner.port();
         traffic.during(&self.owner.address(), |signals| {
-            self.owner
-                .watch(schedule.span(&mut self.rng), &mut self.rng)?;
+            saturate(
+                self.round,
+                slice::from_mut(&mut self.owner),
+                signals,
+                &mut self.rng,
+            )?;
             self.start_migration()?;
             let start = Instant::now();
 
@@ -126,8 +116,9 @@ impl Scenario<'_> {
                 return Ok(());
             }
 
-            // Some kills come during the handover or after it. Once the time is up, only early ones are still needed.
-            let share = if schedule.is_time_up() { 0.1 } else { 1.1 } * self.rng.random::<f64>();
+            // In a long round, some kills come during the handover or after it. Most are early, so that they have their effect.
+            let may_be_late = self.round.extent.is_timed() && self.rng.random_bool(0.4);
+            let share = if may_be_late { 1.1 } else { 0.1 } * self.rng.random::<f64>();
             thread::sleep(self.migration_time.mul_f64(share));
             let victim = if fault == Fault::KillSource {
                 signals.expect_disconnect();
@@ -162,7 +153,7 @@ impl Scenario<'_> {
             // On a slow machine, the handover can time out.
             let jobs = self.owner.run("CLUSTER GETSLOTMIGRATIONS")?;
             let reason = field_of(&jobs.elements()[0], "message").map(Value::text);
-            self.settings
+            self.round
                 .report(&format!("a migration has failed: {reason:?}"))?;
         }
         Ok(Effect::Missed)
@@ -210,7 +201,9 @@ impl Scenario<'_> {
 
         wait_until("the other node has no values", || {
             let has_keys = self.other.run("DBSIZE")? != Value::Integer(0);
-            Ok(!has_keys && self.other.counter("tiered", "tiered_pages")? == 0)
+            let has_pages =
+                self.round.has("tiering") && self.other.counter("tiered", "tiered_pages")? > 0;
+            Ok(!has_keys && !has_pages)
         })
     }
 }

@@ -1,33 +1,66 @@
 //! A server under test, which keeps its port and its directory across restarts.
 
+use std::io::Write as _;
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, process, thread};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_tests::process::{TempDir, exit_code, tail};
+use dovetail_tests::setup::checker;
 use dovetail_tests::{Address, Client, Launch, Server, Value};
 use rand::Rng as _;
 use rand::rngs::SmallRng;
 
-use super::Settings;
 use super::limits::Limits;
+use super::round::Round;
 
 /// The time between two checks of the limits.
-const TICK: Duration = Duration::from_millis(200);
-/// The deadline of a reply, and of any other event.
+pub(super) const TICK: Duration = Duration::from_millis(200);
+/// The deadline of a reply, of any other event, and of the next progress of a long operation.
 const PATIENCE: Duration = Duration::from_secs(600);
 
 /// Like the harness's `until`, but with enough time to copy a large dataset on a slow machine.
 pub(super) fn wait_until(what: &str, mut is_done: impl FnMut() -> Result<bool>) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_done()? {
-        ensure!(Instant::now() < deadline, "timed out: {what}");
+    wait_for_progress(what, || Ok((!is_done()?).then_some(0)))
+}
+
+/// Waits until `progress` returns `None`. Fails if it returns the same number for too long.
+pub(super) fn wait_for_progress(
+    what: &str,
+    mut progress: impl FnMut() -> Result<Option<u64>>,
+) -> Result<()> {
+    let mut last = 0;
+    let mut last_change = Instant::now();
+    while let Some(reached) = progress()? {
+        if reached != last {
+            last = reached;
+            last_change = Instant::now();
+        }
+        ensure!(last_change.elapsed() < PATIENCE, "timed out: {what}");
         thread::sleep(TICK / 5);
     }
     Ok(())
+}
+
+/// Fails unless `dovetail-check` accepts a hot backup.
+pub(super) fn check_backup(backup: &Path) -> Result<()> {
+    let output = Command::new(checker()?).arg(backup).output()?;
+    let said = [output.stdout, output.stderr].concat();
+    ensure!(
+        output.status.success(),
+        "dovetail-check rejects an intact backup:\n{}",
+        String::from_utf8_lossy(&said)
+    );
+    Ok(())
+}
+
+fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    let mut lines = info.lines();
+    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
 pub(super) fn connect(address: &Address) -> Result<Client> {
@@ -65,6 +98,14 @@ pub(super) enum End {
     Stop,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rewrite {
+    /// Like an automatic rewrite.
+    Fast,
+    /// It also erases deleted values from the cold store, which can take as long as a copy.
+    Erasing,
+}
+
 pub(super) struct Node {
     name: &'static str,
     launch: Launch,
@@ -72,11 +113,24 @@ pub(super) struct Node {
     /// The latest process, which may have ended. It owns the directory, and is `None` only during a restart.
     server: Option<Server>,
     limits: Limits,
+    /// The file that collects the logs of all its processes.
+    log_file: PathBuf,
+    /// The share of the random rewrites that erase.
+    erasing_share: f64,
+    /// The full resyncs that its ended processes have served.
+    earlier_resyncs: u64,
+    interrupted_starts: u32,
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.archive_log().unwrap_or_default();
+    }
 }
 
 impl Node {
     /// Starts an empty server.
-    pub(super) fn start(name: &'static str, launch: Launch, settings: &Settings) -> Result<Self> {
+    pub(super) fn start(name: &'static str, launch: Launch, round: &Round) -> Result<Self> {
         let port = lasting_port()?;
         let mut server = launch.spawn(port)?;
         server.wait_ready()?;
@@ -84,8 +138,12 @@ impl Node {
             name,
             launch,
             port,
-            limits: Limits::new(&server, settings)?,
+            limits: Limits::new(&server, round)?,
             server: Some(server),
+            log_file: round.logs.join(format!("{name}.log")),
+            erasing_share: if round.is_large() { 0.05 } else { 0.25 },
+            earlier_resyncs: 0,
+            interrupted_starts: 0,
         })
     }
 
@@ -95,6 +153,10 @@ impl Node {
 
     fn server_mut(&mut self) -> &mut Server {
         self.server.as_mut().expect("the node has a process")
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        self.name
     }
 
     pub(super) fn port(&self) -> u16 {
@@ -114,11 +176,23 @@ impl Node {
         self.server.as_ref().map(Server::log).unwrap_or_default()
     }
 
-    /// The end of the log and the state of the memory, for the report of a failure.
+    /// Moves the log of the latest process to the end of `log_file`.
+    fn archive_log(&self) -> Result<()> {
+        let mut options = fs::File::options();
+        let mut archive = options.create(true).append(true).open(&self.log_file)?;
+        archive.write_all(self.log().as_bytes())?;
+        if let Some(server) = &self.server {
+            fs::remove_file(server.log_path()).unwrap_or_default();
+        }
+        Ok(())
+    }
+
+    /// Saves `INFO` beside the log, and returns the end of the log, for the report of a failure.
     pub(super) fn diagnosis(&self) -> String {
-        let info = self.ask("INFO memory tiered").map(|info| info.text());
-        let info = info.unwrap_or_default().replace("\r\n", " ");
-        format!("\n{}:\n{}\n{info}\n", self.name, tail(&self.log()))
+        if let Ok(info) = self.ask("INFO everything") {
+            fs::write(self.log_file.with_extension("info"), info.text()).unwrap_or_default();
+        }
+        format!("\n{}:\n{}\n", self.name, tail(&self.log()))
     }
 
     pub(super) fn peaks(&self) -> String {
@@ -140,24 +214,85 @@ impl Node {
 
     pub(super) fn info(&self, section: &str, name: &str) -> Result<String> {
         let info = self.run(&format!("INFO {section}"))?.text();
-        let mut lines = info.lines();
-        let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        Ok(value.context(format!("INFO has no {name}"))?.to_owned())
+        let value = info_field(&info, name).context(format!("INFO has no {name}"))?;
+        Ok(value.to_owned())
     }
 
     pub(super) fn counter(&self, section: &str, name: &str) -> Result<u64> {
         Ok(self.info(section, name)?.parse()?)
     }
 
+    pub(super) fn offset(&self) -> Result<u64> {
+        self.counter("replication", "master_repl_offset")
+    }
+
+    /// The number of full resyncs that all its processes have begun to serve.
+    pub(super) fn full_resyncs(&self) -> Result<u64> {
+        Ok(self.earlier_resyncs + self.counter("stats", "sync_full")?)
+    }
+
+    /// How often it was killed while it loaded its files.
+    pub(super) fn interrupted_starts(&self) -> u32 {
+        self.interrupted_starts
+    }
+
+    /// The size of the last checkpoint and of the cold store, which together are a seed.
+    pub(super) fn checkpoint_bytes(&self) -> Result<u64> {
+        Ok(self.counter("persistence", "aof_base_size")?
+            + self.counter("tiered", "tiered_disk_bytes")?
+            + self.counter("tiered", "tiered_checkpoint_bytes")?)
+    }
+
+    /// Sets a directive until the process ends, and returns its old value.
+    pub(super) fn configure(&self, name: &str, value: &str) -> Result<String> {
+        let old = self.run(&format!("CONFIG GET {name}"))?;
+        let reply = connect(&self.address())?.call(&["CONFIG", "SET", name, value])?;
+        ensure!(!reply.is_error(), "{name} on {}: {reply}", self.name);
+        Ok(field_of(&old, name).context("no such directive")?.text())
+    }
+
+    /// Changes or removes a line of its configuration.
+    pub(super) fn set_for_next_start(&mut self, name: &str, value: Option<&str>) {
+        let launch = self.launch.clone();
+        self.launch = match value {
+            Some(value) => launch.option(name, value),
+            None => launch.without(name),
+        };
+    }
+
     /// Fails if the server has ended, has exceeded a limit, or could not rewrite its AOF.
     pub(super) fn check(&mut self) -> Result<()> {
-        let server = self.server.as_mut().expect("the node has a process");
-        server.assert_alive()?;
-        self.limits.check(server).context(self.name)?;
+        self.server_mut().assert_alive()?;
+        let info = self.run("INFO persistence compression")?.text();
+        let has_rewritten = info_field(&info, "aof_last_bgrewrite_status") == Some("ok");
+        ensure!(has_rewritten, "a rewrite has failed on {}", self.name);
 
-        let status = self.info("persistence", "aof_last_bgrewrite_status")?;
-        ensure!(status == "ok", "a rewrite has failed on {}", self.name);
-        Ok(())
+        // The field is absent while compression is off.
+        let dictionaries = info_field(&info, "compression_dictionaries").unwrap_or("0");
+        let server = self.server.as_ref().expect("the node has a process");
+        let within_limits = self.limits.check(server, dictionaries.parse()?);
+        within_limits.context(self.name)
+    }
+
+    /// Asks for a rewrite. The server refuses while another one runs.
+    fn start_rewrite(&self, kind: Rewrite) -> Result<bool> {
+        if kind == Rewrite::Fast {
+            let reply = self.ask("BGREWRITEAOF FAST")?;
+            // A server that lacks the option never erases.
+            if !reply.text().contains("wrong number of arguments") {
+                return Ok(!reply.is_error());
+            }
+        }
+        Ok(!self.ask("BGREWRITEAOF")?.is_error())
+    }
+
+    fn start_random_rewrite(&self, rng: &mut SmallRng) -> Result<()> {
+        let kind = if rng.random_bool(self.erasing_share) {
+            Rewrite::Erasing
+        } else {
+            Rewrite::Fast
+        };
+        self.start_rewrite(kind).map(drop)
     }
 
     /// Lets `span` pass. Meanwhile, it checks the server and starts a rewrite now and then.
@@ -166,8 +301,7 @@ impl Node {
         while Instant::now() < end {
             self.check()?;
             if rng.random_bool(0.01) {
-                // The server refuses this while another rewrite runs.
-                self.ask("BGREWRITEAOF")?;
+                self.start_random_rewrite(rng)?;
             }
             thread::sleep(TICK.min(end.saturating_duration_since(Instant::now())));
         }
@@ -177,30 +311,35 @@ impl Node {
     /// Half of the time, starts a rewrite, and returns during it or soon after it.
     pub(super) fn maybe_start_rewrite(&self, rng: &mut SmallRng) -> Result<()> {
         if rng.random() {
-            self.ask("BGREWRITEAOF")?;
+            self.start_random_rewrite(rng)?;
             thread::sleep(TICK.mul_f64(2.0 * rng.random::<f64>().powi(3)));
         }
         Ok(())
     }
 
+    pub(super) fn is_rewriting(&self) -> Result<bool> {
+        let info = self.run("INFO persistence")?.text();
+        let idle = ["aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0"];
+        Ok(!idle.iter().all(|line| info.contains(line)))
+    }
+
     pub(super) fn await_no_rewrite(&self) -> Result<()> {
-        wait_until("the end of a rewrite", || {
-            let info = self.run("INFO persistence")?.text();
-            let idle = ["aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0"];
-            Ok(idle.iter().all(|line| info.contains(line)))
-        })
+        wait_until("the end of a rewrite", || Ok(!self.is_rewriting()?))
     }
 
     /// Waits for a rewrite that starts after this call.
-    pub(super) fn rewrite(&self) -> Result<()> {
-        wait_until("the start of a rewrite", || {
-            Ok(!self.ask("BGREWRITEAOF")?.is_error())
-        })?;
+    pub(super) fn rewrite(&self, kind: Rewrite) -> Result<()> {
+        wait_until("the start of a rewrite", || self.start_rewrite(kind))?;
         self.await_no_rewrite()
     }
 
     /// Ends the process, and waits for its exit.
     pub(super) fn end(&mut self, end: End) -> Result<()> {
+        self.earlier_resyncs = self.full_resyncs()?;
+        self.signal_and_wait(end)
+    }
+
+    fn signal_and_wait(&mut self, end: End) -> Result<()> {
         let server = self.server_mut();
         let expected = match end {
             End::Kill => server.send_kill().map(|()| 128 + 9)?,
@@ -216,12 +355,17 @@ impl Node {
     /// Starts the server again with its files. One time in four, it is first killed while it loads them.
     pub(super) fn restart(&mut self, rng: &mut SmallRng) -> Result<()> {
         if rng.random_bool(0.25) {
-            self.respawn(rng)?;
+            self.respawn()?;
             thread::sleep(TICK.mul_f64(rng.random::<f64>().powi(2)));
-            self.end(End::Kill)?;
+            self.signal_and_wait(End::Kill)?;
+            self.interrupted_starts += 1;
         }
+        self.start_again()
+    }
 
-        self.respawn(rng)?;
+    /// Starts the server again with its files, and waits until it has loaded them.
+    pub(super) fn start_again(&mut self) -> Result<()> {
+        self.respawn()?;
         let server = self.server_mut();
         wait_until("the start", || {
             server.assert_alive()?;
@@ -229,19 +373,17 @@ impl Node {
         })
     }
 
-    fn respawn(&mut self, rng: &mut SmallRng) -> Result<()> {
+    fn respawn(&mut self) -> Result<()> {
+        self.archive_log()?;
         let dir: TempDir = self.server.take().context("a process")?.into_dir();
-        fs::remove_file(dir.path().join("stdout.log")).unwrap_or_default();
-
-        let fsync = ["always", "everysec"][rng.random_range(0..2)];
-        let launch = self.launch.clone().option("appendfsync", fsync);
-        self.server = Some(launch.spawn_in(dir, self.port)?);
+        self.server = Some(self.launch.spawn_in(dir, self.port)?);
         Ok(())
     }
 
     /// Kills the server, and deletes all its files.
     pub(super) fn destroy(&mut self) -> Result<()> {
         self.end(End::Kill)?;
+        self.archive_log()?;
         fs::remove_dir_all(self.dir())?;
         Ok(fs::create_dir(self.dir())?)
     }

@@ -1,18 +1,107 @@
-//! The order of the faults in a run, and the count of those that have had their intended effect.
+//! The order of the faults in a round, and the count of those that have had their intended effect.
 
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use rand::Rng as _;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 
-/// The clients run for a random time before and after each fault. These are the bounds for its maximum.
+use super::round::Round;
+
+/// The clients run for a random time before and during each fault. These are the bounds for its maximum.
 const SPAN_MIN: Duration = Duration::from_millis(200);
 const SPAN_MAX: Duration = Duration::from_secs(20);
-/// A run fails if a kind of fault has had no effect in this many attempts.
+/// A round fails if a kind of fault has had no effect in this many attempts.
 const ATTEMPTS_MAX: u32 = 10;
+
+/// When a round ends.
+#[derive(Clone, Copy)]
+pub(super) enum Length {
+    /// Once this many kinds of faults have had their effect, besides those for which the topology exists.
+    Faults(usize),
+    /// After `share`, which includes the fill. In the `overtime`, it injects only faults that have had no effect yet.
+    Timed { share: Duration, overtime: Duration },
+}
+
+/// The names of the faults that the user has selected or left out.
+#[derive(Clone, Default)]
+pub(super) struct FaultPins {
+    selected: Vec<String>,
+    skipped: Vec<String>,
+}
+
+fn names_in(list: &str, known: &[String]) -> Result<Vec<String>> {
+    let names = Vec::from_iter(list.split(',').map(str::to_owned));
+    let are_known = names.iter().all(|name| known.contains(name));
+    ensure!(are_known, "the faults are {}", known.join(", "));
+    Ok(names)
+}
+
+impl FaultPins {
+    pub(super) fn select(&mut self, list: &str, known: &[String]) -> Result<()> {
+        self.selected.extend(names_in(list, known)?);
+        Ok(())
+    }
+
+    pub(super) fn skip(&mut self, list: &str, known: &[String]) -> Result<()> {
+        self.skipped.extend(names_in(list, known)?);
+        Ok(())
+    }
+
+    fn allow(&self, fault: &impl fmt::Debug) -> bool {
+        let name = format!("{fault:?}");
+        let is_selected = self.selected.is_empty() || self.selected.contains(&name);
+        is_selected && !self.skipped.contains(&name)
+    }
+}
+
+/// The pins, each after a space.
+impl fmt::Display for FaultPins {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (pin, names) in [("faults", &self.selected), ("skip", &self.skipped)] {
+            if !names.is_empty() {
+                write!(f, " {pin}={}", names.join(","))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Which faults a round may inject, and for how long.
+pub(super) struct Extent {
+    start: Instant,
+    length: Length,
+    pins: FaultPins,
+}
+
+impl Extent {
+    pub(super) fn starting_now(length: Length, pins: FaultPins) -> Self {
+        Self {
+            start: Instant::now(),
+            length,
+            pins,
+        }
+    }
+
+    pub(super) fn is_timed(&self) -> bool {
+        matches!(self.length, Length::Timed { .. })
+    }
+
+    pub(super) fn seconds_so_far(&self) -> u64 {
+        self.start.elapsed().as_secs()
+    }
+
+    /// A random time for the clients to run. It is longer in a long round.
+    pub(super) fn span(&self, rng: &mut SmallRng) -> Duration {
+        let longest = match self.length {
+            Length::Faults(_) => SPAN_MIN,
+            Length::Timed { share, .. } => (share / 50).clamp(SPAN_MIN, SPAN_MAX),
+        };
+        longest.mul_f64(rng.random())
+    }
+}
 
 /// Whether a fault has had its intended effect. For example, a kill can come too late to interrupt a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,49 +116,73 @@ struct Tally<F> {
     intended: u32,
 }
 
-/// Injects faults in rounds. Each round has every kind of fault once, in random order.
-pub(super) struct Schedule<F> {
+/// Injects faults in cycles. Each cycle has every kind of fault once.
+pub(super) struct Schedule<'a, F> {
+    round: &'a Round,
+    /// In the order of the first cycle.
     tallies: Vec<Tally<F>>,
-    /// The rest of this round.
-    round: Vec<F>,
-    start: Instant,
-    duration: Duration,
+    /// The rest of this cycle, with the next fault at the end.
+    cycle: Vec<F>,
 }
 
-impl<F: Copy + PartialEq + fmt::Debug> Schedule<F> {
-    pub(super) fn new(faults: &[F], duration: Duration) -> Self {
+impl<'a, F: Copy + PartialEq + fmt::Debug> Schedule<'a, F> {
+    /// The `essential` faults are those for which the topology exists. They come first, so that even a short round has them.
+    pub(super) fn new(round: &'a Round, essential: &[F], others: &[F], rng: &mut SmallRng) -> Self {
+        let allowed = |faults: &[F]| {
+            let is_allowed = |fault: &F| round.extent.pins.allow(fault);
+            Vec::from_iter(faults.iter().copied().filter(is_allowed))
+        };
+        let mut others = allowed(others);
+        others.shuffle(rng);
+        if let Length::Faults(count) = round.extent.length {
+            others.truncate(count);
+        }
+
+        let faults = [allowed(essential), others].concat();
         let tally = |&fault| Tally {
             fault,
             attempts: 0,
             intended: 0,
         };
         Self {
+            round,
             tallies: faults.iter().map(tally).collect(),
-            round: Vec::new(),
-            start: Instant::now(),
-            duration,
+            cycle: faults.into_iter().rev().collect(),
         }
     }
 
-    pub(super) fn is_time_up(&self) -> bool {
-        self.start.elapsed() >= self.duration
-    }
-
-    /// The next fault. Once the time is up, only the faults that have not had their effect yet are left.
+    /// The next fault. Even a round that has spent its time on the fill gets one.
     pub(super) fn next(&mut self, rng: &mut SmallRng) -> Option<F> {
-        if self.is_time_up() {
-            let missing = self.tallies.iter().find(|tally| tally.intended == 0);
-            return missing.map(|tally| tally.fault);
+        // Those with the fewest attempts come first, so that one that keeps missing does not use up the overtime.
+        let missing = self.tallies.iter().filter(|tally| tally.intended == 0);
+        let missing = missing.min_by_key(|tally| tally.attempts);
+        let missing = missing.map(|tally| tally.fault);
+
+        let Length::Timed { share, overtime } = self.round.extent.length else {
+            return missing;
+        };
+        let elapsed = self.round.extent.start.elapsed();
+        if elapsed >= share + overtime && self.attempts() > 0 {
+            return None;
+        }
+        if elapsed >= share {
+            return missing;
         }
 
-        if self.round.is_empty() {
-            self.round = self.tallies.iter().map(|tally| tally.fault).collect();
-            self.round.shuffle(rng);
+        if self.cycle.is_empty() {
+            self.cycle = self.tallies.iter().map(|tally| tally.fault).collect();
+            self.cycle.shuffle(rng);
         }
-        self.round.pop()
+        self.cycle.pop()
     }
 
-    pub(super) fn record(&mut self, fault: F, effect: Effect) -> Result<()> {
+    /// Reports and counts the outcome of a fault. Returns its error, if it has one.
+    pub(super) fn record(&mut self, fault: F, outcome: Result<Effect>) -> Result<()> {
+        let name = format!("fault {}, {fault:?}", self.attempts() + 1);
+        let effect = outcome.context(name.clone())?;
+        let seconds = self.round.extent.seconds_so_far();
+        (self.round).report(&format!("{name}: {effect:?}, at {seconds} s"))?;
+
         let tally = self.tallies.iter_mut().find(|tally| tally.fault == fault);
         let tally = tally.expect("the fault is from this schedule");
         tally.attempts += 1;
@@ -84,17 +197,11 @@ impl<F: Copy + PartialEq + fmt::Debug> Schedule<F> {
     pub(super) fn attempts(&self) -> u32 {
         self.tallies.iter().map(|tally| tally.attempts).sum()
     }
-
-    /// A random time for the clients to run. It is longer in a long run.
-    pub(super) fn span(&self, rng: &mut SmallRng) -> Duration {
-        let longest = (self.duration / 50).clamp(SPAN_MIN, SPAN_MAX);
-        longest.mul_f64(rng.random())
-    }
 }
 
-impl<F: fmt::Debug> fmt::Display for Schedule<F> {
+impl<F: fmt::Debug> fmt::Display for Schedule<'_, F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.start.elapsed().as_secs();
+        let seconds = self.round.extent.seconds_so_far();
         write!(f, "{seconds} s; faults with the intended effect:")?;
         for tally in &self.tallies {
             let (intended, attempts) = (tally.intended, tally.attempts);

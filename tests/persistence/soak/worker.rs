@@ -1,9 +1,10 @@
 //! A client that sends the commands of one model, compares each reply, and finds out what has survived a kill.
 //!
-//! A command is a line of words. The word `#7` stands for the element with the number 7, and `%7` for a longer string.
+//! A command is a line of words. The word `#7` stands for the element with the number 7, `%7` for a longer string, and `&7`
+//! for a document.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ use dovetail_tests::{Client, Value};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
+use super::documents::{WRITTEN_PER_COMMAND, document};
 use super::node::wait_until;
 
 /// The length of an element.
@@ -21,6 +23,8 @@ pub(super) const ELEMENT_BYTES: u32 = 202;
 pub(super) const ELEMENTS_IN_STRING: u32 = 5;
 /// The most commands that a client has in flight under load.
 pub(super) const PIPELINE: u32 = 8;
+/// The number of commands that a client has in flight while it saturates the server.
+const BURST_PIPELINE: u32 = 32;
 /// The number of commands in a pipeline that fills or checks. Its buffers count towards `maxmemory`.
 const BATCH: usize = 32;
 /// The number of its last acknowledged writes that a client checks after each fault.
@@ -44,6 +48,16 @@ pub(super) trait Model: Send {
     /// One of each kind of command that touches a whole value.
     fn large_commands(&self, _: &mut SmallRng) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Whether its client takes part in the bursts that saturate the server.
+    fn saturates(&self) -> bool {
+        false
+    }
+
+    /// The total length of its documents.
+    fn document_bytes(&self) -> u64 {
+        0
     }
 
     /// Keys that the server must split into pages.
@@ -79,6 +93,7 @@ pub(super) fn expand(word: &str) -> String {
     match word.as_bytes()[0] {
         b'#' => element(number(word)),
         b'%' => element(number(word)).repeat(ELEMENTS_IN_STRING as usize),
+        b'&' => document(number(word)),
         _ => word.to_owned(),
     }
 }
@@ -192,12 +207,31 @@ pub(super) fn scan(
 pub(super) struct Signals {
     pub(super) must_stop: AtomicBool,
     may_disconnect: AtomicBool,
+    /// The bytes that the clients are still to write without a pause.
+    burst: AtomicU64,
 }
 
 impl Signals {
     /// From now on, a failed connection is not an error.
     pub(super) fn expect_disconnect(&self) {
         self.may_disconnect.store(true, Ordering::SeqCst);
+    }
+
+    /// Lets the clients saturate the server until they have written about `bytes`, unless they are doing that already.
+    pub(super) fn start_burst(&self, bytes: u64) {
+        let if_idle = |left| (left == 0).then_some(bytes);
+        self.update_burst(if_idle);
+    }
+
+    /// Takes the bytes for one pipeline from the burst. Returns whether there is a burst.
+    fn take_from_burst(&self) -> bool {
+        let bytes = u64::from(BURST_PIPELINE) * WRITTEN_PER_COMMAND;
+        self.update_burst(|left| (left > 0).then(|| left.saturating_sub(bytes)))
+    }
+
+    fn update_burst(&self, change: impl FnMut(u64) -> Option<u64>) -> bool {
+        let order = Ordering::SeqCst;
+        self.burst.fetch_update(order, order, change).is_ok()
     }
 }
 
@@ -229,6 +263,10 @@ impl Worker {
 
     pub(super) fn paged_keys(&self) -> Vec<String> {
         self.model.paged_keys()
+    }
+
+    pub(super) fn document_bytes(&self) -> u64 {
+        self.model.document_bytes()
     }
 
     pub(super) fn fill(&mut self, client: &mut Client) -> Result<()> {
@@ -265,7 +303,18 @@ impl Worker {
         self.model.compare_all(client)
     }
 
-    /// Sends a command every `pause` on average, until it must stop, is redirected, or loses its connection.
+    /// If this client saturates the server, it writes about `bytes`.
+    pub(super) fn write_documents(&mut self, client: &mut Client, bytes: u64) -> Result<()> {
+        if !self.model.saturates() {
+            return Ok(());
+        }
+        let commands = 0..bytes / WRITTEN_PER_COMMAND;
+        let lines = Vec::from_iter(commands.map(|_| self.model.choose(&mut self.rng)));
+        self.run_one_by_one(client, &lines)
+    }
+
+    /// Sends a command every `pause` on average, or without a pause during a burst, until it must stop, is redirected, or loses
+    /// its connection.
     pub(super) fn run(
         &mut self,
         client: &mut Client,
@@ -278,10 +327,18 @@ impl Worker {
             if is_redirected || signals.must_stop.load(Ordering::SeqCst) {
                 return Ok(());
             }
-            if let Err(error) = self.send_pipeline(client) {
+
+            let sent = if self.model.saturates() && signals.take_from_burst() {
+                due = Instant::now();
+                self.send_commands(client, BURST_PIPELINE)
+            } else {
+                let count = self.rng.random_range(1..=PIPELINE);
+                due += pause * count;
+                self.send_commands(client, count)
+            };
+            if let Err(error) = sent {
                 break error;
             }
-            due += pause * u32::try_from(self.in_flight.len())?;
 
             while !self.in_flight.is_empty() {
                 let reply = match client.read() {
@@ -311,6 +368,10 @@ impl Worker {
     /// Sends some commands of the steady load, and leaves them in flight.
     pub(super) fn send_pipeline(&mut self, client: &mut Client) -> Result<()> {
         let count = self.rng.random_range(1..=PIPELINE);
+        self.send_commands(client, count)
+    }
+
+    fn send_commands(&mut self, client: &mut Client, count: u32) -> Result<()> {
         let lines = Vec::from_iter((0..count).map(|_| self.model.choose(&mut self.rng)));
         self.in_flight.extend(lines.iter().cloned());
         send(client, &lines)
