@@ -58,12 +58,12 @@ impl Limits {
 
         // Without tiering, a replica can hold two datasets while it loads one.
         let values = if round.has("tiering") {
-            round.maxmemory() * 3 / 2
+            round.maxmemory() * 2
         } else {
             round.data_bytes() * 4
         };
-        // A replica can be two bursts behind.
-        let memory = peak_resident_bytes(server)? + values + 2 * round.burst_bytes() + BUFFERS;
+        // A replica can be two bursts behind, and a third can wait for the disk.
+        let memory = peak_resident_bytes(server)? + values + 3 * round.burst_bytes() + BUFFERS;
 
         let gauge = |name, limit| Gauge {
             name,

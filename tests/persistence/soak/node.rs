@@ -58,7 +58,7 @@ pub(super) fn check_backup(backup: &Path) -> Result<()> {
     Ok(())
 }
 
-fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+pub(super) fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     let mut lines = info.lines();
     lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
@@ -115,7 +115,7 @@ pub(super) struct Node {
     limits: Limits,
     /// The file that collects the logs of all its processes.
     log_file: PathBuf,
-    /// The share of the random rewrites that erase.
+    /// The share of the random rewrites that erase. In a large round, one erasure could take most of the time.
     erasing_share: f64,
     /// The full resyncs that its ended processes have served.
     earlier_resyncs: u64,
@@ -141,7 +141,7 @@ impl Node {
             limits: Limits::new(&server, round)?,
             server: Some(server),
             log_file: round.logs.join(format!("{name}.log")),
-            erasing_share: if round.is_large() { 0.05 } else { 0.25 },
+            erasing_share: if round.is_large() { 0.0 } else { 0.25 },
             earlier_resyncs: 0,
             interrupted_starts: 0,
         })
@@ -224,6 +224,22 @@ impl Node {
 
     pub(super) fn offset(&self) -> Result<u64> {
         self.counter("replication", "master_repl_offset")
+    }
+
+    /// The offset up to which it has the stream with the replication ID `id`.
+    pub(super) fn end_of_history(&self, id: &str) -> Result<u64> {
+        let info = self.run("INFO replication")?.text();
+        let ancestors = info_field(&info, "master_replid_ancestors").unwrap_or_default();
+        let mut ends = ancestors.split(',');
+        let end = ends.find_map(|ancestor| ancestor.strip_prefix(id)?.split(':').nth(1));
+
+        // The stream has no end yet if the server has kept the ID.
+        let end = end.or_else(|| info_field(&info, "master_repl_offset"));
+        Ok(end.context("INFO has no offset")?.parse()?)
+    }
+
+    pub(super) fn has_ended(&mut self) -> Result<bool> {
+        Ok(self.server_mut().poll_exit()?.is_some())
     }
 
     /// The number of full resyncs that all its processes have begun to serve.

@@ -282,19 +282,35 @@ impl Scenario<'_> {
 
     fn interrupt_primary(&mut self, end: End, signals: &Signals) -> Result<Injected> {
         let primary = self.shard.primary();
+        let id = primary.info("replication", "master_replid")?;
         primary.maybe_start_rewrite(&mut self.rng)?;
         signals.expect_disconnect();
         primary.end(end)?;
-        primary.restart(&mut self.rng)?;
+
+        let received = self.shard.offset_after_loss_of_primary()?;
+        self.shard.primary().restart(&mut self.rng)?;
+
+        // While the disk is busy, replicas get writes before the AOF does. The primary takes them back, unless it knows that
+        // no client has got a reply for them. A replica can then undo them only by a full resync.
+        let may_discard =
+            self.round.has_quorum() || self.round.choices.get("appendfsync") == "always";
+        if may_discard && self.shard.primary().end_of_history(&id)? < received {
+            self.round
+                .report("a replica has writes that the primary's AOF lacks")?;
+            return Ok(Injected::needing(self.shard.replicas().len() as u64));
+        }
         Ok(Injected::RESUMABLE)
     }
 
     fn kill_both(&mut self, signals: &Signals) -> Result<Injected> {
         self.shard.replica().end(End::Kill)?;
         self.watch_primary()?;
-        self.interrupt_primary(End::Kill, signals)?;
+        // The reply shows that the AOF has all that the replica has got. A replica that starts late could not give it back.
+        self.shard.primary().run("INCR barrier")?;
+
+        let injected = self.interrupt_primary(End::Kill, signals)?;
         self.shard.replica().restart(&mut self.rng)?;
-        Ok(Injected::RESUMABLE)
+        Ok(injected)
     }
 
     fn kill_after_messages(&mut self) -> Result<Injected> {
@@ -511,7 +527,6 @@ impl Scenario<'_> {
             } else {
                 self.shard.attach(replica)?;
             }
-            self.shard.await_link(replica)?;
         }
         Ok(Injected::needing(replicas.len() as u64))
     }
@@ -523,12 +538,16 @@ impl Scenario<'_> {
             self.shard.isolate(replica);
         }
 
-        // A quorum never acknowledges the write, so the offset has to show that it was executed.
         let old = self.shard.primary();
         let executed = old.offset()? + LAST_WRITE.concat().len() as u64;
         let mut client = connect(&old.address())?;
         client.send(&LAST_WRITE)?;
-        wait_until("the last write", || Ok(old.offset()? >= executed))?;
+        if self.round.has_quorum() {
+            // No reply will come, so the offset has to show that the write was executed.
+            wait_until("the last write", || Ok(old.offset()? >= executed))?;
+        } else {
+            client.read()?;
+        }
         old.end(End::Kill)?;
 
         self.shard.promote_replica()?;

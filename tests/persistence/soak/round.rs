@@ -123,15 +123,15 @@ impl Round {
     pub(super) fn collection_bytes(&self) -> u64 {
         match self.choices.get("collections") {
             "small" => self.mixed_bytes(),
-            // In a small round, each of these exceeds `maxmemory`.
-            _ if self.extent.is_timed() => 7 * MB,
+            // Unless there are many documents, each of these exceeds `maxmemory`.
+            _ if self.extent.is_long() => 7 * MB,
             _ => by_depth(SMALL_COLLECTION_BYTES, 2 * MB),
         }
     }
 
     /// The size from which the workloads in [`mixed`](super::mixed) derive the sizes of their values.
     pub(super) fn mixed_bytes(&self) -> u64 {
-        if self.choices.get("collections") == "large" && self.extent.is_timed() {
+        if self.choices.get("collections") == "large" && self.extent.is_long() {
             return 2 * MB;
         }
         (self.document_bytes / 500).max(SMALL_COLLECTION_BYTES)

@@ -13,6 +13,7 @@ use super::round::Round;
 /// The clients run for a random time before and during each fault. These are the bounds for its maximum.
 const SPAN_MIN: Duration = Duration::from_millis(200);
 const SPAN_MAX: Duration = Duration::from_secs(20);
+const LONG_ROUND: Duration = Duration::from_secs(300);
 /// A round fails if a kind of fault has had no effect in this many attempts.
 const ATTEMPTS_MAX: u32 = 10;
 
@@ -87,6 +88,11 @@ impl Extent {
 
     pub(super) fn is_timed(&self) -> bool {
         matches!(self.length, Length::Timed { .. })
+    }
+
+    /// Whether the round has the time to fill and compare collections that exceed the memory.
+    pub(super) fn is_long(&self) -> bool {
+        matches!(self.length, Length::Timed { share, .. } if share >= LONG_ROUND)
     }
 
     pub(super) fn seconds_so_far(&self) -> u64 {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::proxy::{Direction, Proxy};
 
-use super::node::{Node, wait_for_progress, wait_until};
+use super::node::{Node, info_field, wait_for_progress, wait_until};
 use super::round::Round;
 
 /// The positions of the servers that the faults hit.
@@ -140,6 +140,21 @@ impl<'a> Shard<'a> {
         offsets?.into_iter().min().context("the shard has servers")
     }
 
+    /// Waits until the running replicas of a primary that has ended notice it. Returns the highest offset that they have got.
+    pub(super) fn offset_after_loss_of_primary(&mut self) -> Result<u64> {
+        let mut highest = 0;
+        for (replica, link) in self.nodes[REPLICA..].iter_mut().zip(&self.links) {
+            if link.upstream != PRIMARY || replica.has_ended()? {
+                continue;
+            }
+            wait_until("the end of a link", || {
+                Ok(replica.info("replication", "master_link_status")? == "down")
+            })?;
+            highest = highest.max(replica.counter("replication", "slave_read_repl_offset")?);
+        }
+        Ok(highest)
+    }
+
     /// Waits until a replica is connected, for as long as its resync makes progress. Calls `meanwhile` at each look.
     pub(super) fn await_link_with(
         &mut self,
@@ -180,7 +195,8 @@ impl<'a> Shard<'a> {
             );
             // A handshake or a heartbeat is no progress.
             let carried = self.proxy(replica).carried_by_all(Direction::FromServer);
-            Ok(Some(carried >> 16))
+            let loaded = info_field(&own, "loading_loaded_bytes").unwrap_or("0");
+            Ok(Some((carried >> 16) + loaded.parse::<u64>()?))
         })
     }
 

@@ -39,15 +39,22 @@ fn push_out(node: &Node, maxmemory: u64) -> Result<()> {
     const FILLER_BYTES: u64 = 60_000;
     let fillers = 0..maxmemory / FILLER_BYTES + 2;
 
+    let mut client = connect(&node.address())?;
+    let mut run = |line: &str| -> Result<()> {
+        let reply = client.say(line)?;
+        ensure!(!reply.is_error(), "`{line}`: {reply}");
+        Ok(())
+    };
+
     // The default policy would protect the values from a scan like this one.
-    node.run("CONFIG SET tiered-policy lru")?;
+    run("CONFIG SET tiered-policy lru")?;
     for filler in fillers.clone() {
-        node.run(&format!("SETRANGE {{filler}}{filler} {FILLER_BYTES} x"))?;
+        run(&format!("SETRANGE {{filler}}{filler} {FILLER_BYTES} x"))?;
     }
     for filler in fillers {
-        node.run(&format!("DEL {{filler}}{filler}"))?;
+        run(&format!("DEL {{filler}}{filler}"))?;
     }
-    node.run("CONFIG SET tiered-policy auto").map(drop)
+    run("CONFIG SET tiered-policy auto")
 }
 
 /// Lets the clients saturate the first of the `nodes` for a while, in bursts. The last one may outlast this call.
