@@ -17,6 +17,8 @@ const RESERVE: u64 = 96 * MB;
 const OPEN_FILES: u64 = 512;
 /// A backup links the files of the store, and the backlog on disk has up to 256.
 const FILES: u64 = 2 * OPEN_FILES + 256;
+/// The default of `client-output-buffer-limit replica`.
+const REPLICA_OUTPUT: u64 = 256 * MB;
 const DICTIONARIES: u64 = 16;
 
 /// A value with its limit.
@@ -42,6 +44,8 @@ impl fmt::Display for Gauge {
 
 pub(super) struct Limits {
     memory: Gauge,
+    /// The limit of the memory in bytes, without the writes that wait for a replica.
+    own_memory: u64,
     disk: Gauge,
     files: Gauge,
     open_files: Gauge,
@@ -72,11 +76,18 @@ impl Limits {
         };
         Ok(Self {
             memory: gauge("resident MB", memory / MB),
+            own_memory: memory,
             disk: gauge("MB on disk", disk / MB),
             files: gauge("files", FILES),
             open_files: gauge("open files", OPEN_FILES),
             dictionaries: gauge("dictionaries", DICTIONARIES),
         })
+    }
+
+    /// Raises the limit of the memory for the writes during a full resync, whose amount depends on the speed of the machine.
+    pub(super) fn allow_waiting_writes(&mut self, bytes: u64) {
+        let limit = (self.own_memory + bytes.min(REPLICA_OUTPUT)) / MB;
+        self.memory.limit = self.memory.limit.max(limit);
     }
 
     pub(super) fn check(&mut self, server: &Server, dictionaries: u64) -> Result<()> {

@@ -276,6 +276,10 @@ impl Node {
         };
     }
 
+    pub(super) fn limits(&mut self) -> &mut Limits {
+        &mut self.limits
+    }
+
     /// Fails if the server has ended, has exceeded a limit, or could not rewrite its AOF.
     pub(super) fn check(&mut self) -> Result<()> {
         self.server_mut().assert_alive()?;

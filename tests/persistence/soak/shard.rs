@@ -163,11 +163,16 @@ impl<'a> Shard<'a> {
     ) -> Result<()> {
         let upstream = self.links[replica - 1].upstream;
         let earlier_copies = self.nodes[upstream].full_resyncs()?;
+        let earlier_offset = self.nodes[upstream].offset()?;
         let name = self.nodes[replica].name();
         let mut down_time = Duration::ZERO;
         let mut last_look = Instant::now();
 
         wait_for_progress(&format!("the link of {name}"), || {
+            let written = self.nodes[upstream]
+                .offset()?
+                .saturating_sub(earlier_offset);
+            self.nodes[upstream].limits().allow_waiting_writes(written);
             self.nodes[upstream].check()?;
             self.nodes[replica].check()?;
             let own = self.nodes[replica]
