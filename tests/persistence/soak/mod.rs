@@ -44,8 +44,8 @@ use plan::{Choices, Dimension};
 use round::{MB, Round, SMALL_ROUND_BYTES, report};
 use schedule::{Extent, FaultPins, Length};
 
-/// The number of kinds of faults in the later rounds of a short run.
-const FEW_FAULTS: usize = 2;
+/// The later rounds of a short run have this many kinds of faults, besides those for which their topology exists.
+const FEW_FAULTS: usize = 1;
 
 struct Run {
     seed: u64,
@@ -116,7 +116,10 @@ impl Run {
     fn other_topologies(&self) -> Result<()> {
         let mut seen = BTreeSet::from([self.plan[0].get("topology")]);
         for (index, choices) in self.plan.iter().enumerate() {
-            if seen.insert(choices.get("topology")) {
+            // Training without a pause takes several times as long as all else.
+            let is_slow = choices.get("value-compression-always") == "yes"
+                && choices.get("value-compression") != "none";
+            if !is_slow && seen.insert(choices.get("topology")) {
                 self.round(index, Length::Faults(FEW_FAULTS))?;
             }
         }

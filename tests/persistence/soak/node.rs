@@ -48,7 +48,9 @@ pub(super) fn wait_for_progress(
 
 /// Fails unless `dovetail-check` accepts a hot backup.
 pub(super) fn check_backup(backup: &Path) -> Result<()> {
-    let output = Command::new(checker()?).arg(backup).output()?;
+    let scratch = TempDir::new()?;
+    let mut check = Command::new(std::path::absolute(checker()?)?);
+    let output = check.arg(backup).current_dir(scratch.path()).output()?;
     let said = [output.stdout, output.stderr].concat();
     ensure!(
         output.status.success(),

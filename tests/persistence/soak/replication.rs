@@ -296,7 +296,7 @@ impl Scenario<'_> {
             self.round.has_quorum() || self.round.choices.get("appendfsync") == "always";
         if may_discard && self.shard.primary().end_of_history(&id)? < received {
             self.round
-                .report("a replica has writes that the primary's AOF lacks")?;
+                .report("a replica is ahead of the AOF of the restarted primary")?;
             return Ok(Injected::needing(self.shard.replicas().len() as u64));
         }
         Ok(Injected::RESUMABLE)
