@@ -16,6 +16,7 @@ use dovetail_tests::durable::{
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::programs::{run, run_any};
+use dovetail_tests::replicas::quick_replication;
 use dovetail_tests::setup::{by_depth, checker};
 use dovetail_tests::{Client, Launch, Server, Setup, one_poller, until};
 
@@ -46,6 +47,8 @@ one_poller! {
     #[ignore = "needs Redis 7.0"]
     redis_continues_a_backup_and_gives_it_back,
     a_failed_backup_leaves_nothing_behind,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    the_checker_leaves_the_vote_in_its_directory_alone,
     a_client_needs_permission_and_stays_in_the_directory,
     a_clone_of_a_backup_can_be_rolled_back_in_time,
 }
@@ -79,6 +82,27 @@ fn files_in(backup: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
 /// Runs `dovetail-check`. Returns its output, and whether it has succeeded.
 fn check(args: &[&str], path: &Path) -> Result<(String, bool)> {
     run_any(Command::new(checker()?).args(args).arg(path), b"")
+}
+
+fn the_checker_leaves_the_vote_in_its_directory_alone(setup: &Setup) -> Result<()> {
+    let member = quick_replication(setup.launch())
+        .option("appendonly", "yes")
+        .option("replication-mode", "quorum")
+        .option("replication-copies", "2");
+    let primary = member.start()?;
+    let address = format!("127.0.0.1 {}", primary.port());
+    let _replica = member.clone().option("replicaof", &address).start()?;
+    until("a majority", || {
+        Ok((primary.client()?.say("SET a 1")?.text() == "OK").then_some(()))
+    })?;
+    let backup = back_up(&primary, "first")?;
+    let dir = kill(primary)?;
+    let vote = fs::read(dir.path().join("quorum.conf"))?;
+
+    let mut check = Command::new(std::path::absolute(checker()?)?);
+    run(check.arg(backup).current_dir(dir.path()), b"")?;
+    ensure!(fs::read(dir.path().join("quorum.conf"))? == vote);
+    Ok(())
 }
 
 fn a_backup_outlives_what_its_server_and_a_restored_one_do(setup: &Setup) -> Result<()> {

@@ -48,9 +48,7 @@ pub(super) fn wait_for_progress(
 
 /// Fails unless `dovetail-check` accepts a hot backup.
 pub(super) fn check_backup(backup: &Path) -> Result<()> {
-    let scratch = TempDir::new()?;
-    let mut check = Command::new(std::path::absolute(checker()?)?);
-    let output = check.arg(backup).current_dir(scratch.path()).output()?;
+    let output = Command::new(checker()?).arg(backup).output()?;
     let said = [output.stdout, output.stderr].concat();
     ensure!(
         output.status.success(),
@@ -298,14 +296,11 @@ impl Node {
 
     /// Asks for a rewrite. The server refuses while another one runs.
     fn start_rewrite(&self, kind: Rewrite) -> Result<bool> {
-        if kind == Rewrite::Fast {
-            let reply = self.ask("BGREWRITEAOF FAST")?;
-            // A server that lacks the option never erases.
-            if !reply.text().contains("wrong number of arguments") {
-                return Ok(!reply.is_error());
-            }
-        }
-        Ok(!self.ask("BGREWRITEAOF")?.is_error())
+        let command = match kind {
+            Rewrite::Fast => "BGREWRITEAOF FAST",
+            Rewrite::Erasing => "BGREWRITEAOF",
+        };
+        Ok(!self.ask(command)?.is_error())
     }
 
     fn start_random_rewrite(&self, rng: &mut SmallRng) -> Result<()> {

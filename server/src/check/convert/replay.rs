@@ -22,7 +22,7 @@ use dovetail_core::embed::Embedded;
 use dovetail_seam::host::{
     AllocatorHost, ConfigHost, ForkHost, Host, LogHost, NetworkHost, ProcessHost,
 };
-use dovetail_seam::log_event::{CONDITION_BEGAN, LOAD_CARRIED, LogEvent, LogLevel};
+use dovetail_seam::log_event::{CONDITION_BEGAN, LOAD_CARRIED, LogEvent, LogLevel, QUORUM_PROBLEM};
 use dovetail_seam::persistence::{
     AofStart, FileRole, Format, PersistError, PersistResult, Persistence, PersistenceEntry,
     Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
@@ -32,6 +32,9 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::task::Poll;
+
+/// A path that never exists, by convention.
+const NO_DIRECTORY: &str = "/nonexistent/dovetail-check";
 
 /// How many databases an AOF may use.
 const DATABASES: u32 = 1024;
@@ -92,6 +95,8 @@ pub(crate) fn begin_replay(
 ) -> Result<Embedded, String> {
     config.persistence.appendfilename = text_of(log)?;
     config.persistence.save = SavePoints(Vec::new());
+    // The engine keeps some state in its directory, such as its vote. The current directory may be that of a real server.
+    config.process.dir = Text::from(NO_DIRECTORY);
 
     let cold = match first_file(log) {
         Some(base) => store_for(&base, tiered_dir)?,
@@ -130,12 +135,13 @@ pub(crate) fn replay_more(engine: &mut Embedded) -> Result<bool, String> {
 }
 
 /// Shows warnings to the user. Warnings about the data of modules are left out: the report of the conversion lists
-/// these data. So are alerts, which concern only a server.
+/// these data. So are alerts and the state of a quorum, which concern only a server.
 struct ReplayHost;
 
 impl LogHost for ReplayHost {
     fn log(&mut self, event: LogEvent, line: &str) {
-        if event.level == LogLevel::Warning && event != LOAD_CARRIED && event != CONDITION_BEGAN {
+        let is_left_out = [LOAD_CARRIED, CONDITION_BEGAN, QUORUM_PROBLEM].contains(&event);
+        if event.level == LogLevel::Warning && !is_left_out {
             // Nothing can be done if standard error is closed.
             let _ignored = writeln!(io::stderr(), "{line}");
         }
