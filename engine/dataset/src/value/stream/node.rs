@@ -16,6 +16,7 @@
 //! ```
 //! `begin` is where the first entry that exists begins. [`Node::first`] is its id, so entries can be removed
 //! from the front without changing the ones after them. An entry in the middle is marked as deleted.
+//! The texts of a removed entry are overwritten with zeros, because a node goes to the cold store as it is.
 //!
 //! Redis stores a node as a listpack, and starts the next one when this listpack is full. Trimming removes
 //! whole nodes, so clients see where a node ends. [`Node`] therefore counts the bytes of that listpack.
@@ -322,10 +323,14 @@ impl Node {
         }
 
         let at = found.at;
+        // An entry ends with its texts.
+        let end = stored.end - stored.rest.len();
+        let texts = end - found.entry.texts.len()..end;
         if id == self.first {
             self.remove_front(1);
         } else {
             self.data[at] |= DELETED;
+            self.data[texts].fill(0);
             self.live -= 1;
             self.deleted = self.deleted.saturating_add(1);
         }
@@ -357,6 +362,8 @@ impl Node {
             self.data = data.into_boxed_slice();
             shared_end
         } else {
+            let old_begin = self.begin();
+            self.data[old_begin..begin].fill(0);
             begin
         };
         self.data[..BEGIN_BYTES].copy_from_slice(&offset(begin).to_le_bytes());

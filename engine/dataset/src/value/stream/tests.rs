@@ -182,6 +182,38 @@ fn owned(entry: super::Entry<'_>) -> (StreamId, Fields) {
     (entry.id, fields.collect())
 }
 
+#[test]
+fn a_packed_stream_has_no_texts_of_removed_entries() {
+    let id = |ms: u64| StreamId { ms, seq: 0 };
+    let text = |ms: u64| format!("<text-{ms}>");
+    let limits = Limits {
+        bytes: 0,
+        entries: 10,
+    };
+    let mut stream = Stream::default();
+    for ms in 1..=20 {
+        let value = text(ms);
+        // One entry has a name of its own.
+        let name = if ms == 7 { value.as_str() } else { "f" };
+        let texts = [name.as_bytes(), value.as_bytes()];
+        stream.append(id(ms), texts.into_iter(), limits);
+    }
+
+    assert_eq!(stream.trim(Threshold::MaxLen(18), Accuracy::Exact), 2);
+    let deleted = [5, 7, 10, 11, 15, 20];
+    for ms in deleted {
+        assert!(stream.delete(id(ms)));
+    }
+
+    let mut packed = Vec::new();
+    stream.pack(&mut packed);
+    let packed = String::from_utf8_lossy(&packed);
+    for ms in 1..=20 {
+        let is_live = ms > 2 && !deleted.contains(&ms);
+        assert_eq!(packed.contains(&text(ms)), is_live, "entry {ms}");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(by_depth(32, 256)))]
 
