@@ -3,6 +3,7 @@
 use dovetail_base::{Micros, SharedSort};
 use dovetail_resp::ReplyBuf;
 use std::collections::VecDeque;
+use std::io::IoSlice;
 use std::ops::Range;
 
 /// Offsets of the propagated changes: those that replies wait for, or those that have been reached.
@@ -81,13 +82,13 @@ impl Batch {
     /// Whether a reply to a write says more than that the write has happened.
     fn has_results(&self) -> bool {
         const OK: &[u8] = b"+OK\r\n";
-        let mut places = self.write_replies.iter();
-        // The lengths come first, because a waiting reply is examined in each iteration and may be too long to copy.
-        if places.clone().any(|place| place.len() != OK.len()) {
-            return true;
-        }
-        let replies = self.replies.to_vec();
-        places.any(|place| replies.get(place.clone()) != Some(OK))
+        // Copy nothing: a waiting batch is examined in each iteration, and may have long replies to reads.
+        let is_ok = |place: &Range<usize>| {
+            let mut first = [IoSlice::new(&[])];
+            self.replies.slices(place.start, &mut first);
+            place.len() == OK.len() && first[0].starts_with(OK)
+        };
+        !self.write_replies.iter().all(is_ok)
     }
 }
 
