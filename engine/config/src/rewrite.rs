@@ -149,7 +149,7 @@ impl Config {
         default.persistence.snapshot_method = self.default_snapshot_method();
         default.network.bind = self.default_bind();
         if self.tiered.enabled {
-            default.apply_tiering_defaults(|_| false);
+            self.adjust_defaults_for_tiering(&mut default);
         }
         if self.needs_no_save_points() {
             default.persistence.save.0.clear();

@@ -21,6 +21,22 @@ impl Config {
         }
     }
 
+    /// Changes `default` to the values that CONFIG REWRITE need not write beside `tiering yes`.
+    pub(crate) fn adjust_defaults_for_tiering(&self, default: &mut Self) {
+        default.apply_tiering_defaults(|_| false);
+        if self.memory.maxmemory.is_auto {
+            // The limit that the host has computed is no change.
+            default.memory.maxmemory = self.memory.maxmemory;
+        }
+
+        // Write `appendonly no` instead of `persistence-backend auto`. That line would stay when an operator enables the AOF,
+        // and the server would make no checkpoints.
+        if !self.persistence.appendonly && self.persistence.backend == BackendName::AUTO {
+            default.persistence.backend = self.persistence.backend.clone();
+            default.persistence.appendonly = true;
+        }
+    }
+
     /// Whether `save` is empty by default. A snapshot would read every cold value, and a checkpoint makes that unnecessary.
     pub(crate) fn needs_no_save_points(&self) -> bool {
         self.tiered.enabled && self.persistence.backend == CHECKPOINT

@@ -59,6 +59,20 @@ fn the_defaults_of_tiering_are_not_written_and_give_way_to_other_lines() {
 }
 
 #[test]
+fn tiering_without_an_aof_gets_no_lines_for_derived_values() {
+    let old = "tiering yes\nappendonly no\n";
+    let mut config = load(old).unwrap();
+    // The host computes this at the start.
+    config.memory.maxmemory.bytes = 1 << 30;
+    assert_eq!(config.rewrite(old.as_bytes(), None), old.as_bytes());
+
+    let changes = [("persistence-backend", "auto"), ("appendonly", "no")];
+    let new = rewritten("tiering yes\n", &changes);
+    assert!(new.contains("appendonly no"), "{new}");
+    assert!(!new.contains("persistence-backend"), "{new}");
+}
+
+#[test]
 fn repeated_lines_become_one_at_the_first_place() {
     assert_eq!(
         rewritten(
