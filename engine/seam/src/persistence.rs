@@ -477,7 +477,7 @@ pub trait Persistence: fmt::Debug {
     fn poll_backup(&mut self) -> Poll<Result<BackupSizes, SeamError>> {
         // Only the backend that this one has replaced can have begun a backup.
         Poll::Ready(Err(SeamError::invalid(
-            "persistence was reconfigured during the backup. Remove its directory and try again",
+            "persistence was reconfigured during the backup. Remove the backup's directory and try again",
         )))
     }
     /// The latest complete hot backup, which an earlier process may have made. It must not wait for the disk.

@@ -72,7 +72,7 @@ impl OpenAof {
         match std::mem::take(&mut self.backup) {
             Backup::Ended(result) => Poll::Ready(result),
             Backup::None => Poll::Ready(Err(SeamError::invalid(
-                "the AOF was closed during the backup. Remove its directory and try again",
+                "the AOF was closed during the backup. Remove the backup's directory and try again",
             ))),
             stage => {
                 self.backup = stage;
