@@ -82,7 +82,7 @@ pub(super) fn snapshot(
     Ok(())
 }
 
-/// Measures a start after SHUTDOWN SAVE, and then one after SIGKILL, which has only the snapshot.
+/// Measures a start after SHUTDOWN SAVE, and then one after SIGKILL. Without checkpoints, both load the snapshot.
 pub(super) fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> Result<()> {
     let mut start = |directory, after: &str| {
         let core = trial.testbed.pinning.server;

@@ -24,7 +24,7 @@ group! {
         "tiered-store", Kind::Backend(Selector::ColdStore), StartOnly, Live;
 
         /// Directory for the cold store; a relative path is resolved against `dir`. Use a local SSD. The
-        /// store survives a crash only with `persistence-backend checkpoint`.
+        /// store survives a restart only with `persistence-backend checkpoint`.
         dir: Text = Text::from("tiered"),
         "tiered-dir", Kind::PlainText, StartOnly, Live;
 
