@@ -36,8 +36,8 @@ use dovetail_seam::replication::Boundary;
 
 /// The shortest time between two lines in the server's log about skipped changes.
 const SKIP_LOG_PAUSE: Micros = Micros::from_secs(10);
-/// The commands in a stream that leave the data as they are.
-const WITHOUT_DATA: [&[u8]; 5] = [b"ping", b"publish", b"spublish", b"select", b"cluster"];
+/// The commands in a stream that leave the data as they are, whatever their arguments.
+const WITHOUT_DATA: [&[u8]; 4] = [b"ping", b"publish", b"spublish", b"select"];
 /// An error with one of these phrases says that a command cannot be parsed.
 const PARSE_ERRORS: [&str; 7] = [
     "syntax",
@@ -319,10 +319,9 @@ fn apply_commands(
 }
 
 fn may_change_data(args: &Args<'_>) -> bool {
-    let name = args.get(0);
-    !WITHOUT_DATA
-        .iter()
-        .any(|known| name.eq_ignore_ascii_case(known))
+    // Other subcommands can delete keys: Valkey propagates CLUSTER FLUSHSLOT as it is.
+    let is_setslot = has_arg(args, 0, b"cluster") && has_arg(args, 1, b"setslot");
+    !is_setslot && !WITHOUT_DATA.iter().any(|known| has_arg(args, 0, known))
 }
 
 /// Notes that the command or transaction that `reader` has just read was a change of the data.
@@ -593,4 +592,20 @@ fn sent_script<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
 pub(crate) fn has_arg(args: &Args<'_>, index: usize, arg: &[u8]) -> bool {
     args.try_get(index)
         .is_some_and(|given| given.eq_ignore_ascii_case(arg))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flushslot_is_a_change_of_the_data_and_setslot_is_none() {
+        let is_change = |line: &str| {
+            let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            may_change_data(&OwnedArgs::from_argv(&argv).args())
+        };
+        assert!(is_change("CLUSTER FLUSHSLOT 7"));
+        assert!(!is_change("CLUSTER SETSLOT 7 STABLE"));
+        assert!(!is_change("PUBLISH news text"));
+    }
 }
