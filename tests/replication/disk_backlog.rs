@@ -27,6 +27,8 @@ one_poller! {
     the_writes_during_a_full_resync_come_from_the_aof,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     rewrites_do_not_wait_for_a_replica_forever,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    another_full_resync_does_not_let_rewrites_wait_longer,
     published_messages_stay_off_the_disk,
     a_damaged_file_leads_to_a_full_resync,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
@@ -315,6 +317,37 @@ fn rewrites_do_not_wait_for_a_replica_forever(setup: &Setup) -> Result<()> {
     ensure_same_digests(&[&primary, &replica])?;
     ensure!(field(&mut client, "sync_full")? == "2");
     Ok(())
+}
+
+fn another_full_resync_does_not_let_rewrites_wait_longer(setup: &Setup) -> Result<()> {
+    let primary = with_aof(setup)
+        .option("repl-backlog-disk-size", "6mb")
+        .option("repl-timeout", "3600")
+        .option("client-output-buffer-limit", "replica 100kb 0 0")
+        .start()?;
+    let mut client = primary.client()?;
+    let await_lines = |text: &str, count: usize| {
+        until(text, || {
+            Ok((primary.log().matches(text).count() >= count).then_some(()))
+        })
+    };
+
+    // Each attempt has less than the limit in writes, and both together have more.
+    for attempt in 1..=2 {
+        let mut replica = primary.client()?;
+        replica.expect("REPLCONF capa eof", OK)?;
+        replica.send(&["PSYNC", "?", "-1"])?;
+        await_lines("done reading from pipe", attempt)?;
+        write(&primary)?;
+        await_lines("so it will get them from the AOF", attempt)?;
+
+        client.say("BGREWRITEAOF FAST")?;
+        ensure!(field(&mut client, "aof_rewrite_scheduled")? == "1");
+        for _ in 0..19 {
+            write(&primary)?;
+        }
+    }
+    await_field(&mut client, "aof_rewrite_scheduled", "0")
 }
 
 fn published_messages_stay_off_the_disk(setup: &Setup) -> Result<()> {

@@ -66,10 +66,16 @@ pub(crate) fn leave_changes_to_aof(server: &mut ServerState, id: ConnId) -> bool
     }
 
     resync.uses_aof = true;
+    let mut is_seeded = false;
     if let Some(row) = server.replication.replicas.get_mut(id) {
         row.full_resync = Some(resync);
+        is_seeded = row.seed_format.is_some();
     }
-    hold_aof(server, resync.offset);
+    // Each RDB snapshot has a later offset, so a replica that keeps failing would extend the hold forever. A new seed comes
+    // with a rewrite.
+    if is_seeded || server.replication.aof_hold.is_none() {
+        hold_aof(server, resync.offset);
+    }
 
     let line = format!(
         "The writes during the full resync of replica {} have reached client-output-buffer-limit, so it will get them \
