@@ -290,11 +290,9 @@ impl Scenario<'_> {
         let received = self.shard.offset_after_loss_of_primary()?;
         self.shard.primary().restart(&mut self.rng)?;
 
-        // While the disk is busy, replicas get writes before the AOF does. The primary takes them back, unless it knows that
-        // no client has got a reply for them. A replica can then undo them only by a full resync.
-        let may_discard =
-            self.round.has_quorum() || self.round.choices.get("appendfsync") == "always";
-        if may_discard && self.shard.primary().end_of_history(&id)? < received {
+        // While the disk is busy, replicas get writes before the AOF does. A quorum may discard those that it has not
+        // confirmed, and a replica can undo them only by a full resync.
+        if self.round.has_quorum() && self.shard.primary().end_of_history(&id)? < received {
             self.round
                 .report("a replica is ahead of the AOF of the restarted primary")?;
             return Ok(Injected::needing(self.shard.replicas().len() as u64));

@@ -47,6 +47,7 @@ mod slices;
 mod small_writes;
 mod streamed_replies;
 mod strings;
+mod synced_stream;
 mod workload;
 
 use crate::seeds;

@@ -84,7 +84,7 @@ impl Sender {
                 let released = released.filter(|_| aof_has_id(server));
                 released.map_or(0, |boundary| boundary.offset)
             } else {
-                end
+                released_to_replicas(server)
             };
             if sent_offset < end {
                 self.send_to_replica(server, id, sent_offset, end);
@@ -182,6 +182,24 @@ impl Sender {
             replica_only.clear();
         }
         server.replication.replica_only = replica_only;
+    }
+}
+
+/// The end of the changes that replicas may get now.
+///
+/// Under `appendfsync always`, a restarted primary takes nothing back from its replicas, so one that is ahead of the AOF would
+/// need a full resync. Replicas therefore wait for the sync, unless replies wait for them and would be delayed twice.
+fn released_to_replicas(server: &ServerState) -> u64 {
+    let (replication, aof) = (&server.replication, server.persistence.progress());
+    let waits_for_sync = aof.delays_reads
+        && aof.failure.is_none()
+        && aof.released < server.propagation.last_record_end();
+
+    let end = replication.backlog.end();
+    if waits_for_sync && replication.streams() && !replication.waits_for_acks() {
+        replication.stream_offset(aof.released).min(end)
+    } else {
+        end
     }
 }
 
