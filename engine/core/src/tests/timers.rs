@@ -204,6 +204,19 @@ fn a_replica_does_not_blame_its_primary_for_its_own_slow_command() {
     assert!(rig.is_closed(primary));
 }
 
+#[test]
+fn a_replica_does_not_take_its_own_output_for_a_sign_of_its_primary() {
+    let (mut rig, client) = rig_with(&[(b"repl-timeout", b"2")]);
+    let primary = follow_primary(&mut rig, client);
+    rig.send(primary, &wire(&[b"PING"]));
+    rig.end_iteration();
+    rig.advance_ms(1_500);
+    let conn = rig.peers[primary].id;
+    rig.event(Event::Drained { conn });
+    rig.advance_ms(1_500);
+    assert!(rig.is_closed(primary));
+}
+
 thread_local! {
     /// The microseconds since the first iteration began, which only [`RunningHost`] and [`stopwatch`] know.
     static ELAPSED_US: Cell<u64> = const { Cell::new(0) };

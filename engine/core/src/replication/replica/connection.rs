@@ -193,7 +193,10 @@ impl Follower {
         let Some(primary) = current.filter(|primary| primary.conn.ticket() == Some(ticket)) else {
             return;
         };
-        primary.last_heard = now.monotonic;
+        // A poller also reports `Drained` for each acknowledgement that it drops because the primary has gone.
+        if !matches!(event, ConnectionEvent::Drained) {
+            primary.last_heard = now.monotonic;
+        }
 
         let done = match event {
             ConnectionEvent::Open => {
