@@ -13,6 +13,7 @@ one_poller! {
     a_deleted_value_is_in_no_cold_file_and_no_later_backup,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     deleted_values_are_in_no_dictionary,
+    an_erasure_is_incomplete_while_the_backlog_on_disk_has_the_value,
 }
 
 const OK: &str = "+OK\r\n";
@@ -43,12 +44,19 @@ fn spill_all(client: &mut Client) -> Result<()> {
     client.expect("CONFIG SET tiered-spill-all no", OK)
 }
 
-fn erase(client: &mut Client) -> Result<()> {
+/// Runs an erasure, and returns its status.
+fn try_to_erase(client: &mut Client) -> Result<String> {
     until("the erasure begins", || {
         Ok((!client.say("BGREWRITEAOF")?.is_error()).then_some(()))
     })?;
+    await_field(client, "aof_rewrite_scheduled", "0")?;
     await_field(client, "aof_rewrite_in_progress", "0")?;
-    ensure!(field(client, "aof_last_erasure_status")? == "ok");
+    field(client, "aof_last_erasure_status")
+}
+
+fn erase(client: &mut Client) -> Result<()> {
+    let status = try_to_erase(client)?;
+    ensure!(status == "ok", "the status is {status}");
     Ok(())
 }
 
@@ -71,6 +79,25 @@ fn a_deleted_value_is_in_no_cold_file_and_no_later_backup(setup: &Setup) -> Resu
     ensure!(!has_text(server.dir(), "<value-7>")?);
     ensure!(client.say("GET k8")?.text() == value(8));
     Ok(())
+}
+
+fn an_erasure_is_incomplete_while_the_backlog_on_disk_has_the_value(setup: &Setup) -> Result<()> {
+    let server = with_checkpoints(setup).start()?;
+    let mut replica = server.client()?;
+    replica.send(&["PSYNC", "?", "-1"])?;
+    let mut client = server.client()?;
+    await_field(&mut client, "repl_backlog_active", "1")?;
+    client.expect("SET key <the-secret>", OK)?;
+    client.say("DEL key")?;
+
+    ensure!(try_to_erase(&mut client)? == "incomplete");
+    ensure!(has_text(server.dir(), "<the-secret>")?);
+
+    client.expect("CONFIG SET repl-backlog-disk-size 0", OK)?;
+    erase(&mut client)?;
+    until("no file has the value", || {
+        Ok((!has_text(server.dir(), "<the-secret>")?).then_some(()))
+    })
 }
 
 fn deleted_values_are_in_no_dictionary(setup: &Setup) -> Result<()> {

@@ -31,7 +31,7 @@ pub(super) enum ErasureStatus {
     #[default]
     None,
     Ok,
-    /// The store cannot erase, or the rewrite has failed or was cancelled.
+    /// The store cannot erase, the backlog on disk keeps old files, or the rewrite has failed or was cancelled.
     Incomplete,
     /// A step of the erasure itself has failed.
     Failed,
@@ -181,7 +181,7 @@ fn advance(ctx: &mut ServerCtx<'_>, goes_on: &mut dyn FnMut() -> bool) -> Result
 
     let is_over = matches!(erased, Ok(Erased::Done | Erased::Unsupported) | Err(_));
     if is_over && erasure.stage != Stage::Preparing {
-        ctx.server.persistence.last_erasure = erasure.status;
+        end(ctx, erasure.status);
         return Ok(());
     }
     if is_over {
@@ -190,6 +190,22 @@ fn advance(ctx: &mut ServerCtx<'_>, goes_on: &mut dyn FnMut() -> bool) -> Result
     ctx.server.persistence.erasure = Some(erasure);
     // The rewrite follows a failure too: the client has asked for it, and on a full disk it frees the emptied files.
     if is_over { start_rewrite(ctx) } else { Ok(()) }
+}
+
+/// Reports the `status` of an erasure that has ended, unless the backlog on disk still has the deleted values.
+fn end(ctx: &mut ServerCtx<'_>, status: ErasureStatus) {
+    let keeps_old_files = ctx.server.persistence.keeps_aof()
+        && ctx.server.replication.has_stream()
+        && ctx.config.replication.repl_backlog_disk_size > 0;
+
+    ctx.server.persistence.last_erasure = if status == ErasureStatus::Ok && keeps_old_files {
+        let line = "The backlog on disk may still have deleted values. To erase them too, set repl-backlog-disk-size 0 \
+                    before BGREWRITEAOF";
+        ctx.host.log(log_event::TIERED_NOTE, line);
+        ErasureStatus::Incomplete
+    } else {
+        status
+    };
 }
 
 fn log_failure(ctx: &mut ServerCtx<'_>, why: &SeamError) {
