@@ -10,6 +10,7 @@ use crate::blocking::{Blocked, UnblockReason, cancel_computation};
 use crate::client::Clients;
 use crate::ctx::ServerCtx;
 use crate::pubsub::drop_subscriptions;
+use crate::replication::Replica;
 use crate::replication::reconnect_to_primary;
 use crate::scripting::end_debug_child;
 use crate::server_state::ServerState;
@@ -106,6 +107,13 @@ fn end_wait_for_acks(blocked: &mut Blocked, id: ConnId) {
 
 /// Handles the end of a client's input.
 pub(crate) fn on_end_of_input(server: &mut ServerState, id: ConnId) {
+    // Such a replica has gone. Behind a proxy, its output may never drain, and AOF rewrites would wait for it.
+    let is_waited_for = |row: &Replica| row.conn() == id && row.needs_aof();
+    if server.replication.replicas().iter().any(is_waited_for) {
+        server.clients.close_now(id);
+        return;
+    }
+
     server.clients.half_close(id);
     // Do not wait for the end of the iteration: another client might push an element before.
     close_if_peer_finished(server, id);

@@ -268,7 +268,7 @@ impl Replica {
     }
 
     /// Whether the replica needs files that an AOF rewrite would replace: those with its changes, or those of its seed.
-    pub(in crate::replication) fn needs_aof(&self) -> bool {
+    pub(crate) fn needs_aof(&self) -> bool {
         let is_seeded = self.seed_format.is_some() && self.full_resync.is_some();
         self.reads_changes_from_aof() || (is_seeded && self.stage != Stage::Online)
     }

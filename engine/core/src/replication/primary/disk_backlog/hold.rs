@@ -12,6 +12,9 @@ use crate::server_state::ServerState;
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::log_event;
 
+/// How long rewrites wait for a replica that has lost its connection. It tries to reconnect at least every eight seconds.
+const RETURN_TIME: Micros = Micros::from_secs(60);
+
 /// The limits of the time for which rewrites are postponed.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::replication) struct AofHold {
@@ -86,9 +89,9 @@ pub(crate) fn leave_changes_to_aof(server: &mut ServerState, id: ConnId) -> bool
     true
 }
 
-/// Gives the replica `id`, whose connection has ended, `repl-timeout` to come back for the files that it has needed.
+/// Gives the replica `id`, whose connection has ended, [`RETURN_TIME`] to come back for the files that it has needed.
 pub(in crate::replication) fn await_return(server: &mut ServerState, id: ConnId) {
-    let deadline = server.now.monotonic.plus(server.repl_timeout());
+    let deadline = server.now.monotonic.plus(RETURN_TIME);
     let row = server.replication.replicas.get_mut(id);
     if row.is_some_and(|row| row.needs_aof())
         && let Some(hold) = &mut server.replication.aof_hold
