@@ -12,10 +12,19 @@ struct Primary {
 
 impl Primary {
     fn new() -> Self {
+        Self::with("")
+    }
+
+    fn with(more_lines: &str) -> Self {
         let lines = "client-output-buffer-limit replica 50kb 0 0\nrepl-backlog-size 16kb\n\
             repl-diskless-sync-delay 0\nrepl-timeout 1000\n";
         let disks = Disks::untiered(SimDisk::new(1));
-        let mut node = Node::start(&disks, lines, 1, Micros::from_secs(1));
+        let mut node = Node::start(
+            &disks,
+            &[lines, more_lines].concat(),
+            1,
+            Micros::from_secs(1),
+        );
         node.process.set_available_memory(1 << 30);
         let client = node.connect();
         Self { node, client }
@@ -101,5 +110,26 @@ fn a_replica_gets_its_snapshot_at_once_when_the_limit_is_raised() {
         primary.node.deliver(primary.client, &mut request);
         primary.pass(2);
         assert!(primary.has_snapshot(replica) && primary.write(replica));
+    }
+}
+
+#[test]
+fn rewrites_wait_only_a_minute_for_a_replica_that_has_left_its_output_unread() {
+    let mut primary = Primary::with("appendonly yes\n");
+    let replica = primary.ask_for_snapshot();
+    // More than the window of a connection, so that the replica cannot catch up.
+    for _ in 0..20 {
+        assert!(primary.write(replica));
+    }
+    primary.node.stop_reading(replica, 100);
+    primary.node.send(replica, &["REPLCONF ACK 0"]);
+    primary.pass(1);
+    primary.node.half_close(replica);
+
+    primary.node.ask(primary.client, "BGREWRITEAOF");
+    for (secs, is_scheduled) in [(50, 1), (20, 0)] {
+        primary.pass(secs);
+        let scheduled = primary.node.metric(primary.client, "aof_rewrite_scheduled");
+        assert_eq!(scheduled, is_scheduled);
     }
 }
