@@ -11,7 +11,7 @@ use dovetail_engine::{Engine, EngineOptions, options};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::cold::ColdStore;
 use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
-use dovetail_seam::poller::{Endpoint, Event, Reading, SocketInfo, Wake};
+use dovetail_seam::poller::{Close, Endpoint, Event, Reading, SocketInfo, Wake};
 use dovetail_tests::Value;
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::cluster::read_config;
@@ -108,6 +108,8 @@ pub(super) struct Node {
     last_closed: Option<(ConnId, Vec<u8>)>,
     /// The sockets whose clients do not read.
     full_sockets: BTreeMap<ConnId, FullSocket>,
+    /// The connections that end when their peers read again.
+    closing: Vec<ConnId>,
     opened: u32,
     iterations: u64,
 }
@@ -159,6 +161,7 @@ impl Node {
             received: BTreeMap::new(),
             last_closed: None,
             full_sockets: BTreeMap::new(),
+            closing: Vec::new(),
             opened: 0,
             iterations: 0,
         };
@@ -212,6 +215,10 @@ impl Node {
         while let Some(action) = self.out.actions.pop() {
             match action {
                 Action::Connect { ticket, .. } => self.dialled.push(ticket),
+                // As with a real poller, a graceful close waits until the peer has read its output.
+                Action::Close(conn, Close::Graceful) if self.unsent(conn) > 0 => {
+                    self.closing.push(conn);
+                }
                 Action::Close(conn, _) => self.close(conn),
                 Action::Pause(conn, Reading::Off) => self.paused.extend([conn]),
                 Action::Pause(conn, Reading::On) => self.paused.retain(|it| *it != conn),
@@ -321,7 +328,9 @@ impl Node {
     pub(super) fn resume_reading(&mut self, conn: ConnId) {
         let unsent = self.unsent(conn);
         self.full_sockets.remove(&conn);
-        if unsent > 0 {
+        if self.closing.contains(&conn) {
+            self.close(conn);
+        } else if unsent > 0 {
             self.event(Event::Drained { conn });
         }
     }
