@@ -324,3 +324,25 @@ fn a_week_of_drifting_data_needs_few_dictionaries_and_few_writes() {
         rig.expect_texts(family, family * KEYS..family * KEYS + 3);
     }
 }
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn later_dictionaries_are_not_trained_on_the_strings_that_a_sweep_tries() {
+    let mut rig = Rig::new(&format!("{LZ4}{FEW_SAMPLES}"));
+    rig.fill(0, 0..KEYS);
+    rig.fill(0, KEYS..2 * KEYS);
+    rig.pass(3);
+    // The next round begins.
+    rig.skip(3600);
+
+    rig.run("CONFIG SET value-compression-max-size 1kb");
+    rig.fill(1, 2 * KEYS..3 * KEYS);
+    let tried = rig.metric("compression_total_incompressible");
+    rig.run("CONFIG SET value-compression-max-size 4kb");
+    rig.pass(1);
+    assert!(rig.metric("compression_total_incompressible") >= tried + KEYS);
+    assert_eq!(rig.metric("compression_samples_memory"), 0);
+
+    rig.fill(2, 0..1);
+    assert!(rig.metric("compression_samples_memory") > 0);
+}

@@ -31,7 +31,7 @@ use std::cell::{Cell, RefCell};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use sweep::Sweep;
-use training::Trainer;
+use training::{Origin, Trainer};
 
 /// The numbers that dictionaries can have. 0 is left out, because the note of a stub is 0 for all other strings.
 const NUMBERS: RangeInclusive<u8> = 1..=u8::MAX;
@@ -174,9 +174,9 @@ impl Compression {
             return (tag, body);
         }
         let is_compressed = match &body {
-            NewBody::Bytes(text) => self.compress_text(text, buffer),
+            NewBody::Bytes(text) => self.compress_text(text, buffer, Origin::Write),
             NewBody::Object(value) if let Value::String(text) = &**value => {
-                self.compress_text(text, buffer)
+                self.compress_text(text, buffer, Origin::Write)
             }
             _ => false,
         };
@@ -188,7 +188,7 @@ impl Compression {
     }
 
     /// Writes the body of a record with the compressed `text` to `body`. Returns false if `text` is to be stored as it is.
-    fn compress_text(&self, text: &[u8], body: &mut Vec<u8>) -> bool {
+    fn compress_text(&self, text: &[u8], body: &mut Vec<u8>, origin: Origin) -> bool {
         let state = &mut *self.state.borrow_mut();
         let rules = state.rules;
         let Some(current) = &mut state.current else {
@@ -206,7 +206,7 @@ impl Compression {
         }
 
         // The trainer also sees the strings that do not shrink, because they may with another dictionary.
-        current.trainer.observe(text, body.len());
+        current.trainer.observe(text, body.len(), origin);
         let is_worthwhile = rules.is_forced || saves_enough(text.len(), body.len());
         if is_worthwhile {
             state.stats.compressed += 1;

@@ -5,6 +5,7 @@
 //! as it is converted. If the store has no room, it leaves them to a later sweep.
 
 use super::retirement::{Fate, Fates};
+use super::training::Origin;
 use super::{Compression, State, saves_enough};
 use crate::keyspace::cold::{ReadBatch, TieredKeyspace};
 use crate::keyspace::{Db, Entry, Keyspace};
@@ -147,7 +148,7 @@ impl Db {
             Fate::Outdone { current } | Fate::Retired { current, .. } => {
                 compression.compress_with(current, text, &mut body)
             }
-            _ => compression.compress_text(text, &mut body),
+            _ => compression.compress_text(text, &mut body, Origin::Sweep),
         };
         let is_compressed = match compressed::decompress(entry) {
             Some(text) => compress(&text),

@@ -62,6 +62,13 @@ impl Sizes {
     }
 }
 
+/// Why a string is being compressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    Write,
+    Sweep,
+}
+
 /// One sampling, with its training and its trial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Round {
@@ -122,6 +129,8 @@ pub(super) struct Trainer {
     round: Round,
     /// The compression ratio in the last trial.
     usual_ratio: f64,
+    /// Whether it began without a dictionary, and has not reached its regular rounds yet.
+    is_first: bool,
     /// The seed of the last reservoir.
     seed: u64,
 }
@@ -141,6 +150,7 @@ impl Trainer {
             },
             round,
             usual_ratio: 1.0,
+            is_first: dictionary.is_empty(),
             seed,
         }
     }
@@ -162,7 +172,11 @@ impl Trainer {
     }
 
     /// Notes that `text` was compressed to `compressed_len` bytes.
-    pub(super) fn observe(&mut self, text: &[u8], compressed_len: usize) {
+    pub(super) fn observe(&mut self, text: &[u8], compressed_len: usize, origin: Origin) {
+        // The first dictionary must suit the strings that are stored already. Later, they would crowd out the present writes.
+        if origin == Origin::Sweep && !self.is_first {
+            return;
+        }
         match &mut self.phase {
             Phase::Sampling { reservoir, .. } => reservoir.offer(text),
             Phase::Training { .. } => {}
@@ -172,6 +186,7 @@ impl Trainer {
 
     fn begin_round(&mut self, round: Round, rules: Rules, maxmemory: u64) {
         self.round = round;
+        self.is_first &= round != Round::Regular;
         self.seed = self.seed.wrapping_add(1);
         self.phase = Phase::Sampling {
             reservoir: Reservoir::new(round.sample_bytes(rules, maxmemory), self.seed),
