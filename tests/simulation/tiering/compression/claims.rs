@@ -326,7 +326,6 @@ fn a_week_of_drifting_data_needs_few_dictionaries_and_few_writes() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn later_dictionaries_are_not_trained_on_the_strings_that_a_sweep_tries() {
     let mut rig = Rig::new(&format!("{LZ4}{FEW_SAMPLES}"));
     rig.fill(0, 0..KEYS);
@@ -335,10 +334,10 @@ fn later_dictionaries_are_not_trained_on_the_strings_that_a_sweep_tries() {
     // The next round begins.
     rig.skip(3600);
 
-    rig.run("CONFIG SET value-compression-max-size 1kb");
+    rig.run("CONFIG SET value-compression-min-size 2kb");
     rig.fill(1, 2 * KEYS..3 * KEYS);
     let tried = rig.metric("compression_total_incompressible");
-    rig.run("CONFIG SET value-compression-max-size 4kb");
+    rig.run("CONFIG SET value-compression-min-size 1kb");
     rig.pass(1);
     assert!(rig.metric("compression_total_incompressible") >= tried + KEYS);
     assert_eq!(rig.metric("compression_samples_memory"), 0);
