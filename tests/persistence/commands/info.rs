@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use dovetail_tests::durable::{
-    aof_folder, await_child, await_field, await_no_child, field, manifest,
+    aof_folder, await_child, await_field, await_no_child, field, manifest, start_in_dir,
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::{Client, Launch, Setup, one_poller};
@@ -161,10 +161,25 @@ fn info_shows_the_state_of_the_log(setup: &Setup) -> Result<()> {
     server.wait_log("Background AOF rewrite terminated with success")
 }
 
+fn a_restart_does_not_forget_how_much_the_log_has_grown(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("appendonly", "yes");
+    let server = launch.start()?;
+    let mut client = server.client()?;
+    let base = count(&mut client, "aof_base_size")?;
+    client.call(&["SET", "key", &"x".repeat(10_000)])?;
+
+    let server = start_in_dir(&launch, server.into_dir())?;
+    let mut client = server.client()?;
+    ensure!(count(&mut client, "aof_base_size")? == base);
+    client.say("CONFIG SET auto-aof-rewrite-min-size 1")?;
+    await_field(&mut client, "aof_rewrites", "1")
+}
+
 one_poller!(
     #[ignore = "needs Redis 7.0"]
     info_persistence_has_all_fields_of_the_oracle,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     info_shows_the_progress_and_result_of_a_snapshot,
     info_shows_the_state_of_the_log,
+    a_restart_does_not_forget_how_much_the_log_has_grown,
 );

@@ -29,6 +29,8 @@ pub(super) struct Opened {
     pub(super) is_listed: bool,
     /// The total size of the AOF files that come before `increment`.
     pub(super) earlier_bytes: u64,
+    /// The size of the base file among them.
+    pub(super) base_bytes: u64,
 }
 
 impl Opener<'_> {
@@ -129,6 +131,9 @@ impl Opener<'_> {
         let size: u64 = parts.iter().map(|part| part.len).sum();
         let earlier_bytes = size - increment.len;
         let mut opened = self.list(manifest, increment, earlier_bytes)?;
+        let base = parts.first().filter(|part| part.role == FileRole::Base);
+        opened.base_bytes = base.map_or(0, |base| base.len);
+
         let keeps_history = self.settings.keeps_history;
         opened.folder.remove_replaced_files(keeps_history);
         opened.folder.remove_leftovers(keeps_history);
@@ -165,6 +170,7 @@ impl Opener<'_> {
             increment,
             is_listed: true,
             earlier_bytes,
+            base_bytes: earlier_bytes,
         })
     }
 
@@ -208,6 +214,7 @@ impl Opener<'_> {
             folder: self.folder,
             is_listed: false,
             earlier_bytes: 0,
+            base_bytes: 0,
         })
     }
 }

@@ -80,9 +80,10 @@ pub(super) struct OpenAof {
     released: u64,
     /// The total size of the AOF files that come before the current incremental file.
     earlier_bytes: u64,
-    /// Size of the AOF at startup, or after the last rewrite.
+    /// Size of the AOF after the last rewrite. After a start, it is that of the base file: a server that restarts often would
+    /// never rewrite if growth counted from each start.
     size_after_rewrite: u64,
-    /// The same without the current incremental file of that time.
+    /// Size of the base file.
     base_bytes: u64,
     running_snapshots: u32,
     folder: Folder,
@@ -128,8 +129,8 @@ impl OpenAof {
             durable_limit,
             released: offset,
             earlier_bytes: opened.earlier_bytes,
-            size_after_rewrite: opened.earlier_bytes + opened.increment.len,
-            base_bytes: opened.earlier_bytes,
+            size_after_rewrite: opened.base_bytes,
+            base_bytes: opened.base_bytes,
             running_snapshots: 0,
             folder: opened.folder,
             folder_jobs: Jobs::new(opened.files.new_handle()),
