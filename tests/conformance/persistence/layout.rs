@@ -227,8 +227,9 @@ pub(super) fn sizes_are_those_of_the_files<P: TestFolder>(fixture: &mut Fixture<
     check(fixture, backend.writes_checkpoints());
     fixture.append(1);
     check(fixture, true);
+    // Otherwise a server that restarts often would never rewrite its AOF.
     fixture.restart();
-    check(fixture, backend.writes_checkpoints());
+    check(fixture, true);
 }
 
 pub(super) fn replaced_files_are_kept_if_configured<P: TestFolder>(fixture: &mut Fixture<P>) {

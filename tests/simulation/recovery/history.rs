@@ -90,6 +90,13 @@ impl Timeline {
         std::iter::once(self.start.clone()).chain(later)
     }
 
+    /// The moment since which `holds` has been true of the dataset. Moments that are durable already are not examined.
+    pub(crate) fn true_since(&self, holds: &dyn Fn(&Model) -> bool) -> usize {
+        let states = self.states().enumerate().skip(self.durable);
+        let last_false = states.filter(|(_, state)| !holds(state)).last();
+        last_false.map_or(self.durable, |(moment, _)| moment + 1)
+    }
+
     /// The latest moment from `least` on whose dataset equals `seen` at `now_ms`.
     fn find(&self, least: usize, seen: &Model, now_ms: u64) -> Option<usize> {
         let alike = |state: &Model| state.at(now_ms) == *seen;

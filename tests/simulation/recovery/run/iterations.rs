@@ -243,12 +243,16 @@ impl RecoveryRun {
                 run_state.clients[READER].conn,
                 &text_request(&["GET", &key]),
             );
-            let state = run_state.storage.timeline.head.at(run_state.unix_ms());
-            let answer = match state.keys.get(&(0, key)).map(|value| &value.data) {
+
+            let (key, now_ms) = ((0, key), run_state.unix_ms());
+            let get = |state: &Model| match state.at(now_ms).keys.get(&key).map(|it| &it.data) {
                 Some(Data::Text(text)) => crate::recovery::model::bulk(text),
                 _ => b"$-1\r\n".to_vec(),
             };
-            let moment = run_state.storage.timeline.now();
+            // A read waits only for the changes that it shows (decision 0052).
+            let timeline = &run_state.storage.timeline;
+            let answer = get(&timeline.head);
+            let moment = timeline.true_since(&|state| get(state) == answer);
             run_state.expect_reply(READER, ExpectedReply::Read { moment, answer });
         })
     }
