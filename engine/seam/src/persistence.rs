@@ -212,7 +212,7 @@ pub struct Progress {
     pub next_deadline: Option<Micros>,
     /// The size of all files of the AOF, in bytes.
     pub size: u64,
-    /// The size from which growth is measured: usually `size` after the last rewrite, or at the start.
+    /// The size from which growth is measured: usually `size` after the last rewrite, or that of the base file after a start.
     pub base_size: u64,
     /// Bytes that are not written yet.
     pub buffered: usize,
