@@ -41,7 +41,7 @@ pub(super) fn verify(files: &Files, path: &Path, entry: &ManifestEntry) -> Persi
     let len = entry.bytes.unwrap_or(0);
     let is_intact = match (entry.checksum, entry.trailer) {
         (Some(expected), _) => files.checksum(path, len)? == Some(expected),
-        // Whoever loads a snapshot compares its other bytes with the trailer.
+        // Only the trailer is read here, because the server and the checker verify the rest when they load the file.
         (None, Some(expected)) => trailer(files, path, len)? == Some(expected),
         (None, None) => true,
     };
