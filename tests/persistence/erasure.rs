@@ -13,6 +13,9 @@ one_poller! {
     a_deleted_value_is_in_no_cold_file_and_no_later_backup,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     deleted_values_are_in_no_dictionary,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_sorted_set_keeps_no_part_of_a_removed_member,
+    a_stream_keeps_no_field_name_of_a_removed_entry,
     an_erasure_is_incomplete_while_the_backlog_on_disk_has_the_value,
 }
 
@@ -78,6 +81,57 @@ fn a_deleted_value_is_in_no_cold_file_and_no_later_backup(setup: &Setup) -> Resu
     ensure!(!client.say("HOTBACKUP later")?.is_error());
     ensure!(!has_text(server.dir(), "<value-7>")?);
     ensure!(client.say("GET k8")?.text() == value(8));
+    Ok(())
+}
+
+fn a_sorted_set_keeps_no_part_of_a_removed_member(setup: &Setup) -> Result<()> {
+    // Members with equal scores and a long common prefix make long separators. The tree needs two levels of inner nodes.
+    const FILL: &str = "for i = 1, 6000 do redis.call('ZADD', KEYS[1], 0, string.format('%03d%s%04d', i / 200, \
+                        i % 200 < 199 and ARGV[1] or 'stays', i)) end";
+    const SECRET: &str = "<the-secret>";
+    let launch = with_checkpoints(setup).option("tiered-compression", "none");
+    let server = launch.start()?;
+    let mut client = server.client()?;
+
+    for is_cold in [true, false] {
+        client.call(&["EVAL", FILL, "1", "z", SECRET])?;
+        client.expect("CONFIG SET tiered-spill-all yes", OK)?;
+        until("the sorted set has pages", || {
+            Ok((field(&mut client, "tiered_pages")? != "0").then_some(()))
+        })?;
+        if !is_cold {
+            client.expect("CONFIG SET tiered-spill-all no", OK)?;
+        }
+        for group in 0..=30 {
+            client.say(&format!("ZREMRANGEBYLEX z [{group:03} ({group:03}s"))?;
+        }
+
+        erase(&mut client)?;
+        ensure!(!has_text(server.dir(), SECRET)?, "cold: {is_cold}");
+        client.expect("ZLEXCOUNT z [010 (020", ":10\r\n")?;
+    }
+    Ok(())
+}
+
+fn a_stream_keeps_no_field_name_of_a_removed_entry(setup: &Setup) -> Result<()> {
+    let launch = with_checkpoints(setup).option("rdbcompression", "no");
+    let server = launch.start()?;
+    let mut client = server.client()?;
+    for key in ["deleted", "trimmed"] {
+        for (id, name) in [(1, "<the-secret>"), (2, "other"), (3, "<the-secret>")] {
+            client.say(&format!("XADD {key} {id} {name} value"))?;
+        }
+        client.say(&format!("XADD {key} 4 other value"))?;
+    }
+    client.expect("XDEL deleted 1 3", ":2\r\n")?;
+    client.expect("XTRIM trimmed MAXLEN 1", ":3\r\n")?;
+
+    erase(&mut client)?;
+    ensure!(!has_text(server.dir(), "<the-secret>")?);
+
+    client.say("XADD deleted 5 <the-secret> again")?;
+    let entry = client.say("XRANGE deleted 5 +")?.to_string();
+    ensure!(entry.contains("<the-secret>"), "{entry}");
     Ok(())
 }
 

@@ -3,9 +3,10 @@
 //! A cold leaf has no block, but keeps its id, its count and its slots in the index. So lengths and the ranks of other members
 //! stay right, and a lookup knows which leaves it needs. A method that touches a member of a cold leaf panics.
 //! While any leaf is cold, no leaves are joined or balanced: a change touches only the leaves of its members.
+//! The owner writes the separators to disk, so those that it sees have no part of a removed member.
 
 use super::index::Index;
-use super::inner::{Separator, separator};
+use super::inner::{Separator, renewed, separator};
 use super::leaf::compare;
 use super::tree::{LEAF_MAX, Spot, Tree};
 use super::{RankTree, tag};
@@ -102,10 +103,19 @@ impl RankTree {
         for (at, &child) in inner.children().iter().enumerate() {
             let separator = if at == 0 { first } else { inner.separator(at) };
             match inner.level {
-                0 => visit(self.leaf_ref(child), separator),
+                0 => visit(self.leaf_ref(child), self.renewed(child, separator)),
                 _ => self.each_leaf_below(child, separator, visit),
             }
         }
+    }
+
+    /// The separator of the leaf `id` without traces of removed members. That of a cold leaf was renewed when it became cold.
+    fn renewed<'t>(&'t self, id: u32, separator: (f64, &'t [u8])) -> (f64, &'t [u8]) {
+        let leaf = self.tree.leaf(id);
+        if leaf.is_cold() || leaf.prev == NONE {
+            return separator;
+        }
+        renewed(separator, leaf.pair(0, &self.tree.longs))
     }
 
     /// Calls `visit` with the low 32 bits of the hash of each member, and the id of its leaf, for these `buckets` of the index.
@@ -120,9 +130,17 @@ impl RankTree {
     /// # Panics
     /// If it is empty or cold.
     pub fn make_cold(&mut self, leaf: LeafRef) {
+        let now = self.leaf_now(leaf);
+        assert!(now.len > 0 && !now.is_cold, "the leaf has members");
+
+        if let Some((node, at)) = self.tree.separator_place(leaf.id) {
+            let old = self.tree.inners.get(node).separator(at);
+            let (score, prefix) = self.renewed(leaf.id, old);
+            self.tree.set_separator(node, at, (score, prefix.into()));
+        }
+
         let tree = &mut self.tree;
         let leaf = tree.leaves.get_mut(leaf.id);
-        assert!(leaf.len() > 0 && !leaf.is_cold(), "the leaf has members");
         for long in (0..leaf.len()).filter_map(|at| leaf.long_string(at)) {
             tree.longs.remove(long);
         }

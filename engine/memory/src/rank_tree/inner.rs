@@ -26,6 +26,17 @@ pub(super) fn separator(left: (f64, &[u8]), right: (f64, &[u8])) -> Separator {
     (right.0, right.1[..=common].into())
 }
 
+/// A separator that can replace `old`, and is a prefix of `first`, the first member after it. `old` can be a prefix of a member
+/// that was removed since.
+pub(super) fn renewed<'m>(old: (f64, &[u8]), first: (f64, &'m [u8])) -> (f64, &'m [u8]) {
+    if old.0 < first.0 {
+        return (first.0, &[]);
+    }
+    let pairs = old.1.iter().zip(first.1);
+    let common = pairs.take_while(|(old, first)| old == first).count();
+    (first.0, &first.1[..old.1.len().min(common + 1)])
+}
+
 /// An inner node of the tree: its children, their member counts, and the separators between them.
 #[derive(Debug)]
 pub(super) struct InnerNode {

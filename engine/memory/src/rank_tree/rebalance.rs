@@ -156,7 +156,18 @@ impl Tree {
         if self.first == self.last {
             return;
         }
-        let parent = self.leaf(id).parent;
+
+        // The separator of a first child is in an ancestor, where the next leaf would inherit it with a part of a removed member.
+        let Leaf { parent, next, .. } = *self.leaf(id);
+        if let Some((node, at)) = self.separator_place(id)
+            && node != parent
+            && next != NONE
+            && let Some((next_node, next_at)) = self.separator_place(next)
+        {
+            let (score, prefix) = self.inners.get(next_node).separator(next_at);
+            self.set_separator(node, at, (score, prefix.into()));
+        }
+
         self.edit(parent, |inner| drop(inner.remove(inner.position(id, 0))));
         self.forget(id);
         self.rebalance_inner(parent);

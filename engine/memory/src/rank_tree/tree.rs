@@ -110,6 +110,23 @@ impl Tree {
         done
     }
 
+    /// The inner node that has the separator of the leaf `id`, and its position there. `None` for the first leaf.
+    pub(super) fn separator_place(&self, id: u32) -> Option<(u32, usize)> {
+        let (mut child, mut node) = (id, self.leaf(id).parent);
+        while node != NONE {
+            let inner = self.inners.get(node);
+            match inner.position(child, 0) {
+                0 => (child, node) = (node, inner.parent),
+                at => return Some((node, at)),
+            }
+        }
+        None
+    }
+
+    pub(super) fn set_separator(&mut self, node: u32, at: usize, separator: Separator) {
+        self.edit(node, |inner| drop(inner.set_separator(at, separator)));
+    }
+
     /// Goes from the root to a leaf. `choose` returns the position of the child in each inner node.
     #[inline]
     pub(super) fn descend(&self, mut choose: impl FnMut(&InnerNode) -> usize) -> u32 {

@@ -16,7 +16,8 @@
 //! ```
 //! `begin` is where the first entry that exists begins. [`Node::first`] is its id, so entries can be removed
 //! from the front without changing the ones after them. An entry in the middle is marked as deleted.
-//! The texts of a removed entry are overwritten with zeros, because a node goes to the cold store as it is.
+//! The texts of a removed entry are overwritten with zeros, because a node goes to the cold store as it is. So are the
+//! shared names once no entry has them.
 //!
 //! Redis stores a node as a listpack, and starts the next one when this listpack is full. Trimming removes
 //! whole nodes, so clients see where a node ends. [`Node`] therefore counts the bytes of that listpack.
@@ -333,6 +334,7 @@ impl Node {
             self.data[texts].fill(0);
             self.live -= 1;
             self.deleted = self.deleted.saturating_add(1);
+            self.erase_unused_names();
         }
         true
     }
@@ -352,6 +354,7 @@ impl Node {
 
         let first = next.entry.id;
         let begin = next.at;
+        let are_names_used = next.entry.has_shared_names();
         let shared_end = self.shared_end();
         self.first = first;
 
@@ -367,6 +370,27 @@ impl Node {
             begin
         };
         self.data[..BEGIN_BYTES].copy_from_slice(&offset(begin).to_le_bytes());
+
+        if !are_names_used {
+            self.erase_unused_names();
+        }
+    }
+
+    /// Overwrites the shared names with zeros if only removed entries had them. A name can be as private as a value.
+    pub(super) fn erase_unused_names(&mut self) {
+        if self.is_empty() || self.entries().any(|entry| entry.has_shared_names()) {
+            return;
+        }
+
+        let mut rest = &self.data[BEGIN_BYTES..];
+        let fields = take(&mut rest);
+        let mut end = self.data.len() - rest.len();
+        for _ in 0..fields {
+            let name = take_text(&mut &self.data[end..]);
+            let len = name.len();
+            end += text_len(name);
+            self.data[end - len..end].fill(0);
+        }
     }
 
     /// Cuts off the deleted entries that follow the last live one. Returns the id of the last live entry;

@@ -213,6 +213,7 @@ impl Stream {
         if elements.0.next().is_some() || self.len - before != live {
             return Err(InvalidValue::StreamNode);
         }
+        self.tail.erase_unused_names();
         Ok(())
     }
 
