@@ -7,7 +7,7 @@
 mod world;
 
 use crate::Rule;
-use dovetail_test_depth::{by_depth, cases_by_depth};
+use dovetail_test_depth::{by_depth, cases_by_depth, is_long};
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use world::{Event, Limits, World};
@@ -123,9 +123,24 @@ fn no_read_is_stale_if_several_nominees_found_a_shard() {
 }
 
 #[test]
-#[ignore = "needs a full run: it explores a million states"]
+#[ignore = "needs a full run: it explores a million states, and four million in a long run"]
 fn no_read_is_stale_while_the_members_change() {
-    assert_linearizable(shard(4, 4, limits(2, 1, 0)), 500_000);
+    let changes = if is_long() { 2 } else { 1 };
+    assert_linearizable(shard(4, 4, limits(2, changes, 0)), 500_000);
+}
+
+#[test]
+#[ignore = "needs a full run: it explores 400,000 states"]
+fn no_read_is_stale_while_a_member_that_has_lost_its_disk_is_replaced() {
+    let start = shard(3, 3, limits(2, 2, 1));
+    let replacement = explore(
+        start.clone(),
+        usize::MAX,
+        World::has_replaced_a_wiped_member,
+    );
+    assert!(replacement.is_err(), "the limits allow no whole change");
+
+    assert_linearizable(start, 400_000);
 }
 
 #[test]

@@ -238,6 +238,15 @@ impl World {
         self.servers[at].has_confirmed(self.servers[at].log.len())
     }
 
+    /// Whether a primary serves with a settled set of members, one of which has got its ID by [`Event::Wipe`].
+    pub(super) fn has_replaced_a_wiped_member(&self) -> bool {
+        let is_new = |id: ServerId| id.0 >= self.len() as u64;
+        (0..self.len()).any(|at| {
+            let members = self.servers[at].voter.marker().map(|it| &it.members);
+            members.is_some_and(|it| it.is_settled() && it.iter().any(is_new)) && self.serves(at)
+        })
+    }
+
     /// Whether the first server is a primary, and the second can never follow it in its epoch.
     pub(super) fn is_outbid(&self, at: usize, by: usize) -> bool {
         let (server, report) = (&self.servers[at], self.servers[by].report(Role::Replica));
