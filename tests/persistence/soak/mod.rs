@@ -2,7 +2,7 @@
 //!
 //! A run has [rounds](round), whose choices cover every pair of features, directives and topologies ([`plan`]). In a round,
 //! each client of the [`traffic`] owns some keys, and compares every reply with a model of them. Meanwhile, the scenario of the
-//! topology ([`replication`] or [`migration`]) injects one fault after another ([`schedule`]), and checks the [`limits`].
+//! topology ([`replication`], [`election`] or [`migration`]) injects one fault after another ([`schedule`]), and checks the [`limits`].
 //!
 //! | variable | default | meaning |
 //! | --- | --- | --- |
@@ -14,6 +14,7 @@
 //! `DOVETAIL_SEED` repeats the choices, but not the timing.
 
 mod documents;
+mod election;
 mod limits;
 mod migration;
 mod mixed;
@@ -63,7 +64,12 @@ impl Run {
         let mut dimensions = usable_dimensions()?;
         let mut faults = FaultPins::default();
 
-        let known = [replication::fault_names(), migration::fault_names()].concat();
+        let known = [
+            replication::fault_names(),
+            election::fault_names(),
+            migration::fault_names(),
+        ]
+        .concat();
         for word in (env::var("DOVETAIL_SOAK_PINS").unwrap_or_default()).split_whitespace() {
             let pinned = match word.split_once('=') {
                 Some(("faults", list)) => faults.select(list, &known),

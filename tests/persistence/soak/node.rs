@@ -131,7 +131,15 @@ impl Drop for Node {
 impl Node {
     /// Starts an empty server.
     pub(super) fn start(name: &'static str, launch: Launch, round: &Round) -> Result<Self> {
-        let port = lasting_port()?;
+        Self::start_at(lasting_port()?, name, launch, round)
+    }
+
+    pub(super) fn start_at(
+        port: u16,
+        name: &'static str,
+        launch: Launch,
+        round: &Round,
+    ) -> Result<Self> {
         let mut server = launch.spawn(port)?;
         server.wait_ready()?;
         Ok(Self {
@@ -354,6 +362,10 @@ impl Node {
     pub(super) fn end(&mut self, end: End) -> Result<()> {
         self.earlier_resyncs = self.full_resyncs()?;
         self.signal_and_wait(end)
+    }
+
+    pub(super) fn signal(&self, name: &str) -> Result<()> {
+        self.server().signal(name)
     }
 
     fn signal_and_wait(&mut self, end: End) -> Result<()> {

@@ -9,7 +9,7 @@ use dovetail_tests::{Launch, Setup};
 
 use super::plan::{Choices, Dimension};
 use super::schedule::Extent;
-use super::{migration, replication};
+use super::{election, migration, replication};
 
 pub(super) const MB: u64 = 1 << 20;
 /// The size of the documents in all rounds but a large first one.
@@ -21,10 +21,11 @@ const SMALL_COLLECTION_BYTES: u64 = 340 << 10;
 type Scenario = fn(&Round) -> Result<()>;
 
 /// A new topology needs only a line here. The plan then combines it with all other choices.
-const TOPOLOGIES: [(&str, Scenario); 4] = [
+const TOPOLOGIES: [(&str, Scenario); 5] = [
     ("failover", replication::with_failovers),
     ("replica", replication::with_a_replica),
     ("chain", replication::with_a_chain),
+    ("election", election::soak),
     ("migration", migration::soak),
 ];
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use dovetail_tests::value::request;
 use dovetail_tests::{Client, Value};
 use rand::rngs::SmallRng;
@@ -161,7 +161,7 @@ fn ensure_reply(model: &mut dyn Model, line: &str, reply: &Value) -> Result<()> 
 
 /// Whether the server has refused a write, which must then have no effect. That can happen for a moment while the reply or
 /// the operands of another client's command fill the memory.
-fn is_out_of_memory(reply: &Value) -> bool {
+pub(super) fn is_out_of_memory(reply: &Value) -> bool {
     reply.is_error() && reply.text().starts_with("OOM command not allowed")
 }
 
@@ -169,6 +169,12 @@ fn is_out_of_memory(reply: &Value) -> bool {
 fn is_redirection(reply: &Value) -> bool {
     let is_one = |code: &&str| reply.text().starts_with(code);
     reply.is_error() && ["MOVED", "TRYAGAIN"].iter().any(is_one)
+}
+
+/// Whether the server is no longer a confirmed primary. The command may still take effect.
+fn is_dismissal(reply: &Value) -> bool {
+    let is_one = |code: &&str| reply.text().starts_with(code);
+    reply.is_error() && ["READONLY", "UNCERTAIN"].iter().any(is_one)
 }
 
 /// Runs commands in the server and in the model, and compares the replies.
@@ -207,6 +213,7 @@ pub(super) fn scan(
 pub(super) struct Signals {
     pub(super) must_stop: AtomicBool,
     may_disconnect: AtomicBool,
+    may_be_busy: AtomicBool,
     /// The bytes that the clients are still to write without a pause.
     burst: AtomicU64,
 }
@@ -215,6 +222,16 @@ impl Signals {
     /// From now on, a failed connection is not an error.
     pub(super) fn expect_disconnect(&self) {
         self.may_disconnect.store(true, Ordering::SeqCst);
+    }
+
+    /// From now on, the server may refuse commands because a slow script is running.
+    pub(super) fn expect_busy(&self) {
+        self.may_be_busy.store(true, Ordering::SeqCst);
+    }
+
+    fn excuses_busy(&self, reply: &Value) -> bool {
+        let is_busy = reply.is_error() && reply.text().starts_with("BUSY ");
+        is_busy && self.may_be_busy.load(Ordering::SeqCst)
     }
 
     /// Lets the clients saturate the server until they have written about `bytes`, unless they are doing that already.
@@ -342,6 +359,7 @@ impl Worker {
 
             while !self.in_flight.is_empty() {
                 let reply = match client.read() {
+                    Ok(reply) if is_dismissal(&reply) => break 'load anyhow!("{reply}"),
                     Ok(reply) => reply,
                     Err(error) => break 'load error,
                 };
@@ -350,7 +368,7 @@ impl Worker {
                     is_redirected = true;
                 } else if is_out_of_memory(&reply) {
                     self.refusals += 1;
-                } else {
+                } else if !signals.excuses_busy(&reply) {
                     self.acknowledge(line, &reply)?;
                 }
             }
