@@ -199,7 +199,8 @@ fn released_to_replicas(server: &ServerState) -> u64 {
     if waits_for_sync && replication.streams() && !replication.waits_for_acks() {
         replication.stream_offset(aof.released).min(end)
     } else {
-        end
+        let gathered_from = replication.gathered_from(server.now.monotonic);
+        gathered_from.map_or(end, |offset| offset.min(end))
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Shape: a marker follows the writes of an iteration, and a request for acknowledgements follows the marker. That is a round.
 //! An iteration with only reads has a round without a marker, so reads never touch a disk.
+//! While a round is in flight, the next one gathers the requests of several iterations, as a group commit does.
 //! Offsets are those of the propagated changes, not those of the replication stream.
 
 use super::nominee::{Ballot, Campaign};
@@ -22,6 +23,9 @@ use std::collections::VecDeque;
 
 /// An idle primary begins a round this often, so that it notices when it has lost the majority.
 const HEARTBEAT: Micros = Micros::from_secs(1);
+/// A round waits for the confirmation of the previous one, but for no longer than this after that has begun. Each round costs
+/// every replica a wakeup and an fsync.
+const GATHERING_MAX: Micros = Micros::from_millis(2);
 /// How often the primary checks whether the members must change.
 const MEMBERS_PERIOD: Micros = Micros::from_millis(100);
 /// A member that has sent nothing for this long may be replaced.
@@ -126,9 +130,21 @@ impl Term {
         self.wants_full_marker || propagation.last_record_end() > self.marker_end
     }
 
+    /// The earliest time for the next round.
+    fn next_round(&self) -> Micros {
+        if self.last.end > self.confirmed_end() {
+            self.last.began.plus(GATHERING_MAX)
+        } else {
+            AT_ONCE
+        }
+    }
+
     pub(super) fn due(&self, server: &ServerState) -> Micros {
-        if self.wants_round || self.lacks_marker(&server.propagation) {
+        if self.lacks_marker(&server.propagation) {
             return AT_ONCE;
+        }
+        if self.wants_round {
+            return self.next_round();
         }
         match self.pending.front() {
             None => self.last.began.plus(HEARTBEAT),
@@ -211,6 +227,13 @@ impl Replication {
     /// Where the last marker of this epoch ends in the replication stream.
     pub(in crate::replication) fn marker_end(&self) -> Option<u64> {
         Some(self.stream_offset(self.term()?.marker_end))
+    }
+
+    /// Where the last round ends in the replication stream, if replicas get the rest only with the next one.
+    pub(in crate::replication) fn gathered_from(&self, now: Micros) -> Option<u64> {
+        let term = self.term()?;
+        let is_gathering = term.wants_round && now < term.next_round();
+        is_gathering.then(|| self.stream_offset(term.last.end))
     }
 
     /// Whether this server leads an epoch, and a majority acknowledges its rounds in time.
@@ -303,7 +326,7 @@ pub(crate) fn needs_round(server: &ServerState) -> bool {
     let Some(term) = server.replication.term() else {
         return false;
     };
-    if term.lacks_marker(&server.propagation) {
+    if term.lacks_marker(&server.propagation) || server.now.monotonic < term.next_round() {
         return false;
     }
     let age = server.now.monotonic.minus(term.last.began);
