@@ -207,7 +207,8 @@ impl Voter {
         self.shard = Some(ShardId::UNKNOWN);
     }
 
-    fn forget(&mut self) {
+    /// Notes that this server may have lost something that it has acknowledged.
+    pub fn forget(&mut self) {
         // Without a promise, the server has never acknowledged anything.
         self.is_complete = self.promise == Epoch::default();
         self.complete_at = None;

@@ -4,12 +4,15 @@ use super::options::{Durability, Mode, Options};
 use super::run::{Run, Setting};
 use super::shard::{Server, Shard, field};
 use crate::clusters::run_more;
+use crate::tiering::copy_files;
 use dovetail_base::Micros;
 use dovetail_history::Verdict;
+use dovetail_seam::disk::Disk as _;
 use dovetail_tests::Value;
 use dovetail_tests::setup::by_depth;
-use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId, ServerProgram};
+use dovetail_tests::sim::{SimDisk, Traffic};
+use std::path::Path;
 
 const FAULTS: u32 = 12;
 const LOOK: Micros = Micros::from_millis(10);
@@ -64,6 +67,10 @@ impl Setting for Members {
 
 /// Runs `test` on three durable members that serve. It gets the primary first.
 fn with_three(test: fn(&mut Cluster, [NodeId; 3]) -> Result<(), String>) {
+    with_disks(|cluster, _, members| test(cluster, members));
+}
+
+fn with_disks(test: impl Fn(&mut Cluster, &Shard, [NodeId; 3]) -> Result<(), String> + Sync) {
     run_more(2, 20, &|cluster| {
         let mut options = Options::draw(cluster.rng());
         (options.mode, options.durability, options.copies) = (Mode::Quorum, Durability::Always, 3);
@@ -76,7 +83,7 @@ fn with_three(test: fn(&mut Cluster, [NodeId; 3]) -> Result<(), String>) {
 
         let primary = await_write(cluster, &shard.nodes(), FAILOVER_MAX)?;
         let others = shard.others(primary);
-        test(cluster, [primary, others[0], others[1]])
+        test(cluster, &shard, [primary, others[0], others[1]])
     });
 }
 
@@ -174,6 +181,51 @@ fn any_two_members_serve_after_a_power_failure_of_all() {
             // A member that has just had a full resync keeps its vote only once it has rewritten its AOF.
             cluster.run_for(Micros::from_secs(2));
         }
+        Ok(())
+    });
+}
+
+/// Replaces the files on `disk` by those on `image`.
+fn roll_back(disk: &SimDisk, image: &SimDisk) {
+    let home = Path::new(SimDisk::HOME);
+    for folder in [home, &home.join("appendonlydir")] {
+        for name in image.clone().file_names(folder).unwrap_or_default() {
+            let path = folder.join(name);
+            if let Some(bytes) = image.peek(&path) {
+                disk.put_file(&path, &bytes);
+            }
+        }
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_member_whose_files_were_rolled_back_has_no_vote() {
+    with_disks(|cluster, shard, [primary, restored, other]| {
+        cluster.run_for(Micros::from_secs(1));
+        let image = copy_files(shard.disk(restored));
+
+        // Only the primary and `restored` get the write, while `other` still hears the heartbeats of `restored`.
+        cluster.partition(&[primary], &[other], Traffic::Held);
+        assert_eq!(
+            cluster.ask(primary, &["SET", "owner", "ann"]),
+            Some(Value::ok())
+        );
+        cluster.run_for(Micros::from_millis(300));
+        cluster.kill(restored, CrashKind::Power);
+        cluster.kill(primary, CrashKind::Power);
+        roll_back(shard.disk(restored), &image);
+
+        cluster.start(restored);
+        let served = await_write(cluster, &[restored, other], Micros::from_secs(2));
+        assert!(served.is_err(), "the shard serves without the write");
+
+        cluster.repair_all();
+        let successor = await_write(cluster, &shard.nodes(), Members::RECOVERY)?;
+        assert_eq!(
+            cluster.ask(successor, &["GET", "owner"]),
+            Some(Value::bulk("ann"))
+        );
         Ok(())
     });
 }

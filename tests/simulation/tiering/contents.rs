@@ -105,7 +105,7 @@ pub(super) fn shortened(text: &str) -> String {
 }
 
 /// A new disk with the snapshot and the log that `disk` has now.
-pub(super) fn copy_files(disk: &SimDisk) -> SimDisk {
+pub(crate) fn copy_files(disk: &SimDisk) -> SimDisk {
     let mut from = disk.clone();
     let mut copy = SimDisk::new(1);
     let home = Path::new(SimDisk::HOME);

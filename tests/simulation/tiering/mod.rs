@@ -50,6 +50,8 @@ mod strings;
 mod synced_stream;
 mod workload;
 
+pub(crate) use contents::copy_files;
+
 use crate::seeds;
 use run::Run;
 

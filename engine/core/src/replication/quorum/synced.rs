@@ -59,6 +59,8 @@ pub(super) struct SyncedFile {
     lines: usize,
     /// The markers that are not known to be on disk, each with the offset of the propagated changes at which it ends.
     unsynced: VecDeque<(u64, Line)>,
+    /// The last marker that this process has seen reach the disk.
+    last: Option<Line>,
     /// The last write has failed, and that was logged.
     is_failing: bool,
 }
@@ -71,6 +73,7 @@ impl SyncedFile {
             file: None,
             lines: 0,
             unsynced: VecDeque::new(),
+            last: None,
             is_failing: false,
         }
     }
@@ -95,6 +98,12 @@ impl SyncedFile {
         true
     }
 
+    /// The last position in `shard` that is known to be on disk.
+    pub(super) fn position_in(&self, shard: ShardId) -> Option<Position> {
+        let line = self.last.filter(|line| line.shard == shard)?;
+        Some(line.position)
+    }
+
     /// Notes that `marker` was propagated, and ends at offset `end`.
     pub(super) fn add(&mut self, marker: &Marker, end: u64) {
         if self.unsynced.len() >= UNSYNCED_MAX {
@@ -115,7 +124,8 @@ impl SyncedFile {
             .unsynced
             .partition_point(|(end, _)| *end <= durable_offset);
         let (_, line) = self.unsynced.drain(..count).next_back()?;
-        Some(line)
+        self.last = Some(line);
+        self.last
     }
 
     fn append(&mut self, disk: &mut dyn Disk, line: Line) -> DiskResult<()> {

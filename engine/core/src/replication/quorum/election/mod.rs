@@ -11,6 +11,7 @@ mod discovery;
 mod info;
 mod peer;
 mod role;
+mod rollback;
 
 pub(crate) use discovery::SPECS as DISCOVERY_COMMANDS;
 pub(super) use info::info;
@@ -121,6 +122,7 @@ impl Election {
 
         // While a primary is elected, positions change with every write and matter to nobody.
         let is_news = self.own.update(status, self.obeyed.is_none());
+        self.own.kept = rollback::Kept::of(server);
         if self.in_cluster.is_some() {
             cluster::obey(self, server);
         } else {

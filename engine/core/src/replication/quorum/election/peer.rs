@@ -5,6 +5,7 @@
 //! waited in a buffer proves nothing.
 
 use super::cluster::ClusterIdentity;
+use super::rollback::{self, Kept};
 use super::{heartbeat_period, timeout};
 use crate::AT_ONCE;
 use crate::ctx::ServerCtx;
@@ -48,6 +49,7 @@ pub(super) struct Heartbeat {
     version: u64,
     pub(super) identity: Option<ClusterIdentity>,
     pub(super) status: Status,
+    pub(super) kept: Option<Kept>,
 }
 
 impl Heartbeat {
@@ -57,6 +59,7 @@ impl Heartbeat {
             version: 0,
             identity,
             status,
+            kept: None,
         }
     }
 
@@ -77,6 +80,7 @@ impl Heartbeat {
             version: fields.next()?.parse().ok()?,
             identity: ClusterIdentity::find_in(text),
             status: Status::parse(fields.next()?)?,
+            kept: Kept::find_in(text.as_bytes(), Kept::OWN),
         })
     }
 }
@@ -84,6 +88,9 @@ impl Heartbeat {
 impl fmt::Display for Heartbeat {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} {} {}", self.run, self.version, self.status)?;
+        if let Some(kept) = self.kept {
+            write!(out, " {}{kept}", Kept::OWN)?;
+        }
         self.identity
             .map_or(Ok(()), |identity| write!(out, " {identity}"))
     }
@@ -270,7 +277,10 @@ impl Peer {
         if connection.sent_at.is_none() {
             write_login(&mut request, &server_login(&server.config));
         }
-        let text = own.to_string();
+        let text = match self.last.as_ref().and_then(|last| last.kept) {
+            Some(kept) => format!("{own} {}{kept}", Kept::REPEATED),
+            None => own.to_string(),
+        };
         command(
             &mut request,
             [b"REPLCONF", b"heartbeat".as_slice(), text.as_bytes()],
@@ -454,6 +464,7 @@ pub(in crate::replication) fn on_heartbeat(ctx: &mut ServerCtx<'_>, text: &[u8])
         return refuse("NOPERM Only a user who may run PSYNC can vote");
     }
     let heartbeat = Heartbeat::parse(text).ok_or(CmdError::Syntax)?;
+    rollback::check(ctx, text);
     let Some(election) = ctx.server.replication.election.as_deref_mut() else {
         let is_in_cluster = ctx.server.cluster.is_some();
         let is_starting = is_in_cluster && ctx.server.replication.is_linearizable();
