@@ -1,5 +1,6 @@
 //! How a nominated primary chooses its next action from the reports of its replicas.
 
+use crate::ids::COUNTER_MAX;
 use crate::{Epoch, Members, Report, Role, Rule, ServerId, Voter};
 
 /// The next action of a nominee.
@@ -56,6 +57,10 @@ impl Voter {
             number: highest.number + 1,
             primary: self.id(),
         };
+        // No server could read such an epoch, not even this one from its own file.
+        if next.number > COUNTER_MAX && begun != Some(highest) {
+            return CampaignAction::Wait;
+        }
 
         // Without a marker there is no shard yet, so this nominee founds one.
         let Some(marker) = self.marker() else {
@@ -109,6 +114,62 @@ impl Voter {
     /// Whether a report is that of another server, whose data can be compared with those here.
     fn may_count(&self, report: &Report) -> bool {
         let shards = self.marker().zip(report.data);
-        report.id != self.id() && shards.is_none_or(|(own, (shard, _))| own.shard == shard)
+        report.id != self.id()
+            && self.is_plausible(report)
+            && shards.is_none_or(|(own, (shard, _))| own.shard == shard)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Answer, Marker, Position, ShardId};
+
+    /// The server 1 of a shard of three, at the beginning of the epoch `number`.
+    fn voter(number: u64) -> Voter {
+        let text = format!("quorum:{number}@1+0:f:1,2,3:");
+        let marker = Marker::read(text.as_bytes(), None).unwrap();
+        let epoch = marker.position.epoch;
+        Voter::restarted(ServerId(1), epoch, Some(ShardId(0xf)), Some(marker), true)
+    }
+
+    fn report(role: &str, promise: u64) -> Report {
+        Report::parse(&format!("2:{role}:{promise}@2:true:false:0:f:1@1+0")).unwrap()
+    }
+
+    #[test]
+    fn an_epoch_that_no_elections_can_have_reached_is_ignored() {
+        let mut voter = voter(1);
+        assert!(voter.is_outbid_by(&report("replica", 1 << 30)));
+
+        let replica = report("replica", COUNTER_MAX - 1);
+        assert!(!voter.is_outbid_by(&replica));
+        assert_eq!(
+            voter.campaign(None, &[replica], false, 3),
+            CampaignAction::Wait
+        );
+        assert_eq!(
+            voter.answer(&report("nominee", COUNTER_MAX - 1), false),
+            Answer::Wait
+        );
+        assert_eq!(voter.promise().number, 1);
+    }
+
+    #[test]
+    fn a_nominee_begins_only_epochs_that_it_can_read() {
+        let campaign =
+            |number| voter(number).campaign(None, &[report("replica", number)], false, 3);
+        let last = Epoch::parse(&format!("{COUNTER_MAX}@1")).unwrap();
+        assert_eq!(campaign(COUNTER_MAX - 1), CampaignAction::Begin(last));
+        assert_eq!(campaign(COUNTER_MAX), CampaignAction::Wait);
+    }
+
+    #[test]
+    fn numbers_and_lists_beyond_their_limits_are_not_read() {
+        assert_eq!(Position::parse(&format!("1@1+{}", COUNTER_MAX + 1)), None);
+        assert!(Report::parse("2:primary:1@2:true:false:60000").is_some());
+        assert_eq!(Report::parse("2:primary:1@2:true:false:60001"), None);
+        assert!(Members::parse(&["1"; 1000].join(",")).is_some());
+        assert_eq!(Members::parse(&["1"; 1001].join(",")), None);
     }
 }

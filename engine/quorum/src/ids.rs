@@ -2,6 +2,16 @@
 
 use std::fmt;
 
+/// The highest epoch number or index that a server reads. It has 63 bits, so that counting on cannot overflow.
+pub(crate) const COUNTER_MAX: u64 = i64::MAX.unsigned_abs();
+/// The length of the longest list of servers that a server reads. It is the highest value of `replication-copies`.
+const SERVERS_MAX: usize = 1000;
+
+/// Parses a decimal number up to [`COUNTER_MAX`].
+fn parse_counter(text: &str) -> Option<u64> {
+    text.parse().ok().filter(|number| *number <= COUNTER_MAX)
+}
+
 /// The random name of a server. It lasts as long as the file with the server's promise.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ServerId(pub u64);
@@ -34,6 +44,13 @@ impl ServerId {
     pub fn parse(text: &str) -> Option<Self> {
         u64::from_str_radix(text, 16).ok().map(Self)
     }
+
+    /// Parses IDs that are separated by commas. The length is limited, because the election compares lists with each other.
+    pub(crate) fn parse_list(text: &str) -> Option<Vec<Self>> {
+        let ids = text.split_terminator(',').take(SERVERS_MAX + 1);
+        let ids: Vec<_> = ids.map(Self::parse).collect::<Option<_>>()?;
+        (ids.len() <= SERVERS_MAX).then_some(ids)
+    }
 }
 
 impl ShardId {
@@ -48,12 +65,12 @@ impl ShardId {
 }
 
 impl Epoch {
-    /// Parses `number@server`. The number has 63 bits at most, so that later epochs cannot overflow.
+    /// Parses `number@server`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (number, primary) = text.split_once('@')?;
         Some(Self {
-            number: number.parse::<i64>().ok()?.try_into().ok()?,
+            number: parse_counter(number)?,
             primary: ServerId::parse(primary)?,
         })
     }
@@ -66,7 +83,7 @@ impl Position {
         let (epoch, index) = text.split_once('+')?;
         Some(Self {
             epoch: Epoch::parse(epoch)?,
-            index: index.parse().ok()?,
+            index: parse_counter(index)?,
         })
     }
 }

@@ -93,7 +93,7 @@ impl Members {
     /// Parses `a,b,c`; or `a,b,c>a,b,d` for a change, or `!a,b,c` for founders.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let set = |text: &str| -> Option<Vec<_>> { text.split(',').map(ServerId::parse).collect() };
+        let set = |text| ServerId::parse_list(text).filter(|ids| !ids.is_empty());
         if let Some(founders) = text.strip_prefix('!') {
             return Some(Self::founders(set(founders)?));
         }

@@ -3,6 +3,9 @@
 use crate::{Epoch, Position, ServerId, ShardId};
 use std::fmt;
 
+/// The highest value of `quorum-lease-ms`. A replica stores the lease, and votes for no other primary while it lasts.
+const LEASE_MS_MAX: u32 = 60_000;
+
 /// The intended role of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
@@ -62,7 +65,11 @@ impl Report {
             promise: Epoch::parse(fields.next()?)?,
             is_complete: fields.next()?.parse().ok()?,
             is_leased: fields.next()?.parse().ok()?,
-            lease_ms: fields.next()?.parse().ok()?,
+            lease_ms: fields
+                .next()?
+                .parse()
+                .ok()
+                .filter(|ms| *ms <= LEASE_MS_MAX)?,
             data: match fields.next() {
                 Some(shard) => Some((ShardId::parse(shard)?, Position::parse(fields.next()?)?)),
                 None => None,

@@ -78,12 +78,7 @@ impl Status {
             let mut words = text.split(' ');
             words.find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
         };
-        let ids = |name| {
-            field(name)?
-                .split_terminator(',')
-                .map(ServerId::parse)
-                .collect::<Option<_>>()
-        };
+        let ids = |name| ServerId::parse_list(field(name)?);
 
         Some(Self {
             report: Report::parse(field("report")?)?,

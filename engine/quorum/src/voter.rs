@@ -2,6 +2,9 @@
 
 use crate::{Epoch, Marker, Members, Position, Report, Role, Rule, ServerId, ShardId};
 
+/// No server misses this many epochs: at a thousand elections per second, they take 34 years.
+const EPOCH_LEAD_MAX: u64 = 1 << 40;
+
 /// The quorum state of one server. `id`, `promise` and `shard` must be on disk before it sends a
 /// report.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -131,6 +134,10 @@ impl Voter {
             return Answer::Refuse(Refusal::SameId);
         }
 
+        if !self.is_plausible(other) {
+            return Answer::Wait;
+        }
+
         // First settle which shard this server is in.
         let other_shard = other.data.map(|(shard, _)| shard);
         if self.marker.is_some() && other_shard != self.shard {
@@ -172,6 +179,13 @@ impl Voter {
             }
             Role::Primary | Role::Nominee => Answer::Wait,
         }
+    }
+
+    /// Whether elections can have led to the epoch of the `other` server. A promise never falls, so a single wrong report
+    /// could otherwise use up all epochs for good. A new server has nothing to compare with.
+    pub(crate) fn is_plausible(&self, other: &Report) -> bool {
+        let own = self.promise.number;
+        own == 0 || other.highest_epoch().number.saturating_sub(own) <= EPOCH_LEAD_MAX
     }
 
     /// Notes a marker that has arrived in the stream.
