@@ -15,6 +15,7 @@ mod every_poller;
 mod every_write;
 mod filters;
 mod idempotent_ids;
+mod identity;
 mod linearizable;
 mod mixed_servers;
 mod published_messages;

@@ -8,22 +8,22 @@ use dovetail_tests::value::request;
 
 const MOMENT: Micros = Micros::from_millis(50);
 /// An idle primary begins a round each second, and waits another second for it.
-const DETECTION: Micros = Micros::from_millis(2200);
+pub(super) const DETECTION: Micros = Micros::from_millis(2200);
 const REFUSAL: &str = "-READONLY No majority";
 
 /// A client that keeps its connection.
-struct Connection(SimPeer);
+pub(super) struct Connection(SimPeer);
 
 impl Connection {
     /// Connects, sends these commands, and discards the replies that come at once.
-    fn open(cluster: &mut Cluster, node: NodeId, commands: &str) -> Self {
+    pub(super) fn open(cluster: &mut Cluster, node: NodeId, commands: &str) -> Self {
         let mut connection = Self(cluster.post(node, &["PING"]).expect("it listens"));
         connection.say(cluster, commands);
         connection
     }
 
     /// Sends commands, which are separated by commas. Returns what [`Self::received`] does a moment later.
-    fn say(&mut self, cluster: &mut Cluster, commands: &str) -> String {
+    pub(super) fn say(&mut self, cluster: &mut Cluster, commands: &str) -> String {
         for command in commands.split(", ") {
             self.0.write(&request(&Vec::from_iter(command.split(' '))));
         }
@@ -33,7 +33,7 @@ impl Connection {
     }
 
     /// The bytes that have arrived since the last call, followed by `<closed>` if the connection has ended.
-    fn received(&mut self) -> String {
+    pub(super) fn received(&mut self) -> String {
         let mut bytes = Vec::new();
         loop {
             match self.0.read(&mut bytes) {

@@ -22,7 +22,7 @@ pub(super) fn judge(cluster: &mut Cluster, options: Options) -> Result<Verdict, 
 }
 
 /// Starts servers that all have the same configuration.
-fn start(cluster: &mut Cluster, options: &Options) -> Vec<Server> {
+pub(super) fn start(cluster: &mut Cluster, options: &Options) -> Vec<Server> {
     let addresses = cluster.next_addresses(options.copies);
     let addresses: Vec<_> = addresses.map(|ip| format!("{ip}:6379")).collect();
     let members = format!("quorum-members {}", addresses.join(" "));
@@ -39,7 +39,7 @@ fn start(cluster: &mut Cluster, options: &Options) -> Vec<Server> {
     (0..options.copies).map(&mut add).collect()
 }
 
-struct Members;
+pub(super) struct Members;
 
 impl Setting for Members {
     const PACE: Micros = Micros::from_millis(1500);

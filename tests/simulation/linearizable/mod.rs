@@ -10,6 +10,7 @@ mod cluster;
 mod election;
 mod expiry;
 mod faults;
+mod hostile;
 mod liveness;
 mod moves;
 mod options;

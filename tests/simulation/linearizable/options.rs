@@ -29,7 +29,7 @@ pub(super) struct Options {
     pub(super) durability: Durability,
     /// The first value of `replication-copies`, and the first number of servers in a shard.
     pub(super) copies: usize,
-    others: Vec<&'static str>,
+    pub(super) others: Vec<&'static str>,
 }
 
 impl Options {

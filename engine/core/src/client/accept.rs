@@ -5,6 +5,7 @@ use super::connection::Conn;
 use super::session::SessionFlags;
 use crate::acl::log_denial;
 use crate::client::Clients;
+use crate::replication::has_member_login;
 use crate::server_state::ServerState;
 use crate::stats::{Counter, Stats};
 use dovetail_acl::{Acl, Denied, DeniedFor, DeniedIn};
@@ -92,11 +93,13 @@ impl Acceptor {
         let mut reserved = server
             .replication
             .places_for_members(&conn.session.socket_info.peer);
-        if reserved > 0 || conn.session.is_local() {
+        let may_be_member = reserved > 0;
+        if may_be_member || conn.session.is_local() {
             reserved += server.config.limits.maxclients_reserved as usize;
         }
 
-        let is_operator = server.clients.counted() < max_clients + reserved;
+        let is_operator = server.clients.counted() < max_clients + reserved
+            || (may_be_member && free_reserved_place(server));
         if is_operator {
             conn.session.flags.set(SessionFlags::OPERATOR);
         }
@@ -117,6 +120,26 @@ impl Acceptor {
         );
         server.host.log(log_event::CLIENTS_LIMIT, &line);
     }
+}
+
+/// Closes the oldest client that has a reserved place and has not logged in as a member. Returns whether there is one.
+/// Otherwise, any client on the machine of a member could keep that member out.
+fn free_reserved_place(server: &mut ServerState) -> bool {
+    let is_intruder = |conn: &&Conn| {
+        let session = &conn.session;
+        session.has(SessionFlags::OPERATOR)
+            && !session.has(SessionFlags::CLOSE_ASAP)
+            && !has_member_login(session, &server.acl, &server.config)
+    };
+    let intruders = server.clients.all().filter(is_intruder);
+    let Some(oldest) = intruders
+        .min_by_key(|conn| conn.session.client_id())
+        .map(Conn::id)
+    else {
+        return false;
+    };
+    server.clients.close_now(oldest);
+    true
 }
 
 /// Takes over the connection of a client from the engine that TEST.RESET has replaced. The client keeps its unread

@@ -450,7 +450,7 @@ impl Session {
 
     /// The name of the user, as CLIENT LIST shows it.
     #[must_use]
-    pub(super) fn user_name(&self) -> &[u8] {
+    pub(crate) fn user_name(&self) -> &[u8] {
         match &self.user {
             Some(user) => user.name(),
             None => b"(superuser)",
@@ -475,7 +475,7 @@ impl Session {
         self.flags.intersects(SessionFlags::PRIMARY) && self.client_id > 0
     }
 
-    /// Whether the client is a Sentinel, judging by its name, which then begins with `sentinel-`.
+    /// Whether the client says that it is a Sentinel, by a name that begins with `sentinel-`. Any client can say so.
     #[must_use]
     pub(crate) fn is_sentinel(&self) -> bool {
         self.name.starts_with(b"sentinel-")

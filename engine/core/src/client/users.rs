@@ -84,10 +84,7 @@ impl Session {
         let Some(user) = self.user.as_ref().filter(|user| !user.is_unrestricted()) else {
             return true;
         };
-        let may_run = |name: &str| {
-            acl.command(name.as_bytes())
-                .is_some_and(|command| user.may_run(command))
-        };
+        let may_run = |name| self.may_run(acl, name);
 
         let names = |topic| self.subscriptions.names(topic);
         let channels = names(Topic::Channel).chain(names(Topic::Shard));
@@ -96,6 +93,16 @@ impl Session {
             && (!self.flags.intersects(SessionFlags::REPLICA)
                 || may_run("psync")
                 || may_run("sync"))
+    }
+
+    /// Whether the client's ACL rules let it run the command `name`.
+    #[must_use]
+    pub(crate) fn may_run(&self, acl: &Acl, name: &str) -> bool {
+        let user = self.user.as_ref().filter(|user| !user.is_unrestricted());
+        user.is_none_or(|user| {
+            acl.command(name.as_bytes())
+                .is_some_and(|command| user.may_run(command))
+        })
     }
 
     /// Whether the client's ACL rules let it read `key`, and so be notified of changes to it.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: `Ended` is the last event of a connection. A connection that the engine itself has closed
 //! has no further events, not even `Ended`.
-//! Invariant: a connection to a node of the cluster is `Open` only when the node has proved itself, or needs no proof.
+//! Invariant: a connection to a node of the cluster or to a member is `Open` only when that has proved itself, or needs no proof.
 
 mod idle;
 mod proof;
@@ -10,13 +10,14 @@ mod proof;
 pub(crate) use idle::IdleConnections;
 
 use crate::server_state::ServerState;
+use dovetail_acl::DEFAULT_USER;
 use dovetail_aof::write::command;
 use dovetail_cluster::NodeId;
 use dovetail_config::Config;
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::outbound::Target;
 use dovetail_seam::poller::{Close, Endpoint, Event, Reading};
-use proof::{Proof, after_proof};
+use proof::{Parties, Proof, after_proof};
 use std::net::SocketAddr;
 
 /// The purpose of a connection, which decides the feature that gets its events.
@@ -129,12 +130,33 @@ pub(crate) fn connect_to_node(
     node: NodeId,
     target: Target,
 ) -> ConnectTicket {
-    let proof = match (server.cluster.as_deref(), &target.peer) {
-        (Some(bus), Endpoint::Ip(address)) => Some(Box::new(Proof::new(
-            bus.present_view().me().id,
-            node,
-            *address,
-        ))),
+    let parties = server.cluster.as_deref().map(|bus| Parties::Nodes {
+        initiator: bus.present_view().me().id,
+        responder: node,
+    });
+    open_with_proof(server, purpose, parties, target)
+}
+
+/// Begins to connect to another server of this one's replication group. With `quorum-members`, it must prove itself.
+pub(crate) fn connect_to_server(
+    server: &mut ServerState,
+    purpose: Purpose,
+    target: Target,
+) -> ConnectTicket {
+    let parties = server.config.has_members().then(|| Parties::Members {
+        initiator: server.replication.quorum_id().unwrap_or_default(),
+    });
+    open_with_proof(server, purpose, parties, target)
+}
+
+fn open_with_proof(
+    server: &mut ServerState,
+    purpose: Purpose,
+    parties: Option<Parties>,
+    target: Target,
+) -> ConnectTicket {
+    let proof = match (parties, &target.peer) {
+        (Some(parties), Endpoint::Ip(address)) => Some(Box::new(Proof::new(parties, *address))),
         _ => None,
     };
     server
@@ -189,18 +211,31 @@ pub(crate) fn write_login(out: &mut Vec<u8>, login: &[impl AsRef<[u8]>]) -> bool
 
 /// The arguments of AUTH for a primary or another node: `masteruser` and `masterauth`. Empty without a password.
 pub(crate) fn server_login(config: &Config) -> Vec<Vec<u8>> {
-    let settings = &config.replication;
-    let user = settings.masteruser.as_bytes();
-    let mut password = settings.masterauth.expose();
-    // The members of a shard have the same clients, so they have the same password.
-    if password.is_empty() && user.is_empty() && config.has_members() {
-        password = config.security.requirepass.expose();
-    }
-
-    let words = [user, password].map(<[u8]>::to_vec);
+    let password = server_password(config);
+    let words = [config.replication.masteruser.as_bytes(), password].map(<[u8]>::to_vec);
     if password.is_empty() {
         Vec::new()
     } else {
         words.into_iter().filter(|word| !word.is_empty()).collect()
+    }
+}
+
+/// The user as which this server logs in to others.
+pub(crate) fn server_user(config: &Config) -> &[u8] {
+    match config.replication.masteruser.as_bytes() {
+        [] => DEFAULT_USER,
+        user => user,
+    }
+}
+
+/// The password with which this server logs in to others. Empty if it has none.
+pub(crate) fn server_password(config: &Config) -> &[u8] {
+    let settings = &config.replication;
+    let password = settings.masterauth.expose();
+    // The members of a shard have the same clients, so they have the same password.
+    if password.is_empty() && settings.masteruser.as_bytes().is_empty() && config.has_members() {
+        config.security.requirepass.expose()
+    } else {
+        password
     }
 }

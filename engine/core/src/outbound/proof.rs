@@ -1,14 +1,16 @@
-//! Node authentication: another node must prove that it knows `masterauth`, before anything else is sent to it (decision 0031).
+//! Node authentication: another server must prove that it knows the password, before anything else is sent to it (decision 0031).
 //!
-//! Shape: the address of a node comes from the bus, where anybody can claim anything. So the connection is held back
-//! from the feature that has opened it, until the node has answered NODEAUTH.
+//! Shape: the address of a node comes from the bus, where anybody can claim anything, and anybody can listen at the address
+//! of a member that is down. So the connection is held back from the feature that has opened it, until the other server
+//! has answered NODEAUTH.
 
-use super::{ConnectionEvent, close_connection, send_bytes};
+use super::{ConnectionEvent, close_connection, send_bytes, server_password, server_user};
 use crate::server_state::ServerState;
-use dovetail_acl::{Challenge, DEFAULT_USER};
+use dovetail_acl::Challenge;
 use dovetail_aof::write::command;
 use dovetail_cluster::NodeId;
 use dovetail_config::Config;
+use dovetail_quorum::ServerId;
 use dovetail_resp::{Value, ValueReader};
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::poller::Close;
@@ -17,31 +19,43 @@ use std::net::SocketAddr;
 /// The maximum length of the reply to NODEAUTH, in bytes.
 const REPLY_BYTES_MAX: usize = 4 << 10;
 
-/// The proof that a node still owes.
+/// The two ends of a connection.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Parties {
+    /// Nodes of a cluster.
+    Nodes {
+        initiator: NodeId,
+        responder: NodeId,
+    },
+    /// Servers in `quorum-members`. The list has only addresses, so the responder has no name.
+    Members { initiator: ServerId },
+}
+
+/// The proof that another server still owes.
 #[derive(Debug)]
 pub(super) struct Proof {
-    initiator: NodeId,
-    responder: NodeId,
+    parties: Parties,
     address: SocketAddr,
     nonce: [u8; 32],
     reader: ValueReader,
 }
 
 impl Proof {
-    pub(super) fn new(initiator: NodeId, responder: NodeId, address: SocketAddr) -> Self {
+    pub(super) fn new(parties: Parties, address: SocketAddr) -> Self {
         Self {
-            initiator,
-            responder,
+            parties,
             address: SocketAddr::new(address.ip().to_canonical(), address.port()),
             nonce: [0; 32],
             reader: ValueReader::new(REPLY_BYTES_MAX),
         }
     }
 
-    /// With `tls-cluster`, each node of the bus has proved itself by its certificate.
+    /// With `tls-cluster`, each node of the bus has proved itself by its certificate. `tls-replication` proves less,
+    /// because clients have certificates of the same authority.
     fn is_needed(&self, config: &Config) -> bool {
-        !config.replication.masterauth.expose().is_empty()
-            && !config.tls.tls_cluster
+        let is_certified = config.tls.tls_cluster && matches!(self.parties, Parties::Nodes { .. });
+        !server_password(config).is_empty()
+            && !is_certified
             && !config.cluster.trusts(self.address.ip())
     }
 
@@ -52,16 +66,22 @@ impl Proof {
         config: &Config,
         act: impl FnOnce(&Challenge<'_>, &[u8]) -> T,
     ) -> T {
-        let user = config.replication.masteruser.as_bytes();
+        let (initiator, responder) = match self.parties {
+            Parties::Nodes {
+                initiator,
+                responder,
+            } => (initiator.to_string(), responder.to_string()),
+            Parties::Members { initiator } => (initiator.to_string(), "member".to_owned()),
+        };
         let address = self.address.to_string();
         let challenge = Challenge {
-            user: if user.is_empty() { DEFAULT_USER } else { user },
-            initiator: &self.initiator.digits(),
-            responder: &self.responder.digits(),
+            user: server_user(config),
+            initiator: initiator.as_bytes(),
+            responder: responder.as_bytes(),
             address: address.as_bytes(),
             nonce: &self.nonce,
         };
-        act(&challenge, config.replication.masterauth.expose())
+        act(&challenge, server_password(config))
     }
 
     /// Handles an event of the connection. Returns whether the connection may be used now.
@@ -154,8 +174,12 @@ pub(super) fn after_proof<'a>(
         Err(why) => {
             close_connection(server, ticket, Close::Now);
             let address = proof.address;
+            let (peer, password) = match proof.parties {
+                Parties::Nodes { .. } => ("node", "masterauth"),
+                Parties::Members { .. } => ("server", "the password of the members"),
+            };
             let why =
-                format!("the node at {address} has not proved that it knows masterauth: {why}");
+                format!("the {peer} at {address} has not proved that it knows {password}: {why}");
             Some(ConnectionEvent::Ended(Some(why)))
         }
     }

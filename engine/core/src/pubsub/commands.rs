@@ -4,6 +4,7 @@ use super::deliver::{Publication, deliver};
 use super::subscriber;
 use super::subscriptions::Topic;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
+use crate::replication::is_discovery_channel;
 use bytes::Bytes;
 use dovetail_aof::write::command as write_command;
 use dovetail_base::glob::{self, CaseFold};
@@ -11,7 +12,7 @@ use dovetail_cluster::message::Published;
 use dovetail_command::rows::{ANY_STATE, CLIENTS_ONLY};
 use dovetail_command::scan::NameFilter;
 use dovetail_command::spec::{Categories, Channels, Traits};
-use dovetail_command::{CmdError, Flags, Group, KeyFlags, Keys, Outcome};
+use dovetail_command::{CmdError, Flags, Group, KeyFlags, Keys, Outcome, refuse};
 use dovetail_resp::Args;
 
 const LISTEN: Flags = CLIENTS_ONLY.union(Flags::PUBSUB);
@@ -183,6 +184,15 @@ fn send(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
         Topic::Pattern,
         "a pattern receives, it is not a channel"
     );
+
+    if ctx.config.has_members() && is_discovery_channel(args.get(1)) {
+        // A primary that is not a member yet may have accepted the message. That is no reason to stop replicating.
+        if ctx.session().is_primary() {
+            ctx.reply.count(0);
+            return Ok(());
+        }
+        return refuse("NOPERM With quorum-members, only the election publishes on this channel");
+    }
 
     // Matching the channel against all patterns may exceed the work budget of the request.
     let receivers = ctx

@@ -319,6 +319,11 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
     let row = ctx.server.replication.replicas.get_or_insert(conn, now);
     let address = roles::replica_address(row, ctx.server.clients);
     let port = row.port;
+    let is_listed = |host: &String| ctx.server.replication.is_listed(host, port);
+    if ctx.config.has_members() && !conn.is_link() && !address.as_ref().is_some_and(is_listed) {
+        return refuse("ERR Only a server in quorum-members can give data back");
+    }
+
     let check = ctx.server.replication.restart_check.as_mut();
     let Some((check, address)) = check.zip(address.as_ref()) else {
         if let Some(address) = address
@@ -351,9 +356,7 @@ fn value_of<'a>(argv: &[&'a [u8]], name: &str) -> Option<&'a [u8]> {
 
 /// Handles `REPLCONF quorum report [node id] [failover replicationid]`. The last option is like that of PSYNC.
 fn take_report(ctx: &mut ServerCtx<'_>, argv: &[&[u8]]) -> Outcome {
-    if !ctx.may_run("psync") {
-        return refuse("NOPERM Only a user who may run PSYNC can vote");
-    }
+    quorum::check_member_login(ctx)?;
     if let Some(id) = value_of(argv, "failover") {
         let is_busy = ctx.server.scripts.busy.is_some() || ctx.server.persistence.is_loading();
         if is_busy || ctx.server.cluster.is_some() || !ctx.may_block() {
@@ -389,6 +392,9 @@ fn psync(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let offset = u64::try_from(next.saturating_sub(1)).ok();
     let id = ReplicationId::parse(args.get(1));
     if args.try_get(3).is_some_and(|word| is(word, "failover")) {
+        if ctx.server.replication.is_linearizable() {
+            quorum::check_member_login(ctx)?;
+        }
         accept_failover(ctx, id)?;
     }
     start_sync(ctx, Stage::PsyncRequested(id.zip(offset)))

@@ -275,6 +275,7 @@ impl Replication {
             self.ack_policy = (row.unwrap_or(&ASYNCHRONOUS).open)(self.copies);
             self.policy_waits = self.ack_policy.needs_acks();
             self.needs_majority = self.policy_waits && self.min_acks() >= self.copies / 2;
+            self.replicas.counts_only_voters = self.needs_majority;
 
             // The new policy has seen no acknowledgement yet.
             for replica in self
@@ -446,7 +447,7 @@ impl Replication {
     pub(crate) fn good_replicas(&self, now: Micros, lag_secs: u32) -> usize {
         let is_good =
             |row: &&Replica| row.stage == Stage::Online && row.lag_secs(now) <= u64::from(lag_secs);
-        self.replicas.servers().filter(is_good).count()
+        self.replicas.counted().filter(is_good).count()
     }
 
     /// Handles an acknowledgement (REPLCONF ACK) of a replica: the offsets that it has executed, has on its disk, and

@@ -385,6 +385,20 @@ fn after_a_suspension_writes_are_refused_until_a_replica_acknowledges() {
 }
 
 #[test]
+fn after_a_suspension_the_name_of_a_sentinel_is_not_enough() {
+    let (mut rig, client) = rig_with(&[(b"stall-guard-ms", b"2000")]);
+    let (_, impostor) = (attach_replica(&mut rig, 7001), rig.connect());
+    rig.run(client, &["ACL SETUSER app on >app +@connection"]);
+    let replies = rig.run(impostor, &["AUTH app app", "CLIENT SETNAME sentinel-1-cmd"]);
+    assert_eq!(replies, "+OK\r\n+OK\r\n");
+
+    oversleep(&mut rig, 3_000);
+    rig.advance_ms(10);
+    rig.run(impostor, &["PING"]);
+    assert!(rig.run(client, &["SET a 2"]).starts_with("-NOREPLICAS "));
+}
+
+#[test]
 fn after_a_suspension_writes_are_refused_until_sentinel_speaks_or_the_timeout() {
     let (mut rig, client) = rig_with(&[(b"stall-guard-ms", b"2000")]);
     let (_, sentinel) = (attach_replica(&mut rig, 7001), rig.connect());

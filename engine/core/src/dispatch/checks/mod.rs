@@ -245,8 +245,15 @@ fn takes_or_blocks(ctx: &ServerCtx<'_>, session: SessionFlags, command: CommandI
 /// Checks a command of a client that was accepted beyond `maxclients`, which may run only server, connection and
 /// sentinel commands. On any other command it becomes a normal client if there is room now, and is disconnected otherwise.
 fn check_operator(ctx: &mut ServerCtx<'_>, command: CommandId) -> Result<(), CmdError> {
-    let group = ctx.commands.row(command).spec.group;
-    if matches!(group, Group::Server | Group::Connection | Group::Sentinel) {
+    let row = ctx.commands.row(command);
+    // Members send NODEAUTH before they log in.
+    let is_login = row.flags.intersects(Flags::NO_AUTH);
+    if is_login
+        || matches!(
+            row.spec.group,
+            Group::Server | Group::Connection | Group::Sentinel
+        )
+    {
         return Ok(());
     }
     let places = ctx.server.clients.places(ctx.config.limits.maxclients);
@@ -409,7 +416,7 @@ fn check_linearizable(
         check_role(ctx, request)?;
         let row = ctx.commands.row(command);
         if row.spec.group == Group::Pubsub && row.flags.intersects(Flags::MAY_REPLICATE) {
-            check_publisher(ctx, args.get(1))?;
+            check_publisher(ctx)?;
         }
         return Ok(());
     }

@@ -132,10 +132,16 @@ pub(in crate::replication) fn fail_over_to_any(ctx: &mut ServerCtx<'_>) -> Outco
 }
 
 /// Pauses writes so that the target can catch up, and replies OK.
-fn begin_failover(ctx: &mut ServerCtx<'_>, request: FailoverRequest) -> Outcome {
+fn begin_failover(ctx: &mut ServerCtx<'_>, mut request: FailoverRequest) -> Outcome {
     let state = ctx.server.replication.failover();
     if let Some(text) = refusal(ctx, &request, state) {
         return refuse(text);
+    }
+
+    let (replication, clients) = (&*ctx.server.replication, &*ctx.server.clients);
+    if request.target.is_some() {
+        let row = find_target(replication, clients, &request);
+        request.target = row.and_then(|row| target_address(replication, clients, row));
     }
 
     let to = match &request.target {
@@ -177,11 +183,7 @@ fn refusal(
     state: FailoverPhase,
 ) -> Option<&'static str> {
     let replication = &ctx.server.replication;
-    let is_target = |row: &&Replica| {
-        let address = replica_address(row, ctx.server.clients).map(|address| (address, row.port));
-        request.target.is_none() || address == request.target
-    };
-    let target = replication.replicas.servers().find(is_target);
+    let target = find_target(replication, ctx.server.clients, request);
     let lacks_timeout_or_target = request.timeout.is_none() || request.target.is_none();
 
     if state != FailoverPhase::None {
@@ -196,7 +198,7 @@ fn refusal(
         Some("ERR FAILOVER target HOST and PORT is not a replica.")
     } else if request.target.is_some() && target.is_some_and(|row| !may_take_over(replication, row))
     {
-        Some("ERR FAILOVER target is not in quorum-members.")
+        Some("ERR FAILOVER target has no vote, or is not in quorum-members.")
     } else if request.target.is_some() && target.is_some_and(|row| row.stage != Stage::Online) {
         Some("ERR FAILOVER target replica is not online.")
     } else {
@@ -204,11 +206,42 @@ fn refusal(
     }
 }
 
-/// Whether the replica may become the primary. If the shard has an election, only its members may.
+/// The replica that `request` names. Any replica can announce the address of another, so one that may take over comes first.
+fn find_target<'a>(
+    replication: &'a Replication,
+    clients: &Clients,
+    request: &FailoverRequest,
+) -> Option<&'a Replica> {
+    let is_named = |row: &&Replica| {
+        let announced = replica_address(row, clients).map(|address| (address, row.port));
+        request.target.is_none()
+            || request.target == announced
+            || request.target == target_address(replication, clients, row)
+    };
+    let rows = replication.replicas.servers().filter(is_named);
+    rows.min_by_key(|row| !may_take_over(replication, row))
+}
+
+/// Where this server connects to hand over to a replica. For a member that is its entry, whatever it has announced.
+fn target_address(
+    replication: &Replication,
+    clients: &Clients,
+    row: &Replica,
+) -> Option<(String, u16)> {
+    match row
+        .ballot
+        .and_then(|ballot| replication.member_address(ballot.id()))
+    {
+        Some(member) => Some((member.host.clone(), member.port)),
+        None => Some((replica_address(row, clients)?, row.port)),
+    }
+}
+
+/// Whether the replica may become the primary. In a linearizable shard it must vote, and take part in the election if there is one.
 fn may_take_over(replication: &Replication, row: &Replica) -> bool {
     match row.ballot {
         Some(ballot) => replication.is_eligible(ballot.id()),
-        None => !replication.has_election(),
+        None => !replication.is_linearizable(),
     }
 }
 
@@ -279,7 +312,7 @@ fn synced_failover_target(replication: &Replication, clients: &Clients) -> Optio
                 .is_some_and(|ballot| replication.declines_election(ballot.id()))
     };
     let rows = rows.filter(|row| may_take_over(replication, row) && !declines(row));
-    let mut rows = rows.filter_map(|row| Some((replica_address(row, clients)?, row.port)));
+    let mut rows = rows.filter_map(|row| target_address(replication, clients, row));
     rows.find(|row| {
         pending_failover
             .target

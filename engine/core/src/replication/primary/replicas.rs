@@ -332,6 +332,8 @@ impl Replica {
 #[derive(Debug, Default)]
 pub(crate) struct Replicas {
     rows: Vec<Replica>,
+    /// The shard is linearizable, so a replica without a ballot is not one of its copies.
+    pub(in crate::replication) counts_only_voters: bool,
 }
 
 impl Replicas {
@@ -360,6 +362,12 @@ impl Replicas {
     /// servers.
     pub(crate) fn servers(&self) -> impl Iterator<Item = &Replica> {
         self.iter().filter(|row| !row.conn.is_link())
+    }
+
+    /// Those of [`Self::servers`] that count as copies of the data.
+    pub(crate) fn counted(&self) -> impl Iterator<Item = &Replica> {
+        self.servers()
+            .filter(|row| row.ballot.is_some() || !self.counts_only_voters)
     }
 
     /// All replicas and replication links that have requested a sync.
@@ -404,14 +412,14 @@ impl Replicas {
     #[must_use]
     pub(crate) fn count_acked(&self, offset: u64) -> usize {
         let has = |row: &&Replica| row.stage == Stage::Online && row.acked_offset >= offset;
-        self.servers().filter(has).count()
+        self.counted().filter(has).count()
     }
 
     /// Number of replicas that have everything before `offset` on disk.
     #[must_use]
     pub(crate) fn count_durable(&self, offset: u64) -> usize {
         let has = |row: &&Replica| row.stage == Stage::Online && row.durable_offset >= Some(offset);
-        self.servers().filter(has).count()
+        self.counted().filter(has).count()
     }
 
     /// Asserts that the offsets of each replica are consistent with the range of `backlog`.

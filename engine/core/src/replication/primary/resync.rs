@@ -132,6 +132,7 @@ impl Snapshots {
             })
             .cloned()
             .collect();
+        prefer_voters(server, &mut waiting);
         let oldest = waiting.iter().min_by_key(|row| row.sync_since);
         let Some(oldest) = oldest else {
             return false;
@@ -502,6 +503,26 @@ impl Snapshots {
             .host
             .log_with(log_event::REPLICA_SYNCED, &line, &fields);
         close_if_snapshot_only(&mut server.replication, &mut server.clients, id);
+    }
+}
+
+/// Gives the next snapshot to the voters among the `waiting` replicas, if there are any. A diskless snapshot runs at the pace of
+/// its slowest reader, so a backup tool could otherwise keep a linearizable shard from getting its majority back.
+fn prefer_voters(server: &mut ServerState, waiting: &mut Vec<Replica>) {
+    if waiting.iter().all(|row| row.ballot.is_none()) {
+        return;
+    }
+
+    let is_outsider = |row: &Replica| row.ballot.is_none() && !row.conn.is_link();
+    waiting.retain(|row| !is_outsider(row));
+    let is_in_the_way =
+        |row: &Replica| is_outsider(row) && matches!(row.stage, Stage::ReceivingSnapshot(_));
+    for id in server.replication.replicas.conns(&is_in_the_way) {
+        let line = format!(
+            "Disconnecting replica {}: it has no vote, and a member of the shard waits for a snapshot",
+            replica_name(server, id)
+        );
+        drop_replica(&mut *server.host, &mut server.clients, id, &line);
     }
 }
 

@@ -101,12 +101,15 @@ fn has_sentinel_spoken(server: &ServerState, since: Micros) -> bool {
     server.now.monotonic > since && sentinel_clients(server).any(has_spoken)
 }
 
-/// The connections of Sentinel processes.
+/// The connections of Sentinel processes. The name alone is not enough: their user must be able to change roles.
 pub(in crate::replication) fn sentinel_clients(
     server: &ServerState,
 ) -> impl Iterator<Item = &Conn> {
     let conns = (0..server.clients.slots()).filter_map(|slot| server.clients.at(slot));
-    conns.filter(|conn| conn.session().is_sentinel())
+    conns.filter(|conn| {
+        let may_run = |name| conn.session().may_run(&server.acl, name);
+        conn.session().is_sentinel() && (may_run("slaveof") || may_run("replicaof"))
+    })
 }
 
 /// When a primary whose process was frozen accepts writes again, even if it hears from no other server.

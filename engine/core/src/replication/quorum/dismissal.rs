@@ -15,7 +15,7 @@
 //! and other servers, stay open. An idle client stays too: if its connection closed while a write was on its
 //! way, it could not know that the write was never run.
 
-use super::Stage;
+use super::{Stage, is_discovery_channel};
 use crate::NEVER;
 use crate::blocking::UnblockReason;
 use crate::client::{Session, SessionFlags};
@@ -32,8 +32,6 @@ use dovetail_command::ctx::BlockedOn;
 const SWEEP_PERIOD: Micros = Micros::from_millis(100);
 /// A new shard gets at least this long to form, because an operator may still be starting its servers.
 const FOUNDING_PATIENCE: Micros = Micros::from_secs(10);
-/// Clients learn of a new primary on this channel. They need it most while a primary is cut off.
-const DISCOVERY_CHANNEL: &[u8] = b"+switch-master";
 
 /// What this server can do for the clients that take it for the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -95,7 +93,7 @@ impl Replication {
 ///
 /// # Errors
 /// With the error for the publisher.
-pub(crate) fn check_publisher(ctx: &mut ServerCtx<'_>, channel: &[u8]) -> Result<(), CmdError> {
+pub(crate) fn check_publisher(ctx: &mut ServerCtx<'_>) -> Result<(), CmdError> {
     let quorum = ctx.server.replication.quorum.as_deref();
     let session = ctx.server.clients.session(ctx.conn);
     let (Some(quorum), Some(session)) = (quorum, session) else {
@@ -104,7 +102,7 @@ pub(crate) fn check_publisher(ctx: &mut ServerCtx<'_>, channel: &[u8]) -> Result
     // The replicas of a cluster forward messages over the bus.
     let is_in_cluster = ctx.config.cluster.cluster_enabled;
     let is_forwarded = is_in_cluster && ctx.server.replication.is_replica();
-    if is_forwarded || channel == DISCOVERY_CHANNEL || !quorum.dismissal.misleads(session) {
+    if is_forwarded || !quorum.dismissal.misleads(session) {
         return Ok(());
     }
 
@@ -213,9 +211,12 @@ fn disconnect_listeners(server: &mut ServerState) {
     };
     let is_listener = |session: &Session| {
         let mut channels = session.subscriptions().names(Topic::Channel);
-        session.has(SessionFlags::PUBSUB | SessionFlags::TRACKING)
-            && !session.has(SessionFlags::CLOSING)
-            && !channels.any(|channel| channel.as_ref() == DISCOVERY_CHANNEL)
+        let subscriptions = session.subscriptions();
+        // Clients need the discovery channels most while a primary is cut off. They are no excuse for other subscriptions.
+        let needs_primary = session.has(SessionFlags::TRACKING)
+            || subscriptions.count(Topic::Pattern) + subscriptions.count(Topic::Shard) > 0
+            || !channels.all(|channel| is_discovery_channel(channel));
+        needs_primary && !session.has(SessionFlags::CLOSING)
     };
 
     let conns = (0..server.clients.slots()).filter_map(|slot| server.clients.at(slot));

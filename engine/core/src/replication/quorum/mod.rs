@@ -5,6 +5,7 @@
 //! its handshake, and acknowledges rounds (`follower`). `file` keeps the promise, and `synced` how far the AOF must reach.
 //! With `quorum-members`, and in a cluster, the servers choose the nominee themselves (`election`).
 //! `dismissal` sends clients away while this server cannot serve them, and `sentinel_guard` refuses Sentinel.
+//! `identity` tells the other servers from clients that merely may replicate.
 //! Invariants: 1. no reply shows data unless a round or a lease of the present epoch covers it; 2. no report and no
 //! acknowledgement is sent while the file lacks something that it depends on.
 
@@ -12,6 +13,7 @@ mod dismissal;
 mod election;
 mod file;
 mod follower;
+mod identity;
 mod nominee;
 mod requirements;
 mod sentinel_guard;
@@ -28,6 +30,8 @@ pub(crate) use follower::read_marker;
 pub(super) use follower::{
     SyncPermission, acknowledged_offset, advance_vote, continue_vote, leave_for_other_mode,
 };
+pub(super) use identity::check_member_login;
+pub(crate) use identity::{has_member_login, is_discovery_channel};
 pub(super) use nominee::{Ballot, on_report};
 pub(super) use requirements::check_changes;
 pub(crate) use requirements::check_requirements;

@@ -136,6 +136,6 @@ impl Replication {
             Some(Stage::Leading(term)) => term.has_lost_majority(),
             _ => false,
         };
-        is_stuck && self.replicas.servers().all(|row| row.full_resync.is_none())
+        is_stuck && self.replicas.counted().all(|row| row.full_resync.is_none())
     }
 }

@@ -415,7 +415,7 @@ fn check_overdue_rounds(server: &mut ServerState) {
 pub(super) fn lead(server: &mut ServerState) {
     let now = server.now.monotonic;
     let replication = &mut server.replication;
-    let Some(quorum) = replication.quorum.as_deref_mut() else {
+    let Some(quorum) = replication.quorum.as_deref() else {
         return;
     };
     let Some(term) = quorum.term() else {
@@ -429,7 +429,10 @@ pub(super) fn lead(server: &mut ServerState) {
         .is_some_and(|marker| marker.members.are_founders());
     let is_check_due = is_new || now >= term.next_members_check;
     // Outbid: a replica cannot follow this primary unless that begins a higher epoch.
-    let is_outbid = |ballot: Ballot| quorum.voter.is_outbid_by(&ballot.report);
+    let is_outbid = |ballot: Ballot| {
+        quorum.voter.is_outbid_by(&ballot.report)
+            && replication.heeds(&ballot.report, &server.config)
+    };
     let is_outbid = replication
         .replicas
         .in_handshake()
@@ -437,7 +440,9 @@ pub(super) fn lead(server: &mut ServerState) {
 
     // Replicas learn the lease when they vote.
     if term.lease_ms != server.config.replication.quorum_lease_ms || is_outbid {
-        quorum.enter(Stage::Nominated(Campaign::new(now)));
+        if let Some(quorum) = &mut replication.quorum {
+            quorum.enter(Stage::Nominated(Campaign::new(now)));
+        }
         let line = "This primary asks its replicas to confirm it in a new epoch";
         server.host.log(log_event::QUORUM_CHANGED, line);
         server.update_restriction();

@@ -11,7 +11,7 @@ use crate::NEVER;
 use crate::client::no_socket;
 use crate::memory::reason_to_stop_replica;
 use crate::outbound::{
-    ConnectionEvent, Purpose, cause_text, connect_to_node, open_connection, send_bytes,
+    ConnectionEvent, Purpose, cause_text, connect_to_node, connect_to_server, send_bytes,
     server_login, set_reading,
 };
 use crate::persistence::{Loader, ReceivedSeed};
@@ -376,7 +376,7 @@ fn announced_port(config: &Config) -> u16 {
 
 fn open_to_primary(server: &mut ServerState, target: Target) -> ConnectTicket {
     let Some(me) = server.cluster.as_deref().map(|bus| bus.present_view().me()) else {
-        return open_connection(server, Purpose::Primary, target);
+        return connect_to_server(server, Purpose::Primary, target);
     };
     // If the bus has just made this node a primary, no other server can give the proof, and the attempt fails.
     let node = server

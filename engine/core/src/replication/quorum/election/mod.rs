@@ -9,6 +9,7 @@
 mod cluster;
 mod discovery;
 mod info;
+mod own_entry;
 mod peer;
 mod role;
 
@@ -28,7 +29,9 @@ use dovetail_base::{Endpoint, Micros};
 use dovetail_config::{Changes, Config, MemberAddress, SetError};
 use dovetail_dataset::keyspace::Db;
 use dovetail_quorum::{Health, ServerId, Status, VoteState};
+use own_entry::OwnEntry;
 use peer::{Heartbeat, Listing, Peer};
+use std::net::SocketAddr;
 
 /// A member sends this many heartbeats within `quorum-election-timeout-ms`.
 const HEARTBEATS_PER_TIMEOUT: u64 = 5;
@@ -44,6 +47,7 @@ pub(crate) struct Election {
     /// All entries of `quorum-members`. This server finds its own by connecting to it. In a cluster, the other nodes of
     /// the shard.
     peers: Vec<Peer>,
+    own_entry: OwnEntry,
     in_cluster: Option<ClusterElectionState>,
     /// The latest status of this server.
     own: Heartbeat,
@@ -76,6 +80,7 @@ impl Election {
 
         Some(Self {
             peers: Vec::new(),
+            own_entry: OwnEntry::default(),
             in_cluster: server.cluster.is_some().then(ClusterElectionState::default),
             own: Heartbeat::first(server.rng.bits(), ClusterIdentity::of(server), status),
             obeyed: None,
@@ -294,8 +299,24 @@ impl Replication {
     }
 
     /// The entry of the server `id` in `quorum-members`.
-    pub(super) fn member_address(&self, id: ServerId) -> Option<&MemberAddress> {
+    pub(in crate::replication) fn member_address(&self, id: ServerId) -> Option<&MemberAddress> {
         self.election.as_ref()?.peer(id).map(Peer::address)
+    }
+
+    /// Whether `host:port` is an entry of `quorum-members`, or the address of one.
+    pub(in crate::replication) fn is_listed(&self, host: &str, port: u16) -> bool {
+        let endpoint = host
+            .parse()
+            .ok()
+            .map(|ip| Endpoint::Ip(SocketAddr::new(ip, port)));
+        let matches = |peer: &Peer| {
+            let is_named =
+                peer.address().host.eq_ignore_ascii_case(host) && peer.address().port == port;
+            is_named || (endpoint.is_some() && peer.resolved() == endpoint.as_ref())
+        };
+        self.election
+            .as_ref()
+            .is_some_and(|election| election.peers.iter().any(matches))
     }
 
     /// Asks the members to elect this server in place of the present primary.

@@ -9,9 +9,10 @@ use super::{heartbeat_period, timeout};
 use crate::AT_ONCE;
 use crate::ctx::ServerCtx;
 use crate::outbound::{
-    ConnectionEvent, Purpose, close_connection, connect_to_node, open_connection, send_bytes,
+    ConnectionEvent, Purpose, close_connection, connect_to_node, connect_to_server, send_bytes,
     server_login, write_login,
 };
+use crate::replication::quorum::check_member_login;
 use crate::server_state::ServerState;
 use dovetail_aof::write::command;
 use dovetail_base::{Endpoint, Micros};
@@ -70,7 +71,9 @@ impl Heartbeat {
     }
 
     fn parse(text: &[u8]) -> Option<Self> {
-        let text = str::from_utf8(text).ok()?;
+        let text = str::from_utf8(text)
+            .ok()
+            .filter(|text| text.len() <= REPLY_BYTES_MAX)?;
         let mut fields = text.splitn(3, ' ');
         Some(Self {
             run: fields.next()?.parse().ok()?,
@@ -187,6 +190,11 @@ impl Peer {
         }
     }
 
+    /// The address of the last connection.
+    pub(super) const fn resolved(&self) -> Option<&Endpoint> {
+        self.resolved.as_ref()
+    }
+
     pub(super) fn problem(&self) -> Option<&str> {
         self.problem.as_deref()
     }
@@ -248,7 +256,7 @@ impl Peer {
                 let target = Target { peer, tls_host };
                 let ticket = match self.listing.node {
                     Some(node) => connect_to_node(server, Purpose::Member, node, target),
-                    None => open_connection(server, Purpose::Member, target),
+                    None => connect_to_server(server, Purpose::Member, target),
                 };
                 self.link = Link::Connecting(ticket, now);
             }
@@ -450,9 +458,7 @@ pub(crate) fn on_member_event(
 
 /// Handles `REPLCONF heartbeat status`, and replies with the status of this server.
 pub(in crate::replication) fn on_heartbeat(ctx: &mut ServerCtx<'_>, text: &[u8]) -> Outcome {
-    if !ctx.may_run("psync") {
-        return refuse("NOPERM Only a user who may run PSYNC can vote");
-    }
+    check_member_login(ctx)?;
     let heartbeat = Heartbeat::parse(text).ok_or(CmdError::Syntax)?;
     let Some(election) = ctx.server.replication.election.as_deref_mut() else {
         let is_in_cluster = ctx.server.cluster.is_some();

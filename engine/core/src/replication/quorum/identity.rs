@@ -1,0 +1,72 @@
+//! Decides which clients are other servers of this shard, and which channels only the election publishes on (decision 0031).
+//!
+//! The right to run PSYNC and REPLCONF is not enough, because backup tools have it. Such a client can be a replica, but it
+//! has no ballot, and only a replica with a ballot counts in a linearizable shard.
+
+use crate::client::{Session, SessionFlags};
+use crate::ctx::ServerCtx;
+use crate::outbound::server_user;
+use crate::replication::state::Replication;
+use dovetail_acl::Acl;
+use dovetail_command::{Outcome, refuse};
+use dovetail_config::Config;
+use dovetail_quorum::{Report, ServerId};
+
+/// The events of Sentinel on which client libraries act.
+const DISCOVERY_CHANNELS: [&[u8]; 12] = [
+    b"+switch-master",
+    b"+sdown",
+    b"-sdown",
+    b"+odown",
+    b"-odown",
+    b"+slave",
+    b"+sentinel",
+    b"+slave-reconf-done",
+    b"+replica-reconf-done",
+    b"+convert-to-slave",
+    b"+failover-end",
+    b"+reset-master",
+];
+
+/// Whether clients trust the messages on `channel` to come from the election.
+pub(crate) fn is_discovery_channel(channel: &[u8]) -> bool {
+    DISCOVERY_CHANNELS.contains(&channel)
+}
+
+/// Whether the client has logged in as the servers of this shard do: as the user that this server uses itself. A user who
+/// may run REPLICAOF counts too. It can change roles anyway, and lets an operator replace `masteruser` one server at a time.
+pub(crate) fn has_member_login(session: &Session, acl: &Acl, config: &Config) -> bool {
+    !session.has(SessionFlags::UNAUTHENTICATED)
+        && session.may_run(acl, "psync")
+        && (session.user_name() == server_user(config) || session.may_run(acl, "replicaof"))
+}
+
+/// Checks that the client may vote, send heartbeats, and ask this server to take over.
+///
+/// # Errors
+/// If it has not logged in as a member.
+pub(in crate::replication) fn check_member_login(ctx: &ServerCtx<'_>) -> Outcome {
+    let session = ctx.server.clients.session(ctx.conn);
+    if session.is_none_or(|session| has_member_login(session, ctx.acl, ctx.config)) {
+        return Ok(());
+    }
+    refuse(
+        "NOPERM Only the servers of this shard can do this. They need the same masteruser, who may run PSYNC",
+    )
+}
+
+impl Replication {
+    /// The ID of this server in its linearizable shard.
+    pub(crate) fn quorum_id(&self) -> Option<ServerId> {
+        Some(self.quorum.as_ref()?.voter.id())
+    }
+
+    /// Whether `report` may start or decide a campaign. With `quorum-members`, its sender must have answered at a listed
+    /// address. A server that was taken off the list votes until it is replaced, but only if there is nothing to copy from it.
+    pub(super) fn heeds(&self, report: &Report, config: &Config) -> bool {
+        let is_leaving = self.marker().is_some_and(|marker| {
+            marker.members.contains(report.id) && report.position() <= Some(marker.position)
+        });
+        !config.has_members() || self.is_eligible(report.id) || is_leaving
+    }
+}
