@@ -144,7 +144,6 @@ pub(crate) fn without_downtime(site: &Site, peer: Peer) -> Result<()> {
     ))?;
     ensure!(is_dovetail(db1)?);
     ensure_data(&db1.address(6379), &expected)?;
-    db1.run("until redis-cli INFO replication | grep port=6390,state=online; do sleep 0.1; done")?;
 
     db1.follow(&roll_back)?;
     ensure!(!is_dovetail(db1)?);
