@@ -69,6 +69,12 @@ impl Availability {
         let is_pausing = state.table.me().is_primary() && must_wait;
         let is_ok = is_covered && !is_cut_off && !is_pausing && leadership != Leadership::CutOff;
 
+        // A replica gets slots only in a failover, so its claim will not be outdated. In a rolling restart, that failover
+        // can come within the pause.
+        if is_ok && !state.table.me().is_primary() {
+            self.pause_until = self.pause_until.min(now);
+        }
+
         if is_ok != state.is_ok {
             state.is_ok = is_ok;
             state.is_changed = true;

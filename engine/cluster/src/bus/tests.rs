@@ -791,3 +791,28 @@ fn the_node_timeout_counts_from_when_the_ping_has_left() {
         assert_eq!(rig.bus.state.table.suspected().count(), 3);
     }
 }
+
+#[test]
+fn only_a_node_that_has_started_as_a_primary_pauses_after_its_start() {
+    let mut primary = Rig::new(1);
+    primary.connect();
+    assert!(!primary.bus.state.is_ok);
+
+    let text = record().write().replace("myself,", "");
+    let text = text.replace(" slave ", " myself,slave ");
+    let options = BusOptions {
+        record: ClusterRecord::read(text.as_bytes()).expect("a whole file"),
+        ..parts(1)
+    };
+    let mut replica = Rig::new(1);
+    replica.bus = ClusterBus::new(options, replica.now);
+    replica.connect();
+    assert!(replica.bus.state.is_ok);
+
+    let bus = &mut replica.bus;
+    bus.state.take_new_epoch();
+    bus.ownership.take_over(&mut bus.state);
+    replica.end_iteration();
+    assert!(replica.bus.state.table.me().has_slots());
+    assert!(replica.bus.state.is_ok);
+}
