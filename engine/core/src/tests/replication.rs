@@ -174,6 +174,25 @@ fn writes_continue_after_an_aborted_failover() {
 }
 
 #[test]
+fn failover_waits_for_a_target_that_is_online_and_still_loads_its_snapshot() {
+    let (mut rig, client) = rig_with(&[]);
+    let set = "CONFIG SET snapshot-method slices repl-diskless-sync-delay 0";
+    rig.run(client, &[set, "SET a 1"]);
+    let replica = rig.connect();
+    let greeting = "REPLCONF listening-port 7001 capa eof capa psync2";
+    rig.run(replica, &[greeting]);
+    rig.run(replica, &["PSYNC ? -1"]);
+    (0..10).for_each(|_| rig.end_iteration());
+    assert!(info(&mut rig, client, "slave0").contains("state=online"));
+
+    let loaded = stream_position(&rig).1;
+    assert_eq!(rig.run(client, &["FAILOVER TO 127.0.0.1 7001"]), "+OK\r\n");
+    assert_eq!(info(&mut rig, client, "role"), "master");
+    acknowledge(&mut rig, replica, loaded);
+    assert_eq!(info(&mut rig, client, "role"), "slave");
+}
+
+#[test]
 fn failover_force_promotes_a_replica_that_lacks_changes() {
     let (mut rig, client) = rig_with(&[]);
     attach_replica(&mut rig, 7001);

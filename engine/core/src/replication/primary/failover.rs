@@ -182,6 +182,8 @@ fn refusal(
         request.target.is_none() || address == request.target
     };
     let target = replication.replicas.servers().find(is_target);
+    // INFO shows a replica as online while it loads its snapshot, and operators wait for that word.
+    let is_online = |row: &Replica| matches!(row.stage, Stage::Loading | Stage::Online);
     let lacks_timeout_or_target = request.timeout.is_none() || request.target.is_none();
 
     if state != FailoverPhase::None {
@@ -197,7 +199,7 @@ fn refusal(
     } else if request.target.is_some() && target.is_some_and(|row| !may_take_over(replication, row))
     {
         Some("ERR FAILOVER target is not in quorum-members.")
-    } else if request.target.is_some() && target.is_some_and(|row| row.stage != Stage::Online) {
+    } else if request.target.is_some() && !target.is_some_and(is_online) {
         Some("ERR FAILOVER target replica is not online.")
     } else {
         None
