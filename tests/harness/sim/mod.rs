@@ -3,10 +3,12 @@
 
 mod blocks;
 pub mod cluster;
+mod dns;
 mod log;
 mod topic;
 
 pub use blocks::{BlockFaults, BlockStats, SimBlocks};
+pub use dns::SimDns;
 pub use dovetail_simulator::parts::{
     Call, ChildPace, DiskStats, Meter, NetworkQuality, SimDisk, SimListenSocket, SimNetwork,
     SimPeer, SimPoller, SimProcess, SimSockets, TornWrite, Traffic, unmeasured,

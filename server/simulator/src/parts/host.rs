@@ -16,7 +16,7 @@ use dovetail_base::{ListenerId, Micros};
 use dovetail_config::Config;
 use dovetail_seam::host::{
     AllocatorHost, ChildEnd, ChildProgress, ConfigHost, ForkHost, Host, HostError, Job, LogHost,
-    NetworkHost, Output, ProcessHost, ProcessStats, StopSignal,
+    Lookup, NetworkHost, Output, ProcessHost, ProcessStats, StopSignal,
 };
 use dovetail_seam::log_event::LogEvent;
 use std::cell::RefCell;
@@ -73,7 +73,11 @@ struct State {
     crashes: Crashes,
     /// Decides whether CONFIG SET may make a change.
     check_config: ConfigCheck,
+    name_server: Option<NameServer>,
 }
+
+/// Resolves a host name and a port.
+type NameServer = Box<dyn Fn(&str, u16) -> Lookup>;
 
 /// Says why a process cannot run with a configuration.
 type ConfigCheck = fn(&Config) -> Result<(), &'static str>;
@@ -116,7 +120,13 @@ impl SimProcess {
             sleep: Micros(0),
             crashes: Crashes::Forbidden,
             check_config: |_| Ok(()),
+            name_server: None,
         })))
+    }
+
+    /// Lets `resolve` answer for host names. Without it, the process knows only IP addresses and `localhost`.
+    pub fn set_name_server(&self, resolve: impl Fn(&str, u16) -> Lookup + 'static) {
+        self.0.borrow_mut().name_server = Some(Box::new(resolve));
     }
 
     /// Sets how many bytes the process seems to use.
@@ -351,6 +361,14 @@ impl ForkHost for SimHost {
 }
 
 impl NetworkHost for SimHost {
+    fn resolve(&mut self, name: &str, port: u16) -> Lookup {
+        match (self.parse_endpoint(name, port), &self.state().name_server) {
+            (Ok(endpoint), _) => Lookup::Known(endpoint),
+            (Err(_), Some(resolve)) => resolve(name, port),
+            (Err(refusal), None) => Lookup::Unknown(refusal),
+        }
+    }
+
     fn choose_poller(&mut self, _name: &str) -> Result<&'static str, HostError> {
         Err(HostError::unsupported(NOT_HERE))
     }

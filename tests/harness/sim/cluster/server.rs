@@ -2,7 +2,7 @@
 
 use super::bus::{BUS_PORT, Process};
 use super::{CrashKind, Program, SlotHistory, StartInfo};
-use crate::sim::{ChildPace, SimBlocks, SimDisk, SimLog, SimProcess, SimTopic};
+use crate::sim::{ChildPace, SimBlocks, SimDisk, SimDns, SimLog, SimProcess, SimTopic};
 use dovetail_backends::cold::value_log::{LogSizes, LogStore};
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::replication::ACK_POLICIES;
@@ -51,6 +51,7 @@ pub struct ServerProgram {
     /// The disk for cold values, if the server is tiered.
     cold: Option<SimBlocks>,
     log: Option<SimLog>,
+    dns: SimDns,
     lives: u32,
 }
 
@@ -75,6 +76,7 @@ impl ServerProgram {
             bus: None,
             cold: None,
             log: None,
+            dns: SimDns::default(),
             lives: 0,
         }
     }
@@ -99,6 +101,15 @@ impl ServerProgram {
     pub fn with_log(self, log: &SimLog) -> Self {
         Self {
             log: Some(log.clone()),
+            ..self
+        }
+    }
+
+    /// The same server with this name server.
+    #[must_use]
+    pub fn with_dns(self, dns: &SimDns) -> Self {
+        Self {
+            dns: dns.clone(),
             ..self
         }
     }
@@ -132,6 +143,8 @@ impl Program for ServerProgram {
         let config = read_config(&text);
         let process = SimProcess::new(self.disk.clone(), seed);
         process.set_config_file(&path);
+        let dns = self.dns.clone();
+        process.set_name_server(move |name, port| dns.resolve(name, port));
         process.set_pace(ChildPace::AtOnce {
             reported_after: seed % CHILD_STEPS_MAX,
         });
