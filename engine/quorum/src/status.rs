@@ -54,7 +54,7 @@ pub struct Status {
     pub health: Health,
     /// Its `replica-priority`. Lower numbers are preferred, but 0 means that it is no candidate.
     pub priority: u32,
-    /// Whether it has keys. This only matters before the shard exists.
+    /// Whether it has data that a new shard must start from. This only matters before the shard exists.
     pub has_keys: bool,
     /// Whether an operator has asked it to take over.
     pub is_claiming: bool,

@@ -12,6 +12,7 @@ mod expiry;
 mod faults;
 mod liveness;
 mod moves;
+mod operator;
 mod options;
 mod random;
 mod recorder;

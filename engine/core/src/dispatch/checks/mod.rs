@@ -443,6 +443,11 @@ fn check_confirmed(
         if is_setup && is_in_cluster && ctx.server.replication.is_without_shard() {
             return Ok(());
         }
+        if ctx.server.replication.has_data_conflict() {
+            return Err(CmdError::fixed(
+                "READONLY The members have different data, and an operator must choose. See the log of this server.",
+            ));
+        }
         return Err(CmdError::fixed(no_quorum_error(is_in_cluster)));
     }
 

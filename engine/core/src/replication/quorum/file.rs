@@ -2,11 +2,13 @@
 //!
 //! Shape: a line such as `id 5e0c promise 3@a41f shard 77b2 durable true lease-ms 0`, and one with the last marker that has changed
 //! the members or the state of the shard. The first line ends with a checksum of the rest. The file is replaced as a whole, while clients wait: it changes only with these, the
-//! primary or the configuration.
+//! primary or the configuration. With `quorum-members`, the last line is the [`Roster`].
 //!
 //! If only a clean shutdown has made the server durable, the line ends with `stopped`, and a second file has the stamp of
 //! this one ([`Disk::stamp`]). A copy has another stamp. It gives no vote, because the server may have run since it was made.
 
+use super::lineage::is_restored;
+use super::roster::Roster;
 use crate::persistence::{folder, read_text, replace_text};
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
@@ -76,6 +78,9 @@ pub(super) struct PromiseFile {
     stored: Option<PersistentState>,
     /// The last change of the members or of the state. It outlives data that were lost in a restart.
     change: Option<Marker>,
+    roster: Roster,
+    /// This process has found an invalid file.
+    pub(super) was_damaged: bool,
     /// The file may say that the AOF has all that this server has acknowledged.
     says_durable: bool,
     /// This process ends, and its shutdown has synced the AOF.
@@ -88,7 +93,8 @@ pub(super) struct PromiseFile {
 
 impl PromiseFile {
     /// Reads the file. Without a valid one, this is a new server: that is safe, because its vote counts nowhere.
-    pub(super) fn open(server: &mut ServerState) -> (Self, PersistentState) {
+    /// `has_aof` says that the data were loaded from an AOF.
+    pub(super) fn open(server: &mut ServerState, has_aof: bool) -> (Self, PersistentState) {
         let name = server.config.replication.quorum_config_file.to_text();
         let path = folder(&server.config).join(name);
         let text = read_text(&mut *server.persistence.disk().borrow_mut(), &path).ok();
@@ -99,10 +105,15 @@ impl PromiseFile {
         let change = lines
             .next()
             .and_then(|line| Marker::read(line.as_bytes(), None));
-        if text.is_some() && stored.is_none() {
+        let roster = verified.as_deref().and_then(Roster::find_in);
+        let was_damaged = text.is_some() && stored.is_none();
+        if was_damaged {
             let line = format!("{} is damaged: this server gets a new ID", path.display());
             server.host.log(log_event::QUORUM_PROBLEM, &line);
         }
+
+        // The vote describes other data. As a new server, this one keeps the snapshot until an operator decides.
+        let stored = stored.filter(|stored| !is_restored(server, stored, has_aof));
 
         let mut state = stored.unwrap_or_else(|| PersistentState {
             id: ServerId(server.rng.bits()),
@@ -123,6 +134,8 @@ impl PromiseFile {
             path,
             stored,
             change: stored.and(change),
+            roster: roster.unwrap_or_default(),
+            was_damaged,
             says_durable: stored.is_some_and(|stored| stored.is_durable),
             is_stopped: false,
             predates_checksums: text.as_ref().is_some_and(|text| !text.contains(CHECKSUM)),
@@ -134,6 +147,18 @@ impl PromiseFile {
     /// The last members of the shard that this server has known.
     pub(super) fn members(&self) -> Option<&Members> {
         self.change.as_ref().map(|change| &change.members)
+    }
+
+    pub(super) const fn roster(&self) -> &Roster {
+        &self.roster
+    }
+
+    /// Replaces the roster. The next [`save`] writes it, if it differs.
+    pub(super) fn set_roster(&mut self, roster: Roster) {
+        if self.roster != roster {
+            self.roster = roster;
+            self.stored = None;
+        }
     }
 
     /// Gives the `marker` of loaded data the newer state of the file. Other shards rely on that state, so it must not go back
@@ -202,7 +227,9 @@ pub(super) fn save(server: &mut ServerState) -> bool {
 
     let disk = server.persistence.disk();
     let change = file.change.as_ref().map(|marker| format!("{marker}\n"));
-    let text = with_checksum(&format!("{wanted}{}", change.unwrap_or_default()));
+    let roster = (!file.roster.is_empty()).then(|| format!("{}\n", file.roster));
+    let (change, roster) = (change.unwrap_or_default(), roster.unwrap_or_default());
+    let text = with_checksum(&format!("{wanted}{change}{roster}"));
     match replace_text(&mut *disk.borrow_mut(), &file.path, &text) {
         Ok(()) => {
             file.stored = Some(wanted);

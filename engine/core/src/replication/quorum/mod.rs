@@ -4,6 +4,7 @@
 //! (`nominee`). Then it writes markers, and lets its replies wait for rounds of acknowledgements (`term`). A replica votes in
 //! its handshake, and acknowledges rounds (`follower`). `file` keeps the promise, and `synced` how far the AOF must reach.
 //! With `quorum-members`, and in a cluster, the servers choose the nominee themselves (`election`).
+//! `roster` remembers their list, and `lineage` protects the data that servers have before a shard exists.
 //! `dismissal` sends clients away while this server cannot serve them, and `sentinel_guard` refuses Sentinel.
 //! Invariants: 1. no reply shows data unless a round or a lease of the present epoch covers it; 2. no report and no
 //! acknowledgement is sent while the file lacks something that it depends on.
@@ -12,8 +13,10 @@ mod dismissal;
 mod election;
 mod file;
 mod follower;
+mod lineage;
 mod nominee;
 mod requirements;
+mod roster;
 mod sentinel_guard;
 mod status;
 mod synced;
@@ -28,6 +31,7 @@ pub(crate) use follower::read_marker;
 pub(super) use follower::{
     SyncPermission, acknowledged_offset, advance_vote, continue_vote, leave_for_other_mode,
 };
+pub(super) use lineage::check_founder;
 pub(super) use nominee::{Ballot, on_report};
 pub(super) use requirements::check_changes;
 pub(crate) use requirements::check_requirements;
@@ -229,7 +233,7 @@ struct MarkedState {
 /// data, if they have one, and `has_aof` says that they came from an AOF.
 fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
     let now = server.now.monotonic;
-    let (file, stored) = PromiseFile::open(server);
+    let (file, stored) = PromiseFile::open(server, has_aof);
     let had_checksums = marker.is_some() && !file.predates_checksums;
 
     // A snapshot may be older than the AOF that the file speaks of, and that AOF may have lost its end.
@@ -263,6 +267,7 @@ fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
     };
     quorum.on_role_change(server.replication.is_replica(), now);
     server.replication.quorum = Some(Box::new(quorum));
+    roster::restore(server);
     update_expiry(&mut server.ctx());
 
     if server.replication.is_linearizable() {

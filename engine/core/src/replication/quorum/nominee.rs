@@ -1,7 +1,7 @@
 //! A server that was made a primary: it collects the promises of its replicas, and copies data that it lacks.
 
 use super::term::{Term, write_marker};
-use super::{Stage, file};
+use super::{Stage, file, lineage};
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
 use crate::outbound::address_of_node;
@@ -14,7 +14,6 @@ use dovetail_base::{Endpoint, Micros, SharedSort};
 use dovetail_cluster::NodeId;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_config::Text;
-use dovetail_dataset::keyspace::Db;
 use dovetail_quorum::{CampaignAction, Epoch, Position, Report, Role, ServerId, ShardId};
 use dovetail_seam::log_event;
 
@@ -200,8 +199,7 @@ pub(super) fn campaign(server: &mut ServerState) {
 /// Whether this nominee may replace its data: they are those of its shard, or there are none.
 fn may_give_up_data(server: &ServerState) -> bool {
     let quorum = server.replication.quorum.as_deref();
-    quorum.is_some_and(|quorum| quorum.voter.shard().is_some())
-        || server.keyspace.iter().all(Db::is_empty)
+    quorum.is_some_and(|quorum| quorum.voter.shard().is_some()) || !lineage::has_data(server)
 }
 
 /// Carries out an action of the campaign: begins an epoch, or becomes the primary by founding a shard

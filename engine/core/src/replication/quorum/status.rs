@@ -81,6 +81,9 @@ pub(crate) fn why_unconfirmed(replication: &Replication, config: &Config) -> Opt
 
     Some(match &quorum.stage {
         Stage::Following(_) => return None,
+        Stage::Nominated(_) if replication.has_data_conflict() => {
+            "the members have different data, and an operator must choose. See members-down on each member".to_owned()
+        }
         Stage::Nominated(_) if !replication.may_campaign() => {
             "the members have not elected it".to_owned()
         }

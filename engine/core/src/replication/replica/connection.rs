@@ -307,6 +307,7 @@ fn connect_to_primary(server: &mut ServerState, links: &mut Links) {
 
     // Memory is full, and the store for cold values accepts no more.
     let lacks_room = reason_to_stop_replica(&mut server.ctx()).is_some();
+    let of_member = server.replication.endpoint_of_primary();
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return;
     };
@@ -325,7 +326,7 @@ fn connect_to_primary(server: &mut ServerState, links: &mut Links) {
         return;
     }
 
-    match server.host.resolve(&name, port) {
+    match of_member.map_or_else(|| server.host.resolve(&name, port), Lookup::Known) {
         // The resolver wakes the event loop when it has the address. Check now and then anyway.
         Lookup::Pending => {
             primary.conn = PrimaryConn::Down(server.now.monotonic.plus(LOOKUP_PERIOD))

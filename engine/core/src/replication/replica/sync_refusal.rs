@@ -10,7 +10,9 @@ use super::disconnect::PrimaryLost;
 use super::primary_state::PrimaryConn;
 use super::rewind::rewind_to_primary;
 use crate::outbound::send_bytes;
-use crate::replication::quorum::{SyncPermission, advance_vote, leave_for_other_mode};
+use crate::replication::quorum::{
+    SyncPermission, advance_vote, check_founder, leave_for_other_mode,
+};
 use crate::replication::stream::dropped_tail;
 use crate::replication::trust::DatasetSummary;
 use crate::server_state::ServerState;
@@ -43,6 +45,12 @@ pub(in crate::replication) fn end_handshake(
     // `dataset_summary` describes what a full resync would discard. In a linearizable shard, the
     // replica votes before it syncs.
     let mut dataset_summary = dataset_summary(server);
+    match check_founder(server) {
+        Ok(true) => dataset_summary.keys = 0,
+        // The usual refusal comes first, because it offers the data to a founder that has lost them in a restart.
+        Err(lost) if !would_refuse(server, &dataset_summary) => return Err(lost),
+        Ok(false) | Err(_) => {}
+    }
     let permission = if has_to_vote(server, &dataset_summary) {
         advance_vote(server)?
     } else {

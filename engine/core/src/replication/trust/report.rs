@@ -20,6 +20,8 @@ pub struct ServerReport {
     pub has_started_empty: bool,
     /// Whether this process has ever received data from a primary.
     pub has_been_replica: bool,
+    /// Whether it is the primary of a linearizable shard that does not exist yet, or waits for its first members.
+    pub is_founder: bool,
     /// The number of its keys.
     pub keys: u64,
 }
@@ -32,6 +34,7 @@ impl ServerReport {
         let mut is_primary = false;
         let mut has_started_empty = false;
         let mut has_been_replica = false;
+        let mut is_founder = false;
         let mut keys = 0;
         let mut id = None;
         let mut previous = None;
@@ -58,6 +61,9 @@ impl ServerReport {
                 b"master_tail_dropped_at" => tail_dropped_at = parse_u64(value).unwrap_or(0),
                 b"master_replid_origin" => has_started_empty = value == b"empty",
                 b"total_net_repl_input_bytes" => has_been_replica = value != b"0",
+                // INFO has these two in this order, and the second only once the shard exists.
+                b"quorum_state" => is_founder = value != b"replica" && value != b"copying",
+                b"quorum_members" => is_founder &= value.starts_with(b"!"),
                 // `db0:keys=5,expires=0,avg_ttl=0`
                 _ if name.starts_with(b"db") => {
                     let count = value.strip_prefix(b"keys=").unwrap_or_default();
@@ -82,6 +88,7 @@ impl ServerReport {
             tail_dropped_at,
             has_started_empty,
             has_been_replica,
+            is_founder,
             keys,
         })
     }

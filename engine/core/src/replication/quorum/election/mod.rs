@@ -6,9 +6,12 @@
 //! In a cluster, the bus lists the members and carries out the change of roles (`cluster`).
 //! Invariant: the election only changes roles, as REPLICAOF would. No guarantee about data depends on it.
 
+mod addresses;
 mod cluster;
 mod discovery;
+mod founding;
 mod info;
+mod lookup;
 mod peer;
 mod role;
 
@@ -17,7 +20,7 @@ pub(super) use info::info;
 pub(in crate::replication) use peer::on_heartbeat;
 pub(crate) use peer::on_member_event;
 
-use super::Quorum;
+use super::{Quorum, lineage};
 use crate::AT_ONCE;
 use crate::ctx::ServerCtx;
 use crate::persistence::PersistenceRestriction;
@@ -26,7 +29,6 @@ use crate::server_state::ServerState;
 use cluster::{ClusterElectionState, ClusterIdentity};
 use dovetail_base::{Endpoint, Micros};
 use dovetail_config::{Changes, Config, MemberAddress, SetError};
-use dovetail_dataset::keyspace::Db;
 use dovetail_quorum::{Health, ServerId, Status, VoteState};
 use peer::{Heartbeat, Listing, Peer};
 
@@ -97,6 +99,9 @@ impl Election {
         }
 
         self.update_peers(server);
+        if self.in_cluster.is_none() {
+            addresses::remember(self, server);
+        }
         for peer in &mut self.peers {
             peer.maintain_connection(server);
         }
@@ -106,6 +111,8 @@ impl Election {
         };
         if self.in_cluster.is_some() {
             cluster::prepare(self, server, &mut status);
+        } else {
+            founding::prepare(self, server, &mut status);
         }
         let peers: Vec<_> = self
             .answering(server.now.monotonic)
@@ -178,7 +185,7 @@ impl Election {
             reaches: self.answering(now).map(|(_, peer)| peer.id()).collect(),
             health: self.judge_health(server, quorum),
             priority: server.config.replication.replica_priority,
-            has_keys: !server.keyspace.iter().all(Db::is_empty),
+            has_keys: lineage::has_data(server),
             is_claiming: now < self.claim_until,
             is_serving: server.replication.is_confirmed_primary(),
             vote,
@@ -366,6 +373,11 @@ pub(in crate::replication) fn check_member_changes(
     if !changes.before().has_members() && ctx.commands.find(b"sentinel").is_none() {
         let why = "Add this directive to the configuration file, and restart the server";
         return Err(SetError::refused("quorum-members", why.to_owned()));
+    }
+
+    // The file must have a new list before the operator gets the reply.
+    if let Some(election) = &mut ctx.server.replication.election {
+        election.due = AT_ONCE;
     }
 
     // The number of copies follows the list, unless the operator has chosen to have spare members.

@@ -5,6 +5,8 @@
 //! waited in a buffer proves nothing.
 
 use super::cluster::ClusterIdentity;
+use super::founding::check_data;
+use super::lookup::NameLookup;
 use super::{heartbeat_period, timeout};
 use crate::AT_ONCE;
 use crate::ctx::ServerCtx;
@@ -12,6 +14,8 @@ use crate::outbound::{
     ConnectionEvent, Purpose, close_connection, connect_to_node, open_connection, send_bytes,
     server_login, write_login,
 };
+use crate::replication::quorum::lineage::Lineage;
+use crate::replication::quorum::roster::{self, Roster};
 use crate::server_state::ServerState;
 use dovetail_aof::write::command;
 use dovetail_base::{Endpoint, Micros};
@@ -46,6 +50,10 @@ pub(super) struct Heartbeat {
     run: u64,
     /// Orders the statuses of one process, which arrive on two connections.
     version: u64,
+    /// The data of a sender that is in no shard.
+    pub(super) lineage: Option<Lineage>,
+    /// The sender's list of members, if that has ever changed.
+    pub(super) roster: Option<Roster>,
     pub(super) identity: Option<ClusterIdentity>,
     pub(super) status: Status,
 }
@@ -55,6 +63,8 @@ impl Heartbeat {
         Self {
             run,
             version: 0,
+            lineage: None,
+            roster: None,
             identity,
             status,
         }
@@ -75,6 +85,8 @@ impl Heartbeat {
         Some(Self {
             run: fields.next()?.parse().ok()?,
             version: fields.next()?.parse().ok()?,
+            lineage: Lineage::find_in(text),
+            roster: Roster::find_in(text),
             identity: ClusterIdentity::find_in(text),
             status: Status::parse(fields.next()?)?,
         })
@@ -84,6 +96,12 @@ impl Heartbeat {
 impl fmt::Display for Heartbeat {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} {} {}", self.run, self.version, self.status)?;
+        if let Some(lineage) = &self.lineage {
+            write!(out, " {lineage}")?;
+        }
+        if let Some(roster) = &self.roster {
+            write!(out, " {roster}")?;
+        }
         self.identity
             .map_or(Ok(()), |identity| write!(out, " {identity}"))
     }
@@ -120,8 +138,9 @@ pub(super) struct Listing {
 #[derive(Debug)]
 pub(super) struct Peer {
     listing: Listing,
-    /// The address of the last connection.
-    resolved: Option<Endpoint>,
+    /// The address of the last connection, which can be one of an earlier process.
+    pub(super) resolved: Option<Endpoint>,
+    lookup: NameLookup,
     link: Link,
     /// The newest status of the server at this address.
     last: Option<Heartbeat>,
@@ -139,6 +158,7 @@ impl Peer {
         Self {
             listing,
             resolved: None,
+            lookup: NameLookup::Answered,
             link: Link::Down(AT_ONCE),
             last: None,
             up_until: Micros(0),
@@ -167,6 +187,10 @@ impl Peer {
     /// The last status of the member, even if it is down.
     pub(super) fn status(&self) -> Option<&Status> {
         self.last.as_ref().map(|heartbeat| &heartbeat.status)
+    }
+
+    pub(super) const fn heartbeat(&self) -> Option<&Heartbeat> {
+        self.last.as_ref()
     }
 
     pub(super) const fn up_until(&self) -> Micros {
@@ -224,6 +248,10 @@ impl Peer {
     /// Connects when an attempt is due. Gives up a silent connection, because TCP could take a minute to notice that the
     /// network works again.
     pub(super) fn maintain_connection(&mut self, server: &mut ServerState) {
+        let last = self.resolved.as_ref();
+        if self.lookup.has_moved(server, &self.listing.address, last) {
+            self.close(server);
+        }
         if server.now.monotonic < self.link_due(server) {
             return;
         }
@@ -238,8 +266,9 @@ impl Peer {
 
     fn connect(&mut self, server: &mut ServerState) {
         let now = server.now.monotonic;
-        let MemberAddress { host, port } = &self.listing.address;
-        match server.host.resolve(host, *port) {
+        let host = &self.listing.address.host;
+        let last = self.resolved.as_ref();
+        match self.lookup.resolve(server, &self.listing.address, last) {
             Lookup::Pending => self.link = Link::Down(now.plus(LOOKUP_PERIOD)),
             Lookup::Unknown(why) => self.fail(server, &why.to_string()),
             Lookup::Known(peer) => {
@@ -370,6 +399,9 @@ impl Peer {
             let sent_at = connection.sent_at.unwrap_or_default();
             self.up_until = sent_at.plus(timeout(&server.config));
             self.is_foreign = false;
+            if let (Some(roster), Some(_)) = (&heartbeat.roster, &heartbeat.status.members) {
+                roster::adopt(server, roster);
+            }
             self.store(heartbeat);
 
             if self.problem.take().is_some() {
@@ -420,7 +452,7 @@ fn check_identity(
             "it has the data of another shard. To let it join this one, restart it with an empty directory",
         )
     } else {
-        Ok(())
+        check_data(own, other)
     }
 }
 

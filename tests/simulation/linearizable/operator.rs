@@ -1,0 +1,412 @@
+//! What operators do to a shard: they found it from existing servers, restore it, change its members, and lose its DNS.
+
+use super::shard::field;
+use crate::clusters::run_more;
+use dovetail_base::Micros;
+use dovetail_tests::Value;
+use dovetail_tests::setup::cases_by_depth;
+use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId, ServerProgram};
+use dovetail_tests::sim::{SimDisk, SimDns};
+use std::path::PathBuf;
+
+const LOOK: Micros = Micros::from_millis(20);
+const LIMIT: Micros = Micros::from_secs(15);
+/// Members that could elect a primary would have done so after this time.
+const ELECTION: Micros = Micros::from_secs(1);
+const MEMBERS: &str = "quorum-members s0:6379 s1:6379 s2:6379";
+const FOLLOW_FIRST: &str = "replicaof s0 6379";
+const LIBRARY: &str = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
+const CONFLICT: &str = "READONLY The members have different data";
+
+/// Servers with the host names `s0`, `s1` and so on.
+struct Site<'a> {
+    cluster: &'a mut Cluster,
+    dns: SimDns,
+    servers: Vec<(NodeId, SimDisk)>,
+}
+
+fn with_site(test: impl Fn(&mut Site<'_>)) {
+    run_more(2, 20, &|cluster| {
+        test(&mut Site {
+            cluster,
+            dns: SimDns::default(),
+            servers: Vec::new(),
+        });
+        Ok(())
+    });
+}
+
+fn path(name: &str) -> PathBuf {
+    [SimDisk::HOME, name].iter().collect()
+}
+
+fn config(line: &str) -> String {
+    let common = "protected-mode no\nsave \"\"\ndatabases 1\nappendonly yes\nappendfsync always\n\
+                  repl-diskless-sync-delay 0";
+    format!("{common}\n{line}\n")
+}
+
+impl Site<'_> {
+    /// Starts another server with this line in its configuration.
+    fn add(&mut self, line: &str) {
+        let name = format!("s{}", self.servers.len());
+        let program = ServerProgram::new(self.cluster.rng().bits(), &[&config(line)]);
+        let disk = program.disk();
+        let program = Box::new(program.with_dns(&self.dns));
+        let node = self.cluster.add(&name, program);
+        self.dns.set(&name, self.cluster.address(node).ip());
+        self.servers.push((node, disk));
+    }
+
+    fn stop(&mut self, server: usize) {
+        let node = self.servers[server].0;
+        if self.cluster.is_alive(node) {
+            self.cluster.kill(node, CrashKind::Process);
+        }
+    }
+
+    /// Restarts a server with `line` in place of its former one.
+    fn restart(&mut self, server: usize, line: &str) {
+        self.stop(server);
+        let (node, disk) = &self.servers[server];
+        let text = format!("dir {}\n{}", SimDisk::HOME, config(line));
+        disk.delete_file(&path("dovetail.conf"));
+        disk.put_file(&path("dovetail.conf"), text.as_bytes());
+        self.cluster.start(*node);
+    }
+
+    /// Stops a server, and leaves it only these files.
+    fn replace_files(&mut self, server: usize, files: &[(&str, &[u8])]) {
+        self.stop(server);
+        let disk = &self.servers[server].1;
+        ServerProgram::wipe(disk);
+        for (name, bytes) in files {
+            disk.put_file(&path(name), bytes);
+        }
+    }
+
+    fn file(&self, server: usize, name: &str) -> Vec<u8> {
+        self.servers[server].1.peek(&path(name)).unwrap()
+    }
+
+    fn call(&mut self, server: usize, words: &[&str]) -> String {
+        let node = self.servers[server].0;
+        let is_alive = self.cluster.is_alive(node);
+        let reply = is_alive.then(|| self.cluster.ask(node, words)).flatten();
+        match reply {
+            Some(Value::Integer(number)) => number.to_string(),
+            reply => reply.as_ref().map(Value::text).unwrap_or_default(),
+        }
+    }
+
+    fn say(&mut self, server: usize, request: &str) -> String {
+        self.call(server, &request.split(' ').collect::<Vec<_>>())
+    }
+
+    fn info(&mut self, server: usize, name: &str) -> String {
+        field(&self.say(server, "INFO replication"), name).to_owned()
+    }
+
+    fn until(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) {
+        let deadline = self.cluster.now().plus(LIMIT);
+        while !holds(self) {
+            assert!(self.cluster.now() < deadline, "in vain: {what}");
+            self.cluster.run_for(LOOK);
+        }
+    }
+
+    fn await_reply(&mut self, server: usize, request: &str, start: &str) {
+        let what = format!("s{server} answers {request} with {start}");
+        self.until(&what, |site| site.say(server, request).starts_with(start));
+    }
+
+    /// Waits until all of `members` have a durable vote, and one of them acknowledges a write. Returns that one.
+    fn primary(&mut self, members: &[usize]) -> usize {
+        let mut primary = None;
+        self.until("the shard serves", |site| {
+            let mut all = members.iter().copied();
+            primary = all.find(|it| site.say(*it, "SET probe 1") == "OK");
+            let votes = |it: &usize| {
+                site.info(*it, "quorum_has_vote") == "1" && site.info(*it, "quorum_durable") == "1"
+            };
+            primary.is_some() && members.iter().all(votes)
+        });
+        primary.unwrap()
+    }
+
+    /// Asks the primary of the first three servers.
+    fn ask_shard(&mut self, request: &str) -> String {
+        let primary = self.primary(&[0, 1, 2]);
+        self.say(primary, request)
+    }
+
+    fn start_shard(&mut self) -> usize {
+        (0..3).for_each(|_| self.add(MEMBERS));
+        self.primary(&[0, 1, 2])
+    }
+
+    /// Starts an asynchronous primary `s0` with two replicas, which have all its keys.
+    fn start_group(&mut self) {
+        for line in ["", FOLLOW_FIRST, FOLLOW_FIRST] {
+            self.add(line);
+        }
+        self.await_reply(0, "MSET a 1 b 1 c 1 d 1 price early", "OK");
+        for replica in [1, 2] {
+            self.await_reply(replica, "GET price", "early");
+            self.until("the AOF is written", |site| {
+                let info = site.say(replica, "INFO persistence");
+                field(&info, "aof_rewrite_in_progress") == "0"
+                    && field(&info, "aof_rewrite_scheduled") == "0"
+            });
+        }
+    }
+
+    fn convert(&mut self) {
+        (0..3).for_each(|server| self.restart(server, MEMBERS));
+    }
+
+    fn ensure_conflict(&mut self, servers: &[usize]) {
+        self.cluster.run_for(ELECTION);
+        for server in servers {
+            self.await_reply(*server, "GET price", CONFLICT);
+        }
+    }
+}
+
+#[test]
+fn the_newest_data_found_the_shard_whatever_the_priorities_and_restarts() {
+    with_site(|site| {
+        site.start_group();
+        site.stop(1);
+        site.stop(2);
+        // The stale replicas have more keys.
+        site.say(0, "DEL a b c d");
+        assert_eq!(site.say(0, "SET price late"), "OK");
+        site.stop(0);
+
+        for _ in 0..2 {
+            site.restart(1, &format!("{MEMBERS}\nreplica-priority 1"));
+            site.await_reply(1, "PING", "PONG");
+        }
+        site.restart(2, MEMBERS);
+        site.restart(0, &format!("{MEMBERS}\nreplica-priority 0"));
+        assert_eq!(site.ask_shard("GET price"), "late");
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn deleted_keys_do_not_return_from_a_stale_replica() {
+    with_site(|site| {
+        site.start_group();
+        site.stop(1);
+        assert_eq!(site.say(0, "FLUSHALL"), "OK");
+        site.convert();
+        assert_eq!(site.ask_shard("EXISTS price"), "0");
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_primary_that_has_lost_its_files_does_not_found_the_shard() {
+    with_site(|site| {
+        site.start_group();
+        site.replace_files(0, &[]);
+        site.convert();
+        assert_eq!(site.ask_shard("GET price"), "early");
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn functions_and_indexes_are_data_too() {
+    let index = ["FT.CREATE", "index", "SCHEMA", "name", "TEXT"];
+    let cases = [
+        (&["FUNCTION", "LOAD", LIBRARY][..], "FCALL one 0", "1"),
+        (&index, "FT.DROPINDEX index", "OK"),
+    ];
+    for (create, request, reply) in cases {
+        with_site(|site| {
+            (0..3).for_each(|_| site.add(""));
+            site.await_reply(0, "PING", "PONG");
+            site.call(0, create);
+            site.convert();
+            site.restart(0, &format!("{MEMBERS}\nreplica-priority 200"));
+            assert_eq!(site.ask_shard(request), reply);
+        });
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_former_primary_that_has_diverged_stops_the_founding_until_it_is_emptied() {
+    with_site(|site| {
+        site.start_group();
+        site.say(1, "REPLICAOF NO ONE");
+        site.stop(2);
+        assert_eq!(site.say(0, "SET price old"), "OK");
+        assert_eq!(site.say(1, "SET price new"), "OK");
+        site.convert();
+        site.ensure_conflict(&[0, 1, 2]);
+
+        site.replace_files(0, &[]);
+        site.restart(0, MEMBERS);
+        assert_eq!(site.ask_shard("GET price"), "new");
+    });
+}
+
+/// Like the AOF of Redis, that of a server without replicas has no position.
+#[test]
+fn unrelated_datasets_found_no_shard() {
+    with_site(|site| {
+        (0..3).for_each(|_| site.add(""));
+        site.await_reply(0, "SET price one", "OK");
+        site.await_reply(1, "SET price other", "OK");
+        site.convert();
+        site.ensure_conflict(&[0, 1, 2]);
+
+        for (server, price) in [(0, "one"), (1, "other")] {
+            site.restart(server, "");
+            site.await_reply(server, "GET price", price);
+        }
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn replicaof_does_not_found_a_shard_from_stale_data() {
+    with_site(|site| {
+        site.start_group();
+        site.stop(1);
+        site.stop(2);
+        assert_eq!(site.say(0, "SET price late"), "OK");
+        (0..3).for_each(|server| site.restart(server, "replication-mode quorum"));
+
+        site.await_reply(0, "REPLICAOF s1 6379", "OK");
+        site.await_reply(2, "REPLICAOF s1 6379", "OK");
+        site.cluster.run_for(ELECTION);
+        assert_eq!(site.info(1, "quorum_state"), "nominee");
+
+        site.say(0, "REPLICAOF NO ONE");
+        site.say(1, "REPLICAOF s0 6379");
+        site.say(2, "REPLICAOF s0 6379");
+        assert_eq!(site.ask_shard("GET price"), "late");
+    });
+}
+
+#[test]
+fn a_restored_backup_is_kept_and_is_served_once_the_other_members_are_empty() {
+    for keeps_vote in cases_by_depth(1, [false, true]) {
+        with_site(|site| {
+            let restored = site.start_shard();
+            for request in ["SET price right", "SAVE", "SET price wrong"] {
+                assert_eq!(site.say(restored, request), "OK");
+            }
+            let backup = site.file(restored, "dump.rdb");
+            let vote = site.file(restored, "quorum.conf");
+            let files = [("dump.rdb", &backup[..]), ("quorum.conf", &vote[..])];
+            site.replace_files(restored, &files[..=usize::from(keeps_vote)]);
+            site.restart(restored, MEMBERS);
+
+            let others = [(restored + 1) % 3, (restored + 2) % 3];
+            let primary = site.primary(&others);
+            site.ensure_conflict(&[restored]);
+            assert_eq!(site.say(primary, "GET price"), "wrong");
+
+            others.iter().for_each(|it| site.replace_files(*it, &[]));
+            others.iter().for_each(|it| site.restart(*it, MEMBERS));
+            assert_eq!(site.ask_shard("GET price"), "right");
+        });
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn old_command_lines_do_not_shrink_the_shard() {
+    with_site(|site| {
+        let primary = site.start_shard();
+        let absent = (primary + 1) % 3;
+        site.stop(absent);
+        let list = "s0:6379 s1:6379 s2:6379 s3:6379 s4:6379";
+        (0..2).for_each(|_| site.add(&format!("quorum-members {list}")));
+        let reply = site.call(primary, &["CONFIG", "SET", "quorum-members", list]);
+        assert_eq!(reply, "OK");
+
+        // It has missed the change.
+        site.restart(absent, MEMBERS);
+        let all = [0, 1, 2, 3, 4];
+        site.primary(&all);
+        let members = site.info(primary, "quorum_members");
+
+        all.iter().for_each(|it| site.stop(*it));
+        all.iter().for_each(|it| site.restart(*it, MEMBERS));
+        site.primary(&all);
+        site.cluster.run_for(ELECTION);
+        for server in all {
+            assert_eq!(site.info(server, "quorum_members"), members);
+            assert!(site.info(server, "quorum_member4").contains("s4:6379"));
+        }
+    });
+}
+
+#[test]
+fn a_replaced_member_does_not_return_with_an_old_command_line() {
+    with_site(|site| {
+        site.start_shard();
+        site.stop(2);
+        let list = "s0:6379 s1:6379 s3:6379";
+        site.add(&format!("quorum-members {list}"));
+        let reply = site.call(0, &["CONFIG", "SET", "quorum-members", list]);
+        assert_eq!(reply, "OK");
+        site.primary(&[0, 1, 3]);
+
+        site.stop(0);
+        site.restart(1, MEMBERS);
+        site.primary(&[1, 3]);
+    });
+}
+
+#[test]
+fn members_fail_over_and_restart_while_names_do_not_resolve() {
+    let outages: [fn(&SimDns); 2] = [SimDns::clear, |dns| dns.set_silent(true)];
+    for outage in outages {
+        with_site(|site| {
+            let first = site.start_shard();
+            outage(&site.dns);
+            site.stop(first);
+            let others = [(first + 1) % 3, (first + 2) % 3];
+            let second = site.primary(&others);
+
+            site.restart(first, MEMBERS);
+            site.restart(second, MEMBERS);
+            site.primary(&[0, 1, 2]);
+        });
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn members_follow_addresses_that_have_changed_during_an_outage_of_dns() {
+    with_site(|site| {
+        site.start_shard();
+        site.dns.set_silent(true);
+        site.convert();
+        site.primary(&[0, 1, 2]);
+
+        // Both stored addresses still answer, but now have each other's name.
+        let [one, other] = [1, 2].map(|it| site.cluster.address(site.servers[it].0).ip());
+        site.dns.set("s1", other);
+        site.dns.set("s2", one);
+        site.dns.set_silent(false);
+        site.until("s1 finds itself under its new name", |site| {
+            site.info(1, "quorum_member2").ends_with("myself")
+        });
+
+        // A new machine takes over a name.
+        site.stop(0);
+        site.add(MEMBERS);
+        let moved = site.cluster.address(site.servers[3].0).ip();
+        site.dns.set("s0", moved);
+        site.primary(&[1, 2, 3]);
+    });
+}
