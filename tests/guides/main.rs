@@ -13,6 +13,7 @@ mod cluster;
 mod data;
 mod erasure;
 mod machine;
+mod members;
 mod moving;
 mod page;
 mod site;
@@ -24,7 +25,7 @@ use moving::Peer::{Redis7, Redis8, Valkey8, Valkey9};
 use page::{Block, all_blocks};
 
 /// The pages, or single sections, in which every shell block must be run or exempt.
-const PAGES: &[&str] = &["backup.md", "moving.md", "upgrade.md"];
+const PAGES: &[&str] = &["backup.md", "members.md", "moving.md", "upgrade.md"];
 
 /// The blocks that no test runs: the section, how the block begins, and the reason.
 const EXEMPT: &[(&str, &str, &str)] = &[(
@@ -81,6 +82,12 @@ scenarios! {
     upgrade_a_primary_and_a_replica: upgrade::primary_and_replica, ["upgrade.md#a-primary-and-a-replica"];
     upgrade_with_sentinel: upgrade::with_sentinel, ["upgrade.md#with-sentinel"];
     upgrade_a_cluster: cluster::upgrade, ["cluster.md#create/1", "cluster.md#upgrade"];
+
+    start_and_replace_members: members::start_and_replace,
+        ["failover.md#start-three-members", "failover.md#change-the-members"];
+    convert_to_members: members::convert, ["members.md#convert-a-primary-and-its-replicas"];
+    restore_members: members::restore, ["members.md#restore-a-backup"];
+    upgrade_members: members::upgrade, ["members.md#upgrade-without-downtime"];
 
     restart_from_redis7: |site| moving::restart(site, Redis7, "no"), ["moving.md#check-first", "moving.md#restart"];
     restart_from_redis7_with_aof: |site| moving::restart(site, Redis7, "yes"),

@@ -10,7 +10,7 @@ use crate::site::{Site, await_link, primary, start_sentinels};
 const INSTALL_OLD: &str = "install /opt/old/dovetail-server /usr/local/bin";
 
 /// Starts the old version, as a build from source.
-fn start_old<'a>(site: &'a Site, number: u8, config: &str) -> Result<&'a Machine> {
+pub(crate) fn start_old<'a>(site: &'a Site, number: u8, config: &str) -> Result<&'a Machine> {
     let machine = site.install(number, "/usr/local/bin")?;
     machine.append("/etc/dovetail/dovetail.conf", config)?;
     machine.run(&format!("{INSTALL_OLD}; systemctl start dovetail-server"))?;
@@ -18,7 +18,7 @@ fn start_old<'a>(site: &'a Site, number: u8, config: &str) -> Result<&'a Machine
     Ok(machine)
 }
 
-fn install_new(machines: &[&Machine]) -> Result<()> {
+pub(crate) fn install_new(machines: &[&Machine]) -> Result<()> {
     let [install, _] = blocks("upgrade.md#install-the-new-version")?;
     let install = install.with("git pull\ncargo build --release -p dovetail-server\n", "")?;
     for machine in machines {
@@ -28,7 +28,7 @@ fn install_new(machines: &[&Machine]) -> Result<()> {
 }
 
 /// Checks that a service runs the program that was installed last, and not a file that has been replaced.
-fn ensure_upgraded(machine: &Machine, service: &str) -> Result<()> {
+pub(crate) fn ensure_upgraded(machine: &Machine, service: &str) -> Result<()> {
     let program = machine.run(&format!(
         "readlink /proc/$(systemctl show -P MainPID {service})/exe"
     ))?;
