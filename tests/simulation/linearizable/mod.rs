@@ -13,6 +13,7 @@ mod faults;
 mod hostile;
 mod liveness;
 mod moves;
+mod operator;
 mod options;
 mod random;
 mod recorder;
