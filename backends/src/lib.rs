@@ -2,6 +2,7 @@
 //!
 //! | directory | what it holds |
 //! | --- | --- |
+//! | [`announcer`] | the thread that tells the members of a shard that this server is busy |
 //! | [`cdc`] | the sink for change data capture that works with any message broker |
 //! | [`child`] | forked child processes, in which the engine writes snapshots |
 //! | [`cold`] | the stores for values that do not fit into memory |
@@ -20,6 +21,7 @@
 
 #![deny(unsafe_code)]
 
+pub mod announcer;
 pub mod cdc;
 pub mod child;
 pub mod cold;

@@ -12,10 +12,11 @@ use crate::restart::Invoked;
 use crate::supervisor::{LoadingReports, Supervisor};
 use crate::test_server::{Launch, ReadyLine, empty_folder};
 use crate::title::Title;
-use crate::tls::OutgoingFailures;
+use crate::tls::{OutgoingFailures, ServerTls};
 use crate::watchdog::Watchdog;
 use crate::{cdc, cold, replication_log};
 use anyhow::Result;
+use dovetail_backends::announcer::Announcer;
 use dovetail_backends::child::Child;
 use dovetail_backends::debug_children::DebugChildren;
 use dovetail_backends::disk::SystemDisk;
@@ -131,6 +132,7 @@ impl Assembly {
             invoked,
             title,
             watchdog: Watchdog::new(event_loop.host.heartbeat.clone(), sockets.waker()),
+            announcer: Announcer::new(Arc::<ServerTls>::clone(&event_loop.host.tls)),
             tls: Arc::clone(&event_loop.host.tls),
             ready_line,
         };

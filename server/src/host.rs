@@ -11,6 +11,7 @@ use crate::title::Title;
 use crate::tls::ServerTls;
 use crate::watchdog::Watchdog;
 use crate::{config_file, process};
+use dovetail_backends::announcer::Announcer;
 use dovetail_backends::child::Child;
 use dovetail_backends::debug_children::DebugChildren;
 use dovetail_backends::lazyfree::Lazyfree;
@@ -28,9 +29,9 @@ use dovetail_config::Config;
 use dovetail_seam::disk::Disk;
 use dovetail_seam::error::ErrorKind;
 use dovetail_seam::host::{
-    AllocatorHost, AllocatorRequest, AllocatorValue, ChildEnd, ChildProgress, ConfigHost,
-    DebugFork, DebugOutput, ForkHost, HostError, Job, LogHost, Lookup, NetworkHost, Output,
-    ProcessHost, ProcessStats, ProgressReporter, StopSignal, TlsCertificates,
+    AllocatorHost, AllocatorRequest, AllocatorValue, BusyNotice, ChildEnd, ChildProgress,
+    ConfigHost, DebugFork, DebugOutput, ForkHost, HostError, Job, LogHost, Lookup, NetworkHost,
+    Output, ProcessHost, ProcessStats, ProgressReporter, StopSignal, TlsCertificates,
 };
 use dovetail_seam::log_event::{self, LogEvent, LogField, LogLevel};
 use dovetail_seam::poller::Poller as _;
@@ -86,6 +87,7 @@ pub(crate) struct ServerHost {
     /// Sets the process title that `ps` shows; `None` if the server may not change it.
     pub(crate) title: Option<Title>,
     pub(crate) watchdog: Watchdog,
+    pub(crate) announcer: Announcer,
     pub(crate) tls: Arc<ServerTls>,
     /// What `--test-server` prints when the server is ready for the first time.
     pub(crate) ready_line: Option<ReadyLine>,
@@ -481,6 +483,14 @@ impl NetworkHost for ServerHost {
         match self.parse_endpoint(name, port) {
             Ok(endpoint) => Lookup::Known(endpoint),
             Err(_) => resolve(&mut self.resolver, name, port),
+        }
+    }
+
+    fn schedule_notice(&mut self, notice: BusyNotice) {
+        if let Err(error) = self.announcer.schedule(notice) {
+            let line =
+                format!("Can't start a thread, so a slow command can cause a failover: {error}");
+            self.log.line(log_event::QUORUM_PROBLEM, &line);
         }
     }
 

@@ -17,6 +17,10 @@ one_poller! {
     an_operator_moves_the_primary,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_member_is_replaced_by_one_at_another_address,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_slow_command_causes_no_failover,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_replaced_primary_ends_its_endless_script,
     a_single_server_becomes_a_shard_with_its_data,
     members_that_have_reached_maxclients_still_fail_over,
     a_copy_of_the_primary_is_refused,
@@ -226,6 +230,62 @@ fn a_member_is_replaced_by_one_at_another_address(setup: &Setup) -> Result<()> {
     await_field(&members.servers[1], "quorum_members", |now| now == settled)?;
     kill(members.servers.remove(0))?;
     members.settle()?;
+    members.servers[0].client()?.expect("GET owner", ANN)
+}
+
+/// Short enough to wait for, and still long enough for a slow machine.
+const SHORTER_TIMEOUT: &str = "CONFIG SET quorum-election-timeout-ms 3000";
+
+fn a_slow_command_causes_no_failover(setup: &Setup) -> Result<()> {
+    // The notices must get through TLS, and need no password.
+    let certificates = Certificates::new()?;
+    let tls_ports = [free_port()?, free_port()?, free_port()?];
+    let launch = with_members(setup.launch(), &tls_ports).option("tls-replication", "yes");
+    let mut servers = Vec::new();
+    for port in tls_ports {
+        servers.push(certificates.serve(launch.clone(), port).start()?);
+    }
+    let mut clients = Vec::new();
+    for server in &servers {
+        await_field(server, "quorum_has_vote", |vote| vote == "1")?;
+        clients.push(server.client()?);
+    }
+    for client in &mut clients {
+        client.expect(SHORTER_TIMEOUT, OK)?;
+        client.expect("CONFIG SET requirepass secret", OK)?;
+    }
+
+    let index = until("a primary", || {
+        let mut states = clients
+            .iter_mut()
+            .map(|client| field(client, "quorum_state"));
+        Ok(states.position(|state| state.is_ok_and(|state| state == "primary")))
+    })?;
+    let primary = &mut clients[index];
+    let epoch = field(primary, "quorum_epoch")?;
+    // The first sleep may still have begun under the longer timeout.
+    for request in ["DEBUG SLEEP 1", "DEBUG SLEEP 5", "SET owner ann"] {
+        primary.expect(request, OK)?;
+    }
+    ensure!(
+        field(primary, "quorum_epoch")? == epoch,
+        "{}",
+        tail(&servers[index].log())
+    );
+    Ok(())
+}
+
+fn a_replaced_primary_ends_its_endless_script(setup: &Setup) -> Result<()> {
+    let mut members = Members::start(setup.launch().option("busy-reply-threshold", "10"))?;
+    let old_port = members.servers[0].port();
+    let mut client = members.servers[0].client()?;
+    client.expect(SHORTER_TIMEOUT, OK)?;
+
+    let reply = client.call(&["EVAL_RO", "while true do end", "0"])?;
+    ensure!(reply.is_error(), "{reply:?}");
+    members.servers[0].wait_log("Killing the running script")?;
+    members.settle()?;
+    ensure!(members.servers[0].port() != old_port);
     members.servers[0].client()?.expect("GET owner", ANN)
 }
 

@@ -66,6 +66,12 @@ fn restart_timers(server: &mut ServerState, began: Micros, now: Micros) {
         restart_idle_times(server, began, now);
     }
     server.replication.restart_primary_silence(began, now);
+    server
+        .replication
+        .excuse_members(began, now, &server.config);
+    server
+        .replication
+        .excuse_replicas(began, now, &server.config);
     if let Some(bus) = &mut server.cluster {
         bus.restart_silences(began, now);
     }

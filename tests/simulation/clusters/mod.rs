@@ -1,5 +1,6 @@
 //! Simulated clusters: servers, clients, and random faults from a seed.
 
+mod busy_members;
 mod cold_slots;
 mod elected_failover;
 mod failover;

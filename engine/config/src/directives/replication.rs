@@ -181,8 +181,8 @@ group! {
         "quorum-name", Kind::Checked { shape: "letters, digits, - and _", check: check_name }, Mutable, Live;
 
         /// In an election, a member counts as down when it has not answered for this many milliseconds. A
-        /// primary that is silent for longer is replaced, so the value must exceed your slowest command and
-        /// three network round trips. A process that has exited is noticed at once.
+        /// primary that is silent for longer is replaced, so the value must exceed three network round
+        /// trips. A member that is only busy gets 30 seconds. A process that has exited is noticed at once.
         quorum_election_timeout_ms: u32 = 500,
         "quorum-election-timeout-ms", int(50, 3_600_000), Mutable, Live;
 
@@ -204,7 +204,8 @@ group! {
         "quorum-config-file", Kind::PlainText, StartOnly, Live;
 
         /// How long to wait for enough copies to acknowledge a request before returning an error to the
-        /// client, in milliseconds.
+        /// client, in milliseconds. In the replication modes quorum and all, the wait goes on while the
+        /// replicas make progress or are known to be busy.
         repl_ack_timeout_ms: u32 = 1000,
         "repl-ack-timeout-ms", int(1, i32::MAX as i64), Mutable, Live;
 

@@ -8,6 +8,7 @@ use crate::cluster::{INTERNAL_USER, log_in_internal};
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
 use crate::pubsub::drop_subscriptions;
 use crate::replication::warn_of_sentinel;
+use crate::replication::{is_busy_notice, on_busy_notice};
 use crate::tracking::stop_tracking;
 use crate::transaction::discard_transaction;
 use bytes::Bytes;
@@ -84,6 +85,10 @@ fn auth(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             "ERR AUTH <password> called without any password configured for the default user. Are \
              you sure your configuration is correct?",
         );
+    }
+
+    if is_busy_notice(ctx.server.replication, args) {
+        return on_busy_notice(ctx, password);
     }
 
     // Nodes of a Redis cluster log in with a shared secret, which is no ACL user.

@@ -64,16 +64,21 @@ pub(super) fn check_input_limit(server: &mut ServerState, id: ConnId) {
     }
 }
 
-/// Stops reading from a client whose requests pile up while it waits for the store for cold values, and resumes when they
-/// have run. Otherwise a client that sends faster than the disk works would fill the memory, and then be disconnected.
+/// Stops reading from a client whose requests pile up while it waits for the store for cold values or for flow control, and resumes
+/// when they have run. Otherwise a client that sends faster than the disk or the replicas work would fill the memory, and then be disconnected.
 pub(super) fn pace_input(clients: &mut Clients, out: &mut Outbox, id: ConnId) {
+    let is_throttled = clients.is_throttled();
     let Some(conn) = clients.get_mut(id) else {
         return;
     };
     if conn.session.flags.intersects(SessionFlags::GONE) {
         return;
     }
-    let waits = conn.session.awaited == Some(Awaited::Store);
+    let waits = match conn.session.awaited {
+        Some(Awaited::Store) => true,
+        Some(Awaited::EndOfPause) => is_throttled,
+        _ => false,
+    };
     let held = conn.input.len();
     let flags = &mut conn.session.flags;
     let reading = match flags.intersects(SessionFlags::INPUT_STOPPED) {

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 /// The event that a postponed request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Awaited {
-    /// The end of a pause: CLIENT PAUSE, a pause of writes or of hash slots, or the script debugger.
+    /// The end of a pause: CLIENT PAUSE, a pause of writes or of hash slots, flow control, or the script debugger.
     EndOfPause,
     /// Its turn to begin a long computation.
     Turn,
@@ -42,6 +42,8 @@ pub(crate) struct Postponed {
     /// requests run again, and those that another pause still holds back are postponed again.
     paused: Vec<ConnId>,
     is_woken: bool,
+    /// Flow control holds back writes, because too many bytes wait for the replicas.
+    pub(super) is_throttled: bool,
     /// The clients that wait for [`Awaited::Turn`], the next one first. The end of a computation wakes only that one.
     pub(super) turns: VecDeque<ConnId>,
     /// The clients that wait for [`Awaited::Strings`], in the order of arrival.

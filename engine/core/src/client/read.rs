@@ -12,6 +12,7 @@ use super::postponed::Awaited;
 use super::session::SessionFlags;
 use super::streamed_reply::continue_streaming;
 use crate::blocking::{continue_computation, drop_unused_result};
+use crate::replication::throttle_writers;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::{Counter, Job, begin_fetched_requests, begin_late_requests, end_late_requests};
 use crate::tiering::Fetching;
@@ -210,6 +211,9 @@ impl Requests {
         server.keyspace.keeps_expired = server.ctx().keeps_expired();
         for conn in server.clients.postponed.take_paused() {
             self.retry_late(server, conn);
+            // A few writers may fill the window again. The others then keep their places in the queue.
+            throttle_writers(server);
+            pace_input(&mut server.clients, &mut server.out, conn);
         }
     }
 

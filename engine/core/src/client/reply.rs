@@ -59,7 +59,12 @@ fn send_delayed_replies(
         replicated: server.replication.released(),
     };
     let timeout = u64::from(server.config.replication.repl_ack_timeout_ms);
-    let overdue_before = server.now.monotonic.minus(Micros::from_millis(timeout));
+    // The primary of a linearizable shard waits for as long as its replicas make progress.
+    let overdue_before = if server.replication.is_confirmed_primary() {
+        Micros(0)
+    } else {
+        server.now.monotonic.minus(Micros::from_millis(timeout))
+    };
     let aof_error = server.persistence.error_for_unlogged_writes();
     let saved_version = server.saved_cluster_version();
 

@@ -119,7 +119,7 @@ impl SessionFlags {
     pub(crate) const UNFINISHED_CHANGE: Self = Self(1 << 55);
     /// Such a change runs again.
     pub(crate) const REPEATED_CHANGE: Self = Self(1 << 57);
-    /// The poller does not read from the client, because many of its requests wait for the store for cold values.
+    /// The poller does not read from the client, because many of its requests wait for the store for cold values or for flow control.
     pub(crate) const INPUT_STOPPED: Self = Self(1 << 38);
     /// The connection has ended, but requests that it has delivered still wait. Their replies are dropped.
     pub(crate) const GONE: Self = Self(1 << 45);

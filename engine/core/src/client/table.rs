@@ -565,6 +565,25 @@ impl Clients {
         self.write_pauses & !than.bit() != 0
     }
 
+    /// Whether flow control holds back the writes of clients.
+    #[must_use]
+    pub(crate) const fn is_throttled(&self) -> bool {
+        self.postponed.is_throttled
+    }
+
+    /// Holds back the writes of clients, or lets them go on. Unlike a pause of writes, this stops neither expiry nor eviction.
+    pub(crate) const fn set_throttled(&mut self, is_throttled: bool) {
+        match (self.postponed.is_throttled, is_throttled) {
+            (false, true) => self.delaying += 1,
+            (true, false) => {
+                self.delaying -= 1;
+                self.postponed.wake();
+            }
+            _ => {}
+        }
+        self.postponed.is_throttled = is_throttled;
+    }
+
     /// Pauses all writes until [`Self::resume_writes`].
     pub(super) const fn pause_writes(&mut self, by: WritePause) {
         self.delaying += !self.has_write_pause(by) as u32;

@@ -365,15 +365,16 @@ fn take_report(ctx: &mut ServerCtx<'_>, argv: &[&[u8]]) -> Outcome {
     quorum::on_report(ctx, report, value_of(argv, "node"))
 }
 
-/// Handles `REPLCONF ACK offset [FACK offset] [VOTE offset]`, with which a replica reports its replication offset.
+/// Handles `REPLCONF ACK offset [FACK offset] [VOTE offset] [RECEIVED offset]`, with which a replica reports its replication offset.
 fn acknowledge(ctx: &mut ServerCtx<'_>, argv: &[&[u8]]) {
     let value = |name| value_of(argv, name).and_then(parse_u64);
     if let Some(offset) = value("ack") {
         let conn = ctx.conn;
         let now = ctx.now.monotonic;
-        ctx.server
-            .replication
-            .acknowledge(conn, now, offset, value("fack"), value("vote"));
+        let vote = value("vote");
+        let replication = &mut *ctx.server.replication;
+        replication.note_progress(conn, now, [value("received"), Some(offset), vote]);
+        replication.acknowledge(conn, now, offset, value("fack"), vote);
         ctx.server.replication.update_restriction(now, ctx.config);
     }
 }

@@ -34,6 +34,7 @@ pub(crate) use quorum::{
     foreign_replicas, has_lease, keep_vote, leave_shard, next_election_step, on_member_event,
     warn_of_sentinel, why_unconfirmed, write_marker,
 };
+pub(crate) use quorum::{is_busy_notice, on_busy_notice, throttle_writers};
 pub(crate) use replica::apply::{execute_received, has_arg};
 pub(crate) use replica::disconnect::reconnect_to_primary;
 pub use replica::handshake::{Handshake, HandshakeEvent, ReplicaInfo};

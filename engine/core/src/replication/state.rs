@@ -170,7 +170,7 @@ pub(crate) struct Replication {
     /// While slots migrate to other nodes: the changes that `cluster::slot_migration` has not read yet.
     pub(super) slot_changes: Option<Vec<u8>>,
     ack_policies: &'static [AckPolicyEntry],
-    ack_policy: Box<dyn AckPolicy>,
+    pub(super) ack_policy: Box<dyn AckPolicy>,
     /// Whether `ack_policy` makes replies wait for the acknowledgements of replicas.
     policy_waits: bool,
     copies: u32,

@@ -18,7 +18,7 @@ pub use fork::{
     ProgressReporter,
 };
 pub use log::LogHost;
-pub use network::{Certificate, Lookup, NetworkHost, TlsCertificates};
+pub use network::{BusyNotice, Certificate, Lookup, NetworkHost, TlsCertificates};
 pub use process::{ProcessHost, ProcessInfo, ProcessStats, StopSignal};
 
 use crate::error::SeamError;

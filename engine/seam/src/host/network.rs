@@ -1,7 +1,8 @@
 //! Pollers, listeners, TLS certificates, and name resolution (DNS).
 
 use super::HostError;
-use dovetail_base::{Endpoint, ListenerId};
+use crate::outbound::Target;
+use dovetail_base::{Endpoint, ListenerId, Micros};
 use dovetail_config::Config;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -34,6 +35,21 @@ pub enum Lookup {
     Pending,
     /// The name could not be resolved.
     Unknown(HostError),
+}
+
+/// A request that tells other servers that this one is busy, and not dead (decision 0065).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BusyNotice {
+    /// The servers that get it. Without any, nothing is sent.
+    pub targets: Vec<Target>,
+    /// The local address of the connections, as in [`crate::poller::SocketOptions::source`].
+    pub source: Option<IpAddr>,
+    /// The bytes to send. The replies are dropped.
+    pub request: Vec<u8>,
+    /// The monotonic time at which it is first sent.
+    pub due: Micros,
+    /// How often it is sent from then on.
+    pub period: Micros,
 }
 
 /// Chooses pollers, opens listeners, and resolves the names of other servers.
@@ -84,6 +100,9 @@ pub trait NetworkHost {
             Err(refusal) => Lookup::Unknown(refusal),
         }
     }
+    /// Replaces the scheduled notice. Once it is due, the host sends it on connections of its own, even while the event
+    /// loop is blocked. The engine keeps moving it into the future for as long as it answers its peers itself.
+    fn schedule_notice(&mut self, _notice: BusyNotice) {}
     /// Opens the listeners that are new in `config`, and returns those that the engine must close. The poller
     /// takes the new ones after the iteration.
     ///

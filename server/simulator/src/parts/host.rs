@@ -15,8 +15,8 @@ use dovetail_base::rng::Rng;
 use dovetail_base::{ListenerId, Micros};
 use dovetail_config::Config;
 use dovetail_seam::host::{
-    AllocatorHost, ChildEnd, ChildProgress, ConfigHost, ForkHost, Host, HostError, Job, LogHost,
-    NetworkHost, Output, ProcessHost, ProcessStats, StopSignal,
+    AllocatorHost, BusyNotice, ChildEnd, ChildProgress, ConfigHost, ForkHost, Host, HostError, Job,
+    LogHost, NetworkHost, Output, ProcessHost, ProcessStats, StopSignal,
 };
 use dovetail_seam::log_event::LogEvent;
 use std::cell::RefCell;
@@ -70,6 +70,8 @@ struct State {
     secrets: Rng,
     /// How long the engine has asked to sleep since [`SimProcess::take_sleep`].
     sleep: Micros,
+    /// The notice that the engine has scheduled since [`SimProcess::take_notice`].
+    notice: Option<BusyNotice>,
     crashes: Crashes,
     /// Decides whether CONFIG SET may make a change.
     check_config: ConfigCheck,
@@ -114,6 +116,7 @@ impl SimProcess {
             counts_memory: true,
             secrets: Rng::new(!seed),
             sleep: Micros(0),
+            notice: None,
             crashes: Crashes::Forbidden,
             check_config: |_| Ok(()),
         })))
@@ -155,9 +158,16 @@ impl SimProcess {
     }
 
     /// How long the engine has asked to sleep since the last call.
-    pub(crate) fn take_sleep(&self) -> Option<Micros> {
+    #[must_use]
+    pub fn take_sleep(&self) -> Option<Micros> {
         let sleep = std::mem::take(&mut self.0.borrow_mut().sleep);
         (sleep > Micros(0)).then_some(sleep)
+    }
+
+    /// The last notice that the engine has scheduled since the last call.
+    #[must_use]
+    pub fn take_notice(&self) -> Option<BusyNotice> {
+        self.0.borrow_mut().notice.take()
     }
 
     /// Makes a crash of the engine show in [`Self::has_crashed`], instead of causing a panic.
@@ -351,6 +361,10 @@ impl ForkHost for SimHost {
 }
 
 impl NetworkHost for SimHost {
+    fn schedule_notice(&mut self, notice: BusyNotice) {
+        self.state().notice = Some(notice);
+    }
+
     fn choose_poller(&mut self, _name: &str) -> Result<&'static str, HostError> {
         Err(HostError::unsupported(NOT_HERE))
     }

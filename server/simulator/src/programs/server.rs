@@ -14,7 +14,7 @@ use dovetail_cluster::{BusOptions, ClusterBus, ClusterHost, ClusterRecord, NodeA
 use dovetail_config::Config;
 use dovetail_engine::{Engine, EngineOptions};
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::host::{HostError, ProcessInfo};
+use dovetail_seam::host::{BusyNotice, HostError, ProcessInfo};
 use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
@@ -219,6 +219,10 @@ impl Program for ServerProgram {
 
     fn take_stall(&mut self) -> Option<Micros> {
         self.process.as_ref()?.take_sleep()
+    }
+
+    fn take_notice(&mut self) -> Option<BusyNotice> {
+        self.process.as_ref()?.take_notice()
     }
 
     fn on_end(&mut self, crash: CrashKind) {

@@ -6,13 +6,13 @@ use crate::sim::{ChildPace, SimBlocks, SimDisk, SimLog, SimProcess, SimTopic};
 use dovetail_backends::cold::value_log::{LogSizes, LogStore};
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::replication::ACK_POLICIES;
-use dovetail_base::{ConnId, ListenerId, ListenerPurpose, Now};
+use dovetail_base::{ConnId, ListenerId, ListenerPurpose, Micros, Now};
 use dovetail_cluster::Settings;
 use dovetail_config::Config;
 use dovetail_engine::{Engine, EngineOptions, options};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::cold::ColdStore;
-use dovetail_seam::host::ProcessInfo;
+use dovetail_seam::host::{BusyNotice, ProcessInfo};
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
 use dovetail_seam::replication::AckPolicyEntry;
@@ -206,6 +206,14 @@ impl Program for ServerProgram {
             lines.extend(bus.borrow_mut().take_lines());
         }
         lines
+    }
+
+    fn take_stall(&mut self) -> Option<Micros> {
+        self.process.as_ref()?.take_sleep()
+    }
+
+    fn take_notice(&mut self) -> Option<BusyNotice> {
+        self.process.as_ref()?.take_notice()
     }
 
     fn on_end(&mut self, crash: CrashKind) {

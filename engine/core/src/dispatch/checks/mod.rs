@@ -47,7 +47,8 @@ use crate::client::{Awaited, PauseScope, SessionFlags};
 use crate::evict::{Eviction, OUT_OF_MEMORY};
 use crate::persistence::PersistenceRestriction;
 use crate::replication::{
-    FailoverPhase, ReplicationId, ReplicationRestriction, check_publisher, no_quorum_error,
+    FailoverPhase, ReplicationId, ReplicationRestriction, check_publisher, is_busy_notice,
+    no_quorum_error,
 };
 use dovetail_acl::DeniedIn;
 use dovetail_base::hash_slot::slot_of;
@@ -217,7 +218,9 @@ pub(crate) fn admit_client(
     // A replica's commands are postponed only if they write: it must still acknowledge earlier changes during a
     // pause.
     if !flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE) {
-        if must_wait_for_pause(ctx, request) || uses_paused_slot(ctx, request, command, args) {
+        let is_paused =
+            must_wait_for_pause(ctx, request) && !is_busy_notice(ctx.server.replication, args);
+        if is_paused || uses_paused_slot(ctx, request, command, args) {
             return Err(Refusal::Postponed(Awaited::EndOfPause));
         }
         if changes_computed_string(ctx, command, args) {
@@ -479,7 +482,8 @@ fn must_wait_for_pause(ctx: &ServerCtx<'_>, request: RequestFlags) -> bool {
     if pause.is_some_and(|pause| pause.scope == PauseScope::All) {
         return true;
     }
-    if pause.is_none() && !ctx.server.clients.are_writes_paused() {
+    let clients = &ctx.server.clients;
+    if pause.is_none() && !clients.are_writes_paused() && !clients.is_throttled() {
         return false;
     }
     if ctx.server.replication.awaits_log() && request.any.intersects(USES_DATA) {

@@ -1,6 +1,6 @@
 //! The replicas of this server and the progress of their synchronization.
 
-use crate::replication::quorum::Ballot;
+use crate::replication::quorum::{Ballot, Progress};
 use crate::replication::seeding::{SEED_CAPA, SEED_PART_CAPA};
 use crate::replication::stream::backlog::Backlog;
 use crate::replication::stream::history::ReplicationId;
@@ -192,6 +192,8 @@ pub(crate) struct Replica {
     pub(in crate::replication) ballot: Option<Ballot>,
     /// When the replica last sent something.
     pub(in crate::replication) last_heard: Micros,
+    /// How it advances in a linearizable shard.
+    pub(in crate::replication) progress: Progress,
 }
 
 impl Replica {
@@ -221,6 +223,7 @@ impl Replica {
             durable_offset: None,
             ballot: None,
             last_heard: now,
+            progress: Progress::default(),
         }
     }
 

@@ -5,12 +5,14 @@
 //! its handshake, and acknowledges rounds (`follower`). `file` keeps the promise, and `synced` how far the AOF must reach.
 //! With `quorum-members`, and in a cluster, the servers choose the nominee themselves (`election`).
 //! `dismissal` sends clients away while this server cannot serve them, and `sentinel_guard` refuses Sentinel.
+//! `flow` slows down the writers to the pace of the replicas.
 //! Invariants: 1. no reply shows data unless a round or a lease of the present epoch covers it; 2. no report and no
 //! acknowledgement is sent while the file lacks something that it depends on.
 
 mod dismissal;
 mod election;
 mod file;
+mod flow;
 mod follower;
 mod nominee;
 mod requirements;
@@ -24,6 +26,9 @@ pub(crate) use election::{
     DISCOVERY_COMMANDS, Election, due as next_election_step, on_member_event,
 };
 pub(super) use election::{check_member_changes, handover_timeout, on_heartbeat};
+pub(crate) use election::{is_busy_notice, on_busy_notice};
+pub(crate) use flow::throttle_writers;
+pub(super) use flow::{Progress, report_receipt};
 pub(crate) use follower::read_marker;
 pub(super) use follower::{
     SyncPermission, acknowledged_offset, advance_vote, continue_vote, leave_for_other_mode,
@@ -344,6 +349,7 @@ fn syncs_each_write(server: &ServerState) -> bool {
 pub(super) fn tick(server: &mut ServerState) {
     if server.replication.needs_majority || server.replication.quorum.is_some() {
         advance(server);
+        throttle_writers(server);
     }
 }
 

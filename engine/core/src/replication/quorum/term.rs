@@ -4,6 +4,7 @@
 //! An iteration with only reads has a round without a marker, so reads never touch a disk.
 //! Offsets are those of the propagated changes, not those of the replication stream.
 
+use super::election::BUSY_MAX;
 use super::nominee::{Ballot, Campaign};
 use super::{MarkedState, Stage, acknowledges_from_disk};
 use crate::ctx::ServerCtx;
@@ -26,6 +27,8 @@ const HEARTBEAT: Micros = Micros::from_secs(1);
 const MEMBERS_PERIOD: Micros = Micros::from_millis(100);
 /// A member that has sent nothing for this long may be replaced.
 const SILENCE_MAX: Micros = Micros::from_secs(3);
+/// How often the primary checks whether the replicas that a late round waits for are still working on it.
+const PROGRESS_PERIOD: Micros = Micros::from_millis(50);
 /// The primary uses this many tenths of a lease: its clock may be slower than those of the replicas.
 const LEASE_TENTHS: u64 = 9;
 
@@ -60,6 +63,8 @@ pub(super) struct Term {
     wants_round: bool,
     /// The offset after the last marker.
     marker_end: u64,
+    /// The offset after the first marker of this epoch.
+    first_marker_end: Option<u64>,
     /// The next marker must have all fields: they have changed, or a new replica may lack them.
     wants_full_marker: bool,
     /// The offset after the last marker that has named other members, or the first of this epoch.
@@ -69,8 +74,10 @@ pub(super) struct Term {
     /// The offset that a new member must have reached by that check. `None` before the first check,
     /// which admits no new member.
     new_member_offset: Option<u64>,
-    /// The oldest pending round has waited for `repl-ack-timeout-ms`.
+    /// The oldest pending round has waited for `repl-ack-timeout-ms`, and too few members are working on it.
     is_overdue: bool,
+    /// When a late round that is not overdue is checked again.
+    next_progress_check: Micros,
     /// No majority has confirmed yet that the shard can do without one of its founders. Replies wait for that.
     is_founding: bool,
 }
@@ -85,11 +92,13 @@ impl Term {
             is_last_fresh: false,
             wants_round: false,
             marker_end: 0,
+            first_marker_end: None,
             wants_full_marker: true,
             members_end: None,
             next_members_check: now,
             new_member_offset: None,
             is_overdue: false,
+            next_progress_check: now,
             is_founding: false,
         }
     }
@@ -100,6 +109,14 @@ impl Term {
 
     pub(super) const fn is_overdue(&self) -> bool {
         self.is_overdue
+    }
+
+    pub(super) const fn first_marker_end(&self) -> Option<u64> {
+        self.first_marker_end
+    }
+
+    pub(super) fn oldest_round_end(&self) -> Option<u64> {
+        self.pending.front().map(|round| round.end)
     }
 
     /// Whether it is the majority that is overdue, and not a further copy that `replication-mode all` needs.
@@ -133,7 +150,10 @@ impl Term {
         match self.pending.front() {
             None => self.last.began.plus(HEARTBEAT),
             Some(_) if self.is_overdue => NEVER,
-            Some(oldest) => oldest.sent.plus(ack_timeout(server)),
+            Some(oldest) => oldest
+                .sent
+                .plus(ack_timeout(server))
+                .max(self.next_progress_check),
         }
     }
 }
@@ -189,6 +209,24 @@ impl Replication {
         let round = self.term_mut().and_then(|term| term.pending.back_mut());
         if let Some(round) = round.filter(|round| round.sent == began) {
             round.sent = now;
+        }
+    }
+
+    /// Keeps the replicas from being blamed for the long iteration from `began` to `now`, in which this primary has sent
+    /// them nothing.
+    pub(crate) fn excuse_replicas(&mut self, began: Micros, now: Micros, config: &Config) {
+        let Some(term) = self.term_mut().filter(|term| !term.is_overdue) else {
+            return;
+        };
+
+        // A part of each iteration counts. Otherwise a primary that is always busy would never notice a failure.
+        let timeout = Micros::from_millis(config.replication.repl_ack_timeout_ms.into());
+        let excused = now.minus(began).minus(Micros(timeout.0 / 10));
+        for round in &mut term.pending {
+            round.sent = round.sent.plus(excused).min(now);
+        }
+        for row in self.replicas.iter_mut() {
+            row.progress.advanced_at = row.progress.advanced_at.plus(excused).min(now);
         }
     }
 
@@ -283,6 +321,7 @@ fn mark(replication: &mut Replication, propagation: &mut Propagation, keyspace: 
     let end = propagation.last_record_end();
     quorum.synced.add(marker, end);
     term.marker_end = end;
+    term.first_marker_end.get_or_insert(end);
     term.members_end.get_or_insert(end);
     term.wants_round = true;
 
@@ -375,14 +414,55 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
         term.confirmed = confirmed.or(term.confirmed);
         term.is_founding = are_founders || (term.is_founding && !term.has_confirmed_members());
     }
-    check_overdue_rounds(server);
+    check_overdue_rounds(server, stored);
+}
+
+/// Whether the late `round` will be confirmed after all: enough members have it or are working on it. `stored` is the offset
+/// up to which this primary's own vote counts.
+#[cold]
+fn is_worth_waiting_for(server: &ServerState, round: Round, stored: Option<u64>) -> bool {
+    let (now, replication) = (server.now.monotonic, &server.replication);
+    let Some(marker) = replication.marker() else {
+        return false;
+    };
+    let epoch = marker.position.epoch;
+    let is_busy =
+        |id, since: Micros| now.minus(since) < BUSY_MAX && replication.is_member_busy(id, now);
+
+    let mut expected = Vec::new();
+    let mut is_any_working = false;
+    for row in replication.replicas.iter() {
+        let Some((id, offset)) = vote_of(row, epoch) else {
+            continue;
+        };
+        let advanced_at = row.progress.advanced_at.max(round.sent);
+        if offset >= replication.stream_offset(round.end) {
+            expected.push(id);
+        } else if now.minus(advanced_at) < ack_timeout(server) || is_busy(id, advanced_at) {
+            expected.push(id);
+            is_any_working = true;
+        }
+    }
+    // `replication-mode all` needs more than a majority.
+    let has_enough_replicas = expected.len() >= replication.ack_policy.min_acks() as usize;
+
+    if stored >= Some(round.records_end) {
+        expected.push(epoch.primary);
+    } else if is_busy(epoch.primary, round.sent) {
+        expected.push(epoch.primary);
+        is_any_working = true;
+    }
+    is_any_working
+        && has_enough_replicas
+        && marker.members.has_majority(|id| expected.contains(&id))
 }
 
 /// Forgets the rounds whose replies were released. While the oldest remaining one is overdue, this
 /// primary refuses commands.
-fn check_overdue_rounds(server: &mut ServerState) {
+fn check_overdue_rounds(server: &mut ServerState, stored: Option<u64>) {
+    let now = server.now.monotonic;
     let released = server.replication.released();
-    let overdue = server.now.monotonic.minus(ack_timeout(server));
+    let overdue = now.minus(ack_timeout(server));
     let Some(term) = server.replication.term_mut() else {
         return;
     };
@@ -392,14 +472,23 @@ fn check_overdue_rounds(server: &mut ServerState) {
         .is_some()
     {}
 
-    let is_overdue = term
+    let was_overdue = term.is_overdue;
+    let late = term
         .pending
         .front()
-        .is_some_and(|round| round.sent <= overdue);
-    if term.is_overdue == is_overdue {
+        .filter(|round| round.sent <= overdue)
+        .copied();
+    if late.is_some() {
+        term.next_progress_check = now.plus(PROGRESS_PERIOD);
+    }
+    let is_overdue =
+        late.is_some_and(|round| was_overdue || !is_worth_waiting_for(server, round, stored));
+    if was_overdue == is_overdue {
         return;
     }
-    term.is_overdue = is_overdue;
+    if let Some(term) = server.replication.term_mut() {
+        term.is_overdue = is_overdue;
+    }
 
     if is_overdue {
         let line = "Too few replicas are responding: this primary is refusing reads and writes";
@@ -459,7 +548,10 @@ fn check_members(server: &mut ServerState) {
         .replicas
         .iter()
         .filter_map(|row| Some(row.ballot?.id()));
-    let outsiders: Vec<_> = ids.filter(|id| !replication.is_eligible(*id)).collect();
+    let ids: Vec<_> = ids.collect();
+    let (mut outsiders, mut busy) = (ids.clone(), ids);
+    outsiders.retain(|id| !replication.is_eligible(*id));
+    busy.retain(|id| replication.is_member_busy(*id, now));
     let Some(quorum) = replication.quorum.as_deref_mut() else {
         return;
     };
@@ -487,7 +579,7 @@ fn check_members(server: &mut ServerState) {
         let Some((id, offset)) = vote_of(row, epoch) else {
             continue;
         };
-        let is_alive = now.minus(row.last_heard) <= SILENCE_MAX;
+        let is_alive = now.minus(row.last_heard) <= SILENCE_MAX || busy.contains(&id);
         let has_caught_up = required_offset.is_some_and(|required| offset >= required);
         let is_wanted = !outsiders.contains(&id) && (marker.members.contains(id) || has_caught_up);
         if is_alive && is_wanted && !working.contains(&id) {

@@ -17,7 +17,7 @@ use crate::outbound::{
 use crate::persistence::{Loader, ReceivedSeed};
 use crate::replication::Replication;
 use crate::replication::primary::failover::{end_promotion, on_promotion_refused};
-use crate::replication::quorum::{acknowledged_offset, continue_vote};
+use crate::replication::quorum::{acknowledged_offset, continue_vote, report_receipt};
 use crate::replication::seeding::{note_full_resync, receive_seed, seed_request};
 use crate::replication::stream::links::Links;
 use crate::server_state::ServerState;
@@ -63,6 +63,8 @@ pub(in crate::replication) struct Follower {
     pub(in crate::replication) lacks_room: bool,
     /// The connection that is not read at the moment, because its snapshot arrives faster than it is loaded.
     pub(in crate::replication) slowed: Option<ConnectTicket>,
+    /// When the last acknowledgement was sent.
+    last_ack: Micros,
 }
 
 impl Follower {
@@ -107,6 +109,9 @@ impl Follower {
         }
 
         self.keep_connection_alive(server);
+        if is_voter {
+            report_receipt(server, &mut self.last_ack);
+        }
     }
 
     /// Sends something to the primary every second, and closes the connection if the primary was silent for
@@ -177,6 +182,7 @@ impl Follower {
         }
         if let Some(output) = server.outbound.output(ticket) {
             command(output.tail(), argv);
+            self.last_ack = server.now.monotonic;
         }
     }
 

@@ -5,6 +5,7 @@
 //! injects faults; everything else follows from the seed.
 //! Invariant: the same seed and the same calls give the same events.
 
+mod announcer;
 mod node;
 
 pub use node::Checks;
@@ -13,6 +14,7 @@ use super::meter::Meter;
 use super::net::{NetworkQuality, SimNetwork, SimPeer, Traffic};
 use dovetail_base::rng::Rng;
 use dovetail_base::{Endpoint, ListenerId, Micros, Now};
+use dovetail_seam::host::BusyNotice;
 use dovetail_seam::machine::Machine;
 use node::Node;
 use std::collections::VecDeque;
@@ -78,6 +80,10 @@ pub trait Program: std::fmt::Debug {
     }
     /// For how long the last iteration has blocked the process, if it has.
     fn take_stall(&mut self) -> Option<Micros> {
+        None
+    }
+    /// The notice that the last iteration has scheduled, if it has.
+    fn take_notice(&mut self) -> Option<BusyNotice> {
         None
     }
     /// The log lines since the last call.

@@ -1,5 +1,6 @@
 //! A simulated machine: its clock, its network address, and the program that it runs.
 
+use super::announcer::Announcer;
 use super::{CrashKind, ITERATION_US, Program, StartInfo};
 use crate::parts::net::{SimListenSocket, SimNetwork};
 use crate::parts::poller::SimPoller;
@@ -103,6 +104,7 @@ struct RunningProgram {
     event_loop: EventLoop,
     poller: SimPoller,
     host: NodeHost,
+    announcer: Announcer,
 }
 
 /// A machine.
@@ -117,6 +119,8 @@ pub(super) struct Node {
     is_stalled: bool,
     /// When the program wants to be woken.
     due: Option<Micros>,
+    /// When its next notice is due.
+    notice_due: Option<Micros>,
     /// The number of iterations so far.
     iterations: u64,
     checks: Option<Checks>,
@@ -152,6 +156,7 @@ impl Node {
             is_frozen: false,
             is_stalled: false,
             due: None,
+            notice_due: None,
             iterations: 0,
             checks,
         }
@@ -203,7 +208,8 @@ impl Node {
 
     /// When the timer of the program expires.
     pub(super) fn due(&self) -> Option<Micros> {
-        self.due.filter(|_| !self.is_frozen)
+        let first = self.due.into_iter().chain(self.notice_due).min();
+        first.filter(|_| !self.is_frozen)
     }
 
     /// Whether the program wakes up when something arrives.
@@ -248,12 +254,27 @@ impl Node {
             event_loop,
             poller: SimPoller::over(&self.net),
             host,
+            announcer: Announcer::default(),
         });
         self.due = Some(now);
     }
 
-    /// Runs one iteration of the event loop.
+    /// Runs one iteration of the event loop, unless that is blocked, and sends the notice if it is due.
     pub(super) fn tick(&mut self, now: Micros) {
+        let is_blocked = self.is_stalled && self.due.is_some_and(|due| now < due);
+        if !is_blocked {
+            self.iterate(now);
+        }
+
+        if let Some(running) = &mut self.running {
+            let pause = running
+                .announcer
+                .run(&self.net, self.clock.at(now).monotonic);
+            self.notice_due = pause.map(|pause| now.plus(self.clock.true_span(pause)));
+        }
+    }
+
+    fn iterate(&mut self, now: Micros) {
         let Some(running) = &mut self.running else {
             return;
         };
@@ -263,6 +284,10 @@ impl Node {
         let is_busy = self.program.tick();
         let present = self.clock.at(now);
         running.host.present = present;
+        if self.is_stalled {
+            // The blocking call was a part of the last iteration, and not of the wait after it.
+            running.host.reading = present;
+        }
         let iteration = running
             .event_loop
             .tick(
@@ -290,6 +315,9 @@ impl Node {
             sleep = Some(Micros(0));
         }
 
+        if let Some(notice) = self.program.take_notice() {
+            running.announcer.notice = notice;
+        }
         let stall = self.program.take_stall();
         self.is_stalled = stall.is_some();
         self.due = stall.or(sleep).map(|sleep| {
@@ -307,7 +335,9 @@ impl Node {
             running.machine.check();
         }
 
+        drop(running.announcer);
         self.due = None;
+        self.notice_due = None;
         self.is_stalled = false;
         self.is_frozen = false;
         match crash {

@@ -14,6 +14,8 @@ mod role;
 
 pub(crate) use discovery::SPECS as DISCOVERY_COMMANDS;
 pub(super) use info::info;
+pub(super) use peer::busy::BUSY_MAX;
+pub(crate) use peer::busy::{is_busy_notice, on_busy_notice};
 pub(in crate::replication) use peer::on_heartbeat;
 pub(crate) use peer::on_member_event;
 
@@ -28,6 +30,8 @@ use dovetail_base::{Endpoint, Micros};
 use dovetail_config::{Changes, Config, MemberAddress, SetError};
 use dovetail_dataset::keyspace::Db;
 use dovetail_quorum::{Health, ServerId, Status, VoteState};
+use dovetail_seam::host::BusyNotice;
+use peer::busy::{self, OwnLoad};
 use peer::{Heartbeat, Listing, Peer};
 
 /// A member sends this many heartbeats within `quorum-election-timeout-ms`.
@@ -55,6 +59,7 @@ pub(crate) struct Election {
     claim_until: Micros,
     /// Since when this server has had a problem that would keep it from serving.
     degraded_since: Option<Micros>,
+    load: OwnLoad,
     /// When [`Self::advance`] must run next.
     due: Micros,
 }
@@ -77,11 +82,12 @@ impl Election {
         Some(Self {
             peers: Vec::new(),
             in_cluster: server.cluster.is_some().then(ClusterElectionState::default),
-            own: Heartbeat::first(server.rng.bits(), ClusterIdentity::of(server), status),
+            own: Heartbeat::first(busy::draw_run(server), ClusterIdentity::of(server), status),
             obeyed: None,
             announced: None,
             claim_until: Micros(0),
             degraded_since: None,
+            load: OwnLoad::default(),
             due: AT_ONCE,
         })
     }
@@ -100,6 +106,9 @@ impl Election {
         for peer in &mut self.peers {
             peer.maintain_connection(server);
         }
+
+        self.load.observe(server);
+        self.schedule_notice(server);
 
         let Some(mut status) = self.observe(server) else {
             return;
@@ -127,6 +136,8 @@ impl Election {
             role::obey(self, server);
             discovery::announce_primary(self, server);
         }
+
+        self.end_obstructing_script(server);
 
         for peer in &mut self.peers {
             peer.send_if_due(server, &self.own, is_news);
@@ -191,7 +202,6 @@ impl Election {
         let has_disk_failed =
             quorum.file.failure().is_some() || server.persistence.progress().failure.is_some();
         let has_problem = has_disk_failed
-            || server.scripts.busy.is_some()
             || server.shutdown.pending().is_some()
             || server.persistence.restriction() == PersistenceRestriction::ReadOnly
             || (is_elected && server.replication.lacks_majority(now, &server.config));
@@ -199,11 +209,13 @@ impl Election {
         // A failover costs more than a problem that passes quickly.
         self.degraded_since = has_problem.then(|| self.degraded_since.unwrap_or(now));
         let has_lasted = |since| now.minus(since) >= timeout(&server.config);
-        let is_degraded = self.degraded_since.is_some_and(has_lasted);
+        let is_degraded =
+            self.degraded_since.is_some_and(has_lasted) || self.load.has_endless_script(server);
+        let is_unresponsive = has_lasted(self.load.replies_held_since());
 
         if is_degraded && has_disk_failed {
             Health::DiskFailed
-        } else if !is_elected && !role::can_change(server) {
+        } else if !is_elected && (is_unresponsive || !role::can_change(server)) {
             Health::Busy
         } else if is_degraded {
             Health::Degraded
@@ -333,6 +345,7 @@ pub(super) fn tick(server: &mut ServerState) {
             .peers
             .iter_mut()
             .for_each(|peer| peer.close(server));
+        server.host.schedule_notice(BusyNotice::default());
     }
 }
 

@@ -2,7 +2,9 @@
 //!
 //! Shape: `REPLCONF heartbeat` carries the status of the sender, and its reply the status of the receiver. Only one is in
 //! flight. A member is up for one timeout from when a heartbeat that it has answered was *sent*, so an old reply that has
-//! waited in a buffer proves nothing.
+//! waited in a buffer proves nothing. A member that cannot answer in time stays up by its notices (`busy`).
+
+pub(super) mod busy;
 
 use super::cluster::ClusterIdentity;
 use super::{heartbeat_period, timeout};
@@ -126,6 +128,10 @@ pub(super) struct Peer {
     /// The newest status of the server at this address.
     last: Option<Heartbeat>,
     up_until: Micros,
+    /// When the member last answered a heartbeat.
+    answered_at: Micros,
+    /// Until when its last notice keeps it up.
+    busy_until: Micros,
     /// The status of this server has changed since the last heartbeat.
     has_news: bool,
     /// Why the member is down. It is logged when it changes.
@@ -142,6 +148,8 @@ impl Peer {
             link: Link::Down(AT_ONCE),
             last: None,
             up_until: Micros(0),
+            answered_at: Micros(0),
+            busy_until: Micros(0),
             has_news: false,
             problem: None,
             is_foreign: false,
@@ -203,9 +211,11 @@ impl Peer {
         let config = &server.config;
         match &self.link {
             Link::Down(again) => *again,
-            Link::Connecting(_, since) => since.plus(timeout(config)),
+            Link::Connecting(_, since) => since.plus(timeout(config)).max(self.busy_until),
             Link::Open(connection) => match connection.sent_at {
-                Some(at) if connection.awaits_reply => at.plus(timeout(config)),
+                Some(at) if connection.awaits_reply => {
+                    at.plus(timeout(config)).max(self.busy_until)
+                }
                 Some(at) if !self.has_news => at.plus(heartbeat_period(config)),
                 _ => AT_ONCE,
             },
@@ -368,7 +378,8 @@ impl Peer {
             connection.awaits_reply = false;
             connection.has_worked = true;
             let sent_at = connection.sent_at.unwrap_or_default();
-            self.up_until = sent_at.plus(timeout(&server.config));
+            self.up_until = sent_at.plus(timeout(&server.config)).max(self.busy_until);
+            self.answered_at = server.now.monotonic;
             self.is_foreign = false;
             self.store(heartbeat);
 
