@@ -55,6 +55,16 @@ impl Replication {
 
 /// Postpones writes if the window is full, and lets them go on otherwise.
 pub(crate) fn throttle_writers(server: &mut ServerState) {
+    // Published messages fill the window too, but no reply waits for them and asks for a round.
+    if let Some(term) = server.replication.term_mut() {
+        term.request_round_up_to(
+            server
+                .propagation
+                .start_offset()
+                .saturating_sub(WINDOW_BYTES / 4),
+        );
+    }
+
     let replication = &server.replication;
     // A primary whose rounds are overdue refuses the writes instead.
     let term = replication.term().filter(|term| !term.is_overdue());

@@ -119,6 +119,11 @@ impl Term {
         self.first_marker_end
     }
 
+    /// Asks for a round, unless the last one has reached `offset`.
+    pub(super) const fn request_round_up_to(&mut self, offset: u64) {
+        self.wants_round |= self.last.end < offset;
+    }
+
     pub(super) fn oldest_round_end(&self) -> Option<u64> {
         self.pending.front().map(|round| round.end)
     }
