@@ -60,6 +60,37 @@ fn fail_over(
 }
 
 #[test]
+fn a_pool_that_reconnects_before_it_hears_of_the_new_primary_is_disconnected_again() {
+    run_more(1, 20, &|cluster| {
+        let monitored = MonitoredGroup::without_clients(cluster, 3, &SOON);
+        let old = monitored.group.servers[0];
+        let sentinel = monitored.sentinels[0];
+        let mut news = cluster.post(sentinel, &["SUBSCRIBE", "+switch-master"]);
+        let news = news.as_mut().expect("it listens");
+        let mut pooled = cluster.post(old, &["PING"]).expect("it listens");
+        let answer = cluster.ask(sentinel, &["SENTINEL", "FAILOVER", NAME]);
+        assert_eq!(answer, Some(Value::ok()));
+
+        // Until the message arrives, the pool replaces a closed connection with another one to the old address.
+        let mut heard = Vec::new();
+        let limit = Micros::from_secs(15);
+        let is_announced = cluster.run_until(limit, Micros(100), &mut |cluster| {
+            if pooled.read(&mut Vec::new()).is_none() {
+                pooled = cluster.post(old, &["PING"]).expect("it listens");
+            }
+            news.read(&mut heard);
+            String::from_utf8_lossy(&heard).contains("message")
+        });
+        assert!(is_announced, "the failover has not ended");
+
+        let is_closed =
+            cluster.run_until(limit, LOOK, &mut |_| pooled.read(&mut Vec::new()).is_none());
+        assert!(is_closed, "the pool keeps a connection to the old primary");
+        Ok(())
+    });
+}
+
+#[test]
 fn requested_failovers_on_slow_links_lose_no_acknowledged_write() {
     run_more(1, 1440, &|cluster| {
         let monitored = MonitoredGroup::new(cluster, &SOON);

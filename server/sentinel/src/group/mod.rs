@@ -30,6 +30,8 @@ pub(crate) struct Replica {
     /// The run id that the replica had when this sentinel last saw it in sync with the primary; `None` if it never
     /// did.
     synced_run_id: Option<String>,
+    /// When this sentinel replaced the server as the primary, until it has closed its clients for the second time.
+    demoted_at: Option<Micros>,
 }
 
 impl Replica {
@@ -135,6 +137,7 @@ impl Group {
         let replica = Replica {
             node: self.new_node(ServerId::Replica(id), address, now),
             synced_run_id: None,
+            demoted_at: None,
         };
         self.replicas.insert(id, replica);
     }
@@ -364,6 +367,34 @@ impl Group {
             && send(PendingRequest::RoleChange, &["EXEC"]);
         self.node_mut(server).send_info(state);
         is_sent
+    }
+
+    /// Notes that this sentinel has just announced a successor for the working server at `address`.
+    pub(crate) fn note_demotion(&mut self, address: &Address, state: &SentinelState) {
+        for replica in self.replicas.values_mut() {
+            if replica.node.address == *address {
+                replica.demoted_at = Some(state.time());
+            }
+        }
+    }
+
+    /// Closes the clients of a former primary again, once all sentinels have had the time to publish `+switch-master`.
+    ///
+    /// The demotion has closed them before that message. A connection pool then reconnects to the old address at once, and
+    /// keeps those connections although they only get READONLY.
+    pub(crate) fn close_late_clients(&mut self, state: &mut SentinelState) {
+        for replica in self.replicas.values_mut() {
+            let is_due = |at| state.since(at) > state.timers.publish_period;
+            if replica.demoted_at.is_some_and(is_due) {
+                let argv = ["CLIENT", "KILL", "TYPE", "normal"];
+                if replica
+                    .node
+                    .send(PendingRequest::ReplyIgnored, &argv, state)
+                {
+                    replica.demoted_at = None;
+                }
+            }
+        }
     }
 }
 

@@ -79,11 +79,21 @@ impl WatchedPrimary {
             match attempt.step(&mut self.group, &self.election, peers, state) {
                 Ok(StageOutcome::Wait) => return,
                 Ok(StageOutcome::Next) => {}
-                Ok(StageOutcome::Done) => {
-                    self.switch_primary(&self.current_address().clone(), state)
-                }
+                Ok(StageOutcome::Done) => self.complete_failover(state),
                 Err(abort) => self.end_attempt(abort, state),
             }
+        }
+    }
+
+    /// Announces the result of this sentinel's own failover.
+    fn complete_failover(&mut self, state: &mut SentinelState) {
+        // A primary that is down is demoted when it returns, which is after the announcement.
+        let old = &self.group.primary;
+        let demoted = old.is_up().then(|| old.address.clone());
+
+        self.switch_primary(&self.current_address().clone(), state);
+        if let Some(address) = demoted {
+            self.group.note_demotion(&address, state);
         }
     }
 

@@ -100,6 +100,9 @@ impl WatchedPrimary {
             self.group.maintain(server, self.is_urgent(), state);
             self.group.send_hello(server, primary, state);
         }
+        if self.attempt.is_none() {
+            self.group.close_late_clients(state);
+        }
         let about = self.group.announcement(primary, state);
         self.election
             .send_hellos(&about, Urgency::Due, peers, state);
