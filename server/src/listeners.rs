@@ -428,11 +428,11 @@ impl Listeners {
     }
 }
 
-/// The ports for clients, TLS clients, the cluster bus and metrics.
+/// The ports for clients, TLS clients, the cluster bus, metrics and discovery.
 ///
 /// # Errors
 /// When cluster mode is on, and `config` gives no valid port for the cluster bus.
-fn ports_of(config: &Config) -> Result<[Port<'_>; 4], BusPortError> {
+fn ports_of(config: &Config) -> Result<[Port<'_>; 5], BusPortError> {
     use ListenerPurpose::{Clients, ClusterBus, Monitoring, TlsClients, TlsClusterBus};
     let network = &config.network;
     let tls = &config.tls;
@@ -454,6 +454,14 @@ fn ports_of(config: &Config) -> Result<[Port<'_>; 4], BusPortError> {
         ClusterBus
     };
 
+    // Clients use one TLS setting for discovery and for the addresses in `quorum-members`.
+    let discovery_port = config.replication.quorum_discovery_port;
+    let for_discovery = if tls.tls_replication {
+        TlsClients
+    } else {
+        Clients
+    };
+
     let bind = &network.bind;
     let metrics_bind = &network.metrics_bind;
     Ok([
@@ -466,6 +474,7 @@ fn ports_of(config: &Config) -> Result<[Port<'_>; 4], BusPortError> {
             metrics_bind,
         ),
         port("cluster-port", bus_port, for_nodes, bind),
+        port("quorum-discovery-port", discovery_port, for_discovery, bind),
     ])
 }
 

@@ -7,6 +7,7 @@ mod bad_primaries;
 mod broken_links;
 mod changes;
 mod damaged_files;
+mod discovery_port;
 mod disk_backlog;
 mod election;
 mod empty_primaries;

@@ -52,6 +52,7 @@ impl Facility {
             Self::Network => &[
                 "port",
                 "metrics-port",
+                "quorum-discovery-port",
                 "unixsocket",
                 "tls-*",
                 "poller",

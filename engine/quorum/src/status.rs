@@ -62,6 +62,10 @@ pub struct Status {
     pub is_serving: bool,
     /// Its state in the election.
     pub vote: VoteState,
+    /// Whether it answers the reads of all clients while it is a replica (`quorum-replica-reads`).
+    pub allows_replica_reads: bool,
+    /// Its `quorum-discovery-port`; 0 if it has none.
+    pub discovery_port: u16,
 }
 
 impl Status {
@@ -100,6 +104,8 @@ impl Status {
                 is_elected: field("elected")?.parse().ok()?,
                 fitness: Fitness::parse(field("fitness")?)?,
             },
+            allows_replica_reads: field("reads") == Some("true"),
+            discovery_port: field("discovery").unwrap_or("0").parse().ok()?,
         })
     }
 }
@@ -122,6 +128,13 @@ impl fmt::Display for Status {
         write!(out, " priority={} keys={}", self.priority, self.has_keys)?;
         write!(out, " claiming={}", self.is_claiming)?;
         write!(out, " serving={}", self.is_serving)?;
+
+        if self.allows_replica_reads {
+            write!(out, " reads=true")?;
+        }
+        if self.discovery_port != 0 {
+            write!(out, " discovery={}", self.discovery_port)?;
+        }
 
         if let Some(choice) = self.vote.choice {
             write!(out, " choice={choice}")?;

@@ -12,18 +12,18 @@ const DETECTION: Micros = Micros::from_millis(2200);
 const REFUSAL: &str = "-READONLY No majority";
 
 /// A client that keeps its connection.
-struct Connection(SimPeer);
+pub(super) struct Connection(SimPeer);
 
 impl Connection {
     /// Connects, sends these commands, and discards the replies that come at once.
-    fn open(cluster: &mut Cluster, node: NodeId, commands: &str) -> Self {
+    pub(super) fn open(cluster: &mut Cluster, node: NodeId, commands: &str) -> Self {
         let mut connection = Self(cluster.post(node, &["PING"]).expect("it listens"));
         connection.say(cluster, commands);
         connection
     }
 
     /// Sends commands, which are separated by commas. Returns what [`Self::received`] does a moment later.
-    fn say(&mut self, cluster: &mut Cluster, commands: &str) -> String {
+    pub(super) fn say(&mut self, cluster: &mut Cluster, commands: &str) -> String {
         for command in commands.split(", ") {
             self.0.write(&request(&Vec::from_iter(command.split(' '))));
         }
@@ -47,7 +47,7 @@ impl Connection {
 }
 
 #[track_caller]
-fn assert_sent_away(received: &str, error: &str) {
+pub(super) fn assert_sent_away(received: &str, error: &str) {
     let is_sent_away = received.starts_with(error) && received.ends_with("\r\n<closed>");
     assert!(is_sent_away, "{received:?}");
 }

@@ -63,7 +63,7 @@ impl Setting for Members {
 }
 
 /// Runs `test` on three durable members that serve. It gets the primary first.
-fn with_three(test: fn(&mut Cluster, [NodeId; 3]) -> Result<(), String>) {
+pub(super) fn with_three(test: fn(&mut Cluster, [NodeId; 3]) -> Result<(), String>) {
     run_more(2, 20, &|cluster| {
         let mut options = Options::draw(cluster.rng());
         (options.mode, options.durability, options.copies) = (Mode::Quorum, Durability::Always, 3);
@@ -91,7 +91,11 @@ fn named_by(cluster: &mut Cluster, member: NodeId) -> Option<NodeId> {
 }
 
 /// Waits until one of `members` names itself as the primary and acknowledges a write.
-fn await_write(cluster: &mut Cluster, members: &[NodeId], limit: Micros) -> Result<NodeId, String> {
+pub(super) fn await_write(
+    cluster: &mut Cluster,
+    members: &[NodeId],
+    limit: Micros,
+) -> Result<NodeId, String> {
     let deadline = cluster.now().plus(limit);
     while cluster.now() <= deadline {
         for &member in members {

@@ -7,6 +7,7 @@ mod adversary;
 mod availability;
 mod client;
 mod cluster;
+mod discovery;
 mod election;
 mod expiry;
 mod faults;

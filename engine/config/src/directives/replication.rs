@@ -180,6 +180,12 @@ group! {
         quorum_name: Text = Text::from("mymaster"),
         "quorum-name", Kind::Checked { shape: "letters, digits, - and _", check: check_name }, Mutable, Live;
 
+        /// TCP port on which one of the `quorum-members` identifies itself as a sentinel, for clients that
+        /// check this; 0 disables it. The port serves no data. It uses `bind` and the server's users, and
+        /// TLS if `tls-replication` is on. See docs/operations/failover-clients.md.
+        quorum_discovery_port: u16 = 0,
+        "quorum-discovery-port", PORT, StartOnly, Live;
+
         /// In an election, a member counts as down when it has not answered for this many milliseconds. A
         /// primary that is silent for longer is replaced, so the value must exceed your slowest command and
         /// three network round trips. A process that has exited is noticed at once.

@@ -2,6 +2,7 @@
 
 use super::close::close_abandoned;
 use super::connection::Conn;
+use super::discovery_port::is_discovery_port;
 use super::session::SessionFlags;
 use crate::acl::log_denial;
 use crate::client::Clients;
@@ -54,6 +55,9 @@ impl Acceptor {
         conn.session
             .flags
             .put(SessionFlags::TESTED, server.clients.testing().is_some());
+        if is_discovery_port(&server.config, &conn.session.socket_info.local) {
+            conn.session.flags.set(SessionFlags::DISCOVERY);
+        }
 
         let is_full = !self.find_room(server, &mut conn);
 
@@ -136,7 +140,10 @@ pub(crate) fn adopt_client(server: &mut ServerState, former: Conn) {
     session.db = old.db;
     session.protocol = old.protocol;
     session.name = old.name;
-    let kept = SessionFlags::TESTED | SessionFlags::ENCRYPTED | SessionFlags::HALF_CLOSED;
+    let kept = SessionFlags::TESTED
+        | SessionFlags::ENCRYPTED
+        | SessionFlags::HALF_CLOSED
+        | SessionFlags::DISCOVERY;
     session.flags.set(SessionFlags(old.flags.0 & kept.0));
     server.clients.add(conn);
 }

@@ -197,7 +197,11 @@ fn describe_server(ctx: &mut ServerCtx<'_>) {
 
     let protocol = if ctx.reply.is_resp3() { 3 } else { 2 };
     let zone = &ctx.config.network.availability_zone;
-    let is_sentinel = ctx.host.sentinel().is_some();
+    let is_sentinel = ctx.host.sentinel().is_some()
+        || ctx
+            .server
+            .clients
+            .has_flag(ctx.conn, SessionFlags::DISCOVERY);
     let mode = if ctx.server.cluster.is_some() {
         "cluster"
     } else if is_sentinel {
@@ -224,7 +228,8 @@ fn describe_server(ctx: &mut ServerCtx<'_>) {
     reply.field("id").unsigned(id);
     reply.field("mode").bulk(mode.as_bytes());
     if !is_sentinel {
-        let is_replica = ctx.server.replication.is_replica();
+        let replication = &ctx.server.replication;
+        let is_replica = replication.is_replica() || replication.is_unconfirmed_member(ctx.config);
         let role = if is_replica { "replica" } else { "master" };
         reply.field("role").bulk(role.as_bytes());
     }

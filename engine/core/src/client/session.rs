@@ -107,6 +107,8 @@ impl SessionFlags {
     pub(crate) const ASKING_STATE: Self = Self(Self::ASKING.0 | Self::ASKED.0);
     /// The connection is encrypted.
     pub(crate) const ENCRYPTED: Self = Self(1 << 35);
+    /// The client has connected to `quorum-discovery-port`, and takes this server for a sentinel.
+    pub(crate) const DISCOVERY: Self = Self(1 << 43);
 
     /// The peer is a cluster node in a slot migration. `cluster::slot_migration` reads its input.
     pub(crate) const SLOT_PEER: Self = Self(1 << 36);
@@ -162,6 +164,7 @@ impl SessionFlags {
             | Self::CLOSE_ASAP.0
             | Self::REPLICA.0
             | Self::OPERATOR.0
+            | Self::DISCOVERY.0
             | Self::IMPORT_SOURCE.0
             | Self::ABANDONED.0
             | Self::TESTED.0,

@@ -1,5 +1,6 @@
 //! REPLICAOF, ROLE, and the commands that replicas and primaries send to each other, such as PSYNC and REPLCONF.
 
+use super::info::NO_HOST;
 use super::primary::failover::FailoverPhase;
 use super::primary::replicas::{Replica, SnapshotParts, Stage};
 use super::primary::{failover, restart};
@@ -166,6 +167,24 @@ fn retry_same_primary(primary: &mut Primary, now: Micros) -> Outcome {
 /// `ROLE`: a replica replies with its primary, the state of the connection and its offset. A
 /// primary replies with its offset, and the address and acknowledged offset of each replica.
 fn role(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    if ctx.session().has(SessionFlags::DISCOVERY) {
+        let name = ctx.config.replication.quorum_name.as_bytes();
+        ctx.reply.array(2);
+        ctx.reply.bulk(b"sentinel");
+        ctx.reply.array(1);
+        ctx.reply.bulk(name);
+        return Ok(());
+    }
+    if ctx.server.replication.is_unconfirmed_member(ctx.config) {
+        ctx.reply.array(5);
+        ctx.reply.bulk(b"slave");
+        ctx.reply.bulk(NO_HOST.as_bytes());
+        ctx.reply.integer(0);
+        ctx.reply.bulk(b"connect");
+        ctx.reply.integer(-1);
+        return Ok(());
+    }
+
     let offset = ctx.server.replication.backlog.end();
     if let Some(primary) = &ctx.server.replication.primary {
         let has_data = matches!(primary.conn, PrimaryConn::Online(..));

@@ -7,6 +7,9 @@ use super::state::Replication;
 use super::stream::history::ReplicationId;
 use crate::admin::{InfoFields, SampleValue, View, gauge};
 
+/// The `master_host` of a member that has no primary and does not serve. Sentinel also shows an unknown host like this.
+pub(super) const NO_HOST: &str = "?";
+
 /// Writes the `replication` section of INFO: the role, the primary, the replicas and their offsets.
 pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     let replication = &view.ctx.server.replication;
@@ -16,6 +19,10 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
         Some(primary) => {
             out.export_label("role", "slave");
             primary_fields(view, primary, out);
+        }
+        None if replication.is_unconfirmed_member(view.ctx.config) => {
+            out.export_label("role", "slave");
+            missing_primary_fields(view, out);
         }
         None => out.export_label("role", "master"),
     }
@@ -190,6 +197,29 @@ fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) 
     let labels = [host, port, ("read_only", read_only)];
     let metric = gauge("slave_info").help("The primary of this replica.");
     out.export_only(metric.labels(&labels), SampleValue::number(1));
+}
+
+/// Writes the fields that tools expect after `role:slave`, for a member that has no primary.
+fn missing_primary_fields(view: &View<'_, '_>, out: &mut InfoFields) {
+    let fixed = [
+        ("master_host", NO_HOST),
+        ("master_port", "0"),
+        ("master_link_status", "down"),
+        ("master_last_io_seconds_ago", "-1"),
+        ("master_sync_in_progress", "0"),
+        ("slave_read_only", "1"),
+    ];
+    for (name, value) in fixed {
+        out.put(name, value);
+    }
+    out.put(
+        "slave_repl_offset",
+        view.ctx.server.replication.backlog.end(),
+    );
+    out.put(
+        "slave_priority",
+        view.ctx.config.replication.replica_priority,
+    );
 }
 
 /// Writes the progress of a full resync. The sizes are 0 unless a snapshot is being received.

@@ -37,6 +37,8 @@ impl Shard {
             is_claiming: false,
             is_serving: false,
             vote: VoteState::default(),
+            allows_replica_reads: false,
+            discovery_port: 0,
         };
 
         let mut shard = Self((0..size).map(member).collect());

@@ -11,6 +11,7 @@ const UNSUPPORTED: &[&str] = &[
     "bind-source-addr",
     "cluster-port",
     "metrics-*",
+    "quorum-discovery-port",
     "unixsocket*",
     "tls-*",
     "tcp-*",

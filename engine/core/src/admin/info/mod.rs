@@ -14,6 +14,7 @@ pub(crate) use fields::{
 };
 
 use super::row;
+use crate::client::SessionFlags;
 use crate::ctx::{ServerCtx, ServerSpec};
 use crate::memory::facts;
 use crate::stats::CommandStats;
@@ -134,6 +135,17 @@ const TEXT_BYTES: usize = 12 << 10;
 
 /// Replies: verbatim text; empty when none of the given sections exists.
 fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    // A sentinel has no role in replication, and no keys.
+    if ctx
+        .server
+        .clients
+        .has_flag(ctx.conn, SessionFlags::DISCOVERY)
+    {
+        let text = sections(ctx, args, |title| title == "Server");
+        ctx.reply.verbatim("txt", text.as_bytes());
+        return Ok(());
+    }
+
     let mut sizes = None;
     if args.iter_from(1).any(|name| is(name, "keysizes")) {
         sizes = Some(keysizes::count(ctx)?);

@@ -1,6 +1,7 @@
 //! The `server`, `threads`, `tls` and `cpu` sections of INFO.
 
 use super::{InfoFields, SampleValue, View, counter, gauge};
+use crate::client::SessionFlags;
 use crate::stats::Counter;
 
 const SECONDS_PER_DAY: u64 = 86_400;
@@ -24,7 +25,12 @@ pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
 
     let mode = if ctx.server.cluster.is_some() {
         "cluster"
-    } else if ctx.host.sentinel().is_some() {
+    } else if ctx.host.sentinel().is_some()
+        || ctx
+            .server
+            .clients
+            .has_flag(ctx.conn, SessionFlags::DISCOVERY)
+    {
         "sentinel"
     } else {
         "standalone"

@@ -4,7 +4,7 @@
 //! | --- | --- | --- | --- | --- | --- |
 //! | number of arguments | yes | when queued | yes | yes | yes |
 //! | authentication, MONITOR, subscriptions, a slow script | yes | at EXEC | | | |
-//! | connected in spite of `maxclients` | yes | | | | |
+//! | connected in spite of `maxclients`, or to the discovery port | yes | | | | |
 //! | ACL permissions | yes | when queued, at EXEC | yes | | |
 //! | hash slots of the keys, in a cluster | yes | when queued, at EXEC | yes | | |
 //! | redirection to the primary | yes | when queued, at EXEC | | | |
@@ -43,7 +43,7 @@ use super::request_info::{
     ACCESSES_KEYS, RequestFlags, USES_DATA, commands_of_exec, each_key, effective_flags,
     request_flags, runs_queue, runs_script,
 };
-use crate::client::{Awaited, PauseScope, SessionFlags};
+use crate::client::{Awaited, PauseScope, SessionFlags, check_discovery_command};
 use crate::evict::{Eviction, OUT_OF_MEMORY};
 use crate::persistence::PersistenceRestriction;
 use crate::replication::{
@@ -199,6 +199,9 @@ pub(crate) fn admit_client(
     // The client has one of the places beyond `maxclients` that are reserved for operators.
     if flags.intersects(SessionFlags::OPERATOR) {
         check_operator(ctx, command)?;
+    }
+    if flags.intersects(SessionFlags::DISCOVERY) {
+        check_discovery_command(ctx, command)?;
     }
 
     check_rules(ctx, flags, command, args)?;

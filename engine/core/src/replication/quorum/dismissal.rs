@@ -9,6 +9,9 @@
 //! | blocked, or in WAIT | gets an error, and is disconnected | see `roles` |
 //! | subscribes, or caches keys | is disconnected | is disconnected |
 //!
+//! With `quorum-members`, it does not matter when the client connected. A pool reconnects to the former primary before it
+//! hears of the new one, and keeps every connection that stays open.
+//!
 //! In a cluster, `CLUSTERDOWN` and `MOVED` make clients reload the slots, so a client that gets an error stays connected.
 //!
 //! Invariant: only what a client asks for gets it disconnected. Connections that use no data, such as those of operators
@@ -55,6 +58,8 @@ pub(super) struct Dismissal {
     state: ServiceState,
     /// The clients with a lower CLIENT ID connected before this server last became a replica.
     first_client_of_replica: u64,
+    /// Whether this server has `quorum-members`, so that its clients can ask for the primary again.
+    is_member: bool,
     /// The clients that got a refusal, and may have to be disconnected at the end of the iteration.
     refused: OrderedSet<ConnId>,
 }
@@ -67,9 +72,12 @@ impl Dismissal {
             return false;
         }
         match self.state {
+            _ if session.has(SessionFlags::DISCOVERY) => false,
             ServiceState::Serving | ServiceState::Unconfirmed { .. } => false,
             ServiceState::CutOff { .. } => true,
-            ServiceState::Following => session.client_id() < self.first_client_of_replica,
+            ServiceState::Following => {
+                self.is_member || session.client_id() < self.first_client_of_replica
+            }
         }
     }
 
@@ -135,6 +143,7 @@ pub(super) fn advance(server: &mut ServerState) {
         is_sweep_due = true;
     }
     dismissal.state = state;
+    dismissal.is_member = server.config.has_members();
     let refused = std::mem::take(&mut dismissal.refused);
 
     let is_in_cluster = server.cluster.is_some();

@@ -123,6 +123,14 @@ pub(crate) fn foreign_replicas(replication: &Replication, clients: &Clients) -> 
 }
 
 impl Replication {
+    /// Whether this server is one of the `quorum-members`, follows nobody, and does not serve either. It then tells clients
+    /// that it is a replica without a link, because load balancers and libraries use any server that says `master`.
+    ///
+    /// A cluster node keeps its role: clients find it by its slots, and the tools that build a cluster expect primaries.
+    pub(crate) fn is_unconfirmed_member(&self, config: &Config) -> bool {
+        config.has_members() && !self.is_replica() && !self.is_confirmed_primary()
+    }
+
     /// Whether this primary has no majority, and no resync is running that could give it one. The election then prefers
     /// another member.
     pub(super) fn lacks_majority(&self, now: Micros, config: &Config) -> bool {

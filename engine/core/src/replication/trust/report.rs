@@ -1,5 +1,6 @@
 //! What another server says about its data in INFO.
 
+use crate::replication::info::NO_HOST;
 use crate::replication::stream::history::{Ancestors, History, ReplicationId};
 use dovetail_base::number::parse_u64;
 
@@ -50,6 +51,8 @@ impl ServerReport {
             match name {
                 b"run_id" => run_id = value.to_vec(),
                 b"role" => is_primary = value == b"master",
+                // A nominee tells its clients that it is a replica until a majority has confirmed it.
+                b"master_host" => is_primary |= value == NO_HOST.as_bytes(),
                 b"master_replid" => id = ReplicationId::parse(value),
                 b"master_replid2" => previous = ReplicationId::parse(value),
                 // -1 if there is no previous ID.

@@ -2,8 +2,10 @@
 //!
 //! Shape: a member describes the shard as a sentinel would, and lists the other members both as replicas and as sentinels.
 //! It names a primary only while it is connected to one that serves. Otherwise, clients go on to the next member.
+//! On `quorum-discovery-port`, it also says that it is a sentinel (`client::discovery_port`).
 
 use super::{Election, Peer};
+use crate::client::SessionFlags;
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, server_spec};
 use crate::pubsub::{Publication, Topic, deliver};
 use crate::replication::primary::failover::fail_over_to_any;
@@ -64,12 +66,12 @@ const fn row(name: &'static str, arity: i16, run: ServerHandler) -> ServerSpec {
 struct Fields(Vec<(&'static str, String)>);
 
 impl Fields {
-    fn new(name: String, peer: &Peer, flags: &str) -> Self {
+    fn new(name: String, peer: &Peer, port: u16, flags: &str) -> Self {
         let id = peer.status().map(|status| status.id().to_string());
         Self(vec![
             ("name", name),
             ("ip", peer.address().host.clone()),
-            ("port", peer.address().port.to_string()),
+            ("port", port.to_string()),
             ("runid", id.unwrap_or_default()),
             ("flags", flags.to_owned()),
         ])
@@ -132,7 +134,8 @@ fn describe_primary(election: &Election, config: &Config) -> Option<Fields> {
 
     let settings = &config.replication;
     let others = election.peers.len() - 1;
-    let fields = Fields::new(settings.quorum_name.to_text(), peer, flags)
+    let name = settings.quorum_name.to_text();
+    let fields = Fields::new(name, peer, peer.address().port, flags)
         .with(
             "down-after-milliseconds",
             settings.quorum_election_timeout_ms,
@@ -145,8 +148,15 @@ fn describe_primary(election: &Election, config: &Config) -> Option<Fields> {
     Some(fields)
 }
 
+/// `SENTINEL MASTER name`. node-redis asks the next member only after an error: told that the primary is down, it would
+/// keep asking a member that is cut off.
 fn primary(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let fields = describe_primary(named(ctx, args)?, ctx.config).ok_or(CmdError::LOADING)?;
+    let election = named(ctx, args)?;
+    if election.serving_primary().is_none() {
+        return refuse("ERR This member knows no primary. Ask another member");
+    }
+
+    let fields = describe_primary(election, ctx.config).ok_or(CmdError::LOADING)?;
     fields.write(&mut ctx.reply);
     Ok(())
 }
@@ -158,7 +168,8 @@ fn primaries(ctx: &mut ServerCtx<'_>, _: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// `SENTINEL REPLICAS name`. Only the members that follow the present primary are up.
+/// `SENTINEL REPLICAS name`. Clients read from each replica that is up, so a member counts as up only if it follows
+/// the present primary and would answer them.
 fn replicas(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let election = named(ctx, args)?;
     let primary = election.serving_primary();
@@ -171,9 +182,14 @@ fn replicas(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             let has_data = status.report.role == Role::Replica && status.report.is_complete;
             has_data && primary_id.is_some() && status.vote.choice == primary_id
         });
-        let flags = if follows { "slave" } else { "s_down,slave" };
+        let serves_reads = follows && status.is_some_and(|status| status.allows_replica_reads);
+        let flags = if serves_reads {
+            "slave"
+        } else {
+            "s_down,slave"
+        };
 
-        Fields::new(peer.address().to_string(), peer, flags)
+        Fields::new(peer.address().to_string(), peer, peer.address().port, flags)
             .with("role-reported", "slave")
             .with("master-link-status", if follows { "ok" } else { "err" })
             .with(
@@ -196,20 +212,30 @@ fn replicas(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `SENTINEL SENTINELS name`. Clients add these addresses to their list, so on the discovery port they get only other
+/// discovery ports.
 fn sentinels(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let election = named(ctx, args)?;
     let own = election.peer(election.own.status.id()).map(Peer::address);
+    let is_discovery_port = ctx
+        .server
+        .clients
+        .has_flag(ctx.conn, SessionFlags::DISCOVERY);
     let describe = |peer: &Peer| {
+        let mut address = peer.address().clone();
+        if is_discovery_port {
+            address.port = peer.status()?.discovery_port;
+        }
         let is_up = peer.is_up(ctx.now.monotonic);
         let flags = if is_up { "sentinel" } else { "s_down,sentinel" };
-        Fields::new(peer.address().to_string(), peer, flags)
+        (address.port != 0).then(|| Fields::new(address.to_string(), peer, address.port, flags))
     };
 
     let others = election
         .peers
         .iter()
         .filter(|peer| Some(peer.address()) != own);
-    let all: Vec<_> = others.map(describe).collect();
+    let all: Vec<_> = others.filter_map(describe).collect();
     write_all(&mut ctx.reply, &all);
     Ok(())
 }

@@ -72,6 +72,8 @@ impl Election {
             is_claiming: false,
             is_serving: false,
             vote: VoteState::default(),
+            allows_replica_reads: false,
+            discovery_port: 0,
         };
 
         Some(Self {
@@ -182,6 +184,8 @@ impl Election {
             is_claiming: now < self.claim_until,
             is_serving: server.replication.is_confirmed_primary(),
             vote,
+            allows_replica_reads: server.config.replication.quorum_replica_reads,
+            discovery_port: server.config.replication.quorum_discovery_port,
         })
     }
 

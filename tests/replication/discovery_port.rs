@@ -1,0 +1,103 @@
+//! `quorum-discovery-port`: a second port, on which a member passes for a sentinel.
+
+use anyhow::{Context as _, Result, ensure};
+use dovetail_tests::certificates::Certificates;
+use dovetail_tests::durable::field;
+use dovetail_tests::process::free_port;
+use dovetail_tests::setup::Setup;
+use dovetail_tests::{Address, Client, Launch, Server, Value, one_poller, until};
+use std::net::SocketAddr;
+
+one_poller! {
+    the_discovery_port_passes_for_a_sentinel_and_serves_no_data,
+    the_discovery_port_uses_the_password_and_the_tls_of_the_members,
+}
+
+const ROLE: &str = "*2\r\n$8\r\nsentinel\r\n*1\r\n$8\r\nmymaster\r\n";
+
+fn member(launch: Launch, ports: [u16; 3], discovery_port: u16) -> Launch {
+    let members = ports.map(|port| format!("127.0.0.1:{port}"));
+    launch
+        .option("quorum-members", &members.join(" "))
+        .option("quorum-election-timeout-ms", "10000")
+        .option("repl-ack-timeout-ms", "1000000")
+        .option("quorum-discovery-port", &discovery_port.to_string())
+}
+
+/// The ports in the reply to SENTINEL SENTINELS.
+fn other_sentinels(client: &mut Client) -> Result<Vec<u16>> {
+    let all = client.say("SENTINEL SENTINELS mymaster")?;
+    let port = |fields: &Value| Ok(fields.items().context("a map")?[5].text().parse()?);
+    all.items().context("a list")?.iter().map(port).collect()
+}
+
+fn the_discovery_port_passes_for_a_sentinel_and_serves_no_data(setup: &Setup) -> Result<()> {
+    let ports = [free_port()?, free_port()?, free_port()?];
+    let discovery_ports = [free_port()?, free_port()?, 0];
+    let mut servers = Vec::new();
+    for (port, discovery_port) in ports.into_iter().zip(discovery_ports) {
+        servers.push(member(setup.launch(), ports, discovery_port).spawn(port)?);
+    }
+    servers.iter_mut().try_for_each(Server::wait_ready)?;
+
+    let mut client = Client::connect(&Address::local(discovery_ports[0]))?;
+    let primary: u16 = until("a primary", || {
+        let address = client.say("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")?;
+        Ok(address
+            .items()
+            .and_then(|address| address.get(1)?.text().parse().ok()))
+    })?;
+    ensure!(ports.contains(&primary));
+
+    client.expect("ROLE", ROLE)?;
+    let info = client.say("INFO")?.text();
+    ensure!(
+        info.contains("redis_mode:sentinel") && !info.contains("role:"),
+        "{info}"
+    );
+    let hello = client.say("HELLO")?.items().context("a map")?;
+    let words: Vec<String> = hello[..10].iter().map(Value::text).collect();
+    ensure!(words[8..] == ["mode", "sentinel"], "{words:?}");
+
+    // Each port lists only ports of its own kind, and the third member has no discovery port.
+    let mut ordinary = servers[0].client()?;
+    until("the other members", || {
+        let is_complete = other_sentinels(&mut client)? == discovery_ports[1..2]
+            && other_sentinels(&mut ordinary)? == ports[1..];
+        Ok(is_complete.then_some(()))
+    })?;
+    ensure!(field(&mut ordinary, "redis_mode")? == "standalone");
+
+    for request in [
+        "GET k",
+        "SET k v",
+        "MULTI",
+        "PUBLISH news 1",
+        "CONFIG GET port",
+        "RESET",
+    ] {
+        let reply = client.say(request)?.text();
+        ensure!(
+            reply.starts_with("ERR unknown command"),
+            "{request}: {reply}"
+        );
+    }
+    client.expect("CLIENT SETNAME app", "+OK\r\n")
+}
+
+fn the_discovery_port_uses_the_password_and_the_tls_of_the_members(setup: &Setup) -> Result<()> {
+    let certificates = Certificates::new()?;
+    let tls_ports = [free_port()?, free_port()?, free_port()?];
+    let discovery_port = free_port()?;
+    let launch = member(setup.launch(), tls_ports, discovery_port).option("tls-replication", "yes");
+    let server = certificates.serve(launch, tls_ports[0]).start()?;
+    server
+        .client()?
+        .expect("CONFIG SET requirepass secret", "+OK\r\n")?;
+
+    let address = SocketAddr::from(([127, 0, 0, 1], discovery_port));
+    let mut client = Client::connect(&Address::Tls(address, certificates.client(Some("client"))?))?;
+    client.expect("ROLE", "-NOAUTH Authentication required.\r\n")?;
+    client.expect("AUTH secret", "+OK\r\n")?;
+    client.expect("ROLE", ROLE)
+}
