@@ -6,6 +6,7 @@
 #   PATH     finds the server under test as `redis-server`, and Redis 8.8's `redis-cli`
 #   TMPDIR   the working directory, in which the archives of the client have just been unpacked
 #   LOGS     the folder for the servers' logs
+#   INSTALLED  the folder into which `cargo x setup` installs redis-py, ioredis and node-redis
 
 set -euo pipefail
 ip link set lo up

@@ -595,7 +595,7 @@ pub(crate) const SUITES: &[Suite] = &[
     .waits(),
     suite(
         "client-suites",
-        "do the test suites of clients for PHP, Ruby, Perl and Go pass, as far as they do with Redis?",
+        "do the test suites of clients for PHP, Ruby, Perl and Go pass, as far as they do with Redis, and do clients follow a failover?",
         one!(XtaskAsDebianRoot, "client-suites"),
     )
     .needs(SERVERS)

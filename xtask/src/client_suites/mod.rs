@@ -2,6 +2,7 @@
 //!
 //! Shape: each row of [`CLIENTS`] has a script and a list of expected failures in `tests/client_suites`. This module
 //! installs what the script needs and runs it in namespaces of its own. `results` judges its output.
+//! The row `failover` runs the programs of the guide for clients instead, and also needs `cargo x setup`.
 
 mod results;
 mod sources;
@@ -75,6 +76,19 @@ const CLIENTS: &[Client] = &[
         )],
         format: results::GO,
         tests_min: 157,
+    },
+    // The programs of docs/operations/failover-clients.md: ten clients in each of three scenarios.
+    Client {
+        name: "failover",
+        packages: "golang-github-fzambia-sentinel-dev golang-go golang-gopkg-redis.v5-dev haproxy libredis-perl \
+                   nodejs php-cli php-redis python3 python3-async-timeout ruby ruby-connection-pool",
+        sources: &[
+            Source::new("trixie", "php-nrk-predis", "2.4.0"),
+            Source::new("trixie", "ruby-redis", "5.3.0"),
+            Source::new("trixie", "ruby-redis-client", "0.22.2"),
+        ],
+        format: results::TAP,
+        tests_min: 30,
     },
 ];
 
@@ -196,6 +210,7 @@ fn run_script(
     bash.arg("bash").arg(workspace.root.join(&script));
     bash.current_dir(scratch).env("PATH", path);
     bash.env("TMPDIR", scratch).env("LOGS", logs);
+    bash.env("INSTALLED", setup::folder(workspace));
     bash.stdin(Stdio::null());
 
     let status = bash.stderr(out.try_clone()?).stdout(out).status()?;
