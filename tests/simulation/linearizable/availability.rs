@@ -47,7 +47,7 @@ impl Connection {
 }
 
 #[track_caller]
-fn assert_sent_away(received: &str, error: &str) {
+pub(super) fn assert_sent_away(received: &str, error: &str) {
     let is_sent_away = received.starts_with(error) && received.ends_with("\r\n<closed>");
     assert!(is_sent_away, "{received:?}");
 }
