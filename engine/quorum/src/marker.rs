@@ -5,6 +5,8 @@ use std::fmt;
 
 /// The beginning of each marker's text.
 const PREFIX: &str = "quorum:";
+/// This follows the prefix if the data have diverged.
+const DIVERGED: &str = "diverged:";
 
 /// The last marker in the data of a server.
 ///
@@ -20,6 +22,9 @@ pub struct Marker {
     /// Further state that the shard agrees on, such as slots that it has handed over. ASCII without
     /// spaces.
     pub state: String,
+    /// The data were at this position, but a repair has changed them since (decision 0066). The server can vote with the
+    /// position, but the data are no copy of it.
+    pub is_diverged: bool,
 }
 
 impl Marker {
@@ -43,7 +48,8 @@ impl Marker {
     #[must_use]
     pub fn read(text: &[u8], last: Option<Self>) -> Option<Self> {
         let text = str::from_utf8(text).ok()?.strip_prefix(PREFIX)?;
-        let mut fields = text.splitn(4, ':');
+        let diverged = text.strip_prefix(DIVERGED);
+        let mut fields = diverged.unwrap_or(text).splitn(4, ':');
         let position = Position::parse(fields.next()?)?;
         let Some(shard) = fields.next() else {
             let last = last.filter(|last| last.position.epoch == position.epoch)?;
@@ -54,6 +60,7 @@ impl Marker {
             position,
             members: Members::parse(fields.next()?)?,
             state: fields.next()?.to_owned(),
+            is_diverged: diverged.is_some(),
         })
     }
 }
@@ -65,8 +72,13 @@ impl fmt::Display for Marker {
             position,
             members,
             state,
+            is_diverged,
         } = self;
-        write!(out, "{PREFIX}{position}:{shard}:{members}:{state}")
+        let diverged = if *is_diverged { DIVERGED } else { "" };
+        write!(
+            out,
+            "{PREFIX}{diverged}{position}:{shard}:{members}:{state}"
+        )
     }
 }
 

@@ -186,6 +186,13 @@ impl Voter {
         self.move_from(self.position(), marker);
     }
 
+    /// Notes that a repair begins to change the data. Returns the marker that must precede its changes.
+    pub fn diverge(&mut self) -> Option<&Marker> {
+        let marker = self.marker.as_mut()?;
+        marker.is_diverged = true;
+        Some(marker)
+    }
+
     fn move_from(&mut self, before: Option<Position>, marker: Option<Marker>) {
         self.marker = marker.filter(|marker| Some(marker.shard) == self.shard);
         if self.position() < before {
@@ -233,6 +240,7 @@ impl Voter {
             position: Position { epoch, index: 0 },
             members,
             state: String::new(),
+            is_diverged: false,
         });
         self.is_complete = true;
     }

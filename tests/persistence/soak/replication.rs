@@ -291,7 +291,7 @@ impl Scenario<'_> {
         self.shard.primary().restart(&mut self.rng)?;
 
         // While the disk is busy, replicas get writes before the AOF does. A quorum may discard those that it has not
-        // confirmed, and a replica can undo them only by a full resync.
+        // confirmed. A replica repairs its keys only if the others have confirmed the primary, but here all can be ahead.
         if self.round.has_quorum() && self.shard.primary().end_of_history(&id)? < received {
             self.round
                 .report("a replica is ahead of the AOF of the restarted primary")?;

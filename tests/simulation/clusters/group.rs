@@ -183,7 +183,7 @@ pub(crate) fn replication_state(cluster: &mut Cluster, server: NodeId) -> State 
 }
 
 /// Lists the keys whose values differ between two servers.
-fn differences(cluster: &mut Cluster, servers: [NodeId; 2]) -> String {
+pub(crate) fn differences(cluster: &mut Cluster, servers: [NodeId; 2]) -> String {
     let mut report = format!("{} has another dataset:", cluster.name(servers[1]));
     for db in 0..DATABASES {
         let db = db.to_string();

@@ -16,6 +16,7 @@ mod options;
 mod random;
 mod recorder;
 mod regressions;
+mod repair;
 #[cfg(debug_assertions)]
 mod rules;
 mod run;

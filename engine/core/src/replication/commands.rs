@@ -224,6 +224,9 @@ fn replconf(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             acknowledge(ctx, &argv);
             return Ok(());
         }
+        if is(option, "restate") {
+            return quorum::repair::on_restate_request(ctx, &argv);
+        }
         if is(option, "getack") {
             // Ignore GETACK here: only a primary sends it, and the primary's commands do not reach this handler.
             return Ok(());
@@ -452,6 +455,13 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
 
     let row = ctx.server.replication.replicas.get_mut(ctx.conn);
     let (port, ballot) = row.map_or((0, None), |row| (row.port, row.ballot));
+    if ctx.server.replication.has_diverged_keys() {
+        if ballot.is_some_and(|ballot| ballot.is_of_nominee()) {
+            quorum::repair::give_up_position(ctx);
+        }
+        return refuse("NOMASTERLINK Can't SYNC before my diverged keys are repaired");
+    }
+
     let peer = ctx.session().socket_info().peer.clone();
     // A replica without a working connection to its own primary refuses to sync others.
     if let Some(primary) = ctx.server.replication.primary.as_deref()

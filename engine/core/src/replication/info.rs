@@ -141,7 +141,7 @@ fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) 
     let config = &view.ctx.config.replication;
     let now = view.ctx.now.monotonic;
     let offset = view.ctx.server.replication.backlog.end();
-    let is_up = primary.is_online();
+    let is_up = primary.is_online() && !view.ctx.server.replication.has_diverged_keys();
     let host = primary.host.to_text();
     let port = primary.port.to_string();
     let labels = [("master_host", &*host), ("master_port", &*port)];

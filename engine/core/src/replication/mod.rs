@@ -191,7 +191,9 @@ impl Replicator {
     pub(crate) fn send_to_replicas(&mut self, server: &mut ServerState) {
         self.snapshots.continue_sending_snapshots(server);
         self.disk_backlog.serve_replicas(server);
+        let has_more_keys = quorum::repair::restate_keys(server);
         self.sender.send_changes(server);
+        self.sender.has_more_to_send |= has_more_keys;
         if !server.replication.backlog.is_empty() {
             describe_before_trimming(server);
             server.replication.trim(&server.config);

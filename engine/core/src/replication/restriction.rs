@@ -99,6 +99,7 @@ impl Replication {
         // The first matching arm wins. `Some` is a replica, and `None` a primary.
         match &self.primary {
             Some(_) if self.is_copying_as_nominee() => Standing::Unconfirmed,
+            Some(_) if self.has_diverged_keys() => Standing::Unconfirmed,
             Some(primary) if primary.recovery.is_some() => Standing::LostData,
             Some(primary) if primary.promotion != Promotion::NotNeeded && !self.needs_majority => {
                 Standing::HandingOver

@@ -33,6 +33,7 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     // The AOF must have all of the old stream before it names a new replication ID.
     describe_heartbeats(ctx);
     ctx.server.replication.look_for_own_changes(ctx.keyspace);
+    ctx.server.replication.abandon_repair(ctx.rng);
     let Some(primary) = ctx.server.replication.primary.take() else {
         ctx.server
             .replication

@@ -13,6 +13,7 @@ use super::primary::disk_backlog::AofHold;
 use super::primary::failover::{FailoverPhase, PendingFailover, Promotion};
 use super::primary::overruns::Overruns;
 use super::primary::replicas::{FileTransfer, Replica, Replicas, Stage};
+use super::quorum::repair::Repair;
 use super::quorum::{Election, Quorum};
 use super::replica::own_changes::OwnChanges;
 use super::replica::primary_state::{Primary, PrimaryConn};
@@ -70,6 +71,8 @@ pub(crate) struct ResyncCounts {
     pub(super) partial: u64,
     /// Requests for a partial resync that had to be refused.
     pub(super) refused: u64,
+    /// Repairs with which this server has avoided a full resync.
+    pub(super) repairs: u64,
     /// Why the last full resync was necessary.
     pub(super) last_reason: String,
 }
@@ -145,6 +148,8 @@ pub(crate) struct Replication {
     /// How much of the stream the AOF describes.
     pub(super) aof_stream: StreamWriter,
     pub(super) own_changes: OwnChanges,
+    /// Set while this replica undoes writes that its primary lacks. Its data then match no offset of the stream.
+    pub(super) repair: Option<Box<Repair>>,
     /// The replication ID with which this primary has started, if it had neither data nor a history then.
     pub(super) blank_id: Option<ReplicationId>,
     /// Whether the server's log says already that a replica has offered lost data too late.
@@ -234,6 +239,7 @@ impl Replication {
             must_compare: false,
             aof_stream: StreamWriter::default(),
             own_changes: OwnChanges::default(),
+            repair: None,
             blank_id: None,
             has_reported_conflict: false,
             replica_only: Vec::new(),
@@ -531,6 +537,7 @@ impl Replication {
     /// Whether [`Self::position`] is known.
     pub(super) fn has_position(&self) -> bool {
         match &self.primary {
+            Some(_) if self.repair.is_some() => false,
             Some(primary) => self.last_change.is_some() || primary.is_online(),
             None => self.is_streaming,
         }
@@ -612,6 +619,7 @@ impl Replication {
             .unwrap_or_default();
         self.backlog = Backlog::new(offset);
         self.last_change = is_known.then_some(offset);
+        self.repair = None;
         self.discard_own_changes();
         self.is_streaming = true;
     }
@@ -652,6 +660,7 @@ impl Replication {
         self.history = History::new(id);
         self.backlog = Backlog::new(self.backlog.end());
         self.last_change = None;
+        self.repair = None;
         self.is_streaming = false;
         self.no_replicas_since = None;
         self.forget_marker();
@@ -711,8 +720,7 @@ impl Replication {
         }
 
         let kept = self
-            .backlog
-            .end()
+            .undoable_from()
             .saturating_sub(self.backlog_bytes(config));
         let needed = self.replicas.oldest_needed_offset().unwrap_or(u64::MAX);
         self.backlog.forget(kept.min(needed));

@@ -9,6 +9,7 @@ use dovetail_base::number::parse_u64;
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::disk::FileId;
 use dovetail_seam::value_type::TypeName;
+use std::collections::VecDeque;
 
 /// A replica announces each of its modules as a capability with this prefix, such as `module:ReJSON`.
 pub(in crate::replication) const MODULE_CAPA: &str = "module:";
@@ -190,6 +191,8 @@ pub(crate) struct Replica {
     pub(in crate::replication) durable_offset: Option<u64>,
     /// The vote of the replica. `None` if it does not take part in a linearizable shard.
     pub(in crate::replication) ballot: Option<Ballot>,
+    /// The names of the keys that the replica repairs, and still needs the values of.
+    pub(in crate::replication) keys_to_restate: VecDeque<Box<[u8]>>,
     /// When the replica last sent something.
     pub(in crate::replication) last_heard: Micros,
 }
@@ -220,6 +223,7 @@ impl Replica {
             acked_offset: 0,
             durable_offset: None,
             ballot: None,
+            keys_to_restate: VecDeque::new(),
             last_heard: now,
         }
     }

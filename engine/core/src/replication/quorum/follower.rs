@@ -1,6 +1,6 @@
 //! A replica of a linearizable shard: it votes in the handshake, reads markers, and acknowledges rounds.
 
-use super::{Stage, acknowledges_from_disk, file};
+use super::{Stage, acknowledges_from_disk, file, repair};
 use crate::NEVER;
 use crate::ctx::ServerCtx;
 use crate::outbound::send_bytes;
@@ -83,7 +83,12 @@ pub(crate) fn advance_vote(server: &mut ServerState) -> Result<SyncPermission, P
     match Reply::parse(&line) {
         Reply::Report(other, former) => {
             end_promotion(server);
-            answer_report(server, &other, former)
+            match answer_report(server, &other, former)? {
+                SyncPermission::Granted if !repair::plan(server, &other, &line) => {
+                    Ok(SyncPermission::Pending)
+                }
+                permission => Ok(permission),
+            }
         }
         Reply::OtherMode if !is_promoting && !server.replication.is_copying_as_nominee() => {
             Ok(SyncPermission::UnlessDataLoss)
@@ -271,6 +276,10 @@ pub(crate) fn leave_for_other_mode(server: &mut ServerState) -> Result<(), Prima
 
 /// Handles a marker of the primary, which ends at `offset` of the stream. It goes into the AOF of this replica too.
 pub(crate) fn read_marker(ctx: &mut ServerCtx<'_>, text: &[u8], offset: u64) {
+    if repair::hold_marker(ctx.server.replication, text) {
+        return;
+    }
+
     if let Some(quorum) = &mut ctx.server.replication.quorum {
         quorum.voter.read_marker(text);
         quorum.marked = Some(super::MarkedState {
@@ -288,7 +297,7 @@ pub(crate) fn read_marker(ctx: &mut ServerCtx<'_>, text: &[u8], offset: u64) {
 /// The offset up to which this replica confirms rounds, given that the stream is on disk up to `durable`. Sending it renews
 /// the lease of the primary. `None` if this replica has no vote.
 pub(crate) fn acknowledged_offset(server: &mut ServerState, durable: Option<u64>) -> Option<u64> {
-    if !file::save(server) {
+    if !file::save(server) || server.replication.has_diverged_keys() {
         return None;
     }
     let offset = if acknowledges_from_disk(server) {

@@ -3,6 +3,7 @@
 //! Shape: `dovetail_quorum` has the rules. A server that was made a primary is a nominee until a majority confirms it
 //! (`nominee`). Then it writes markers, and lets its replies wait for rounds of acknowledgements (`term`). A replica votes in
 //! its handshake, and acknowledges rounds (`follower`). `file` keeps the promise, and `synced` how far the AOF must reach.
+//! A server that is ahead of its new primary undoes its tail (`repair`).
 //! With `quorum-members`, and in a cluster, the servers choose the nominee themselves (`election`).
 //! `dismissal` sends clients away while this server cannot serve them, and `sentinel_guard` refuses Sentinel.
 //! Invariants: 1. no reply shows data unless a round or a lease of the present epoch covers it; 2. no report and no
@@ -13,6 +14,7 @@ mod election;
 mod file;
 mod follower;
 mod nominee;
+pub(super) mod repair;
 mod requirements;
 mod sentinel_guard;
 mod status;
@@ -47,6 +49,7 @@ use dismissal::Dismissal;
 use dovetail_base::Micros;
 use dovetail_config::AppendFsync;
 use dovetail_quorum::{Marker, Report, Role, Voter};
+use dovetail_seam::log_event;
 use file::PromiseFile;
 use nominee::{Campaign, CopySource};
 use synced::SyncedFile;
@@ -291,6 +294,10 @@ pub(crate) fn keep_vote(server: &mut ServerState) {
 /// Leaves the shard, because another `replication-mode` was chosen.
 fn close(server: &mut ServerState) {
     nominee::end_copying(server);
+    if server.replication.has_diverged_keys() {
+        let line = "This server leaves its shard in the middle of a repair: some of its keys have wrong values";
+        server.host.log(log_event::QUORUM_PROBLEM, line);
+    }
     if let Some(quorum) = &mut server.replication.quorum {
         quorum.voter.leave_shard();
         let disk = server.persistence.disk();

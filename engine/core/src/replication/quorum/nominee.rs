@@ -1,7 +1,7 @@
 //! A server that was made a primary: it collects the promises of its replicas, and copies data that it lacks.
 
 use super::term::{Term, write_marker};
-use super::{Stage, file};
+use super::{Stage, file, repair};
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
 use crate::outbound::address_of_node;
@@ -97,7 +97,7 @@ pub(crate) fn on_report(ctx: &mut ServerCtx<'_>, report: &[u8], node: Option<&[u
     let reply = match replication.history.previous {
         Some((id, end)) => format!("{own} {id} {end}"),
         None => own.to_string(),
-    };
+    } + &replication.repair_offer();
     replication.replicas.get_or_insert(ctx.conn, now).ballot = Some(Ballot {
         report,
         node: node.and_then(NodeId::parse),
@@ -192,6 +192,9 @@ pub(super) fn campaign(server: &mut ServerState) {
     match action {
         CampaignAction::Copy(id) if may_copy => begin_copying(server, id),
         CampaignAction::Found(..) if !may_found => {}
+        CampaignAction::Win if server.replication.has_diverged_keys() => {
+            repair::give_up_position(&mut server.ctx());
+        }
         CampaignAction::Wait | CampaignAction::Copy(_) => {}
         action => carry_out(server, action),
     }

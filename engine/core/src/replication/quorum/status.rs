@@ -27,6 +27,8 @@ pub(crate) fn info(replication: &Replication, now: Micros, out: &mut InfoFields)
     out.put("quorum_has_vote", u8::from(has_vote(replication, quorum)));
     out.put("quorum_complete", u8::from(quorum.voter.is_complete()));
     out.put("quorum_durable", u8::from(quorum.file.says_durable()));
+    out.put("quorum_diverged", u8::from(replication.has_diverged_keys()));
+    out.put("quorum_repairs", replication.resyncs.repairs);
     if let Some(marker) = quorum.voter.marker() {
         out.put("quorum_shard", marker.shard);
         out.put("quorum_position", marker.position);
@@ -48,7 +50,7 @@ fn has_vote(replication: &Replication, quorum: &Quorum) -> bool {
     let members = quorum.voter.marker().map(|marker| &marker.members);
     let is_member =
         members.is_some_and(|members| members.is_settled() && members.contains(quorum.voter.id()));
-    is_connected && is_member && quorum.voter.is_complete()
+    is_connected && is_member && quorum.voter.is_complete() && !replication.has_diverged_keys()
 }
 
 /// The members that follow this replica, as after FAILOVER. Their acknowledgements do not reach the primary.

@@ -5,7 +5,7 @@
 //! stream, byte for byte, so that offsets are the same on all servers.
 //! Invariants: 1. no key expires while a command of the primary runs: it finds the same keys as on the
 //! primary; 2. no change is skipped: if this server cannot execute one, it stops before it, unless the operator
-//! lets its data differ; 3. a change that was received is executed, even if the connection ends or this server leaves its primary while the change waits.
+//! lets its data differ, or a repair replaces the key; 3. a change that was received is executed, even if the connection ends or this server leaves its primary while the change waits.
 
 use super::connection::{BEHIND_BYTES_MAX, Follower};
 use super::disconnect::{PrimaryLost, on_primary_lost};
@@ -16,7 +16,7 @@ use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{Dispatcher, ReplayError, Source, find_command, replay_change, shown};
 use crate::memory::reason_to_stop_replica;
-use crate::replication::quorum::read_marker;
+use crate::replication::quorum::{read_marker, repair};
 use crate::server_state::ServerState;
 use crate::stats::{Counter, error_text};
 use crate::tiering::{ReadAhead, is_store_refusing};
@@ -111,7 +111,7 @@ impl Follower {
             return;
         }
         run_stream(server, Some(self));
-        if server.persistence.keeps_aof() {
+        if server.persistence.keeps_aof() && server.replication.repair.is_none() {
             let place = server.replication.backlog.end();
             self.logged.add(server.propagation.end_offset(), place);
         }
@@ -185,6 +185,9 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
         Ok(()) => return_stream(server, stream),
         Err(error) => stop_following(server, error),
     }
+    if server.replication.repair.is_some() {
+        repair::continue_repair(server);
+    }
 }
 
 /// Puts a lent stream back, and reads from the primary again if that was paused and there is room.
@@ -224,6 +227,7 @@ fn stop_following(server: &mut ServerState, error: StreamError) {
         primary.stop_reason = Some(why);
         primary.leftover = None;
     }
+    server.replication.abandon_repair(&mut server.rng);
 
     let lost = PrimaryLost {
         keeps_history,
@@ -292,8 +296,9 @@ fn apply_commands(
         } else if name.eq_ignore_ascii_case(b"multi") {
             stream.queue = Some((start, Vec::new()));
         } else if name.eq_ignore_ascii_case(b"exec")
-            && let Some((start, queue)) = stream.queue.take()
+            && let Some((start, mut queue)) = stream.queue.take()
         {
+            queue.retain(|args| !repair::skips(&mut dispatcher.ctx, &args.args()));
             apply_transaction(dispatcher, start, &queue)?;
             if queue.iter().any(|args| may_change_data(&args.args())) {
                 note_change(&mut dispatcher.ctx, &stream.reader);
@@ -305,7 +310,9 @@ fn apply_commands(
             // In a linearizable shard, a PING carries a marker: the quorum position of the data.
             let text = args.get(1).to_vec();
             read_marker(&mut dispatcher.ctx, &text, stream.reader.cut_at());
-        } else {
+        } else if let Some(commands) = repair::take_restatement(&mut dispatcher.ctx, &args) {
+            apply_transaction(dispatcher, start, &commands)?;
+        } else if !repair::skips(&mut dispatcher.ctx, &args) {
             let must_run_again = apply_lone_change(dispatcher, start, &args, may_wait)?;
             if must_run_again {
                 stream.postponed = Some((start, OwnedArgs::copy_of(&args)));

@@ -17,6 +17,7 @@ use crate::outbound::{
 use crate::persistence::{Loader, ReceivedSeed};
 use crate::replication::Replication;
 use crate::replication::primary::failover::{end_promotion, on_promotion_refused};
+use crate::replication::quorum::repair::begin_repair;
 use crate::replication::quorum::{acknowledged_offset, continue_vote};
 use crate::replication::seeding::{note_full_resync, receive_seed, seed_request};
 use crate::replication::stream::links::Links;
@@ -163,7 +164,9 @@ impl Follower {
             .then(|| self.logged.durable(durable));
         let vote = acknowledged_offset(server, durable);
 
-        let offset = Digits::of_u64(offset);
+        // During a repair, the data do not have the changes up to the offset.
+        let is_repairing = server.replication.repair.is_some();
+        let offset = Digits::of_u64(if is_repairing { 0 } else { offset });
         // Without its first base file, the AOF would not survive a restart.
         let has_base = !server.persistence.awaits_first_base();
         let durable = durable.filter(|_| has_base).map(Digits::of_u64);
@@ -454,6 +457,7 @@ fn on_handshake_event(
         HandshakeEvent::Done => end_handshake(server, ticket)?,
         HandshakeEvent::Continue(id) => {
             end_promotion(server);
+            begin_repair(server);
             if let Some(id) = id.filter(|id| *id != server.replication.history.id) {
                 let left = server.replication.history.id;
                 let primary = server.replication.primary();

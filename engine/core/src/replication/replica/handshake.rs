@@ -6,10 +6,12 @@
 
 use super::snapshot_framing::SnapshotEnd;
 use crate::replication::primary::replicas::MODULE_CAPA;
+use crate::replication::quorum::repair::RepairPlan;
 use crate::replication::seeding::SEED_HEADER;
 use crate::replication::stream::history::ReplicationId;
 use crate::replication::trust::ServerReport;
 use dovetail_aof::write::command;
+use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
 use std::collections::VecDeque;
 
@@ -115,6 +117,10 @@ pub struct Handshake {
     pub(in crate::replication) quorum_reply: Option<Vec<u8>>,
     /// Whether this replica has sent a report, and no PSYNC yet.
     is_voting: bool,
+    /// Since when this replica has waited for a majority to confirm the primary, in order to repair its keys.
+    pub(in crate::replication) unconfirmed_since: Option<Micros>,
+    /// The repair that begins with the partial resync.
+    pub(in crate::replication) repair: Option<Box<RepairPlan>>,
     /// Whether this replica has asked for a seed.
     pub(in crate::replication) asks_for_seed: bool,
     /// The replication ID and offset of the snapshot, once the primary has announced it with `+FULLRESYNC`.

@@ -10,6 +10,7 @@ use super::disconnect::PrimaryLost;
 use super::primary_state::PrimaryConn;
 use super::rewind::rewind_to_primary;
 use crate::outbound::send_bytes;
+use crate::replication::quorum::repair::planned_fork;
 use crate::replication::quorum::{SyncPermission, advance_vote, leave_for_other_mode};
 use crate::replication::stream::dropped_tail;
 use crate::replication::trust::DatasetSummary;
@@ -66,8 +67,9 @@ pub(in crate::replication) fn end_handshake(
         rewind_to_primary(server);
     }
 
-    let id = server.replication.history.id;
-    let offset = server.replication.backlog.end();
+    let fork = planned_fork(server);
+    let end = server.replication.backlog.end();
+    let (id, offset) = fork.unwrap_or((server.replication.history.id, end));
     let mut request = Vec::new();
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return Ok(());

@@ -89,10 +89,11 @@ struct Rebuilt {
 }
 
 impl StreamLoader {
-    /// A loader for a server with this `replication`. It rebuilds the backlog only for a replication log.
+    /// A loader for a server with this `replication`. It rebuilds the backlog only for a replication log, or for
+    /// a linearizable shard, whose next primary may lack its end.
     pub(crate) fn new(replication: &Replication) -> Self {
         Self {
-            keeps_backlog: replication.has_confirming_link(),
+            keeps_backlog: replication.has_confirming_link() || replication.is_linearizable(),
             ..Self::default()
         }
     }
