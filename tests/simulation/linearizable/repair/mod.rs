@@ -216,3 +216,21 @@ fn no_repair_begins_while_the_primary_needs_these_data_for_a_majority() {
     assert_eq!(members.repairs(), 0);
     members.await_equality();
 }
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn the_rounds_of_reads_leave_no_gap_in_the_backlog_on_disk() {
+    let cluster = &mut Cluster::new(0);
+    let lines = ["repl-backlog-size 16kb", "repl-ping-replica-period 1000"];
+    let members = &mut Members::start(cluster, Kind::Plain, &lines);
+    let primary = members.await_equality();
+    let absent = members.others(primary)[0];
+    members.cluster.kill(absent, CrashKind::Process);
+
+    // The backlog drops blocks of 64 KB, and each round adds 37 bytes.
+    for _ in 0..2500 {
+        say(members.cluster, primary, "GET key");
+    }
+    members.say(primary, "SET key 1");
+    assert_eq!(rejoin(members), (0, 0));
+}

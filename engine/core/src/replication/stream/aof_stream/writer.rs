@@ -494,13 +494,21 @@ pub(crate) fn keep_aof_current(server: &mut ServerState) {
 /// Describes the heartbeats and messages that the backlog is about to drop. The backlog on disk would have a gap otherwise.
 #[inline]
 pub(in crate::replication) fn describe_before_trimming(server: &mut ServerState) {
-    let replication = &server.replication;
+    let replication = &mut server.replication;
     let undescribed =
         (replication.backlog.end()).saturating_sub(replication.aof_stream.described.offset);
-    if undescribed > 0
-        && server.persistence.keeps_aof()
-        && undescribed > replication.backlog_bytes(&server.config)
-    {
+    if undescribed == 0 || !server.persistence.keeps_aof() {
+        return;
+    }
+
+    let backlog_bytes = replication.backlog_bytes(&server.config);
+    if replication.is_linearizable() {
+        // Here a batch must end with a marker. The replicas get it too, and early enough for their own backlogs.
+        let may_grow = replication.has_majority() && replication.final_offset.is_none();
+        if undescribed > backlog_bytes / 2 && may_grow && replication.describes_stream() {
+            replication.repeat_marker();
+        }
+    } else if undescribed > backlog_bytes {
         describe_heartbeats(&mut server.ctx());
     }
 }
