@@ -306,3 +306,30 @@ fn writers_wait_while_the_window_is_full() {
     let replies = shard.exchange(&mut client, &mut unsent, count * OK.len(), SECOND.times(60));
     assert_eq!(replies, OK.repeat(count));
 }
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_flood_of_messages_is_slowed_down_like_writes() {
+    let mut shard = Shard::start(3, &["client-output-buffer-limit replica 6mb 0 0"]);
+    shard.slow_down_links();
+    let resyncs = |shard: &mut Shard| {
+        let stats = shard.cluster.ask(shard.primary, &["INFO", "stats"]);
+        let stats = stats.expect("it answers").text();
+        Vec::from_iter(
+            stats
+                .lines()
+                .filter(|line| line.starts_with("sync_"))
+                .map(str::to_owned),
+        )
+    };
+    let before = resyncs(&mut shard);
+
+    let count = 1500;
+    let flood = request(&["PUBLISH", "news", &"x".repeat(8 << 10)]).repeat(count);
+    let mut client = shard.cluster.connect(shard.primary).expect("it listens");
+    let replies = shard.exchange(&mut client, &mut &flood[..], count * 4, SECOND.times(60));
+    assert_eq!(replies, b":0\r\n".repeat(count));
+
+    shard.assert_undisturbed();
+    assert_eq!(resyncs(&mut shard), before);
+}
