@@ -202,7 +202,7 @@ impl Scenario<'_> {
 
     fn bulk_load(&self) -> Result<()> {
         let value = "x".repeat(BULK_VALUE_BYTES);
-        let set = |key| request(&["SET", &format!("bulk:{key}"), &value]);
+        let set = |key| request(&["SET", &format!("bulk{key}"), &value]);
         let batch = Vec::from_iter((0..BULK_KEYS).map(set)).concat();
         let batches = 4 * self.round.burst_bytes() / batch.len() as u64;
 

@@ -160,7 +160,9 @@ fn the_report_of_an_unlisted_server_does_not_count_even_with_the_login_of_a_memb
 /// Connects as a replica that announces the address `ip`, and has acknowledged the whole stream.
 fn follow(cluster: &mut Cluster, primary: NodeId, ip: &str) -> Connection {
     let info = info(cluster, primary);
-    let offset: u64 = field(&info, "master_repl_offset").parse().unwrap();
+    let offset: u64 = field(&info, "master_repl_offset")
+        .parse()
+        .expect("it is a number");
     let psync = format!("PSYNC {} {}", field(&info, "master_replid"), offset + 1);
     let address = format!("REPLCONF ip-address {ip} listening-port 6379");
 

@@ -86,7 +86,10 @@ impl Site<'_> {
     }
 
     fn file(&self, server: usize, name: &str) -> Vec<u8> {
-        self.servers[server].1.peek(&path(name)).unwrap()
+        self.servers[server]
+            .1
+            .peek(&path(name))
+            .expect("the file exists")
     }
 
     fn call(&mut self, server: usize, words: &[&str]) -> String {
@@ -131,7 +134,7 @@ impl Site<'_> {
             };
             primary.is_some() && members.iter().all(votes)
         });
-        primary.unwrap()
+        primary.expect("a member serves")
     }
 
     /// Asks the primary of the first three servers.
