@@ -378,12 +378,19 @@ impl Node {
 
     /// Overwrites the shared names with zeros if only removed entries had them. A name can be as private as a value.
     pub(super) fn erase_unused_names(&mut self) {
-        if self.is_empty() || self.entries().any(|entry| entry.has_shared_names()) {
+        if self.is_empty() {
+            return;
+        }
+        let mut rest = &self.data[BEGIN_BYTES..];
+        let fields = take(&mut rest);
+
+        // Once the names are erased, a removal must not read all entries again.
+        let mut names = rest;
+        let is_erased = (0..fields).all(|_| take_text(&mut names).iter().all(|byte| *byte == 0));
+        if is_erased || self.entries().any(|entry| entry.has_shared_names()) {
             return;
         }
 
-        let mut rest = &self.data[BEGIN_BYTES..];
-        let fields = take(&mut rest);
         let mut end = self.data.len() - rest.len();
         for _ in 0..fields {
             let name = take_text(&mut &self.data[end..]);
