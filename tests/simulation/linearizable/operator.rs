@@ -369,6 +369,23 @@ fn a_replaced_member_does_not_return_with_an_old_command_line() {
     });
 }
 
+/// The files might be copies, and their originals might still run at the remembered addresses.
+#[test]
+fn a_configuration_with_only_new_addresses_replaces_the_remembered_list() {
+    with_site(|site| {
+        site.start_shard();
+        for server in 0..3 {
+            site.stop(server);
+            let ip = site.cluster.address(site.servers[server].0).ip();
+            site.dns.set(&format!("t{server}"), ip);
+        }
+
+        (0..3).for_each(|it| site.restart(it, "quorum-members t0:6379 t1:6379 t2:6379"));
+        let primary = site.primary(&[0, 1, 2]);
+        assert!(site.info(primary, "quorum_member0").contains("t0:6379"));
+    });
+}
+
 #[test]
 fn members_fail_over_and_restart_while_names_do_not_resolve() {
     let outages: [fn(&SimDns); 2] = [SimDns::clear, |dns| dns.set_silent(true)];

@@ -2,6 +2,7 @@
 //!
 //! Shape: the configuration gives the first list. Once a server is in a shard, its file has the list, and only CONFIG SET
 //! changes it. Each change raises the version, and a member adopts a higher version from the replies to its heartbeats.
+//! A configuration that has none of the stored addresses starts a new list.
 //! Invariant: after [`update`], the roster has the addresses of `quorum-members`, in the same order.
 
 use crate::server_state::ServerState;
@@ -97,7 +98,10 @@ pub(super) fn restore(server: &mut ServerState) {
         return;
     };
     let stored = quorum.file.roster();
-    if server.config.has_members() && quorum.voter.shard().is_some() && !stored.is_empty() {
+    // Without an address in common, the files may be a copy, which must not vote in the shard of the original.
+    let configured = &server.config.replication.quorum_members.0;
+    let overlaps = stored.list.0.iter().any(|it| configured.contains(it));
+    if overlaps && quorum.voter.shard().is_some() {
         let list = stored.list.clone();
         let why = "The shard remembers other members than the configuration lists, and only CONFIG SET changes them";
         set_members(server, list, why);
