@@ -239,6 +239,42 @@ fn a_backup_tool_that_stops_reading_does_not_hold_up_the_snapshot_of_a_member() 
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn failed_resyncs_in_the_name_of_a_member_do_not_delay_its_snapshot() {
+    let cluster = &mut Cluster::new(0);
+    let lines = [
+        USER,
+        "repl-backlog-size 65536",
+        "client-output-buffer-limit replica 1mb 0 0",
+    ];
+    let [primary, member, _] = shard(cluster, &lines);
+    let ip = cluster.address(member).ip();
+    let greeting = format!("{LOGIN}, REPLCONF ip-address {ip} listening-port 6379, PSYNC ? -1");
+
+    // The tools take their snapshots, and then stop reading. Eight failures would mean a pause of an hour.
+    let mut tools = [(); 8].map(|()| Connection::open(cluster, primary, &greeting));
+    cluster.run_for(Micros::from_secs(10));
+    for tool in &mut tools {
+        tool.say(cluster, "REPLCONF ACK 0");
+    }
+    let write = format!("SET large {}", "x".repeat(100_000));
+    for _ in 0..60 {
+        await_reply(cluster, primary, &write, "+OK");
+    }
+    cluster.run_for(Micros::from_secs(2));
+    let stats = say(cluster, primary, "INFO stats");
+    assert!(
+        stats.contains("output_buffer_limit_disconnections:8"),
+        "{stats}"
+    );
+
+    let leave = "CONFIG SET replication-mode async, REPLICAOF NO ONE, FLUSHALL, CONFIG SET replication-mode quorum";
+    say(cluster, member, leave);
+    Group::command(cluster, member, Some(primary));
+    await_reply(cluster, member, "READONLY, STRLEN large", "+OK :100000");
+}
+
+#[test]
 fn only_the_election_publishes_on_the_discovery_channels() {
     let cluster = &mut Cluster::new(0);
     let [primary, replica, _] = members(cluster);

@@ -3,6 +3,9 @@
 //! The next attempt would fail in the same way, and so on forever. So it may keep more changes than
 //! `client-output-buffer-limit` allows. If that is not enough either, the pauses between the attempts grow.
 
+use super::replicas::Replica;
+use crate::client::Clients;
+use crate::replication::roles::replica_name;
 use dovetail_base::Micros;
 
 /// The pause before the third attempt. It doubles with each further one, up to about an hour.
@@ -11,10 +14,20 @@ const DOUBLINGS_MAX: u32 = 6;
 /// The number of replicas that are remembered.
 const REPLICAS_MAX: usize = 64;
 
+/// The name under which the failures of a replica are remembered. Any replica can announce the address of a member, but no
+/// address has a space. So a backup tool cannot delay the snapshot of that member.
+pub(super) fn overrun_name(row: &Replica, clients: &Clients) -> String {
+    let mut name = replica_name(row, clients);
+    if row.ballot.is_some() {
+        name.push_str(" voter");
+    }
+    name
+}
+
 /// The failed full resyncs of one replica.
 #[derive(Debug)]
 struct Overrun {
-    /// The address and port of the replica.
+    /// See [`overrun_name`].
     replica: String,
     count: u32,
     /// The earliest time for its next snapshot.

@@ -8,6 +8,7 @@
 
 use super::disk_backlog::{await_return, is_held_for_replica};
 use super::field_ttls::FieldTtls;
+use super::overruns::overrun_name;
 use super::replicas::{FileTransfer, FullResync, Replica, SnapshotParts, Stage, SyncCommand};
 use super::send::drop_replica;
 use crate::client::Clients;
@@ -584,8 +585,7 @@ fn retry_after_overrun(
     replication: &Replication,
     row: &Replica,
 ) -> Option<Micros> {
-    let name = roles::replica_name(row, clients);
-    replication.overruns.retry_at(&name)
+    replication.overruns.retry_at(&overrun_name(row, clients))
 }
 
 /// Lets the replica `id` wait for a snapshot, and logs the `reason`. It has asked with `command`.

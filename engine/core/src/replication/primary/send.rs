@@ -1,5 +1,6 @@
 //! Sends the replication stream to replicas (`replicationFeedSlaves` in Redis), and checks every second whether they are alive.
 
+use super::overruns::overrun_name;
 use super::replicas::{Replica, Stage};
 use crate::client::{Clients, WritePause, check_output_limit};
 use crate::dispatch::update_recording;
@@ -298,7 +299,7 @@ fn end_full_resync(server: &mut ServerState, row: &Replica) {
         known.full_resync = None;
         replication
             .overruns
-            .forget(&replica_name(row, &server.clients));
+            .forget(&overrun_name(row, &server.clients));
     }
 }
 
@@ -331,11 +332,9 @@ pub(crate) fn note_overrun(server: &mut ServerState, id: ConnId) {
         return;
     };
     let replica = replica_name(row, &server.clients);
+    let name = overrun_name(row, &server.clients);
     let overruns = &mut server.replication.overruns;
-    let next = match overruns
-        .add(replica.clone(), server.now.monotonic)
-        .as_secs()
-    {
+    let next = match overruns.add(name, server.now.monotonic).as_secs() {
         0 => "The next attempt will be allowed to buffer more".to_owned(),
         secs => format!(
             "The next attempt is delayed by {secs} s. Raise the limit, or reduce the write rate"
