@@ -26,7 +26,7 @@ pub(crate) use trim_stats::migration_fields;
 
 use crate::client::WritePause;
 use crate::ctx::ServerCtx;
-use crate::pubsub::{Publication, Topic, deliver};
+use crate::pubsub::{Publication, Topic, deliver_forwarded};
 use crate::replication::{DataLossPolicy, execute_received, primary_in_cluster, roles};
 use crate::server_state::ServerState;
 use crate::shutdown::shut_down_now;
@@ -381,7 +381,7 @@ fn deliver_remote_message(server: &mut ServerState, text: PublishedText) {
         channel: text.channel.into(),
         message: text.message.into(),
     };
-    deliver(&mut server.ctx(), &publication);
+    deliver_forwarded(&mut server.ctx(), &publication);
 }
 
 /// Applies CONFIG SET to the bus. The reply waits until `nodes.conf` has the change.

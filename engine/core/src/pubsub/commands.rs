@@ -1,6 +1,6 @@
 //! The pub/sub commands: SUBSCRIBE, PUBLISH and the others, for channels, patterns and shard channels.
 
-use super::deliver::{Publication, deliver};
+use super::deliver::{Publication, deliver, deliver_forwarded};
 use super::subscriber;
 use super::subscriptions::Topic;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
@@ -194,18 +194,21 @@ fn send(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
         return refuse("NOPERM With quorum-members, only the election publishes on this channel");
     }
 
-    // Matching the channel against all patterns may exceed the work budget of the request.
-    let receivers = ctx
-        .server
-        .pubsub
-        .receivers(topic, args.get(1), &ctx.budget(args))?;
-    if receivers > 0 {
-        let publication = Publication {
-            topic,
-            channel: args.keep(1),
-            message: args.keep(2),
-        };
-        deliver(ctx, &publication);
+    let publication = || Publication {
+        topic,
+        channel: args.keep(1),
+        message: args.keep(2),
+    };
+    let mut receivers = 0;
+    if !ctx.replays_records() {
+        // Matching the channel against all patterns may exceed the work budget of the request.
+        let budget = ctx.budget(args);
+        receivers = ctx.server.pubsub.receivers(topic, args.get(1), &budget)?;
+        if receivers > 0 {
+            deliver(ctx, &publication());
+        }
+    } else if ctx.server.pubsub.clients() > 0 {
+        deliver_forwarded(ctx, &publication());
     }
 
     if let Some(bus) = ctx.server.cluster.as_deref_mut() {

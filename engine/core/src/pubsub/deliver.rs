@@ -4,6 +4,7 @@ use super::subscriptions::Topic;
 use crate::client::SessionFlags;
 use crate::ctx::ServerCtx;
 use bytes::Bytes;
+use dovetail_base::budget::{Budget, Limits};
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_dataset::keyspace::{EventClasses, KeyEvent};
 use dovetail_resp::{Protocol, Reply, ReplyBuf};
@@ -47,6 +48,31 @@ impl EncodedMessage {
 /// Delivers a message to all subscribers of its channel.
 pub(crate) fn deliver(ctx: &mut ServerCtx<'_>, publication: &Publication) {
     deliver_about(ctx, publication, None);
+}
+
+/// Delivers a message that another server has accepted, and so cannot be refused. That server has not seen the patterns of
+/// this one. If they take more than `command-max-steps`, only the subscribers of the channel itself get the message.
+pub(crate) fn deliver_forwarded(ctx: &mut ServerCtx<'_>, publication: &Publication) {
+    let steps = match ctx.config.limits.command_max_steps {
+        0 => u64::MAX,
+        steps => steps,
+    };
+    let budget = Budget::new(Limits {
+        steps,
+        ..Limits::NONE
+    });
+    let (topic, channel) = (publication.topic, &publication.channel);
+    budget.add_input((channel.len() + publication.message.len()) as u64);
+
+    match ctx.server.pubsub.receivers(topic, channel, &budget) {
+        Ok(0) => {}
+        Ok(_) => deliver(ctx, publication),
+        Err(_) => {
+            let direct = ctx.server.pubsub.subscribers(topic, channel).to_vec();
+            let kind = Bytes::from_static(b"message");
+            send_to_all(ctx, &direct, &[&kind, channel, &publication.message], None);
+        }
+    }
 }
 
 /// Like [`deliver`], for a message about a key: only clients that may read the key get it.

@@ -93,6 +93,24 @@ pub(super) fn acknowledge(rig: &mut Rig, replica: usize, offset: u64) {
 }
 
 #[test]
+fn the_patterns_on_a_replica_have_a_budget_for_each_message_of_its_primary() {
+    let (mut rig, client) = rig_with(&[(b"command-max-steps", b"1000")]);
+    let primary = follow_primary(&mut rig, client);
+    let (direct, costly) = (rig.connect(), rig.connect());
+    let (long, end) = ("a".repeat(5000) + "b", "a".repeat(200) + "b");
+    rig.run(direct, &[&format!("SUBSCRIBE {long}")]);
+    rig.run(costly, &[&format!("PSUBSCRIBE *{end}")]);
+
+    rig.send(primary, &wire(&[b"PUBLISH", long.as_bytes(), b"first"]));
+    rig.send(primary, &wire(&[b"PUBLISH", end.as_bytes(), b"second"]));
+    rig.end_iteration();
+    assert!(rig.received(direct).ends_with("first\r\n"));
+    let matched = rig.received(costly);
+    assert!(matched.ends_with("second\r\n") && !matched.contains("first"));
+    assert_eq!(info(&mut rig, client, "master_link_status"), "up");
+}
+
+#[test]
 fn failover_waits_for_the_replica_and_then_refuses_writes() {
     let (mut rig, client) = rig_with(&[]);
     let replica = attach_replica(&mut rig, 7001);
