@@ -85,17 +85,23 @@ fn run(scheduled: &Weak<Mutex<BusyNotice>>, tls: &dyn TlsHost) {
 
         if now >= next_notice {
             next_notice = now.plus(notice.period);
-            connections.retain(|connection| notice.targets.contains(&connection.target));
-            for target in &notice.targets {
-                match connections.iter_mut().find(|open| open.target == *target) {
-                    Some(connection) => connection.owes_notice = true,
-                    None => connections.extend(Connection::open(target, &notice, tls)),
+            let mut former = std::mem::take(&mut connections);
+            for (target, request) in &notice.targets {
+                let known = former.iter().position(|open| open.target == *target);
+                let known = known.map(|index| former.swap_remove(index));
+                if let Some(mut connection) =
+                    known.or_else(|| Connection::open(target, &notice, tls))
+                {
+                    connection.owed = Some(request.clone());
+                    connections.push(connection);
                 }
             }
         }
 
-        connections.retain_mut(|connection| connection.step(&notice.request).is_some());
-        let has_work = connections.iter().any(|connection| connection.owes_notice);
+        connections.retain_mut(|connection| connection.step().is_some());
+        let has_work = connections
+            .iter()
+            .any(|connection| connection.owed.is_some());
         let pause = if has_work { STEP_PAUSE } else { SLEEP_MAX };
         clock::sleep_for(pause.min(next_notice.minus(now)));
     }
@@ -107,7 +113,8 @@ struct Connection {
     socket: Fd,
     codec: Option<Codec>,
     is_handshaking: bool,
-    owes_notice: bool,
+    /// The notice that waits for the connection to open.
+    owed: Option<Vec<u8>>,
     unsent: Vec<u8>,
 }
 
@@ -125,13 +132,13 @@ impl Connection {
             socket,
             is_handshaking: codec.is_some(),
             codec,
-            owes_notice: true,
+            owed: None,
             unsent: Vec::new(),
         })
     }
 
     /// Reads and writes what is possible without waiting. Returns `None` if the connection has ended.
-    fn step(&mut self, request: &[u8]) -> Option<()> {
+    fn step(&mut self) -> Option<()> {
         let both = Interest {
             read: true,
             write: true,
@@ -158,11 +165,12 @@ impl Connection {
             return Some(());
         }
 
-        if self.owes_notice && !self.is_handshaking {
-            self.owes_notice = false;
+        if !self.is_handshaking
+            && let Some(request) = self.owed.take()
+        {
             match &mut self.codec {
-                Some(codec) => codec.send(request, &mut self.unsent).ok()?,
-                None => self.unsent.extend_from_slice(request),
+                Some(codec) => codec.send(&request, &mut self.unsent).ok()?,
+                None => self.unsent.extend(request),
             }
         }
         if !self.unsent.is_empty() {

@@ -14,6 +14,14 @@ enum Role {
     Responder,
 }
 
+/// A token with which one process identifies itself to another, made from their two secret names. It reveals neither name,
+/// so it is of no use with any other receiver.
+#[must_use]
+pub fn pair_token(sender: u64, receiver: u64) -> u64 {
+    let digest = hash(&[sender.to_le_bytes(), receiver.to_le_bytes()].concat());
+    u64::from_le_bytes(std::array::from_fn(|at| digest[at]))
+}
+
 /// All that the proofs of one connection are bound to.
 #[derive(Clone, Copy, Debug)]
 pub struct Challenge<'a> {

@@ -40,12 +40,10 @@ pub enum Lookup {
 /// A request that tells other servers that this one is busy, and not dead (decision 0065).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BusyNotice {
-    /// The servers that get it. Without any, nothing is sent.
-    pub targets: Vec<Target>,
+    /// The servers that get it, each with the bytes to send. The replies are dropped. Without any, nothing is sent.
+    pub targets: Vec<(Target, Vec<u8>)>,
     /// The local address of the connections, as in [`crate::poller::SocketOptions::source`].
     pub source: Option<IpAddr>,
-    /// The bytes to send. The replies are dropped.
-    pub request: Vec<u8>,
     /// The monotonic time at which it is first sent.
     pub due: Micros,
     /// How often it is sent from then on.

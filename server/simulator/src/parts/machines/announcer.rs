@@ -26,11 +26,11 @@ impl Announcer {
 
         let mut former = std::mem::take(&mut self.connections);
         former.retain_mut(|(_, connection)| connection.read(&mut Vec::new()).is_some());
-        for target in &notice.targets {
+        for (target, request) in &notice.targets {
             let known = former.iter().position(|(peer, _)| *peer == target.peer);
             let known = known.map(|index| former.swap_remove(index).1);
             if let Some(mut connection) = known.or_else(|| net.connect(&target.peer)) {
-                connection.write(&notice.request);
+                connection.write(request);
                 self.connections.push((target.peer.clone(), connection));
             }
         }

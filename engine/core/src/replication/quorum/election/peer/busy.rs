@@ -1,7 +1,8 @@
 //! Tells a busy member from a dead one (decision 0065).
 //!
-//! Shape: a server that cannot answer heartbeats in time has its host send a *notice* instead: `AUTH "busy member" run`,
-//! where `run` is the random name from its heartbeats. AUTH needs no login and is never logged, and this one logs nobody in.
+//! Shape: a server that cannot answer heartbeats in time has its host send a *notice* instead: `AUTH "busy member" token`.
+//! The token comes from the random names in the heartbeats of the sender and of the receiver, because a stranger can get the
+//! notice for a member that has just died. AUTH needs no login and is never logged, and this one logs nobody in.
 //! Invariants: 1. a notice keeps a member up, but never brings one back, because its last status would be outdated;
 //! 2. notices keep a member up for at most [`BUSY_MAX`] after its last answer.
 
@@ -12,6 +13,7 @@ use crate::ctx::ServerCtx;
 use crate::replication::state::Replication;
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
+use dovetail_acl::pair_token;
 use dovetail_aof::write::command;
 use dovetail_base::Micros;
 use dovetail_base::number::{Digits, parse_u64};
@@ -102,9 +104,6 @@ impl Election {
         server: &mut ServerState,
     ) {
         let (now, config) = (server.now.monotonic, &server.config);
-        let run = Digits::of_u64(self.own.run);
-        let mut request = Vec::new();
-        command(&mut request, [b"AUTH", NOTICE_USER, run.as_bytes()]);
 
         // An idle server runs the election once in each period.
         let period = heartbeat_period(config);
@@ -112,10 +111,9 @@ impl Election {
         let peers = self.peers.iter().filter(|peer| peer.is_up(now));
         server.host.schedule_notice(BusyNotice {
             targets: peers
-                .filter_map(|peer| peer.notice_target(config))
+                .filter_map(|peer| peer.notice(self.own.run, config))
                 .collect(),
             source: config.network.bind_source_addr.0,
-            request,
             due: self.load.responsive_at(now).plus(grace),
             period,
         });
@@ -146,12 +144,18 @@ impl Election {
 }
 
 impl Peer {
-    fn notice_target(&self, config: &Config) -> Option<Target> {
+    /// The notice that the process with the name `run` sends to this member, and where it goes.
+    fn notice(&self, run: u64, config: &Config) -> Option<(Target, Vec<u8>)> {
+        let token = Digits::of_u64(pair_token(run, self.last.as_ref()?.run));
+        let mut request = Vec::new();
+        command(&mut request, [b"AUTH", NOTICE_USER, token.as_bytes()]);
+
         let uses_tls = config.tls.tls_replication;
-        Some(Target {
+        let target = Target {
             peer: self.resolved.clone()?,
             tls_host: uses_tls.then(|| self.address().host.clone()),
-        })
+        };
+        Some((target, request))
     }
 
     fn on_notice(&mut self, now: Micros, config: &Config) {
@@ -233,11 +237,15 @@ pub(crate) fn is_busy_notice(replication: &Replication, args: &Args<'_>) -> bool
         && args.get(1) == NOTICE_USER
 }
 
-/// Handles the notice of the member whose process has the name `run`.
-pub(crate) fn on_busy_notice(ctx: &mut ServerCtx<'_>, run: &[u8]) -> Outcome {
-    let (now, run) = (ctx.now.monotonic, parse_u64(run));
-    let is_sender = |peer: &Peer| peer.last.as_ref().is_some_and(|last| Some(last.run) == run);
+/// Handles the notice of the member that `token` identifies.
+pub(crate) fn on_busy_notice(ctx: &mut ServerCtx<'_>, token: &[u8]) -> Outcome {
+    let (now, token) = (ctx.now.monotonic, parse_u64(token));
     let election = ctx.server.replication.election.as_deref_mut();
+    let own_run = election.as_ref().map_or(0, |election| election.own.run);
+    let is_sender = |peer: &Peer| {
+        let last = peer.last.as_ref();
+        last.is_some_and(|last| Some(pair_token(last.run, own_run)) == token)
+    };
     let Some(election) = election.filter(|election| election.peers.iter().any(is_sender)) else {
         return refuse("WRONGPASS invalid username-password pair or user is disabled.");
     };
