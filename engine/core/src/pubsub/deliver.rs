@@ -1,13 +1,15 @@
 //! Messages for subscribers: PUBLISH and keyspace notifications.
 
+use super::drop_subscriptions;
 use super::subscriptions::Topic;
-use crate::client::SessionFlags;
+use crate::client::{Conn, SessionFlags};
 use crate::ctx::ServerCtx;
 use bytes::Bytes;
 use dovetail_base::budget::{Budget, Limits};
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_dataset::keyspace::{EventClasses, KeyEvent};
 use dovetail_resp::{Protocol, Reply, ReplyBuf};
+use dovetail_seam::log_event;
 
 /// A message to be delivered to the subscribers of a channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +53,8 @@ pub(crate) fn deliver(ctx: &mut ServerCtx<'_>, publication: &Publication) {
 }
 
 /// Delivers a message that another server has accepted, and so cannot be refused. That server has not seen the patterns of
-/// this one. If they take more than `command-max-steps`, only the subscribers of the channel itself get the message.
+/// this one. If they take more than `command-max-steps`, their subscribers are disconnected, and so know that they
+/// may have missed something.
 pub(crate) fn deliver_forwarded(ctx: &mut ServerCtx<'_>, publication: &Publication) {
     let steps = match ctx.config.limits.command_max_steps {
         0 => u64::MAX,
@@ -68,11 +71,29 @@ pub(crate) fn deliver_forwarded(ctx: &mut ServerCtx<'_>, publication: &Publicati
         Ok(0) => {}
         Ok(_) => deliver(ctx, publication),
         Err(_) => {
-            let direct = ctx.server.pubsub.subscribers(topic, channel).to_vec();
-            let kind = Bytes::from_static(b"message");
-            send_to_all(ctx, &direct, &[&kind, channel, &publication.message], None);
+            disconnect_pattern_subscribers(ctx);
+            deliver(ctx, publication);
         }
     }
+}
+
+#[cold]
+fn disconnect_pattern_subscribers(ctx: &mut ServerCtx<'_>) {
+    let server = &mut ctx.server;
+    for slot in 0..server.clients.slots() {
+        let conn = server.clients.at(slot);
+        let has_patterns = |conn: &&Conn| {
+            let mut patterns = conn.session().subscriptions().names(Topic::Pattern);
+            patterns.next().is_some()
+        };
+        if let Some(id) = conn.filter(has_patterns).map(Conn::id) {
+            drop_subscriptions(server.clients, server.pubsub, id);
+            server.clients.close_now(id);
+        }
+    }
+
+    let line = "Disconnected the subscribers of patterns, because matching one message took more than command-max-steps";
+    ctx.host.log(log_event::CLIENT_DROPPED, line);
 }
 
 /// Like [`deliver`], for a message about a key: only clients that may read the key get it.

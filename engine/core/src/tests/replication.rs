@@ -101,12 +101,14 @@ fn the_patterns_on_a_replica_have_a_budget_for_each_message_of_its_primary() {
     rig.run(direct, &[&format!("SUBSCRIBE {long}")]);
     rig.run(costly, &[&format!("PSUBSCRIBE *{end}")]);
 
-    rig.send(primary, &wire(&[b"PUBLISH", long.as_bytes(), b"first"]));
-    rig.send(primary, &wire(&[b"PUBLISH", end.as_bytes(), b"second"]));
+    rig.send(primary, &wire(&[b"PUBLISH", end.as_bytes(), b"first"]));
     rig.end_iteration();
-    assert!(rig.received(direct).ends_with("first\r\n"));
-    let matched = rig.received(costly);
-    assert!(matched.ends_with("second\r\n") && !matched.contains("first"));
+    assert!(rig.received(costly).ends_with("first\r\n"));
+
+    rig.send(primary, &wire(&[b"PUBLISH", long.as_bytes(), b"second"]));
+    rig.end_iteration();
+    assert!(rig.received(direct).ends_with("second\r\n"));
+    assert_eq!(info(&mut rig, client, "pubsub_patterns"), "0");
     assert_eq!(info(&mut rig, client, "master_link_status"), "up");
 }
 
