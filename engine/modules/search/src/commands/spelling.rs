@@ -19,7 +19,6 @@ use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
 use dovetail_indexes::selector;
 use dovetail_resp::{Args, Reply, Value};
 use dovetail_seam::index::{DocSet, FieldIndex, Pattern, Progress, Resume, Steps, TextFields};
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
@@ -99,7 +98,7 @@ pub(super) fn dump_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Continuation
     let state = module::state::<Catalog>(ctx);
     let catalog = state.borrow();
     let terms = catalog.dictionaries.get(args.get(1)).map(Dictionary::words);
-    ctx.reply.set(terms.map_or(0, BTreeSet::len));
+    ctx.reply.set(terms.map_or(0, OrderedSet::len));
     for term in terms.into_iter().flatten() {
         ctx.reply.bulk(term);
     }
