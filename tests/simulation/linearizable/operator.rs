@@ -369,6 +369,26 @@ fn a_replaced_member_does_not_return_with_an_old_command_line() {
     });
 }
 
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_copy_of_a_member_confirms_no_write_in_its_name() {
+    with_site(|site| {
+        let primary = site.start_shard();
+        let (original, other) = ((primary + 1) % 3, (primary + 2) % 3);
+        let promise = site.file(original, "quorum.conf");
+        site.stop(original);
+        site.add("");
+        site.replace_files(3, &[("quorum.conf", &promise)]);
+        site.restart(3, MEMBERS);
+        site.until("the copy follows", |site| {
+            site.info(3, "master_link_status") == "up"
+        });
+
+        site.stop(other);
+        assert_ne!(site.say(primary, "SET owner ann"), "OK");
+    });
+}
+
 /// The files might be copies, and their originals might still run at the remembered addresses.
 #[test]
 fn a_configuration_with_only_new_addresses_replaces_the_remembered_list() {

@@ -376,7 +376,7 @@ fn value_of<'a>(argv: &[&'a [u8]], name: &str) -> Option<&'a [u8]> {
     pair.map(|pair| pair[1])
 }
 
-/// Handles `REPLCONF quorum report [node id] [failover replicationid]`. The last option is like that of PSYNC.
+/// Handles `REPLCONF quorum report [node id] [run name] [failover replicationid]`. The last option is like that of PSYNC.
 fn take_report(ctx: &mut ServerCtx<'_>, argv: &[&[u8]]) -> Outcome {
     quorum::check_member_login(ctx)?;
     if let Some(id) = value_of(argv, "failover") {
@@ -387,7 +387,8 @@ fn take_report(ctx: &mut ServerCtx<'_>, argv: &[&[u8]]) -> Outcome {
         accept_failover(ctx, ReplicationId::parse(id))?;
     }
     let report = value_of(argv, "quorum").unwrap_or_default();
-    quorum::on_report(ctx, report, value_of(argv, "node"))
+    let run = value_of(argv, "run").and_then(parse_u64);
+    quorum::on_report(ctx, report, value_of(argv, "node"), run)
 }
 
 /// Handles `REPLCONF ACK offset [FACK offset] [VOTE offset] [RECEIVED offset]`, with which a replica reports its replication offset.

@@ -217,6 +217,8 @@ fn send_report(server: &mut ServerState) -> Result<(), PrimaryLost> {
     let mut args = vec!["quorum".to_owned(), report.to_string()];
     if let Some(bus) = &server.cluster {
         args.extend(["node".to_owned(), bus.present_view().me().id.to_string()]);
+    } else if let Some(election) = &replication.election {
+        args.extend(["run".to_owned(), election.run().to_string()]);
     }
     if primary.promotion != Promotion::NotNeeded {
         args.extend(["failover".to_owned(), replication.history.id.to_string()]);

@@ -6,6 +6,7 @@
 use crate::client::{Session, SessionFlags};
 use crate::ctx::ServerCtx;
 use crate::outbound::server_user;
+use crate::replication::primary::replicas::Replica;
 use crate::replication::state::Replication;
 use dovetail_acl::Acl;
 use dovetail_command::{Outcome, refuse};
@@ -59,6 +60,16 @@ impl Replication {
     /// The ID of this server in its linearizable shard.
     pub(crate) fn quorum_id(&self) -> Option<ServerId> {
         Some(self.quorum.as_ref()?.voter.id())
+    }
+
+    /// Whether a replica votes with the ID of a member, but is not the process at that member's address. It then has a copy
+    /// of the member's files, or has restarted so recently that it has answered no heartbeat yet.
+    pub(super) fn is_copy(&self, row: &Replica) -> bool {
+        let (Some(election), Some(ballot)) = (&self.election, &row.ballot) else {
+            return false;
+        };
+        let runs = ballot.run.zip(election.run_of(ballot.id()));
+        runs.is_some_and(|(voting, listed)| voting != listed)
     }
 
     /// Whether `report` may start or decide a campaign. With `quorum-members`, its sender must have answered at a listed

@@ -32,7 +32,9 @@ pub(crate) struct Ballot {
     pub(super) report: Report,
     /// The replica's name in the cluster.
     node: Option<NodeId>,
-    received_at: Micros,
+    /// The random name of its process in the election, with `quorum-members`.
+    pub(super) run: Option<u64>,
+    pub(super) received_at: Micros,
     /// The replica has confirmed the rounds up to this offset of the stream.
     pub(crate) offset: u64,
 }
@@ -76,8 +78,13 @@ pub(super) struct CopySource {
     position: Option<Position>,
 }
 
-/// Handles `REPLCONF quorum report [node id]`, and replies with the report of this server.
-pub(crate) fn on_report(ctx: &mut ServerCtx<'_>, report: &[u8], node: Option<&[u8]>) -> Outcome {
+/// Handles `REPLCONF quorum report [node id] [run name]`, and replies with the report of this server.
+pub(crate) fn on_report(
+    ctx: &mut ServerCtx<'_>,
+    report: &[u8],
+    node: Option<&[u8]>,
+    run: Option<u64>,
+) -> Outcome {
     let now = ctx.now.monotonic;
     let report = str::from_utf8(report).ok().and_then(Report::parse);
     let report = report.ok_or(CmdError::Syntax)?;
@@ -100,6 +107,7 @@ pub(crate) fn on_report(ctx: &mut ServerCtx<'_>, report: &[u8], node: Option<&[u
     replication.replicas.get_or_insert(ctx.conn, now).ballot = Some(Ballot {
         report,
         node: node.and_then(NodeId::parse),
+        run,
         received_at: now,
         offset: 0,
     });
@@ -112,7 +120,7 @@ fn waiting_replicas(server: &ServerState) -> Vec<(&Replica, Ballot)> {
     let oldest = server.now.monotonic.minus(REPORT_VALID_FOR);
     let rows = server.replication.replicas.in_handshake();
     let mut rows: Vec<_> = rows.filter_map(|row| Some((row, row.ballot?))).collect();
-    rows.retain(|(_, ballot)| ballot.received_at >= oldest);
+    rows.retain(|(row, ballot)| ballot.received_at >= oldest && !server.replication.is_copy(row));
     rows.retain(|(_, ballot)| server.replication.heeds(&ballot.report, &server.config));
     if let Some(bus) = &server.cluster {
         // A replica may follow this node from the time when it was in another shard. Its keys belong to other slots.

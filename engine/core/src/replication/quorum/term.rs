@@ -10,6 +10,7 @@ use super::nominee::{Ballot, Campaign};
 use super::{MarkedState, Stage, acknowledges_from_disk};
 use crate::ctx::ServerCtx;
 use crate::replication::primary::replicas::{self, Replica};
+use crate::replication::roles::replica_name;
 use crate::replication::state::Replication;
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
@@ -428,6 +429,7 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
             let mut votes = replication
                 .replicas
                 .iter()
+                .filter(|row| !replication.is_copy(row))
                 .filter_map(|row| vote_of(row, epoch));
             (id == epoch.primary && stored >= Some(round.records_end))
                 || votes.any(|(voter, offset)| voter == id && offset >= end)
@@ -568,7 +570,24 @@ pub(super) fn lead(server: &mut ServerState) {
 
     count_acknowledgements(server);
     if is_check_due {
+        disconnect_copies(server);
         check_members(server);
+    }
+}
+
+/// Disconnects the replicas whose votes have not counted for a while, because another process has their ID.
+fn disconnect_copies(server: &mut ServerState) {
+    let oldest = server.now.monotonic.minus(SILENCE_MAX);
+    for row in server.replication.replicas.iter() {
+        let has_lasted = row.ballot.is_some_and(|it| it.received_at < oldest);
+        if has_lasted && server.replication.is_copy(row) {
+            let why =
+                "it is not the member whose ID it has. It may have a copy of that member's files";
+            let name = replica_name(row, &server.clients);
+            let line = format!("Disconnecting the replica {name}, because {why}");
+            server.host.log(log_event::QUORUM_PROBLEM, &line);
+            server.clients.close_now(row.conn);
+        }
     }
 }
 

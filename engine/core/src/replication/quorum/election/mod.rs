@@ -242,6 +242,16 @@ impl Election {
         }
     }
 
+    /// The random name of this process.
+    pub(super) const fn run(&self) -> u64 {
+        self.own.run
+    }
+
+    /// The name of the process that has last answered as the member `id`.
+    pub(super) fn run_of(&self, id: ServerId) -> Option<u64> {
+        Some(self.peer(id)?.heartbeat()?.run)
+    }
+
     /// The other members that have answered in time, with their statuses.
     fn answering(&self, now: Micros) -> impl Iterator<Item = (&Peer, &Status)> {
         let peers = self.peers.iter().filter(move |peer| peer.is_up(now));

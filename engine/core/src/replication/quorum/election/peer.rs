@@ -51,7 +51,7 @@ const LOOKUP_PERIOD: Micros = Micros::from_millis(10);
 #[derive(Clone, Debug)]
 pub(super) struct Heartbeat {
     /// The random name of the sender's process.
-    run: u64,
+    pub(super) run: u64,
     /// Orders the statuses of one process, which arrive on two connections.
     version: u64,
     /// The data of a sender that is in no shard.
