@@ -108,7 +108,7 @@ fn the_patterns_on_a_replica_have_a_budget_for_each_message_of_its_primary() {
     rig.send(primary, &wire(&[b"PUBLISH", long.as_bytes(), b"second"]));
     rig.end_iteration();
     assert!(rig.received(direct).ends_with("second\r\n"));
-    assert_eq!(info(&mut rig, client, "pubsub_patterns"), "0");
+    assert_eq!(rig.run(client, &["PUBSUB NUMPAT"]), ":0\r\n");
     assert_eq!(info(&mut rig, client, "master_link_status"), "up");
 }
 
