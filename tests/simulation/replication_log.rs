@@ -266,10 +266,17 @@ impl<'c> Shard<'c> {
 
     /// Checks that the log has never started over, and has exactly the writes that the dataset has.
     fn verify(&mut self) -> Result<(), String> {
-        let primary = self.write_to_log();
+        let (primary, word) = self.write();
+        self.until("the log", |shard| shard.log.store_through(&word));
         let list = self.cluster.ask(primary, &["LRANGE", "list", "0", "-1"]);
         let list = list.ok_or("the primary does not answer")?;
         let in_dataset: Vec<_> = list.elements().iter().map(Value::text).collect();
+
+        // A request of `keep_busy` can be so late that it comes after that write.
+        let last = in_dataset.last().ok_or("the list is empty")?;
+        if *last != word {
+            self.until("the log", |shard| shard.log.store_through(last));
+        }
 
         let commands = Value::decode_all(&self.log.changes());
         let commands = commands.map_err(|_| "the log has a damaged command")?;

@@ -376,7 +376,6 @@ fn a_copy_of_a_member_confirms_no_write_in_its_name() {
         let primary = site.start_shard();
         let (original, other) = ((primary + 1) % 3, (primary + 2) % 3);
         let promise = site.file(original, "quorum.conf");
-        site.stop(original);
         site.add("");
         site.replace_files(3, &[("quorum.conf", &promise)]);
         site.restart(3, MEMBERS);
@@ -384,6 +383,7 @@ fn a_copy_of_a_member_confirms_no_write_in_its_name() {
             site.info(3, "master_link_status") == "up"
         });
 
+        site.stop(original);
         site.stop(other);
         assert_ne!(site.say(primary, "SET owner ann"), "OK");
     });
