@@ -127,6 +127,8 @@ pub(crate) fn store_on_its_own_disk(site: &Site) -> Result<()> {
     db1.run("mkdir /mnt/ssd; mount -t tmpfs -o mode=755 disk /mnt/ssd")?;
     db1.follow(&allow)?;
     db1.run("systemctl start dovetail-server")?;
+    // A backup links only the full files of the store, and the usual documents fill none if they are compressed.
+    write_documents(&mut db1.client()?, DOCUMENTS..3 * DOCUMENTS, "new")?;
     let expected = populate(db1)?;
     site.features.await_effect(db1)?;
 
