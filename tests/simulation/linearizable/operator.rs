@@ -389,6 +389,23 @@ fn a_copy_of_a_member_confirms_no_write_in_its_name() {
     });
 }
 
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_member_that_leaves_the_election_and_returns_is_no_copy() {
+    with_site(|site| {
+        let primary = site.start_shard();
+        let replica = (primary + 1) % 3;
+        let (_, list) = MEMBERS.split_once(' ').expect("it has a value");
+        for value in ["", list] {
+            let reply = site.call(replica, &["CONFIG", "SET", "quorum-members", value]);
+            assert_eq!(reply, "OK");
+        }
+
+        site.cluster.run_for(Micros::from_secs(5));
+        assert!(!site.cluster.event_log().contains("may have a copy"));
+    });
+}
+
 /// The files might be copies, and their originals might still run at the remembered addresses.
 #[test]
 fn a_configuration_with_only_new_addresses_replaces_the_remembered_list() {

@@ -28,6 +28,7 @@ use super::{Quorum, lineage};
 use crate::AT_ONCE;
 use crate::ctx::ServerCtx;
 use crate::persistence::PersistenceRestriction;
+use crate::replication::reconnect_to_primary;
 use crate::replication::state::Replication;
 use crate::server_state::ServerState;
 use cluster::{ClusterElectionState, ClusterIdentity};
@@ -378,6 +379,10 @@ pub(super) fn tick(server: &mut ServerState) {
     }
 
     let election = server.replication.election.take();
+    if election.is_none() && server.cluster.is_none() {
+        // A new election has a new name for this process. Until the primary learns it, this server looks like a copy of itself.
+        reconnect_to_primary(&mut server.ctx());
+    }
     let Some(mut election) = election.or_else(|| Election::new(server).map(Box::new)) else {
         return;
     };
