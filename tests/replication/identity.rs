@@ -92,8 +92,12 @@ fn a_stranger_at_a_listed_address_gets_no_password(setup: &Setup) -> Result<()> 
     let vacant = servers[2].port();
     kill(servers.remove(2))?;
 
+    // With io_uring, the kernel closes the listener a moment after the process has ended.
+    let stranger = until("the port is free", || {
+        Ok(TcpListener::bind(("127.0.0.1", vacant)).ok())
+    })?;
+
     // The stranger passes each challenge on to a member, which could answer it, and the reply back.
-    let stranger = TcpListener::bind(("127.0.0.1", vacant))?;
     for round in 0..6 {
         let (mut caller, _) = stranger.accept()?;
         let challenge = read_value(&mut caller)?;
