@@ -85,6 +85,14 @@ fn bgrewriteaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// Refuses a snapshot during a repair, because it would mix discarded writes with newer ones.
+fn check_consistent(ctx: &ServerCtx<'_>) -> Outcome {
+    if ctx.server.replication.has_diverged_keys() {
+        return refuse("TRYAGAIN This server is undoing writes that its primary lacks");
+    }
+    Ok(())
+}
+
 /// `BGSAVE [SCHEDULE | CANCEL]`: starts a snapshot in the background. Replies that it was started,
 /// or will start after the current save.
 fn bgsave(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
@@ -95,6 +103,7 @@ fn bgsave(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
     let may_schedule = options.take("schedule");
     options.end()?;
+    check_consistent(ctx)?;
 
     let running = running_save(ctx);
     if running == Some(SaveKind::Snapshot) {
@@ -149,6 +158,8 @@ fn lastsave(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 
 /// Errors: a snapshot is already being written; the disk reports an error.
 fn save(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    check_consistent(ctx)?;
+
     // Propagate pending changes first: the snapshot stores the replication offset, which must include them.
     flush_propagation(ctx);
     let (persistence, mut context) = save_context(ctx);

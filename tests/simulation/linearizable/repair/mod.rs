@@ -181,6 +181,24 @@ fn a_server_that_crashes_during_its_repair_keeps_its_vote_and_gets_a_full_resync
 
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_server_refuses_backups_during_its_repair() {
+    let cluster = &mut Cluster::new(0);
+    let members = &mut Members::start(cluster, Kind::Plain, &[]);
+    let [old, new] = depose(members, SETUP, TAIL, NEWS);
+    stall_repair(members, [old, new]);
+
+    for (request, code) in [
+        (&["SAVE"][..], "TRYAGAIN"),
+        (&["BGSAVE"], "TRYAGAIN"),
+        (&["HOTBACKUP", "monday"], "NOMASTERLINK"),
+    ] {
+        let reply = members.cluster.ask(old, request).expect("it answers");
+        assert!(reply.text().starts_with(code), "{request:?}: {reply}");
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_next_primary_completes_a_repair() {
     let cluster = &mut Cluster::new(0);
     let members = &mut Members::start(cluster, Kind::Plain, &[]);

@@ -62,7 +62,7 @@ pub(crate) struct RepairPlan {
 impl Replication {
     /// Whether the data are those of no position, because a repair has begun and has not succeeded.
     #[inline]
-    pub(in crate::replication) fn has_diverged_keys(&self) -> bool {
+    pub(crate) fn has_diverged_keys(&self) -> bool {
         self.repair.is_some() || self.marker().is_some_and(|marker| marker.is_diverged)
     }
 
