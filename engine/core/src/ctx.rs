@@ -322,7 +322,7 @@ impl Server for Subsystems<'_> {
             keyspace,
         ) + crate::cdc::uncounted_memory(self.stats.cdc(), keyspace)
             + self.migrations.uncounted_memory(keyspace)
-            + self.scripts.garbage_memory() as u64
+            + (self.scripts.garbage_memory() + self.stats.key_trace_memory()) as u64
     }
 
     fn is_cluster_node(&self) -> bool {

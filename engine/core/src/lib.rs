@@ -55,6 +55,7 @@ pub use http::status::HTTP_ENDPOINTS;
 pub use pubsub::Publication;
 pub use pubsub::subscriptions::Topic;
 pub use start_error::StartError;
+pub use stats::key_trace::{KeyAccess, KeyUse};
 pub use testing::{Reset, TestEngine};
 
 /// The replica's side of PSYNC, for a replication link that follows a primary.

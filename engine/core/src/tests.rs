@@ -21,6 +21,7 @@ mod flush;
 mod framing;
 mod http_clients;
 mod import_mode;
+mod key_trace;
 mod links;
 mod migrate;
 mod migrate_in_units;

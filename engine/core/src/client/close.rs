@@ -67,7 +67,7 @@ pub(crate) fn remove_client(server: &mut ServerState, id: ConnId) -> Option<Sess
     Some(conn.session.flags)
 }
 
-/// Cancels the subscriptions of a connection, its MONITOR, and its blocked command, which gets no reply.
+/// Cancels the subscriptions of a connection, its MONITOR and MEMORY TRACE, and its blocked command, which gets no reply.
 fn cancel_waits_and_subscriptions(server: &mut ServerState, id: ConnId) {
     drop_subscriptions(&mut server.clients, &mut server.pubsub, id);
     let waited = server.blocked.forget(id, &mut server.keyspace);
@@ -78,6 +78,7 @@ fn cancel_waits_and_subscriptions(server: &mut ServerState, id: ConnId) {
     end_debug_child(server, id);
     server.clients.cancel_wait(id);
     server.clients.remove_monitor(id);
+    server.stats.end_key_trace(id);
 }
 
 /// Whether a client has requests that must still run, although it sends no more. A blocked command alone does not count.

@@ -289,6 +289,7 @@ fn reset(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     session.protocol = Protocol::Resp2;
 
     ctx.server.clients.remove_monitor(conn);
+    ctx.server.stats.end_key_trace(conn);
     discard_transaction(ctx);
     drop_subscriptions(ctx.server.clients, ctx.server.pubsub, conn);
     stop_tracking(ctx, conn);

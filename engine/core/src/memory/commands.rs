@@ -5,9 +5,10 @@ use crate::admin::{human, ratio, row};
 use crate::client::SessionFlags;
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
 use crate::stats::Gauge;
+use crate::stats::key_trace::trace;
 use dovetail_command::ctx::ProcessStats;
 use dovetail_command::options::is;
-use dovetail_command::rows::{ALL_SHARDS, PER_SHARD};
+use dovetail_command::rows::{ADMIN, ALL_SHARDS, PER_SHARD};
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Flags, Group, KeyFlags, Keys, Options, Outcome};
 use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, TieredKeyspace};
@@ -42,6 +43,13 @@ pub(crate) const SPECS: &[ServerSpec] = &[container("memory", Group::Server, "4.
             .doc(
                 "key",
                 "Returns how many bytes of a key are in memory, and how many are only on disk. It reads nothing from disk.",
+            ),
+        row("trace", 3, "8.1.0", ADMIN, trace)
+            .cost("O(N) where N is the number of accesses since the last call")
+            .tips(PER_SHARD)
+            .doc(
+                "one-in",
+                "Traces the uses of one in so many keys, without their names, and returns those since the last call.",
             ),
         row("usage", -3, "4.0.0", Flags::READONLY, usage)
             .cost("O(N) where N is the number of samples")

@@ -156,6 +156,7 @@ fn buffers(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
         stats.gauge(Gauge::DefragCpuPercent),
     );
     out.put("mem_tracked_keys", usage.tracked_keys);
+    out.put("mem_eviction_policy", keyspace.policy_memory().sum());
     // Memory that the databases have reserved for future values. It counts as resident memory, but not in
     // `used_memory`.
     out.put("mem_keyspace_idle", keyspace.idle_memory());

@@ -2,6 +2,7 @@
 
 use super::counters::Counter;
 use super::hotkeys::sample::count_keys;
+use super::key_trace::trace_keys;
 use super::redact::redacted;
 use super::slowlog::log::{EntryLimits, LoggedRun, RunCost};
 use crate::ctx::ServerCtx;
@@ -73,11 +74,22 @@ pub(crate) fn finish_command(
     };
     let stats = &*ctx.server.stats;
     // Only a sample of the commands is examined for hot keys.
-    if stats.hot_keys.is_counted(stats.counter(Counter::Commands)) {
-        count_keys(ctx, command, args, cost);
+    if stats.hot_keys.is_observed(stats.counter(Counter::Commands)) {
+        observe_keys(ctx, command, args, &cost);
     }
     if ctx.server.stats.exceeds_threshold(cost) && !spec.flags.intersects(Flags::SKIP_SLOWLOG) {
         report_run(ctx, command, args, cost);
+    }
+}
+
+/// Shows the keys of a command to MEMORY TRACE and to the statistics of keys, which share one check on the hot path.
+#[cold]
+#[inline(never)]
+fn observe_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>, cost: &RunCost) {
+    trace_keys(ctx, command, args);
+    let stats = &*ctx.server.stats;
+    if stats.hot_keys.is_counted(stats.counter(Counter::Commands)) {
+        count_keys(ctx, command, args, *cost);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Statistics: counters for INFO, the slow log, the latency monitor, hot keys and MONITOR.
+//! Statistics: counters for INFO, the slow log, the latency monitor, hot keys, MONITOR and MEMORY TRACE.
 
 mod commandstats;
 mod counters;
@@ -7,6 +7,7 @@ mod histogram;
 pub(crate) mod hotkeys;
 pub(crate) mod info;
 mod jobs;
+pub(crate) mod key_trace;
 pub(crate) mod latency;
 mod monitor;
 mod redact;

@@ -4,6 +4,7 @@ use super::counters::{CommandStats, Counter, Counters, ErrorCounts, Gauge, Gauge
 use super::event_loop::{IterationStats, LoopStats};
 use super::hotkeys::tracker::HotKeys;
 use super::jobs::{Job, JobTimes};
+use super::key_trace::KeyTrace;
 use super::latency::monitor::LatencyMonitor;
 use super::slot_usage::{SlotUsage, SlotUsages};
 use super::slow_replies::SlowReplies;
@@ -54,6 +55,8 @@ pub(crate) struct Stats {
     pub(super) latency: LatencyMonitor,
     /// The keys that are used most.
     pub(super) hot_keys: HotKeys,
+    /// The running MEMORY TRACE.
+    pub(super) key_trace: Option<KeyTrace>,
     /// The counters for CLUSTER SLOT-STATS. `None` unless `cluster-slot-stats-enabled` is on.
     pub(super) slot_usages: Option<SlotUsages>,
     /// The percentage of commands that are sampled to check whether a cluster would refuse them.
@@ -91,6 +94,7 @@ impl Stats {
             large_replies: SlowLog::default(),
             latency: LatencyMonitor::default(),
             hot_keys: HotKeys::default(),
+            key_trace: None,
             slot_usages: None,
             compatibility_samples: 0,
             // The maximum values turn the logs off until `apply` sets the configured thresholds.
@@ -244,6 +248,28 @@ impl Stats {
     /// Like [`Self::hot_keys`], to pause the counting.
     pub(crate) const fn hot_keys_mut(&mut self) -> &mut HotKeys {
         &mut self.hot_keys
+    }
+
+    /// Starts, replaces or ends MEMORY TRACE.
+    pub(super) fn set_key_trace(&mut self, trace: Option<KeyTrace>) {
+        self.hot_keys.set_traced(trace.is_some());
+        self.key_trace = trace;
+    }
+
+    /// Ends the MEMORY TRACE of a client, if it has one.
+    pub(crate) fn end_key_trace(&mut self, client: ConnId) {
+        if self
+            .key_trace
+            .as_ref()
+            .is_some_and(|trace| trace.is_of(client))
+        {
+            self.set_key_trace(None);
+        }
+    }
+
+    /// The bytes that MEMORY TRACE holds for its client. They must not evict the keys that it observes.
+    pub(crate) fn key_trace_memory(&self) -> usize {
+        self.key_trace.as_ref().map_or(0, KeyTrace::memory)
     }
 
     /// The counters for CLUSTER SLOT-STATS. `None` unless `cluster-slot-stats-enabled` is on.

@@ -14,6 +14,7 @@ use dovetail_resp::Args;
 
 /// Counts the keys of a command that has just run.
 #[cold]
+#[inline(never)]
 pub(in crate::stats) fn count_keys(
     ctx: &mut ServerCtx<'_>,
     command: CommandId,

@@ -56,6 +56,9 @@ pub(crate) struct HotKey<'a> {
 pub(crate) struct HotKeys {
     /// The sequence number of the next command to count; 0 while every command is counted.
     next: u64,
+    /// The same as `next`, or 0 while MEMORY TRACE needs to see every command.
+    next_observed: u64,
+    is_traced: bool,
     /// Whether [`Self::is_counted`] returns true for every command, because other statistics use the same check.
     shows_all: bool,
     /// The sequence number of the next command to sample, regardless of any HOTKEYS session.
@@ -78,6 +81,8 @@ impl Default for HotKeys {
     fn default() -> Self {
         Self {
             next: 0,
+            next_observed: 0,
+            is_traced: false,
             shows_all: false,
             next_sampled: 0,
             gap: 1,
@@ -91,6 +96,24 @@ impl Default for HotKeys {
 }
 
 impl HotKeys {
+    /// Whether the keys of the command with this sequence number are counted or traced.
+    #[inline]
+    #[must_use]
+    pub(in crate::stats) const fn is_observed(&self, command: u64) -> bool {
+        command >= self.next_observed
+    }
+
+    /// With `is_traced`, makes [`Self::is_observed`] true for every command, even during a [`Self::pause`].
+    pub(in crate::stats) const fn set_traced(&mut self, is_traced: bool) {
+        self.is_traced = is_traced;
+        self.count_from(self.next);
+    }
+
+    const fn count_from(&mut self, next: u64) {
+        self.next = next;
+        self.next_observed = if self.is_traced { 0 } else { next };
+    }
+
     /// Whether the executor must count the keys of this command for the statistics. `command` is its sequence
     /// number.
     #[inline]
@@ -108,12 +131,14 @@ impl HotKeys {
     /// Stops counting commands. Pass the returned value to [`Self::resume`] to continue.
     #[must_use]
     pub(crate) const fn pause(&mut self) -> u64 {
-        std::mem::replace(&mut self.next, u64::MAX)
+        let next = self.next;
+        self.count_from(u64::MAX);
+        next
     }
 
     /// Continues to count commands. `next` is the value that [`Self::pause`] has returned.
     pub(crate) const fn resume(&mut self, next: u64) {
-        self.next = next;
+        self.count_from(next);
     }
 
     /// Counts a command that has `keys` keys, the first one in `slot`. `command` is its sequence
@@ -181,11 +206,11 @@ impl HotKeys {
             .session
             .as_ref()
             .is_some_and(|session| session.is_active());
-        self.next = if is_counting || self.shows_all {
-            0
+        if is_counting || self.shows_all {
+            self.count_from(0);
         } else {
-            self.next_sampled
-        };
+            self.count_from(self.next_sampled);
+        }
     }
 
     /// The keys that each get at least one in a hundred requests now, the hottest one first.
