@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser, Subcommand};
 
+use crate::advise::AdviseArgs;
 use crate::notes::NOTES;
 use crate::server::Programs;
 
@@ -22,6 +23,8 @@ Examples:
     dovetail-bench memory keys=5M
   Compare two pollers on every combination of workload and number of clients:
     dovetail-bench compare poller=epoll,io_uring workload=get,set clients=1,16
+  Find the best eviction policy and memory limit for a running cache:
+    dovetail-bench advise redis://localhost
 
 You can omit `compare` before the name of a benchmark or suite.
 
@@ -43,6 +46,8 @@ pub(crate) struct CommandLine {
 pub(crate) enum Task {
     /// Compare Dovetail's backends with each other and with other servers, and write an HTML report
     Compare(Box<CompareArgs>),
+    /// Watch a running Redis, Valkey or Dovetail, and predict its hit ratio with other memory limits and eviction policies
+    Advise(Box<AdviseArgs>),
     /// List the suites, benchmarks, workloads, pollers and servers, or show the parameters of a benchmark or suite
     List {
         /// Benchmarks or suites whose parameters to show

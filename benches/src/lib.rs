@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod advise;
 mod args;
 mod benchmarks;
 mod compare;
@@ -68,6 +69,7 @@ pub fn main_with(backends: Backends) -> ExitCode {
 fn run(task: Task) -> Result<ExitCode> {
     match task {
         Task::Compare(args) => compare::run(&args)?,
+        Task::Advise(args) => advise::run(&args)?,
         Task::Named(args) => {
             let compare = ["dovetail-bench", "compare"].map(Into::into);
             return run(CommandLine::parse_from(compare.into_iter().chain(args)).task);

@@ -5,12 +5,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
-use std::io::{BufRead as _, BufReader};
+use std::io::BufReader;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_base::Micros;
-use dovetail_resp::split_args;
 use dovetail_testkit::value::write_request;
 
 use super::connections::LONG_WAIT;
@@ -19,6 +18,7 @@ use super::generator::Outcome;
 use super::open_loop::Pipelines;
 use super::schedule::OpenOutcome;
 use crate::measure::thread_cpu_ns;
+use crate::trace::monitor::{Line, Lines};
 
 /// The default `maxclients` of Redis.
 const MAX_CLIENTS: usize = 10_000;
@@ -195,38 +195,11 @@ struct Command {
     args: Vec<Vec<u8>>,
 }
 
-/// A line such as `1339518083.107412 [0 127.0.0.1:60866] "SET" "name" "value"`.
-#[derive(Debug)]
-struct Line {
-    time: Duration,
-    db: Vec<u8>,
-    client: String,
-    args: Vec<Vec<u8>>,
-}
-
-impl Line {
-    fn parse(line: &[u8]) -> Option<Self> {
-        let end = line.windows(3).position(|window| window == b"] \"")?;
-        let (time, origin) = std::str::from_utf8(&line[..end]).ok()?.split_once(" [")?;
-        let (seconds, micros) = time
-            .split_once('.')
-            .filter(|(_, micros)| micros.len() == 6)?;
-        let (db, client) = origin.split_once(' ')?;
-        Some(Self {
-            time: Duration::from_secs(seconds.parse::<u32>().ok()?.into())
-                + Duration::from_micros(micros.parse().ok()?),
-            db: db.into(),
-            client: client.to_owned(),
-            args: split_args::split(&line[end + 2..]).ok()?,
-        })
-    }
-}
-
 /// The state of a recorded client's connection.
 #[derive(Debug)]
 struct ClientState {
     number: usize,
-    db: Vec<u8>,
+    db: u32,
     is_in_multi: bool,
 }
 
@@ -234,9 +207,7 @@ struct ClientState {
 #[derive(Debug)]
 struct Reader {
     path: String,
-    file: BufReader<File>,
-    line: Vec<u8>,
-    line_number: u64,
+    lines: Lines<BufReader<File>>,
     /// The timestamp of the first command, and the time from it to the latest command.
     first: Option<Duration>,
     latest: Duration,
@@ -248,9 +219,7 @@ impl Reader {
     fn open(path: &str) -> Result<Self> {
         Ok(Self {
             path: path.to_owned(),
-            file: BufReader::new(File::open(path).context(path.to_owned())?),
-            line: Vec::new(),
-            line_number: 0,
+            lines: Lines::new(BufReader::new(File::open(path).context(path.to_owned())?)),
             first: None,
             latest: Duration::ZERO,
             clients: HashMap::new(),
@@ -260,31 +229,7 @@ impl Reader {
 
     /// Reads on to the next command that is replayed. `None` at the end of the file.
     fn next_command(&mut self) -> Result<Option<Command>> {
-        loop {
-            self.line.clear();
-            self.line_number += 1;
-            let read = self.file.read_until(b'\n', &mut self.line);
-            if read.with_context(|| self.path.clone())? == 0 {
-                return Ok(None);
-            }
-
-            let text = self.line.trim_ascii();
-            // The output of redis-cli begins with OK. It may end in the middle of a line.
-            if text.is_empty() || text == b"OK" {
-                continue;
-            }
-            if !self.line.ends_with(b"\n") {
-                self.skip("an incomplete last line".to_owned());
-                continue;
-            }
-
-            let line = Line::parse(text).with_context(|| {
-                format!(
-                    "{}, line {}: this is not a line of MONITOR, such as \
-                     1339518083.107412 [0 127.0.0.1:60866] \"GET\" \"name\"",
-                    self.path, self.line_number
-                )
-            })?;
+        while let Some(line) = self.lines.read().with_context(|| self.path.clone())? {
             // The replayed script calls its commands again.
             if line.client != "lua"
                 && let Some(command) = self.command_of(line)
@@ -292,6 +237,10 @@ impl Reader {
                 return Ok(Some(command));
             }
         }
+        if std::mem::take(&mut self.lines.is_cut) {
+            self.skip("an incomplete last line".to_owned());
+        }
+        Ok(None)
     }
 
     fn skip(&mut self, name: String) {
@@ -326,11 +275,12 @@ impl Reader {
             .entry(line.client)
             .or_insert_with(|| ClientState {
                 number,
-                db: b"0".to_vec(),
+                db: 0,
                 is_in_multi: false,
             });
         // The line of a SELECT has the database that the command has selected.
-        let select = (client.db != line.db && name != "SELECT").then(|| line.db.clone());
+        let select =
+            (client.db != line.db && name != "SELECT").then(|| line.db.to_string().into_bytes());
         client.db = line.db;
 
         match name.as_str() {
@@ -481,10 +431,10 @@ mod tests {
     fn file_that_is_no_recording_is_refused_with_its_line() {
         let directory = TempDir::new().unwrap();
         for (text, part) in [
-            ("1.000000 [0 x:1] \"get\" \"a\"\nhello\n", "m.txt, line 2: "),
+            ("1.000000 [0 x:1] \"get\" \"a\"\nhello\n", "m.txt: line 2: "),
             ("1.000000 [0 x:1] \"quit\"\n", "no command"),
         ] {
-            let error = open(&directory, text).unwrap_err().to_string();
+            let error = format!("{:#}", open(&directory, text).unwrap_err());
             assert!(error.contains(part), "{error}");
         }
         let error = Recording::open("no/such/file").unwrap_err().to_string();

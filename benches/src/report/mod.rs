@@ -1,5 +1,6 @@
 //! Output: tables on the terminal, the HTML page, and files for papers and for the documentation.
 
+pub(crate) mod advice;
 mod axis;
 mod bars;
 mod blocks;

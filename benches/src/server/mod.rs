@@ -15,6 +15,7 @@ pub(crate) mod variants;
 
 pub(crate) use self::process::Server;
 pub(crate) use self::programs::{Pinning, Running, silent, succeeds};
+pub(crate) use self::remote::{Remote, TlsFiles};
 pub(crate) use self::saves::{await_idle, save, saves_in};
 pub(crate) use self::systems::{Kind, Programs, System};
 pub(crate) use self::target::Target;

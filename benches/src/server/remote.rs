@@ -17,7 +17,7 @@ use super::systems::{Kind, System};
 use crate::load::{CONNECT_TIMEOUT, Client, Endpoint, Login, Node};
 use crate::parameters::is_plain_name;
 
-const FORM: &str = "NAME=redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]";
+const FORM: &str = "redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]";
 const DEFAULT_PORT: u16 = 6379;
 
 /// The options for servers that run elsewhere.
@@ -37,12 +37,12 @@ pub(crate) struct Remotes {
 
 /// The PEM files for `rediss://`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
-struct TlsFiles {
+pub(crate) struct TlsFiles {
     /// CA certificates for rediss:// [default: the system's certificates]
-    #[arg(long, value_name = "FILE", requires = "urls")]
+    #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
     /// A client certificate for rediss://
-    #[arg(long, value_name = "FILE", requires_all = ["urls", "key"])]
+    #[arg(long, value_name = "FILE", requires = "key")]
     cert: Option<PathBuf>,
     /// The private key of the client certificate
     #[arg(long, value_name = "FILE", requires = "cert")]
@@ -58,23 +58,23 @@ impl fmt::Debug for Remotes {
 impl Remotes {
     /// The systems that `--remote` names. A password that a URL lacks comes from the environment.
     pub(super) fn systems(&self) -> Result<Vec<System>> {
+        ensure!(
+            !self.urls.is_empty() || self.files == TlsFiles::default(),
+            "--cacert, --cert and --key need --remote"
+        );
         let mut systems: Vec<System> = Vec::new();
         for text in &self.urls {
-            let (name, mut remote) = Remote::parse(text)?;
+            let named = text.split_once('=').filter(|(name, _)| is_plain_name(name));
+            let (name, url) = named
+                .with_context(|| format!("--remote has no valid name; its form is NAME={FORM}"))?;
             let is_new = systems.iter().all(|system| system.name != name);
             ensure!(is_new, "two remote servers have the name {name}");
 
             let variable = name.to_ascii_uppercase().replace(['-', '.'], "_");
-            let password = std::env::var(format!("DOVETAIL_PASSWORD_{variable}"));
-            remote.login.password = remote.login.password.or(password.ok());
-            // For redis-cli a single word before `@` is the password. As a user, it would be shown in pages and records.
-            ensure!(
-                remote.login.user.is_none() || remote.login.password.is_some(),
-                "{name} has a user but no password: write USER:PASSWORD@ or :PASSWORD@, or set DOVETAIL_PASSWORD_{variable}"
-            );
-
+            let variable = format!("DOVETAIL_PASSWORD_{variable}");
+            let mut remote = Remote::of_url(url, &variable, &self.files)
+                .with_context(|| format!("--remote {name}"))?;
             remote.may_flush = self.flushall;
-            remote.files = self.files.clone();
             let mut system = System::new(name, Kind::Peer, []);
             system.remarks.push(format!(
                 "{name} is a remote server with its own machine and configuration; its CPU time is what its INFO reports"
@@ -118,11 +118,22 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
-    /// Parses `NAME=URL`. No error message repeats a part of the text, which may be a password.
-    pub(super) fn parse(text: &str) -> Result<(&str, Self)> {
-        let wrong = |what: &str| format!("--remote has no valid {what}; its form is {FORM}");
-        let named = text.split_once('=').filter(|(name, _)| is_plain_name(name));
-        let (name, url) = named.with_context(|| wrong("name"))?;
+    /// The server at `url`. A password that the URL lacks comes from the environment `variable`.
+    pub(crate) fn of_url(url: &str, variable: &str, files: &TlsFiles) -> Result<Self> {
+        let mut remote = Self::parse(url)?;
+        remote.login.password = remote.login.password.or(std::env::var(variable).ok());
+        // For redis-cli a single word before `@` is the password. As a user, it would be shown in pages and records.
+        ensure!(
+            remote.login.user.is_none() || remote.login.password.is_some(),
+            "the URL has a user but no password: write USER:PASSWORD@ or :PASSWORD@, or set {variable}"
+        );
+        remote.files = files.clone();
+        Ok(remote)
+    }
+
+    /// Parses a URL. No error message repeats a part of the text, which may be a password.
+    pub(super) fn parse(url: &str) -> Result<Self> {
+        let wrong = |what: &str| format!("the URL has no valid {what}; its form is {FORM}");
         let Some((scheme @ ("redis" | "rediss"), rest)) = url.split_once("://") else {
             bail!(wrong("scheme"));
         };
@@ -149,7 +160,7 @@ impl Remote {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         ensure!(ServerName::try_from(host).is_ok(), wrong("host"));
 
-        let remote = Self {
+        Ok(Self {
             host: host.to_owned(),
             port,
             is_tls: scheme == "rediss",
@@ -160,19 +171,22 @@ impl Remote {
             },
             files: TlsFiles::default(),
             may_flush: false,
-        };
-        Ok((name, remote))
+        })
     }
 
-    /// Asks the server whether it is a node of a cluster, and returns the way to it or to all primaries.
-    pub(super) fn endpoint(&self) -> Result<Endpoint> {
-        let mut endpoint = Endpoint {
+    /// The way to this server alone, even if it is a node of a cluster.
+    pub(crate) fn own_endpoint(&self) -> Result<Endpoint> {
+        Ok(Endpoint {
             nodes: vec![self.node(&self.host, self.port)?],
             owners: Arc::default(),
             tls: self.is_tls.then(|| self.files.config()).transpose()?,
             login: self.login.clone(),
-        };
+        })
+    }
 
+    /// Asks the server whether it is a node of a cluster, and returns the way to it or to all primaries.
+    pub(super) fn endpoint(&self) -> Result<Endpoint> {
+        let mut endpoint = self.own_endpoint()?;
         let mut client = Client::connect(&endpoint)?;
         if client.info("cluster")?.field("cluster_enabled") == Some("1") {
             let map = SlotMap::parse(&client.call(&["CLUSTER", "SLOTS"])?)?;
@@ -287,7 +301,7 @@ mod tests {
             ),
             ("redis://u@[::1]", "redis://u@[::1]:6379", None),
         ] {
-            let (_, remote) = Remote::parse(&format!("x={url}")).unwrap();
+            let remote = Remote::parse(url).unwrap();
             assert_eq!(remote.to_string(), shown);
             assert_eq!(remote.login.password.as_deref(), password);
         }
@@ -302,7 +316,11 @@ mod tests {
             "x=redis://u:sesame@h/one",
             "x=redis://u:sesame@",
         ] {
-            let error = format!("{:#}", Remote::parse(text).unwrap_err());
+            let remotes = Remotes {
+                urls: vec![text.to_owned()],
+                ..Remotes::default()
+            };
+            let error = format!("{:#}", remotes.systems().unwrap_err());
             assert!(error.contains(FORM) && !error.contains("sesame"), "{error}");
         }
     }

@@ -160,6 +160,10 @@ impl Builder {
                 counts.reads += 1;
                 counts.cold_reads += u64::from(is_new);
                 key.size = if size > 0 { size } else { key.size };
+                if record.ttl > 0 {
+                    key.ttl = record.ttl;
+                    counts.writes_with_ttl += 1;
+                }
             }
             Op::Set | Op::Add | Op::Replace => {
                 counts.writes += 1;

@@ -9,7 +9,7 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use super::builder::Builder;
 use super::input::Input;
 use super::text::{self, Dialect};
-use super::{Trace, TraceSelection, TraceStats, binary, format};
+use super::{Trace, TraceSelection, TraceStats, binary, format, monitor};
 
 /// In a trace with more requests than this, some key must repeat.
 const FEW_REQUESTS: usize = 100;
@@ -22,10 +22,12 @@ pub(crate) enum Format {
     Vscsi,
     /// Dovetail's own format.
     Dvt,
+    /// The output of `redis-cli MONITOR`.
+    Monitor,
 }
 
 /// The values of the parameter `format`.
-const FORMATS: [(&str, Format); 7] = [
+const FORMATS: [(&str, Format); 8] = [
     ("csv", Format::Text(Dialect::Any)),
     ("txt", Format::Text(Dialect::WholeLines)),
     ("twitter", Format::Text(Dialect::Twitter)),
@@ -33,6 +35,7 @@ const FORMATS: [(&str, Format); 7] = [
     ("lcs", Format::Lcs),
     ("vscsi", Format::Vscsi),
     ("dvt", Format::Dvt),
+    ("monitor", Format::Monitor),
 ];
 
 impl Format {
@@ -68,10 +71,13 @@ impl Format {
         Some((stem.to_owned(), format))
     }
 
-    /// The format of a file that begins with a magic number.
+    /// The format of a file that begins with a magic number, or with a line of MONITOR.
     fn of_contents(head: &[u8]) -> Option<Self> {
         if head.starts_with(format::MAGIC) {
             return Some(Self::Dvt);
+        }
+        if monitor::is_recording(head) {
+            return Some(Self::Monitor);
         }
         head.starts_with(&binary::LCS_MAGIC).then_some(Self::Lcs)
     }
@@ -118,6 +124,7 @@ pub(super) fn read(name: &str, path: &Path, selection: &TraceSelection) -> Resul
         Format::Lcs => binary::lcs(&mut reader, &mut all)?,
         Format::Vscsi => binary::vscsi(&head, &mut reader, &mut all)?,
         Format::Dvt => format::parse(&mut reader, &mut all)?,
+        Format::Monitor => monitor::read(&mut reader, &mut all)?,
     };
     let is_cut = all.is_full();
     let trace = all.finish(name, read_as)?;

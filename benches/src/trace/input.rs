@@ -12,15 +12,15 @@ const BUFFER_BYTES: usize = 128 * 1024;
 const HEAD_BYTES: u64 = 4096;
 
 /// The decompressed contents of a trace file.
-pub(super) struct Input<'a> {
+pub(crate) struct Input<'a> {
     /// A copy of the first bytes. `reader` yields them too.
     pub(super) head: Vec<u8>,
-    pub(super) reader: Box<dyn BufRead + 'a>,
+    pub(crate) reader: Box<dyn BufRead + 'a>,
 }
 
 impl<'a> Input<'a> {
     /// Recognizes compression by the first bytes, whatever the file is called. Fails for any but zstd.
-    pub(super) fn open(source: impl Read + 'a) -> Result<Self> {
+    pub(crate) fn open(source: impl Read + 'a) -> Result<Self> {
         let raw = Self::peek(source)?;
         let program = match raw.head[..] {
             // A frame with data, or a skippable frame, which `pzstd` writes first.

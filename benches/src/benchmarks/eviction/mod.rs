@@ -11,7 +11,7 @@ mod fifo;
 mod libcachesim;
 pub(super) mod loaded;
 pub(crate) mod reference;
-pub(super) mod replay;
+pub(crate) mod replay;
 mod served;
 pub(crate) mod sweep;
 

@@ -1,0 +1,107 @@
+//! `dovetail-bench advise`: predicts the hit ratio of a running cache with more or less memory, and with other policies.
+//!
+//! It observes all uses of a sample of the keys, and replays them through caches that are smaller by the same factor. These
+//! are the miniature simulations of Waldspurger et al. (USENIX ATC 2017). See `docs/decisions/0067-advice.md`.
+
+mod cache;
+pub(crate) mod forecast;
+mod observation;
+mod peer_policies;
+mod recording;
+#[cfg(test)]
+mod tests;
+mod watch;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use dovetail_config::parse_memory;
+
+use crate::report::{advice, print_text, write_text};
+use crate::server::{Remote, TlsFiles};
+
+const DEFAULT_MINUTES: f64 = 2.0;
+
+/// The options of `advise`.
+#[derive(clap::Args)]
+pub(crate) struct AdviseArgs {
+    /// A server, given as redis://USER:PASSWORD@HOST:PORT, or rediss://... for TLS. Only HOST is required. You can also put
+    /// the password in the variable DOVETAIL_PASSWORD. Or a file with the output of `redis-cli MONITOR`
+    #[arg(value_name = "URL|FILE")]
+    source: String,
+    /// Watch the server for this many minutes. Ctrl-C ends the observation early [default: 2]
+    #[arg(long)]
+    minutes: Option<f64>,
+    /// For a recording: the server's maxmemory, such as 4gb
+    #[arg(long, value_name = "SIZE")]
+    maxmemory: Option<String>,
+    /// For a recording: the server's maxmemory-policy [default: allkeys-lru]
+    #[arg(long)]
+    policy: Option<String>,
+    /// Write the chart to this SVG file
+    #[arg(long, value_name = "FILE", default_value = "advice.svg")]
+    chart: PathBuf,
+    #[command(flatten)]
+    tls: TlsFiles,
+}
+
+impl std::fmt::Debug for AdviseArgs {
+    /// Leaves out the URL, which may have a password.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AdviseArgs").finish_non_exhaustive()
+    }
+}
+
+/// Observes a server or reads a recording, prints the advice, and writes its chart.
+pub(crate) fn run(args: &AdviseArgs) -> Result<()> {
+    // An hour of observation must not end with an error about the chart.
+    let folder = args
+        .chart
+        .parent()
+        .filter(|folder| *folder != Path::new(""));
+    ensure!(
+        folder.is_none_or(Path::is_dir),
+        "--chart: there is no folder for {}",
+        args.chart.display()
+    );
+
+    let (cache, observation) = if args.source.contains("://") {
+        ensure!(
+            args.maxmemory.is_none() && args.policy.is_none(),
+            "--maxmemory and --policy are for recordings: a server reports its own settings"
+        );
+        let minutes = args.minutes.unwrap_or(DEFAULT_MINUTES);
+        let time = Duration::try_from_secs_f64(60.0 * minutes).ok();
+        let time = time.filter(|time| !time.is_zero());
+        let remote = Remote::of_url(&args.source, "DOVETAIL_PASSWORD", &args.tls)?;
+        watch::run(
+            &remote,
+            time.context("--minutes must be a positive number")?,
+        )?
+    } else {
+        let path = Path::new(&args.source);
+        ensure!(
+            path.exists(),
+            "there is no such file. To watch a server, write redis://HOST:PORT"
+        );
+        ensure!(
+            args.minutes.is_none() && args.tls == TlsFiles::default(),
+            "--minutes and the options for TLS are for servers, not for recordings"
+        );
+        let maxmemory = args.maxmemory.as_ref().context(
+            "a recording does not show how much memory the server had: pass it, as in --maxmemory 4gb",
+        )?;
+        let maxmemory = parse_memory(maxmemory.as_bytes());
+        let maxmemory = maxmemory.context("--maxmemory must be a size, such as 4gb")?;
+        let policy = args.policy.as_deref().unwrap_or("allkeys-lru");
+        recording::read(path, maxmemory, policy).with_context(|| path.display().to_string())?
+    };
+
+    let forecast = forecast::of(cache, &observation)?;
+    let chart = advice::chart(&forecast);
+    let written = chart.map(|svg| write_text(&args.chart, &svg)).transpose();
+    let chart_path = matches!(written, Ok(Some(()))).then_some(args.chart.as_path());
+    print_text(&advice::text(&forecast, chart_path));
+    written.map(drop)
+}

@@ -1,0 +1,213 @@
+//! Compares forecasts with a plain LRU cache that serves the same traffic.
+
+use std::collections::{BTreeMap, HashMap};
+
+use dovetail_base::DbIndex;
+use dovetail_engine::core::{KeyAccess, KeyUse};
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::cache::Cache;
+use super::forecast::{self, Certainty, Forecast, PRESENT, Verdict};
+use super::observation::Observation;
+use crate::report::advice;
+use crate::trace::monitor::Misses;
+
+const KEY_BYTES: u32 = 64 << 10;
+const POLICY: &str = "allkeys-exact-lru";
+
+/// The reads of an application. The observation begins after `unobserved` of them.
+struct Traffic {
+    keys: Vec<u64>,
+    unobserved: usize,
+}
+
+impl Traffic {
+    /// Low keys are more popular.
+    fn skewed(keys: u64, unobserved: usize, observed: usize) -> Self {
+        let mut random = SmallRng::seed_from_u64(5);
+        let mut key = || (0..3).fold(keys, |end, _| random.random_range(0..end) + 1);
+        let keys = (0..unobserved + observed).map(|_| key()).collect();
+        Self { keys, unobserved }
+    }
+
+    /// Whether each observed read hits in an LRU cache of `capacity` keys.
+    fn hits(&self, capacity: usize) -> Vec<bool> {
+        let (mut by_key, mut by_time) = (HashMap::new(), BTreeMap::new());
+        let mut hits = Vec::new();
+        for (time, &key) in self.keys.iter().enumerate() {
+            let last_time = by_key.insert(key, time);
+            hits.push(last_time.is_some_and(|last| by_time.remove(&last).is_some()));
+            by_time.insert(time, key);
+            if by_time.len() > capacity {
+                by_time.pop_first();
+            }
+        }
+        hits.split_off(self.unobserved)
+    }
+
+    /// The miss ratio of the second half of the observation, in percent.
+    fn misses(&self, capacity: usize) -> f64 {
+        let hits = self.hits(capacity);
+        let counted = &hits[hits.len() / 2..];
+        100.0 * counted.iter().filter(|&&is_hit| !is_hit).count() as f64 / counted.len() as f64
+    }
+
+    /// What Dovetail would report about one in `one_in` keys, in a cache of `capacity` keys.
+    fn observe(&self, capacity: usize, one_in: u64) -> Observation {
+        let mut observation = Observation::new(Misses::Reported);
+        observation.one_in = one_in;
+        observation.add_totals(0, Some(0));
+        let mut misses = 0;
+        let reads = self.keys[self.unobserved..].iter().zip(self.hits(capacity));
+        for (number, (key, is_hit)) in (1..).zip(reads) {
+            let access = |kind, bytes| KeyAccess {
+                id: KeyAccess::id_of(DbIndex(0), xxh3_64(&key.to_le_bytes())),
+                micros: number * 10_000,
+                bytes,
+                ttl_ms: 0,
+                kind,
+            };
+            observation.add(access(KeyUse::Read, if is_hit { KEY_BYTES } else { 0 }));
+            if !is_hit {
+                misses += 1;
+                observation.add(access(KeyUse::Write, KEY_BYTES));
+            }
+            if number % 100 == 0 {
+                observation.add_totals(number, Some(misses));
+            }
+        }
+        observation
+    }
+}
+
+/// A cache for `capacity` keys, on a server that has only exact LRU and `others`.
+fn cache(capacity: u64, others: &[&str]) -> Cache {
+    let mut cache =
+        Cache::assumed(capacity * u64::from(KEY_BYTES), POLICY).expect("a valid policy");
+    cache.fixed = 0;
+    cache
+        .known_policies
+        .retain(|name| others.contains(&name.as_str()));
+    cache
+}
+
+fn last_line(forecast: &Forecast) -> String {
+    let text = advice::text(forecast, None);
+    text.lines().last().unwrap_or_default().trim().to_owned()
+}
+
+#[test]
+fn sample_predicts_other_sizes_within_its_stated_error() {
+    let traffic = Traffic::skewed(20_000, 10_000, 40_000);
+    let forecast = forecast::of(cache(1600, &[]), &traffic.observe(1600, 4)).unwrap();
+    for (size, capacity) in [(1, 800), (2, 1600), (3, 3200)] {
+        let Certainty::Within(error) = forecast.sizes[size].certainty else {
+            panic!("{:?}", forecast.sizes[size]);
+        };
+        let (predicted, real) = (
+            forecast.curves[0].misses[size].unwrap(),
+            traffic.misses(capacity),
+        );
+        let gap = (predicted - real).abs();
+        assert!(
+            gap <= error && gap <= 2.0 && error < 8.0,
+            "{predicted} +/- {error}, not {real}"
+        );
+    }
+    assert_eq!(forecast.verdict, Verdict::Keep);
+    assert!(advice::chart(&forecast).unwrap().starts_with("<svg"));
+}
+
+#[test]
+fn loop_gets_a_policy_that_survives_it() {
+    let keys = (0..500).cycle().take(6000).collect();
+    let traffic = Traffic {
+        keys,
+        unobserved: 1000,
+    };
+    let cache = cache(400, &["allkeys-lirs", "allkeys-clock", "volatile-lirs"]);
+    let forecast = forecast::of(cache, &traffic.observe(400, 1)).unwrap();
+    assert_eq!(
+        forecast.curves.len(),
+        3,
+        "a volatile policy is no candidate"
+    );
+    assert_eq!(
+        last_line(&forecast),
+        "CONFIG SET maxmemory-policy allkeys-lirs"
+    );
+}
+
+#[test]
+fn cache_full_of_dead_keys_may_shrink() {
+    // Every other read is for one of 50 keys, and the others never repeat.
+    let keys = (0..8000).map(|at| if at % 2 == 0 { at % 100 } else { 100 + at });
+    let traffic = Traffic {
+        keys: keys.collect(),
+        unobserved: 2000,
+    };
+    let forecast = forecast::of(cache(800, &[]), &traffic.observe(800, 1)).unwrap();
+    assert_eq!(last_line(&forecast), "CONFIG SET maxmemory 13mb");
+}
+
+#[test]
+fn short_observation_gives_no_advice_and_no_guess() {
+    let traffic = Traffic::skewed(100_000, 30_000, 3000);
+    let forecast =
+        forecast::of(cache(10_000, &["allkeys-lfu"]), &traffic.observe(10_000, 1)).unwrap();
+    assert_eq!(forecast.verdict, Verdict::TooShort);
+    let known =
+        |curve: usize| Vec::from_iter(forecast.curves[curve].misses.iter().map(Option::is_some));
+    assert_eq!(known(0), [false, false, true, false, false]);
+    assert_eq!(known(1), [false; 5]);
+    assert!((forecast.curves[0].misses[PRESENT].unwrap() - traffic.misses(10_000)).abs() < 0.5);
+    assert!(
+        last_line(&forecast).ends_with("minutes."),
+        "{}",
+        last_line(&forecast)
+    );
+
+    let few_reads = Traffic::skewed(100, 0, 1500).observe(400, 1);
+    let error = forecast::of(cache(400, &[]), &few_reads).unwrap_err();
+    assert!(error.to_string().contains("too short"), "{error}");
+}
+
+#[test]
+fn server_that_behaves_unlike_the_model_gets_no_table() {
+    let traffic = Traffic::skewed(5000, 2000, 8000);
+    let forecast = forecast::of(cache(1200, &[]), &traffic.observe(300, 1)).unwrap();
+    assert!(matches!(forecast.verdict, Verdict::Misfit(_)));
+    let text = advice::text(&forecast, None);
+    assert!(
+        text.contains("No advice") && !text.contains("(now)"),
+        "{text}"
+    );
+    assert_eq!(advice::chart(&forecast), None);
+}
+
+#[test]
+fn idle_time_of_a_peer_counts_only_in_whole_seconds() {
+    let traffic = Traffic::skewed(5000, 0, 8000);
+    let mut observation = traffic.observe(400, 1);
+    observation
+        .accesses
+        .iter_mut()
+        .for_each(|access| access.micros /= 100);
+    for totals in &mut observation.totals {
+        (totals.micros, totals.misses) = (totals.micros / 100, None);
+    }
+
+    let misses = |is_dovetail| {
+        let mut cache = cache(400, &[]);
+        (cache.policy, cache.is_dovetail) = ("allkeys-lru".to_owned(), is_dovetail);
+        forecast::of(cache, &observation).unwrap().curves[0].misses[PRESENT].unwrap()
+    };
+    assert!(
+        misses(false) > misses(true) + 1.0,
+        "{} {}",
+        misses(false),
+        misses(true)
+    );
+}

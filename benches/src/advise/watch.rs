@@ -1,0 +1,345 @@
+//! Observes a running server: Dovetail through MEMORY TRACE, and the peers through MONITOR.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_backends::sys::eventfd::Waker;
+use dovetail_backends::sys::signal;
+use dovetail_engine::core::{KeyAccess, KeyUse};
+use dovetail_testkit::Value;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+
+use super::cache::{Cache, databases, measure};
+use super::observation::Observation;
+use crate::load::{Client, Endpoint};
+use crate::report::print_text;
+use crate::server::Remote;
+use crate::trace::monitor::{Decoder, KeyState, Line, Mention, Misses};
+
+/// The pause between two calls of MEMORY TRACE.
+const TRACE_PAUSE: Duration = Duration::from_millis(100);
+/// The pause after MONITOR has had little to show. It is short, because unread output uses the memory of the cache.
+const MONITOR_PAUSE: Duration = Duration::from_millis(5);
+const LITTLE_BYTES: usize = 32 << 10;
+/// If this much output of MONITOR has piled up, the observation ends, to protect the server.
+const BACKLOG_MAX: usize = 32 << 20;
+/// The time between two readings of the server's totals.
+const TOTALS_INTERVAL: Duration = Duration::from_millis(100);
+
+const MONITOR_WARNING: &str = "This uses MONITOR, which can halve the throughput of a busy server, and sends all values over this \
+    connection. No key name or value is stored.";
+
+/// Watches the server for `time`, or until a signal arrives.
+pub(super) fn run(remote: &Remote, time: Duration) -> Result<(Cache, Observation)> {
+    let endpoint = remote.own_endpoint()?;
+    ensure!(
+        endpoint.login.database == 0,
+        "all databases share the memory, so advise watches all: leave the number out of the URL"
+    );
+    let address = remote.to_string();
+    let mut client = Client::connect(&endpoint)?;
+    // If the server cannot be advised, the user should hear that now.
+    let cache = Cache::inspect(&mut client, &address)?;
+
+    let seconds = time.as_secs_f64();
+    print_text(&format!(
+        "Watching {} for {seconds:.0} s. Press Ctrl-C to stop earlier.",
+        cache.name
+    ));
+    let source = if cache.is_dovetail {
+        Source::Trace
+    } else {
+        print_text(MONITOR_WARNING);
+        Source::monitor(&endpoint)?
+    };
+
+    signal::install(&Arc::new(Waker::new()?))?;
+    let style = ProgressStyle::with_template("[{elapsed_precise}] {bar:30} {eta} left")?;
+    let bar = ProgressBar::new(time.as_secs())
+        .with_style(style)
+        .with_finish(ProgressFinish::AndClear);
+    let began = Instant::now();
+    let observation = Watcher::new(client, source).watch(|| {
+        bar.set_position(began.elapsed().as_secs());
+        began.elapsed() < time && signal::arrived() == signal::Arrived::default()
+    })?;
+    drop(bar);
+
+    // The cache may have filled meanwhile. The watcher's connections are closed, so their buffers no longer count.
+    let cache = Cache::inspect(&mut Client::connect(&endpoint)?, &address)?;
+    Ok((cache, observation))
+}
+
+enum Source {
+    Trace,
+    Monitor(Box<Monitor>),
+}
+
+struct Monitor {
+    stream: Client,
+    decoder: Decoder,
+    /// The argument of the ECHO that marks how far the stream must be read.
+    marker: String,
+    /// The address under which the server shows the watcher's own commands.
+    own_address: Option<String>,
+}
+
+impl Source {
+    fn monitor(endpoint: &Endpoint) -> Result<Self> {
+        let mut stream = Client::connect(endpoint)?;
+        stream.call(&["MONITOR"])?;
+        Ok(Self::Monitor(Box::new(Monitor {
+            stream,
+            decoder: Decoder::new(),
+            marker: format!("dovetail-bench advise {}", UNIX_EPOCH.elapsed()?.as_nanos()),
+            own_address: None,
+        })))
+    }
+}
+
+/// What the watcher does after it has fetched some accesses.
+enum Next {
+    Pause(Duration),
+    Stop,
+}
+
+struct Watcher {
+    client: Client,
+    source: Source,
+    observation: Observation,
+    /// The hits and misses that the watcher's own PTTL commands have added to the server's statistics.
+    own_hits: u64,
+    own_misses: u64,
+}
+
+impl Watcher {
+    fn new(client: Client, source: Source) -> Self {
+        let misses = match source {
+            Source::Trace => Misses::Reported,
+            Source::Monitor(_) => Misses::Inferred,
+        };
+        Self {
+            client,
+            source,
+            observation: Observation::new(misses),
+            own_hits: 0,
+            own_misses: 0,
+        }
+    }
+
+    /// Collects accesses as long as `goes_on` returns true.
+    fn watch(mut self, mut goes_on: impl FnMut() -> bool) -> Result<Observation> {
+        self.observation.fit_to(cached_keys(&mut self.client)?);
+        let mut totals_due = Instant::now();
+        loop {
+            let is_last = !goes_on();
+            let has_totals = is_last || Instant::now() >= totals_due;
+            // The totals are read right before the fetch, so both end at nearly the same request.
+            let totals = has_totals.then(|| self.totals()).transpose()?;
+            let Next::Pause(pause) = self.fetch()? else {
+                break;
+            };
+
+            if let Some((reads, misses)) = totals {
+                totals_due = Instant::now() + TOTALS_INTERVAL;
+                self.observation.add_totals(reads, Some(misses));
+                if is_last || !self.observation.fit_to(cached_keys(&mut self.client)?) {
+                    break;
+                }
+            }
+            std::thread::sleep(pause);
+        }
+
+        if let Source::Monitor(monitor) = &self.source {
+            self.observation.note_ignored(monitor.decoder.ignored);
+        }
+        Ok(self.observation)
+    }
+
+    /// The reads and the misses of the server's other clients.
+    fn totals(&mut self) -> Result<(u64, u64)> {
+        let stats = self.client.info("stats")?;
+        let hits = stats
+            .integer("keyspace_hits")?
+            .saturating_sub(self.own_hits);
+        let misses = stats
+            .integer("keyspace_misses")?
+            .saturating_sub(self.own_misses);
+        let before = self.observation.totals.last();
+        ensure!(
+            before.is_none_or(|before| before.reads <= hits + misses),
+            "the statistics of the server were reset during the observation"
+        );
+        Ok((hits + misses, misses))
+    }
+
+    fn fetch(&mut self) -> Result<Next> {
+        let Source::Monitor(monitor) = &mut self.source else {
+            let one_in = self.observation.one_in.to_string();
+            let reply = self.client.call(&["MEMORY", "TRACE", &one_in])?;
+            for record in reply.bytes().unwrap_or_default().chunks(KeyAccess::BYTES) {
+                let access = KeyAccess::decode(record);
+                self.observation
+                    .add(access.context("the reply of MEMORY TRACE has an unknown format")?);
+            }
+            return Ok(Next::Pause(TRACE_PAUSE));
+        };
+
+        self.client.call(&["ECHO", &monitor.marker])?;
+        let Some((mentions, bytes)) = monitor.read_to_marker(self.observation.highest_id())? else {
+            let note = "The observation ended early, because the output of MONITOR piled up in the server.";
+            self.observation.notes.push(note.to_owned());
+            return Ok(Next::Stop);
+        };
+
+        let mut measured = BTreeMap::new();
+        for (db, keys) in monitor.keys_to_measure(&mentions) {
+            let asked = Vec::from_iter(
+                keys.values()
+                    .map(|&(key, wants_ttl)| (&key.name[..], wants_ttl)),
+            );
+            let measurements = measure(&mut self.client, db, &asked)?;
+            for (&id, key) in keys.keys().zip(measurements) {
+                const MISSING: i64 = -2;
+                self.own_misses += u64::from(key.ttl_ms == Some(MISSING));
+                self.own_hits += u64::from(key.ttl_ms.is_some_and(|ttl| ttl != MISSING));
+                measured.insert(id, key);
+            }
+        }
+
+        let now_ms = mentions.last().map_or(0, |last| last.micros / 1000);
+        for mention in &mentions {
+            let state = measured.get(&mention.id).map(|key| KeyState {
+                bytes: key.bytes,
+                expire_time: key
+                    .ttl_ms
+                    .and_then(|ttl| Some(now_ms + u64::try_from(ttl).ok()?)),
+            });
+            self.observation.add(monitor.decoder.access(mention, state));
+        }
+        Ok(Next::Pause(if bytes < LITTLE_BYTES {
+            MONITOR_PAUSE
+        } else {
+            Duration::ZERO
+        }))
+    }
+}
+
+/// By database and ID: a mention of a key, and whether its TTL must be asked for.
+type KeysToMeasure<'a> = BTreeMap<u32, BTreeMap<u64, (&'a Mention, bool)>>;
+
+impl Monitor {
+    /// The sampled keys up to the next marker, and the bytes that were read. `None` if there are too many.
+    fn read_to_marker(&mut self, highest_id: u64) -> Result<Option<(Vec<Mention>, usize)>> {
+        let mut mentions = Vec::new();
+        let mut bytes = 0;
+        while bytes < BACKLOG_MAX {
+            let reply = self
+                .stream
+                .answer()
+                .context("reading the output of MONITOR")?;
+            let Value::Simple(text) = reply else {
+                bail!("MONITOR has sent something other than a command");
+            };
+            bytes += text.len();
+            let line = Line::parse(&text).context("a line of MONITOR has an unknown format")?;
+
+            if line
+                .args
+                .get(1)
+                .is_some_and(|arg| arg == self.marker.as_bytes())
+            {
+                self.own_address = Some(line.client);
+                return Ok(Some((mentions, bytes)));
+            }
+            // All clients of a Unix socket share one address, but the watcher uses TCP.
+            if self.own_address.as_ref() != Some(&line.client) {
+                mentions.extend(self.decoder.mentions(&line, highest_id));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The keys that are new or have changed. The arguments show each TTL, unless it was set before the observation.
+    fn keys_to_measure<'a>(&self, mentions: &'a [Mention]) -> KeysToMeasure<'a> {
+        let mut all = KeysToMeasure::new();
+        for mention in mentions {
+            let is_new = !self.decoder.knows(mention.id);
+            if is_new || mention.kind != KeyUse::Read {
+                let keys = all.entry(mention.db).or_default();
+                keys.entry(mention.id)
+                    .or_insert((mention, is_new && !mention.is_whole));
+            }
+        }
+        all
+    }
+}
+
+fn cached_keys(client: &mut Client) -> Result<u64> {
+    let info = client.info("keyspace")?;
+    Ok(databases(&info).iter().map(|db| db.keys).sum())
+}
+
+#[cfg(test)]
+mod tests {
+    use dovetail_server::TestServer;
+
+    use super::*;
+    use crate::trace::monitor::Fills;
+
+    #[test]
+    fn monitor_and_trace_observe_the_same_requests() {
+        const STEPS: [&str; 9] = [
+            "GET old",
+            "GET new",
+            "SET new some-value EX 60",
+            "HGETALL hash",
+            "HSET hash field value",
+            "EXPIRE hash 30",
+            "MGET new absent old",
+            "DEL new",
+            "GET new",
+        ];
+        let observe = |source: fn(&Endpoint) -> Result<Source>| {
+            let server = TestServer::start().unwrap();
+            server.freeze_clock().unwrap();
+            let endpoint = Endpoint::from(server.address());
+            let mut application = Client::connect(&endpoint).unwrap();
+            application
+                .call(&["SET", "old", "value", "EX", "90"])
+                .unwrap();
+
+            // The first step only starts the observation.
+            let mut steps = ["PING"].into_iter().chain(STEPS);
+            let watcher = Watcher::new(
+                Client::connect(&endpoint).unwrap(),
+                source(&endpoint).unwrap(),
+            );
+            let observation = watcher.watch(|| {
+                let step = steps.next().map(|step| Vec::from_iter(step.split(' ')));
+                step.is_some_and(|step| application.call(&step).is_ok())
+            });
+            let observation = observation.unwrap();
+            let (first, last) = (observation.totals[0], observation.totals.last().unwrap());
+            assert_eq!(last.reads - first.reads, 7);
+            assert_eq!(last.misses.unwrap() - first.misses.unwrap(), 4);
+
+            let mut fills = Fills::new(observation.misses);
+            for &access in &observation.accesses {
+                assert_eq!(fills.push(access).count(), 0);
+            }
+            Vec::from_iter(
+                fills
+                    .finish()
+                    .map(|one| (one.op, one.bytes, one.ttl_ms, one.has_missed)),
+            )
+        };
+
+        let traced = observe(|_| Ok(Source::Trace));
+        let ttls = Vec::from_iter(traced.iter().map(|request| request.2));
+        assert_eq!(ttls, [90_000, 60_000, 30_000, 0, 0, 0, 0, 0]);
+        assert_eq!(observe(Source::monitor), traced);
+    }
+}
