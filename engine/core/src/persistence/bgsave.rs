@@ -95,7 +95,11 @@ fn due_save(ctx: &ServerCtx<'_>) -> Option<DueSave> {
     let persistence = &*ctx.server.persistence;
     let due = persistence.due(ctx.now, ctx.keyspace.change_count(), ctx.config);
     let due = due.or_else(|| persistence.checkpoint_due(ctx.now, ctx.keyspace, ctx.config));
-    due.filter(|due| due.purpose != SaveKind::Base || !persistence.postpones_rewrites(ctx.keyspace))
+    due.filter(|due| match due.purpose {
+        SaveKind::Base => !persistence.postpones_rewrites(ctx.keyspace),
+        // During a repair, a snapshot would mix discarded writes with newer ones.
+        SaveKind::Snapshot => !ctx.server.replication.has_diverged_keys(),
+    })
 }
 
 /// Runs a slice of the write-back, if there is one, and begins the checkpoint after the last. Returns whether the next iteration is

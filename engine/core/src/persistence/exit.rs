@@ -77,8 +77,14 @@ fn serves_slots(ctx: &ServerCtx<'_>) -> bool {
 /// Writes the final snapshot if one is wanted.
 fn save_before_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<(), ()> {
     cancel_running_save(ctx);
+    let has_diverged = ctx.server.replication.has_diverged_keys();
     let (persistence, mut context) = save_context(ctx);
     if !persistence.saves_at_end(options, context.config) {
+        return Ok(());
+    }
+    if has_diverged {
+        let line = "Keeping the previous RDB snapshot, because this server is still undoing writes that its primary lacks.";
+        context.host.log(log_event::STOP_REQUESTED, line);
         return Ok(());
     }
 

@@ -221,7 +221,7 @@ pub(crate) fn begin_last_save(server: &mut ServerState) {
         return;
     }
     // Do not cancel an AOF rewrite for the snapshot: the AOF may need the new base file, and has all changes anyway.
-    if server.persistence.is_rewriting() {
+    if server.persistence.is_rewriting() || server.replication.has_diverged_keys() {
         return;
     }
 

@@ -7,7 +7,7 @@ use dovetail_aof::write;
 use dovetail_base::Micros;
 use dovetail_tests::generate::{Command, words};
 use dovetail_tests::sim::cluster::{Cluster, NodeId, ServerProgram};
-use dovetail_tests::sim::{SimBlocks, Traffic};
+use dovetail_tests::sim::{SimBlocks, SimDisk, Traffic};
 
 /// The longest time for a step.
 const STEP: Micros = Micros::from_secs(30);
@@ -38,6 +38,8 @@ pub(super) enum Kind {
 pub(super) struct Members<'c> {
     pub(super) cluster: &'c mut Cluster,
     pub(super) nodes: Vec<NodeId>,
+    /// The disk of each node; none in a cluster.
+    disks: Vec<SimDisk>,
     cold_disks: Vec<SimBlocks>,
 }
 
@@ -45,6 +47,7 @@ impl<'c> Members<'c> {
     /// Starts the members with these further `lines` of configuration, and waits until all have a vote.
     pub(super) fn start(cluster: &'c mut Cluster, kind: Kind, lines: &[&str]) -> Self {
         let mut lines = [&SOON, &DURABLE[..], lines].concat();
+        let mut disks = Vec::new();
         let mut cold_disks = Vec::new();
         let nodes = if kind == Kind::InCluster {
             lines.retain(|line| !line.starts_with("databases"));
@@ -58,6 +61,7 @@ impl<'c> Members<'c> {
                 let cold = (kind == Kind::Tiered).then(|| SimBlocks::new(cluster.rng().bits()));
                 cold_disks.extend(cold.clone());
                 let program = ServerProgram::new(cluster.rng().bits(), &lines);
+                disks.push(program.disk());
                 cluster.add(name, Box::new(program.with_cold_disk(cold)))
             };
             vec![add("s0"), add("s1"), add("s2")]
@@ -66,6 +70,7 @@ impl<'c> Members<'c> {
         let mut members = Self {
             cluster,
             nodes,
+            disks,
             cold_disks,
         };
         members.await_equality();
@@ -78,6 +83,12 @@ impl<'c> Members<'c> {
             }
         }
         members
+    }
+
+    pub(super) fn has_snapshot(&self, node: NodeId) -> bool {
+        let index = self.nodes.iter().position(|&other| other == node);
+        let path = std::path::Path::new(SimDisk::HOME).join("dump.rdb");
+        self.disks[index.expect("a member")].peek(&path).is_some()
     }
 
     /// A section of INFO. It is empty if the server does not run.

@@ -195,6 +195,14 @@ fn a_server_refuses_backups_during_its_repair() {
         let reply = members.cluster.ask(old, request).expect("it answers");
         assert!(reply.text().starts_with(code), "{request:?}: {reply}");
     }
+
+    let rule = ["CONFIG", "SET", "save", "1 1"];
+    let reply = members.cluster.ask(old, &rule).expect("it answers");
+    assert_eq!(reply.text(), "OK");
+    members.cluster.run_for(Micros::from_secs(3));
+    assert!(members.has_diverged(old) && !members.has_snapshot(old));
+    members.cluster.ask(old, &["SHUTDOWN", "SAVE"]);
+    assert!(!members.cluster.is_running(old) && !members.has_snapshot(old));
 }
 
 #[test]
