@@ -71,6 +71,7 @@ fn plugin_policy_replays_a_folder_of_traces_for_a_paper() {
     );
     assert!(file("miss-ratio-of-fifo.tex").contains("two-choices"));
     assert!(file("miss-ratio-of-fifo.svg").contains("two-choices"));
+    assert!(file("miss-ratio-of-fifo.svg").contains(">Sampled LRU (Redis)<"));
     let boxes = "paper/miss-ratio-miss-ratio-of-fifo-over-all-traces-cache-50";
     assert!(read(&folder, &format!("{boxes}.svg")).contains("two-choices"));
     let pdf = fs::read(folder.join(format!("{boxes}.pdf"))).unwrap();

@@ -6,11 +6,12 @@ use plotters::style::text_anchor::HPos;
 
 use super::axis::{Axis, Ruler};
 use super::canvas::{
-    ACCENT, Canvas, Colour, Figure, Font, Foot, Frame, GRID, INK, LINE, RULE, SOFT, TICK_LABELS,
+    Canvas, Colour, Figure, Font, Foot, Frame, INK, LINE, PAPER, RULE, SOFT, TICK_LABELS,
 };
 use super::chart::HALF;
 use super::comparison::{Comparison, Line, Score};
-use super::{INVALID, number, thousands};
+use super::look::{self, DOVETAIL, Look};
+use super::{INVALID, marker, number, thousands};
 use crate::server::Kind;
 
 /// The height of a bar, and of a bar with the space around it, in pixels.
@@ -58,35 +59,29 @@ pub(crate) struct Bar {
     pub(crate) range: Option<(f64, f64)>,
     /// True if a word stands in place of the bar and its value.
     pub(crate) is_invalid: bool,
-    /// True for Dovetail, whose bars have their own colour.
-    pub(crate) is_dovetail: bool,
+    colour: Colour,
+    /// The look of the policy that the bar shows. Its marker stands before the name.
+    policy: Option<Look>,
 }
 
-/// The colours that an SVG file uses in place of those for white paper.
-pub(super) type Theme = &'static [(Colour, &'static str)];
-pub(super) const LIGHT: Theme = &[];
-const DARK: Theme = &[
-    (INK, "#f0f6fc"),
-    (SOFT, "#9198a1"),
-    (GRID, "#2a3038"),
-    (RULE, "#59636e"),
-    (ACCENT, "#2f86c0"),
-];
+/// The background for which an SVG file has its colours.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Theme {
+    Light,
+    Dark,
+}
 
 /// One group of bars for each scenario, all on one scale. Its remark says how many times better Dovetail is than the
 /// best other server. If there is only one system, the scenarios are the bars of a single group.
 pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
-    let bar = |score: &Score| Bar {
-        name: score.limit().map_or(score.system.clone(), |limit| {
-            format!("{} ({limit})", score.system)
-        }),
-        value: score.stats.median,
-        range: score.interval.map(|interval| (interval.low, interval.high)),
-        is_invalid: score.is_invalid,
-        is_dovetail: matches!(score.kind, Kind::Dovetail(_)),
+    let systems = comparison.system_names();
+    let labels = look::labels(&systems);
+    let bar = |score: &Score| {
+        let position = systems.iter().position(|&system| system == score.system);
+        Bar::new(&labels[position.unwrap_or(0)], score)
     };
     let group = |line: &Line| Group {
-        title: line.scenario.short_name(),
+        title: comparison.titled(line).short_name(),
         note: comparison
             .speedup_text(line)
             .map_or_else(String::new, |times| format!("speedup {times}")),
@@ -95,13 +90,13 @@ pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
     };
     let mut groups: Vec<Group> = comparison.lines.iter().map(group).collect();
 
-    if let ([system], [_, _, ..]) = (&comparison.system_names()[..], &groups[..]) {
+    if let ([system], [_, _, ..]) = (&labels[..], &groups[..]) {
         let renamed = |mut group: Group| Bar {
             name: group.bars[0].name.replacen(system, &group.title, 1),
             ..group.bars.remove(0)
         };
         return vec![Group {
-            title: (*system).to_owned(),
+            title: system.clone(),
             note: String::new(),
             scale: None,
             bars: groups.into_iter().map(renamed).collect(),
@@ -121,6 +116,29 @@ pub(super) fn share_scale(groups: &mut [Group]) {
 }
 
 impl Bar {
+    fn new(label: &str, score: &Score) -> Self {
+        let policy = look::of_policy(&score.system);
+        let server = match score.kind {
+            Kind::Dovetail(_) => Some(DOVETAIL),
+            Kind::Peer => look::of_server(&score.system),
+            Kind::Null(_) => None,
+        };
+        let limit = score.limit().map(|limit| format!(" ({limit})"));
+        Self {
+            name: format!("{label}{}", limit.unwrap_or_default()),
+            value: score.stats.median,
+            range: score.interval.map(|interval| (interval.low, interval.high)),
+            is_invalid: score.is_invalid,
+            colour: policy.or(server).map_or(RULE, |look| look.colour),
+            policy,
+        }
+    }
+
+    /// The space before the name.
+    fn indent(&self) -> f64 {
+        self.policy.map_or(0.0, |_| marker::COLUMN)
+    }
+
     /// The ends of the error bar.
     fn ends(&self) -> (f64, f64) {
         if self.is_invalid {
@@ -137,7 +155,16 @@ impl Bar {
     }
 
     fn draw(&self, canvas: &Canvas<'_>, frame: &Frame, y: f64) {
-        canvas.text(&self.name, (0.0, y), HPos::Left, Font::Regular, INK);
+        if let Some(look) = self.policy {
+            look.draw_marker(canvas, (marker::COLUMN / 3.0, y));
+        }
+        canvas.text(
+            &self.name,
+            (self.indent(), y),
+            HPos::Left,
+            Font::Regular,
+            INK,
+        );
         // Beside the error bar, the value would be read as its end.
         let end = (frame.left - GAP, y);
         canvas.text(&self.shown_value(), end, HPos::Right, Font::Regular, INK);
@@ -145,20 +172,28 @@ impl Bar {
             return;
         }
 
-        let colour = if self.is_dovetail { ACCENT } else { RULE };
         let corner = (frame.x_of(self.value), y + BAR / 2.0);
-        canvas.rectangle((frame.left, y - BAR / 2.0), corner, colour);
+        canvas.rectangle((frame.left, y - BAR / 2.0), corner, self.colour);
         if let Some((low, high)) = self.range.filter(|(low, high)| low < high) {
-            whisker(canvas, (frame.x_of(low), frame.x_of(high)), y);
+            // A pale border keeps the error bar visible on a dark bar.
+            let ends = (frame.x_of(low), frame.x_of(high));
+            whisker(canvas, ends, y, PAPER, 2.4);
+            whisker(canvas, ends, y, INK, 1.0);
         }
     }
 }
 
 /// Draws a horizontal line with a cap at each end.
-pub(super) fn whisker(canvas: &Canvas<'_>, (from, to): (f64, f64), y: f64) {
-    canvas.line(&[(from, y), (to, y)], INK, 1.0);
+pub(super) fn whisker(
+    canvas: &Canvas<'_>,
+    (from, to): (f64, f64),
+    y: f64,
+    colour: Colour,
+    width: f64,
+) {
+    canvas.line(&[(from, y), (to, y)], colour, width);
     for x in [from, to] {
-        canvas.line(&[(x, y - 3.0), (x, y + 3.0)], INK, 1.0);
+        canvas.line(&[(x, y - 3.0), (x, y + 3.0)], colour, width);
     }
 }
 
@@ -206,7 +241,8 @@ pub(super) struct Titles<'a> {
 /// Draws the groups below each other, at least `width` pixels wide. Neighbours with the same scale share an axis.
 pub(super) fn figure(titles: Titles<'_>, groups: &[Group], width: f64) -> Figure {
     let bars = || groups.iter().flat_map(|group| &group.bars);
-    let names = Font::Regular.widest(bars().map(|bar| &bar.name));
+    let name_widths = bars().map(|bar| bar.indent() + Font::Regular.width(&bar.name));
+    let names = name_widths.fold(0.0, f64::max);
     let left = names + Font::Regular.widest(bars().map(Bar::shown_value)) + 2.5 * GAP;
     let width = width.max(left + MIN_AXIS + 2.0 * GAP).ceil();
     let right = width - 2.0 * GAP;
@@ -282,7 +318,7 @@ pub(super) fn files(
     about: &str,
     groups: &[Group],
 ) -> [(String, String); 2] {
-    [(LIGHT, "light"), (DARK, "dark")].map(|(theme, suffix)| {
+    [(Theme::Light, "light"), (Theme::Dark, "dark")].map(|(theme, suffix)| {
         let path = format!("docs/figures/{name}-{suffix}.svg");
         (path, file(title, about, groups, theme))
     })
@@ -296,9 +332,12 @@ pub(super) fn file(heading: &str, about: &str, groups: &[Group], theme: Theme) -
         axis: "",
     };
     let svg = figure(titles, groups, HALF).file_on("none");
-    theme.iter().fold(svg, |svg, (colour, other)| {
-        svg.replace(&colour.hex(), other)
-    })
+    match theme {
+        Theme::Light => svg,
+        Theme::Dark => Colour::all().fold(svg, |svg, colour| {
+            svg.replace(&colour.hex(), &colour.dark_hex())
+        }),
+    }
 }
 
 /// A file for the whole width of a document. It has a white background, so that it is readable on a dark one.
@@ -313,18 +352,19 @@ mod tests {
     use crate::report::comparison::comparisons;
 
     fn group() -> Group {
-        let bar = |name: &str, value, is_dovetail| Bar {
+        let bar = |name: &str, value| Bar {
             name: name.to_owned(),
             value,
             range: None,
             is_invalid: false,
-            is_dovetail,
+            colour: RULE,
+            policy: None,
         };
         Group {
             title: "get & set".to_owned(),
             note: "2.00 x".to_owned(),
             scale: None,
-            bars: vec![bar("dovetail", 1.0, true), bar("redis", 2.0, false)],
+            bars: vec![bar("dovetail", 1.0), bar("redis", 2.0)],
         }
     }
 
@@ -365,7 +405,8 @@ mod tests {
 
     #[test]
     fn file_contains_its_colours_and_refers_to_no_other() {
-        let [light, dark] = [LIGHT, DARK].map(|theme| file("t", "a", &[group()], theme));
+        let [light, dark] =
+            [Theme::Light, Theme::Dark].map(|theme| file("t", "a", &[group()], theme));
         assert!(light.contains(&INK.hex()));
         assert!(
             Colour::all().all(|colour| !dark.contains(&colour.hex())),

@@ -6,7 +6,7 @@ use super::boxes::BoxPlot;
 use super::chart::Chart;
 use super::comparison::{Comparison, comparisons};
 use super::spec::Summary;
-use super::{INVALID, Table, capital, curves, number, timeline, traces};
+use super::{INVALID, Table, capital, curves, look, number, timeline, traces};
 use crate::benchmarks::eviction::{BYTE_MISS_RATIO, HIT_RATIO, MISS_RATIO};
 use crate::measure::Stats;
 use crate::parameters::Scenario;
@@ -78,7 +78,7 @@ pub(super) fn shortened(section: &Section) -> (Vec<Row>, Scenario) {
 }
 
 /// The length of the common prefix of all system names, in whole words; 0 if a server other than Dovetail takes
-/// part.
+/// part. The name of a policy stays whole.
 fn common_prefix(rows: &[Row]) -> usize {
     let names = distinct(rows.iter().map(|row| &row.system));
     if names.len() < 2 || rows.iter().any(|row| row.kind == Kind::Peer) {
@@ -86,7 +86,12 @@ fn common_prefix(rows: &[Row]) -> usize {
     }
     let ends = names[0].match_indices(['-', ' ']).map(|(at, _)| at + 1);
     let is_common = |&end: &usize| names.iter().all(|name| name.starts_with(&names[0][..end]));
-    ends.filter(is_common).max().unwrap_or(0)
+    let policies = names.iter().filter_map(|name| look::start_of_policy(name));
+    let limit = policies.min().unwrap_or(usize::MAX);
+    ends.filter(|&end| end <= limit)
+        .filter(is_common)
+        .max()
+        .unwrap_or(0)
 }
 
 /// All blocks of a section, in the order in which they are shown.
@@ -111,10 +116,7 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
     for comparison in comparisons(&rows) {
         let mut block = block_of(&comparison, &common);
         if [MISS_RATIO, BYTE_MISS_RATIO, HIT_RATIO].contains(&comparison.label.as_str()) {
-            let prefix = &section.rows[0].system[..common_prefix(&section.rows)];
-            block
-                .charts
-                .extend(curves::of_sweeps(&comparison, &common, prefix));
+            block.charts.extend(curves::of_sweeps(&comparison, &common));
         }
         blocks.push(block);
     }
@@ -252,6 +254,7 @@ fn details(rows: &[Row]) -> Option<Table> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::benchmarks::eviction::AGAINST_FIFO;
     use crate::record::row::row;
 
     #[test]
@@ -265,6 +268,12 @@ mod tests {
             (["dovetail-epoll", "dovetail-epoll"], ""),
             (["redis-8.0.6", "redis-8.2.3"], ""),
             (["lru", "lfu"], ""),
+            (["exact-lru", "exact-lfu"], ""),
+            (["2q kin=1", "2q kin=2"], ""),
+            (
+                ["dovetail-volatile-lru", "dovetail-volatile-lfu"],
+                "dovetail-",
+            ),
         ] {
             assert_eq!(
                 common_prefix(&names.map(|name| row("", name, "", &[]))),
@@ -334,9 +343,8 @@ mod tests {
         ];
         assert_eq!(Vec::from_iter(lines), expected);
         assert!(chart.file().contains(">Parameter kin<"));
-        // In greyscale, only its marker tells one reference line from another: here the two squares of a hollow
-        // marker, at both ends and in the legend.
-        assert_eq!(chart.file().matches("<polygon").count(), 6);
+        // Each line has a marker at each of its points, and one in the legend.
+        assert_eq!(chart.file().matches("<polygon").count(), 7);
 
         let table = block.exact.unwrap();
         let column = Vec::from_iter(table.rows.iter().map(|cells| cells[4].as_str()));
@@ -344,6 +352,39 @@ mod tests {
 
         assert_eq!(swept(&systems[..3]).charts[0].series[0].name, "2q");
         assert!(swept(&systems[1..]).charts.is_empty());
+    }
+
+    #[test]
+    fn every_figure_has_the_name_and_colour_of_a_policy_and_no_path() {
+        for sizes in [&[10][..], &[1, 3, 10]] {
+            let mut section = Section::default();
+            for trace in ["/data/a.csv", "/data/b.csv"] {
+                for size in sizes {
+                    let scenario = format!("trace={trace} cache={size}");
+                    let of_policy = |policy| row(&scenario, policy, AGAINST_FIFO, &[90.0]);
+                    section
+                        .rows
+                        .extend(["exact-lfu", "exact-lru"].map(of_policy));
+                }
+            }
+
+            let [boxes, metric] = &blocks(&section)[..] else {
+                panic!("there are not two blocks");
+            };
+            let picture = match metric.charts.first() {
+                Some(chart) => chart.file(),
+                None => bars::wide_file("", &metric.bars),
+            };
+            let colour = look::of_policy("exact-lfu").unwrap().colour.hex();
+            for svg in [boxes.boxes[0].file(), picture] {
+                assert!(svg.contains(">LFU<") && svg.contains(&colour), "{svg}");
+                assert!(!svg.contains("/data") && !svg.contains(".csv"), "{svg}");
+            }
+
+            let table = metric.table.as_ref().unwrap();
+            assert_eq!(table.with_policy_names().rows[0], ["", "LFU", "LRU"]);
+            assert!(metric.exact.as_ref().unwrap().rows[1].contains(&"exact-lfu".to_owned()));
+        }
     }
 
     #[test]

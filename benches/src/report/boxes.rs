@@ -8,8 +8,12 @@ use plotters::style::text_anchor::HPos;
 use super::INVALID;
 use super::axis::{Axis, Ruler};
 use super::bars::whisker;
-use super::canvas::{Canvas, Figure, Font, Foot, Frame, INK, LINE, PAPER, RULE, SOFT, TICK_LABELS};
-use super::chart::{DIAMOND, HALF};
+use super::canvas::{
+    Canvas, Colour, Figure, Font, Foot, Frame, GRID, INK, LINE, PAPER, SOFT, TICK_LABELS,
+};
+use super::chart::HALF;
+use super::look;
+use super::marker::{self, Shape};
 
 /// The height of a box, and of a box with the space around it, in pixels.
 const BOX: f64 = 14.0;
@@ -49,23 +53,24 @@ impl Distribution {
         self.0.iter().any(|value| !whiskers.contains(value))
     }
 
-    fn draw(&self, canvas: &Canvas<'_>, frame: &Frame, y: f64) {
+    fn draw(&self, canvas: &Canvas<'_>, frame: &Frame, y: f64, colour: Colour) {
         let [p10, p25, p75, p90] =
             [10, 25, 75, 90].map(|percent| frame.x_of(self.percentile(percent)));
         let (top, bottom) = (y - BOX / 2.0, y + BOX / 2.0);
-        whisker(canvas, (p10, p90), y);
-        canvas.rectangle((p25, top), (p75, bottom), RULE);
-        canvas.outline((p25, top), (p75, bottom), INK);
+        whisker(canvas, (p10, p90), y, colour, 1.2);
+        canvas.rectangle((p25, top), (p75, bottom), GRID);
+        canvas.outline((p25, top), (p75, bottom), colour);
 
         let median = frame.x_of(self.percentile(50));
-        canvas.line(&[(median, top), (median, bottom)], INK, 2.2);
+        canvas.line(&[(median, top), (median, bottom)], colour, 2.6);
         let mean = (frame.x_of(self.mean()), y);
-        canvas.polygon(mean, DIAMOND, 3.8, INK);
-        canvas.polygon(mean, DIAMOND, 2.5, PAPER);
+        let diamond = Shape::Diamond.corners();
+        canvas.polygon(mean, &diamond, 3.4, INK);
+        canvas.polygon(mean, &diamond, 2.3, PAPER);
 
         let all = self.0.iter().map(|&value| frame.x_of(value));
         for x in all.filter(|x| !(p10..=p90).contains(x)) {
-            canvas.disc((x, y), 1.6, INK);
+            canvas.disc((x, y), 1.6, colour);
         }
     }
 }
@@ -104,7 +109,10 @@ impl BoxPlot {
     }
 
     fn figure(&self) -> Figure {
-        let left = Font::Regular.widest(self.boxes.iter().map(|(name, _)| name)) + GAP;
+        let labels = look::labels(&Vec::from_iter(
+            self.boxes.iter().map(|(name, _)| name.as_str()),
+        ));
+        let left = Font::Regular.widest(&labels) + marker::COLUMN + GAP;
         let width = HALF.max(left + HALF / 2.0);
         let right = width - 2.0 * GAP;
         let heading = Font::Bold.wrap(&self.title, width);
@@ -129,13 +137,20 @@ impl BoxPlot {
             canvas.paragraph(&heading, 0.0, Font::Bold, INK);
             canvas.axes(&frame, Foot::Axis);
             let x = frame.x_of(self.baseline);
-            canvas.dashes(&[(x, top), (x, frame.bottom)], SOFT, 0.9, (4.0, 3.0));
+            canvas.dashes(&[(x, top), (x, frame.bottom)], SOFT, 0.9, &[4.0, 3.0]);
 
             for (index, (name, values)) in self.boxes.iter().enumerate() {
                 let y = top + ROW * (index as f64 + 0.5);
-                canvas.text(name, (left - GAP, y), HPos::Right, Font::Regular, INK);
+                let end = left - GAP - marker::COLUMN;
+                canvas.text(&labels[index], (end, y), HPos::Right, Font::Regular, INK);
+                let policy = look::of_policy(name);
+                if let Some(look) = policy {
+                    look.draw_marker(canvas, (left - GAP - marker::COLUMN / 3.0, y));
+                }
+
+                let colour = policy.map_or(INK, |look| look.colour);
                 match values {
-                    Some(values) => values.draw(canvas, &frame, y),
+                    Some(values) => values.draw(canvas, &frame, y, colour),
                     None => canvas.text(INVALID, (left + GAP, y), HPos::Left, Font::Regular, SOFT),
                 }
             }
@@ -170,7 +185,7 @@ mod tests {
             title: "20 traces".to_owned(),
             metric: "misses, %",
             baseline: 100.0,
-            boxes: vec![("lru".to_owned(), Some(twenty())), ("lfu".to_owned(), None)],
+            boxes: vec![("arc".to_owned(), Some(twenty())), ("2q".to_owned(), None)],
         };
         let svg = plot.svg();
         assert_eq!(svg.matches("<circle").count(), 4, "{svg}");
@@ -190,7 +205,7 @@ mod tests {
                 title: "traces".to_owned(),
                 metric: "misses, %",
                 baseline: 100.0,
-                boxes: vec![("lru".to_owned(), Some(values))],
+                boxes: vec![("arc".to_owned(), Some(values))],
             };
             plot.svg()
         };

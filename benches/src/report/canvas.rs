@@ -9,7 +9,7 @@ use plotters::backend::SVGBackend;
 use plotters::chart::ChartBuilder;
 use plotters::coord::Shift;
 use plotters::drawing::{DrawingArea, IntoDrawingArea as _};
-use plotters::element::{Circle, DashedPathElement, PathElement, Polygon, Rectangle};
+use plotters::element::{Circle, PathElement, Polygon, Rectangle};
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 use plotters::style::{
     Color as _, FontDesc, FontFamily, FontStyle, RGBColor, ShapeStyle, TextStyle,
@@ -37,38 +37,40 @@ pub(super) const TICK_LABELS: f64 = 22.0;
 /// A position from the top left corner.
 pub(super) type Point = (f64, f64);
 
-/// A colour on white paper, and the CSS variable that replaces it on a page, which can be dark.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Colour(&'static str, u32);
+/// The CSS variable of a colour, its value on white paper, and its value on a dark page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Colour(&'static str, u32, u32);
 
-pub(super) const PAPER: Colour = Colour("paper", 0xffffff);
-pub(super) const INK: Colour = Colour("ink", 0x1b1f24);
-pub(super) const SOFT: Colour = Colour("soft", 0x5b6570);
-pub(super) const GRID: Colour = Colour("grid", 0xe4e8ec);
-pub(super) const RULE: Colour = Colour("rule", 0xaab3bd);
-/// The colour of Dovetail's bars. It is light enough for an error bar to show on it in greyscale.
-pub(super) const ACCENT: Colour = Colour("accent", 0x3d96d1);
+pub(super) const PAPER: Colour = Colour("paper", 0xffffff, 0x14181d);
+pub(super) const INK: Colour = Colour("ink", 0x1b1f24, 0xe6e9ed);
+pub(super) const SOFT: Colour = Colour("soft", 0x5b6570, 0x9aa5b1);
+pub(super) const GRID: Colour = Colour("grid", 0xe4e8ec, 0x2a3038);
+pub(super) const RULE: Colour = Colour("rule", 0xaab3bd, 0x55606c);
 /// The colours of the periods in a timeline. Text is legible on them, and the first four differ in greyscale.
-pub(super) const IDLE: Colour = Colour("idle", 0xe6eaee);
-pub(super) const NORMAL: Colour = Colour("normal", 0xb0d5f1);
-pub(super) const WARNING: Colour = Colour("warning", 0xe3b846);
-pub(super) const GOOD: Colour = Colour("good", 0x4fb68f);
-pub(super) const BAD: Colour = Colour("bad", 0xf2a07b);
-/// The colours of series. Colour-blind readers can distinguish them.
-pub(super) const PALETTE: [Colour; 8] = [
-    Colour("c0", 0x0072b2),
-    Colour("c1", 0xd55e00),
-    Colour("c2", 0x009e73),
-    Colour("c3", 0xb8478f),
-    Colour("c4", 0x8a6d00),
-    Colour("c5", 0x56789a),
-    Colour("c6", 0x6b4fbb),
-    Colour("c7", 0x4d4d4d),
+pub(super) const IDLE: Colour = Colour("idle", 0xe6eaee, 0x333b45);
+pub(super) const NORMAL: Colour = Colour("normal", 0xb0d5f1, 0x24618c);
+pub(super) const WARNING: Colour = Colour("warning", 0xe3b846, 0x80661a);
+pub(super) const GOOD: Colour = Colour("good", 0x4fb68f, 0x1b7053);
+pub(super) const BAD: Colour = Colour("bad", 0xf2a07b, 0xa8481c);
+/// The colours of series. Colour-blind readers can distinguish the first eight.
+pub(super) const PALETTE: [Colour; 12] = [
+    Colour("c0", 0x0072b2, 0x4db2ee),
+    Colour("c1", 0xd55e00, 0xff9248),
+    Colour("c2", 0x009e73, 0x35cf9f),
+    Colour("c3", 0xb8478f, 0xee8fcb),
+    Colour("c4", 0x8a6d00, 0xe0c341),
+    Colour("c5", 0x56789a, 0x9fc1e3),
+    Colour("c6", 0x6b4fbb, 0xb3a0ff),
+    Colour("c7", 0x4d4d4d, 0xc9c9c9),
+    Colour("c8", 0xe09a00, 0xffc966),
+    Colour("c9", 0x3fa9e0, 0x9be0f7),
+    Colour("c10", 0xa50f2d, 0xff6b7d),
+    Colour("c11", 0x74a512, 0xaadb4f),
 ];
 
 impl Colour {
     pub(super) fn all() -> impl Iterator<Item = Self> {
-        [PAPER, INK, SOFT, GRID, RULE, ACCENT]
+        [PAPER, INK, SOFT, GRID, RULE]
             .into_iter()
             .chain([IDLE, NORMAL, WARNING, GOOD, BAD])
             .chain(PALETTE)
@@ -81,6 +83,10 @@ impl Colour {
     /// The colour as plotters writes it.
     pub(super) fn hex(self) -> String {
         format!("#{:06X}", self.1)
+    }
+
+    pub(super) fn dark_hex(self) -> String {
+        format!("#{:06x}", self.2)
     }
 
     fn rgb(self) -> RGBColor {
@@ -258,11 +264,11 @@ impl Canvas<'_> {
         drawn(self.area.draw(&path));
     }
 
-    /// Draws a line with dashes and gaps of the lengths in `pattern`.
-    pub(super) fn dashes(&self, points: &[Point], colour: Colour, width: f64, pattern: (f64, f64)) {
-        let (dash, gap) = at(pattern);
-        let path = DashedPathElement::new(all_at(points), dash, gap, colour.stroke(width));
-        drawn(self.area.draw(&path));
+    /// Draws a line whose dashes and gaps have the lengths in `pattern`, in turn. An empty pattern gives a solid line.
+    pub(super) fn dashes(&self, points: &[Point], colour: Colour, width: f64, pattern: &[f64]) {
+        for dash in dashes_along(points, pattern) {
+            self.line(&dash, colour, width);
+        }
     }
 
     pub(super) fn rectangle(&self, top_left: Point, bottom_right: Point, colour: Colour) {
@@ -365,6 +371,35 @@ impl Figure {
     }
 }
 
+/// Cuts a line into dashes. The dashed lines of plotters have only one length of dash, which gives too few patterns.
+fn dashes_along(points: &[Point], pattern: &[f64]) -> Vec<Vec<Point>> {
+    let mut lengths = pattern.iter().copied().cycle();
+    let mut remaining = lengths.next().unwrap_or(f64::INFINITY);
+    let mut pieces = Vec::new();
+    let mut piece = Vec::from_iter(points.first().copied());
+
+    for pair in points.windows(2) {
+        let (from, to) = (pair[0], pair[1]);
+        let length = (to.0 - from.0).hypot(to.1 - from.1);
+        while remaining < length {
+            let part = remaining / length;
+            let cut = (
+                from.0 + part * (to.0 - from.0),
+                from.1 + part * (to.1 - from.1),
+            );
+            piece.push(cut);
+            pieces.push(std::mem::replace(&mut piece, vec![cut]));
+            remaining += lengths.next().unwrap_or(f64::INFINITY);
+        }
+        remaining -= length;
+        piece.push(to);
+    }
+    pieces.push(piece);
+
+    // Every second piece is a gap.
+    pieces.into_iter().step_by(2).collect()
+}
+
 /// The text with the symbol for microseconds in place of the word "us".
 fn typeset(text: &str) -> String {
     let words = text.split_inclusive([' ', '(', ')', ',', ';']);
@@ -405,6 +440,18 @@ mod tests {
     fn only_the_word_us_becomes_a_symbol() {
         assert_eq!(typeset("Time (us)"), "Time (\u{b5}s)");
         assert_eq!(typeset("5 us, plus users"), "5 \u{b5}s, plus users");
+    }
+
+    #[test]
+    fn dashes_follow_their_pattern_around_corners() {
+        let line = [(0.0, 0.0), (8.0, 0.0), (8.0, 8.0)];
+        let expected = [
+            vec![(0.0, 0.0), (4.0, 0.0)],
+            vec![(7.0, 0.0), (8.0, 0.0), (8.0, 1.0)],
+            vec![(8.0, 5.0), (8.0, 8.0)],
+        ];
+        assert_eq!(dashes_along(&line, &[4.0, 3.0, 2.0, 4.0]), expected);
+        assert_eq!(dashes_along(&line, &[]), [line]);
     }
 
     #[test]

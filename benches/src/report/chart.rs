@@ -1,5 +1,6 @@
-//! Line charts. Each series has its own colour, marker and dashes, so that a chart can be read in greyscale.
+//! Line charts. Each series has its own marker or dashes, so that a chart can be read in greyscale.
 //!
+//! A series that is named after a policy or a server gets the published name and the look of it: see [`look`].
 //! Values have the units of the data. Lengths are pixels.
 
 use plotters::style::text_anchor::HPos;
@@ -7,41 +8,28 @@ use plotters::style::text_anchor::HPos;
 use super::axis::Ruler;
 pub(crate) use super::axis::{Axis, decades};
 use super::canvas::{
-    Canvas, Colour, Figure, Font, Foot, Frame, INK, LINE, PALETTE, PAPER, Point, SOFT, TICK_LABELS,
+    Canvas, Figure, Font, Foot, Frame, INK, LINE, PAPER, Point, SOFT, TICK_LABELS,
 };
+use super::look::{self, Look};
 
 /// The width of a full-width chart, and of a chart that fits beside another or into a column of a paper.
 pub(crate) const WIDE: f64 = 900.0;
 pub(crate) const HALF: f64 = 400.0;
-/// The number of colours that a page defines, as `--c0` and so on.
-pub(crate) const COLOURS: usize = PALETTE.len();
 
 /// The space between the parts of a chart.
 const GAP: f64 = 8.0;
 /// The length of the sample of a line in the legend.
-const SAMPLE: f64 = 38.0;
+const SAMPLE: f64 = 44.0;
 const LINE_WIDTH: f64 = 1.5;
-/// The lengths of dashes and gaps that the series use in turn. `None` is a solid line.
-const PATTERNS: [Option<(f64, f64)>; 4] =
-    [None, Some((6.0, 3.0)), Some((11.0, 3.0)), Some((3.0, 2.0))];
-/// The length of a dot, and of the gap after it.
-const DOT: f64 = 1.3;
-const DOT_GAP: f64 = 3.0;
 /// A long line without confidence intervals gets about this many markers.
 const MARKERS: f64 = 7.0;
 /// A line with at most this many points has a marker at each.
 const FEW_POINTS: usize = 10;
 
-/// The corners of the markers.
-const SQUARE: &[Point] = &[(-0.85, -0.85), (0.85, -0.85), (0.85, 0.85), (-0.85, 0.85)];
-const TRIANGLE: &[Point] = &[(0.0, -1.3), (1.15, 0.7), (-1.15, 0.7)];
-pub(super) const DIAMOND: &[Point] = &[(0.0, -1.2), (1.2, 0.0), (0.0, 1.2), (-1.2, 0.0)];
-
 #[derive(Clone, Debug)]
 pub(crate) struct Series {
     pub(crate) name: String,
-    /// The index of the line's colour, marker and dashes. Indices from [`COLOURS`] on reuse the colours and markers
-    /// with a dotted line, whose dots are further apart with each reuse.
+    /// The index of the line's look, unless its name gives it one.
     pub(crate) colour: usize,
     pub(crate) points: Vec<(f64, f64)>,
     /// The confidence interval at each point, if the points are medians.
@@ -49,20 +37,11 @@ pub(crate) struct Series {
 }
 
 impl Series {
-    fn ink(&self) -> Colour {
-        PALETTE[self.colour % COLOURS]
-    }
-
-    /// A dotted line without intervals is a projection, so it has no measured points to mark.
-    fn has_markers(&self) -> bool {
-        self.colour < COLOURS || !self.ranges.is_empty()
-    }
-
     /// Draws the line, the error bars and the markers. `turn` goes from 0 to 1 over the series of the chart.
-    fn draw(&self, canvas: &Canvas<'_>, frame: &Frame, turn: f64) {
+    fn draw(&self, canvas: &Canvas<'_>, frame: &Frame, look: Look, turn: f64) {
         let pieces = self.pieces(frame);
         for piece in pieces.iter().filter(|piece| piece.len() > 1) {
-            self.draw_line(canvas, piece);
+            look.draw_line(canvas, piece, LINE_WIDTH);
         }
 
         for (&point, &(low, high)) in self.points.iter().zip(&self.ranges) {
@@ -71,22 +50,22 @@ impl Series {
             };
             let (bottom, top) = (frame.y_of(low), frame.y_of(high));
             if bottom > top {
-                canvas.line(&[(x, bottom), (x, top)], self.ink(), 0.9);
+                canvas.line(&[(x, bottom), (x, top)], look.colour, 0.9);
                 for end in [bottom, top] {
-                    canvas.line(&[(x - 2.5, end), (x + 2.5, end)], self.ink(), 0.9);
+                    canvas.line(&[(x - 2.5, end), (x + 2.5, end)], look.colour, 0.9);
                 }
             }
-            self.draw_marker(canvas, (x, y));
+            look.draw_marker(canvas, (x, y));
         }
 
-        if self.ranges.is_empty() && self.has_markers() {
+        if self.ranges.is_empty() {
             // Each series starts at another place, so that lines on top of each other all show their markers.
             let spacing = (frame.right - frame.left) / MARKERS;
             let mut next = frame.left + turn * spacing;
             for piece in &pieces {
                 for &point in piece {
                     if point.0 >= next || piece.len() == 1 || self.points.len() <= FEW_POINTS {
-                        self.draw_marker(canvas, point);
+                        look.draw_marker(canvas, point);
                         next += spacing * (((point.0 - next) / spacing).floor() + 1.0);
                     }
                 }
@@ -103,34 +82,6 @@ impl Series {
         pieces
             .map(|piece| piece.iter().flatten().copied().collect())
             .collect()
-    }
-
-    fn draw_line(&self, canvas: &Canvas<'_>, points: &[Point]) {
-        let pattern = match self.colour {
-            ..COLOURS => PATTERNS[self.colour % PATTERNS.len()],
-            _ => Some((DOT, DOT_GAP * (self.colour / COLOURS) as f64)),
-        };
-        match pattern {
-            Some(pattern) => canvas.dashes(points, self.ink(), LINE_WIDTH, pattern),
-            None => canvas.line(points, self.ink(), LINE_WIDTH),
-        }
-    }
-
-    /// Draws one of four shapes, filled or hollow. Series with the same dashes get different shapes.
-    fn draw_marker(&self, canvas: &Canvas<'_>, centre: Point) {
-        let index = self.colour % COLOURS;
-        let shape = |radius, colour| match index {
-            0 | 5 => canvas.disc(centre, radius, colour),
-            1 | 4 => canvas.polygon(centre, SQUARE, radius, colour),
-            2 | 7 => canvas.polygon(centre, TRIANGLE, radius, colour),
-            _ => canvas.polygon(centre, DIAMOND, radius, colour),
-        };
-        if index.is_multiple_of(2) {
-            shape(3.6, self.ink());
-        } else {
-            shape(4.3, self.ink());
-            shape(2.7, PAPER);
-        }
     }
 }
 
@@ -164,15 +115,16 @@ impl Chart {
 
     /// An SVG file. It has the title as its heading, unless the axis or the legend says the same.
     pub(super) fn file(&self) -> String {
-        let is_repeated = self.title == self.y.title
-            || self.series.iter().any(|series| series.name == self.title);
+        let is_in_legend = |series: &Series| look::label(&series.name) == self.title;
+        let is_repeated = self.title == self.y.title || self.series.iter().any(is_in_legend);
         let heading = if is_repeated { "" } else { &self.title };
         self.figure(heading).file()
     }
 
     /// Draws, from top to bottom: the heading, the legend, the labels of the marks, and the plot.
     fn figure(&self, heading: &str) -> Figure {
-        let legend = Legend::new(&self.series, self.width);
+        let entries = self.entries();
+        let legend = Legend::new(&entries, self.width);
         let width = self.width.max(legend.width());
         let heading = Font::Bold.wrap(heading, width);
         let legend_top = LINE * heading.len() as f64 + 2.0;
@@ -196,9 +148,26 @@ impl Chart {
             canvas.axes(&frame, Foot::Axis);
             draw_marks(canvas, &marks, &frame);
             for (index, series) in self.series.iter().enumerate() {
-                series.draw(canvas, &frame, index as f64 / self.series.len() as f64);
+                let turn = index as f64 / self.series.len() as f64;
+                series.draw(canvas, &frame, entries[index].1, turn);
             }
         })
+    }
+
+    /// The label and the look of each series.
+    pub(super) fn entries(&self) -> Vec<(String, Look)> {
+        let lines = Vec::from_iter(
+            self.series
+                .iter()
+                .map(|one| (one.name.as_str(), one.colour)),
+        );
+        let labels = look::labels(&Vec::from_iter(lines.iter().map(|line| line.0)));
+        let mut looks = look::of_lines(&lines);
+        // A line that is alone needs no dashes, which would hide its details.
+        if let [only] = &mut looks[..] {
+            *only = only.with_dashes(0);
+        }
+        labels.into_iter().zip(looks).collect()
     }
 
     /// The plot at the top of the figure, with margins for the labels of the axes.
@@ -226,14 +195,14 @@ impl Chart {
 
 /// The names of the series in a table, each with a sample of its line and its marker.
 struct Legend<'a> {
-    series: &'a [Series],
+    series: &'a [(String, Look)],
     /// The width of each column.
     columns: Vec<f64>,
 }
 
 impl<'a> Legend<'a> {
     /// The legend with the fewest rows that fits into `width`.
-    fn new(series: &'a [Series], width: f64) -> Self {
+    fn new(series: &'a [(String, Look)], width: f64) -> Self {
         let with_rows = |rows: usize| {
             let count = series.len().div_ceil(rows).max(1);
             let column = |first: usize| {
@@ -241,7 +210,7 @@ impl<'a> Legend<'a> {
                     .iter()
                     .skip(first)
                     .step_by(count)
-                    .map(|one| &one.name);
+                    .map(|(label, _)| label);
                 SAMPLE + Font::Regular.widest(names) + 2.0 * GAP
             };
             let columns = (0..count).map(column).collect();
@@ -265,13 +234,11 @@ impl<'a> Legend<'a> {
         for (row, entries) in self.series.chunks(self.columns.len()).enumerate() {
             let y = top + LINE * (row as f64 + 0.5);
             let mut x = left;
-            for (series, width) in entries.iter().zip(&self.columns) {
-                series.draw_line(canvas, &[(x, y), (x + SAMPLE, y)]);
-                if series.has_markers() {
-                    series.draw_marker(canvas, (x + SAMPLE / 2.0, y));
-                }
+            for ((label, look), width) in entries.iter().zip(&self.columns) {
+                look.draw_line(canvas, &[(x, y), (x + SAMPLE, y)], LINE_WIDTH);
+                look.draw_marker(canvas, (x + SAMPLE / 2.0, y));
                 let start = (x + SAMPLE + GAP / 2.0, y);
-                canvas.text(&series.name, start, HPos::Left, Font::Regular, INK);
+                canvas.text(label, start, HPos::Left, Font::Regular, INK);
                 x += width;
             }
         }
@@ -336,7 +303,7 @@ fn draw_marks(canvas: &Canvas<'_>, marks: &[Mark<'_>], frame: &Frame) {
     let top_of = |mark: &Mark<'_>| frame.top - LINE * (mark.row + 1) as f64;
     for mark in marks {
         let ends = [(mark.x, top_of(mark) + 2.0), (mark.x, frame.bottom)];
-        canvas.dashes(&ends, SOFT, 0.9, (4.0, 3.0));
+        canvas.dashes(&ends, SOFT, 0.9, &[4.0, 3.0]);
     }
 
     // Labels that point at each other can still meet a line, so they cover it.
@@ -453,16 +420,30 @@ mod tests {
     fn all_series_differ_in_the_legend_without_their_colours() {
         let in_grey = |colour| {
             let mut chart = chart(vec![]);
+            chart.series.push(chart.series[0].clone());
+            chart.series[1].name = "belady".to_owned();
             chart.series[0].colour = colour;
             chart.series[0].ranges = vec![(1.0, 1.0)];
-            chart.svg().replace(&chart.series[0].ink().hex(), "")
+            chart.svg().replace(&chart.entries()[0].1.colour.hex(), "")
         };
-        assert_eq!(distinct((0..4 * COLOURS).map(in_grey)).len(), 4 * COLOURS);
+        assert_eq!(distinct((0..32).map(in_grey)).len(), 32);
+    }
+
+    #[test]
+    fn series_of_a_policy_has_its_name_and_look_whatever_its_index() {
+        let drawn = |colour| {
+            let mut chart = chart(vec![(0.0, 1.0), (1.0, 2.0)]);
+            chart.series[0].name = "s3fifo".to_owned();
+            chart.series[0].colour = colour;
+            chart.svg()
+        };
+        assert!(drawn(0).contains(">S3-FIFO<"));
+        assert_eq!(drawn(0), drawn(13));
     }
 
     #[test]
     fn long_legend_has_several_rows() {
-        let series = vec![chart(vec![]).series.remove(0); 30];
+        let series = vec![chart(vec![]).entries().remove(0); 30];
         let legend = Legend::new(&series, HALF);
         assert!(legend.width() <= HALF && legend.columns.len() > 1);
         assert!(legend.rows() * legend.columns.len() >= 30);

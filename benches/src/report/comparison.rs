@@ -1,5 +1,6 @@
 //! Compares all systems in all scenarios by one metric, and makes the table that names the best system.
 
+use super::title::without_paths;
 use super::{INVALID, Table, number};
 use crate::measure::{Interval, MIN_ROUNDS, Stats, is_noise, ratio};
 use crate::parameters::Scenario;
@@ -102,6 +103,14 @@ impl Comparison {
     /// The names of all systems, in the order of their first line.
     pub(super) fn system_names(&self) -> Vec<&str> {
         distinct(self.all_scores().map(|score| score.system.as_str()))
+    }
+
+    /// The scenario of a line, for the title of a figure.
+    pub(super) fn titled(&self, line: &Line) -> Scenario {
+        without_paths(
+            &line.scenario,
+            self.lines.iter().map(|other| &other.scenario),
+        )
     }
 
     /// The names of the numeric parameters that any of the systems has.

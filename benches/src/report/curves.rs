@@ -1,8 +1,10 @@
 //! Line charts: for comparisons whose scenarios differ in a numeric parameter, and for the curves that benchmarks
 //! record.
 
-use super::chart::{Axis, COLOURS, Chart, HALF, Series, WIDE, decades, micros, plain, short};
+use super::chart::{Axis, Chart, HALF, Series, WIDE, decades, micros, plain, short};
 use super::comparison::{Comparison, Line, Score};
+use super::look::{self, PROJECTED, SATURATED};
+use super::title::without_paths;
 use super::traces::figure_title;
 use super::{INVALID, thousands};
 use crate::measure::{Interval, Stats};
@@ -51,6 +53,10 @@ fn chart_title(line: &Line, param: &str) -> String {
 fn chart_over(comparison: &Comparison, param: &str, x: &Axis, title: String) -> Chart {
     let lines = comparison.lines.iter();
     let lines = Vec::from_iter(lines.filter(|line| chart_title(line, param) == title));
+    let title = comparison
+        .titled(lines[0])
+        .only(|other| other != param)
+        .short_name();
     if param == "rate" {
         return against_load(comparison, title, &lines);
     }
@@ -96,9 +102,8 @@ fn axis_through(title: &str, values: Vec<f64>) -> Axis {
 }
 
 /// Plots a comparison over each parameter of the systems that has enough values, such as `kin` of the policy `2q`: a
-/// chart for each scenario. `common` has the parameters that all scenarios share, and `prefix` is the beginning that was
-/// cut from the names of the systems.
-pub(super) fn of_sweeps(comparison: &Comparison, common: &Scenario, prefix: &str) -> Vec<Chart> {
+/// chart for each scenario. `common` has the parameters that all scenarios share.
+pub(super) fn of_sweeps(comparison: &Comparison, common: &Scenario) -> Vec<Chart> {
     let mut charts = Vec::new();
     for param in comparison.setting_names() {
         for line in &comparison.lines {
@@ -109,12 +114,12 @@ pub(super) fn of_sweeps(comparison: &Comparison, common: &Scenario, prefix: &str
             }
             values.sort_by(f64::total_cmp);
 
-            let mut scenario = common.only(|other| other == "trace");
-            scenario.0.extend_from_slice(&line.scenario.0);
+            let mut scenario = without_paths(&common.only(|other| other == "trace"), [].iter());
+            scenario.0.extend(comparison.titled(line).0);
             scenario.0.extend(common.only(|other| other == "cache").0);
 
             let x = axis_through(&format!("parameter {param}"), values);
-            let series = lines_of_sweep(line, &param, x.range, prefix);
+            let series = lines_of_sweep(line, &param, x.range);
             charts.push(Chart {
                 title: format!("{}, by {param}", figure_title(&scenario)),
                 width: HALF,
@@ -129,13 +134,15 @@ pub(super) fn of_sweeps(comparison: &Comparison, common: &Scenario, prefix: &str
     charts
 }
 
-/// Joins the systems that differ only in `param` into one line. A system without that parameter gets a flat, dotted line
+/// Joins the systems that differ only in `param` into one line. A system without that parameter gets a flat line
 /// across `range`, with its marker at both ends.
-fn lines_of_sweep(line: &Line, param: &str, range: (f64, f64), prefix: &str) -> Vec<Series> {
+fn lines_of_sweep(line: &Line, param: &str, range: (f64, f64)) -> Vec<Series> {
     let setting = format!("{param}=");
     let name_of = |score: &Score| {
-        let name = format!("{prefix}{}", score.system);
-        let words = name.split(' ').filter(|word| !word.starts_with(&setting));
+        let words = score
+            .system
+            .split(' ')
+            .filter(|word| !word.starts_with(&setting));
         Vec::from_iter(words).join(" ")
     };
 
@@ -157,7 +164,7 @@ fn lines_of_sweep(line: &Line, param: &str, range: (f64, f64), prefix: &str) -> 
     }
 
     for (name, ends) in references {
-        series.push(through(&name, COLOURS + series.len(), ends));
+        series.push(through(&name, series.len(), ends));
     }
     series
 }
@@ -187,8 +194,7 @@ fn against_load(comparison: &Comparison, title: String, lines: &[&Line]) -> Char
         let saturated = Vec::from_iter(lines.iter().filter(is_saturated).map(rate));
         let is_dotted = |point: &(f64, f64)| saturated.contains(&point.0) && !point.1.is_nan();
         let mut dotted = Series {
-            name: format!("{system}, saturated"),
-            colour: colour % COLOURS + COLOURS,
+            name: format!("{system}{SATURATED}"),
             ..solid.clone()
         };
 
@@ -385,11 +391,9 @@ pub(super) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
                 let points = parts
                     .iter()
                     .flat_map(|(row, curve, _)| points_of(curve, row.invalid.is_some()));
-                let mut line = through(system, colour % COLOURS, points.collect());
+                let mut line = through(system, colour, points.collect());
                 if is_computed {
-                    // A computed line has the colour of the measured one, but is dotted.
-                    line.colour += COLOURS;
-                    line.name += ", projected";
+                    line.name += PROJECTED;
                 }
                 if is_computed || line.points.len() > parts.len() {
                     line.ranges.clear();
@@ -401,6 +405,7 @@ pub(super) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
         }
 
         let (plot, scenario) = key;
+        let scenario = without_paths(scenario, rows.iter().map(|row| &row.scenario));
         let title = format!("{}, {}", plot.title, scenario.short_name());
         (title.trim_end_matches(", ").to_owned(), charts(plot, all))
     };
@@ -467,18 +472,8 @@ fn charts(plot: &Plot, lines: Vec<Series>) -> Vec<Chart> {
         marks: Vec::new(),
     };
     if plot.is_apart {
-        // A line that is alone needs no dashes, which would hide its details.
-        let alone = |line: &Series| {
-            let colour = line.colour - line.colour % COLOURS;
-            chart(
-                &line.name,
-                110.0,
-                &[Series {
-                    colour,
-                    ..line.clone()
-                }],
-            )
-        };
+        let alone =
+            |line: &Series| chart(&look::label(&line.name), 110.0, std::slice::from_ref(line));
         return lines.iter().map(alone).collect();
     }
     if lines.is_empty() {

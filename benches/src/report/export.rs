@@ -8,6 +8,7 @@ use super::bars::{self, Titles};
 use super::blocks::{blocks, shortened};
 use super::chart::HALF;
 use super::lessons::{self, Experiment};
+use super::title::without_paths;
 use super::{Table, capital, pdf, timeline, write_bytes, write_text};
 use crate::record::{Record, Section};
 
@@ -80,7 +81,7 @@ type File = (String, &'static str, String);
 /// The files of a section: each table as CSV and LaTeX, and each picture as SVG.
 fn files(section: &Section) -> Vec<File> {
     // The heading of the figures that have none of their own.
-    let heading = match shortened(section).1.given("trace") {
+    let heading = match without_paths(&shortened(section).1, [].iter()).given("trace") {
         Some(trace) => trace.to_owned(),
         None => capital(&section.title),
     };
@@ -91,7 +92,7 @@ fn files(section: &Section) -> Vec<File> {
         if let Some(table) = &block.table {
             let exact = block.exact.as_ref().unwrap_or(table);
             files.push((title.clone(), "csv", csv(exact)));
-            let latex = latex(table, &[title, &section.command]);
+            let latex = latex(&table.with_policy_names(), &[title, &section.command]);
             files.push((title.clone(), "tex", latex));
         }
 

@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::bars::{self, Group};
 use super::blocks::{block_of, shortened};
-use super::chart::{COLOURS, Chart, Series};
+use super::chart::{Chart, Series};
 use super::comparison::comparison_by;
 use super::page::{Page, escape};
 use super::{Table, canvas, curves, overview};
@@ -31,12 +31,6 @@ const INTRODUCTION: [&str; 2] = [
 const COMMAND: &str = "cargo run --release -p dovetail-bench -- notes";
 const FOLDED: &str = "Method, tables and commands";
 const RESULT: &str = "**Result for Dovetail.**";
-
-/// The indices of the colours of lines. A server has the same colour in every lesson.
-const REDIS_COLOUR: usize = 1;
-const VALKEY_COLOUR: usize = 6;
-const OTHER_COLOUR: usize = 7;
-const DOVETAIL_COLOURS: [usize; 5] = [0, 2, 3, 4, 5];
 
 /// The path from `docs` to the root of the repository.
 const ROOT_FROM_DOCS: &str = "..";
@@ -179,7 +173,7 @@ impl Experiment<'_> {
                 y_title.clone_into(&mut chart.y.title);
                 chart.marks = Vec::from_iter(marks.iter().map(|&(x, text)| (x, text.to_owned())));
                 chart.width = 760.0;
-                chart.series = coloured_by_server(chart.series, &self.peers());
+                chart.series = joined_by_peer(chart.series, &self.peers());
                 Some(Picture::Lines(Box::new(chart)))
             }
         }
@@ -363,8 +357,8 @@ impl Experiment<'_> {
     }
 }
 
-/// Gives each server its own colour. All lines of one of the `peers` share an entry in the legend.
-fn coloured_by_server(mut lines: Vec<Series>, peers: &[String]) -> Vec<Series> {
+/// Joins all lines of each of the `peers`, so that they share a look and an entry in the legend.
+fn joined_by_peer(mut lines: Vec<Series>, peers: &[String]) -> Vec<Series> {
     let mut of_peers: Vec<Series> = Vec::new();
     for peer in peers {
         let is_of_peer = |line: &mut Series| {
@@ -379,25 +373,10 @@ fn coloured_by_server(mut lines: Vec<Series>, peers: &[String]) -> Vec<Series> {
             all.name.clone_from(peer);
             all
         });
-        let Some(mut line) = joined else {
-            continue;
-        };
-
-        line.colour = match peer.split(' ').next() {
-            Some("Redis") => REDIS_COLOUR,
-            Some("Valkey") => VALKEY_COLOUR,
-            _ => OTHER_COLOUR,
-        };
-        // A second version of a server is dotted.
-        if of_peers.iter().any(|other| other.colour == line.colour) {
-            line.colour += COLOURS;
-        }
-        of_peers.push(line);
+        of_peers.extend(joined);
     }
 
-    let dotted = DOVETAIL_COLOURS.map(|colour| colour + COLOURS);
-    let colours = DOVETAIL_COLOURS.into_iter().chain(dotted).cycle();
-    for (line, colour) in lines.iter_mut().zip(colours) {
+    for (colour, line) in lines.iter_mut().enumerate() {
         line.colour = colour;
     }
     lines.extend(of_peers);
@@ -606,8 +585,8 @@ mod tests {
         let Some(Picture::Lines(chart)) = experiments(&record).unwrap()[0].picture() else {
             panic!("no line chart");
         };
-        let colours = Vec::from_iter(chart.series.iter().map(|line| line.colour));
-        assert_eq!(colours, [0, 2, REDIS_COLOUR]);
+        let colours = Vec::from_iter(chart.entries().iter().map(|(_, look)| look.colour));
+        assert_eq!(colours, [0, 2, 1].map(|index| canvas::PALETTE[index]));
         assert_eq!(chart.series[2].name, "Redis 8.8");
     }
 

@@ -11,11 +11,14 @@ mod curves;
 pub(crate) mod docs;
 pub(crate) mod export;
 mod lessons;
+mod look;
+mod marker;
 pub(crate) mod overview;
 mod page;
 mod pdf;
 mod spec;
 pub(crate) mod timeline;
+mod title;
 mod traces;
 
 use std::fs;
@@ -111,6 +114,29 @@ impl Table {
 
     fn row(&mut self, cells: Vec<String>) {
         self.rows.push(cells);
+    }
+
+    /// A copy for a page or a paper, which has the published names of the policies, as the figures do.
+    fn with_policy_names(&self) -> Self {
+        let header = &self.rows[0];
+        let has_systems = |column: usize| {
+            let heading = header.get(column).map_or("", String::as_str);
+            ["best", "policy", "system"].contains(&heading)
+        };
+
+        let mut rows = self.rows.clone();
+        let mut cells = Vec::new();
+        for (index, row) in rows.iter_mut().enumerate() {
+            let all = row.iter_mut().enumerate();
+            let naming = all.filter(|&(column, _)| index == 0 || has_systems(column));
+            cells.extend(naming.map(|(_, cell)| cell));
+        }
+        let names =
+            look::with_policy_names(&Vec::from_iter(cells.iter().map(|cell| cell.as_str())));
+        for (cell, name) in cells.into_iter().zip(names) {
+            *cell = name;
+        }
+        Self { rows }
     }
 
     fn markdown(&self) -> String {

@@ -8,16 +8,8 @@ use super::canvas::Colour;
 use super::chart::{Chart, HALF};
 use super::{Table, timeline};
 
-/// The style sheet. Its light colours must be those of `canvas::Colour`.
+/// The style sheet, without the colours.
 const STYLE: &str = "\
-:root{color-scheme:light dark;--paper:#ffffff;--ink:#1b1f24;--soft:#5b6570;--grid:#e4e8ec;\
---rule:#aab3bd;--c0:#0072b2;--c1:#d55e00;--c2:#009e73;--c3:#b8478f;--c4:#8a6d00;--c5:#56789a;\
---c6:#6b4fbb;--c7:#4d4d4d;--accent:#3d96d1;--idle:#e6eaee;--normal:#b0d5f1;--warning:#e3b846;\
---good:#4fb68f;--bad:#f2a07b}
-@media screen and (prefers-color-scheme:dark){:root{--paper:#14181d;--ink:#e6e9ed;--soft:#9aa5b1;\
---grid:#2a3038;--rule:#55606c;--c0:#4db2ee;--c1:#ff9248;--c2:#35cf9f;--c3:#ee8fcb;--c4:#e0c341;\
---c5:#9fc1e3;--c6:#b3a0ff;--c7:#c9c9c9;--accent:#2f86c0;--idle:#333b45;--normal:#24618c;--warning:#80661a;\
---good:#1b7053;--bad:#a8481c}}
 body{margin:0 auto;max-width:1000px;padding:24px 20px 60px;background:var(--paper);\
 color:var(--ink);font:15px/1.5 system-ui,sans-serif}
 h1{font-size:24px;margin:0 0 4px}h2{font-size:19px;margin:40px 0 4px}\
@@ -122,7 +114,7 @@ impl Page {
                 )
             };
             self.grid("charts", block.charts.iter().map(titled).collect());
-            self.table(table);
+            self.table(&table.with_policy_names());
         }
         self.body += "</div></div>\n";
     }
@@ -173,13 +165,27 @@ impl Page {
     pub(crate) fn render(&self) -> String {
         let title = &self.title;
         let body = &self.body;
-        let colours: String = Colour::all().map(follow_theme).collect();
+        let colours = theme();
         format!(
             "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
              <meta name=\"viewport\" content=\"width=device-width\">\n<title>{title}</title>\n\
              <style>\n{STYLE}{colours}</style>\n</head>\n<body>\n<h1>{title}</h1>\n{body}</body>\n</html>\n"
         )
     }
+}
+
+/// The CSS that defines each colour for a light and for a dark page.
+fn theme() -> String {
+    let variables = |value: fn(Colour) -> String| -> String {
+        let variable = |colour: Colour| format!("--{}:{};", colour.variable(), value(colour));
+        Colour::all().map(variable).collect()
+    };
+    let (light, dark) = (variables(Colour::hex), variables(Colour::dark_hex));
+    let rules: String = Colour::all().map(follow_theme).collect();
+    format!(
+        ":root{{color-scheme:light dark;{light}}}\n\
+         @media screen and (prefers-color-scheme:dark){{:root{{{dark}}}}}\n{rules}"
+    )
 }
 
 /// The CSS rules that make a colour of the figures follow the theme of the page.
@@ -224,8 +230,8 @@ mod tests {
     fn every_colour_is_defined_in_both_themes() {
         for colour in Colour::all() {
             let name = format!("--{}:", colour.variable());
-            assert_eq!(STYLE.matches(&name).count(), 2);
-            assert!(STYLE.contains(&(name + &colour.hex().to_lowercase())));
+            assert_eq!(theme().matches(&name).count(), 2);
+            assert!(theme().contains(&(name + &colour.hex())));
         }
     }
 }

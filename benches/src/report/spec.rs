@@ -7,6 +7,7 @@ use rand::{Rng as _, SeedableRng as _};
 
 use super::blocks::Block;
 use super::chart::{Axis, Chart, Series, WIDE, plain};
+use super::look::GUIDE;
 use super::page::Page;
 use super::{INVALID, Table, capital, number};
 use crate::benchmarks::spec::{BENCHMARK, CPU, DIVISOR, HIT_RATIO, REPLY_BYTES};
@@ -355,7 +356,7 @@ impl<'a> Summary<'a> {
                 powers.take_while(|&power| power <= to).collect(),
             ),
             series: vec![
-                series("equal CPU time", 15, vec![(0.0, 1.0), (count, 1.0)]),
+                series("equal CPU time", GUIDE, vec![(0.0, 1.0), (count, 1.0)]),
                 series(
                     "best other server's CPU time / Dovetail's",
                     0,

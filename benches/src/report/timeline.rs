@@ -65,7 +65,7 @@ pub(super) fn figure(title: &str, timeline: &Timeline) -> Figure {
             let x = x_of(time);
             let ends = [(x, 0.0), (x, bottom)];
             let label = if time == 0.0 {
-                canvas.dashes(&ends, SOFT, 0.9, (4.0, 3.0));
+                canvas.dashes(&ends, SOFT, 0.9, &[4.0, 3.0]);
                 "fault".to_owned()
             } else {
                 canvas.line(&ends, GRID, 0.8);

@@ -163,7 +163,7 @@ pub(super) fn distribution_table(all: &Comparison) -> Table {
 pub(super) fn summary_table(rows: &[Row]) -> Option<Table> {
     rows.first()?.value_of(BELOW_BELADY)?;
     let mut table = Table::new(&[
-        "",
+        "policy",
         BELOW_BELADY,
         "worst",
         GAP,

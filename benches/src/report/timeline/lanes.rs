@@ -179,7 +179,13 @@ impl Lane {
         }
 
         if let Some((low, high)) = self.end_range {
-            whisker(canvas, (frame.x_of(low), frame.x_of(high)), middle);
+            whisker(
+                canvas,
+                (frame.x_of(low), frame.x_of(high)),
+                middle,
+                INK,
+                1.0,
+            );
         }
     }
 }
