@@ -344,7 +344,7 @@ impl Figure {
     /// An element for a page. It shrinks with the page, and grows only a little.
     pub(super) fn element(&self) -> String {
         let most = (1.1 * self.size.0).round();
-        self.svg(&format!("style=\"max-width:{most}px\""))
+        self.svg(&format!("style=\"max-width:{most}px\""), 0.0)
     }
 
     /// An SVG file with a white background.
@@ -354,16 +354,37 @@ impl Figure {
 
     /// An SVG file with a CSS colour as its background.
     pub(super) fn file_on(&self, background: &str) -> String {
-        let (width, height) = self.size;
-        self.svg(&format!(
-            "xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" style=\"background:{background}\""
-        ))
+        self.padded_file(background, 0.0)
     }
 
-    fn svg(&self, attributes: &str) -> String {
+    /// An SVG file that is light or dark as the reader's system prefers. It has a background of its own, because the
+    /// page around it may have the other theme.
+    pub(super) fn card(&self, padding: f64) -> String {
+        let rules = |colour: Colour| {
+            let (light, dark) = (colour.hex(), colour.dark_hex());
+            ["fill", "stroke"].map(|paint| format!("[{paint}=\"{light}\"]{{{paint}:{dark}}}"))
+        };
+        let used = Colour::all().filter(|colour| self.content.contains(&colour.hex()));
+        let rules: String = used.flat_map(rules).collect();
+        let style = format!(
+            "<style>@media (prefers-color-scheme:dark){{svg{{background:{}!important}}{rules}}}</style>\n</svg>",
+            PAPER.dark_hex()
+        );
+        self.padded_file("#fff", padding).replace("</svg>", &style)
+    }
+
+    fn padded_file(&self, background: &str, padding: f64) -> String {
+        let (width, height) = (self.size.0 + 2.0 * padding, self.size.1 + 2.0 * padding);
+        let attributes = format!(
+            "xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" style=\"background:{background}\""
+        );
+        self.svg(&attributes, padding)
+    }
+
+    fn svg(&self, attributes: &str, padding: f64) -> String {
         let Self { label, content, .. } = self;
-        let (width, height) = at(self.size);
-        let start = units(-MARGIN);
+        let (width, height) = at((self.size.0 + 2.0 * padding, self.size.1 + 2.0 * padding));
+        let start = units(-MARGIN - padding);
         format!(
             "<svg {attributes} class=\"figure\" viewBox=\"{start} {start} {width} {height}\" font-family=\"{FAMILIES}\" \
              stroke-linejoin=\"round\" role=\"img\" aria-label=\"{label}\">\n{content}"

@@ -40,7 +40,7 @@ const HIGHLIGHTS: &[Highlight] = &[
 ];
 
 /// The heading of each column, and how the name of its system begins. Of Dovetail's variants, the first one is shown.
-const COLUMNS: [(&str, &str); 3] = [
+pub(super) const COLUMNS: [(&str, &str); 3] = [
     ("Dovetail", "dovetail"),
     ("Redis 8.8", "redis-8.8"),
     ("Valkey 9.1", "valkey-9.1"),

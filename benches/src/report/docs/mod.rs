@@ -7,6 +7,7 @@
 //! <!-- end of figure -->
 //! ```
 
+mod headline;
 mod highlights;
 mod published;
 mod side_by_side;
@@ -41,7 +42,7 @@ const END: &str = "<!-- end of figure -->";
 const SIDE_BY_SIDE: [&str; 3] = ["tiering", "indexes", "consistency"];
 /// The sections and metrics of the published run whose charts are shown beside their tables.
 const WITH_CHARTS: [(&str, &str); 2] = [
-    ("latency", "p50 latency, us"),
+    ("latency", headline::METRIC),
     ("latency", "p99 latency, us"),
 ];
 
@@ -87,7 +88,7 @@ fn generated(root: &Path) -> Result<Texts> {
     let mut files = Texts::new();
     let mut markers = vec![("highlights".to_owned(), highlights::table(&report)?)];
     markers.push(("conditions".to_owned(), highlights::conditions(&report)));
-    markers.push(("run".to_owned(), all_tables(&report, &mut files)));
+    markers.push(("run".to_owned(), all_tables(&report, &mut files)?));
     markers.push(("notes".to_owned(), all_lessons(&notes, &mut files)?));
     markers.push(("spec".to_owned(), specification(&spec, &mut files)?));
 
@@ -169,7 +170,7 @@ fn versions(record: &Record) -> String {
 }
 
 /// The tables of all published sections. Adds the charts to `files`.
-fn all_tables(report: &[Published], files: &mut Texts) -> String {
+fn all_tables(report: &[Published], files: &mut Texts) -> Result<String> {
     let mut text = String::new();
     for published in report {
         let section = published.section();
@@ -197,7 +198,12 @@ fn all_tables(report: &[Published], files: &mut Texts) -> String {
                     text += &format!(
                         "\n<img src=\"figures/{name}.svg\" width=\"800\" alt=\"{alt}\">\n"
                     );
-                    files.push((format!("docs/figures/{name}.svg"), chart_file(&chart)));
+                    let svg = if block.title == headline::METRIC {
+                        headline::file(section)?
+                    } else {
+                        chart_file(&chart)
+                    };
+                    files.push((format!("docs/figures/{name}.svg"), svg));
                 }
             }
             if let (Some(table), Some(_)) = (&block.table, &block.exact) {
@@ -205,7 +211,7 @@ fn all_tables(report: &[Published], files: &mut Texts) -> String {
             }
         }
     }
-    text
+    Ok(text)
 }
 
 /// The summary of a run of `spec`. Adds its chart to `files`.
