@@ -46,6 +46,7 @@ pub(crate) enum Task {
     /// List the suites, benchmarks, workloads, pollers and servers, or show the parameters of a benchmark or suite
     List {
         /// Benchmarks or suites whose parameters to show
+        #[arg(conflicts_with_all = ["all", "server", "peers", "urls"])]
         names: Vec<String>,
         /// Also list the benchmarks and suites that are meant for developing Dovetail
         #[arg(long)]

@@ -82,6 +82,19 @@ fn keys_of_different_slots_make_the_row_invalid() {
 }
 
 #[test]
+fn gets_that_all_miss_get_a_warning_in_the_terminal_and_on_the_page() {
+    let warnings = |more: &[&str]| {
+        let output = requests("server=dovetail", more);
+        assert!(output.contains("\"rows\""), "{output}");
+        output.matches("Warning: every GET missed").count()
+    };
+    let gets = "workload=GET other:__key__";
+    assert_eq!(warnings(&[gets]), 2);
+    assert_eq!(warnings(&[gets, "preload=SET other:__key__ 1"]), 0);
+    assert_eq!(warnings(&["workload=SET other:__key__ 1 XX"]), 0);
+}
+
+#[test]
 fn peer_gets_the_directives_that_it_has() {
     let peer = format!("other={PROGRAM} serve");
     let output = requests("server=other hz=20,30", &["--peer", &peer]);

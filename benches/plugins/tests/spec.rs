@@ -85,3 +85,17 @@ fn repeats_give_enough_measurements_for_a_ranking() {
         |line: &&str| line.starts_with("pop") && line.contains(" 15 ") && line.contains(" 39 ");
     assert_eq!(text.lines().filter(is_full).count(), 2, "{text}");
 }
+
+#[test]
+fn pattern_that_selects_no_scenario_is_refused() {
+    let folder = TempDir::new().unwrap();
+    let pop = scenario(100, "--command 'LPOP __key__' -n 25");
+    fs::write(folder.path().join("pop.yml"), pop).unwrap();
+    let output = Command::new(PROGRAM)
+        .current_dir(folder.path())
+        .args("spec suites=. server=dovetail test=pop,push".split(' '))
+        .output()
+        .unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("test=push would have no effect"), "{error}");
+}

@@ -12,7 +12,7 @@ use crate::load::{
 use crate::measure::Usage;
 use crate::parameters::{Parameter, Role, Scenario};
 use crate::record::Row;
-use crate::record::row::GENERATOR_BOUND;
+use crate::record::row::{ALL_MISSED, GENERATOR_BOUND};
 use crate::round::Trial;
 
 pub(super) const WORKLOAD: Parameter = Parameter::text(
@@ -213,6 +213,13 @@ pub(super) fn put_replies(row: &mut Row, counts: &ReplyCounts) {
         "nil replies",
         (counts.nils > 0).then_some(counts.nils as f64),
     );
+}
+
+/// Notes if a workload reads values and has found none. A miss is cheaper than a hit, so the results would mislead.
+pub(super) fn put_misses(row: &mut Row, workload: &Workload, counts: &ReplyCounts) {
+    if workload.has_gets() && counts.nils > 0 && counts.strings == 0 {
+        row.note(ALL_MISSED);
+    }
 }
 
 /// Reports the commands of a recording that were not replayed. Real traffic has some errors: if there are few, they are

@@ -6,14 +6,14 @@
 
 use std::time::Instant;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_engine::{Engine, options};
 use dovetail_seam::machine::{Machine as _, Outbox};
 use dovetail_seam::poller::{Endpoint, Event, SocketInfo};
 
 use super::common::{self, BYTES, CLIENTS, KEYS, PIPELINE, WORKLOAD};
-use crate::load::Request;
+use crate::load::{Request, Traffic};
 use crate::measure::Stats;
 use crate::parameters::{Parameter, Role};
 use crate::record::Row;
@@ -77,6 +77,11 @@ const fn conn(slot: u32) -> ConnId {
 impl Bench {
     /// Starts an engine, connects the clients, and writes the data that the workload needs.
     fn filled(trial: Trial<'_>) -> Result<Self> {
+        ensure!(
+            matches!(common::workload(trial)?.traffic, Traffic::Mix),
+            "only requests and latency run YCSB and recordings"
+        );
+
         let mut engine = Engine::new(options(trial.seed)).map_err(|why| anyhow!(why))?;
         let mut out = Outbox::default();
         let connections = trial.scenario.u32_of("clients");

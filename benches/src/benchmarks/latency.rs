@@ -106,6 +106,7 @@ fn round(round: &mut Round) -> Result<()> {
         put_run(row, &run, usage);
         row.total("repeated", (attempts > 1).then(|| f64::from(attempts - 1)));
         common::put_recording(row, &filled.workload, &mut run.outcome);
+        common::put_misses(row, &filled.workload, &run.outcome.counts);
         common::put_replies(row, &run.outcome.counts);
         Ok(())
     })

@@ -16,7 +16,6 @@ use crate::load::{
     Client, Endpoint, Limit, Outcome, ReplyCounts, Times, Traffic, Workload, Ycsb, workload,
 };
 use crate::measure::{COUNTER, Usage};
-use crate::null::can_answer;
 use crate::parameters::{Parameter, Role};
 use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
@@ -179,10 +178,7 @@ impl Filled {
 
     /// False if the system is the null responder, and does not know the replies of the workload.
     pub(super) fn is_measurable(&self, trial: Trial<'_>) -> bool {
-        let workload = &self.workload;
-        let mut names = workload.mix.iter().map(|share| share.0.command_name());
-        let is_plain_mix = matches!(workload.traffic, Traffic::Mix) && !workload.has_subscribers;
-        !trial.system.kind.is_null() || (is_plain_mix && names.all(can_answer))
+        !trial.system.kind.is_null() || self.workload.suits_null_responder()
     }
 }
 
@@ -211,13 +207,13 @@ fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row
         let run = || replay.run_closed(scenario.usize_of("pipeline"));
         let (mut outcome, usage) = server.usage_during(run)?;
         common::put_recording(row, workload, &mut outcome);
-        put_metrics(trial, row, &outcome, usage);
+        put_metrics(trial, row, workload, &outcome, usage);
         return Ok(());
     }
 
     let mut generator = common::warm_generator(trial, endpoint, workload, clients)?;
     let (outcome, usage) = server.usage_during(|| generator.run_until(limit))?;
-    put_metrics(trial, row, &outcome, usage);
+    put_metrics(trial, row, workload, &outcome, usage);
 
     // System calls are counted in a separate run, because counting slows the server down.
     if trial.is_first
@@ -283,8 +279,15 @@ fn idle_connections(node: &Endpoint, count: u32) -> Result<Vec<Client>> {
 }
 
 /// The latencies of a closed loop are details only: they depend on the throughput that each server reaches.
-fn put_metrics(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, usage: Usage) {
+fn put_metrics(
+    trial: Trial<'_>,
+    row: &mut Row,
+    workload: &Workload,
+    outcome: &Outcome,
+    usage: Usage,
+) {
     let cpu_us = common::put_outcome(trial, row, outcome, usage);
+    common::put_misses(row, workload, &outcome.counts);
     row.lower_is_better(CPU, cpu_us);
     row.higher_is_better(THROUGHPUT, outcome.per_second() / 1e3);
 }

@@ -2,6 +2,7 @@
 //!
 //! Each round measures every section once, so that a short disturbance of the machine cannot spoil a whole table.
 
+pub(crate) mod effect;
 pub(crate) mod progress;
 pub(crate) mod suite;
 
@@ -55,6 +56,7 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     }
 
     let mut record = if texts.is_empty() && args.suite.is_none() && !recorded.is_empty() {
+        effect::check_without_measuring(args)?;
         recorded.remove(0).1
     } else {
         let machine = Machine::describe();
@@ -161,6 +163,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
     for invocation in invocations {
         jobs.push(Job::new(args, invocation, &servers)?);
     }
+    effect::check(args, &jobs)?;
     print_text(&overview::about(&record).join("\n"));
 
     let is_single = jobs.len() == 1;

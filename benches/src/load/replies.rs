@@ -18,6 +18,8 @@ pub(crate) struct ReplyCounts {
     pub(crate) errors: u64,
     /// Nil bulk strings and arrays.
     pub(crate) nils: u64,
+    /// Bulk strings that are not nil.
+    pub(crate) strings: u64,
     /// Replies that are the number 0.
     pub(crate) zeros: u64,
     /// The text of the first error.
@@ -47,6 +49,7 @@ impl ReplyCounts {
         self.bytes += other.bytes;
         self.errors += other.errors;
         self.nils += other.nils;
+        self.strings += other.strings;
         self.zeros += other.zeros;
         self.first_error = self.first_error.take().or(other.first_error);
     }
@@ -147,6 +150,7 @@ impl Scanner {
             b'$' | b'=' | b'!' | b'*' | b'~' | b'>' | b'%' if body == b"-1" => counts.nils += 1,
             b'$' | b'=' | b'!' => {
                 self.skip = length()? + 2;
+                counts.strings += 1;
                 if *kind == b'!' {
                     count_error(b"(bulk error)", counts);
                 }

@@ -91,6 +91,13 @@ impl Request {
         Ok(arg)
     }
 
+    /// Whether the request has the number of a key.
+    pub(super) fn has_key(&self) -> bool {
+        self.digits
+            .iter()
+            .any(|digits| digits.1 == Placeholder::Key)
+    }
+
     fn add_text(&mut self, text: &str) {
         self.bytes.extend_from_slice(text.as_bytes());
     }

@@ -10,6 +10,7 @@ use super::keys::Distribution;
 use super::recorded::Recording;
 use super::request::{MixOrder, Request};
 use super::ycsb::{self, CoreWorkload};
+use crate::null::can_answer;
 use crate::parameters::Scenario;
 use crate::record::{add_new, distinct};
 
@@ -279,6 +280,21 @@ impl Workload {
         }
     }
 
+    /// Whether the null responder knows the replies to all its requests.
+    pub(crate) fn suits_null_responder(&self) -> bool {
+        let mut names = self.mix.iter().map(|share| share.0.command_name());
+        matches!(self.traffic, Traffic::Mix) && !self.has_subscribers && names.all(can_answer)
+    }
+
+    /// Whether the workload may read values. Other commands can answer nil as intended, such as SET with NX.
+    pub(crate) fn has_gets(&self) -> bool {
+        let is_get = |request: &Request| {
+            let mut parts = request.command_name().windows(3);
+            parts.any(|part| part.eq_ignore_ascii_case(b"GET"))
+        };
+        !matches!(self.traffic, Traffic::Mix) || self.mix.iter().any(|share| is_get(&share.0))
+    }
+
     fn add_share(&mut self, share: &str, value_bytes: usize) -> Result<()> {
         let (name, weight) = share.split_once(':').unwrap_or((share, "1"));
         let Some((_, command, preloads)) = COMMANDS.iter().find(|row| row.0 == name) else {
@@ -353,10 +369,40 @@ pub(crate) fn fitted(scenarios: Vec<Scenario>) -> Vec<Scenario> {
     distinct(scenarios.into_iter().map(fit))
 }
 
+/// Whether the workload of a scenario uses the value that the scenario has for `param`.
+pub(crate) fn obeys(scenario: &Scenario, param: &str) -> bool {
+    let is_kept = fitted(vec![scenario.clone()])[0].given(param) == scenario.given(param);
+    let text = scenario.text_of("workload");
+    let wants_null = (param, scenario.text_of(param)) == ("null", "yes");
+    if is_recording(text) || ycsb::named(text).is_some() {
+        return is_kept && !wants_null;
+    }
+    // The measurement reports an invalid workload.
+    let (Ok(workload), Ok(larger)) = (Workload::parse(text, 1), Workload::parse(text, 2)) else {
+        return true;
+    };
+
+    let of_user = scenario
+        .given("preload")
+        .map(|commands| (commands.to_owned(), Times::Keys));
+    let mut preloads = workload.preloads.iter().chain(&of_user);
+    let draws_keys = workload.mix.iter().any(|share| share.0.has_key());
+    match param {
+        _ if !is_kept => false,
+        "bytes" => {
+            workload.mix != larger.mix || preloads.any(|preload| preload.0.contains("__data__"))
+        }
+        "keys" => draws_keys || preloads.any(|preload| preload.1 == Times::Keys),
+        "distribution" => draws_keys,
+        "clients" => !workload.has_subscribers,
+        _ if wants_null => workload.suits_null_responder(),
+        _ => true,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::null::can_answer;
 
     #[test]
     fn mix_of_commands_is_accepted_as_a_workload() {

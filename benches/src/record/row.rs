@@ -13,6 +13,9 @@ pub(crate) const SATURATED_ROUNDS: &str = "saturated rounds";
 /// The note of a row whose throughput is the limit of the load generator.
 pub(crate) const GENERATOR_BOUND: &str = "generator-bound";
 
+/// The note of a row in which no read found its key.
+pub(crate) const ALL_MISSED: &str = "every GET missed";
+
 /// The results of one system in one scenario, in all rounds so far.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Row {

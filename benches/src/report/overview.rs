@@ -5,7 +5,9 @@ use super::comparison::comparisons;
 use super::page::Page;
 use super::spec::Summary;
 use super::{INVALID, Table, lessons, number};
+use crate::compare::effect;
 use crate::measure::Stats;
+use crate::record::row::ALL_MISSED;
 use crate::record::{Record, Section, distinct};
 use crate::server::Kind;
 use crate::trace::attribution;
@@ -71,8 +73,22 @@ pub(super) fn remarks(section: &Section) -> Vec<String> {
     let notices = distinct(traces.filter_map(attribution));
     lines.extend(notices.into_iter().map(str::to_owned));
     lines.extend(section.load_warning());
+    lines.extend(miss_warning(section));
     lines.extend(caveats(section));
     lines
+}
+
+/// A warning if the reads of some rows have found no key at all.
+fn miss_warning(section: &Section) -> Option<String> {
+    let rows = section.rows.iter();
+    let missed = rows.filter(|row| row.notes.iter().any(|note| note == ALL_MISSED));
+    let (count, all) = (missed.count(), section.rows.len());
+    (count > 0).then(|| {
+        format!(
+            "Warning: {ALL_MISSED} in {count} of {all} rows, so their results describe only misses. The details name \
+             these rows. Write the keys first with preload= or rdb=, or give a cache more memory."
+        )
+    })
 }
 
 /// Says which rows are missing or invalid, and why.
@@ -210,7 +226,7 @@ fn add_section(page: &mut Page, section: &Section) {
         page.caption("To reproduce a row");
         let commands = scenarios
             .iter()
-            .map(|scenario| section.command_for_scenario(scenario));
+            .map(|scenario| section.command_for_scenario(&effect::used_part(section, scenario)));
         page.code(&commands.collect::<Vec<_>>().join("\n"));
     }
 }

@@ -56,8 +56,12 @@ impl fmt::Debug for Remotes {
 }
 
 impl Remotes {
+    pub(crate) fn are_given(&self) -> bool {
+        !self.urls.is_empty()
+    }
+
     /// The systems that `--remote` names. A password that a URL lacks comes from the environment.
-    pub(super) fn systems(&self) -> Result<Vec<System>> {
+    pub(crate) fn systems(&self) -> Result<Vec<System>> {
         let mut systems: Vec<System> = Vec::new();
         for text in &self.urls {
             let (name, mut remote) = Remote::parse(text)?;
@@ -82,6 +86,12 @@ impl Remotes {
             system.remote = Some(remote);
             systems.push(system);
         }
+
+        let mut remotes = systems.iter().filter_map(|system| system.remote.as_ref());
+        ensure!(
+            self.files == TlsFiles::default() || remotes.any(|remote| remote.is_tls),
+            "--cacert, --cert and --key would have no effect: they need a URL that begins with rediss://"
+        );
         Ok(systems)
     }
 
@@ -315,6 +325,20 @@ mod tests {
         };
         let error = remotes.systems().unwrap_err();
         assert!(!format!("{remotes:?} {error:#}").contains("sesame"));
+    }
+
+    #[test]
+    fn certificates_need_a_url_with_tls() {
+        let is_accepted = |url: &str| {
+            let mut remotes = Remotes::default();
+            remotes.urls.push(url.to_owned());
+            remotes.files.cacert = Some("ca.crt".into());
+            remotes.systems().is_ok()
+        };
+        assert_eq!(
+            ["x=redis://h", "x=rediss://h"].map(is_accepted),
+            [false, true]
+        );
     }
 
     #[test]

@@ -148,6 +148,11 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
+    /// The servers that `--peer` names.
+    pub(crate) fn given_peers(&self) -> Result<Vec<System>> {
+        self.peers.iter().map(|text| peers::parse(text)).collect()
+    }
+
     /// The available servers: Dovetail, the other servers, and the null responder. Their names do not include a
     /// poller yet.
     pub(crate) fn find_systems(&self) -> Result<Vec<System>> {
@@ -175,9 +180,11 @@ impl Programs {
         }
 
         systems.extend(peers::installed());
-        let given = self.peers.iter().map(|text| peers::parse(text));
-        let given = given.collect::<Result<Vec<_>>>()?;
-        for peer in given.into_iter().chain(self.remotes.systems()?) {
+        for peer in self
+            .given_peers()?
+            .into_iter()
+            .chain(self.remotes.systems()?)
+        {
             systems.retain(|system| system.name != peer.name);
             systems.push(peer);
         }

@@ -43,6 +43,15 @@ pub(crate) fn is_known(param: &str) -> bool {
     PARAMETERS.contains(&param) || find(param.as_bytes()).is_some()
 }
 
+/// Whether `system` is a result of `param=text` in [`combine`].
+pub(crate) fn has_value(system: &System, param: &str, text: &str) -> bool {
+    if param == SERVER {
+        return system.name.starts_with(text);
+    }
+    let is_applied = |value: &Value| system.settings.contains(&format!("{param}={}", value.name));
+    Value::parse(param, text).is_ok_and(|values| values.iter().any(is_applied))
+}
+
 /// The directive with the name that is most like `name`, for messages.
 pub(crate) fn similar(name: &str) -> Option<&'static str> {
     let rows = all().filter(|row| row.visibility == Visibility::Shown);

@@ -24,6 +24,7 @@ use crate::load::{Client, key_name};
 use crate::measure::Process;
 use crate::parameters::{Parameter, Role, Scenario, number, values_of};
 use crate::plugins;
+use crate::record::row::ALL_MISSED;
 use crate::record::{Row, distinct};
 use crate::report::print_text;
 use crate::round::{Benchmark, Round, Trial};
@@ -534,6 +535,9 @@ fn measure(
     row.detail("used MB", client.used_memory()?.map(megabytes));
     row.detail("k ops/s", answered.rate / 1e3);
     put_errors(row, &answered.failed);
+    if answered.hits == 0 {
+        row.note(ALL_MISSED);
+    }
     Ok(())
 }
 

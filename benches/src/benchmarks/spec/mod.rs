@@ -151,14 +151,16 @@ fn families(round: &mut Round, settings: &Scenario) -> Result<Vec<Vec<Test>>> {
     );
 
     let params = round.params.clone();
+    let matches = |pattern: &str, name: &str| {
+        glob::matches(pattern.as_bytes(), name.as_bytes(), CaseFold::Sensitive)
+    };
     let is_selected = |param, name: &str| {
         let mut patterns = values_of(&params, param).iter();
-        patterns
-            .any(|pattern| glob::matches(pattern.as_bytes(), name.as_bytes(), CaseFold::Sensitive))
+        patterns.any(|pattern| matches(pattern, name))
     };
 
     let mut families: Vec<Vec<Test>> = Vec::new();
-    let mut selected = 0;
+    let mut selected = Vec::new();
     for (name, path) in suite::files_in(Path::new(folder))? {
         if !is_selected("test", &name) {
             continue;
@@ -168,7 +170,7 @@ fn families(round: &mut Round, settings: &Scenario) -> Result<Vec<Vec<Test>>> {
             continue;
         }
 
-        selected += 1;
+        selected.push([name.clone(), suite::group_of(&yaml).to_owned()]);
         let test = Test::new(&name, &yaml).and_then(|mut test| {
             let limit = 1e6 * settings.number_of("dataset-mb");
             let pending = test.dataset.pending_bytes();
@@ -195,10 +197,14 @@ fn families(round: &mut Round, settings: &Scenario) -> Result<Vec<Vec<Test>>> {
         }
     }
 
-    ensure!(
-        selected > 0,
-        "no scenario in {folder} matches test and group"
-    );
+    for (index, param) in ["test", "group"].into_iter().enumerate() {
+        for pattern in values_of(&params, param) {
+            ensure!(
+                selected.iter().any(|names| matches(pattern, &names[index])),
+                "{param}={pattern} would have no effect: it selects no scenario in {folder} that matches both test and group"
+            );
+        }
+    }
     Ok(families)
 }
 

@@ -1,0 +1,568 @@
+//! Refuses the options and parameters that would have no effect on a run.
+//!
+//! Something has an effect if at least one measurement uses it: `workload=ping,get bytes=100` is accepted because of
+//! `get`. Only the command line is checked, because the user may have narrowed a suite so that its own values do not apply.
+
+use anyhow::{Result, bail, ensure};
+
+use super::Job;
+use crate::args::CompareArgs;
+use crate::load::workload;
+use crate::measure::COUNTER;
+use crate::parameters::{Parameters, Scenario, parse_parameters, values_of};
+use crate::record::Section;
+use crate::server::variants::{self, SERVER};
+use crate::server::{Kind, System};
+
+/// An option of the command line, which has an effect only if something is measured.
+struct Measuring {
+    name: &'static str,
+    is_given: fn(&CompareArgs) -> bool,
+    /// Whether it has an effect on a job, and what it needs for that.
+    applies: fn(&CompareArgs, &Job) -> bool,
+    needs: &'static str,
+}
+
+const LOCAL_SERVER: &str = "a server that the benchmark starts";
+
+/// The options that can lack an effect. The others name files to write, or need one of these options.
+#[rustfmt::skip]
+const OPTIONS: &[Measuring] = &[
+    Measuring { name: "server", is_given: |args| args.programs.server.is_some(), applies: |_, job| job.starts_dovetail(),
+        needs: "a Dovetail server that the benchmark starts" },
+    Measuring { name: "peer", is_given: |args| !args.programs.peers.is_empty(), applies: |_, job| job.starts_server(),
+        needs: LOCAL_SERVER },
+    Measuring { name: "remote", is_given: |args| args.programs.remotes.are_given(),
+        applies: |_, job| job.servers().iter().any(|system| system.remote.is_some()),
+        needs: "a benchmark that measures it, such as requests" },
+    Measuring { name: "dir", is_given: |args| args.dir.is_some(), applies: |_, job| job.starts_server(), needs: LOCAL_SERVER },
+    Measuring { name: "cpu-server", is_given: |args| args.cpu_server.is_some(), applies: |_, job| job.starts_server(),
+        needs: LOCAL_SERVER },
+    Measuring { name: "cpu-client", is_given: |args| args.cpu_client.is_some(),
+        applies: |args, job| job.pinning.client == args.cpu_client, needs: "the core of --cpu-server, because of cores=shared" },
+    Measuring { name: "seed", is_given: |args| args.seed != 1, applies: |_, job| job.is_random(),
+        needs: "several servers, because the benchmark chooses only their order at random" },
+    Measuring { name: "rounds", is_given: |args| args.rounds.is_some(), applies: |_, _| true, needs: "" },
+    Measuring { name: "minutes", is_given: |args| args.minutes.is_some(), applies: |_, _| true, needs: "" },
+    Measuring { name: "name", is_given: |args| !args.names.is_empty(), applies: |_, _| true, needs: "" },
+];
+
+/// When a benchmark uses a parameter. Lists have spaces between their words.
+#[derive(Clone, Copy, Debug)]
+enum Only {
+    /// If another parameter has one of these values.
+    With(&'static str, &'static str),
+    /// If another parameter is missing, or has a value besides these.
+    Unless(&'static str, &'static str),
+    /// If another parameter is given.
+    Beside(&'static str),
+    /// If another parameter is not given.
+    Without(&'static str),
+    /// The benchmark sets this directive itself.
+    Never,
+}
+
+/// The benchmarks, or `*` for all, with parameters or directives that they use only under a condition.
+#[rustfmt::skip]
+const CONDITIONS: &[(&str, &str, Only)] = &[
+    ("cache", "flush", Only::Beside("live")),
+    ("cache", "keys", Only::With("trace", "zipf scan shift")),
+    ("cache", "format columns header", Only::Unless("trace", "web12 orm-busy cloudphysics zipf scan shift")),
+    ("on-disk", "length", Only::With("data", "hashes sorted-sets cold-hashes cold-sorted-sets")),
+    ("resync", "rate bandwidth timeout", Only::Unless("missed", "0")),
+    ("search", "seconds", Only::Unless("phase", "create scan add replace")),
+    ("tiering", "passes", Only::With("phase", "hot cold")),
+    ("tiering", "depth", Only::With("phase", "cold")),
+    ("tiering", "replacements", Only::With("phase", "replace")),
+    ("tiering", "rate duration", Only::With("phase", "soak")),
+    ("tiering", "seconds", Only::With("phase", "hot cold")),
+    ("tls-handshakes", "idle", Only::With("test", "idle")),
+    ("tls-handshakes", "handshakes", Only::Unless("test", "idle")),
+    ("vectors", "M", Only::Unless("type", "ft-flat")),
+    ("vectors", "M", Only::Unless("index", "flat")),
+
+    ("cache turnover", "maxmemory-policy", Only::Never),
+    ("turnover", "maxmemory", Only::Never),
+    ("fsync recovery consistency", "appendonly", Only::Never),
+    ("fsync recovery", "aof-use-rdb-preamble auto-aof-rewrite-percentage", Only::Never),
+    ("recovery", "appendfsync", Only::Never),
+    ("consistency", "replica-announce-port", Only::Never),
+    ("resync write-loss consistency failover", "repl-diskless-sync-delay", Only::Never),
+    ("resync", "repl-backlog-size", Only::Without("backlog")),
+    ("resync", "client-output-buffer-limit", Only::Without("buffer")),
+    ("memory", "tracking-table-max-keys", Only::Without("tracking")),
+    ("requests consistency failover", "replication-mode replication-copies", Only::Unless("ack", "quorum all lease")),
+    ("write-loss", "replication-mode replication-copies", Only::Unless("ack", "quorum all")),
+    ("*", "io-threads", Only::Without("threads")),
+    ("*", "snapshot-method", Only::Without("snapshot")),
+    ("*", "tiered-store", Only::Without("cold")),
+    ("*", "replication-link", Only::Without("link")),
+];
+
+/// The benchmarks whose parameter `workload` decides which of their other parameters apply.
+const WITH_WORKLOADS: &str = "requests latency engine";
+/// The benchmarks that send the same requests with every seed.
+const NOT_RANDOM: &str = "memory turnover tls-handshakes";
+
+fn is_listed(word: &str, list: &str) -> bool {
+    list.split(' ').any(|known| known == word)
+}
+
+/// Fails if a run that only shows recorded results has an option for measuring.
+pub(super) fn check_without_measuring(args: &CompareArgs) -> Result<()> {
+    match OPTIONS.iter().find(|option| (option.is_given)(args)) {
+        Some(Measuring { name, .. }) => bail!(
+            "--{name} would have no effect, because only recorded results are shown: leave it out, or name a benchmark"
+        ),
+        None => Ok(()),
+    }
+}
+
+/// Fails if an option, or a value of a parameter, would have no effect on any of the jobs.
+pub(super) fn check(args: &CompareArgs, jobs: &[Job]) -> Result<()> {
+    for option in OPTIONS.iter().filter(|option| (option.is_given)(args)) {
+        let Measuring { name, needs, .. } = option;
+        let applies = jobs.iter().any(|job| (option.applies)(args, job));
+        ensure!(applies, "--{name} would have no effect: it needs {needs}");
+    }
+    for peer in args.programs.given_peers()? {
+        ensure!(
+            jobs.iter().any(|job| job.measures(&peer)),
+            "--peer {0} would have no effect: it needs a name of its own, server={0} if the run compares backends, and a \
+             benchmark that supports it",
+            peer.name
+        );
+    }
+
+    let texts = args.params.iter().map(String::as_str);
+    for (param, values) in parse_parameters(texts.filter(|text| text.contains('=')))? {
+        for value in values {
+            let needs = jobs.iter().map(|job| job.need_of(&param, &value));
+            // The jobs that do not have the parameter at all give the least helpful reason.
+            if let Some(mut needs) = needs.collect::<Option<Vec<String>>>() {
+                needs.sort_by_key(|need| need == OTHER_SECTION);
+                bail!(
+                    "{param}={value} would have no effect: it needs {}",
+                    needs[0]
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+const OTHER_SECTION: &str = "a section that --name has left out";
+
+/// The scenario without the parameters that it does not use, so that a command can repeat it.
+pub(crate) fn used_part(section: &Section, scenario: &Scenario) -> Scenario {
+    let mut params = section.compared.clone();
+    let pairs = scenario.0.iter().cloned();
+    params.extend(pairs.map(|(param, value)| (param, vec![value])));
+    scenario.only(|param| {
+        need_among(&section.benchmark, &params, param, scenario.text_of(param)).is_none()
+    })
+}
+
+/// What the other parameters lack for `param=value` to have an effect; `None` if it has one.
+fn need_among(benchmark: &str, params: &Parameters, param: &str, value: &str) -> Option<String> {
+    for &(benchmarks, names, only) in CONDITIONS {
+        let is_meant = benchmarks == "*" || is_listed(benchmark, benchmarks);
+        if is_meant && is_listed(param, names) && !only.holds(params) {
+            return Some(only.need());
+        }
+    }
+
+    if !is_listed(benchmark, WITH_WORKLOADS) || param == "workload" {
+        return None;
+    }
+    let workloads = values_of(params, "workload");
+    let is_obeyed = |workload: &String| {
+        let mut pairs = vec![format!("{param}={value}"), format!("workload={workload}")];
+        for other in ["preload", "speed"] {
+            let first = values_of(params, other).first();
+            pairs.extend(first.map(|value| format!("{other}={value}")));
+        }
+        workload::obeys(&Scenario::from(pairs), param)
+    };
+    if workloads.iter().any(is_obeyed) {
+        return None;
+    }
+    Some(format!(
+        "a workload that uses it, unlike {}",
+        workloads.join(" and ")
+    ))
+}
+
+impl Only {
+    fn holds(self, params: &Parameters) -> bool {
+        let values = |other| values_of(params, other);
+        match self {
+            Self::With(other, list) => values(other).iter().any(|value| is_listed(value, list)),
+            Self::Unless(other, list) => {
+                values(other).is_empty()
+                    || values(other).iter().any(|value| !is_listed(value, list))
+            }
+            Self::Beside(other) => !values(other).is_empty(),
+            Self::Without(other) => values(other).is_empty(),
+            Self::Never => false,
+        }
+    }
+
+    fn need(self) -> String {
+        match self {
+            Self::With(other, list) => format!("{other}={}", list.replace(' ', " or ")),
+            Self::Unless(other, list) => {
+                format!("a value of {other} besides {}", list.replace(' ', ", "))
+            }
+            Self::Beside(other) => format!("the parameter {other}"),
+            Self::Without(other) => format!("a run without {other}, which sets the same directive"),
+            Self::Never => {
+                "another benchmark, because this one sets that directive itself".to_owned()
+            }
+        }
+    }
+}
+
+impl Job {
+    fn values(&self, param: &str) -> &[String] {
+        values_of(&self.invocation.params, param)
+    }
+
+    /// The servers that are measured. `index` and `live` replace those that the job has found.
+    fn servers(&self) -> &[System] {
+        let has_only_live = !self.values("live").is_empty() && self.values(SERVER).is_empty();
+        if has_only_live || !self.values("index").is_empty() {
+            return &[];
+        }
+        &self.systems
+    }
+
+    fn starts_server(&self) -> bool {
+        self.servers().iter().any(|system| system.remote.is_none())
+    }
+
+    fn has_dovetail(&self) -> bool {
+        let mut servers = self.servers().iter();
+        servers.any(|system| matches!(system.kind, Kind::Dovetail(_)))
+    }
+
+    /// Whether it runs the program of `--server`. The log of `write-loss` exists only in this program.
+    fn starts_dovetail(&self) -> bool {
+        let has_only_log =
+            self.invocation.benchmark.name == "write-loss" && self.values("ack") == ["log"];
+        self.has_dovetail() && !has_only_log
+    }
+
+    fn measures(&self, peer: &System) -> bool {
+        let is_its_variant =
+            |system: &System| system.name.starts_with(&peer.name) && system.command == peer.command;
+        let needs_disk = self.invocation.benchmark.name == "on-disk";
+        self.servers().iter().any(is_its_variant)
+            && (!needs_disk || peer.is_kvrocks() || peer.has_tiering())
+    }
+
+    fn is_random(&self) -> bool {
+        self.servers().len() > 1 || !is_listed(self.invocation.benchmark.name, NOT_RANDOM)
+    }
+
+    /// What the job lacks for `param=text` to have an effect; `None` if it has one.
+    fn need_of(&self, param: &str, text: &str) -> Option<String> {
+        let invocation = &self.invocation;
+        let benchmark = invocation.benchmark;
+        if self.values(param).is_empty() {
+            return Some(OTHER_SECTION.to_owned());
+        }
+
+        let mut value = text.to_owned();
+        if let Some(declared) = benchmark.params.iter().find(|known| known.name == param) {
+            value = declared.checked(&[value]).ok()?.concat();
+            // The command that repeats a row has all defaults, whichever servers it measures.
+            if !declared.default_values().contains(&value)
+                && let Some(need) = self.need_of_servers(param, &value)
+            {
+                return Some(need.to_owned());
+            }
+        } else if !values_of(&invocation.server_parameters(), param).is_empty()
+            && !self
+                .servers()
+                .iter()
+                .any(|system| variants::has_value(system, param, text))
+        {
+            return Some(match param {
+                SERVER => "a benchmark of servers, without index=".to_owned(),
+                _ => "a measured server that supports it, such as server=dovetail".to_owned(),
+            });
+        }
+        need_among(benchmark.name, &invocation.params, param, &value)
+    }
+
+    /// The servers that a parameter of the benchmark itself needs, if the job lacks them.
+    fn need_of_servers(&self, param: &str, value: &str) -> Option<&'static str> {
+        let has = |is_wanted: fn(&System) -> bool| self.servers().iter().any(is_wanted);
+        let (is_met, need) = match (self.invocation.benchmark.name, param, value) {
+            (_, "null", "yes") => (
+                has(|system| system.kind.is_null()),
+                "null among the values of server=",
+            ),
+            (_, "syscalls", "yes") => (
+                has(System::is_one_process) && COUNTER.is_some(),
+                "perf or strace, and a single server that the benchmark starts",
+            ),
+            (_, "cores", "shared") => (self.starts_server(), LOCAL_SERVER),
+            ("fsync", "rate" | "uptime", _) => (
+                self.has_dovetail(),
+                "server=dovetail, because only its power failures are emulated",
+            ),
+            ("on-disk", "persistence", _) => (
+                has(|system| !system.is_kvrocks()),
+                "a server besides Kvrocks",
+            ),
+            _ => return None,
+        };
+        (!is_met).then_some(need)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, Parser as _};
+
+    use super::*;
+    use crate::args::{CommandLine, Task};
+    use crate::benchmarks;
+    use crate::compare::suite::{self, REPORT, SUITES};
+    use crate::notes::LESSONS;
+    use crate::parameters::{scenario, texts_of};
+
+    /// Nothing listens on this port.
+    const REMOTE: &str = "--remote far=redis://127.0.0.1:1";
+
+    fn arguments(line: &str) -> Result<Box<CompareArgs>> {
+        let words = format!("dovetail-bench compare {line}");
+        match CommandLine::try_parse_from(words.split_whitespace())?.task {
+            Task::Compare(args) => Ok(args),
+            other => bail!("{other:?}"),
+        }
+    }
+
+    /// Checks a command line on a machine where no peers are installed.
+    fn checked(line: &str) -> Result<()> {
+        let args = arguments(line)?;
+        let texts = Vec::from_iter(args.params.iter().map(String::as_str));
+        let mut servers = vec![System::new(
+            "dovetail",
+            Kind::Dovetail("epoll".to_owned()),
+            ["server"],
+        )];
+        servers.extend(args.programs.given_peers()?);
+        servers.extend(args.programs.remotes.systems()?);
+        servers.push(System::new(
+            "null",
+            Kind::Null("epoll".to_owned()),
+            ["null"],
+        ));
+
+        let invocations = super::super::invocations(&args, &texts)?.into_iter();
+        let jobs = invocations.map(|invocation| Job::new(&args, invocation, &servers));
+        check(&args, &jobs.collect::<Result<Vec<_>>>()?)
+    }
+
+    #[track_caller]
+    fn assert_refused(line: &str, what: &str) {
+        let error = format!("{:?}", checked(line).map_err(|error| error.to_string()));
+        assert!(
+            error.contains(&format!("{what} would have no effect")),
+            "{line}: {error}"
+        );
+    }
+
+    #[test]
+    fn each_option_is_refused_with_recorded_results_or_writes_them() {
+        let always_effective = "suite json html export";
+        let needing_remote = "flushall cacert cert key";
+        let command = CompareArgs::augment_args(clap::Command::new("compare"));
+        for name in command.get_arguments().filter_map(clap::Arg::get_long) {
+            if is_listed(name, always_effective) {
+                continue;
+            }
+            let refusal = arguments(&format!("run.json --{name} 2"))
+                .map(|args| check_without_measuring(&args));
+            match refusal {
+                Ok(refusal) => assert!(refusal.is_err(), "--{name} is missing in OPTIONS"),
+                Err(error) => assert!(is_listed(name, needing_remote), "{error}"),
+            }
+        }
+        check_without_measuring(&arguments("run.json --export paper").unwrap()).unwrap();
+    }
+
+    #[test]
+    fn options_for_local_servers_are_refused_where_none_starts() {
+        let remote = format!("requests {REMOTE}");
+        let others = [
+            "engine",
+            "vectors index=hnsw",
+            "cache live=127.0.0.1:1",
+            &remote,
+        ];
+        for (name, value) in [("--server", "x"), ("--peer", "a=b"), ("--dir", ".")] {
+            for line in others {
+                assert_refused(&format!("{line} {name} {value}"), name);
+            }
+            checked(&format!("requests {name} {value}")).unwrap();
+        }
+        for line in &others[..3] {
+            assert_refused(&format!("{line} {REMOTE}"), "--remote");
+        }
+    }
+
+    #[test]
+    fn what_no_server_or_workload_uses_is_refused() {
+        for (line, what, remedy) in [
+            (
+                "requests poller=poll REMOTE",
+                "poller=poll",
+                "server=dovetail",
+            ),
+            ("requests shards=2 REMOTE", "shards=2", "server=dovetail"),
+            ("requests tls=no,yes REMOTE", "tls=yes", "server=dovetail"),
+            ("requests null=yes REMOTE", "null=yes", "server=null"),
+            ("cache live=127.0.0.1:1 hz=20", "hz=20", "server=dovetail"),
+            (
+                "poller=poll --peer old=x",
+                "--peer old",
+                "server=old,dovetail",
+            ),
+            (
+                "report --name=memory clients=3",
+                "clients=3",
+                "--name=strings",
+            ),
+            ("memory --seed=2", "--seed", "--peer old=x"),
+            ("requests bytes=9 workload=ping", "bytes=9", ",get"),
+            ("requests keys=9 workload=hget", "keys=9", ",incr"),
+            (
+                "requests distribution=zipf workload=zadd",
+                "distribution=zipf",
+                ",get",
+            ),
+            ("requests clients=9 workload=pubsub", "clients=9", ",get"),
+            (
+                "requests pipeline=1,9 workload=ycsb-a",
+                "pipeline=9",
+                ",get",
+            ),
+            ("requests seconds=9 workload=./monitor", "seconds=9", ",get"),
+            ("requests null=yes workload=xadd", "null=yes", ",get"),
+            ("latency speed=9 workload=get", "speed=9", ",./monitor"),
+            ("latency rate=9 workload=./monitor", "rate=9", ",get"),
+        ] {
+            let line = line.replace("REMOTE", REMOTE);
+            assert_refused(&line, what);
+            let space = if remedy.starts_with(',') { "" } else { " " };
+            checked(&format!("{line}{space}{remedy}")).unwrap();
+        }
+        assert_refused(
+            "requests server=dovetail,a --peer a=x --peer b=y",
+            "--peer b",
+        );
+        // The error about a missing file must not be hidden.
+        checked("latency workload=missing.txt speed=2").unwrap();
+        assert_refused(&format!("requests syscalls=yes {REMOTE}"), "syscalls=yes");
+    }
+
+    #[test]
+    fn each_condition_names_real_parameters_and_decides() {
+        for &(benchmarks, names, only) in CONDITIONS {
+            let (other, list) = match only {
+                Only::With(other, list) | Only::Unless(other, list) => (other, list),
+                Only::Beside(other) | Only::Without(other) => (other, "1"),
+                Only::Never => ("cores", "free"),
+            };
+            let values = Vec::from_iter(list.split(' ').map(str::to_owned));
+            let given = vec![(other.to_owned(), values.clone())];
+            let (with, without) = match only {
+                Only::With(..) | Only::Beside(_) => (true, false),
+                Only::Unless(..) | Only::Without(_) => (false, true),
+                Only::Never => (false, false),
+            };
+
+            for name in benchmarks.replace('*', "stalls").split(' ') {
+                let params = suite::benchmark(name).unwrap().params;
+                let declared = |param| params.iter().find(|known| known.name == param);
+                for param in names.split(' ').chain([other]) {
+                    assert!(
+                        declared(param).is_some() || variants::is_known(param),
+                        "{name} {param}"
+                    );
+                }
+                if let Some(other) = declared(other) {
+                    other.checked(&values).unwrap();
+                }
+                for param in names.split(' ') {
+                    let is_used = |params| need_among(name, params, param, "1").is_none();
+                    let no_others = vec![("workload".to_owned(), vec!["get".to_owned()])];
+                    let all = [given.clone(), no_others.clone()].concat();
+                    assert_eq!(
+                        (is_used(&all), is_used(&no_others)),
+                        (with, without),
+                        "{name} {param}"
+                    );
+                }
+            }
+        }
+        assert_refused("tiering phase=hot rate=5", "rate=5");
+        assert_refused("turnover maxmemory=1gb", "maxmemory=1gb");
+    }
+
+    #[test]
+    fn commands_that_the_reports_print_are_accepted() {
+        let suites = SUITES.iter().map(|suite| suite.0).chain([REPORT, "notes"]);
+        let mut lines = Vec::from_iter(LESSONS.iter().map(|lesson| lesson.full_command.to_owned()));
+        for name in suites {
+            for one in suite::invocations(suite::named(name).unwrap(), &Vec::new()).unwrap() {
+                lines.push(format!(
+                    "{} {}",
+                    one.benchmark.name,
+                    texts_of(&one.given).join(" ")
+                ));
+            }
+        }
+
+        // The command for a row has the defaults of its benchmark.
+        for benchmark in benchmarks::all() {
+            let first = benchmark.params.iter().filter_map(|param| {
+                Some((
+                    param.name.to_owned(),
+                    param.default_values().first()?.clone(),
+                ))
+            });
+            let section = Section {
+                benchmark: benchmark.name.to_owned(),
+                ..Section::default()
+            };
+            let used = used_part(&section, &Scenario(first.collect()));
+            lines.push(format!("{} {}", benchmark.name, Vec::from(used).join(" ")));
+        }
+
+        for line in lines {
+            // Counting system calls and the pinning of `stalls` need programs that may not be installed.
+            let line = line.replace("syscalls=yes", "");
+            if !line.starts_with("stalls") {
+                checked(&line).expect(&line);
+            }
+        }
+    }
+
+    #[test]
+    fn command_for_a_row_lacks_what_only_other_rows_use() {
+        let section = Section {
+            benchmark: "requests".to_owned(),
+            ..Section::default()
+        };
+        let used = used_part(
+            &section,
+            &scenario("workload=ping clients=2 bytes=9 keys=5"),
+        );
+        assert_eq!(used.to_string(), "workload=ping clients=2");
+    }
+}
