@@ -71,6 +71,10 @@ pub(crate) fn run(args: &AdviseArgs) -> Result<()> {
             args.maxmemory.is_none() && args.policy.is_none(),
             "--maxmemory and --policy are for recordings: a server reports its own settings"
         );
+        ensure!(
+            args.tls == TlsFiles::default() || args.source.starts_with("rediss://"),
+            "--cacert, --cert and --key would have no effect: they need a URL that begins with rediss://"
+        );
         let minutes = args.minutes.unwrap_or(DEFAULT_MINUTES);
         let time = Duration::try_from_secs_f64(60.0 * minutes).ok();
         let time = time.filter(|time| !time.is_zero());

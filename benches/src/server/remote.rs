@@ -22,6 +22,7 @@ const DEFAULT_PORT: u16 = 6379;
 
 /// The options for servers that run elsewhere.
 #[derive(Clone, Default, clap::Args)]
+#[command(mut_arg("cacert", |arg| arg.requires("urls")), mut_arg("cert", |arg| arg.requires("urls")))]
 pub(crate) struct Remotes {
     /// Measure a running server or cluster, given as redis://USER:PASSWORD@HOST:PORT/DB, or rediss://... for TLS. Only HOST
     /// is required. You can also put the password in the variable DOVETAIL_PASSWORD_<NAME>. With this option, local servers
@@ -56,12 +57,12 @@ impl fmt::Debug for Remotes {
 }
 
 impl Remotes {
+    pub(crate) fn are_given(&self) -> bool {
+        !self.urls.is_empty()
+    }
+
     /// The systems that `--remote` names. A password that a URL lacks comes from the environment.
-    pub(super) fn systems(&self) -> Result<Vec<System>> {
-        ensure!(
-            !self.urls.is_empty() || self.files == TlsFiles::default(),
-            "--cacert, --cert and --key need --remote"
-        );
+    pub(crate) fn systems(&self) -> Result<Vec<System>> {
         let mut systems: Vec<System> = Vec::new();
         for text in &self.urls {
             let named = text.split_once('=').filter(|(name, _)| is_plain_name(name));
@@ -82,6 +83,12 @@ impl Remotes {
             system.remote = Some(remote);
             systems.push(system);
         }
+
+        let mut remotes = systems.iter().filter_map(|system| system.remote.as_ref());
+        ensure!(
+            self.files == TlsFiles::default() || remotes.any(|remote| remote.is_tls),
+            "--cacert, --cert and --key would have no effect: they need a URL that begins with rediss://"
+        );
         Ok(systems)
     }
 
@@ -333,6 +340,20 @@ mod tests {
         };
         let error = remotes.systems().unwrap_err();
         assert!(!format!("{remotes:?} {error:#}").contains("sesame"));
+    }
+
+    #[test]
+    fn certificates_need_a_url_with_tls() {
+        let is_accepted = |url: &str| {
+            let mut remotes = Remotes::default();
+            remotes.urls.push(url.to_owned());
+            remotes.files.cacert = Some("ca.crt".into());
+            remotes.systems().is_ok()
+        };
+        assert_eq!(
+            ["x=redis://h", "x=rediss://h"].map(is_accepted),
+            [false, true]
+        );
     }
 
     #[test]
