@@ -2,6 +2,7 @@
 //!
 //! Each round measures every section once, so that a short disturbance of the machine cannot spoil a whole table.
 
+mod lessons;
 pub(crate) mod progress;
 pub(crate) mod suite;
 
@@ -144,6 +145,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
     };
     for invocation in &mut invocations {
         invocation.add_peers(&servers);
+        lessons::fit_to_machine(args, invocation, &servers)?;
     }
     let sections = invocations.iter().map(|one| section(args, one)).collect();
     let mut record = Record {
@@ -162,6 +164,9 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
         jobs.push(Job::new(args, invocation, &servers)?);
     }
     print_text(&overview::about(&record).join("\n"));
+    for (job, section) in jobs.iter().zip(&mut record.sections) {
+        section.transcripts = lessons::demonstrate(args, &job.invocation, &servers)?;
+    }
 
     let is_single = jobs.len() == 1;
     // The highest ratio so far of the actual time of a round to its expected time.

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result};
 
 use super::results::{median_round, rounded};
-use super::{Figure, Lesson, Peers, Results, Verdict, server_name};
+use super::{Exercise, Figure, Lesson, Peers, Results, Verdict, server_name};
 use crate::benchmarks::replication::resync::{
     CATCH_UP, FULL, OVERFLOWS, PARTIAL, SENT, WAS_ABORTED, WAS_FULL, WAS_PARTIAL, WAS_UNFINISHED,
 };
@@ -35,16 +35,28 @@ pub(super) static LESSON: Lesson = Lesson {
         "The 8 MB backlog still holds the missed writes, so a partial resync is enough. The 1 MB backlog does not, \
          so the whole dataset is sent. That takes about half a second, and the 0.5 MB of writes that arrive \
          meanwhile fit into the buffer.",
-        "With the smallest backlog, the buffer overflows before the snapshot has arrived. Nothing has changed for \
-         the next attempt, so it can fail in the same way, forever. This is the **endless resync**. In the published \
-         run, both Redis 7.0 and Valkey 9.1 are caught in it. The cure is a larger backlog or a higher buffer limit.",
+        "With the smallest backlog, the buffer overflows before the snapshot has arrived. Nothing has changed for the \
+         next attempt, so it can fail in the same way, forever. This is the **endless resync**, and it catches Redis \
+         7.0 and Valkey 9.1. The cure is a larger backlog or a higher buffer limit.",
         "Dovetail remembers that an attempt overflowed, and lets the next one exceed the limit. Redis 8 can send the \
          new writes over a second connection during the snapshot, so that the replica buffers them too. That adds \
          room, but does not remove the limit. Valkey has the same feature, but it is off by default.",
-        "Valkey 9.1 needs about a second for a full resync, twice as long as the others. The link is not the reason: \
-         it takes as long without a bandwidth limit, and uses little CPU time meanwhile. It probably waits for a \
-         timer that fires once a second, but we did not measure the cause.",
+        "Valkey 9.1 needs about a second for a full resync, twice as long as the others. Its replica receives the \
+         snapshot on a background thread, and checks only once a second whether that thread is done. (The wait \
+         disappears with `repl-diskless-load swapdb`.) So it also makes only one attempt per second, fewer than Redis \
+         7.0. With the 1 MB backlog, a second of writes can overflow the buffer, and the tables then show a partial \
+         resync after the full one.",
     ],
+    demonstrations: &[],
+    exercise: Exercise {
+        task: "Clients write 1 MB per second, and a replica is away for three seconds. Which of these backlogs is the \
+            smallest that avoids a full resync? How large should it be for an outage of a minute?",
+        commands: &[
+            "dovetail-bench resync server=dovetail keys=5k bytes=1k missed=3M backlog=1M,2M,4M --rounds 1",
+        ],
+        answer: "4 MB, because the backlog must hold all 3 MB of missed writes. For a minute, it needs more than 60 \
+            MB: the write rate times the length of the outage.",
+    },
     code: &[
         (
             "The backlog",
@@ -65,6 +77,7 @@ pub(super) static LESSON: Lesson = Lesson {
         as INVALID, because its values are only lower bounds.",
     command: "resync server=dovetail keys=5k bytes=1k missed=1500k backlog=8M,1M,100k rate=1k bandwidth=10M \
         buffer=100k timeout=3",
+    sizing: None,
     full_command: "resync keys=200k bytes=1k missed=60M backlog=4M,40M,80M,320M rate=10k bandwidth=100M buffer=4M \
         timeout=20",
     peers: Peers::NewestAndOldest,

@@ -2,8 +2,9 @@
 
 use anyhow::Result;
 
+use super::demonstrations::partition;
 use super::peers::variant;
-use super::{Figure, Lesson, Peers, Results, Verdict, server_name};
+use super::{Exercise, Figure, Lesson, Peers, Results, Verdict, server_name};
 use crate::benchmarks::replication::write_loss::{LAG, LATENCY, LOST};
 use crate::record::Row;
 use crate::report::timeline::{Lane, LaneGroup, Lanes, Segment, TimeScale, Tone};
@@ -51,6 +52,21 @@ pub(super) static LESSON: Lesson = Lesson {
          not prevent the loss. Its benefit is that the primary sends each write only once, however many replicas \
          there are.",
     ],
+    demonstrations: &[
+        &partition::ASYNC,
+        &partition::WAIT,
+        &partition::QUORUM,
+        &partition::ALL,
+    ],
+    exercise: Exercise {
+        task: "Move the replicas further away, from 10 ms to 30 ms. Predict the write latency and the lost writes of \
+            both modes, at 1,000 writes per second.",
+        commands: &[
+            "dovetail-bench write-loss server=dovetail ack=async,quorum delay=30 rate=1k clients=100 --rounds 1",
+        ],
+        answer: "`async` still replies at once, but loses about 30 writes. `quorum` still loses none, but a write \
+            takes about 60 ms. Distance costs either data or time.",
+    },
     code: &[
         (
             "Holding back replies until replicas confirm",
@@ -73,6 +89,7 @@ pub(super) static LESSON: Lesson = Lesson {
         clients have no delay. The quorum is Dovetail's `replication-mode quorum`, and the log is kept in the memory \
         of the benchmark. Redis and Valkey have neither, so they run only the other two cases.",
     command: "write-loss server=dovetail ack=quorum,wait,async,log delay=10 rate=1k clients=100 seconds=0.4",
+    sizing: None,
     full_command: "write-loss ack=quorum,all,wait,async,log delay=1,5,20 rate=10k clients=1k seconds=3",
     peers: Peers::One,
     seconds: 3.5,

@@ -3,8 +3,10 @@
 use anyhow::Result;
 
 use super::peers::variant;
-use super::{Figure, Lesson, Peers, Place, Results, Verdict};
-use crate::benchmarks::cache::{EVICTED_WITH_TTL, EVICTED_WITHOUT_TTL, REFUSED, WITH_TTL};
+use super::{Exercise, Figure, Lesson, Peers, Place, Results, Verdict};
+use crate::benchmarks::cache::{
+    EVICTED_WITH_TTL, EVICTED_WITHOUT_TTL, KEYS_AT_END, REFUSED, WITH_TTL,
+};
 use crate::benchmarks::eviction::HIT_RATIO;
 use crate::record::Row;
 use crate::server::Kind;
@@ -26,7 +28,9 @@ pub(super) static LESSON: Lesson = Lesson {
          refuses the write. The `allkeys` policies **evict** (delete) some other key to make room. The `volatile` \
          policies do too, but only consider keys that have a TTL.",
         "The second half of the name says which key goes: the least recently used (`lru`), a `random` one, or the one \
-         closest to expiring (`ttl`).",
+         closest to expiring (`ttl`). Redis's `lru` is an **approximated LRU**. Keeping all keys in the order of \
+         their use would cost memory, so it samples five keys at a time, and evicts the least recently used one that \
+         it has seen. Dovetail's `lru` samples too.",
     ],
     diagram: include_str!("../../../docs/figures/lesson-eviction.svg"),
     listing: None,
@@ -40,12 +44,26 @@ pub(super) static LESSON: Lesson = Lesson {
          stay forever. Soon they fill the memory, nothing can be evicted, and the cache is stuck with keys that are no \
          longer popular.",
         "So for a pure cache, choose an `allkeys` policy. Among those, `lru` beats `random` because it rarely evicts \
-         a popular key. Redis records the time of the last use only to the second, which is probably why its `lru` \
-         is no better than `random` in a run this short.",
+         a popular key.",
         "`volatile-ttl` ignores how keys are used, yet it matches `lru` here. All TTLs are equally long, so it \
          evicts the key that was written first. The popular keys change so often that the oldest key is probably no \
          longer popular. If keys stayed popular for longer, it would evict them too, and `lru` would keep them.",
+        "The tables show two differences from Redis. Its `lru` is no better than `random` here, because it records \
+         the time of the last use only to the second, and the whole run is shorter than that. With `rate=500`, the \
+         run takes half a minute, and its `lru` wins too. Redis also has fewer hits with the other policies, because \
+         it needs more of this tiny `maxmemory` for itself, and so holds fewer keys.",
     ],
+    demonstrations: &[],
+    exercise: Exercise {
+        task: "In the experiment, `volatile-ttl` matches `volatile-lru`. With `trace=zipf`, the same keys stay \
+            popular all the time. Which policy wins now?",
+        commands: &[
+            "dovetail-bench cache server=dovetail policy=volatile-lru,volatile-ttl with-ttl=100 trace=zipf keys=5k \
+             requests=50k bytes=4k --rounds 1",
+        ],
+        answer: "`volatile-lru`, by a few points. It keeps the popular keys, while `volatile-ttl` evicts each of them \
+            when it has become the oldest.",
+    },
     code: &[
         ("Making room before a write", "engine/core/src/evict.rs"),
         (
@@ -55,11 +73,11 @@ pub(super) static LESSON: Lesson = Lesson {
         ("LRU by sampling", "backends/src/eviction/sampled.rs"),
     ],
     method: "The client reads keys, and writes each one that it misses. The popular keys change twenty times. The TTL \
-        is one day, so no key expires. All servers get the same `maxmemory`, which holds about a tenth of the keys. \
-        Their own overhead differs, so do not compare the hit ratios of different servers here.",
+        is one day, so no key expires. All servers get the same `maxmemory`, which holds about a tenth of the keys.",
     command: "cache server=dovetail \
         policy=noeviction,volatile-lru,volatile-random,volatile-ttl,allkeys-lru,allkeys-random with-ttl=100,50,0 \
         trace=shift keys=5k requests=16k bytes=4k rate=200k",
+    sizing: None,
     full_command: "cache policy=noeviction,volatile-lru,volatile-random,volatile-ttl,allkeys-lru,allkeys-random \
         with-ttl=0,50,100 trace=shift keys=100k requests=400k bytes=1k",
     peers: Peers::One,
@@ -69,7 +87,13 @@ pub(super) static LESSON: Lesson = Lesson {
         title: "Hit ratio, %",
         place,
     },
-    table: &[HIT_RATIO, REFUSED, EVICTED_WITH_TTL, EVICTED_WITHOUT_TTL],
+    table: &[
+        HIT_RATIO,
+        KEYS_AT_END,
+        REFUSED,
+        EVICTED_WITH_TTL,
+        EVICTED_WITHOUT_TTL,
+    ],
     verdict,
     peer_result,
 };

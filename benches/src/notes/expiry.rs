@@ -2,9 +2,10 @@
 
 use anyhow::{Context as _, Result, ensure};
 
+use super::demonstrations::expiry;
 use super::peers::backend_name;
 use super::results::{median_round, rounded, rounds};
-use super::{Figure, Lesson, Peers, Results, Verdict};
+use super::{Exercise, Figure, Lesson, Peers, Results, Sizing, Verdict};
 use crate::benchmarks::expiry::{DELETED, LATENCY_CURVE, PREEMPTED, STALE, STALL};
 use crate::record::Row;
 use crate::report::timeline::{Lane, Lanes, Segment, TimeScale, Tone};
@@ -27,9 +28,9 @@ pub(super) static LESSON: Lesson = Lesson {
     ],
     diagram: include_str!("../../../docs/figures/lesson-expiry.svg"),
     listing: None,
-    experiment: "50,000 keys expire, first all in the same millisecond, and then spread over four seconds. Meanwhile \
-        a client keeps reading another key, and we record how long it waits for each reply. Dovetail runs once with \
-        sampling and once with ordered expiry.",
+    experiment: "{keys} keys expire, first all in the same millisecond, and then spread over {jitter} seconds. \
+        Meanwhile a client keeps reading another key, and we record how long it waits for each reply. Dovetail runs \
+        once with sampling and once with ordered expiry.",
     caption: "Time runs from left to right, on a different scale in each half. The taller a spike, the longer the \
         client waited at that moment. On the right are the tallest spike, and the most CPU time that the server used \
         during any one wait.",
@@ -43,10 +44,21 @@ pub(super) static LESSON: Lesson = Lesson {
         "**Ordered expiry** returns to the clients after about 0.2 ms of work, so it needs no jitter. If its row \
          still has a spike of several milliseconds, compare that with the server's CPU time on the right. The server \
          was not running for most of that wait, probably because the machine was busy with something else.",
-        "**Redis** samples, and gains even less from jitter: its longest bursts still come close to 25 ms. The \
-         probable reason is that Redis keeps going until only a tenth of a sample has expired, not a quarter, and so \
-         clears more of the pile at once.",
+        "**Redis** gains less from jitter, because its samples are not random. It walks through its table of TTLs in \
+         order, and continues where it has stopped. The keys ahead are those that it has not checked for the longest \
+         time, so one sample after the other has enough expired keys, and it clears much of the pile in one burst. In \
+         return, fewer expired keys stay in memory (\"max stale keys\" in the tables).",
     ],
+    demonstrations: &[&expiry::LAZY],
+    exercise: Exercise {
+        task: "Sampling runs `hz` times a second, and may use a quarter of the time. Predict the longest stall with \
+            `hz` at 100 instead of 10. Does the server have less work then?",
+        commands: &[
+            "dovetail-bench expiry server=dovetail expiry-cycle=sampled hz=10,100 jitter=0 keys=300k --rounds 1",
+        ],
+        answer: "The stall falls from about 25 ms to about 2.5 ms. The server still has to delete every key. The work \
+            is only cut into smaller pieces, with clients served in between.",
+    },
     code: &[
         (
             "Both methods: `expiry-cycle sampled` and `ordered`",
@@ -58,15 +70,21 @@ pub(super) static LESSON: Lesson = Lesson {
         ),
     ],
     method: "The chart and the result show how long the client waited, including any moment in which the machine ran \
-        something else. Each spike is the slowest reply within 10 ms. Both use the round with \
-        the median longest wait; of six rounds, that is the fourth shortest. \
-        The stall in the tables counts only the CPU time that the server used while one `GET` waited, and is the \
-        median of all rounds. In the published run, two rounds of `ordered` with jitter had one wait of 100 ms, \
-        although no stall exceeded 1.3 ms. The cause is unknown.",
-    command: "expiry server=dovetail expiry-cycle=sampled,ordered jitter=0,4 keys=50k seconds=0.05",
+        something else. Each spike is the slowest reply within 10 ms. Both use the round with the median longest \
+        wait; of six rounds, that is the fourth shortest. The stall in the tables counts only the CPU time that the \
+        server used while one `GET` waited, and is the median of all rounds. A fast machine gets more keys, so that \
+        deleting them takes about as long as the 25 ms that sampling may use.",
+    command: "expiry server=dovetail expiry-cycle=sampled,ordered jitter=0,3 keys=50k seconds=0.05",
+    sizing: Some(Sizing {
+        case: "expiry-cycle=sampled jitter=0",
+        // A busy machine cuts the CPU time of a cycle short, and would look like a fast one.
+        metric: LONGEST_WAIT,
+        // Enough work to use up the time limit of one cycle.
+        least: 25.0,
+    }),
     full_command: "expiry expiry-cycle=sampled,ordered jitter=0,30 keys=300k",
     peers: Peers::One,
-    seconds: 4.9,
+    seconds: 3.9,
     figure: Figure::Timeline(timeline),
     table: &[STALL, DELETED, STALE],
     verdict,

@@ -2,8 +2,9 @@
 
 use anyhow::Result;
 
+use super::demonstrations::failover;
 use super::results::{rounded, rounds};
-use super::{Figure, Lesson, Peers, Results, Verdict, server_name};
+use super::{Exercise, Figure, Lesson, Peers, Results, Verdict, server_name};
 use crate::benchmarks::replication::failover::{
     AFTER_DETECTION, DETECTED, DOWNTIME, ELECTED, PROMOTED, SUSPECTED,
 };
@@ -31,12 +32,25 @@ pub(super) static LESSON: Lesson = Lesson {
     why: &[
         "Most of the downtime is deliberate. A dead server looks just like a slow one, so the sentinels have to wait. \
          A shorter timeout gives a faster failover, but also more false alarms.",
-        "Dovetail's wait can be shorter than the timeout, because its sentinels count from the last reply, which \
-         came up to a second before the kill. How much shorter is a matter of chance.",
+        "Dovetail's wait can be shorter than the timeout. When the connection breaks, its sentinels count from the \
+         last reply, which came up to a second before the kill. How much shorter is a matter of chance. The sentinels \
+         of Redis and Valkey count from their first attempt to reconnect, so they always wait for the whole timeout.",
         "The steps after the agreement differ more. The sentinels of Redis and Valkey advance on a timer, about ten times a \
          second, and learn that the promotion has worked from a status query that they send once a second. Dovetail's \
          sentinels take each step as soon as the reply to the previous one arrives.",
     ],
+    demonstrations: &[
+        &failover::PROMOTION,
+        &failover::DISCOVERY,
+        &failover::MAJORITY,
+    ],
+    exercise: Exercise {
+        task: "Lower the timeout from two seconds to 200 ms. What do you gain? What would then happen to a healthy \
+            primary that runs one command for half a second?",
+        commands: &["dovetail-bench failover server=dovetail down-after=200,2k --rounds 1"],
+        answer: "The downtime falls to a fraction of a second. But a primary cannot answer `PING` while it runs a \
+            command, so the sentinels could replace a healthy one.",
+    },
     code: &[
         (
             "Agreeing that the primary is down",
@@ -56,6 +70,7 @@ pub(super) static LESSON: Lesson = Lesson {
         in each round. The steps end at the first `+odown` and `+elected-leader` events that a sentinel publishes, and \
         at the first write of a client that tries every 5 ms. All processes run on one machine, with no network delay.",
     command: "failover server=dovetail down-after=1k,3k parallel=yes",
+    sizing: None,
     full_command: "failover down-after=1k,5k,30k parallel=yes",
     peers: Peers::Newest,
     seconds: 3.8,

@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use super::peers::backend_name;
 use super::results::rounded;
-use super::{Figure, Lesson, Peers, Results, Verdict};
+use super::{Exercise, Figure, Lesson, Peers, Results, Sizing, Verdict};
 use crate::benchmarks::persistence::snapshots::{
     DURATION, EXTRA_MB, EXTRA_PERCENT, FORK_TIME, WRITTEN,
 };
@@ -23,19 +23,33 @@ pub(super) static LESSON: Lesson = Lesson {
     ],
     diagram: include_str!("../../../docs/figures/lesson-fork.svg"),
     listing: None,
-    experiment: "A server with 250,000 keys takes a snapshot while a client overwrites random keys at a fixed rate. \
+    experiment: "A server with {keys} keys takes a snapshot while a client overwrites random keys at a fixed rate. \
         We measure how much extra memory the server and its child need. Dovetail also runs with a second method, \
         `slices`, which does not fork.",
     caption: "Lower is better. Where the error bars of two lines overlap, the difference may be noise.",
     why: &[
         "Changing a value of 100 bytes copies a whole page, so a few thousand scattered writes copy megabytes. The \
          more writes arrive before the child finishes, the more pages exist twice. In the worst case the memory \
-         doubles, which is why Redis servers need spare memory. Dovetail's child releases the pages that it has already \
-         saved, so later writes to them copy nothing.",
+         doubles, which is why Redis servers need spare memory.",
         "With `slices`, the server writes the snapshot itself, a little at a time between requests. Before it changes \
          a key that it has not saved yet, it saves the old value. That takes a few megabytes of buffers even without \
          writes, but the cost hardly grows with the write rate.",
+        "Dovetail's fork needs less memory under writes than that of Redis or Valkey, for two reasons. Its child \
+         releases the pages that it has already saved, so later writes to them copy nothing. It also finishes sooner, \
+         so fewer writes arrive meanwhile (see the tables). Without writes it needs a little more. A client also \
+         reads during the experiment, and a read notes in the key when it was last used, which copies the page. Redis \
+         skips that note while a child runs.",
     ],
+    demonstrations: &[],
+    exercise: Exercise {
+        task: "`fork` copies no data. So does it take the same time for any dataset? Compare the fork time with four \
+            times as many keys.",
+        commands: &[
+            "dovetail-bench snapshots server=dovetail snapshot=fork keys=250k,1M rate=0 seconds=0.02 --rounds 1",
+        ],
+        answer: "No, it grows with the memory. The kernel must copy the page tables, which have an entry for each \
+            page, and all clients wait meanwhile.",
+    },
     code: &[
         (
             "Starting and finishing a snapshot",
@@ -47,10 +61,16 @@ pub(super) static LESSON: Lesson = Lesson {
             "engine/core/src/persistence/forkless.rs",
         ),
     ],
-    method: "The command `BGSAVE` starts the snapshot. The chart shows the peak memory of the server and its child, \
-        minus the memory before the snapshot. The fork time in the tables is how long all clients wait while the \
-        kernel copies the page tables.",
+    method: "The command `BGSAVE` starts the snapshot. A fast machine gets more keys, so that the snapshot lasts long \
+        enough. The chart shows the peak memory of the server and its child, minus the memory before the snapshot. \
+        The fork time in the tables is how long all clients wait while the kernel copies the page tables.",
     command: "snapshots server=dovetail snapshot=fork,slices rate=0,10k,50k keys=250k seconds=0.02",
+    sizing: Some(Sizing {
+        case: "snapshot=fork rate=0",
+        metric: DURATION,
+        // Otherwise too few writes arrive before the child has finished.
+        least: 0.12,
+    }),
     full_command: "snapshots snapshot=fork,slices rate=0,5k,25k,50k,100k keys=5M",
     peers: Peers::Newest,
     seconds: 1.8,

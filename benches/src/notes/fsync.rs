@@ -2,9 +2,10 @@
 
 use anyhow::Result;
 
+use super::demonstrations::aof;
 use super::peers::variant;
 use super::results::rounded;
-use super::{Figure, Lesson, Peers, Place, Results, Verdict, server_name};
+use super::{Exercise, Figure, Lesson, Peers, Place, Results, Verdict, server_name};
 use crate::benchmarks::persistence::fsync::{CPU, LOST, LOST_MS, THROUGHPUT};
 use crate::record::Row;
 use crate::record::row::GENERATOR_BOUND;
@@ -40,7 +41,23 @@ pub(super) static LESSON: Lesson = Lesson {
          result says \"at least\". The same limit could also hide a small cost of `everysec`.",
         "Here `no` loses every write since the start, because the power fails within two seconds. In a longer run, \
          Linux would write the data out by itself after about 30 seconds.",
+        "The servers wait for the same disk, so where their bars differ, it is mostly because one needs less CPU time \
+         per write (see the tables).",
     ],
+    demonstrations: &[&aof::EXECUTE_THEN_LOG],
+    exercise: Exercise {
+        task: "Another machine might round floating-point numbers differently. What would you log for `INCRBYFLOAT`, \
+            so that every replay gives the same value? Check your guess.",
+        commands: &[
+            "dovetail-server --port 7000 --daemonize yes --appendonly yes",
+            "redis-cli -p 7000 SET price 10",
+            "redis-cli -p 7000 INCRBYFLOAT price 0.5",
+            "redis-cli -p 7000 SHUTDOWN",
+            "cat appendonlydir/*.incr.aof",
+        ],
+        answer: "The result: `SET price 10.5 KEEPTTL`. The option keeps any time to live that the key has, as \
+            `INCRBYFLOAT` does. In the file, `*4` announces a command of four words, and `$3` a word of three bytes.",
+    },
     code: &[
         (
             "Handing each batch of writes to the AOF",
@@ -56,10 +73,12 @@ pub(super) static LESSON: Lesson = Lesson {
         ),
     ],
     method: "To emulate the power failure, the benchmark kills the server, cuts its files back to what a completed \
-        `fsync` has covered, and restarts it. This happens 1 to 2 seconds after the first write, at a different moment \
-        in each round. It needs a record of the server's `fsync` calls, so it works only for Dovetail.",
+        `fsync` has covered, and restarts it. This happens 1 to 2 seconds after the first write, at a different \
+        moment in each round. It needs a record of the server's `fsync` calls, so it works only for Dovetail. If your \
+        temporary directory is in memory, `fsync` costs nothing there: choose a directory on a disk with `--dir`.",
     // With the warm-up, 0.9 s reach beyond the first second, so that they include one fsync of `everysec`.
     command: "fsync server=dovetail keys=10k seconds=0.9 uptime=1",
+    sizing: None,
     full_command: "fsync keys=1M seconds=5 uptime=20",
     peers: Peers::One,
     seconds: 4.7,

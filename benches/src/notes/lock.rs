@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::results::rounded;
-use super::{Figure, Lesson, Listing, Peers, Results, Verdict};
+use super::{Exercise, Figure, Lesson, Listing, Peers, Results, Verdict};
 use crate::benchmarks::replication::lock::{
     FIRST_PAUSES, GET_DEL, SCRIPT, SECOND_WORKS, TWO_HOLDERS, WRONG, WRONG_DELETE,
 };
@@ -45,6 +45,23 @@ pub(super) static LESSON: Lesson = Lesson {
          both kinds of release. To be safe, the protected resource must reject the old holder, for example by checking \
          a number that grows with each acquisition (a **fencing token**).",
     ],
+    demonstrations: &[],
+    exercise: Exercise {
+        task: "Play both clients. A's lock expires, B takes it, and then A releases it with the script. Who holds the \
+            lock at the end? Try again with `DEL lock` in place of the script.",
+        commands: &[
+            "dovetail-server --port 7000 --daemonize yes",
+            "redis-cli -p 7000 SET lock A NX PX 1000",
+            "sleep 2",
+            "redis-cli -p 7000 SET lock B NX PX 60000",
+            "redis-cli -p 7000 EVAL \"if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) \
+             end return 0\" 1 lock A",
+            "redis-cli -p 7000 GET lock",
+            "redis-cli -p 7000 SHUTDOWN NOSAVE",
+        ],
+        answer: "The script returns 0, and B keeps the lock. After `DEL` the lock is free, so a third client could \
+            take it while B is still working.",
+    },
     code: &[
         (
             "Running a script as one step",
@@ -56,11 +73,10 @@ pub(super) static LESSON: Lesson = Lesson {
         ),
     ],
     method: "The TTL is only 10 ms, to make a rare race frequent. Both kinds of release use `GETDEL` in place of \
-        `DEL`, so that the reply says whose token was deleted. The times are taken by the clients. A run of Dovetail \
-        at commit 049c8a43 or earlier shows more locks with two holders than Redis and Valkey do. That was a bug: it \
-        expired keys up to 1 ms early, a tenth of this TTL. Now all three keep a key until the millisecond of its \
-        expiry time is over.",
+        `DEL`, so that the reply says whose token was deleted. The times are taken by the clients. All three servers \
+        keep a key until the millisecond of its expiry time is over, so they should have two holders equally often.",
     command: "lock server=dovetail pause=0,4 ttl=10 work=12 seconds=0.3",
+    sizing: None,
     full_command: "lock pause=0,0.5,1,2,4 ttl=10 work=12 seconds=5",
     peers: Peers::Newest,
     seconds: 1.4,

@@ -2,10 +2,11 @@
 //!
 //! A [`Lesson`] adds no way of measuring. It explains a mechanism, names the command of an ordinary benchmark, chooses
 //! one chart, and computes its result from the rows. `report::lessons` lays it out. The record holds only measurements,
-//! so texts and charts can change without a new run.
+//! so texts and charts can change without a new run. Claims that need no measurement have a [`Demonstration`].
 
 mod backlog;
 mod consistency;
+mod demonstrations;
 mod eviction;
 mod expiry;
 mod failover;
@@ -18,9 +19,11 @@ mod pollers;
 mod recovery;
 mod results;
 
+use crate::parameters::rounded_down;
 use crate::record::Row;
 use crate::report::timeline::Lanes;
 
+pub(crate) use self::demonstrations::{Demonstration, perform_all};
 pub(crate) use self::peers::{Peers, server_name};
 pub(crate) use self::results::Results;
 
@@ -57,18 +60,22 @@ pub(crate) struct Lesson {
     /// The SVG file `docs/figures/lesson-NAME.svg`.
     pub(crate) diagram: &'static str,
     pub(crate) listing: Option<Listing>,
-    /// What the experiment does, in a few sentences.
+    /// What the experiment does, in a few sentences. `{keys}` stands for the largest value of that parameter in the run.
     pub(crate) experiment: &'static str,
     /// How to read the chart.
     pub(crate) caption: &'static str,
     /// Paragraphs that explain the result, above all its surprises.
     pub(crate) why: &'static [&'static str],
+    pub(crate) demonstrations: &'static [&'static Demonstration],
+    pub(crate) exercise: Exercise,
     /// Links to the implementation: a description, and a path from the root of the repository.
     pub(crate) code: &'static [(&'static str, &'static str)],
     /// The details of the measurement.
     pub(crate) method: &'static str,
     /// A benchmark with its parameters, for Dovetail alone.
     pub(crate) command: &'static str,
+    /// Set if the effect needs more keys on a faster machine.
+    pub(crate) sizing: Option<Sizing>,
     /// The same experiment at full size.
     pub(crate) full_command: &'static str,
     pub(crate) peers: Peers,
@@ -81,6 +88,39 @@ pub(crate) struct Lesson {
     pub(crate) verdict: fn(&Results<'_>) -> anyhow::Result<Verdict>,
     /// Sums up the rows of one other server, as a sentence without its subject and its full stop.
     pub(crate) peer_result: fn(&Results<'_>) -> anyhow::Result<String>,
+}
+
+/// A question that the reader answers by running some commands.
+#[derive(Debug)]
+pub(crate) struct Exercise {
+    pub(crate) task: &'static str,
+    /// Lines for a shell.
+    pub(crate) commands: &'static [&'static str],
+    pub(crate) answer: &'static str,
+}
+
+/// How to find the number of keys that a lesson needs on this machine: from one measurement before the rounds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sizing {
+    /// The parameters that reduce the lesson's command to one row.
+    pub(crate) case: &'static str,
+    /// A time that grows in proportion to the keys.
+    pub(crate) metric: &'static str,
+    /// The value that it must reach.
+    pub(crate) least: f64,
+}
+
+impl Sizing {
+    /// A faulty measurement must not fill the machine's memory.
+    const GROWTH_MAX: f64 = 10.0;
+
+    /// The value of the parameter `keys`, if `keys` gave `measured`. `None` if they are enough.
+    pub(crate) fn keys_for(self, keys: f64, measured: f64) -> Option<String> {
+        let growth = (self.least / measured).min(Self::GROWTH_MAX);
+        // Coarse steps give most runs on one machine the same size, so that they can be joined.
+        let quarters = (4.0 * growth).round();
+        (quarters > 4.0).then(|| format!("{}k", rounded_down(keys * quarters / 4e3)))
+    }
 }
 
 /// A Lua script that a lesson shows.
@@ -191,7 +231,7 @@ fn steady_metrics(scenario: &str, system: &str, metrics: &[(&str, f64)]) -> Row 
 mod tests {
     use super::*;
     use crate::compare::suite;
-    use crate::parameters::{Parameters, values_of};
+    use crate::parameters::{Parameters, parse_parameters, values_of};
 
     #[test]
     fn commands_are_valid_and_the_quick_ones_need_no_peer() {
@@ -206,6 +246,33 @@ mod tests {
             let servers = values_of(&quick.given, "server");
             assert_eq!(servers, ["dovetail"], "{}", lesson.name);
         }
+    }
+
+    #[test]
+    fn exercises_and_sizings_have_valid_parameters() {
+        for lesson in LESSONS {
+            for line in lesson.exercise.commands {
+                let Some(command) = line.strip_prefix("dovetail-bench ") else {
+                    continue;
+                };
+                let entry = suite::entry(command.trim_end_matches(" --rounds 1"));
+                suite::invocations(vec![entry], &Parameters::new()).expect(line);
+            }
+            if let Some(sizing) = lesson.sizing {
+                let case = parse_parameters(sizing.case.split(' ')).unwrap();
+                suite::invocations(vec![suite::entry(lesson.command)], &case).unwrap();
+                assert!(lesson.experiment.contains("{keys}"), "{}", lesson.name);
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_fast_machine_gets_more_keys() {
+        let sizing = lesson("expiry").unwrap().sizing.unwrap();
+        let keys = |share: f64| sizing.keys_for(50e3, share * sizing.least);
+        assert_eq!([keys(3.0), keys(1.0), keys(0.95)], [None, None, None]);
+        assert_eq!(keys(0.5).unwrap(), "100k");
+        assert_eq!(keys(0.0).unwrap(), "500k");
     }
 
     #[test]

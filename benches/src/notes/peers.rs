@@ -48,10 +48,19 @@ fn version(name: &str) -> Vec<u32> {
 
 /// The server of a row without its settings, such as `Dovetail` or `Redis 7.0`.
 pub(crate) fn server_name(row: &Row) -> String {
-    if row.kind != Kind::Peer {
+    readable(&row.system, &row.kind)
+}
+
+/// Like [`server_name`], for a system.
+pub(super) fn system_name(system: &System) -> String {
+    readable(&system.name, &system.kind)
+}
+
+fn readable(system: &str, kind: &Kind) -> String {
+    if *kind != Kind::Peer {
         return "Dovetail".to_owned();
     }
-    let name = row.system.split(' ').next().unwrap_or_default();
+    let name = system.split(' ').next().unwrap_or_default();
     match version(name)[..] {
         [major, minor, ..] => format!("{} {major}.{minor}", capital(product(name))),
         _ => name.to_owned(),

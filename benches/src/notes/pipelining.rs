@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::results::rounded;
-use super::{Figure, Lesson, Peers, Results, Verdict, server_name};
+use super::{Exercise, Figure, Lesson, Peers, Results, Verdict, server_name};
 use crate::benchmarks::requests::{CPU, THROUGHPUT};
 
 pub(super) static LESSON: Lesson = Lesson {
@@ -28,10 +28,21 @@ pub(super) static LESSON: Lesson = Lesson {
          it hardly matters here which server runs. The only way to get more done on one connection is to put more \
          requests into each trip.",
         "Pipelining also saves the server work, because it reads and answers a whole batch with a few system calls. \
-         It only helps when the requests do not depend on each other's replies.",
+         What remains is the server's own cost per command, so the CPU times of different servers differ most with \
+         long pipelines. Pipelining only helps when the requests do not depend on each other's replies.",
         "A pipeline is not a **transaction**, a group of commands that the server runs as one step. Commands of \
          other clients can run in the middle of a pipeline.",
     ],
+    demonstrations: &[],
+    exercise: Exercise {
+        task: "With a round trip of 10 ms, which gets more requests through: one client with pipelines of 10, or ten \
+            clients without pipelines? Which costs the server less CPU time per request?",
+        commands: &[
+            "dovetail-bench requests server=dovetail rtt=10 clients=1,10 pipeline=1,10 keys=1k --rounds 1",
+        ],
+        answer: "Both can get up to 1,000 per second, because both have ten requests on their way. The pipeline costs \
+            less, because the server reads and answers ten requests at once.",
+    },
     code: &[
         (
             "Finding all complete requests in the input",
@@ -46,6 +57,7 @@ pub(super) static LESSON: Lesson = Lesson {
     method: "The proxy delays both the requests and the replies. Its own time comes on top of that delay, which \
         matters most for the shortest round trip.",
     command: "requests server=dovetail rtt=0.1,1,10 pipeline=1,10,100 clients=1 keys=1k seconds=0.1",
+    sizing: None,
     full_command: "requests server=dovetail rtt=0.1,0.3,1,3,10,30,100 pipeline=1,10,100,1k clients=1 seconds=2",
     peers: Peers::One,
     seconds: 1.9,

@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::peers::backend_name;
-use super::{Figure, Lesson, Peers, Results, Verdict};
+use super::{Exercise, Figure, Lesson, Peers, Results, Verdict};
 use crate::benchmarks::requests::CPU;
 
 pub(super) static LESSON: Lesson = Lesson {
@@ -34,6 +34,16 @@ pub(super) static LESSON: Lesson = Lesson {
         "Redis and Valkey use `epoll` on Linux. The newer `io_uring` gains little here: it saves system calls by \
          submitting many operations together, and a single client gives it nothing to batch.",
     ],
+    demonstrations: &[],
+    exercise: Exercise {
+        task: "In the experiment, the other connections are idle. Now make all 500 busy. Does `poll` still need many \
+            times as much CPU time per request as `epoll`?",
+        commands: &[
+            "dovetail-bench requests server=dovetail poller=poll,epoll clients=500 keys=1k --rounds 1",
+        ],
+        answer: "No, they are close. One walk through the list now finds many requests, which share its cost. `epoll` \
+            wins when most connections are idle.",
+    },
     code: &[
         ("The `select` backend", "backends/src/poller/select.rs"),
         ("The `poll` backend", "backends/src/poller/poll.rs"),
@@ -43,6 +53,7 @@ pub(super) static LESSON: Lesson = Lesson {
     method: "The CPU time includes the time that the server spends in the kernel. A cost counts as unchanged unless \
         it rises significantly, and by more than half. Containers often forbid `io_uring`; its line is then missing.",
     command: "requests server=dovetail poller=all idle=1,10,100,900,5k clients=1 keys=1k seconds=0.04",
+    sizing: None,
     full_command: "requests server=dovetail poller=all idle=1,10,100,900,5k,9k clients=1 seconds=2",
     peers: Peers::Newest,
     seconds: 1.1,

@@ -2,8 +2,9 @@
 
 use anyhow::Result;
 
+use super::demonstrations::aof;
 use super::peers::variant;
-use super::{Figure, Lesson, Peers, Place, Results, Verdict, server_name};
+use super::{Exercise, Figure, Lesson, Peers, Place, Results, Sizing, Verdict, server_name};
 use crate::benchmarks::persistence::recovery::{CPU, SIZE, TIME};
 use crate::record::Row;
 
@@ -21,7 +22,7 @@ pub(super) static LESSON: Lesson = Lesson {
     ],
     diagram: include_str!("../../../docs/figures/lesson-recovery.svg"),
     listing: None,
-    experiment: "We write 100,000 keys five times each, restart the server from each kind of file, and measure the \
+    experiment: "We write {keys} keys five times each, restart the server from each kind of file, and measure the \
         time until it answers. All four files restore exactly the same data.",
     caption: "Shorter bars are better. The first and the last case load the same format, so expect only noise between \
         them.",
@@ -32,7 +33,21 @@ pub(super) static LESSON: Lesson = Lesson {
         "A hybrid AOF is no faster than a snapshot: right after a rewrite, it is one. Its advantage is that it also \
          keeps the writes that come later. Before its first rewrite it holds the same commands as a plain AOF, so the \
          chart leaves that case out.",
+        "Redis loads the same data more slowly than Dovetail. In a profile of its AOF replay, much of the time goes \
+         into following the pointers of its hash table, and into allocating and freeing an object for each word of \
+         each command. Dovetail spends hardly any time on allocation.",
     ],
+    demonstrations: &[&aof::WRITE_DURING_REWRITE, &aof::ON_REPLICA],
+    exercise: Exercise {
+        task: "Write each key ten times instead of once. Which of the two files grows, and which recovery gets \
+            slower?",
+        commands: &[
+            "dovetail-bench recovery server=dovetail persistence=rdb,aof restart=before-rewrite keys=100k writes=1,10 \
+             --rounds 1",
+        ],
+        answer: "Only the AOF. It is ten times as large, and takes several times as long to load. The size of a \
+            snapshot depends on the data, and that of a log on the history.",
+    },
     code: &[
         (
             "Loading the data at startup",
@@ -48,9 +63,16 @@ pub(super) static LESSON: Lesson = Lesson {
         ),
     ],
     method: "The time runs from the start of the process to its first reply to `PING`, with the files in the page \
-        cache. Every key is checked afterwards. The tables also have the two cases that repeat others: a hybrid AOF \
-        before its first rewrite, and the snapshot a second time. They show how large the noise is.",
+        cache. Every key is checked afterwards. A fast machine gets more keys, so that loading takes much longer than \
+        starting the process. The tables also have the two cases that repeat others: a hybrid AOF before its first \
+        rewrite, and the snapshot a second time. They show how large the noise is.",
     command: "recovery server=dovetail keys=100k writes=5",
+    sizing: Some(Sizing {
+        case: "persistence=aof restart=before-rewrite",
+        metric: CPU,
+        // Otherwise the start of the process, some 30 ms, hides the differences between the files.
+        least: 0.3,
+    }),
     full_command: "recovery keys=2M writes=5",
     peers: Peers::One,
     seconds: 4.5,

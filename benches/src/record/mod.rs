@@ -1,6 +1,7 @@
 //! The results of a run as `--json` writes them, and the rules for merging several runs into one table.
 
 pub(crate) mod row;
+mod transcript;
 
 use std::path::Path;
 
@@ -8,6 +9,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::row::{Curve, MetricKind, Plot, Row};
+pub(crate) use self::transcript::Transcript;
 use crate::measure::{DISTURBING_PERCENT, Machine};
 use crate::parameters::{Parameters, Scenario, shell_line, texts_of};
 use crate::report::read_text;
@@ -42,6 +44,9 @@ pub(crate) struct Section {
     /// True if `name` is that of a lesson of the notes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_lesson: bool,
+    /// What each server did in the demonstrations of a lesson.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) transcripts: Vec<Transcript>,
     /// The kind of benchmark, such as `requests` or `memory`.
     pub(crate) benchmark: String,
     /// The parameters that list what is compared, such as `poller=epoll,io_uring`.
@@ -134,6 +139,7 @@ impl Section {
         self.other_load.extend(other.other_load);
         add_new(&mut self.traces, other.traces);
         add_new(&mut self.remarks, other.remarks);
+        add_new(&mut self.transcripts, other.transcripts);
     }
 
     fn join_section(&mut self, mut other: Self) -> Result<()> {

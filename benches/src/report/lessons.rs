@@ -1,25 +1,28 @@
 //! The results of `dovetail-bench notes` as a lecture: a page, a Markdown document, and a summary for the terminal.
 //!
 //! Each lesson has the same parts: the question, the mechanism with its diagram, one chart, the result, the reasons,
-//! links to the code, and the folded method and tables.
+//! its demonstrations, links to the code, the folded method and tables, and an exercise.
+
+mod practice;
 
 use std::path::Path;
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
+use self::practice::Block;
 use super::bars::{self, Group};
 use super::blocks::{block_of, shortened};
 use super::chart::{COLOURS, Chart, Series};
 use super::comparison::comparison_by;
 use super::page::{Page, escape};
-use super::{Table, canvas, curves, overview};
+use super::{Table, canvas, curves, overview, thousands};
 use crate::notes::{self, Figure, LESSONS, Lesson, Results, Support, server_name};
 use crate::parameters::Scenario;
 use crate::record::{Record, Row, Section, distinct};
 use crate::server::Kind;
 
 const TITLE: &str = "How Redis works, measured";
-const INTRODUCTION: [&str; 2] = [
+const INTRODUCTION: [&str; 3] = [
     "Redis is a database server that keeps its data in memory. Programs, its **clients**, connect over the network and \
      send commands: `SET name Ada` stores a value under a key, and `GET name` reads it back. One thread runs all \
      commands, one after the other. That makes Redis simple and fast, but whenever this thread is busy, every client \
@@ -27,6 +30,8 @@ const INTRODUCTION: [&str; 2] = [
     "Each lesson explains one mechanism, and then measures it. The experiments run on Dovetail, a Redis-compatible \
      server whose parts can be swapped. Where Redis or Valkey (a fork of Redis) is installed, it runs alongside. The \
      runs are short, so trust the shapes and ratios more than the absolute values.",
+    "Each lesson ends with an exercise. To do them, run `cargo build --release -p dovetail-server -p dovetail-bench`, \
+     add `target/release` to your `PATH`, and change to an empty directory. Two of them also need `redis-cli`.",
 ];
 const COMMAND: &str = "cargo run --release -p dovetail-bench -- notes";
 const FOLDED: &str = "Method, tables and commands";
@@ -87,6 +92,24 @@ impl Experiment<'_> {
     fn number(&self) -> usize {
         let is_earlier = |other: &&&Lesson| other.name != self.lesson.name;
         1 + LESSONS.iter().take_while(is_earlier).count()
+    }
+
+    /// What the experiment does, with the sizes of this run.
+    fn description(&self) -> String {
+        let mut text = self.lesson.experiment.to_owned();
+        let rows = &self.section.rows;
+        for param in ["keys", "jitter"] {
+            let values = rows.iter().map(|row| row.scenario.number_of(param));
+            let largest = values.reduce(f64::max);
+            let value = largest.map_or("some".to_owned(), |value| thousands(&value.to_string()));
+            text = text.replace(&format!("{{{param}}}"), &value);
+        }
+        text
+    }
+
+    fn demonstrations(&self) -> impl Iterator<Item = Block> {
+        let all = self.lesson.demonstrations.iter();
+        all.flat_map(|one| practice::demonstration(one, &self.section.transcripts))
     }
 
     /// The names of the other servers that ran.
@@ -256,7 +279,7 @@ impl Experiment<'_> {
         }
 
         page.caption("The experiment");
-        page.html(&paragraphs(&[lesson.experiment]));
+        page.html(&paragraphs(&[&self.description()]));
         if let Some(picture) = self.picture() {
             page.html("<figure><div class=\"picture\">\n");
             match picture {
@@ -281,6 +304,7 @@ impl Experiment<'_> {
 
         page.caption("Why");
         page.html(&paragraphs(lesson.why));
+        self.demonstrations().for_each(|block| block.add_to(page));
 
         page.caption("In Dovetail's code");
         page.html("<ul>\n");
@@ -308,6 +332,10 @@ impl Experiment<'_> {
                 page.code(&command);
             }
         });
+
+        for block in practice::exercise(&lesson.exercise) {
+            block.add_to(page);
+        }
     }
 
     /// The lesson for a document in `docs`.
@@ -331,7 +359,7 @@ impl Experiment<'_> {
             ));
         }
 
-        blocks.push(format!("### The experiment\n\n{}", lesson.experiment));
+        blocks.push(format!("### The experiment\n\n{}", self.description()));
         if let Some((file, _)) = self.chart_file() {
             blocks.extend([image(&file, "Chart"), lesson.caption.to_owned()]);
         }
@@ -346,6 +374,7 @@ impl Experiment<'_> {
         let link = |(what, path): &(&str, &str)| format!("- [{what}]({ROOT_FROM_DOCS}/{path})");
         let links = Vec::from_iter(lesson.code.iter().map(link)).join("\n");
         blocks.push(format!("### Why\n\n{}", lesson.why.join("\n\n")));
+        blocks.extend(self.demonstrations().map(|block| block.markdown()));
         blocks.push(format!("### In Dovetail's code\n\n{links}"));
 
         blocks.push(format!(
@@ -359,7 +388,14 @@ impl Experiment<'_> {
         for (introduction, command) in self.commands() {
             blocks.push(format!("{introduction}\n\n    {command}"));
         }
-        format!("\n{}\n\n</details>\n", blocks.join("\n\n"))
+        blocks.push("</details>".to_owned());
+
+        blocks.extend(
+            practice::exercise(&lesson.exercise)
+                .iter()
+                .map(Block::markdown),
+        );
+        format!("\n{}\n", blocks.join("\n\n"))
     }
 }
 
@@ -439,6 +475,10 @@ pub(super) fn text(experiments: &[Experiment<'_>]) -> String {
         for line in outcome.peers.iter().chain(&outcome.warnings) {
             text += &format!("  {line}\n");
         }
+        for demonstration in experiment.lesson.demonstrations {
+            let line = practice::summary(demonstration, &experiment.section.transcripts);
+            text += &format!("  {line}\n");
+        }
     }
     text.replace("**", "")
 }
@@ -483,7 +523,7 @@ pub(super) fn servers(experiments: &[Experiment<'_>]) -> String {
             }
             _ => "every lesson".to_owned(),
         };
-        text += &format!(" {peer} ran in {lessons}.");
+        text += &format!(" {peer} was measured in {lessons}.");
     }
     text
 }
@@ -571,7 +611,7 @@ mod tests {
         let page = published_page(&record, &experiments(&record).unwrap());
         let mut rest = page.as_str();
         for part in [
-            "Redis 8.8 ran in lesson 10.",
+            "Redis 8.8 was measured in lesson 10.",
             "<a href=\"#pipelining\">",
             "<h2 id=\"pipelining\">10. ",
             "class=\"question\"",
@@ -583,6 +623,7 @@ mod tests {
             "<a href=\"../engine/",
             "<details>",
             "<table>",
+            "<h3>Exercise",
         ] {
             rest = rest.split_once(part).expect(part).1;
         }
@@ -609,6 +650,17 @@ mod tests {
         let colours = Vec::from_iter(chart.series.iter().map(|line| line.colour));
         assert_eq!(colours, [0, 2, REDIS_COLOUR]);
         assert_eq!(chart.series[2].name, "Redis 8.8");
+    }
+
+    #[test]
+    fn text_has_the_sizes_of_the_run() {
+        let mut record = record(6);
+        record.sections[0].name = "expiry".to_owned();
+        let with_jitter = |seconds| row(&format!("keys=75k jitter={seconds}"), "x", "", &[]);
+        record.sections[0].rows = [0.0, 2.5].map(with_jitter).into();
+        let text = experiments(&record).unwrap()[0].description();
+        assert!(text.starts_with("75,000 keys expire"), "{text}");
+        assert!(text.contains("over 2.5 seconds"), "{text}");
     }
 
     #[test]

@@ -99,7 +99,7 @@ pub(crate) const WITH_TTL: &str = "with-ttl";
 pub(crate) const REFUSED: &str = "refused writes, %";
 pub(crate) const EVICTED_WITH_TTL: &str = "evicted with TTL";
 pub(crate) const EVICTED_WITHOUT_TTL: &str = "evicted without TTL";
-const KEYS_AT_END: &str = "keys";
+pub(crate) const KEYS_AT_END: &str = "keys";
 
 /// The size of the values if neither the trace nor the parameter `bytes` gives one.
 const DEFAULT_BYTES: u32 = 200;

@@ -18,7 +18,7 @@ pub(crate) const ACK: Parameter = Parameter::text(
 })
 .with_role(Role::List);
 
-pub(super) const REPLICAS: usize = 2;
+pub(crate) const REPLICAS: usize = 2;
 
 /// The option for `ack=lease`, unless the user gives that directive.
 const LEASE_OPTION: [&str; 2] = ["--quorum-lease-ms", "500"];
@@ -44,7 +44,7 @@ pub(crate) fn waits(system: &System) -> bool {
 }
 
 /// The system with the options for its value of `ack`. The primary and its replicas need the same.
-pub(super) fn configured(system: &System, replicas: usize) -> Result<System> {
+pub(crate) fn configured(system: &System, replicas: usize) -> Result<System> {
     let mode = match of(system) {
         None | Some("async" | WAIT) => return Ok(system.clone()),
         Some(LEASE) => "quorum",

@@ -18,7 +18,7 @@ use dovetail_testkit::proxy::{Direction, Proxy, ProxyConditions};
 
 use super::ack::{self, ACK, REPLICAS};
 use super::group::{Group, addr_of};
-use super::sentinels::{self, DOWN_AFTER};
+use super::sentinels::{self, DOWN_AFTER, SENTINELS};
 use super::{PARALLEL, measure_in_steps};
 use crate::benchmarks::common::{CORES, SECONDS};
 use crate::measure::Latencies;
@@ -112,7 +112,7 @@ fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
     let sentinels = if group.is_linearizable()? {
         Vec::new()
     } else {
-        sentinels::start(trial, addr_of(&uplink))?
+        sentinels::start(trial, addr_of(&uplink), SENTINELS)?
     };
     Ok(Deployment {
         sentinels,

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::ack::{self, ACK};
 use super::group::Group;
-use super::sentinels::{self, DOWN_AFTER, NAME};
+use super::sentinels::{self, DOWN_AFTER, NAME, SENTINELS};
 use super::{PARALLEL, measure_in_steps};
 use crate::benchmarks::common::CORES;
 use crate::load::{Client, texts, wait_until};
@@ -74,7 +74,7 @@ fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
         !group.is_linearizable()?,
         "not supported: Sentinel does not fail over a linearizable shard. Use ack=async or ack=wait"
     );
-    let sentinels = sentinels::start(trial, group.primary.addr)?;
+    let sentinels = sentinels::start(trial, group.primary.addr, SENTINELS)?;
     // The seed grows by one with each round. Multiples of the golden ratio cover the period evenly, even in few rounds.
     let phase = trial.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) as f64 / u64::MAX as f64;
     Ok(Deployment {

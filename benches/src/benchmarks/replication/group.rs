@@ -16,7 +16,7 @@ use crate::server::Server;
 pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// An option for every server: start a full resync at once, without waiting for more replicas.
-const NO_SYNC_DELAY: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
+pub(crate) const NO_SYNC_DELAY: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
 
 #[derive(Debug)]
 pub(crate) struct Group {
@@ -26,7 +26,7 @@ pub(crate) struct Group {
 
 impl Group {
     /// Starts a primary without data and without replicas.
-    pub(super) fn of_primary(trial: Trial<'_>) -> Result<Self> {
+    pub(crate) fn of_primary(trial: Trial<'_>) -> Result<Self> {
         Ok(Self {
             primary: trial.start_server(&NO_SYNC_DELAY)?,
             replicas: Vec::new(),
@@ -44,7 +44,7 @@ impl Group {
     }
 
     /// Waits until a write reaches all replicas. A primary may begin to send changes only some time after a full resync.
-    pub(super) fn await_writes(&self) -> Result<()> {
+    pub(crate) fn await_writes(&self) -> Result<()> {
         let count = self.replicas.len() as u64;
         wait_until(SYNC_TIMEOUT, "no write reaches the replicas", || {
             // A primary without a majority disconnects a client that it refuses.
@@ -57,7 +57,7 @@ impl Group {
     }
 
     /// Whether the `replication-mode` makes the shard linearizable. Sentinel does not manage such a shard.
-    pub(super) fn is_linearizable(&self) -> Result<bool> {
+    pub(crate) fn is_linearizable(&self) -> Result<bool> {
         let info = self.primary.client()?.info("replication")?;
         Ok(info.field("quorum_state").is_some())
     }
@@ -73,7 +73,7 @@ impl Group {
     }
 
     /// Starts replicas that reach the primary at `addr`, and waits until all are online.
-    pub(super) fn add_replicas(
+    pub(crate) fn add_replicas(
         &mut self,
         trial: Trial<'_>,
         count: usize,
@@ -107,7 +107,7 @@ impl Group {
 }
 
 /// The address at which a proxy listens.
-pub(super) fn addr_of(proxy: &Proxy) -> SocketAddr {
+pub(crate) fn addr_of(proxy: &Proxy) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, proxy.port()).into()
 }
 

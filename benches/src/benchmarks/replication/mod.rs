@@ -10,7 +10,7 @@ pub(crate) mod link;
 pub(crate) mod lock;
 mod log;
 pub(crate) mod resync;
-mod sentinels;
+pub(crate) mod sentinels;
 pub(crate) mod write_loss;
 
 use std::thread;

@@ -16,21 +16,21 @@ pub(super) const DOWN_AFTER: Parameter =
     Parameter::integer("down-after", "1k", "Sentinel's down-after-milliseconds");
 
 /// The number of sentinels, and how many of them must agree that the primary is down.
-const SENTINELS: usize = 3;
+pub(super) const SENTINELS: usize = 3;
 const QUORUM: usize = 2;
 
 /// The name of the primary in the sentinels' configuration, and the name of that file.
-pub(super) const NAME: &str = "lab";
+pub(crate) const NAME: &str = "lab";
 const FILE: &str = "sentinel.conf";
 
 /// How long the sentinels may take to discover each other.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Starts the sentinels for the primary at `addr`.
-pub(super) fn start(trial: Trial<'_>, addr: SocketAddr) -> Result<Vec<Server>> {
+/// Starts `count` sentinels for the primary at `addr`.
+pub(crate) fn start(trial: Trial<'_>, addr: SocketAddr, count: usize) -> Result<Vec<Server>> {
     let mut sentinels = Vec::new();
-    for _ in 0..SENTINELS {
-        let sentinel = start_sentinel(trial, addr, &sentinels);
+    for id in 0..count {
+        let sentinel = start_one(trial, addr, id, &sentinels);
         sentinels.push(sentinel.context("starting a sentinel")?);
     }
     Ok(sentinels)
@@ -38,11 +38,16 @@ pub(super) fn start(trial: Trial<'_>, addr: SocketAddr) -> Result<Vec<Server>> {
 
 /// Starts a sentinel that watches the primary at `addr`. It knows the `earlier` ones, which saves waiting for their
 /// next hello messages.
-fn start_sentinel(trial: Trial<'_>, addr: SocketAddr, earlier: &[Server]) -> Result<Server> {
+pub(crate) fn start_one(
+    trial: Trial<'_>,
+    addr: SocketAddr,
+    id: usize,
+    earlier: &[Server],
+) -> Result<Server> {
     let spaced = |addr: SocketAddr| format!("{} {}", addr.ip(), addr.port());
     let down_after = trial.scenario.u32_of("down-after");
     let mut lines = vec![
-        format!("sentinel myid {:040}", earlier.len()),
+        format!("sentinel myid {id:040}"),
         format!("sentinel monitor {NAME} {} {QUORUM}", spaced(addr)),
         format!("sentinel down-after-milliseconds {NAME} {down_after}"),
     ];
