@@ -32,10 +32,7 @@ pub(super) static LESSON: Lesson = Lesson {
     why: &[
         "Most of the downtime is deliberate. A dead server looks just like a slow one, so the sentinels have to wait. \
          A shorter timeout gives a faster failover, but also more false alarms.",
-        "Dovetail's wait can be shorter than the timeout. When the connection breaks, its sentinels count from the \
-         last reply, which came up to a second before the kill. How much shorter is a matter of chance. The sentinels \
-         of Redis and Valkey count from their first attempt to reconnect, so they always wait for the whole timeout.",
-        "The steps after the agreement differ more. The sentinels of Redis and Valkey advance on a timer, about ten times a \
+        "The servers differ in the steps after the agreement. The sentinels of Redis and Valkey advance on a timer, about ten times a \
          second, and learn that the promotion has worked from a status query that they send once a second. Dovetail's \
          sentinels take each step as soon as the reply to the previous one arrives.",
     ],

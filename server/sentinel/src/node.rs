@@ -43,8 +43,8 @@ pub(crate) struct Node {
     /// When the last connection attempt began.
     connect_attempted_at: Option<Micros>,
     pinged_at: Micros,
-    /// When the oldest PING without a valid reply was sent, or when the sentinel began to wait for the
-    /// first connection.
+    /// When the oldest PING without a valid reply was sent, or when the sentinel began to wait for a
+    /// connection.
     pub(crate) unanswered_since: Option<Micros>,
     /// When the last valid reply to PING arrived.
     pub(crate) last_valid_reply_at: Micros,
@@ -135,11 +135,8 @@ impl Node {
 
     /// For how long the node has not answered a PING.
     pub(crate) fn unanswered_for(&self, state: &SentinelState) -> Micros {
-        match self.unanswered_since {
-            Some(since) => state.since(since),
-            None if self.is_connected(state) => Micros(0),
-            None => state.since(self.last_valid_reply_at),
-        }
+        self.unanswered_since
+            .map_or(Micros(0), |since| state.since(since))
     }
 
     /// Whether the last INFO names `address` as the primary of this server.
@@ -161,6 +158,10 @@ impl Node {
         state: &mut SentinelState,
     ) -> Vec<LogEvent> {
         let events = self.close_silent_connections(periods.down_after, state);
+        // The node is not to blame for the time between its last reply and the loss of the connection.
+        if !self.is_connected(state) {
+            self.unanswered_since.get_or_insert(state.time());
+        }
         self.connect(periods.down_after.min(state.timers.ping_period), state);
         self.send_due_requests(periods, state);
         events
@@ -297,10 +298,6 @@ impl Node {
 
     /// Replaces both connections without delay, so that they log in with the present credentials.
     pub(crate) fn log_in_again(&mut self, state: &mut SentinelState) {
-        // The node is not to blame for the time since its last reply, which could make it count as down.
-        if self.is_connected(state) {
-            self.unanswered_since.get_or_insert(state.time());
-        }
         self.connect_attempted_at = None;
         self.disconnect(state);
     }

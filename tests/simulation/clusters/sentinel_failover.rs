@@ -1,5 +1,6 @@
 //! Servers with sentinels and clients that ask the sentinels for the primary, under all kinds of faults.
 
+use super::group::SOON;
 use super::monitored_group::MonitoredGroup;
 use super::replicas::draw_lines;
 use super::run_more;
@@ -128,4 +129,24 @@ fn live(cluster: &mut Cluster) -> Result<(), String> {
 #[test]
 fn sentinels_and_servers_agree_again_after_any_faults() {
     run_more(2, 1200, &live);
+}
+
+#[test]
+fn a_killed_primary_is_down_only_after_the_whole_timeout() {
+    run_more(2, 20, &|cluster| {
+        let monitored = MonitoredGroup::without_clients(cluster, 2, &SOON);
+        // The kill comes at any time between two PINGs.
+        let wait = cluster.rng().below(1000);
+        cluster.run_for(Micros::from_millis(wait));
+        let sentinel = monitored.sentinels[0];
+        let old = MonitoredGroup::named(cluster, sentinel);
+        cluster.kill(monitored.group.servers[0], CrashKind::Process);
+
+        // `down-after-milliseconds` is 1000.
+        cluster.run_for(Micros::from_millis(950));
+        let flags = MonitoredGroup::field(cluster, sentinel, "flags");
+        assert!(flags.is_some_and(|flags| !flags.contains("s_down")));
+        assert_eq!(MonitoredGroup::named(cluster, sentinel), old);
+        monitored.await_primary(cluster, SECOND.times(30), &|_| true)
+    });
 }
