@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
+use crate::benchmarks::eviction::{CACHE, CacheSize};
 use crate::record::distinct;
 
 /// Parameters with their values, in the order in which they were given.
@@ -90,12 +91,12 @@ pub(crate) fn number(text: &str) -> Option<f64> {
 }
 
 /// The nearest whole number, if only a rounding error is between them: `1.1k` may not come out as exactly 1100.
-fn whole(value: f64) -> Option<f64> {
+pub(crate) fn whole(value: f64) -> Option<f64> {
     ((value - value.round()).abs() < 1e-3).then(|| value.round())
 }
 
 /// Writes a number with the largest unit that divides it, so that equal numbers are equal texts.
-fn with_unit(value: f64) -> String {
+pub(crate) fn with_unit(value: f64) -> String {
     let mut units = [(1e9, "G"), (1e6, "M"), (1e3, "k")].into_iter();
     let unit = units.find(|(factor, _)| value > 0.0 && value % factor == 0.0);
     let (factor, unit) = unit.unwrap_or((1.0, ""));
@@ -127,6 +128,8 @@ pub(crate) enum Role {
     Setting,
     /// The benchmark uses all values together: as the systems to compare, or as the steps of one measurement.
     List,
+    /// The parameter has one value, which says how to run the benchmark, and is no part of its scenarios.
+    Execution,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -140,6 +143,8 @@ enum Values {
     CountOrPercent,
     /// The value must be one of the names that this function returns.
     OneOf(fn() -> Vec<&'static str>),
+    /// This function checks the value, and returns its canonical spelling.
+    Checked(fn(&str) -> Result<String>),
     Text,
 }
 
@@ -207,6 +212,12 @@ impl Parameter {
         self
     }
 
+    /// Allows only the values that `normalize` accepts, and spells them as it does.
+    pub(crate) const fn checked_by(mut self, normalize: fn(&str) -> Result<String>) -> Self {
+        self.values = Values::Checked(normalize);
+        self
+    }
+
     /// Sets the default values. `all` stands for all names that the parameter allows.
     pub(crate) const fn with_default(self, default: &'static str) -> Self {
         Self { default, ..self }
@@ -240,7 +251,7 @@ impl Parameter {
     pub(crate) fn checked(&self, values: &[String]) -> Result<Vec<String>> {
         let values = values.iter().map(|text| self.normalized(text));
         let checked = distinct(values.collect::<Result<Vec<_>>>()?);
-        if self.role == Role::Setting && checked.len() > 1 {
+        if matches!(self.role, Role::Setting | Role::Execution) && checked.len() > 1 {
             bail!("'{}' takes only one value", self.name);
         }
         Ok(checked)
@@ -264,6 +275,7 @@ impl Parameter {
                     format!("{param}={text} is neither a whole number such as 100k nor a percentage such as 20%")
                 });
             }
+            Values::Checked(normalize) => return normalize(text),
             Values::Text => return Ok(text.to_owned()),
             Values::OneOf(names) => {
                 let names = names();
@@ -297,7 +309,7 @@ impl Parameter {
 }
 
 /// The parameters of one measurement, each with one validated value. A missing numeric parameter counts as 0.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(from = "Vec<String>", into = "Vec<String>")]
 pub(crate) struct Scenario(pub(crate) Vec<(String, String)>);
 
@@ -311,6 +323,13 @@ impl Scenario {
     /// The value of the parameter `param`; empty if there is none.
     pub(crate) fn text_of(&self, param: &str) -> &str {
         self.given(param).unwrap_or_default()
+    }
+
+    /// Changes the value of the parameter `param`, if the scenario has it.
+    pub(crate) fn set(&mut self, param: &str, value: &str) {
+        if let Some((_, known)) = self.0.iter_mut().find(|(known, _)| known == param) {
+            value.clone_into(known);
+        }
     }
 
     pub(crate) fn number_of(&self, param: &str) -> f64 {
@@ -350,11 +369,12 @@ impl Scenario {
         Self(kept.cloned().collect())
     }
 
-    /// A name for a table, such as `get, clients 16`. Only numeric values are preceded by the name of their
-    /// parameter.
+    /// A name for a table, such as `get, clients 16`. Only numeric values and cache sizes are preceded by the name
+    /// of their parameter.
     pub(crate) fn short_name(&self) -> String {
         let texts = self.0.iter().map(|(param, value)| match number(value) {
             Some(_) => format!("{param} {value}"),
+            None if param == CACHE && CacheSize::parse(value).is_ok() => format!("{param} {value}"),
             None => value.clone(),
         });
         texts.collect::<Vec<_>>().join(", ")
@@ -438,12 +458,12 @@ mod tests {
     #[test]
     fn only_percentages_take_a_percent_sign() {
         let values = owned(&["10%", "10", "0.5%"]);
-        let cache = Parameter::text("cache", "", "");
+        let share = Parameter::text("share", "", "");
         assert_eq!(
-            cache.percent_within(0.1, 100.0).checked(&values).unwrap(),
+            share.percent_within(0.1, 100.0).checked(&values).unwrap(),
             ["10", "0.5"]
         );
-        assert!(cache.within(0.1, 100.0).checked(&values).is_err());
+        assert!(share.within(0.1, 100.0).checked(&values).is_err());
 
         let error = Parameter::count_or_percent("warm-up", "").checked(&owned(&["100%"]));
         assert_eq!(

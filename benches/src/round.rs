@@ -10,6 +10,7 @@ use rand::seq::SliceRandom as _;
 
 pub(crate) use crate::compare::progress::steps as progress;
 use crate::parameters::{Parameter, Parameters, Role, Scenario, values_of};
+use crate::record::journal::Output;
 use crate::record::{Row, Section};
 use crate::server::{Server, System, Target, Testbed};
 
@@ -40,6 +41,10 @@ pub(crate) struct Round {
     pub(crate) testbed: Testbed,
     /// The number of this round, from 0.
     pub(crate) number: u32,
+    /// The number of rounds to measure, beginning with this one. It is 1 except in a sweep, which reads each trace only once.
+    pub(crate) rounds: u32,
+    /// Where a sweep saves its results as they arrive.
+    pub(crate) output: Option<Output>,
     /// The seed of all random choices. It is the same in all rounds.
     pub(crate) seed: u64,
     /// The time limit of the round: scenarios that have not begun by then are skipped.
@@ -112,7 +117,8 @@ impl Round {
 
         let mut params: Vec<&Parameter> = self.benchmark.params.iter().collect();
         params.retain(|param| {
-            param.role != Role::List && !values_of(&self.params, param.name).is_empty()
+            !matches!(param.role, Role::List | Role::Execution)
+                && !values_of(&self.params, param.name).is_empty()
         });
         let without_value = |param: &&Parameter| (param.name.to_owned(), String::new());
         let mut scenarios = vec![Scenario(params.iter().map(without_value).collect())];
@@ -332,6 +338,8 @@ mod tests {
                 .into(),
             testbed: Testbed::default(),
             number: 0,
+            rounds: 1,
+            output: None,
             seed: 1,
             deadline: None,
             failed: Vec::new(),

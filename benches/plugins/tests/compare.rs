@@ -56,7 +56,7 @@ fn plugin_policy_replays_a_folder_of_traces_for_a_paper() {
     let folder = folder("policy");
     write_trace(&folder, "a.csv", 2);
     write_trace(&folder, "b.csv", 4);
-    let params = "policy=lru,two-choices traces=. columns=2 cache=50 --export paper";
+    let params = "policy=lru,two-choices traces=. columns=2 cache=50% --export paper";
     assert_measured(
         &compare(&folder, params, &[]).unwrap(),
         &["lru", "two-choices"],
@@ -84,7 +84,8 @@ fn small_trace_in_the_current_folder_gets_a_reason() {
     let folder = folder("small");
     write_trace(&folder, "keys.csv", 1);
     let error = compare(&folder, "trace=keys.csv columns=2", &[]).unwrap_err();
-    let reason = "keys.csv has 100 keys, so a cache of 30 % would hold fewer than 40: try a cache of 40 % or more";
+    let reason =
+        "keys.csv has 100 keys, so a cache of 30 % would hold fewer than 40: try cache=40% or more";
     assert!(error.contains(reason), "{error}");
     // A run that measures nothing must not replace the page of an earlier one.
     assert!(!folder.join("compare.html").exists());

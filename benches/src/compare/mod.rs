@@ -15,8 +15,10 @@ use dovetail_backends::sys::file::is_device_or_pipe;
 use self::progress::{Outlook, Progress};
 use self::suite::Invocation;
 use crate::args::CompareArgs;
+use crate::benchmarks::eviction;
 use crate::measure::{CpuTimes, Machine, Process};
 use crate::parameters::{Scenario, parse_parameters, shell_line, texts_of, values_of};
+use crate::record::journal::Output;
 use crate::record::{Record, Row, Section};
 use crate::report::{export, overview, print_text, read_json, write_text};
 use crate::round::Round;
@@ -59,7 +61,7 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     } else {
         let machine = Machine::describe();
         for &(file, ref earlier) in &recorded {
-            let compared = machine.ensure_same(&earlier.machine);
+            let compared = earlier.ensure_comparable_on(&machine);
             compared.context(file.to_owned())?;
         }
         measure(args, &texts, machine)?
@@ -67,11 +69,12 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     for (file, earlier) in recorded {
         record.join_run(earlier).context(file.to_owned())?;
     }
+    record.sections.iter_mut().for_each(Section::sort_shards);
 
     let remarks = record.sections.iter().flat_map(|one| one.remarks.clone());
     let remarks: Vec<String> = remarks.collect();
     ensure!(
-        record.sections.iter().any(|one| !one.rows.is_empty()),
+        !record.is_empty(),
         "nothing was measured: {}",
         remarks.join("; ")
     );
@@ -96,21 +99,29 @@ enum Results {
 
 fn save(args: &CompareArgs, record: &Record, results: Results) -> Result<()> {
     // A typing error must not replace the results of an earlier run.
-    if record.sections.iter().all(|one| one.rows.is_empty()) {
+    if record.is_empty() {
         return Ok(());
     }
 
-    // The reader of a pipe expects one document, and is gone after the first.
-    let is_due = |path: &Path| results == Results::Final || !is_device_or_pipe(path);
-    if let Some(path) = &args.json
-        && is_due(path)
-    {
-        write_text(path, &serde_json::to_string_pretty(record)?)?;
+    let json = match results {
+        Results::Partial => file_for_partial_results(args),
+        Results::Final => args.json.as_deref(),
+    };
+    if let Some(path) = json {
+        record.write_to(path)?;
     }
-    if is_due(args.page()) {
+    if results == Results::Final || !is_device_or_pipe(args.page()) {
         write_text(args.page(), &overview::page(record))?;
     }
     Ok(())
+}
+
+/// The file of `--json`, if it may be written before the run ends. The reader of a pipe expects one document, and is gone
+/// after the first. A file whose results are still to be joined must not lose them.
+fn file_for_partial_results(args: &CompareArgs) -> Option<&Path> {
+    let path = args.json.as_deref()?;
+    let is_input = args.params.iter().any(|text| Path::new(text) == path);
+    (!is_input && !is_device_or_pipe(path)).then_some(path)
 }
 
 /// Returns the benchmarks that a command line asks for. Arguments without `=` name suites or benchmarks.
@@ -179,6 +190,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
             let rounds = job.rounds(args);
             let left = end.map(|end| end.saturating_duration_since(Instant::now()).as_secs_f64());
             let (fits, status) = match left {
+                None if job.rounds_at_once(args) > 1 => (number == 0, "all rounds".to_owned()),
                 None => (number < rounds, format!("round {} of {rounds}", number + 1)),
                 Some(left) => {
                     let needed = match number {
@@ -206,7 +218,10 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
 
             let took = record.sections[index].seconds;
             slowness = slowness.max(expected.map_or(0.0, |expected| took / expected));
-            save(args, &record, Results::Partial)?;
+            // The final results follow at once, and writing a large sweep takes a while.
+            if !(is_single && end.is_none() && record.sections[index].is_large_sweep()) {
+                save(args, &record, Results::Partial)?;
+            }
             if is_single {
                 ended?;
             }
@@ -235,7 +250,7 @@ fn remaining_rounds(args: &CompareArgs, jobs: &[Job], record: &Record, next: usi
         let mut begun = section.runs;
         if index == next {
             current = seconds;
-            begun += 1;
+            begun += job.rounds_at_once(args);
         }
         later.extend((begun..job.rounds(args)).map(|_| seconds));
     }
@@ -310,6 +325,20 @@ impl Job {
         args.rounds.unwrap_or(self.invocation.default_rounds())
     }
 
+    /// Whether the job is a sweep that runs to its end in one go. Under a time limit, it runs round by round instead.
+    fn is_whole_sweep(&self, args: &CompareArgs) -> bool {
+        self.invocation.benchmark.name == eviction::BENCHMARK.name && args.minutes.is_none()
+    }
+
+    /// The number of rounds that [`Self::run_round`] measures.
+    fn rounds_at_once(&self, args: &CompareArgs) -> u32 {
+        if self.is_whole_sweep(args) {
+            self.rounds(args)
+        } else {
+            1
+        }
+    }
+
     /// The time of a round according to the suite, if it gives one.
     fn expected_seconds(&self) -> Option<f64> {
         let systems = self.systems.len().max(1) as f64;
@@ -328,20 +357,32 @@ impl Job {
     ) -> Result<Result<()>> {
         let benchmark = self.invocation.benchmark;
         let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
-        let testbed = Testbed::new(self.pinning, parent);
         let mut systems = self.systems.clone();
         if !benchmark.has_servers {
             let version = concat!("dovetail ", env!("CARGO_PKG_VERSION"));
-            testbed.note_version("dovetail-bench", version, Some(Process::current()));
+            let own = Testbed::default();
+            own.note_version("dovetail-bench", version, Some(Process::current()));
+            for system in own.into_versions() {
+                record.add_system(system)?;
+            }
             systems.push(System::new("dovetail", Kind::Dovetail(String::new()), []));
         }
 
+        let rounds = self.rounds_at_once(args);
+        let json = file_for_partial_results(args).filter(|_| self.is_whole_sweep(args));
+        let output = json.map(|json| Output {
+            json: json.to_owned(),
+            record: record.clone(),
+            section,
+        });
         let mut round = Round {
             benchmark,
             params: self.invocation.params.clone(),
             systems,
-            testbed,
+            testbed: Testbed::new(self.pinning, parent),
             number,
+            rounds,
+            output,
             seed: args.seed,
             deadline,
             failed: std::mem::take(&mut self.failed),
@@ -356,10 +397,11 @@ impl Job {
         let measure = || (benchmark.measure)(&mut round);
         let ended = self.pinning.on_client_core(measure)?;
         if let (Some(before), Some(after)) = (cpu_before, CpuTimes::now()) {
+            let load = after.other_percent_since(before);
             round
                 .results
                 .other_load
-                .extend(after.other_percent_since(before));
+                .extend((0..rounds).filter_map(|_| load));
         }
 
         let error = ended.as_ref().err().map(|error| format!("{error:#}"));
@@ -367,11 +409,14 @@ impl Job {
         self.has_ended = ended.is_err() || round.results.rows.is_empty();
         self.failed = round.failed;
         self.plan = round.plan;
+        if let Some(output) = round.output {
+            record.runs = output.record.runs;
+        }
 
         let section = &mut record.sections[section];
         section.seconds = begin.elapsed().as_secs_f64();
-        section.runs += 1;
-        section.add_results(round.results);
+        round.results.runs = rounds;
+        section.add_measured(round.results);
 
         // The rounds that went well would be a biased sample.
         let has_failed = |row: &&mut Row| {

@@ -346,7 +346,7 @@ mod tests {
         for (text, begin) in [
             ("policy=lfu,s3fifo trace=zipf", "miss-ratio"),
             ("policy=noeviction,allkeys-lru", "cache server=dovetail"),
-            ("policy=volatile-ttl cache=1,10", "miss-ratio"),
+            ("policy=volatile-ttl cache=1%,10%", "miss-ratio"),
             ("policy=lfu server=redis", "cache"),
             ("ack=async,quorum clients=1", "write-loss server=dovetail"),
             (
@@ -367,8 +367,8 @@ mod tests {
     #[test]
     fn parameters_of_the_user_replace_those_of_a_suite_where_they_fit() {
         assert_eq!(
-            asked("miss-ratio", "traces=x cache=1").unwrap(),
-            ["miss-ratio traces=x cache=1"]
+            asked("miss-ratio", "traces=x cache=1%").unwrap(),
+            ["miss-ratio traces=x cache=1%"]
         );
         let persist = asked("persistence", "bytes=99 restart=after-rewrite").unwrap();
         assert_eq!(persist[2..], ["recovery bytes=99 restart=after-rewrite"]);

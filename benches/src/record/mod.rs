@@ -1,21 +1,29 @@
 //! The results of a run as `--json` writes them, and the rules for merging several runs into one table.
 
+mod coverage;
+pub(crate) mod journal;
 pub(crate) mod row;
 
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::coverage::{Coverage, Shards};
 pub(crate) use self::row::{Curve, MetricKind, Plot, Row};
+use crate::benchmarks::eviction::{self, CACHE, CPU, CPU_OVER_RANDOM};
 use crate::measure::{DISTURBING_PERCENT, Machine};
 use crate::parameters::{Parameters, Scenario, shell_line, texts_of};
-use crate::report::read_text;
+use crate::report::{read_text, write_text};
 use crate::server::SystemVersion;
 use crate::trace::TraceStats;
 
 const UNOPTIMIZED: &str =
     "Measured with an unoptimized build, so the timings are not meaningful. Build with --release.";
+
+/// The report of a sweep with more traces than this shows only summaries.
+const MANY_TRACES: usize = 30;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Record {
@@ -60,12 +68,41 @@ pub(crate) struct Section {
     pub(crate) traces: Vec<TraceStats>,
     /// Notes for the reader that explain why values are missing or cannot be compared.
     pub(crate) remarks: Vec<String>,
+    #[serde(skip_serializing_if = "Coverage::is_empty")]
+    pub(crate) coverage: Coverage,
 }
 
 impl Record {
     pub(crate) fn read_from(path: &Path) -> Result<Self> {
         let context = || format!("{} is not a result file of --json", path.display());
-        serde_json::from_str(&read_text(path)?).with_context(context)
+        let mut record: Self = serde_json::from_str(&read_text(path)?).with_context(context)?;
+        record
+            .sections
+            .iter_mut()
+            .for_each(Section::add_percent_signs);
+        Ok(record)
+    }
+
+    pub(crate) fn write_to(&self, path: &Path) -> Result<()> {
+        // Indentation would triple the size of a file that nobody reads by eye.
+        if self.sections.iter().any(Section::is_large_sweep) {
+            return write_text(path, &serde_json::to_string(self)?);
+        }
+        write_text(path, &serde_json::to_string_pretty(self)?)
+    }
+
+    /// Whether there is nothing to save. A shard counts even without rows, because it would be missed in the join.
+    pub(crate) fn is_empty(&self) -> bool {
+        let mut sections = self.sections.iter();
+        sections.all(|section| section.rows.is_empty() && section.coverage.shards.is_none())
+    }
+
+    /// Fails if the results cannot be compared with those from `machine`. Miss ratios do not depend on the machine.
+    pub(crate) fn ensure_comparable_on(&self, machine: &Machine) -> Result<()> {
+        if self.sections.iter().all(Section::is_sweep) {
+            return Ok(());
+        }
+        machine.ensure_same(&self.machine)
     }
 
     /// A warning for every report of the run, if this program or a measured server was built without optimizations.
@@ -95,9 +132,10 @@ impl Record {
     }
 
     /// Adds the results of another run to the tables. Fails, and names the difference, if the runs differ in
-    /// machine, build, data or scenario.
+    /// build, data or scenario, or in a machine on which their results depend.
     pub(crate) fn join_run(&mut self, other: Self) -> Result<()> {
-        self.machine.ensure_same(&other.machine)?;
+        other.ensure_comparable_on(&self.machine)?;
+        let is_same_machine = self.machine.ensure_same(&other.machine).is_ok();
         ensure!(
             other.runs.iter().all(|run| !self.runs.contains(run)),
             "its results are included already, and would count as further rounds"
@@ -106,11 +144,18 @@ impl Record {
         for system in other.systems {
             self.add_system(system)?;
         }
-        for section in other.sections {
+        for mut section in other.sections {
             let mut sections = self.sections.iter_mut();
             let Some(known) = sections.find(|known| known.name == section.name) else {
                 bail!("it measures something else: {}", section.title);
             };
+            if !is_same_machine
+                || known.coverage.has_several_machines
+                || section.coverage.has_several_machines
+            {
+                known.drop_cpu_times();
+                section.drop_cpu_times();
+            }
             known.join_section(section)?;
         }
         Ok(())
@@ -118,19 +163,95 @@ impl Record {
 }
 
 impl Section {
+    /// Whether the section has the results of `miss-ratio`.
+    pub(crate) fn is_sweep(&self) -> bool {
+        self.benchmark == eviction::BENCHMARK.name
+    }
+
+    /// Whether the section has too many traces to show each of them.
+    pub(crate) fn is_large_sweep(&self) -> bool {
+        self.is_sweep() && self.traces.len() > MANY_TRACES
+    }
+
+    /// Removes the results of a sweep that depend on the machine, because it has run on several.
+    pub(crate) fn drop_cpu_times(&mut self) {
+        if std::mem::replace(&mut self.coverage.has_several_machines, true) {
+            return;
+        }
+        for row in &mut self.rows {
+            row.metrics
+                .retain(|metric| metric.label != CPU && metric.label != CPU_OVER_RANDOM);
+        }
+    }
+
+    /// Sorts joined shards by the names of their traces, which is the order of one run over a directory.
+    pub(crate) fn sort_shards(&mut self) {
+        if self.coverage.shards.is_some() {
+            self.traces
+                .sort_by(|one, other| one.trace.cmp(&other.trace));
+            self.rows
+                .sort_by_cached_key(|row| row.scenario.text_of("trace").to_owned());
+        }
+    }
+
+    /// Updates a sweep from the time when each cache size was a percentage. Only such sweeps have the parameter `cores`.
+    fn add_percent_signs(&mut self) {
+        if !self.is_sweep() {
+            return;
+        }
+        for Row { scenario, .. } in &mut self.rows {
+            if scenario.given("cores").is_some() {
+                *scenario = scenario.only(|param| param != "cores");
+                scenario.set(CACHE, &format!("{}%", scenario.text_of(CACHE)));
+            }
+        }
+    }
+
     /// Adds a row. If a row for the same system and scenario exists, the results become further rounds of that row.
     pub(crate) fn add_row(&mut self, row: Row) {
         let is_same =
-            |known: &&mut Row| known.scenario == row.scenario && known.system == row.system;
+            |known: &&mut Row| known.system == row.system && known.scenario == row.scenario;
         match self.rows.iter_mut().find(is_same) {
             Some(known) => known.add_rounds(row),
             None => self.rows.push(row),
         }
     }
 
-    /// Adds the rows, load, traces and remarks of `other`.
-    pub(crate) fn add_results(&mut self, other: Self) {
-        other.rows.into_iter().for_each(|row| self.add_row(row));
+    /// Adds the results of the rounds that this run has just measured.
+    pub(crate) fn add_measured(&mut self, mut rounds: Self) {
+        self.runs += rounds.runs;
+        self.coverage = std::mem::take(&mut rounds.coverage);
+        self.add_results(rounds);
+    }
+
+    /// Adds the rows, load, traces and remarks of `other`. Rows are merged as in [`Self::add_row`].
+    fn add_results(&mut self, other: Self) {
+        // A sweep has too many rows to search them one by one, and most have nothing to do with the traces of a shard.
+        let traces: HashSet<&str> = other
+            .rows
+            .iter()
+            .map(|row| row.scenario.text_of("trace"))
+            .collect();
+        let rows = self.rows.iter().enumerate();
+        let related = rows.filter(|(_, row)| traces.contains(row.scenario.text_of("trace")));
+        let mut known: HashMap<_, _> = related
+            .map(|(index, row)| ((&row.scenario, &row.system), index))
+            .collect();
+
+        let mut places = Vec::new();
+        let mut end = self.rows.len();
+        for row in &other.rows {
+            let place = *known.entry((&row.scenario, &row.system)).or_insert(end);
+            end = end.max(place + 1);
+            places.push(place);
+        }
+        for (row, place) in other.rows.into_iter().zip(places) {
+            match self.rows.get_mut(place) {
+                Some(known) => known.add_rounds(row),
+                None => self.rows.push(row),
+            }
+        }
+
         self.other_load.extend(other.other_load);
         add_new(&mut self.traces, other.traces);
         add_new(&mut self.remarks, other.remarks);
@@ -143,7 +264,13 @@ impl Section {
             other.options.join(" "),
             self.options.join(" ")
         );
-        ensure_common_scenario(&self.rows, &other.rows)?;
+        // Shards have the same parameters if their coverage can be joined. Other sweeps may differ in their traces.
+        if self.coverage.shards.is_none() || other.coverage.shards.is_none() {
+            let is_compared =
+                |param: &str| !(self.is_sweep() && ["trace", "traces"].contains(&param));
+            ensure_common_scenario(&self.rows, &other.rows, is_compared)?;
+        }
+        self.coverage.join(std::mem::take(&mut other.coverage))?;
         for there in std::mem::take(&mut other.traces) {
             match self.traces.iter().find(|here| here.trace == there.trace) {
                 Some(here) => ensure_same_trace(here, &there)?,
@@ -170,7 +297,7 @@ impl Section {
             "Other programs disturbed {} of {} rounds, using up to {highest:.0} % of the machine's CPU time. Repeat the \
              measurement on an idle machine before you rely on its timings.",
             disturbed.len(),
-            self.runs
+            self.other_load.len().max(self.runs as usize)
         ))
     }
 
@@ -215,16 +342,25 @@ fn ensure_same_trace(here: &TraceStats, there: &TraceStats) -> Result<()> {
     Ok(())
 }
 
-/// Fails if two runs have no scenario in common. The error names the parameters in which the most similar scenarios differ.
-fn ensure_common_scenario<'a>(here: &'a [Row], there: &'a [Row]) -> Result<()> {
+/// Fails if two runs have no scenario in common, as far as the compared parameters go. The error names the parameters in
+/// which the most similar scenarios differ.
+fn ensure_common_scenario(
+    here: &[Row],
+    there: &[Row],
+    is_compared: impl Fn(&str) -> bool,
+) -> Result<()> {
+    let compared = |row: &Row| row.scenario.only(&is_compared);
+    let there = distinct(there.iter().map(compared));
+    if here.iter().any(|row| there.contains(&compared(row))) {
+        return Ok(());
+    }
+
+    let here = distinct(here.iter().map(compared));
     let beside =
         |one: &Scenario, other: &Scenario| one.only(|param| one.given(param) != other.given(param));
-    let with_each = |one: &'a Row| {
-        there
-            .iter()
-            .map(move |other| (&one.scenario, &other.scenario))
-    };
-    let pairs = here.iter().flat_map(with_each);
+    let pairs = here
+        .iter()
+        .flat_map(|one| there.iter().map(move |other| (one, other)));
     let differences = pairs.map(|(one, other)| (beside(one, other), beside(other, one)));
     match differences.min_by_key(|(one, other)| one.0.len() + other.0.len()) {
         Some((one, other)) if one != other => {
@@ -286,6 +422,61 @@ mod tests {
             section.command_for_scenario(&section.rows[0].scenario),
             command
         );
+    }
+
+    #[test]
+    fn rows_that_repeat_within_a_round_are_merged() {
+        let mut section = record("epoll", 5).sections.remove(0);
+        let mut round = record("poll", 5).sections.remove(0);
+        round
+            .rows
+            .extend([section.rows[0].clone(), round.rows[0].clone()]);
+        section.add_measured(round);
+        let rounds = section.rows.iter().map(|row| row.metrics[0].values.len());
+        assert_eq!(Vec::from_iter(rounds), [4, 4]);
+    }
+
+    fn sweep(scenario: &str) -> Record {
+        let mut run = record("lru", 0);
+        let section = &mut run.sections[0];
+        section.benchmark = "miss-ratio".to_owned();
+        section.rows = vec![row(scenario, "lru", "misses", &[1.0])];
+        section.rows[0].lower_is_better(CPU, 2.0);
+        run
+    }
+
+    #[test]
+    fn sweeps_from_different_machines_are_joined_without_cpu_times() {
+        let metrics =
+            |all: &Record| Vec::from_iter(all.sections[0].rows.iter().map(|row| row.metrics.len()));
+        let mut all = sweep("trace=a cache=50");
+        all.join_run(sweep("trace=b cache=50")).unwrap();
+        assert_eq!(metrics(&all), [2, 2]);
+
+        let mut elsewhere = sweep("trace=c cache=50");
+        elsewhere.machine.cores = 64;
+        all.join_run(elsewhere).unwrap();
+        all.join_run(sweep("trace=d cache=50")).unwrap();
+        assert_eq!(metrics(&all), [1, 1, 1, 1]);
+        assert!(all.sections[0].coverage.warnings()[0].starts_with("CPU times are left out"));
+
+        let error = all.join_run(sweep("trace=e cache=60")).unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "the parameters differ: 'cache=60' there, and 'cache=50' here"
+        );
+    }
+
+    #[test]
+    fn cache_sizes_of_older_results_are_percentages() {
+        for (saved, size) in [
+            ("cache=50 cores=separate", "cache=50%"),
+            ("cache=50", "cache=50"),
+        ] {
+            let mut section = sweep(saved).sections.remove(0);
+            section.add_percent_signs();
+            assert_eq!(section.rows[0].scenario.to_string(), size);
+        }
     }
 
     #[test]

@@ -254,8 +254,21 @@ impl Row {
         })
     }
 
+    /// Rounds the values to so few digits that they come back from JSON unchanged. With all 17, the parser can be off by
+    /// one bit, and results would depend on whether they have been saved.
+    pub(crate) fn round_for_json(&mut self) {
+        let values = self
+            .metrics
+            .iter_mut()
+            .flat_map(|metric| &mut metric.values);
+        for value in values.filter(|value| value.fract() != 0.0) {
+            let scale = if value.abs() < 1e5 { 1e10 } else { 1e2 };
+            *value = (*value * scale).round() / scale;
+        }
+    }
+
     /// Adds the results of further rounds.
-    pub(super) fn add_rounds(&mut self, again: Self) {
+    pub(crate) fn add_rounds(&mut self, again: Self) {
         for metric in again.metrics {
             for value in metric.values {
                 self.put(metric.kind, &metric.label, value);

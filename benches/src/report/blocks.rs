@@ -54,7 +54,19 @@ impl Block {
 /// Shortens the rows of a section for display: the scenarios keep only the parameters in which they differ, and the
 /// systems get short names. Also returns the parameters that all rows share.
 pub(super) fn shortened(section: &Section) -> (Vec<Row>, Scenario) {
+    let common = common_parameters(section);
     let mut rows = section.rows.clone();
+    let prefix = common_prefix(&rows);
+    for row in &mut rows {
+        row.scenario = row.scenario.only(|param| common.given(param).is_none());
+        row.system.drain(..prefix);
+    }
+    (rows, common)
+}
+
+/// The parameters that all rows of a section share.
+pub(super) fn common_parameters(section: &Section) -> Scenario {
+    let rows = &section.rows;
     let first = rows
         .first()
         .map(|row| row.scenario.clone())
@@ -68,13 +80,7 @@ pub(super) fn shortened(section: &Section) -> (Vec<Row>, Scenario) {
         // There is only one scenario. Its rows keep the first parameter, so that the scenario has a name.
         common.0.remove(0);
     }
-
-    let prefix = common_prefix(&rows);
-    for row in &mut rows {
-        row.scenario = row.scenario.only(|param| common.given(param).is_none());
-        row.system.drain(..prefix);
-    }
-    (rows, common)
+    common
 }
 
 /// The length of the common prefix of all system names, in whole words; 0 if a server other than Dovetail takes
@@ -97,7 +103,7 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
 
     let (rows, common) = shortened(section);
     let mut blocks = Vec::new();
-    if !section.traces.is_empty() {
+    if !section.traces.is_empty() && !section.is_large_sweep() {
         let table = traces::stats_table(&section.traces);
         blocks.push(Block::new("traces", Some(table)));
     }
@@ -106,6 +112,15 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
         block.boxes = traces::box_plots(&all);
         block.caption += "; each trace counts once";
         blocks.push(block);
+    }
+
+    let summary = traces::summary_table(&rows);
+    let summary = summary.map(|table| Block::new("all traces and sizes", Some(table)));
+    if section.is_large_sweep() {
+        let misses = traces::miss_ratio_table(&rows, &common);
+        blocks.extend(misses.map(|(title, table)| Block::new(&title, Some(table))));
+        blocks.extend(summary);
+        return blocks;
     }
 
     for comparison in comparisons(&rows) {
@@ -132,8 +147,7 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
     }
 
     blocks.extend(details(&rows).map(|table| Block::new("details", Some(table))));
-    let summary = traces::summary_table(&rows);
-    blocks.extend(summary.map(|table| Block::new("all traces and sizes", Some(table))));
+    blocks.extend(summary);
     blocks
 }
 
@@ -303,7 +317,7 @@ mod tests {
         let row = |(misses, system): (u32, &&str)| Row {
             settings: system.split(' ').skip(1).map(str::to_owned).collect(),
             ..row(
-                "trace=web12 cache=10",
+                "trace=web12 cache=10%",
                 system,
                 MISS_RATIO,
                 &[f64::from(misses)],

@@ -64,7 +64,10 @@ impl Distribution {
         canvas.polygon(mean, DIAMOND, 2.5, PAPER);
 
         let all = self.0.iter().map(|&value| frame.x_of(value));
-        for x in all.filter(|x| !(p10..=p90).contains(x)) {
+        let mut outside = Vec::from_iter(all.filter(|x| !(p10..=p90).contains(x)));
+        // Thousands of traces would give hundreds of dots in one place.
+        outside.dedup_by(|next, drawn| (*next - *drawn).abs() < 0.5);
+        for x in outside {
             canvas.disc((x, y), 1.6, INK);
         }
     }

@@ -4,7 +4,7 @@
 use super::chart::{Axis, COLOURS, Chart, HALF, Series, WIDE, decades, micros, plain, short};
 use super::comparison::{Comparison, Line, Score};
 use super::traces::figure_title;
-use super::{INVALID, thousands};
+use super::{INVALID, sweeps, thousands};
 use crate::measure::{Interval, Stats};
 use crate::parameters::{Scenario, number};
 use crate::record::{Curve, Plot, Row, distinct};
@@ -18,6 +18,12 @@ const WIDE_RANGE: f64 = 20.0;
 /// Plots a comparison over the numeric parameter with the most values: a line for each system, and a chart for each
 /// combination of the other parameters. `None` if no parameter has enough values.
 pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
+    let parts = sweeps::by_kind_of_size(comparison, POINTS);
+    let charts: Vec<_> = parts.iter().map(over_one_axis).collect::<Option<_>>()?;
+    (!charts.is_empty()).then(|| charts.concat())
+}
+
+fn over_one_axis(comparison: &Comparison) -> Option<Vec<Chart>> {
     let params = comparison.lines.first()?.scenario.0.iter();
     let numbers = params.filter_map(|(param, _)| Some((param, numeric_values(comparison, param)?)));
     let most = numbers.max_by_key(|(_, values)| values.len());
@@ -165,7 +171,6 @@ fn lines_of_sweep(line: &Line, param: &str, range: (f64, f64), prefix: &str) -> 
 /// The title of an axis that shows a parameter, with its unit.
 fn axis_title(param: &str) -> &str {
     match param {
-        "cache" => "cache size, % of the working set",
         "idle" => "idle connections",
         "pipeline" => "pipeline depth, requests",
         "bytes" => "value size, bytes",
@@ -548,7 +553,7 @@ mod tests {
         let mut rows = Vec::new();
         for (trace, least) in [("a", 20.0), ("b", 80.0)] {
             for size in [1.0, 2.0, 3.0] {
-                let scenario = format!("trace={trace} cache={size}");
+                let scenario = format!("trace={trace} cache={size}%");
                 rows.push(row(&scenario, "lru", "hit ratio, %", &[least + size]));
             }
         }

@@ -5,10 +5,10 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 
 use super::bars::{self, Titles};
-use super::blocks::{blocks, shortened};
+use super::blocks::{blocks, common_parameters};
 use super::chart::HALF;
 use super::lessons::{self, Experiment};
-use super::{Table, capital, pdf, timeline, write_bytes, write_text};
+use super::{Table, capital, pdf, sweeps, timeline, traces, write_bytes, write_text};
 use crate::record::{Record, Section};
 
 /// The tallest plot in a figure that is one column wide, in pixels.
@@ -80,12 +80,26 @@ type File = (String, &'static str, String);
 /// The files of a section: each table as CSV and LaTeX, and each picture as SVG.
 fn files(section: &Section) -> Vec<File> {
     // The heading of the figures that have none of their own.
-    let heading = match shortened(section).1.given("trace") {
+    let heading = match common_parameters(section).given("trace") {
         Some(trace) => trace.to_owned(),
         None => capital(&section.title),
     };
 
     let mut files = Vec::new();
+    if section.is_sweep() {
+        files.push((
+            "results".to_owned(),
+            "csv",
+            csv(&sweeps::results_table(section)),
+        ));
+    }
+    if section.is_large_sweep() {
+        files.push((
+            "traces".to_owned(),
+            "csv",
+            csv(&traces::stats_table(&section.traces)),
+        ));
+    }
     for block in blocks(section) {
         let title = &block.title;
         if let Some(table) = &block.table {
@@ -250,7 +264,7 @@ mod tests {
 
     #[test]
     fn bars_and_curves_need_no_page() {
-        for (sizes, shape) in [(&["1"][..], "<rect"), (&["1", "3", "10"], "<circle")] {
+        for (sizes, shape) in [(&["1"][..], "<rect"), (&["1%", "3%", "10%"], "<circle")] {
             let (_, ending, svg) = files_of(sizes).remove(2);
             assert!(ending == "svg" && svg.starts_with("<svg xmlns="), "{svg}");
             assert!(svg.contains(shape) && !svg.contains("var("), "{svg}");

@@ -15,6 +15,7 @@ pub(crate) mod overview;
 mod page;
 mod pdf;
 mod spec;
+mod sweeps;
 pub(crate) mod timeline;
 mod traces;
 
@@ -57,7 +58,12 @@ fn write_bytes(path: &Path, bytes: &[u8]) -> Result<()> {
         return fs::write(path, bytes).with_context(|| format!("writing {}", path.display()));
     }
 
-    let unfinished = path.with_extension("unfinished");
+    // The jobs of a sweep may run in one folder, and then all write the default page.
+    let unfinished = if path.extension().is_some_and(|ending| ending == "html") {
+        path.with_extension(format!("{}.unfinished", std::process::id()))
+    } else {
+        path.with_extension("unfinished")
+    };
     fs::write(&unfinished, bytes).with_context(|| format!("writing {}", unfinished.display()))?;
     fs::rename(&unfinished, path).with_context(|| format!("writing {}", path.display()))
 }

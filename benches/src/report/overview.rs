@@ -1,10 +1,10 @@
 //! All results of a run: as text for the terminal, and as a page with charts and the commands that repeat them.
 
-use super::blocks::{Block, blocks, shortened};
+use super::blocks::{Block, blocks, common_parameters, shortened};
 use super::comparison::comparisons;
 use super::page::Page;
 use super::spec::Summary;
-use super::{INVALID, Table, lessons, number};
+use super::{INVALID, Table, lessons, number, sweeps};
 use crate::measure::Stats;
 use crate::record::{Record, Section, distinct};
 use crate::server::Kind;
@@ -61,24 +61,37 @@ fn versions(record: &Record) -> String {
 
 /// The remarks that a reader needs to understand the tables of a section.
 pub(super) fn remarks(section: &Section) -> Vec<String> {
-    let common = shortened(section).1;
+    let common = common_parameters(section);
     let mut lines = Vec::new();
     if !common.0.is_empty() {
         lines.push(format!("Fixed parameters: {common}."));
     }
     let traces = section.traces.iter();
-    lines.extend(traces.clone().filter_map(|stats| stats.reading()));
+    if section.is_large_sweep() {
+        lines.extend(sweeps::readings(section));
+    } else {
+        lines.extend(traces.clone().filter_map(|stats| stats.reading()));
+    }
     let notices = distinct(traces.filter_map(attribution));
     lines.extend(notices.into_iter().map(str::to_owned));
     lines.extend(section.load_warning());
     lines.extend(caveats(section));
+    lines.extend(section.coverage.warnings());
     lines
 }
 
 /// Says which rows are missing or invalid, and why.
 pub(super) fn caveats(section: &Section) -> Vec<String> {
-    let remarks = section.remarks.iter();
-    let missing = remarks.map(|text| format!("Not measured, or not comparable: {text}"));
+    let as_missing = |text: &String| format!("Not measured, or not comparable: {text}");
+    // A row of a sweep is invalid only if a replay has failed, which has its remark.
+    if section.is_large_sweep() {
+        return sweeps::first_remarks(&section.remarks)
+            .iter()
+            .map(as_missing)
+            .collect();
+    }
+
+    let missing = section.remarks.iter().map(as_missing);
     let invalid = shortened(section).0.into_iter().filter_map(|row| {
         let name = row.scenario.short_name();
         Some(format!(
@@ -171,7 +184,7 @@ pub(crate) fn page(record: &Record) -> String {
 /// server.
 fn overview(sections: &[&Section]) -> Table {
     let mut table = Table::new(&["", "rows", "median speedup", "worst", "best"]);
-    for section in sections {
+    for section in sections.iter().filter(|section| !section.is_sweep()) {
         for comparison in comparisons(&section.rows) {
             let lines = comparison.lines.iter();
             let ratios = Vec::from_iter(lines.filter_map(|line| comparison.speedup(line)));
@@ -205,6 +218,9 @@ fn add_section(page: &mut Page, section: &Section) {
         page.blocks(group, is_small(&group[0]));
     }
 
+    if section.is_large_sweep() {
+        return;
+    }
     let scenarios = distinct(section.rows.iter().map(|row| &row.scenario));
     if scenarios.len() > 1 && !section.benchmark.is_empty() {
         page.caption("To reproduce a row");

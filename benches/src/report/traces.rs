@@ -4,9 +4,9 @@ use super::boxes::{BoxPlot, Distribution};
 use super::comparison::{Comparison, Line, Score, comparisons};
 use super::{Table, optional};
 use crate::benchmarks::eviction::{
-    ABOVE_FIFO, AGAINST_FIFO, BELOW_BELADY, CPU, GAP, MEMORY, MOST_STEPS,
+    ABOVE_FIFO, AGAINST_FIFO, BELOW_BELADY, CPU, CacheSize, GAP, MEMORY, MISS_RATIO, MOST_STEPS,
 };
-use crate::parameters::{Scenario, number};
+use crate::parameters::Scenario;
 use crate::record::{Row, Section, distinct};
 use crate::trace::TraceStats;
 
@@ -61,24 +61,40 @@ pub(super) fn stats_table(all: &[TraceStats]) -> Table {
 /// Compares the misses of each policy with those of FIFO, for each cache size. Each trace contributes one value: the
 /// median of its rounds. `None` unless several traces were measured.
 pub(super) fn over_traces(rows: &[Row], common: &Scenario) -> Option<Comparison> {
-    let label = format!("{AGAINST_FIFO}, over all traces");
+    metric_over_traces(rows, common, AGAINST_FIFO)
+}
+
+/// The title and the table of the distribution of the miss ratios themselves, which needs no baseline.
+pub(super) fn miss_ratio_table(rows: &[Row], common: &Scenario) -> Option<(String, Table)> {
+    let all = metric_over_traces(rows, common, MISS_RATIO)?;
+    let mut table = distribution_table(&all);
+    for cells in &mut table.rows {
+        // The last column compares with FIFO.
+        cells.pop();
+    }
+    Some((all.label, table))
+}
+
+fn metric_over_traces(rows: &[Row], common: &Scenario, metric: &str) -> Option<Comparison> {
+    let label = format!("{metric}, over all traces");
     let mut merged = Section::default();
     for row in rows {
         let mut one = Row {
             metrics: Vec::new(),
             ..row.clone()
         };
-        one.scenario = row.scenario.only(|param| param != "trace");
+        one.scenario = row
+            .scenario
+            .only(|param| param != "trace" && param != "traces");
         one.scenario
             .0
             .extend(common.only(|param| param == "cache").0);
-        one.lower_is_better(&label, row.value_of(AGAINST_FIFO));
+        one.lower_is_better(&label, row.value_of(metric));
         merged.add_row(one);
     }
 
     // Sort by cache size: the first trace may lack the small sizes, which would then come last.
-    let size = |row: &Row| row.scenario.number_of("cache");
-    merged.rows.sort_by(|a, b| size(a).total_cmp(&size(b)));
+    merged.rows.sort_by_key(|row| CacheSize::of(&row.scenario));
     let all = comparisons(&merged.rows).pop()?;
     let has_several = all.all_scores().any(|score| score.values.len() > 1);
     has_several.then_some(all)
@@ -89,8 +105,10 @@ pub(super) fn figure_title(scenario: &Scenario) -> String {
     let mut titled = scenario.clone();
     for (param, size) in &mut titled.0 {
         if param == "cache" {
-            let unit = if number(size).is_some() { " %" } else { "" };
-            *size = format!("cache size {size}{unit}");
+            *size = match CacheSize::parse(size) {
+                Ok(CacheSize::Objects(_)) => format!("cache size {size} objects"),
+                _ => format!("cache size {}", size.replace('%', " %")),
+            };
         }
     }
     titled.short_name()
@@ -159,9 +177,11 @@ pub(super) fn distribution_table(all: &Comparison) -> Table {
 }
 
 /// A table with a line for each eviction policy, over all traces and sizes; `None` if the rows are not of that
-/// benchmark.
+/// benchmark, or `belady` has not run on all traces.
 pub(super) fn summary_table(rows: &[Row]) -> Option<Table> {
-    rows.first()?.value_of(BELOW_BELADY)?;
+    if rows.is_empty() || rows.iter().any(|row| row.value_of(BELOW_BELADY).is_none()) {
+        return None;
+    }
     let mut table = Table::new(&[
         "",
         BELOW_BELADY,
@@ -231,7 +251,7 @@ mod tests {
         };
         over_traces(
             &medians.map(row).collect::<Vec<_>>(),
-            &crate::parameters::scenario("cache=10"),
+            &crate::parameters::scenario("cache=10%"),
         )
     }
 
@@ -239,7 +259,7 @@ mod tests {
     fn each_trace_counts_once_with_its_median() {
         assert_eq!(misses(90..91), None);
         let all = misses((83..102).chain([152]).rev()).unwrap();
-        let expected = "cache 10|lru|20|95.00|83.00|84.50|92.50|100.50|152.00|2";
+        let expected = "cache 10%|lru|20|95.00|83.00|84.50|92.50|100.50|152.00|2";
         assert_eq!(distribution_table(&all).rows[1].join("|"), expected);
         assert_eq!(box_plots(&all)[0].title, "20 traces, cache size 10 %");
     }

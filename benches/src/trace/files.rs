@@ -1,5 +1,6 @@
 //! Finds trace files, tells their formats, and reads them.
 
+use std::collections::HashMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
@@ -68,6 +69,12 @@ impl Format {
         Some((stem.to_owned(), format))
     }
 
+    /// The format that the name of the file at `path` tells.
+    pub(super) fn of_path(path: &Path) -> Option<Self> {
+        let file = path.file_name()?.to_string_lossy();
+        Self::of_file_name(&file).map(|(_, format)| format)
+    }
+
     /// The format of a file that begins with a magic number.
     fn of_contents(head: &[u8]) -> Option<Self> {
         if head.starts_with(format::MAGIC) {
@@ -91,8 +98,8 @@ fn format_remedy() -> String {
     format!("pass format= with one of {}", Format::names().join(", "))
 }
 
-/// Reads the file at `path` as the trace `name`. Also returns the format that it has.
-pub(super) fn read(name: &str, path: &Path, selection: &TraceSelection) -> Result<(Trace, Format)> {
+/// Reads the file at `path` as the trace `name`.
+pub(super) fn read(name: &str, path: &Path, selection: &TraceSelection) -> Result<Trace> {
     let file = File::open(path)?;
     let bar = progress(name, file.metadata()?.len())?;
     let Input { head, mut reader } = Input::open(bar.wrap_read(file))?;
@@ -102,8 +109,7 @@ pub(super) fn read(name: &str, path: &Path, selection: &TraceSelection) -> Resul
         by_contents.is_none() || selection.format.is_none() || by_contents == selection.format,
         "has the header of another format: leave out format="
     );
-    let file_name = path.file_name().unwrap_or_default().to_string_lossy();
-    let by_name = Format::of_file_name(&file_name).map(|(_, format)| format);
+    let by_name = Format::of_path(path);
     let Some(format) = by_contents.or(selection.format).or(by_name) else {
         bail!("its name does not tell its format: {}", format_remedy());
     };
@@ -141,7 +147,7 @@ pub(super) fn read(name: &str, path: &Path, selection: &TraceSelection) -> Resul
             "no key repeats in {requests} requests, so every policy would always miss. It was read as {read_as}: {remedy}{more}"
         );
     }
-    Ok((trace, format))
+    Ok(trace)
 }
 
 /// A progress bar on standard error, for reading a file of `bytes`.
@@ -186,9 +192,16 @@ impl Folder {
         );
 
         // If a trace is there in several formats, only the whole file names tell them apart.
+        let mut counts: HashMap<&str, usize> = HashMap::new();
+        for (name, _) in &found {
+            *counts.entry(name).or_default() += 1;
+        }
         for (name, file) in &found {
-            let is_unique = found.iter().filter(|(other, _)| other == name).count() == 1;
-            let name = if is_unique { name } else { file };
+            let name = if counts[name.as_str()] == 1 {
+                name
+            } else {
+                file
+            };
             folder.traces.push((name.clone(), path.join(file)));
         }
         folder.traces.sort();
@@ -199,7 +212,8 @@ impl Folder {
 
 /// Whether a file is hidden, describes the traces, or has the results of a benchmark.
 fn is_document(file: &str) -> bool {
-    let (starts, ends) = ([".", "README", "LICENSE"], [".md", ".html", ".json"]);
+    let starts = [".", "README", "LICENSE"];
+    let ends = [".md", ".html", ".json", ".journal", ".unfinished"];
     starts.iter().any(|start| file.starts_with(start)) || ends.iter().any(|end| file.ends_with(end))
 }
 

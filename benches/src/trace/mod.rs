@@ -7,25 +7,25 @@ mod format;
 mod input;
 mod numbering;
 mod production;
+mod source;
 mod spool;
 mod stats;
 pub(crate) mod synthetic;
 mod text;
 mod zstd;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result};
 
 use self::builder::Builder;
-use self::files::Folder;
 pub(crate) use self::files::Format;
 use self::input::Input;
-use self::spool::Spool;
+pub(crate) use self::source::{Source, Stamp};
+use self::spool::{Spool, Writer};
 pub(crate) use self::stats::TraceStats;
 use self::synthetic::{SHAPES, Synthetic};
 pub(crate) use self::text::TextOptions;
-use crate::record::add_new;
 use crate::report::print_text;
 
 /// The traces that are built into this program. They are licensed under CC BY 4.0, see
@@ -195,6 +195,36 @@ impl Trace {
         )
     }
 
+    /// A copy of the trace in which each object has the size 1.
+    pub(crate) fn without_sizes(&self) -> Result<Self> {
+        let mut copy = Writer::new()?;
+        if self.has_operations() {
+            self.each_chunk(Lookahead::Nothing, |requests| {
+                requests.iter().try_for_each(|request| {
+                    // An object does not grow, and a read without an object still has none.
+                    let size = if request.op == Op::Append {
+                        0
+                    } else {
+                        request.size.min(1)
+                    };
+                    copy.push_operation(&Request { size, ..*request })
+                })
+            })?;
+        } else {
+            self.each_chunk_of_accesses(|Accesses { keys, .. }| {
+                let sizes = &vec![1; keys.len()];
+                copy.push_accesses(Accesses { keys, sizes })
+            })?;
+        }
+
+        let stats = TraceStats {
+            bytes: None,
+            ..self.stats.clone()
+        };
+        let spool = copy.finish(self.distinct())?;
+        Ok(Self { stats, spool })
+    }
+
     /// For each key, the largest size that a request gives its object, in bytes.
     pub(crate) fn largest_sizes(&self) -> Result<Vec<u32>> {
         let mut sizes = vec![0; self.distinct()];
@@ -290,7 +320,7 @@ impl Trace {
     pub(crate) fn why_too_small(&self, millionths: u32) -> String {
         let keys = self.distinct() as u64;
         let remedy = match (100 * MIN_OBJECTS).div_ceil(keys.max(1)) {
-            least @ ..=100 => format!("try a cache of {least} % or more"),
+            least @ ..=100 => format!("try cache={least}% or more"),
             _ => "take a trace with more keys".to_owned(),
         };
         format!(
@@ -340,7 +370,7 @@ impl Trace {
 }
 
 /// The fewest objects that a measured cache must hold.
-const MIN_OBJECTS: u64 = 40;
+pub(crate) const MIN_OBJECTS: u64 = 40;
 
 /// The user's choice of the cache traces to load.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -360,72 +390,27 @@ pub(crate) struct TraceSelection {
 }
 
 impl TraceSelection {
-    /// Loads the traces, and prints how each file was read. A file of the directory replaces a built-in or generated trace
-    /// of the same name. Fails if a file is damaged or ambiguous, a name is unknown, or an option applies to no file.
+    /// Loads all traces.
+    #[cfg(test)]
     pub(crate) fn load(&self) -> Result<Vec<Trace>> {
-        let folder = match &self.folder {
-            Some(path) => Folder::list(path, self.format)?,
-            None => Folder::default(),
-        };
-        if !folder.unknown.is_empty() {
-            let files = folder.unknown.join(", ");
-            print_text(&format!(
-                "Skipped {files}: the names tell no format. Pass format= to read them."
-            ));
-        }
+        let sources = self.sources()?;
+        sources.iter().map(|source| self.load_one(source)).collect()
+    }
 
-        let mut known: Vec<&str> = folder
-            .traces
-            .iter()
-            .map(|(name, _)| name.as_str())
-            .collect();
-        add_new(&mut known, BUILT_IN.iter().map(|(name, _)| *name));
-        add_new(&mut known, SHAPES.map(|(name, _)| name));
-        let names = match (self.names.len(), folder.traces.len()) {
-            (0, 0) => known.clone(),
-            (0, files) => known[..files].to_vec(),
-            _ => self.names.iter().map(String::as_str).collect(),
-        };
-
-        let mut traces = Vec::new();
-        let mut formats = Vec::new();
-        for name in names {
-            let path =
-                if let Some((_, path)) = folder.traces.iter().find(|(other, _)| other == name) {
-                    path.as_path()
-                } else if let Some(trace) = self.without_file(name)? {
-                    traces.push(trace);
-                    continue;
-                } else if Path::new(name).is_dir() {
-                    bail!("{name} is a folder: for all its traces, write traces={name} ")
-                } else if name.contains(['/', '.']) || Path::new(name).exists() {
-                    Path::new(name)
-                } else {
-                    let known = known.join(", ");
-                    bail!("no trace is called '{name}'; there are {known}, and files by their path")
-                };
-
-            let (trace, format) =
-                files::read(name, path, self).with_context(|| path.display().to_string())?;
-            if let Some(reading) = trace.stats.reading() {
-                print_text(&reading);
+    /// Loads one of [`Self::sources`], and prints how its file was read. Fails if the file is damaged or ambiguous.
+    pub(crate) fn load_one(&self, Source { name, path, .. }: &Source) -> Result<Trace> {
+        let trace = match path {
+            Some(path) => {
+                files::read(name, path, self).with_context(|| path.display().to_string())?
             }
-            traces.push(trace);
-            formats.push(format);
+            None => self
+                .without_file(name)?
+                .context("the trace is not built in")?,
+        };
+        if let Some(reading) = trace.stats.reading() {
+            print_text(&reading);
         }
-
-        ensure!(
-            self.format.is_none() || !formats.is_empty(),
-            "format= applies to files, but all traces are built in or generated"
-        );
-        let has_text = formats
-            .iter()
-            .any(|format| matches!(format, Format::Text(_)));
-        ensure!(
-            self.text == TextOptions::default() || has_text,
-            "columns= and header= apply to text files, but none of the traces is one"
-        );
-        Ok(traces)
+        Ok(trace)
     }
 
     /// The built-in or generated trace with this name, if there is one.
@@ -443,7 +428,9 @@ impl TraceSelection {
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::path::Path;
 
+    use super::files::Folder;
     use super::*;
 
     fn folder(name: &str) -> PathBuf {
@@ -618,11 +605,7 @@ not read
     fn capacity_is_a_share_of_the_footprint_or_none_if_too_small() {
         let trace = Trace::of(&Vec::from_iter(0..13_756), &vec![3; 13_756]);
         assert_eq!(trace.capacity(1_000), None);
-        assert!(
-            trace
-                .why_too_small(1_000)
-                .ends_with("try a cache of 1 % or more")
-        );
+        assert!(trace.why_too_small(1_000).ends_with("try cache=1% or more"));
         assert!(
             small()
                 .why_too_small(1_000)
@@ -630,6 +613,25 @@ not read
         );
         assert_eq!(trace.capacity(10_000), Some(412));
         assert_eq!(trace.capacity(1_000_000), Some(trace.footprint()));
+    }
+
+    #[test]
+    fn copy_without_sizes_keeps_operations_times_and_ttls() {
+        assert_eq!(
+            small().without_sizes().unwrap().keys_and_sizes(),
+            [(0, 1), (1, 1), (0, 1)]
+        );
+
+        let trace = Trace::of_csv(
+            "5,a,1,9,0,set,7\n6,a,1,4,0,append,0\n8,b,1,0,0,get,0\n9,a,1,13,0,get,0\n",
+        );
+        let mut expected = trace.requests();
+        for (request, size) in expected.iter_mut().zip([1, 0, 0, 1]) {
+            request.size = size;
+        }
+        let copy = trace.without_sizes().unwrap();
+        assert_eq!(copy.requests(), expected);
+        assert!(copy.has_ttls() && !copy.has_sizes());
     }
 
     #[test]

@@ -13,7 +13,7 @@ use dovetail_testkit::value::write_request;
 
 use self::load::{Answered, CacheLoad, Values};
 use super::common::{CORES, PIPELINE, megabytes, put_errors, values_beside};
-use super::eviction::loaded::Loaded;
+use super::eviction::loaded::selection;
 use super::eviction::replay::{Policy, Settings};
 use super::eviction::sweep::{self, Variant};
 use super::eviction::{
@@ -286,8 +286,14 @@ fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
     let gets = round.scenarios()[0].u32_of("gets");
     let has_one_size = !values_of(&round.params, "bytes").is_empty();
 
+    let selection = selection(round, Some(gets))?;
+    let sources = selection.sources()?;
+    let names = sources.iter().map(|source| source.name.clone());
+    round.set_values("trace", names.collect());
+
     let mut all = Vec::new();
-    for trace in &Loaded::for_round(round, Some(gets))?.traces {
+    for source in &sources {
+        let trace = selection.load_one(source)?;
         if trace.stats.operations.is_some() {
             let remark = format!(
                 "{}: only its reads are sent; miss-ratio replays all operations",

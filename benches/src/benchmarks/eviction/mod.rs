@@ -12,20 +12,27 @@ mod libcachesim;
 pub(super) mod loaded;
 pub(crate) mod reference;
 pub(super) mod replay;
+mod results;
+mod runner;
 mod served;
+mod shard;
+mod size;
 pub(crate) mod sweep;
+mod workers;
 
 use std::sync::LazyLock;
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_seam::eviction::{Scope, maxmemory_policies};
 
-use self::loaded::Loaded;
 use self::reference::REFERENCES;
 use self::replay::{Outcome, Policy, Settings};
+pub(crate) use self::results::SKIPPED;
+use self::shard::Shard;
+pub(crate) use self::size::{CACHE, CacheSize};
 use self::sweep::Variant;
-use super::common::{CORES, values_beside};
-use crate::parameters::{Parameter, Role, Scenario, owned, rounded_down, values_of};
+use self::workers::{Plan, Setup};
+use crate::parameters::{Parameter, Role, Scenario, owned, values_of};
 use crate::plugins;
 use crate::record::{Row, distinct};
 use crate::round::{Benchmark, Round, Trial};
@@ -79,12 +86,12 @@ pub(super) const WARM_UP: Parameter = Parameter::count_or_percent(
 /// replay it only once.
 const LONG_TRACE: usize = 5_000_000;
 
-pub(super) static BENCHMARK: Benchmark = Benchmark {
+pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "miss-ratio",
     title: "Miss-ratio curves of eviction policies",
     text: "Trace-driven simulation, in-process, with the policy code of the server. belady is the offline optimum, \
-        unless objects have sizes or TTLs. cache is the cache size in percent of the \
-        working set.",
+        unless objects have sizes or TTLs. cache is the cache size: a percentage of the working set, a number of \
+        objects, or bytes.",
     params: &[
         Parameter::text(
             "policy",
@@ -96,17 +103,17 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         Parameter::text(
             "baselines",
             "",
-            "policies to add for comparison; default: fifo, and belady unless a trace has over 5M requests",
+            "policies to add for comparison; default: fifo, and belady for traces of up to 5M requests",
         )
         .one_of(|| vec!["fifo", "belady", "none"])
         .with_role(Role::List),
         TRACE,
         Parameter::text(
-            "cache",
-            "0.3,1,3,10,30",
-            "cache size, in percent of the working set",
+            CACHE,
+            "0.3%,1%,3%,10%,30%",
+            "cache size: of the working set (10%), in objects, ignoring their sizes (1000), or in bytes (64mb)",
         )
-        .percent_within(0.0001, 100.0),
+        .checked_by(CacheSize::normalized),
         WARM_UP,
         Parameter::integer(
             "rate",
@@ -127,7 +134,20 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         HEADER,
         TRACE_KEYS,
         TRACE_REQUESTS,
-        CORES,
+        Parameter::integer(
+            "threads",
+            "",
+            "replays at a time, each of which needs memory; default: one for each core",
+        )
+        .within(1.0, runner::MAX_THREADS as f64)
+        .with_role(Role::Execution),
+        Parameter::text(
+            "shard",
+            "",
+            "the share of the traces that this job takes, such as 2/8; compare joins the --json files",
+        )
+        .checked_by(Shard::normalized)
+        .with_role(Role::Execution),
     ],
     has_servers: false,
     rounds: 5,
@@ -137,6 +157,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
 /// The labels of the results that the report also summarizes over all traces.
 pub(crate) const AGAINST_FIFO: &str = "miss ratio, % of FIFO";
 pub(crate) const CPU: &str = "CPU time per request, ns";
+pub(crate) const CPU_OVER_RANDOM: &str = "ns over random";
 pub(crate) const MEMORY: &str = "metadata per key, bytes";
 pub(crate) const ABOVE_FIFO: &str = "points above FIFO";
 pub(crate) const BELOW_BELADY: &str = "points below Belady";
@@ -187,9 +208,8 @@ fn policies_of(round: &Round) -> Vec<String> {
 }
 
 /// The policies that are added to those of the user.
-fn baselines_of(round: &Round, traces: &[Trace]) -> Vec<String> {
+fn baselines_of(round: &Round) -> Vec<String> {
     match values_of(&round.params, "baselines") {
-        [] if traces.iter().any(is_long) => owned(&["fifo"]),
         [] => owned(&["fifo", "belady"]),
         given => given
             .iter()
@@ -223,70 +243,62 @@ pub(super) fn trace_of<'a>(trial: Trial<'_>, traces: &'a [Trace]) -> Result<&'a 
     trace.with_context(|| format!("the trace {name} was not loaded"))
 }
 
-/// The parameter `cache`, in millionths of the working set.
-fn millionths(scenario: &Scenario) -> u32 {
-    rounded_down((scenario.number_of("cache") * 1e4).round())
-}
-
-/// Replays each trace through each policy, and relates the results to FIFO and to Belady's optimum.
+/// Replays each trace through each policy, in all rounds that the run allows at once.
 fn round(round: &mut Round) -> Result<()> {
     // A typing error should show before a large trace is read.
     let policies = policies_of(round);
     let mut variants = sweep::variants_of(round.benchmark, &round.params, &policies)?;
-
-    let loaded = Loaded::for_round(round, None)?;
-    let traces = &loaded.traces;
-    round.results.traces = traces.iter().map(|trace| trace.stats.clone()).collect();
-    let sizes: Vec<u32> = round.scenarios().iter().map(millionths).collect();
-    for trace in traces {
-        let too_small = sizes.iter().filter(|&&size| trace.capacity(size).is_none());
-        let remark = too_small.max().map(|&size| trace.why_too_small(size));
-        round.results.remarks.extend(remark);
-    }
-
-    variants.extend(
-        baselines_of(round, traces)
-            .iter()
-            .map(|name| Variant::plain(name)),
-    );
+    let baselines = baselines_of(round);
+    variants.extend(baselines.iter().map(|name| Variant::plain(name)));
     let variants = distinct(variants);
-    round.systems = variants.iter().map(system_of).collect();
-    round.measure_each(|trial, row| {
-        let variant = variants
-            .iter()
-            .find(|variant| variant.name() == trial.system.name);
-        measure(
-            trial,
-            variant.context("the policy is unknown")?,
-            &loaded,
-            row,
-        )
-    })?;
-    relate_to_baselines(round);
+
+    let is_belady_optional = values_of(&round.params, "baselines").is_empty()
+        && !policies.iter().any(|name| name == "belady");
+    let is_slow_baseline = |variant: &Variant| is_belady_optional && variant.policy == "belady";
+    let selection = loaded::selection(round, None)?;
+
+    // The scenarios are the same for all traces, so one name stands for all.
+    let params = round.params.clone();
+    round.set_values(TRACE.name, vec![String::new()]);
+    let scenarios = round.scenarios();
+    round.params = params;
+
+    let plan = Plan {
+        selection,
+        scenarios,
+        slow_baseline: variants.iter().position(is_slow_baseline),
+        variants,
+        rounds: round.number..round.number + round.rounds,
+        seed: round.seed,
+        deadline: round.deadline,
+    };
+    round.results = runner::run(round, &plan)?;
     Ok(())
 }
 
-/// Adds the results that compare a policy with `fifo`, `belady` and `random`, as far as those have run.
-fn relate_to_baselines(round: &mut Round) {
-    let value_of_policy = |row: &Row, all: &[Row], policy: &str, label: &str| {
-        values_beside(row, all, label, |other| other.system == policy).next()
+/// Adds the results that compare a policy with `fifo`, `belady` and `random`, as far as those have run. The rows are those
+/// of one scenario in one round.
+fn relate_to_baselines(rows: &mut [Row]) {
+    let value_of_policy = |policy: &str, label: &str| {
+        let row = rows.iter().find(|row| row.system == policy)?;
+        row.value_of(label)
     };
-    round.derive_detail(ABOVE_FIFO, |row, all| {
-        Some(row.value_of(HIT_RATIO)? - value_of_policy(row, all, "fifo", HIT_RATIO)?)
-    });
-    round.derive_detail(BELOW_BELADY, |row, all| {
-        Some(value_of_policy(row, all, "belady", HIT_RATIO)? - row.value_of(HIT_RATIO)?)
-    });
-    round.derive_detail(GAP, |row, all| {
-        Some(100.0 * row.value_of(ABOVE_FIFO)? / value_of_policy(row, all, "belady", ABOVE_FIFO)?)
-    });
-    // Add each policy's CPU time above that of the policy `random`, which keeps no metadata.
-    round.derive_detail("ns over random", |row, all| {
-        Some(row.value_of(CPU)? - value_of_policy(row, all, "random", CPU)?)
-    });
+    let fifo = value_of_policy("fifo", HIT_RATIO);
+    let belady = value_of_policy("belady", HIT_RATIO);
+    // The policy `random` keeps no metadata.
+    let random = value_of_policy("random", CPU);
+    let minus = |one: Option<f64>, other: Option<f64>| Some(one? - other?);
 
-    for row in &mut round.results.rows {
-        let both = row.value_of(MISS_RATIO).zip(row.value_of(ABOVE_FIFO));
+    for row in rows {
+        let hits = row.value_of(HIT_RATIO);
+        let above_fifo = minus(hits, fifo);
+        row.detail(ABOVE_FIFO, above_fifo);
+        row.detail(BELOW_BELADY, minus(belady, hits));
+        let gap = above_fifo.zip(minus(belady, fifo));
+        row.detail(GAP, gap.map(|(closed, whole)| 100.0 * closed / whole));
+        row.detail(CPU_OVER_RANDOM, minus(row.value_of(CPU), random));
+
+        let both = row.value_of(MISS_RATIO).zip(above_fifo);
         row.lower_is_better(
             AGAINST_FIFO,
             both.map(|(misses, above)| 100.0 * (misses / (misses + above))),
@@ -298,51 +310,65 @@ fn relate_to_baselines(round: &mut Round) {
     }
 }
 
-/// Replays the trace through the trial's policy. The row stays empty if the cache is too small.
-fn measure(trial: Trial<'_>, variant: &Variant, loaded: &Loaded, row: &mut Row) -> Result<()> {
-    let scenario = trial.scenario;
-    let trace = trace_of(trial, &loaded.traces)?;
-    let policy = Policy::named(&variant.policy)?;
-    let Some(capacity) = trace.capacity(millionths(scenario)) else {
-        return Ok(());
-    };
-    let settings = Settings {
+fn settings_of(setup: &Setup, variant: &Variant) -> Settings {
+    let scenario = &setup.scenario;
+    Settings {
         rate: scenario.u32_of("rate"),
         samples: scenario.u32_of("samples"),
         log_factor: scenario.u32_of("lfu-log-factor"),
         decay_minutes: scenario.u32_of("lfu-decay-time"),
         parameters: variant.values,
-        warm_up: warm_up_of(scenario, trace)?,
-    };
+        warm_up: setup.warm_up,
+    }
+}
 
-    let system = &trial.system.name;
-    let remembered = loaded.remembered(system, scenario);
-    let outcome = match remembered {
-        Some(outcome) => outcome,
-        None => policy.replay(trace, capacity, &settings, trial.seed)?,
-    };
+/// Whether each round needs its own replay. For a deterministic policy, that only measures the CPU time again, which is not
+/// reported for the reference policies, and not worth the time of a long trace.
+fn is_worth_repeating(setup: &Setup, variant: &Variant) -> Result<bool> {
+    let policy = Policy::named(&variant.policy)?;
+    let is_timed = matches!(policy, Policy::Served(..)) && !is_long(&setup.trace);
+    Ok(is_timed || !policy.is_deterministic(&settings_of(setup, variant))?)
+}
+
+/// Replays a trace through a policy.
+fn replay_of(setup: &Setup, variant: &Variant, seed: u64) -> Result<(Policy, Outcome)> {
+    let policy = Policy::named(&variant.policy)?;
+    let settings = settings_of(setup, variant);
+    let outcome = policy.replay(&setup.trace, setup.capacity, &settings, seed)?;
     ensure!(
         outcome.reads > 0,
         "no read follows the warm-up: choose a shorter one"
     );
+    Ok((policy, outcome))
+}
 
-    // Another round would only measure the CPU time again. That is not reported for the reference policies.
-    let is_worth_repeating = outcome.cost.is_some() && !is_long(trace);
-    if trial.is_first && !is_worth_repeating && policy.is_deterministic(&settings)? {
-        loaded.remember(system, scenario, outcome);
-    }
-
-    put_counts(row, trace, capacity, &outcome);
-    if remembered.is_none()
-        && let Some(cost) = outcome.cost
-    {
+/// The results of one round. It has no CPU time if it reuses the outcome of an earlier round.
+fn row_of(
+    setup: &Setup,
+    variant: &Variant,
+    policy: Policy,
+    outcome: &Outcome,
+    is_timed: bool,
+) -> Row {
+    let trace = &*setup.trace;
+    let mut row = Row::new(&setup.scenario, &system_of(variant));
+    put_counts(&mut row, trace, setup.capacity, outcome);
+    if is_timed && let Some(cost) = outcome.cost {
         row.lower_is_better(CPU, cost.run_ns as f64 / trace.stats.requests as f64);
     }
-    put_cost(row, trace, policy, &outcome);
+    put_cost(&mut row, trace, policy, outcome);
+
     if variant.policy == "belady" && (trace.has_sizes() || trace.has_ttls()) {
         row.note("no bound: objects have sizes or TTLs");
     }
-    Ok(())
+    if setup.ignores_sizes {
+        row.note("sizes are ignored: each object counts as 1");
+    }
+    if setup.capacity > trace.footprint() {
+        row.note("the cache is larger than the working set");
+    }
+    row.round_for_json();
+    row
 }
 
 /// Adds the miss ratios, and the counts behind them.
@@ -409,6 +435,25 @@ mod tests {
             ["fifo", "exact-lfu", "lru", "belady"].map(is_ranked),
             [true, true, true, false]
         );
+    }
+
+    #[test]
+    fn memory_of_a_policy_is_measured_on_more_threads_than_the_allocator_has_counters() {
+        let trace = Trace::of(&Vec::from_iter(0..20), &[1; 20]);
+        let policy = Policy::named("sieve").unwrap();
+        let bytes = || {
+            let outcome = policy.replay(&trace, 10, &Settings::DEFAULT, 1).unwrap();
+            outcome.cost.unwrap().bytes
+        };
+
+        let expected = bytes();
+        assert!(expected > 0);
+        for _ in 0..75 {
+            std::thread::scope(|scope| {
+                let threads = [(); 4].map(|()| scope.spawn(bytes));
+                assert_eq!(threads.map(|thread| thread.join().unwrap()), [expected; 4]);
+            });
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Drives a policy of the server as the engine does, and measures its memory and its steps.
 
 use std::collections::VecDeque;
+use std::sync::Mutex;
 
 use anyhow::{Result, bail};
 use dovetail_backends::sys::alloc::Account;
@@ -24,7 +25,28 @@ const REFUSED_MAX: usize = 1024;
 
 thread_local! {
     /// Allocation accounts cannot be closed, so each thread uses one for all replays.
-    static POLICY_ALLOCATIONS: Account = Account::open();
+    static POLICY_ALLOCATIONS: ThreadAccount = ThreadAccount::take();
+}
+
+/// The accounts of threads that have ended. Each account holds on to one of the allocator's few counters.
+static SPARE_ACCOUNTS: Mutex<Vec<Account>> = Mutex::new(Vec::new());
+
+/// An account that one thread uses until it ends.
+struct ThreadAccount(Account);
+
+impl ThreadAccount {
+    fn take() -> Self {
+        let spare = SPARE_ACCOUNTS.lock().ok().and_then(|mut all| all.pop());
+        Self(spare.unwrap_or_else(Account::open))
+    }
+}
+
+impl Drop for ThreadAccount {
+    fn drop(&mut self) {
+        if let Ok(mut all) = SPARE_ACCOUNTS.lock() {
+            all.push(self.0);
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,7 +90,7 @@ impl Served {
         seed: u64,
     ) -> Result<Self> {
         let steps = Histogram::new_with_bounds(1, 1 << 32, 3)?;
-        let account = POLICY_ALLOCATIONS.with(|own| *own);
+        let account = POLICY_ALLOCATIONS.with(|own| own.0);
         let _entered = account.enter();
         let base = account.used();
         let mut policy_settings = PolicySettings::new(entry, seed);
