@@ -89,6 +89,16 @@ pub(crate) fn number(text: &str) -> Option<f64> {
     Some(digits.parse::<f64>().ok()? * factor)
 }
 
+/// The seconds in a text such as `30s`, `10min`, `1.5h` or `2d`, if they are a whole number above 0.
+pub(crate) fn seconds(text: &str) -> Option<u32> {
+    let mut units = [("s", 1.0), ("min", 60.0), ("h", 3600.0), ("d", 86_400.0)].into_iter();
+    let value = units
+        .find_map(|(unit, factor)| Some(text.strip_suffix(unit)?.parse::<f64>().ok()? * factor))?;
+    whole(value)
+        .map(rounded_down)
+        .filter(|&seconds| seconds > 0)
+}
+
 /// The nearest whole number, if only a rounding error is between them: `1.1k` may not come out as exactly 1100.
 fn whole(value: f64) -> Option<f64> {
     ((value - value.round()).abs() < 1e-3).then(|| value.round())
@@ -136,7 +146,7 @@ enum Values {
     Number(f64, f64),
     /// Like `Number`, but the value can end in `%`.
     Percent(f64, f64),
-    /// The value must be a whole number, or a percentage below 100 such as `20%`.
+    /// The value must be a whole number, a percentage below 100 such as `20%`, or a time such as `10min`.
     CountOrPercent,
     /// The value must be one of the names that this function returns.
     OneOf(fn() -> Vec<&'static str>),
@@ -258,10 +268,17 @@ impl Parameter {
                         bail!("{param}={text} leaves nothing to measure: choose less than 100%")
                     }
                     Some(percent) => Some(format!("{percent}%")),
+                    None if seconds(text).is_some() => Some(text.to_owned()),
+                    None if text.ends_with('m') && number(text).is_some() => {
+                        let digits = text.trim_end_matches('m');
+                        bail!(
+                            "{param}={text} is ambiguous: write {digits}M for requests, or {text}in for minutes"
+                        )
+                    }
                     None => number(text).and_then(whole).map(with_unit),
                 };
                 return checked.with_context(|| {
-                    format!("{param}={text} is neither a whole number such as 100k nor a percentage such as 20%")
+                    format!("{param}={text} is neither a whole number such as 100k, a percentage such as 20%, nor a time such as 10min")
                 });
             }
             Values::Text => return Ok(text.to_owned()),

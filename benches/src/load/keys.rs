@@ -28,7 +28,7 @@ pub(crate) enum Distribution {
     Uniform,
     /// The key of rank r has a probability proportional to r^-theta.
     Zipf {
-        /// The skew, between 0 and 1 (both excluded). YCSB uses 0.99.
+        /// The skew, which must not be 1. YCSB uses 0.99.
         theta: f64,
     },
 }

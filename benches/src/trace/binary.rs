@@ -1,6 +1,6 @@
 //! Reads the binary formats of libCacheSim and its collections of traces: oracleGeneral, lcs and vscsi.
 //!
-//! All numbers are little-endian. Only keys and sizes are used, and each request is a read, as in libCacheSim. Each
+//! All numbers are little-endian. Only times, keys and sizes are used, and each request is a read, as in libCacheSim. Each
 //! reader checks a field of every record, so that a file in another format is refused.
 
 use std::io::Read;
@@ -35,12 +35,29 @@ pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes_at(bytes, at))
 }
 
+struct Access {
+    seconds: u64,
+    key: u64,
+    size: u32,
+}
+
+impl Access {
+    #[inline(always)]
+    fn of_oracle_general(record: &[u8]) -> Self {
+        Self {
+            seconds: u32_at(record, 0).into(),
+            key: u64_at(record, 4),
+            size: u32_at(record, 12),
+        }
+    }
+}
+
 /// Reads records of 24 bytes: time (4), key (8), size (4), and the position of the key's next request (8). Returns a
 /// description of the format, as all readers do.
 pub(super) fn oracle_general(reader: &mut dyn Read, all: &mut Builder) -> Result<String> {
     let read = records(reader, 24, all, |record| {
         check_next_request(u64_at(record, 16))?;
-        Ok((u64_at(record, 4), u32_at(record, 12)))
+        Ok(Access::of_oracle_general(record))
     });
     read.context("cannot be read as oracleGeneral")?;
     Ok("oracleGeneral, with keys from obj_id and sizes from obj_size".to_owned())
@@ -73,7 +90,7 @@ pub(super) fn lcs(reader: &mut dyn Read, all: &mut Builder) -> Result<String> {
             version < 3 || u32_at(record, 16) == 0,
             "its size is negative, or 4 GiB or more"
         );
-        Ok((u64_at(record, 4), u32_at(record, 12)))
+        Ok(Access::of_oracle_general(record))
     });
     let found = read.with_context(|| format!("cannot be read as lcs version {version}"))?;
 
@@ -89,7 +106,7 @@ pub(super) fn lcs(reader: &mut dyn Read, all: &mut Builder) -> Result<String> {
 
 /// Reads the block traces of VMware's `vscsiStats`. `head` has the first bytes of the file.
 pub(super) fn vscsi(head: &[u8], reader: &mut dyn Read, all: &mut Builder) -> Result<String> {
-    // Each record has its version in one byte. Both versions have the block number at offset 16.
+    // Each record has its version in one byte. Both versions have the block number at offset 16, and then microseconds.
     let (version, version_at, size_at, record_bytes) = match (head.get(15), head.get(3)) {
         (Some(1), _) => (1, 15, 4, 32),
         (_, Some(2)) => (2, 3, 8, 40),
@@ -98,7 +115,11 @@ pub(super) fn vscsi(head: &[u8], reader: &mut dyn Read, all: &mut Builder) -> Re
 
     let read = records(reader, record_bytes, all, |record| {
         ensure!(record[version_at] == version, "it has another version");
-        Ok((u64_at(record, 16), u32_at(record, size_at)))
+        Ok(Access {
+            seconds: u64_at(record, 24) / 1_000_000,
+            key: u64_at(record, 16),
+            size: u32_at(record, size_at),
+        })
     });
     read.with_context(|| format!("cannot be read as vscsi version {version}"))?;
     Ok(format!(
@@ -118,12 +139,12 @@ fn check_next_request(position: u64) -> Result<()> {
     Ok(())
 }
 
-/// Adds records until the input ends or `all` is full. `parse` returns a key and a size. Returns the number of records.
+/// Adds records until the input ends or `all` is full. Returns the number of records.
 fn records(
     reader: &mut dyn Read,
     record_bytes: usize,
     all: &mut Builder,
-    parse: impl Fn(&[u8]) -> Result<(u64, u32)>,
+    parse: impl Fn(&[u8]) -> Result<Access>,
 ) -> Result<u64> {
     let mut block = vec![0; BLOCK_RECORDS * record_bytes];
     let mut count = 0;
@@ -136,7 +157,10 @@ fn records(
             }
             // `with_context` can cost a call for each record.
             match parse(record) {
-                Ok((key, size)) => all.add_access(key, size)?,
+                Ok(Access { seconds, key, size }) => {
+                    all.set_time(seconds);
+                    all.add_access(key, size)?;
+                }
                 Err(error) => return Err(error.context(format!("record {count}"))),
             }
             count += 1;
@@ -197,6 +221,28 @@ mod tests {
         let error = |bytes: &[u8]| read(oracle_general, bytes).unwrap_err();
         assert!(error(&bytes[..50]).contains("ends within record 2"));
         assert!(error(&[b'x'; 48]).starts_with("cannot be read as oracleGeneral: record 0"));
+    }
+
+    #[test]
+    fn times_are_read_in_seconds() {
+        let (mut general, mut blocks) = (encoded(24, 4, 12), encoded(32, 16, 4));
+        for (index, seconds) in [50_u32, 51, 52, 59].into_iter().enumerate() {
+            general[index][..4].copy_from_slice(&seconds.to_le_bytes());
+            blocks[index][24..].copy_from_slice(&(u64::from(seconds) * 1_000_000).to_le_bytes());
+            blocks[index][15] = 1;
+        }
+
+        let (general, blocks) = (general.concat(), blocks.concat());
+        for trace in [
+            Trace::parsed(|all| oracle_general(&mut &general[..], all)),
+            Trace::parsed(|all| vscsi(&blocks, &mut &blocks[..], all)),
+        ] {
+            let timeline = trace.unwrap().timeline;
+            assert_eq!(
+                (timeline.seconds(), timeline.requests_within(5).unwrap()),
+                (9, 2)
+            );
+        }
     }
 
     #[test]

@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
-use super::builder::Builder;
 use super::input::Input;
 use super::text::{self, Dialect};
-use super::{Trace, TraceSelection, TraceStats, binary, format};
+use super::{Trace, TraceSelection, TraceStats, binary, blocks, format};
 
 /// In a trace with more requests than this, some key must repeat.
 const FEW_REQUESTS: usize = 100;
@@ -20,18 +19,24 @@ pub(crate) enum Format {
     OracleGeneral,
     Lcs,
     Vscsi,
+    /// The traces of the ARC paper.
+    Lis,
+    /// The traces of the LIRS paper.
+    Lirs,
     /// Dovetail's own format.
     Dvt,
 }
 
 /// The values of the parameter `format`.
-const FORMATS: [(&str, Format); 7] = [
+const FORMATS: [(&str, Format); 9] = [
     ("csv", Format::Text(Dialect::Any)),
     ("txt", Format::Text(Dialect::WholeLines)),
     ("twitter", Format::Text(Dialect::Twitter)),
     ("oracleGeneral", Format::OracleGeneral),
     ("lcs", Format::Lcs),
     ("vscsi", Format::Vscsi),
+    ("lis", Format::Lis),
+    ("lirs", Format::Lirs),
     ("dvt", Format::Dvt),
 ];
 
@@ -48,6 +53,7 @@ impl Format {
     /// Derives the name of a trace and its format from the name of its file.
     fn of_file_name(file: &str) -> Option<(String, Self)> {
         let file = file.strip_suffix(".zst").unwrap_or(file);
+        let file = file.strip_suffix(".gz").unwrap_or(file);
         let file = file.strip_suffix(".bin").unwrap_or(file);
         let (stem, extension) = file.rsplit_once('.').unwrap_or((file, ""));
         let format = match extension {
@@ -55,6 +61,8 @@ impl Format {
             "lcs" => Self::Lcs,
             "vscsi" | "vscsitrace" => Self::Vscsi,
             "csv" | "tsv" | "txt" => Self::Text(Dialect::Any),
+            "lis" => Self::Lis,
+            "trace" | "trc" if !file.contains(".oracleGeneral") => Self::Lirs,
             "sort" => Self::Text(Dialect::Twitter),
             _ if is_name_of_twitter(file) => {
                 return Some((file.to_owned(), Self::Text(Dialect::Twitter)));
@@ -108,7 +116,7 @@ pub(super) fn read(name: &str, path: &Path, selection: &TraceSelection) -> Resul
         bail!("its name does not tell its format: {}", format_remedy());
     };
 
-    let mut all = Builder::new(selection.limit)?;
+    let mut all = selection.builder()?;
     let read_as = match format {
         Format::Text(dialect) => {
             ensure!(!head.contains(&0), "is not text: {}", format_remedy());
@@ -117,6 +125,8 @@ pub(super) fn read(name: &str, path: &Path, selection: &TraceSelection) -> Resul
         Format::OracleGeneral => binary::oracle_general(&mut reader, &mut all)?,
         Format::Lcs => binary::lcs(&mut reader, &mut all)?,
         Format::Vscsi => binary::vscsi(&head, &mut reader, &mut all)?,
+        Format::Lis => blocks::lis(&mut reader, &mut all)?,
+        Format::Lirs => blocks::lirs(&mut reader, &mut all)?,
         Format::Dvt => format::parse(&mut reader, &mut all)?,
     };
     let is_cut = all.is_full();
@@ -211,6 +221,8 @@ mod tests {
     fn name_of_a_file_tells_the_format_and_the_name_of_the_trace() {
         for (file, name, format) in [
             ("keys.dvt.zst", "keys", "dvt"),
+            ("P6.lis.zst", "P6", "lis"),
+            ("loop.trace.gz", "loop", "lirs"),
             ("w.1.csv", "w.1", "csv"),
             ("cloudPhysicsIO.txt", "cloudPhysicsIO", "csv"),
             ("cloudPhysicsIO.vscsi", "cloudPhysicsIO", "vscsi"),

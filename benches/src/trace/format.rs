@@ -51,8 +51,9 @@ pub(super) fn parse(reader: &mut dyn Read, all: &mut Builder) -> Result<String> 
             "ends after {index} of {requests} records"
         );
         let (key, size) = checked(&mut sizes, index, &record)?;
-        all.add_access(key, size)?;
         let earlier = std::mem::replace(&mut time, u64_at(&record, 8) >> 32);
+        all.set_time(time);
+        all.add_access(key, size)?;
         ensure!(
             earlier <= time,
             "record {index} has an earlier time than the record before"

@@ -1,8 +1,9 @@
-//! Opens the bytes of a trace, and decompresses them if zstd has compressed them.
+//! Opens the bytes of a trace, and decompresses them if zstd or gzip has compressed them.
 
-use std::io::{BufRead, BufReader, Cursor, Read};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 use anyhow::{Result, bail};
+use flate2::bufread::MultiGzDecoder;
 
 use super::zstd::Frames;
 
@@ -19,7 +20,7 @@ pub(super) struct Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    /// Recognizes compression by the first bytes, whatever the file is called. Fails for any but zstd.
+    /// Recognizes compression by the first bytes, whatever the file is called. Fails for any but zstd and gzip.
     pub(super) fn open(source: impl Read + 'a) -> Result<Self> {
         let raw = Self::peek(source)?;
         let program = match raw.head[..] {
@@ -27,7 +28,7 @@ impl<'a> Input<'a> {
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
                 return Self::peek(Frames::new(raw.reader));
             }
-            [0x1f, 0x8b, 0x08, ..] => "gzip",
+            [0x1f, 0x8b, 0x08, ..] => return Self::peek(Gzip(MultiGzDecoder::new(raw.reader))),
             [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => "xz",
             [b'B', b'Z', b'h', _, b'1', b'A', b'Y', ..] => "bzip2",
             [b'P', b'K', 3, 4, ..] => "zip",
@@ -42,6 +43,17 @@ impl<'a> Input<'a> {
         let whole = Cursor::new(head.clone()).chain(source);
         let reader = Box::new(BufReader::with_capacity(BUFFER_BYTES, whole));
         Ok(Self { head, reader })
+    }
+}
+
+/// Decompresses all members of a gzip file, and says that its errors are about that.
+struct Gzip<R>(MultiGzDecoder<R>);
+
+impl<R: BufRead> Read for Gzip<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).map_err(|error| {
+            io::Error::new(error.kind(), format!("is a damaged gzip file: {error}"))
+        })
     }
 }
 
@@ -68,8 +80,29 @@ mod tests {
     }
 
     #[test]
+    fn all_members_of_a_gzip_file_are_read_and_damage_is_detected() {
+        let member = |text: &[u8]| {
+            let mut packed = Vec::new();
+            let mut encoder = flate2::read::GzEncoder::new(text, flate2::Compression::fast());
+            encoder.read_to_end(&mut packed).unwrap();
+            packed
+        };
+        let first = member(b"1\n2\n");
+        let mut both = [first.clone(), member(b"1\n")].concat();
+        assert_eq!(unpacked(&both).unwrap(), b"1\n2\n1\n");
+
+        for end in (3..both.len()).filter(|&end| end != first.len()) {
+            let error = unpacked(&both[..end]).unwrap_err().to_string();
+            assert!(error.starts_with("is a damaged gzip file"), "{error}");
+        }
+        let checksum_at = both.len() - 8;
+        both[checksum_at] ^= 1;
+        assert!(unpacked(&both).is_err());
+    }
+
+    #[test]
     fn other_compression_is_named() {
-        let error = unpacked(b"\x1f\x8b\x08\0").unwrap_err().to_string();
-        assert!(error.starts_with("is compressed with gzip"), "{error}");
+        let error = unpacked(b"\xfd7zXZ\0").unwrap_err().to_string();
+        assert!(error.starts_with("is compressed with xz"), "{error}");
     }
 }

@@ -1,16 +1,20 @@
 //! Traces of cache requests: built in, read from files, or generated.
 
 mod binary;
+mod blocks;
 mod builder;
 mod files;
 mod format;
 mod input;
 mod numbering;
+mod overflow;
 mod production;
+mod sample;
 mod spool;
 mod stats;
 pub(crate) mod synthetic;
 mod text;
+pub(crate) mod timeline;
 mod zstd;
 
 use std::path::{Path, PathBuf};
@@ -21,10 +25,12 @@ use self::builder::Builder;
 use self::files::Folder;
 pub(crate) use self::files::Format;
 use self::input::Input;
+pub(crate) use self::sample::Sample;
 use self::spool::Spool;
 pub(crate) use self::stats::TraceStats;
 use self::synthetic::{SHAPES, Synthetic};
 pub(crate) use self::text::TextOptions;
+use self::timeline::Timeline;
 use crate::record::add_new;
 use crate::report::print_text;
 
@@ -79,7 +85,7 @@ pub(crate) enum Op {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
-    /// Keys are numbered in the order of their first requests.
+    /// Keys are numbered from 0 without gaps: the first 131,072 in the order of their first requests.
     pub(crate) key: u32,
     pub(crate) op: Op,
     /// The size of the object in bytes; 1 if the trace has no sizes. For [`Op::Append`], the bytes that are added. 0 for
@@ -152,6 +158,8 @@ pub(crate) enum Lookahead {
 #[derive(Debug)]
 pub(crate) struct Trace {
     pub(crate) stats: TraceStats,
+    /// Describes the full trace, also if only a sample of it is kept.
+    pub(crate) timeline: Timeline,
     spool: Spool,
 }
 
@@ -222,6 +230,11 @@ impl Trace {
         self.stats.bytes.unwrap_or(self.stats.keys as u64)
     }
 
+    /// The share of the keys that this trace has kept, from 0 to 1. A cache must be smaller by the same factor.
+    pub(crate) fn sampled_share(&self) -> f64 {
+        self.stats.sample.map_or(1.0, Sample::share)
+    }
+
     /// Whether the objects have sizes. Otherwise each counts as 1.
     pub(crate) fn has_sizes(&self) -> bool {
         self.stats.bytes.is_some()
@@ -235,7 +248,7 @@ impl Trace {
     pub(crate) fn has_ttls(&self) -> bool {
         self.stats
             .operations
-            .is_some_and(|operations| operations.writes_with_ttl > 0)
+            .is_some_and(|operations| operations.writes_with_ttl + operations.reads_with_ttl > 0)
     }
 
     pub(crate) fn has_times(&self) -> bool {
@@ -293,9 +306,15 @@ impl Trace {
             least @ ..=100 => format!("try a cache of {least} % or more"),
             _ => "take a trace with more keys".to_owned(),
         };
+        let (name, remedy) = match self.stats.sample.map(Sample::percent) {
+            Some(percent) => (
+                format!("the {percent} % sample of {}", self.name()),
+                format!("{remedy}, or a larger sample"),
+            ),
+            None => (self.name().to_owned(), remedy),
+        };
         format!(
-            "{} has {keys} keys, so a cache of {} % would hold fewer than {MIN_OBJECTS}: {remedy}",
-            self.name(),
+            "{name} has {keys} keys, so a cache of {} % would hold fewer than {MIN_OBJECTS}: {remedy}",
             f64::from(millionths) / 1e4
         )
     }
@@ -310,9 +329,17 @@ impl Trace {
     }
 
     pub(crate) fn of_csv(text: &str) -> Self {
+        Self::sample_of_csv(text, None, None)
+    }
+
+    pub(crate) fn sample_of_csv(text: &str, sample: Option<Sample>, limit: Option<u64>) -> Self {
         let (dialect, options) = (text::Dialect::Any, TextOptions::default());
-        Self::parsed(|all| text::read(&mut text.as_bytes(), dialect, options, all))
-            .expect("a valid trace")
+        let read = |all: Builder| {
+            let mut all = all.with_sample(sample);
+            let read_as = text::read(&mut text.as_bytes(), dialect, options, &mut all)?;
+            all.finish("t", read_as)
+        };
+        Builder::new(limit).and_then(read).expect("a valid trace")
     }
 
     fn parsed(read: impl FnOnce(&mut Builder) -> Result<String>) -> Result<Self> {
@@ -343,7 +370,7 @@ impl Trace {
 const MIN_OBJECTS: u64 = 40;
 
 /// The user's choice of the cache traces to load.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct TraceSelection {
     /// A directory with further trace files.
     pub(crate) folder: Option<PathBuf>,
@@ -355,6 +382,8 @@ pub(crate) struct TraceSelection {
     pub(crate) text: TextOptions,
     /// The most requests to take from a file or a built-in trace.
     pub(crate) limit: Option<u64>,
+    /// The keys to keep; `None` for all.
+    pub(crate) sample: Option<Sample>,
     /// The number of keys and requests, and the seed, for generated traces.
     pub(crate) synthetic: Synthetic,
 }
@@ -428,15 +457,21 @@ impl TraceSelection {
         Ok(traces)
     }
 
+    fn builder(&self) -> Result<Builder> {
+        Ok(Builder::new(self.limit)?.with_sample(self.sample))
+    }
+
     /// The built-in or generated trace with this name, if there is one.
     fn without_file(&self, name: &str) -> Result<Option<Trace>> {
         if let Some((_, bytes)) = BUILT_IN.iter().find(|(other, _)| *other == name) {
-            let mut all = Builder::new(self.limit)?;
+            let mut all = self.builder()?;
             format::parse(&mut Input::open(*bytes)?.reader, &mut all)?;
             return all.finish(name, String::new()).map(Some);
         }
         let shape = SHAPES.iter().find(|(other, _)| *other == name);
-        shape.map(|shape| self.synthetic.make(*shape)).transpose()
+        shape
+            .map(|shape| self.synthetic.make_sample(*shape, self.sample))
+            .transpose()
     }
 }
 

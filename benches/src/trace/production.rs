@@ -92,7 +92,7 @@ impl Layout {
             number(cell(line, size)?)?,
         )?;
         record.time = number(cell_or_zero(line, op_time)?)?;
-        record.ttl = number(cell_or_zero(line, ttl)?)?;
+        record.ttl = ttl_of(record.op, cell_or_zero(line, ttl)?)?;
         Ok((record, number(cell(line, op_count)?)?))
     }
 }
@@ -112,8 +112,14 @@ fn twitter_record(line: &[u8]) -> Result<Record> {
 
     let mut record = record(&rest[comma + 1..], op, number(key_size)?, number(size)?)?;
     record.time = number(&rest[..comma])?;
-    record.ttl = number(ttl)?;
+    record.ttl = ttl_of(record.op, ttl)?;
     Ok(record)
+}
+
+/// In these formats, only a write sets a TTL.
+fn ttl_of(op: Op, cell: &[u8]) -> Result<u32> {
+    let ttl = number(cell)?;
+    Ok(if op == Op::Get { 0 } else { ttl })
 }
 
 const fn is_comma(byte: &u8) -> bool {
@@ -196,7 +202,7 @@ mod tests {
 
     #[test]
     fn lines_of_twitter_have_times_sizes_and_ttls() {
-        let text = "100,a,b,3,0,7,get,0\n101,a,b,3,50,7,set,60\r\n103,c,1,4,7,incr,0\n102,a,b,3,50,8,gets,0\n\
+        let text = "100,a,b,3,0,7,get,0\n101,a,b,3,50,7,set,60\r\n103,c,1,4,7,incr,0\n102,a,b,3,50,8,gets,7\n\
             104,c,1,0,7,delete,0\n";
         let expected = [
             (0, Op::Get, 0, 0, 0),

@@ -30,8 +30,8 @@ const OPS: [Op; 6] = [
     Op::Append,
     Op::Delete,
 ];
-const NO_ROOM: &str =
-    "writing a temporary file of up to 25 bytes per request; TMPDIR names its directory";
+pub(super) const NO_ROOM: &str =
+    "writing temporary files of up to 42 bytes per request; TMPDIR names their directory";
 
 /// The layout of a chunk of accesses. It begins with a word for each access, which has the key in its low bits and as
 /// much of the size as fits above. If sizes need more bits, further columns follow, each with one byte per access.
@@ -159,6 +159,17 @@ fn decode_operation(record: &[u8]) -> Request {
     }
 }
 
+pub(super) fn temporary_file() -> Result<File> {
+    static FILES: AtomicU32 = AtomicU32::new(0);
+    let number = FILES.fetch_add(1, Ordering::Relaxed);
+    let name = format!("dovetail-trace-{}-{number}", std::process::id());
+    let path = std::env::temp_dir().join(name);
+    let file = File::create_new(&path).context(NO_ROOM)?;
+    // Without a name, the file disappears with the process, however that ends.
+    fs::remove_file(&path)?;
+    Ok(file)
+}
+
 /// A spool that is being written. It takes either accesses or operations, never both.
 pub(super) struct Writer {
     file: BufWriter<File>,
@@ -169,15 +180,8 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new() -> Result<Self> {
-        static FILES: AtomicU32 = AtomicU32::new(0);
-        let number = FILES.fetch_add(1, Ordering::Relaxed);
-        let name = format!("dovetail-trace-{}-{number}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        let file = File::create_new(&path).context(NO_ROOM)?;
-        // Without a name, the file disappears with the process, however that ends.
-        fs::remove_file(&path)?;
         Ok(Self {
-            file: BufWriter::with_capacity(1 << 17, file),
+            file: BufWriter::with_capacity(1 << 17, temporary_file()?),
             chunks: Vec::new(),
             bytes: Vec::new(),
         })

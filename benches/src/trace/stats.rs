@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Sample;
+
 /// Statistics of a cache trace, which the report shows next to the results.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TraceStats {
@@ -22,10 +24,13 @@ pub(crate) struct TraceStats {
     /// The format of the file, and the source of keys and sizes. Empty for a built-in or generated trace.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) read_as: String,
-    /// A checksum of the requests in their order. It does not depend on the format or the names of keys. Older results
-    /// have none.
+    /// A checksum of the requests in their order. It does not depend on the format, nor on the names of keys if all are
+    /// numbered in memory. Older results have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) checksum: Option<u64>,
+    /// If only a share of the keys was kept, the other statistics describe that sample.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sample: Option<Sample>,
 }
 
 impl TraceStats {
@@ -45,7 +50,7 @@ impl TraceStats {
         counts(self) == counts(other) && checksums.is_none_or(|(one, other)| one == other)
     }
 
-    /// A sentence that lets the user check how a file was read. `None` if the trace is not from a file.
+    /// A sentence that lets the user check how a file was read. `None` for a whole trace that is not from a file.
     pub(crate) fn reading(&self) -> Option<String> {
         let Self {
             trace,
@@ -58,9 +63,17 @@ impl TraceStats {
             .bytes
             .map(|bytes| format!(" of {bytes} bytes in total"));
         let bytes = bytes.unwrap_or_default();
-        (!read_as.is_empty()).then(|| {
-            format!("Read {trace} as {read_as}: {requests} requests for {keys} objects{bytes}.")
-        })
+        let source = match (self.sample.map(Sample::percent), read_as.is_empty()) {
+            (None, true) => return None,
+            (None, false) => format!("{trace} as {read_as}"),
+            (Some(percent), true) => format!("a {percent} % sample of the keys of {trace}"),
+            (Some(percent), false) => {
+                format!("a {percent} % sample of the keys of {trace} as {read_as}")
+            }
+        };
+        Some(format!(
+            "Read {source}: {requests} requests for {keys} objects{bytes}."
+        ))
     }
 }
 
@@ -70,9 +83,62 @@ pub(crate) struct Operations {
     pub(crate) reads: u64,
     /// The reads that are the first request for their key.
     pub(crate) cold_reads: u64,
+    /// The reads that tell the TTL of their key.
+    #[serde(default)]
+    pub(crate) reads_with_ttl: u64,
     pub(crate) writes: u64,
     pub(crate) writes_with_ttl: u64,
     pub(crate) deletes: u64,
     /// The time of the last request; 0 if the trace has no times.
     pub(crate) seconds: u32,
+}
+
+/// How many keys have each number of requests.
+pub(super) struct Popularity {
+    /// By the number of requests. Nearly all keys are counted here.
+    rare: [usize; 1024],
+    /// The requests for each other key.
+    frequent: Vec<u32>,
+}
+
+impl Default for Popularity {
+    fn default() -> Self {
+        Self {
+            rare: [0; _],
+            frequent: Vec::new(),
+        }
+    }
+}
+
+impl Popularity {
+    #[inline]
+    pub(super) fn add_key(&mut self, requests: u32) {
+        match self.rare.get_mut(requests as usize) {
+            Some(keys) => *keys += 1,
+            None => self.frequent.push(requests),
+        }
+    }
+
+    pub(super) fn keys(&self) -> usize {
+        self.rare.iter().sum::<usize>() + self.frequent.len()
+    }
+
+    pub(super) fn one_hit_wonders(&self) -> usize {
+        self.rare[1]
+    }
+
+    /// The number of requests for the `keys` most requested keys.
+    pub(super) fn requests_for_hottest(&mut self, mut keys: usize) -> usize {
+        self.frequent.sort_unstable();
+        let frequent = self.frequent.iter().map(|&requests| (requests as usize, 1));
+        let ascending = self.rare.iter().copied().enumerate().chain(frequent);
+
+        let mut total = 0;
+        for (requests, count) in ascending.rev() {
+            let taken = count.min(keys);
+            total += requests * taken;
+            keys -= taken;
+        }
+        total
+    }
 }

@@ -1,14 +1,13 @@
 //! Generated traces with known patterns. The same seed gives the same trace.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::Trace;
+use super::builder::Builder;
+use super::{Sample, Trace};
 use crate::load::{Distribution, KeyStream};
 
-/// The skew of the Zipf distribution.
-const THETA: f64 = 0.99;
 /// How many keys a Zipf stream yields before it repeats itself. A new stream is started then.
 const STREAM_DRAWS: usize = 1 << 21;
 /// In the trace `scan`, one in this many requests belongs to a scan.
@@ -31,11 +30,27 @@ pub(crate) const SHAPES: [Shape; 3] = [
     ("shift", Synthetic::shift),
 ];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Fails unless the parameter `param`, which is `keys` or `skew`, changes one of the traces with these names.
+pub(crate) fn ensure_effect(param: &str, traces: &[String]) -> Result<()> {
+    let mut affected = Vec::from(SHAPES.map(|(name, _)| name));
+    if param == "skew" {
+        affected.retain(|&name| name != "shift");
+    }
+    ensure!(
+        traces.iter().any(|name| affected.contains(&name.as_str())),
+        "{param}= applies only to the generated traces {}: choose one with trace=, or leave it out",
+        affected.join(", ")
+    );
+    Ok(())
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Synthetic {
     /// The number of keys to choose from.
     pub(crate) keys: u32,
     pub(crate) requests: usize,
+    /// The exponent of the Zipf distribution.
+    pub(crate) skew: f64,
     pub(crate) seed: u64,
 }
 
@@ -44,20 +59,37 @@ impl Default for Synthetic {
         Self {
             keys: 100_000,
             requests: 1_000_000,
+            skew: 0.99,
             seed: 1,
         }
     }
 }
 
 impl Synthetic {
-    /// Generates a trace. Its keys are numbered in the order of first appearance, and its objects have no sizes.
-    pub(crate) fn make(&self, (name, draw): Shape) -> Result<Trace> {
-        Trace::of_keys(name, &draw(self))
+    #[cfg(test)]
+    pub(crate) fn make(&self, shape: Shape) -> Result<Trace> {
+        self.make_sample(shape, None)
     }
 
-    /// The key of rank r has a probability proportional to 1 / r^0.99.
+    /// Generates a trace, or a sample of it. Its objects have no sizes.
+    pub(super) fn make_sample(&self, (name, draw): Shape, sample: Option<Sample>) -> Result<Trace> {
+        let mut all = Builder::new(None)?.with_sample(sample);
+        for key in draw(self) {
+            all.add_access(key.into(), 1)?;
+        }
+        all.finish(name, String::new())
+    }
+
+    /// The key of rank r has a probability proportional to 1 / r^skew.
     fn zipf(&self, requests: usize) -> Vec<u32> {
-        let distribution = Distribution::Zipf { theta: THETA };
+        // The generator's formula holds on both sides of 1, but divides by the distance from it.
+        const GAP: f64 = 1e-6;
+        let theta = if (self.skew - 1.0).abs() < GAP {
+            1.0 - GAP
+        } else {
+            self.skew
+        };
+        let distribution = Distribution::Zipf { theta };
         let mut keys = Vec::with_capacity(requests);
         let mut seed = self.seed;
         while keys.len() < requests {
@@ -117,6 +149,7 @@ mod tests {
             keys: 1_000,
             requests: 20_000,
             seed: 7,
+            ..Synthetic::default()
         };
         synthetic.make(shape).expect("a temporary file")
     }
@@ -128,6 +161,44 @@ mod tests {
             assert_eq!(requests.len(), 20_000);
             assert_eq!(small(shape).requests(), requests);
         }
+    }
+
+    #[test]
+    fn skew_sets_the_share_of_the_hottest_keys() {
+        for skew in [0.6, 1.0, 1.3] {
+            let synthetic = Synthetic {
+                keys: 200,
+                requests: 20_000,
+                skew,
+                seed: 7,
+            };
+            let weight = |ranks: u32| {
+                (1..=ranks)
+                    .map(|rank| f64::from(rank).powf(-skew))
+                    .sum::<f64>()
+            };
+            let found = synthetic.make(SHAPES[0]).unwrap().stats.hot_requests as f64 / 20_000.0;
+            assert!(
+                (found - weight(20) / weight(200)).abs() < 0.025,
+                "{skew}: {found}"
+            );
+        }
+    }
+
+    #[test]
+    fn option_is_refused_unless_it_changes_a_trace() {
+        let has_effect = |param, name: &str| {
+            ensure_effect(param, &["web12".to_owned(), name.to_owned()]).is_ok()
+        };
+        let names = ["zipf", "scan", "shift", "zipf.csv"];
+        assert_eq!(
+            names.map(|name| has_effect("keys", name)),
+            [true, true, true, false]
+        );
+        assert_eq!(
+            names.map(|name| has_effect("skew", name)),
+            [true, true, false, false]
+        );
     }
 
     #[test]

@@ -201,7 +201,12 @@ fn plan(lines: &[Vec<u8>], dialect: Dialect, options: TextOptions) -> Result<Pla
             _ => Layout::of(&rows[0]).filter(|_| separator == Some(b',')),
         };
         if let Some(layout) = layout {
-            let has_header = !matches!(layout, Layout::Twitter) || options.has_header == Some(true);
+            let names_columns = !matches!(layout, Layout::Twitter);
+            ensure!(
+                !names_columns || options.has_header != Some(false),
+                "begins with the header of Meta's format: leave out header=no"
+            );
+            let has_header = names_columns || options.has_header == Some(true);
             return Ok(Plan {
                 lines: Lines::Operations(layout),
                 skipped: start + usize::from(has_header),
@@ -536,6 +541,7 @@ mod tests {
             ("size,key\n5,\n", "", "line 2: column 2 is empty"),
             ("a,-5\n", "1:2", "line 1: '-5' is not a size"),
             ("a,5\n", "1:3", "has no column 3, only 2"),
+            ("key,op,size,op_count\n", "no", "leave out header=no"),
             ("a\n", "0", "from 1"),
             ("# nothing\n", "", "has no requests"),
         ] {

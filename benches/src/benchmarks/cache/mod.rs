@@ -17,7 +17,7 @@ use super::eviction::loaded::Loaded;
 use super::eviction::replay::{Policy, Settings};
 use super::eviction::sweep::{self, Variant};
 use super::eviction::{
-    COLUMNS, FORMAT, HEADER, HIT_RATIO, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, WARM_UP,
+    COLUMNS, FORMAT, HEADER, HIT_RATIO, SKEW, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, WARM_UP,
     trace_of, warm_up_of,
 };
 use crate::load::{Client, key_name};
@@ -86,6 +86,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         COLUMNS,
         HEADER,
         TRACE_KEYS,
+        SKEW,
         TRACE_REQUESTS,
         CORES,
     ],
@@ -303,6 +304,7 @@ fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
             Trace::of_keys(trace.name(), &keys)?
         };
         reads.stats.read_as.clone_from(&trace.stats.read_as);
+        reads.timeline.copy_times_of_reads(&trace.timeline);
         all.push(reads);
     }
 

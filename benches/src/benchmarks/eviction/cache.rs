@@ -1,16 +1,16 @@
-//! A simulated cache made of arrays. Policies see the same interface as in the server.
+//! A simulated cache. Policies see the same interface as in the server.
 //!
-//! The arrays are indexed by the keys of a trace. Policies expect the bits of a hash, so each key
-//! also gets a locator: its number, mapped by a reversible function.
+//! Policies expect the bits of a hash, so each key of a trace gets a locator: its number, mapped by a reversible function.
+//! Real hashes would collide, because a locator has only 34 bits.
 //! Access clocks and marks use the engine's own code.
 
 use std::cell::Cell;
 
 use dovetail_dataset::keyspace::access::{AccessFields, AccessTracker, refreshed_clock};
-use dovetail_memory::prefetch;
 use dovetail_seam::eviction::{Candidate, Candidates, Locator, Scope, Touch};
 
 use super::expiry::ExpiryHeap;
+use super::key_map::KeyMap;
 use super::replay::Settings;
 
 const MASK: u64 = (1 << Locator::BITS) - 1;
@@ -64,13 +64,13 @@ fn locator_of(key: u32) -> Locator {
 
 /// The inverse of [`locator_of`]. The result is arbitrary if there is no such key.
 #[inline]
-fn key_of(locator: Locator) -> usize {
+fn key_of(locator: Locator) -> u32 {
     let mut bits = locator.bits();
     for _ in 0..2 {
         bits ^= bits >> HALF_BITS;
         bits = bits.wrapping_mul(INVERSE) & MASK;
     }
-    usize::try_from(bits ^ SALT).unwrap_or(usize::MAX)
+    u32::try_from(bits ^ SALT).unwrap_or(u32::MAX)
 }
 
 /// The cached keys without gaps, to draw random ones from. Keeping this list costs cache misses, so it stays empty until a
@@ -80,27 +80,27 @@ struct SampledKeys {
     is_in_use: bool,
     keys: Vec<u32>,
     /// The position of each cached key in `keys`.
-    positions: Vec<u32>,
+    positions: KeyMap<u32>,
 }
 
 impl SampledKeys {
     fn push(&mut self, key: u32) {
-        self.positions[key as usize] = u32::try_from(self.keys.len()).unwrap_or(u32::MAX);
+        *self.positions.entry(key) = u32::try_from(self.keys.len()).unwrap_or(u32::MAX);
         self.keys.push(key);
     }
 
     fn remove(&mut self, key: u32) {
-        let hole = self.positions[key as usize];
+        let hole = self.positions.remove(key);
         self.keys.swap_remove(hole as usize);
         if let Some(&moved) = self.keys.get(hole as usize) {
-            self.positions[moved as usize] = hole;
+            *self.positions.entry(moved) = hole;
         }
     }
 }
 
 #[derive(Debug)]
 pub(super) struct Cache {
-    slots: Vec<Slot>,
+    slots: KeyMap<Slot>,
     /// The number of cached keys.
     keys: usize,
     sampled: SampledKeys,
@@ -116,10 +116,11 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    /// An empty cache for the keys below `keys`. It allocates all its memory now, so that later allocations can be
-    /// counted as the policy's.
+    /// An empty cache for the keys below `keys`, which will hold about `objects` of them. Its lists reserve their address
+    /// space now, so that later allocations can be counted as the policy's.
     pub(super) fn new(
         keys: usize,
+        objects: usize,
         scope: Option<Scope>,
         touch: Touch,
         settings: &Settings,
@@ -128,12 +129,12 @@ impl Cache {
         let access = AccessTracker::new(seed.wrapping_mul(FACTOR));
         access.set_touch(touch, settings.log_factor, settings.decay_minutes);
         Self {
-            slots: vec![Slot::default(); keys],
+            slots: KeyMap::new(keys, objects),
             keys: 0,
             sampled: SampledKeys {
                 is_in_use: false,
                 keys: Vec::with_capacity(keys),
-                positions: vec![0; keys],
+                positions: KeyMap::new(keys, 0),
             },
             expiring: ExpiryHeap::new(keys),
             scope,
@@ -155,12 +156,12 @@ impl Cache {
     }
 
     /// The size of the objects that may not be evicted, without that of `key`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn pinned_beside(&self, key: u32) -> u64 {
         if self.is_evictable(key) {
             return self.pinned;
         }
-        self.pinned - u64::from(self.slots[key as usize].size)
+        self.pinned - u64::from(self.slots.get(key).size)
     }
 
     /// Sets the current time, in microseconds since the start of the trace.
@@ -176,21 +177,21 @@ impl Cache {
     #[cold]
     fn age_clocks(&self) {
         let secs = self.access.now_secs();
-        for slot in self.slots.iter().filter(|slot| slot.size > 0) {
+        for (_, slot) in self.slots.iter() {
             slot.clock.set(refreshed_clock(slot.clock.get(), secs));
         }
     }
 
     /// A hint that a request for this key follows soon.
-    #[inline]
+    #[inline(always)]
     pub(super) fn prefetch(&self, key: u32) {
-        prefetch(&self.slots[key as usize]);
+        self.slots.prefetch(key);
     }
 
     /// The size of a key's object; `None` if it is not cached.
-    #[inline]
+    #[inline(always)]
     pub(super) fn size_of(&self, key: u32) -> Option<u32> {
-        Some(self.slots[key as usize].size).filter(|&size| size > 0)
+        Some(self.slots.get(key).size).filter(|&size| size > 0)
     }
 
     pub(super) fn expire_time(&self, key: u32) -> Option<u32> {
@@ -212,21 +213,24 @@ impl Cache {
     }
 
     /// Whether the policy may evict a cached key.
-    #[inline]
+    #[inline(always)]
     pub(super) fn is_evictable(&self, key: u32) -> bool {
         self.may_evict(false) || self.may_evict(self.expire_time(key).is_some())
     }
 
-    /// Records a read of a cached key. Runs `call_policy` if the policy wants to hear of it.
+    /// Records a read of a key, and returns whether it is cached. Runs `call_policy` if the policy wants to hear of a hit.
     #[inline(always)]
-    pub(super) fn touch(&self, key: u32, call_policy: impl FnOnce(Locator)) {
-        let fields = &self.slots[key as usize];
-        self.access.touch(fields, || call_policy(locator_of(key)));
+    pub(super) fn touch(&self, key: u32, call_policy: impl FnOnce(Locator)) -> bool {
+        let slot = self.slots.get(key);
+        if slot.size > 0 {
+            self.access.touch(slot, || call_policy(locator_of(key)));
+        }
+        slot.size > 0
     }
 
-    /// Like [`Self::touch`], for a write.
+    /// Like [`Self::touch`], for a write of a cached key.
     pub(super) fn touch_written(&self, key: u32, call_policy: impl FnOnce(Locator)) {
-        let fields = &self.slots[key as usize];
+        let fields = self.slots.get(key);
         self.access
             .touch_written(fields, || call_policy(locator_of(key)));
     }
@@ -235,53 +239,62 @@ impl Cache {
     #[inline(always)]
     pub(super) fn insert(&mut self, key: u32, size: u32, expire_time: Option<u32>) {
         let initial_bits = self.access.initial_bits();
-        let slot = &self.slots[key as usize];
-        slot.clock.set(initial_bits.clock);
-        slot.mark.set(initial_bits.mark);
+        *self.slots.entry(key) = Slot {
+            clock: Cell::new(initial_bits.clock),
+            mark: Cell::new(initial_bits.mark),
+            size,
+        };
         self.keys += 1;
         if self.sampled.is_in_use {
             self.sampled.push(key);
         }
-        self.change(key, size, expire_time);
+        self.resize(key, 0, size, expire_time);
     }
 
     /// Sets the size and the expire time of a cached key.
-    #[inline(always)]
     pub(super) fn change(&mut self, key: u32, size: u32, expire_time: Option<u32>) {
-        self.pinned = self.pinned_beside(key);
-        if !self.may_evict(expire_time.is_some()) {
-            self.pinned += u64::from(size);
-        }
-        let old = std::mem::replace(&mut self.slots[key as usize].size, size);
-        self.used = self.used - u64::from(old) + u64::from(size);
-        self.expiring.set(key, expire_time);
+        let old = std::mem::replace(&mut self.slots.entry(key).size, size);
+        self.resize(key, old, size, expire_time);
     }
 
     /// Removes a cached key.
     #[inline(always)]
     pub(super) fn remove(&mut self, key: u32) {
-        self.change(key, 0, None);
+        let old = self.slots.remove(key).size;
+        self.resize(key, old, 0, None);
         self.keys -= 1;
         if self.sampled.is_in_use {
             self.sampled.remove(key);
         }
     }
 
+    /// Accounts for a key whose size changes from `old` to `new`, and sets its expire time.
+    #[inline(always)]
+    fn resize(&mut self, key: u32, old: u32, new: u32, expire_time: Option<u32>) {
+        if !self.is_evictable(key) {
+            self.pinned -= u64::from(old);
+        }
+        if !self.may_evict(expire_time.is_some()) {
+            self.pinned += u64::from(new);
+        }
+        self.used = self.used - u64::from(old) + u64::from(new);
+        self.expiring.set(key, expire_time);
+    }
+
     /// Stores the policy's mark of a cached key.
-    #[inline]
+    #[inline(always)]
     pub(super) fn set_mark_of(&self, key: u32, mark: u16) {
-        self.slots[key as usize].mark.set(mark);
+        self.slots.get(key).mark.set(mark);
     }
 
     /// A cached key in the form that policies get.
-    #[inline]
+    #[inline(always)]
     pub(super) fn shown(&self, key: u32) -> Candidate {
-        self.shown_as(key, locator_of(key))
+        self.shown_as(self.slots.get(key), locator_of(key))
     }
 
     #[inline]
-    fn shown_as(&self, key: u32, locator: Locator) -> Candidate {
-        let slot = &self.slots[key as usize];
+    fn shown_as(&self, slot: &Slot, locator: Locator) -> Candidate {
         Candidate {
             key: locator,
             mark: slot.mark.get(),
@@ -291,25 +304,34 @@ impl Cache {
     }
 
     /// The key with this locator, if it is cached and may be evicted.
-    #[inline]
+    #[inline(always)]
     pub(super) fn evictable(&self, locator: Locator) -> Option<u32> {
-        let index = key_of(locator);
-        let is_cached = self.slots.get(index)?.size > 0;
-        let key = u32::try_from(index).ok()?;
-        (is_cached && self.is_evictable(key)).then_some(key)
+        self.evictable_slot(locator).map(|(key, _)| key)
+    }
+
+    #[inline(always)]
+    fn evictable_slot(&self, locator: Locator) -> Option<(u32, &Slot)> {
+        let key = key_of(locator);
+        if !self.slots.is_key(key) {
+            return None;
+        }
+        let slot = self.slots.get(key);
+        (slot.size > 0 && self.is_evictable(key)).then_some((key, slot))
     }
 
     /// All cached keys, in no particular order.
     fn sampled_keys(&mut self) -> &[u32] {
-        if !self.sampled.is_in_use {
-            self.sampled.is_in_use = true;
-            for (slot, key) in self.slots.iter().zip(0..) {
-                if slot.size > 0 {
-                    self.sampled.push(key);
-                }
+        let sampled = &mut self.sampled;
+        if !sampled.is_in_use {
+            sampled.is_in_use = true;
+            sampled.keys.extend(self.slots.iter().map(|(key, _)| key));
+            // The results should not depend on the layout of the map.
+            sampled.keys.sort_unstable();
+            for (&key, position) in sampled.keys.iter().zip(0..) {
+                *sampled.positions.entry(key) = position;
             }
         }
-        &self.sampled.keys
+        &sampled.keys
     }
 }
 
@@ -327,18 +349,19 @@ impl Candidates for Cache {
     }
 
     fn find(&self, locator: Locator) -> Option<Candidate> {
-        Some(self.shown_as(self.evictable(locator)?, locator))
+        Some(self.shown_as(self.evictable_slot(locator)?.1, locator))
     }
 
     fn prefetch_next(&self, _soon: Locator, later: Locator) {
-        if let Some(slot) = self.slots.get(key_of(later)) {
-            prefetch(slot);
+        let key = key_of(later);
+        if self.slots.is_key(key) {
+            self.slots.prefetch(key);
         }
     }
 
     fn set_mark(&mut self, locator: Locator, mark: u16) {
-        if let Some(key) = self.evictable(locator) {
-            self.set_mark_of(key, mark);
+        if let Some((_, slot)) = self.evictable_slot(locator) {
+            slot.mark.set(mark);
         }
     }
 
@@ -363,13 +386,20 @@ mod tests {
     use super::*;
 
     fn cache(keys: usize, scope: Scope) -> Cache {
-        Cache::new(keys, Some(scope), Touch::FineClock, &Settings::DEFAULT, 3)
+        Cache::new(
+            keys,
+            keys,
+            Some(scope),
+            Touch::FineClock,
+            &Settings::DEFAULT,
+            3,
+        )
     }
 
     #[test]
     fn locator_is_converted_back_to_its_key() {
         for key in (0..3_000).chain(u32::MAX - 9..=u32::MAX) {
-            assert_eq!(key_of(locator_of(key)), key as usize);
+            assert_eq!(key_of(locator_of(key)), key);
         }
     }
 

@@ -1,8 +1,9 @@
 //! The keys of a simulated cache that have a TTL: a binary heap by expire time, in which any key can be found.
 //!
-//! Unlike a tree, it allocates nothing after it is made, and a policy can draw random keys from it.
+//! Unlike a tree, it allocates nothing that would count as the policy's memory, and a policy can draw random keys from it.
 
-/// Zeroed memory is not touched until it is used, so a trace without TTLs does not pay for the positions.
+use super::key_map::KeyMap;
+
 const ABSENT: u32 = 0;
 
 #[derive(Debug)]
@@ -10,7 +11,7 @@ pub(super) struct ExpiryHeap {
     /// Pairs of an expire time and a key.
     heap: Vec<(u32, u32)>,
     /// The position of each key in `heap`, from 1, or [`ABSENT`].
-    positions: Vec<u32>,
+    positions: KeyMap<u32>,
 }
 
 impl ExpiryHeap {
@@ -18,7 +19,7 @@ impl ExpiryHeap {
     pub(super) fn new(keys: usize) -> Self {
         Self {
             heap: Vec::with_capacity(keys),
-            positions: vec![ABSENT; keys],
+            positions: KeyMap::new(keys, 0),
         }
     }
 
@@ -32,7 +33,7 @@ impl ExpiryHeap {
         if self.heap.is_empty() {
             return None;
         }
-        let position = self.positions[key as usize];
+        let position = *self.positions.get(key);
         (position != ABSENT).then(|| position as usize - 1)
     }
 
@@ -48,9 +49,10 @@ impl ExpiryHeap {
         }
     }
 
+    #[inline(never)]
     fn replace(&mut self, key: u32, time: Option<u32>) {
         if let Some(at) = self.position_of(key) {
-            self.positions[key as usize] = ABSENT;
+            self.positions.remove(key);
             self.heap.swap_remove(at);
             if at < self.heap.len() {
                 self.settle(at);
@@ -77,8 +79,7 @@ impl ExpiryHeap {
             let next = parent.or(child).unwrap_or(index);
 
             self.heap.swap(index, next);
-            self.positions[self.heap[index].1 as usize] =
-                u32::try_from(index + 1).unwrap_or(ABSENT);
+            *self.positions.entry(self.heap[index].1) = u32::try_from(index + 1).unwrap_or(ABSENT);
             if next == index {
                 return;
             }

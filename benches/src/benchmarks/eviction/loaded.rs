@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use anyhow::{Context as _, Result};
 
 use super::replay::Outcome;
-use crate::parameters::{Scenario, values_of};
+use crate::parameters::{Scenario, number, rounded_down, values_of};
 use crate::round::Round;
-use crate::trace::synthetic::Synthetic;
-use crate::trace::{Format, TextOptions, Trace, TraceSelection};
+use crate::trace::synthetic::{Synthetic, ensure_effect};
+use crate::trace::{Format, Sample, TextOptions, Trace, TraceSelection};
 
 /// The traces of one selection.
 #[derive(Debug)]
@@ -68,6 +68,12 @@ fn selection(round: &Round, limit: Option<u32>) -> Result<TraceSelection> {
     let whole = |param| scenario.given(param).map(|_| scenario.u32_of(param));
     let columns = scenario.given("columns").map(str::parse).transpose();
     let default = Synthetic::default();
+    let decimal = |param| scenario.given(param).and_then(number);
+    for param in ["keys", "skew"] {
+        if scenario.given(param).is_some() {
+            ensure_effect(param, values_of(&round.params, "trace"))?;
+        }
+    }
 
     Ok(TraceSelection {
         folder: scenario.given("traces").map(Into::into),
@@ -82,9 +88,12 @@ fn selection(round: &Round, limit: Option<u32>) -> Result<TraceSelection> {
             .chain(limit)
             .min()
             .map(u64::from),
+        sample: decimal("sample")
+            .and_then(|percent| Sample::new(rounded_down((percent * 1e4).round()), round.seed)),
         synthetic: Synthetic {
             keys: whole("keys").unwrap_or(default.keys),
             requests: whole("requests").map_or(default.requests, |count| count as usize),
+            skew: decimal("skew").unwrap_or(default.skew),
             seed: round.seed,
         },
     })

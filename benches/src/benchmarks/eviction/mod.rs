@@ -7,11 +7,13 @@ mod agreement;
 mod cache;
 mod expiry;
 mod fifo;
+mod key_map;
 #[cfg(test)]
 mod libcachesim;
 pub(super) mod loaded;
 pub(crate) mod reference;
 pub(super) mod replay;
+mod sampling;
 mod served;
 pub(crate) mod sweep;
 
@@ -25,7 +27,7 @@ use self::reference::REFERENCES;
 use self::replay::{Outcome, Policy, Settings};
 use self::sweep::Variant;
 use super::common::{CORES, values_beside};
-use crate::parameters::{Parameter, Role, Scenario, owned, rounded_down, values_of};
+use crate::parameters::{Parameter, Role, Scenario, owned, rounded_down, seconds, values_of};
 use crate::plugins;
 use crate::record::{Row, distinct};
 use crate::round::{Benchmark, Round, Trial};
@@ -63,6 +65,20 @@ pub(super) const TRACE_KEYS: Parameter =
     Parameter::integer("keys", "", "keys of synthetic traces; default 100k")
         .within(1.0, 1e8)
         .with_role(Role::Setting);
+pub(super) const SKEW: Parameter = Parameter::text(
+    "skew",
+    "",
+    "the Zipf exponent of the traces zipf and scan; default 0.99",
+)
+.within(0.0, 3.0)
+.with_role(Role::Setting);
+const SAMPLE: Parameter = Parameter::text(
+    "sample",
+    "",
+    "replay only this percentage of the keys, in a cache that is as much smaller; default: all",
+)
+.percent_within(0.0001, 100.0)
+.with_role(Role::Setting);
 pub(super) const TRACE_REQUESTS: Parameter = Parameter::integer(
     "requests",
     "",
@@ -72,7 +88,7 @@ pub(super) const TRACE_REQUESTS: Parameter = Parameter::integer(
 
 pub(super) const WARM_UP: Parameter = Parameter::count_or_percent(
     "warm-up",
-    "requests that fill the cache but do not count, such as 100k or 20%; default: none",
+    "requests that fill the cache but do not count, such as 100k, 20% or 10min of the trace; default: none",
 );
 
 /// A trace with more requests than this is long: by default it gets no `belady`, which is slow, and deterministic policies
@@ -126,7 +142,9 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         COLUMNS,
         HEADER,
         TRACE_KEYS,
+        SKEW,
         TRACE_REQUESTS,
+        SAMPLE,
         CORES,
     ],
     has_servers: false,
@@ -205,8 +223,14 @@ fn is_long(trace: &Trace) -> bool {
 
 /// The number of requests that the parameter `warm-up` stands for. Fails if none would be left.
 pub(super) fn warm_up_of(scenario: &Scenario, trace: &Trace) -> Result<u64> {
-    let requests = trace.stats.requests as u64;
-    let warm_up = scenario.part_of(WARM_UP.name, requests);
+    let requests = trace.timeline.end().requests;
+    let warm_up = match seconds(scenario.text_of(WARM_UP.name)) {
+        Some(seconds) => trace
+            .timeline
+            .requests_within(seconds)
+            .context(trace.name().to_owned())?,
+        None => scenario.part_of(WARM_UP.name, requests),
+    };
     ensure!(
         warm_up < requests,
         "warm-up={} leaves none of the {requests} requests of {}: choose a shorter one, such as warm-up=20%",
@@ -358,6 +382,9 @@ fn put_counts(row: &mut Row, trace: &Trace, capacity: u64, outcome: &Outcome) {
     }
     row.detail(HIT_RATIO, percent(outcome.hits, outcome.reads));
     row.detail("capacity", capacity as f64);
+    if trace.sampled_share() < 1.0 {
+        row.note("estimated from a sample of the keys");
+    }
     row.detail("hits", outcome.hits as f64);
     row.detail("evictions", outcome.evictions as f64);
     row.detail(
@@ -424,6 +451,31 @@ mod tests {
         assert_eq!(valid, [0, 1500, 250]);
         for wrong in ["2k", "100%", "0.2", "-1%", "half"] {
             assert!(warm_up(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn warm_up_in_time_needs_a_trace_with_times() {
+        let line = |at: u32| format!("{},a,1,1,0,get,0\n", 30 * at);
+        let timed = Trace::of_csv(&(0..1000).map(line).collect::<String>());
+        let warm_up = |text: &str, trace: &Trace| {
+            let value = WARM_UP.checked(&owned(&[text]))?.concat();
+            warm_up_of(&Scenario(vec![("warm-up".to_owned(), value)]), trace)
+        };
+        let valid = ["45s", "10min", "1.5h"].map(|text| warm_up(text, &timed).unwrap());
+        assert_eq!(valid, [2, 20, 180]);
+
+        let untimed = Trace::of(&[0; 2000], &[1]);
+        for (text, trace, part) in [
+            ("1d", &timed, "leaves none of the 1000 requests"),
+            ("10m", &timed, "10M for requests, or 10min"),
+            ("10M", &timed, "leaves none"),
+            ("3601s", &timed, "whole minutes"),
+            ("0.5s", &timed, "neither"),
+            ("10min", &untimed, "t: has no times"),
+        ] {
+            let error = format!("{:#}", warm_up(text, trace).unwrap_err());
+            assert!(error.contains(part), "{error}");
         }
     }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, Result};
 
 use super::cache::Cache;
+use super::key_map::KeyMap;
 use super::replay::Chooser;
 use crate::trace::{Lookahead, Request};
 
@@ -59,8 +60,8 @@ impl Reference {
 pub(super) struct Ranking {
     order: Order,
     sorted: BTreeSet<(Rank, u32)>,
-    /// The rank of each key, if it is cached.
-    ranks: Vec<Rank>,
+    /// The rank of each cached key.
+    ranks: KeyMap<Rank>,
 }
 
 impl Ranking {
@@ -68,7 +69,7 @@ impl Ranking {
         Self {
             order,
             sorted: BTreeSet::new(),
-            ranks: vec![(0, 0); keys],
+            ranks: KeyMap::new(keys, 0),
         }
     }
 
@@ -78,7 +79,7 @@ impl Ranking {
             Order::FewestUses => (before.0 + 1, position),
             Order::FurthestRead { .. } => (!request.next_read, 0),
         };
-        self.ranks[request.key as usize] = rank;
+        *self.ranks.entry(request.key) = rank;
         self.sorted.insert((rank, request.key));
     }
 }
@@ -99,17 +100,20 @@ impl Chooser for Ranking {
         self.rank(request, position, (0, 0));
     }
 
-    fn hit(&mut self, cache: &Cache, request: &Request, position: u64) {
-        self.leave(cache, request.key);
-        self.rank(request, position, self.ranks[request.key as usize]);
+    fn hit(&mut self, _: &Cache, request: &Request, position: u64) {
+        let before = *self.ranks.get(request.key);
+        self.sorted.remove(&(before, request.key));
+        self.rank(request, position, before);
     }
 
     fn leave(&mut self, _: &Cache, key: u32) {
-        self.sorted.remove(&(self.ranks[key as usize], key));
+        self.sorted.remove(&(self.ranks.remove(key), key));
     }
 
     fn pick(&mut self, _: &mut Cache) -> Result<u32> {
-        Ok(self.sorted.pop_first().context("the cache is empty")?.1)
+        let (_, key) = self.sorted.pop_first().context("the cache is empty")?;
+        self.ranks.remove(key);
+        Ok(key)
     }
 }
 

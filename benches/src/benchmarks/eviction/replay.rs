@@ -6,15 +6,17 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::cache::Cache;
-use super::fifo::{self, Fifo};
+use super::fifo::Fifo;
 use super::reference::{REFERENCES, Ranking, Reference};
+use super::sampling;
 use super::served::{Cost, Served};
 use crate::measure::thread_cpu_ns;
 use crate::plugins;
+use crate::trace::timeline::scaled;
 use crate::trace::{Accesses, Lookahead, Op, Request, Trace};
 
 /// How many requests ahead the slot of a key is prefetched.
-pub(super) const PREFETCH_DISTANCE: usize = 16;
+const PREFETCH_DISTANCE: usize = 16;
 const MICROS_PER_SEC: u64 = 1_000_000;
 
 /// The settings of the policies, and the request rate that drives the simulated clock.
@@ -29,7 +31,8 @@ pub(crate) struct Settings {
     pub(crate) decay_minutes: u32,
     /// The parameters of the policy; `None` for its defaults.
     pub(crate) parameters: Option<ParameterValues>,
-    /// The number of requests at the start that fill the cache, but do not count in the [`Outcome`].
+    /// The number of requests at the start that fill the cache, but do not count in the [`Outcome`]. Like `rate`, it
+    /// refers to the full trace, also if only a sample is replayed.
     pub(crate) warm_up: u64,
 }
 
@@ -98,6 +101,8 @@ impl Policy {
     }
 
     /// Replays a trace. Fails if the policy finds no victim, or names a key that it may not evict.
+    ///
+    /// For a sampled trace, `capacity` is that of the smaller cache, and the outcome is an estimate for the full trace.
     pub(crate) fn replay(
         self,
         trace: &Trace,
@@ -106,7 +111,8 @@ impl Policy {
         seed: u64,
     ) -> Result<Outcome> {
         let keys = trace.distinct();
-        let cache = |scope, touch| Cache::new(keys, scope, touch, settings, seed);
+        let objects = usize::try_from(scaled(capacity, keys as u64, trace.footprint().max(1)))?;
+        let cache = |scope, touch| Cache::new(keys, objects, scope, touch, settings, seed);
 
         match self {
             Self::Served(entry, scope) => {
@@ -127,9 +133,6 @@ impl Policy {
                 capacity,
                 settings,
             ),
-            Self::Reference(Reference::Fifo) if !trace.has_operations() => {
-                fifo::replay_accesses(trace, capacity, settings.warm_up)
-            }
             Self::Reference(reference) => {
                 let cache = cache(Some(Scope::AllKeys), Touch::Clock);
                 match reference {
@@ -190,10 +193,14 @@ pub(super) trait Chooser {
     fn enter(&mut self, _cache: &mut Cache, _request: &Request, _position: u64) {}
     /// The request reads or writes a cached key.
     fn hit(&mut self, _cache: &Cache, _request: &Request, _position: u64) {}
-    /// Like [`Self::hit`], in a trace without operations and without a lookahead.
-    fn read_hit(&mut self, cache: &Cache, key: u32, position: u64) {
-        let size = cache.size_of(key).unwrap_or(0);
+    /// Reads a key in a trace without operations and without a lookahead. Returns whether that is a hit.
+    #[inline(always)]
+    fn read(&mut self, cache: &Cache, key: u32, position: u64) -> bool {
+        let Some(size) = cache.size_of(key) else {
+            return false;
+        };
         self.hit(cache, &Request::read(key, size), position);
+        true
     }
     /// The key was deleted, has expired, or may no longer be evicted.
     fn leave(&mut self, _cache: &Cache, _key: u32) {}
@@ -226,11 +233,15 @@ fn run(
     } else {
         0
     };
+    let totals = trace.timeline.end();
     let mut run = Run {
         cache,
         capacity,
-        clock: Clock::new(settings.rate),
-        warm_up: settings.warm_up,
+        clock: Clock::new(
+            settings.rate,
+            scaled(Clock::ALL, totals.kept, totals.requests),
+        ),
+        warm_up: trace.timeline.totals_of(settings.warm_up).kept,
         has_ttls: trace.has_ttls(),
         has_times: trace.has_times(),
         is_unwritten: vec![true; tracked_keys],
@@ -262,13 +273,13 @@ fn run(
     }
 
     run.outcome.cached_keys = run.cache.keys() as u64;
-    Ok(run.outcome)
+    Ok(sampling::estimate(trace, settings.warm_up, run.outcome))
 }
 
 /// The time of each request at a fixed rate. It adds up the intervals, because a division would take as long as a hit.
 #[derive(Clone, Copy)]
 struct Clock {
-    /// Requests per second.
+    /// Replayed requests per second, in units of 1 / [`Self::ALL`].
     rate: u64,
     /// The interval between two requests.
     interval: ExactTime,
@@ -285,13 +296,16 @@ struct ExactTime {
 }
 
 impl Clock {
-    fn new(rate: u32) -> Self {
-        let rate = u64::from(rate.max(1));
+    const ALL: u64 = 1 << 30;
+
+    /// `rate` counts the requests of the full trace, of which `share` in [`Self::ALL`] are replayed.
+    fn new(rate: u32, share: u64) -> Self {
+        let rate = (u64::from(rate) * share).max(1);
         Self {
             rate,
             interval: ExactTime {
-                micros: MICROS_PER_SEC / rate,
-                rest: MICROS_PER_SEC % rate,
+                micros: MICROS_PER_SEC * Self::ALL / rate,
+                rest: MICROS_PER_SEC * Self::ALL % rate,
             },
             next: ExactTime::default(),
         }
@@ -315,7 +329,7 @@ struct Run {
     cache: Cache,
     capacity: u64,
     clock: Clock,
-    /// As [`Settings::warm_up`].
+    /// As [`Settings::warm_up`], in replayed requests.
     warm_up: u64,
     has_ttls: bool,
     has_times: bool,
@@ -365,7 +379,8 @@ impl Run {
             }
             (Op::Add, Some(_)) => chooser.hit(&self.cache, request, self.position),
             (Op::Get | Op::Set | Op::Add, None) if size > 0 => {
-                let is_unknown = self.is_unwritten.get(key as usize) == Some(&true);
+                let is_unknown =
+                    request.ttl == 0 && self.is_unwritten.get(key as usize) == Some(&true);
                 self.outcome.fills += u64::from(op == Op::Get);
                 self.outcome.fills_of_unknown_ttl += u64::from(is_unknown);
                 self.insert(chooser, request, expire_time)?
@@ -401,9 +416,7 @@ impl Run {
             self.cache.set_now(clock.tick());
 
             let position = start + index as u64;
-            if self.cache.size_of(key).is_some() {
-                chooser.read_hit(&self.cache, key, position);
-            } else {
+            if !chooser.read(&self.cache, key, position) {
                 let size = accesses.sizes[index];
                 misses += 1;
                 missed_bytes += u64::from(size);
@@ -438,6 +451,7 @@ impl Run {
     }
 
     /// Whether evictions can make room for an object. Counts a refusal if not.
+    #[inline(always)]
     fn can_store(&mut self, key: u32, size: u32) -> bool {
         let fits = self.cache.pinned_beside(key) + u64::from(size) <= self.capacity;
         self.outcome.refused += u64::from(!fits);
@@ -526,6 +540,7 @@ mod tests {
             keys: 500,
             requests: 20_000,
             seed: 5,
+            ..Synthetic::default()
         };
         synthetic.make(SHAPES[1]).expect("a temporary file")
     }
@@ -611,7 +626,7 @@ mod tests {
     #[test]
     fn clock_does_not_drift() {
         for rate in [1, 7, 10_000, 3_000_001] {
-            let mut clock = Clock::new(rate);
+            let mut clock = Clock::new(rate, Clock::ALL);
             assert!(
                 (0..1000)
                     .all(|position| clock.tick() == position * MICROS_PER_SEC / u64::from(rate))
@@ -820,10 +835,18 @@ mod tests {
             let [key, size, ttl] = [300, 40, 20].map(|end| random.random_range(0..end));
             format!("{} {op} {key} {size} {ttl}", at / 100)
         };
-        let trace = script(&(0..4000).map(request).collect::<Vec<_>>().join(","));
+        let mut trace = script(&(0..4000).map(request).collect::<Vec<_>>().join(","));
         let references = REFERENCES.map(|row| row.0.to_owned());
         for name in maxmemory_policies(POLICIES).into_iter().chain(references) {
-            let outcome = replay(&name, &trace, 1000, 1);
+            // With many keys, the cache keeps hash tables instead of arrays. That must change nothing but the time.
+            let [outcome, with_tables] = [300, 1 << 19].map(|keys| {
+                trace.stats.keys = keys;
+                trace.stats.bytes = Some(40 * keys as u64);
+                let mut outcome = replay(&name, &trace, 1000, 1);
+                outcome.cost = outcome.cost.map(|cost| Cost { run_ns: 0, ..cost });
+                outcome
+            });
+            assert_eq!(outcome, with_tables, "{name}");
             assert!(
                 outcome.hits > 0 && (outcome.evictions == 0) == (name == NO_EVICTION),
                 "{name}: {outcome:?}"

@@ -178,8 +178,8 @@ impl Chooser for Served {
     }
 
     #[inline(always)]
-    fn read_hit(&mut self, cache: &Cache, key: u32, _: u64) {
-        cache.touch(key, |key| self.policy.hit(key));
+    fn read(&mut self, cache: &Cache, key: u32, _: u64) -> bool {
+        cache.touch(key, |key| self.policy.hit(key))
     }
 
     fn leave(&mut self, cache: &Cache, key: u32) {
@@ -222,7 +222,7 @@ impl Chooser for Served {
     }
 
     fn metered(&mut self, work: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
-        // The cache allocates nothing, so all allocations belong to the policy.
+        // The cache keeps its own allocations out of this account, so all belong to the policy.
         let _entered = self.account.enter();
         work(self)?;
         self.bytes_peak = self.bytes_peak.max(self.bytes());
