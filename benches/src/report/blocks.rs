@@ -374,7 +374,7 @@ mod tests {
             let mut section = Section::default();
             for trace in ["/data/a.csv", "/data/b.csv"] {
                 for size in sizes {
-                    let scenario = format!("trace={trace} cache={size}");
+                    let scenario = format!("trace={trace} cache={size}%");
                     let of_policy = |policy| row(&scenario, policy, AGAINST_FIFO, &[90.0]);
                     section
                         .rows

@@ -2,10 +2,10 @@
 
 use anyhow::{Context as _, Result};
 
-use crate::parameters::values_of;
+use crate::parameters::{number, rounded_down, values_of};
 use crate::round::Round;
-use crate::trace::synthetic::Synthetic;
-use crate::trace::{Format, TextOptions, TraceSelection};
+use crate::trace::synthetic::{Synthetic, ensure_effect};
+use crate::trace::{Format, Sample, TextOptions, TraceSelection};
 
 /// The traces that the round's parameters choose. `limit` is the most requests to take from a file, unless the parameter
 /// `requests` allows fewer.
@@ -14,6 +14,12 @@ pub(crate) fn selection(round: &Round, limit: Option<u32>) -> Result<TraceSelect
     let whole = |param| scenario.given(param).map(|_| scenario.u32_of(param));
     let columns = scenario.given("columns").map(str::parse).transpose();
     let default = Synthetic::default();
+    let decimal = |param| scenario.given(param).and_then(number);
+    for param in ["keys", "skew"] {
+        if scenario.given(param).is_some() {
+            ensure_effect(param, values_of(&round.params, "trace"))?;
+        }
+    }
 
     Ok(TraceSelection {
         folder: scenario.given("traces").map(Into::into),
@@ -28,9 +34,12 @@ pub(crate) fn selection(round: &Round, limit: Option<u32>) -> Result<TraceSelect
             .chain(limit)
             .min()
             .map(u64::from),
+        sample: decimal("sample")
+            .and_then(|percent| Sample::new(rounded_down((percent * 1e4).round()), round.seed)),
         synthetic: Synthetic {
             keys: whole("keys").unwrap_or(default.keys),
             requests: whole("requests").map_or(default.requests, |count| count as usize),
+            skew: decimal("skew").unwrap_or(default.skew),
             seed: round.seed,
         },
     })

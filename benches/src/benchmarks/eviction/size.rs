@@ -90,23 +90,39 @@ impl CacheSize {
     /// The capacity for a replay of `trace`, in objects or bytes. Fails if the size does not suit the trace.
     pub(super) fn capacity(self, trace: &Trace) -> Result<u64> {
         let name = trace.name();
+        // The cache of a sample is smaller by the same factor as its keys.
+        let of_sample =
+            |whole: u64| count((whole as f64 * trace.sampled_share()).round()).unwrap_or(0);
+        let remedy = if trace.sampled_share() < 1.0 {
+            ": take a larger cache or a larger sample"
+        } else {
+            ""
+        };
         match self {
             Self::Millionths(share) => {
                 let capacity = trace.capacity(share);
                 capacity.with_context(|| trace.why_too_small(share))
             }
-            Self::Objects(objects) => Ok(objects),
+            Self::Objects(objects) => {
+                let objects = of_sample(objects);
+                ensure!(
+                    objects >= MIN_OBJECTS,
+                    "the cache for the sample of {name} would hold {objects} objects, fewer than {MIN_OBJECTS}{remedy}"
+                );
+                Ok(objects)
+            }
             Self::Bytes(bytes) => {
                 ensure!(
                     trace.has_sizes(),
                     "{name} has no sizes, so its cache cannot be given in bytes: give objects such as cache=1000, or a \
                      percentage such as cache=10%"
                 );
+                let bytes = of_sample(bytes);
                 let mean = trace.footprint() / trace.distinct() as u64;
                 ensure!(
                     bytes >= mean * MIN_OBJECTS,
                     "the objects of {name} have {mean} bytes on average, so a cache of {bytes} bytes would hold fewer \
-                     than {MIN_OBJECTS}"
+                     than {MIN_OBJECTS}{remedy}"
                 );
                 Ok(bytes)
             }
@@ -150,6 +166,19 @@ mod tests {
         ] {
             let error = CacheSize::parse(text).unwrap_err().to_string();
             assert!(error.ends_with(end), "{error}");
+        }
+    }
+
+    #[test]
+    fn cache_of_a_sample_is_smaller_by_its_share() {
+        let lines: String = (0..4000).map(|key| format!("{key},10\n")).collect();
+        let text = format!("key,size\n{lines}");
+        let trace = Trace::sample_of_csv(&text, crate::trace::Sample::new(250_000, 1), None);
+        assert_eq!(CacheSize::Objects(400).capacity(&trace).unwrap(), 100);
+        assert_eq!(CacheSize::Bytes(4000).capacity(&trace).unwrap(), 1000);
+        for size in [CacheSize::Objects(100), CacheSize::Bytes(1000)] {
+            let error = size.capacity(&trace).unwrap_err().to_string();
+            assert!(error.ends_with("a larger sample"), "{error}");
         }
     }
 
