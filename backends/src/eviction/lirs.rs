@@ -8,7 +8,7 @@
 //! the number of its last use instead, so no hit has to prune a long stack.
 //!
 //! Two things differ from the paper. The lists are measured in bytes. And the evicted keys that the stack remembers
-//! are at most as large as the cache, and the memory of their entries is limited too.
+//! are at most as large as the cache, unless `ghost` allows more, and the memory of their entries is limited too.
 
 use super::kit::{self, Capacity, Id, Lists, share_of};
 use dovetail_seam::eviction::{
@@ -22,12 +22,18 @@ const HIR_SHARE: Parameter = Parameter::real(
     0.0..=0.9,
     "the share of the cache for HIR keys",
 );
+const GHOST_SHARE: Parameter = Parameter::real(
+    "ghost",
+    1.0,
+    0.0..=4.0,
+    "the size of the evicted keys that are remembered, as a share of the cache",
+);
 
 pub(super) const ENTRY: PolicyEntry = PolicyEntry::new("lirs", open)
     .touch(Touch::Call)
     .removes()
     .weighs()
-    .with_parameters(&[HIR_SHARE]);
+    .with_parameters(&[HIR_SHARE, GHOST_SHARE]);
 
 const LIR: usize = 0;
 const HIR: usize = 1;
@@ -47,6 +53,7 @@ struct Lirs {
     /// The most bytes of LIR keys.
     lir_limit: u64,
     hir_share: f64,
+    ghost_share: f64,
 }
 
 fn open(settings: PolicySettings) -> Box<dyn EvictionPolicy> {
@@ -58,6 +65,7 @@ fn open(settings: PolicySettings) -> Box<dyn EvictionPolicy> {
         overflow_bytes: u64::MAX,
         lir_limit: u64::MAX,
         hir_share: settings.parameters.get(HIR_SHARE),
+        ghost_share: settings.parameters.get(GHOST_SHARE),
     })
 }
 
@@ -103,8 +111,9 @@ impl Lirs {
     /// Drops the ghost entries that have left the stack, or are too many. They are in the order of their last uses.
     fn trim(&mut self, steps: &mut u32) {
         let size = self.capacity.bytes(self.lists.resident_bytes());
+        let limit = share_of(size, self.ghost_share);
         while let Some(oldest) = self.lists.front(GHOSTS)
-            && (self.lists.ghost_bytes() > size || !self.is_in_stack(oldest))
+            && (self.lists.ghost_bytes() > limit || !self.is_in_stack(oldest))
             && kit::take_step(steps)
         {
             self.lists.remove(oldest);
