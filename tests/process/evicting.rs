@@ -275,7 +275,57 @@ fn extreme_maxmemory_settings_do_no_harm(setup: &Setup) -> Result<()> {
     server.assert_alive()
 }
 
+const LOOP_KEYS: i64 = 1011;
+
+/// The percentage of hits in the last of some passes over `LOOP_KEYS` keys, with room for this percentage of them.
+fn hits_of_a_loop(client: &mut Client, percent_cached: i64) -> Result<i64> {
+    // With a script that fills the key after a miss, the requests can be pipelined.
+    const READ: &str = "if redis.call('GET', KEYS[1]) then return 1 end \
+                        redis.call('SET', KEYS[1], string.rep('x', 4000)) return 0";
+    let reads = (0..LOOP_KEYS).map(|key| ["EVAL", READ, "1", &key.to_string()].map(String::from));
+    let reads = Vec::from_iter(reads.map(Vec::from));
+    let pass = |client: &mut Client| -> Result<i64> {
+        let mut hits = 0;
+        for batch in reads.chunks(32) {
+            for reply in client.pipeline(batch)? {
+                hits += reply.integer().with_context(|| reply.text())?;
+            }
+        }
+        Ok(100 * hits / LOOP_KEYS)
+    };
+
+    client.expect("CONFIG SET maxmemory 0", "+OK\r\n")?;
+    client.say("FLUSHALL SYNC")?;
+    let empty = data_bytes(client)?;
+    pass(client)?;
+    let limit = empty + (data_bytes(client)? - empty) * percent_cached / 100;
+    client.say("FLUSHALL SYNC")?;
+    client.expect(&format!("CONFIG SET maxmemory {limit}"), "+OK\r\n")?;
+
+    (0..30).try_fold(0, |_, _| pass(client))
+}
+
+/// Unlike a simulation, the server estimates its capacity, tells the policy late of new keys, and picks victims early.
+fn tinylfu_keeps_most_of_a_loop_that_is_larger_than_the_cache(setup: &Setup) -> Result<()> {
+    for policy in ["allkeys-wtinylfu", "allkeys-tinylfu"] {
+        let server = setup.launch().option("maxmemory-policy", policy).start()?;
+        let mut client = server.client()?;
+        for percent_cached in [85, 92, 97] {
+            let hits = hits_of_a_loop(&mut client, percent_cached)?;
+            // The policy and the buffers of the server take memory too, so fewer keys may fit.
+            let cached = 100 * client.say("DBSIZE")?.integer().context("a number")? / LOOP_KEYS;
+            ensure!(
+                hits >= cached - 10,
+                "{policy}: {hits}% hits with {cached}% of the keys"
+            );
+        }
+    }
+    Ok(())
+}
+
 one_poller!(
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    tinylfu_keeps_most_of_a_loop_that_is_larger_than_the_cache,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     buffers_of_the_log_cause_no_evictions,
     extreme_maxmemory_settings_do_no_harm,

@@ -1,7 +1,7 @@
 //! LRU with the admission policy TinyLFU (Einziger, Friedman and Manes, 2017), without a window and a doorkeeper.
 //!
 //! From the time that memory is full, a sketch counts the requests for all keys. A new key is admitted only if it was
-//! requested more often than the least recently used key, which it would displace.
+//! requested more often before than the least recently used key, which it would displace.
 
 use super::kit::{self, Lists, Sketch};
 use dovetail_seam::eviction::{
@@ -39,12 +39,12 @@ fn open(settings: PolicySettings) -> Box<dyn EvictionPolicy> {
 impl EvictionPolicy for TinyLfu {
     fn admit(&mut self, new: Candidate, keys: &mut dyn Candidates) -> bool {
         self.sketch.fit(self.lists.residents());
-        self.sketch.record(new.key, self.lists.residents());
+        let count = self.sketch.record(new.key, self.lists.residents());
         let Some(oldest) = self.lists.front(LRU) else {
             return true;
         };
         let victim = self.lists.victim(oldest, keys);
-        victim.is_none_or(|victim| self.sketch.count(new.key) > self.sketch.count(victim.key))
+        victim.is_none_or(|victim| Sketch::admits(count, self.sketch.count(victim.key)))
     }
 
     fn enter(&mut self, new: Candidate) -> u16 {

@@ -6,21 +6,21 @@
 //! before, halved from time to time. A sketch has the counts of evicted keys. A hit does not move the queue
 //! entry; a key that was used gets another round when its entry comes up.
 //!
-//! The window's share of the bytes adapts itself. Evicted keys are remembered, separately for the window and
-//! the main part. If such a key is created again, it would have been a hit had its part been larger, so that
-//! part grows a little. This needs no hit rates and no periods to compare.
+//! The window's share of the bytes adapts itself. The keys that it has evicted are remembered. If such a key is
+//! created again, it would have been a hit in a larger window, so the window grows a little. A hit on probation would
+//! have been a miss in a smaller main part, so the window shrinks. This needs no hit rates and no periods to compare.
 //!
 //! Source: Einziger, Friedman and Manes, "TinyLFU: A Highly Efficient Cache Admission Policy", 2017.
 
 use super::kit::{self, Ghosts, Queues, Sketch, share_of};
 use dovetail_seam::eviction::{
-    Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyEntry, PolicyMemory,
+    Candidate, Candidates, EvictionPolicy, Parameter, Pick, PolicyEntry, PolicyMemory,
     PolicySettings, Victim,
 };
 
 const WINDOW_SHARE: Parameter = Parameter::real(
     "window",
-    0.1,
+    0.01,
     0.01..=0.9,
     "the window's share of the cache at the start",
 );
@@ -55,24 +55,37 @@ const ROUND_BITS: u32 = PartQueues::DATA_BITS - COUNT_BITS;
 /// All counts are halved once in this many accesses per key.
 const SKETCH_PERIOD: u32 = 15;
 
-/// When the window's size adapts, a miss on a key evicted from the main part weighs this many times as much as one
-/// on a key evicted from the window. The window evicts more keys, and they are requested again sooner.
-const MAIN_WEIGHT: f64 = 2.0;
-/// The window and the main part each remember `keys / GHOSTS_DIVISOR` evicted keys, where `keys` are the stored
-/// keys.
+/// How much a hit on probation shrinks the window, if a key that returns grows it by 1. It is less, because the main
+/// part would give up only its least used keys.
+const PROBATION_WEIGHT: f64 = 0.4;
+/// How far below the smallest share the window's goal can sink. In a loop, the hits and the misses come in long runs,
+/// and the window must not grow during each run of misses.
+const GOAL_RESERVE: f64 = 0.25;
+/// A key that returns with this use count belongs in the main part, so it shrinks the window. Otherwise a loop that is
+/// a little larger than the cache would grow the window to its maximum, and it would still miss there.
+const FREQUENT_COUNT: u32 = 8;
+/// The window remembers `keys / GHOSTS_DIVISOR` evicted keys, where `keys` are the stored keys.
 const GHOSTS_DIVISOR: usize = 5;
 /// The window may exceed its limit by the total bytes divided by this. Beyond that, its keys may move to the main
-/// part without a comparison of use counts.
+/// part without an eviction.
 const WINDOW_SLACK_DIVISOR: u64 = 100;
+/// The most keys that do so between two evictions from the window. All keys are in the window when memory fills up,
+/// and moving them at once would cause a pause.
+const MOVES_MAX: u32 = 32;
+/// One in this many keys that were used twice displaces a key that was used once.
+const CLOSE_CALLS_PER_ADMISSION: u8 = 4;
 
 struct WTinyLfu {
     queues: PartQueues,
     sketch: Sketch,
     /// The keys recently evicted from the window.
-    window_ghosts: Ghosts,
-    /// The keys recently evicted from the main part.
-    main_ghosts: Ghosts,
-    window_share: f64,
+    ghosts: Ghosts,
+    /// The keys that have left the window since its last key had to compete.
+    moves: u32,
+    /// Counts up to [`CLOSE_CALLS_PER_ADMISSION`].
+    close_calls: u8,
+    /// The window's share, but it can be below the minimum.
+    window_goal: f64,
     adapt: f64,
     protected_share: f64,
 }
@@ -81,9 +94,10 @@ fn open(settings: PolicySettings) -> Box<dyn EvictionPolicy> {
     Box::new(WTinyLfu {
         queues: PartQueues::default(),
         sketch: Sketch::new(SKETCH_PERIOD),
-        window_ghosts: Ghosts::default(),
-        main_ghosts: Ghosts::default(),
-        window_share: settings.parameters.get(WINDOW_SHARE),
+        ghosts: Ghosts::default(),
+        moves: 0,
+        close_calls: 0,
+        window_goal: settings.parameters.get(WINDOW_SHARE),
         adapt: settings.parameters.get(ADAPT),
         protected_share: settings.parameters.get(PROTECTED_SHARE),
     })
@@ -102,7 +116,7 @@ fn low_bits(number: u32, bits: u32) -> u32 {
 }
 
 impl WTinyLfu {
-    /// How many evicted keys the window and the main part each remember.
+    /// How many evicted keys the window remembers.
     fn span(&self) -> usize {
         self.queues.total_len() / GHOSTS_DIVISOR
     }
@@ -136,21 +150,20 @@ impl WTinyLfu {
         Some((Counted { key, count }, hits > 0))
     }
 
-    /// If the new key `key` was evicted recently, grows the part (window or main) that evicted it.
-    fn adapt_window(&mut self, key: Locator) {
-        let was_window = self.window_ghosts.take(key, 1);
-        let was_main = self.main_ghosts.take(key, 1);
-        let step = self.adapt / self.queues.total_len().max(1) as f64;
-        if was_window {
-            self.window_share = (self.window_share + step).min(WINDOW_SHARE.max);
-        } else if was_main {
-            self.window_share = (self.window_share - step * MAIN_WEIGHT).max(WINDOW_SHARE.min);
-        }
+    /// Grows the window by about this many keys, or shrinks it if the number is negative.
+    fn adapt_window(&mut self, keys: f64) {
+        let step = self.adapt * keys / self.queues.total_len().max(1) as f64;
+        let lowest = WINDOW_SHARE.min - GOAL_RESERVE;
+        self.window_goal = (self.window_goal + step).clamp(lowest, WINDOW_SHARE.max);
+    }
+
+    fn window_share(&self) -> f64 {
+        self.window_goal.max(WINDOW_SHARE.min)
     }
 
     /// The size limit of the window (the queue of new keys), in bytes.
     fn window_limit(&self) -> u64 {
-        share_of(self.queues.total_bytes(), self.window_share)
+        share_of(self.queues.total_bytes(), self.window_share())
     }
 
     /// Does one step of the search for a key to evict. Returns the key if the step found one.
@@ -189,6 +202,8 @@ impl WTinyLfu {
         }
         let (used, _) = self.pop(PROBATION, keys)?;
         self.push(PROTECTED, used);
+        // A small main part has few keys on probation, so each of their hits says more.
+        self.adapt_window(-PROBATION_WEIGHT / (1.0 - self.window_share()));
         None
     }
 
@@ -205,18 +220,21 @@ impl WTinyLfu {
             return None;
         }
 
-        // If the window is well above its limit, or has no rival, a key that was used before moves to the
-        // main part without an eviction.
+        // If the window is well above its limit, its keys move to the main part without an eviction. But a burst of
+        // keys that were never used before must not push out keys that were.
         let slack = self.queues.total_bytes() / WINDOW_SLACK_DIVISOR + u64::from(first.key.bytes);
-        let main_has_room =
-            main_victim.is_none() || self.queues.bytes(WINDOW) > self.window_limit() + slack;
-        if main_has_room && first.count > 1 {
+        let main_has_room = self.queues.bytes(WINDOW) > self.window_limit() + slack;
+        let may_move =
+            main_victim.is_none_or(|rival| main_has_room && (first.count > 1 || rival.count <= 1));
+        if may_move && self.moves < MOVES_MAX {
+            self.moves += 1;
             self.push(PROBATION, first);
             return None;
         }
 
+        self.moves = 0;
         match main_victim {
-            Some(loser) if first.count > loser.count => {
+            Some(loser) if self.admits(first.count, loser.count) => {
                 let victim = self.evict_from_main(keys, loser);
                 self.push(PROBATION, first);
                 Some(victim)
@@ -225,19 +243,28 @@ impl WTinyLfu {
                 // The window's key loses. Remember its use count, and that it was just evicted.
                 let span = self.span();
                 self.sketch.raise(first.key.key, first.count);
-                self.window_ghosts
-                    .insert(first.key.key, 1, span as u64, span);
+                self.ghosts.insert(first.key.key, 1, span as u64, span);
                 Some(kit::victim(&first.key))
             }
         }
     }
 
+    /// Whether a key of the window displaces one of the main part, given their use counts.
+    fn admits(&mut self, candidate: u32, victim: u32) -> bool {
+        if (candidate, victim) != (2, 1) {
+            return Sketch::admits(candidate, victim);
+        }
+
+        // The victim may be left over from a scan, or be the next key of a loop. If a few such victims go, the
+        // remains of a scan are replaced in time, and a loop still keeps most of its keys.
+        self.close_calls = (self.close_calls + 1) % CLOSE_CALLS_PER_ADMISSION;
+        self.close_calls == 0
+    }
+
     /// Evicts `first`, which is the first key of the probation queue.
     fn evict_from_main(&mut self, keys: &dyn Candidates, first: Counted) -> Victim {
         self.queues.pop(PROBATION, keys);
-        let span = self.span();
         self.sketch.raise(first.key.key, first.count);
-        self.main_ghosts.insert(first.key.key, 1, span as u64, span);
         kit::victim(&first.key)
     }
 }
@@ -245,8 +272,16 @@ impl WTinyLfu {
 impl EvictionPolicy for WTinyLfu {
     fn enter(&mut self, new: Candidate) -> u16 {
         let count = self.sketch.record(new.key, self.queues.total_len());
-        self.adapt_window(new.key);
+        if self.ghosts.take(new.key, 1) {
+            self.adapt_window(if count < FREQUENT_COUNT { 1.0 } else { -1.0 });
+        }
         self.queues.enter_with_data(WINDOW, &new, self.pack(count))
+    }
+
+    fn restore(&mut self, victim: Candidate, _was_used: bool) -> u16 {
+        // The key has never left, so it says nothing about the window's size.
+        self.ghosts.take(victim.key, 1);
+        self.enter(victim)
     }
 
     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
@@ -266,13 +301,12 @@ impl EvictionPolicy for WTinyLfu {
         self.queues.tidy(keys, steps);
         self.sketch.refit(self.queues.total_len());
         let span = self.span();
-        self.window_ghosts.tidy(span as u64, span);
-        self.main_ghosts.tidy(span as u64, span);
+        self.ghosts.tidy(span as u64, span);
     }
 
     fn memory(&self) -> PolicyMemory {
         PolicyMemory {
-            ghosts: self.window_ghosts.memory() + self.main_ghosts.memory(),
+            ghosts: self.ghosts.memory(),
             sketch: self.sketch.memory(),
             ..self.queues.memory()
         }

@@ -9,7 +9,7 @@
 //! | an LRU list, or metadata for each object | [`Lists`] | 28, plus your data | `slru.rs`, `gdsf.rs` |
 //! | a ghost list | the ghost lists of [`Lists`], which are exact | 28 | `two_queues.rs`, `arc.rs` |
 //! | | [`Ghosts`], which keeps fingerprints | about 7 | `s3fifo.rs` |
-//! | a count-min sketch | [`Sketch`] | 5 | `tinylfu.rs` |
+//! | a count-min sketch | [`Sketch`] | 6 | `tinylfu.rs` |
 //! | a share of the cache size | [`Capacity`] and [`share_of`] | | `two_queues.rs` |
 //!
 //! This is a complete LRU policy:

@@ -1,8 +1,12 @@
 //! A count-min sketch: how often keys were used recently, including keys that were evicted since.
 //!
-//! Shape: 4-bit counters, sixteen in a word. Each key has four counters in four words, and shares them with
-//! other keys; the lowest of the four is the best estimate. All counters are halved regularly, one word at
-//! a time, so that this never causes a pause. A large change of the size resets all counters.
+//! Shape: 4-bit counters, fourteen in a word. Each key has four counters in four words, and shares them with
+//! other keys; the lowest of the four is the best estimate. A large change of the size resets all counters.
+//!
+//! All counters are halved regularly. That must happen at one instant, or keys that are used equally often would
+//! differ by a factor of two, but it must not cause a pause. So the top byte of a word says in which round it was
+//! written, and the word is halved when it is read. A word that is not written for 256 rounds seems new again, which
+//! does no more harm than a shared counter.
 //!
 //! Sources: Cormode and Muthukrishnan, "An Improved Data Stream Summary: The Count-Min Sketch and its Applications",
 //! 2005. The small counters and their halving are from TinyLFU (Einziger, Friedman and Manes, 2017).
@@ -12,15 +16,18 @@ use dovetail_seam::eviction::Locator;
 const ROWS: usize = 4;
 /// The highest value of a 4-bit use counter.
 const MOST: u32 = 15;
-/// The mask for halving all 4-bit counters of a word by one shift: it clears the bits that come from a neighbour.
-const HALVED: u64 = 0x7777_7777_7777_7777;
+const COUNTER_BITS: u32 = 4;
+/// The lowest bit of each counter in a word.
+const ONES: u64 = 0x0011_1111_1111_1111;
+/// The position of the round in a word.
+const ROUND_SHIFT: u32 = 56;
 /// The sketch has at least this many counters for each key in the database.
 const COUNTERS_PER_KEY: usize = 8;
-const COUNTERS_PER_WORD: usize = 16;
-/// The minimum size of the sketch, in 64-bit words of sixteen counters.
-const WORDS_MIN: usize = 64;
+const COUNTERS_PER_WORD: usize = 14;
+/// The minimum size of the sketch, in 64-bit words. A tiny cache sees many times more keys than it holds.
+const WORDS_MIN: usize = 256;
 
-/// Estimates how often each key was used recently, up to 15 times, in about five bytes for each cached key.
+/// Estimates how often each key was used recently, up to 15 times, in about six bytes for each cached key.
 ///
 /// The sketch is empty and counts nothing until [`Self::fit`] gives it a size.
 ///
@@ -40,11 +47,8 @@ const WORDS_MIN: usize = 64;
 pub struct Sketch {
     period: u64,
     words: Vec<u64>,
-    /// Index of the next word to halve.
-    hand: usize,
-    /// Paces the halving: each access adds `words.len()`, and one word is halved for every `period * keys` of the
-    /// sum.
-    lag: u64,
+    /// The accesses since the last halving.
+    accesses: u64,
     rounds: u32,
 }
 
@@ -55,8 +59,7 @@ impl Sketch {
         Self {
             period: period.max(1).into(),
             words: Vec::new(),
-            hand: 0,
-            lag: 0,
+            accesses: 0,
             rounds: 0,
         }
     }
@@ -69,12 +72,20 @@ impl Sketch {
         count
     }
 
+    /// Whether a new key with the count `candidate` should displace a cached key with the count `victim`.
+    ///
+    /// The request that has created the candidate does not count, because the victim may be just about to get its next
+    /// one. Otherwise each key of a loop would displace one that the loop needs sooner, and nothing would be hit.
+    #[must_use]
+    pub fn admits(candidate: u32, victim: u32) -> bool {
+        candidate.saturating_sub(1) > victim
+    }
+
     /// Resizes the sketch if it is too small or far too large for `keys` keys. A resize resets all counters.
     pub fn fit(&mut self, keys: usize) {
         let needed = (keys * COUNTERS_PER_KEY / COUNTERS_PER_WORD).max(WORDS_MIN);
         if self.words.len() < needed || self.words.len() > 3 * needed {
             self.words = vec![0; needed + needed / 4];
-            self.hand = 0;
         }
     }
 
@@ -94,16 +105,25 @@ impl Sketch {
     /// Word index and bit shift of each of a key's four counters.
     fn places(&self, key: Locator) -> [(usize, u32); ROWS] {
         let mut mixed = key.bits();
-        [0, 1, 2, 3].map(|row| {
+        [(); ROWS].map(|()| {
             mixed = (mixed + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             mixed ^= mixed >> 29;
             let wide = u128::from(mixed) * self.words.len() as u128;
-            let column = u32::try_from(mixed & 3).unwrap_or(0);
+            let column = ((mixed & 0xffff) * COUNTERS_PER_WORD as u64) >> 16;
             (
                 usize::try_from(wide >> 64).unwrap_or(0),
-                (column * 4 + row) * 4,
+                u32::try_from(column).unwrap_or(0) * COUNTER_BITS,
             )
         })
+    }
+
+    /// The counters of a word, halved once for each round since it was written.
+    fn counters(&self, index: usize) -> u64 {
+        let word = self.words[index];
+        let rounds = u64::from(self.rounds).wrapping_sub(word >> ROUND_SHIFT) & 0xff;
+        let halvings = rounds.min(COUNTER_BITS.into());
+        // The mask clears the bits that come from a neighbour.
+        (word >> halvings) & (ONES * (u64::from(MOST) >> halvings))
     }
 
     /// The estimated use count of a key.
@@ -113,7 +133,7 @@ impl Sketch {
             return 0;
         }
         let counts = self.places(key).map(|(word, shift)| {
-            let counter = self.words[word] >> shift & u64::from(MOST);
+            let counter = self.counters(word) >> shift & u64::from(MOST);
             u32::try_from(counter).unwrap_or(MOST)
         });
         counts.into_iter().min().unwrap_or(0)
@@ -126,30 +146,19 @@ impl Sketch {
         }
         let count = u64::from(count.min(MOST));
         for (word, shift) in self.places(key) {
-            let word = &mut self.words[word];
+            let counters = self.counters(word);
             let mask = u64::from(MOST) << shift;
-            if *word & mask < count << shift {
-                *word = *word & !mask | count << shift;
-            }
+            let raised = (counters & mask).max(count << shift);
+            self.words[word] = u64::from(self.rounds) << ROUND_SHIFT | counters & !mask | raised;
         }
     }
 
-    /// Records that `accesses` more accesses have happened, and halves a proportional share of the counters.
+    /// Records that `accesses` more accesses have happened. If that completes the period, all counts are halved.
     pub fn age(&mut self, accesses: u32, keys: usize) {
-        let round = self.period * (keys as u64).max(1);
-        self.lag += u64::from(accesses) * self.words.len() as u64;
-        while self.lag >= round {
-            self.lag -= round;
-            let Some(word) = self.words.get_mut(self.hand) else {
-                self.lag = 0;
-                return;
-            };
-            *word = *word >> 1 & HALVED;
-            self.hand += 1;
-            if self.hand == self.words.len() {
-                self.hand = 0;
-                self.rounds = self.rounds.wrapping_add(1);
-            }
+        self.accesses += u64::from(accesses);
+        if self.accesses >= self.period * (keys as u64).max(1) {
+            self.accesses = 0;
+            self.rounds = self.rounds.wrapping_add(1);
         }
     }
 
@@ -186,6 +195,21 @@ mod tests {
         (0..2000).for_each(|number| sketch.raise(key(number), 3));
         let wrong = (5000..6000).filter(|&other| sketch.count(key(other)) > 0);
         assert!(wrong.count() < 300);
+    }
+
+    #[test]
+    fn keys_that_are_used_equally_often_have_equal_counts_at_any_time() {
+        let mut sketch = Sketch::new(1);
+        sketch.fit(1000);
+        // Beyond 256 rounds, where the round in a word wraps around.
+        for _ in 0..100 {
+            (0..10).for_each(|number| sketch.raise(key(number), MOST));
+            for tenth in 1..=50 {
+                sketch.age(100, 1000);
+                let expected = MOST >> (tenth / 10);
+                assert!((0..10).all(|number| sketch.count(key(number)) == expected));
+            }
+        }
     }
 
     #[test]

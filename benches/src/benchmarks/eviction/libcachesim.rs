@@ -116,6 +116,24 @@ fn hits_of_objects_with_sizes_agree() {
     assert_eq!(disagreements("web12 sized", &trace).unwrap(), [""; 0]);
 }
 
+/// The loop has the length of the one in the LIRS paper. The best policy would hit almost all cached keys in each pass.
+#[test]
+fn tinylfu_keeps_most_of_a_loop_that_is_larger_than_the_cache() {
+    let keys = Vec::from_iter((0..1011).cycle().take(40 * 1011));
+    let trace = Trace::of(&keys, &[1; 1011]);
+    for name in ["wtinylfu", "tinylfu"] {
+        for capacity in [850, 910, 1000] {
+            let policy = policy(name).unwrap();
+            let outcome = policy.replay(&trace, capacity, &Settings::DEFAULT, 1);
+            let hits_per_pass = outcome.unwrap().hits / 39;
+            assert!(
+                hits_per_pass > capacity * 9 / 10,
+                "{name}: {hits_per_pass} hits with {capacity} keys"
+            );
+        }
+    }
+}
+
 #[test]
 fn hits_of_cloudphysics_agree() {
     let path = concat!(
