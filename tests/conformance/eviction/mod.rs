@@ -83,6 +83,8 @@ mod built_in {
 #[cfg(test)]
 mod keyspace;
 #[cfg(test)]
+mod patterns;
+#[cfg(test)]
 mod quality;
 #[cfg(test)]
 mod std_collections;

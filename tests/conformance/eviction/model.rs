@@ -323,6 +323,18 @@ impl PolicyFixture {
         self.cache.hit(id, &mut *self.policy)
     }
 
+    /// Like [`Self::hit`], for a write.
+    #[cfg(test)]
+    pub(super) fn overwrite(&mut self, id: u64) -> bool {
+        self.advance_time(1);
+        let Some(key) = self.cache.keys.get(&id) else {
+            return false;
+        };
+        let report = || self.policy.hit(self.cache.name(id));
+        self.cache.access.touch_written(key, report);
+        true
+    }
+
     /// Gives the policy this many steps to forget deleted keys.
     pub(super) fn tidy(&mut self, mut steps: u32) {
         self.policy.tidy(&mut self.cache, &mut steps);

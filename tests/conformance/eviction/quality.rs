@@ -3,8 +3,191 @@
 
 use super::built_in::row;
 use super::model::PolicyFixture;
+use super::patterns::{self, CAPACITY, WRITTEN, bytes_of};
 use super::traces::{drifting, pairs, scanned, skewed, zipf};
+use dovetail_backends::eviction::POLICIES;
 use dovetail_tests::setup::by_depth;
+
+/// An access pattern, and the policies that are known for it.
+struct Purpose {
+    pattern: &'static str,
+    trace: fn() -> Vec<u64>,
+    /// The hit ratio to reach in the second half of the trace.
+    percent: f64,
+    /// Policies that must reach it. A name can have a parameter after it.
+    good: &'static [&'static str],
+    /// Policies that must stay below it, which proves that the check can fail.
+    bad: &'static [&'static str],
+}
+
+const PURPOSES: &[Purpose] = &[
+    Purpose {
+        pattern: "a loop that almost fits",
+        trace: || patterns::looping(202),
+        percent: 95.0,
+        good: &["lirs", "tinylfu", "wtinylfu", "random"],
+        bad: &["exact-lru", "clock", "arc"],
+    },
+    Purpose {
+        pattern: "a loop that is a little too long",
+        trace: || patterns::looping(230),
+        percent: 82.0,
+        good: &["lirs", "tinylfu", "wtinylfu"],
+        bad: &["random", "lru", "s3fifo"],
+    },
+    Purpose {
+        pattern: "a long loop",
+        trace: || patterns::looping(500),
+        percent: 34.0,
+        good: &["lirs", "tinylfu", "wtinylfu", "lhd"],
+        bad: &["random", "2q"],
+    },
+    Purpose {
+        pattern: "recent keys",
+        trace: patterns::recent_keys,
+        percent: 70.0,
+        good: &["lru", "exact-lru", "clock", "arc", "wtinylfu", "lhd"],
+        bad: &["lrm", "random", "wtinylfu adapt=0"],
+    },
+    Purpose {
+        pattern: "a loop after recent keys",
+        trace: patterns::loop_after_recent_keys,
+        percent: 78.0,
+        good: &["wtinylfu", "lhd", "lirs ghost=2"],
+        bad: &["arc", "lirs", "tinylfu period=1000"],
+    },
+    Purpose {
+        pattern: "scans",
+        trace: patterns::scans,
+        percent: 36.0,
+        good: &["arc", "2q", "slru", "lirs", "lfu"],
+        bad: &["exact-lru", "2q kout=0", "slru segments=1"],
+    },
+    Purpose {
+        pattern: "one-hit wonders",
+        trace: patterns::one_hit_wonders,
+        percent: 48.0,
+        good: &["s3fifo", "sieve", "tinylfu", "wtinylfu", "2q", "lfu"],
+        bad: &["clock", "s3fifo small=1"],
+    },
+    Purpose {
+        pattern: "mixed sizes",
+        trace: patterns::mixed_sizes,
+        percent: 25.0,
+        good: &["gdsf", "lhd", "hyperbolic"],
+        bad: &["lfu", "exact-lru"],
+    },
+    Purpose {
+        pattern: "a shift of popularity",
+        trace: patterns::shifting_popularity,
+        percent: 95.0,
+        good: &[
+            "tinylfu",
+            "wtinylfu",
+            "gdsf",
+            "hyperbolic",
+            "lhd",
+            "arc",
+            "lirs",
+            "s3fifo",
+            "sieve",
+            "slru",
+        ],
+        bad: &["tinylfu period=1000"],
+    },
+    Purpose {
+        pattern: "keys that are rewritten",
+        trace: patterns::rewritten_keys,
+        percent: 55.0,
+        good: &["lrm"],
+        bad: &["lru", "random"],
+    },
+    Purpose {
+        pattern: "TTLs that say what a key is worth",
+        trace: patterns::telling_ttls,
+        percent: 49.0,
+        good: &["ttl"],
+        bad: &["lru", "random"],
+    },
+];
+
+/// The hit ratio in the second half of one of the [`patterns`]. `policy` is like `arc` or `arc weighted=0`.
+fn percent_when_warm(policy: &str, trace: &[u64]) -> f64 {
+    let mut fixture = match Vec::from_iter(policy.split([' ', '=']))[..] {
+        [name, parameter, value] => {
+            PolicyFixture::tuned(row(name), parameter, value.parse().unwrap())
+        }
+        _ => PolicyFixture::new(row(policy)),
+    };
+    fixture.set_capacity(CAPACITY);
+
+    let mut held = 0;
+    let mut request = |id: u64| {
+        let is_hit = match id & WRITTEN {
+            0 => fixture.hit(id),
+            _ => fixture.overwrite(id),
+        };
+        if is_hit {
+            return true;
+        }
+
+        let bytes = bytes_of(id);
+        if fixture.row.admits && held >= CAPACITY {
+            if !fixture.offer(id) {
+                return false;
+            }
+        } else {
+            let expire_time = fixture.row.volatile_only.then_some(id);
+            fixture.insert_with(id, bytes, expire_time);
+        }
+        held += u64::from(bytes);
+        while held > CAPACITY {
+            held -= u64::from(bytes_of(fixture.evict().unwrap()));
+        }
+        false
+    };
+
+    let hits = Vec::from_iter(trace.iter().map(|&id| request(id)));
+    let warm = &hits[hits.len() / 2..];
+    100.0 * warm.iter().filter(|&&is_hit| is_hit).count() as f64 / warm.len() as f64
+}
+
+#[test]
+fn every_policy_has_a_purpose() {
+    for policy in POLICIES {
+        let mut purposes = PURPOSES.iter();
+        let has_one = purposes.any(|purpose| purpose.good.contains(&policy.name));
+        assert!(has_one, "add {} to PURPOSES", policy.name);
+    }
+}
+
+/// The policies that `select` takes from each purpose, if whether they reach its hit ratio is not as `expected`.
+fn surprises(select: fn(&Purpose) -> &[&str], expected: bool) -> Vec<String> {
+    let mut found = Vec::new();
+    for purpose in PURPOSES {
+        let (pattern, goal, trace) = (purpose.pattern, purpose.percent, (purpose.trace)());
+        assert!(!select(purpose).is_empty(), "{pattern}");
+        for policy in select(purpose) {
+            let percent = percent_when_warm(policy, &trace);
+            if (percent >= goal) != expected {
+                found.push(format!("{policy} on {pattern}: {percent:.1}% for {goal}%"));
+            }
+        }
+    }
+    found
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn each_policy_is_good_at_what_it_is_known_for() {
+    assert_eq!(surprises(|purpose| purpose.good, true), [""; 0]);
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn each_pattern_defeats_a_policy_that_is_not_made_for_it() {
+    assert_eq!(surprises(|purpose| purpose.bad, false), [""; 0]);
+}
 
 const REASONED: [&str; 15] = [
     "lru",
