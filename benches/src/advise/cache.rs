@@ -50,6 +50,8 @@ pub(crate) struct Cache {
     pub(super) overhead: u32,
     /// Whether the server has ever evicted a key.
     pub(crate) has_evicted: bool,
+    /// How many commands the server has refused for lack of memory.
+    pub(super) refused_writes: u64,
     has_permanent_keys: bool,
     /// What the user should know about the server.
     pub(crate) notes: Vec<String>,
@@ -87,6 +89,7 @@ impl Cache {
             fixed: TYPICAL_FIXED_BYTES,
             overhead: 0,
             has_evicted: true,
+            refused_writes: 0,
             has_permanent_keys: true,
             notes: Vec::new(),
         })
@@ -122,6 +125,10 @@ impl Cache {
             fixed: 0,
             overhead: 0,
             has_evicted: info.integer("evicted_keys")? > 0,
+            refused_writes: info
+                .field("errorstat_OOM")
+                .and_then(|text| text.strip_prefix("count=")?.parse().ok())
+                .unwrap_or(0),
             has_permanent_keys: databases(&info).iter().any(|db| db.keys > db.expiring),
             notes: Vec::new(),
         };
@@ -140,6 +147,19 @@ impl Cache {
             );
         }
         Ok(cache)
+    }
+
+    /// Fails if the server has refused writes since `earlier`, because it had no key that it may evict. The keys that it
+    /// has not stored would look as if they missed at any size.
+    pub(super) fn ensure_no_refusals_since(&self, earlier: &Self) -> Result<()> {
+        let refused = self.refused_writes.saturating_sub(earlier.refused_writes);
+        ensure!(
+            refused == 0 || self.policy.starts_with(Scope::AllKeys.prefix()),
+            "the server is full and has refused {refused} writes (OOM), because {} leaves it no key to evict. Raise maxmemory, \
+             or set maxmemory-policy to allkeys-lru if the server is a pure cache. Then run advise again",
+            self.policy
+        );
+        Ok(())
     }
 
     fn read_settings(&mut self, client: &mut Client) -> Result<()> {
@@ -199,7 +219,7 @@ impl Cache {
     }
 
     /// The keys that the server may evict. For a server that evicts none, the advice considers all.
-    pub(super) fn scope(&self) -> Scope {
+    pub(crate) fn scope(&self) -> Scope {
         if self.policy.starts_with(Scope::Volatile.prefix()) {
             Scope::Volatile
         } else {

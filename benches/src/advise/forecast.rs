@@ -385,10 +385,9 @@ impl<'a> Model<'a> {
             match request.has_missed {
                 false if size >= PRESENT => reads.hits += percent,
                 false => reads.open += percent,
-                // A larger cache might not have evicted the key before the observation began.
-                true if size > PRESENT && self.cache.has_evicted && request.bytes > 0 => {
-                    reads.open += percent
-                }
+                // A larger cache might not have evicted the key before the observation began. That holds without a fill
+                // too, because the writes of some applications do not follow their reads.
+                true if size > PRESENT && self.cache.has_evicted => reads.open += percent,
                 true => {}
             }
         }
@@ -479,6 +478,8 @@ impl<'a> Model<'a> {
         let is_as_good = curves[curve].misses[size].is_some_and(|misses| !matters(misses, fewest));
         Ok(match (curve, size) {
             (0, PRESENT) => Verdict::Keep,
+            // A cache that is not full evicts nothing, so its policy makes no difference.
+            (_, PRESENT) if self.cache.memory != self.cache.maxmemory => Verdict::Keep,
             (0, _) if !is_as_good => Verdict::Keep,
             _ => Verdict::Change { curve, size },
         })

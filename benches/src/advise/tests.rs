@@ -150,6 +150,36 @@ fn cache_full_of_dead_keys_may_shrink() {
     };
     let forecast = forecast::of(cache(800, &[]), &traffic.observe(800, 1)).unwrap();
     assert_eq!(last_line(&forecast), "CONFIG SET maxmemory 13mb");
+    let text = advice::text(&forecast, None).replace('\n', " ");
+    assert!(text.contains("evict keys at once"), "{text}");
+}
+
+#[test]
+fn cache_that_is_not_full_keeps_its_policy() {
+    let traffic = Traffic {
+        keys: (0..500).cycle().take(6000).collect(),
+        unobserved: 1000,
+    };
+    let mut cache = cache(400, &["allkeys-lirs"]);
+    cache.maxmemory *= 10;
+    let forecast = forecast::of(cache, &traffic.observe(400, 1)).unwrap();
+    assert_eq!(forecast.verdict, Verdict::Keep);
+}
+
+#[test]
+fn miss_without_a_fill_might_hit_in_a_larger_cache() {
+    // Every other read is for a key that another client may have written before the observation.
+    let keys = (0..4000).map(|at| if at % 2 == 0 { at % 400 } else { 400 + at });
+    let traffic = Traffic {
+        keys: keys.collect(),
+        unobserved: 1000,
+    };
+    let mut observation = traffic.observe(800, 1);
+    observation
+        .accesses
+        .retain(|access| access.kind == KeyUse::Read);
+    let forecast = forecast::of(cache(800, &[]), &observation).unwrap();
+    assert_eq!(forecast.sizes[PRESENT + 1].certainty, Certainty::TooShort);
 }
 
 #[test]

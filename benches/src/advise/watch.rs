@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_backends::sys::signal;
 use dovetail_engine::core::{KeyAccess, KeyUse};
@@ -28,11 +28,26 @@ const BACKLOG_MAX: usize = 32 << 20;
 /// The time between two readings of the server's totals.
 const TOTALS_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The beginning of [`Monitor::marker`]. The Unix time at which the watcher has started follows.
+const MARKER_PREFIX: &str = "dovetail-bench advise ";
+
 const MONITOR_WARNING: &str = "This uses MONITOR, which can halve the throughput of a busy server, and sends all values over this \
     connection. No key name or value is stored.";
 
 /// Watches the server for `time`, or until a signal arrives.
 pub(super) fn run(remote: &Remote, time: Duration) -> Result<(Cache, Observation)> {
+    observe(remote, time).map_err(without_unread_bytes)
+}
+
+/// If a connection breaks, its error quotes the incomplete reply, which can have key names and values.
+fn without_unread_bytes(error: anyhow::Error) -> anyhow::Error {
+    match format!("{error:#}").split_once("; unread:") {
+        Some((reason, _)) => anyhow!("{reason}"),
+        None => error,
+    }
+}
+
+fn observe(remote: &Remote, time: Duration) -> Result<(Cache, Observation)> {
     let endpoint = remote.own_endpoint()?;
     ensure!(
         endpoint.login.database == 0,
@@ -64,12 +79,14 @@ pub(super) fn run(remote: &Remote, time: Duration) -> Result<(Cache, Observation
     let observation = Watcher::new(client, source).watch(|| {
         bar.set_position(began.elapsed().as_secs());
         began.elapsed() < time && signal::arrived() == signal::Arrived::default()
-    })?;
+    });
     drop(bar);
+    let observation = observation.context("the observation has failed, so there is no advice")?;
 
     // The cache may have filled meanwhile. The watcher's connections are closed, so their buffers no longer count.
-    let cache = Cache::inspect(&mut Client::connect(&endpoint)?, &address)?;
-    Ok((cache, observation))
+    let at_end = Cache::inspect(&mut Client::connect(&endpoint)?, &address)?;
+    at_end.ensure_no_refusals_since(&cache)?;
+    Ok((at_end, observation))
 }
 
 enum Source {
@@ -93,7 +110,7 @@ impl Source {
         Ok(Self::Monitor(Box::new(Monitor {
             stream,
             decoder: Decoder::new(),
-            marker: format!("dovetail-bench advise {}", UNIX_EPOCH.elapsed()?.as_nanos()),
+            marker: format!("{MARKER_PREFIX}{}", UNIX_EPOCH.elapsed()?.as_nanos()),
             own_address: None,
         })))
     }
@@ -246,14 +263,17 @@ impl Monitor {
             bytes += text.len();
             let line = Line::parse(&text).context("a line of MONITOR has an unknown format")?;
 
-            if line
-                .args
-                .get(1)
-                .is_some_and(|arg| arg == self.marker.as_bytes())
-            {
+            let argument = line.args.get(1).map_or(&[][..], Vec::as_slice);
+            if argument == self.marker.as_bytes() {
                 self.own_address = Some(line.client);
                 return Ok(Some((mentions, bytes)));
             }
+            // Each watcher would take the other's PTTL commands for reads of the application. The later one gives way.
+            ensure!(
+                !argument.starts_with(MARKER_PREFIX.as_bytes())
+                    || argument > self.marker.as_bytes(),
+                "another advise is already watching this server"
+            );
             // All clients of a Unix socket share one address, but the watcher uses TCP.
             if self.own_address.as_ref() != Some(&line.client) {
                 mentions.extend(self.decoder.mentions(&line, highest_id));
@@ -284,10 +304,59 @@ fn cached_keys(client: &mut Client) -> Result<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+    use std::net::TcpListener;
+
     use dovetail_server::TestServer;
 
     use super::*;
     use crate::trace::monitor::Fills;
+
+    #[test]
+    fn error_of_a_broken_connection_shows_no_key() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = Client::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+        server.write_all(b"+1.000000 [0 lua] GET secret").unwrap();
+        drop(server);
+
+        let error = client.answer().unwrap_err();
+        assert!(format!("{error:#}").contains("secret"));
+        let shown = format!("{:#}", without_unread_bytes(error));
+        assert_eq!(shown, "the server closed the connection");
+    }
+
+    #[test]
+    fn second_monitor_gives_way() {
+        let server = TestServer::start().unwrap();
+        let endpoint = Endpoint::from(server.address());
+        let watcher = || {
+            let source = Source::monitor(&endpoint).unwrap();
+            Watcher::new(Client::connect(&endpoint).unwrap(), source)
+        };
+        let (mut first, mut second) = (watcher(), watcher());
+        first.fetch().unwrap();
+        assert!(
+            second
+                .fetch()
+                .is_err_and(|error| error.to_string().contains("another advise"))
+        );
+        first.fetch().unwrap();
+    }
+
+    #[test]
+    fn server_that_refuses_writes_gets_no_advice() {
+        let server = TestServer::start().unwrap();
+        let mut client = Client::connect(server.address()).unwrap();
+        client.configure("maxmemory", "1").unwrap();
+        let before = Cache::inspect(&mut client, "test").unwrap();
+        assert!(client.ask(&["SET", "key", "value"]).unwrap().is_error());
+
+        let after = Cache::inspect(&mut client, "test").unwrap();
+        let error = after.ensure_no_refusals_since(&before).unwrap_err();
+        assert!(error.to_string().contains("refused 1 writes"), "{error}");
+        after.ensure_no_refusals_since(&after).unwrap();
+    }
 
     #[test]
     fn monitor_and_trace_observe_the_same_requests() {

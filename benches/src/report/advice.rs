@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use dovetail_seam::eviction::NO_EVICTION;
+use dovetail_seam::eviction::{NO_EVICTION, Scope};
 
 use super::chart::{Axis, Chart, Series};
 use super::{Table, number, thousands};
@@ -228,10 +228,15 @@ fn conclusion(forecast: &Forecast) -> (String, Option<String>) {
     text += &with_more_memory(forecast, curve);
     if cache.policy == NO_EVICTION {
         text += " Run this only if the server is a pure cache, because it may then evict any key.";
+    } else if size != PRESENT {
+        text += " The server would evict keys at once, including those that are needed only at other times.";
+        if cache.scope() == Scope::Volatile {
+            text += " Leave room for the keys without a TTL to grow, or it will refuse writes.";
+        }
     }
 
     let mut command = "CONFIG SET".to_owned();
-    if size != PRESENT || cache.maxmemory == 0 {
+    if size != PRESENT {
         command += &format!(" maxmemory {}mb", (memory as f64 / MEGABYTE).ceil());
     }
     if *policy != cache.policy {
