@@ -4,9 +4,11 @@
 //! `get`. Only the command line is checked, because the user may have narrowed a suite so that its own values do not apply.
 
 use anyhow::{Result, bail, ensure};
+use dovetail_backends::eviction::POLICIES;
 
 use super::Job;
 use crate::args::CompareArgs;
+use crate::benchmarks::eviction::{self, replay::Policy};
 use crate::load::workload;
 use crate::measure::COUNTER;
 use crate::parameters::{Parameters, Scenario, parse_parameters, values_of};
@@ -66,8 +68,9 @@ enum Only {
 #[rustfmt::skip]
 const CONDITIONS: &[(&str, &str, Only)] = &[
     ("cache", "flush", Only::Beside("live")),
-    ("cache", "keys", Only::With("trace", "zipf scan shift")),
-    ("cache", "format columns header", Only::Unless("trace", "web12 orm-busy cloudphysics zipf scan shift")),
+    ("cache miss-ratio", "keys", Only::With("trace", "zipf scan shift")),
+    ("cache miss-ratio", "skew", Only::With("trace", "zipf scan")),
+    ("cache miss-ratio", "format columns header", Only::Unless("trace", "web12 orm-busy cloudphysics zipf scan shift")),
     ("on-disk", "length", Only::With("data", "hashes sorted-sets cold-hashes cold-sorted-sets")),
     ("resync", "rate bandwidth timeout", Only::Unless("missed", "0")),
     ("search", "seconds", Only::Unless("phase", "create scan add replace")),
@@ -172,6 +175,9 @@ fn need_among(benchmark: &str, params: &Parameters, param: &str, value: &str) ->
         }
     }
 
+    if benchmark == eviction::BENCHMARK.name {
+        return need_of_policies(values_of(params, "policy"), param);
+    }
     if !is_listed(benchmark, WITH_WORKLOADS) || param == "workload" {
         return None;
     }
@@ -191,6 +197,24 @@ fn need_among(benchmark: &str, params: &Parameters, param: &str, value: &str) ->
         "a workload that uses it, unlike {}",
         workloads.join(" and ")
     ))
+}
+
+/// The policy that a parameter of `miss-ratio` needs, if `policies` lack it. No policies stand for all.
+fn need_of_policies(policies: &[String], param: &str) -> Option<String> {
+    let users = match param {
+        "samples" => "lru lrm lfu hyperbolic",
+        "lfu-log-factor" | "lfu-decay-time" => "lfu",
+        _ => return None,
+    };
+    let may_use = |name: &String| match Policy::named(name) {
+        Ok(Policy::Served(entry, _)) => {
+            let is_of_plugin = POLICIES.iter().all(|known| known.name != entry.name);
+            is_of_plugin || is_listed(entry.name, users)
+        }
+        _ => false,
+    };
+    let is_used = policies.is_empty() || policies.iter().any(may_use);
+    (!is_used).then(|| format!("policy={}", users.replace(' ', " or ")))
 }
 
 impl Only {
@@ -471,6 +495,27 @@ mod tests {
     }
 
     #[test]
+    fn what_no_trace_or_policy_uses_is_refused() {
+        for (line, what, remedy) in [
+            ("miss-ratio keys=9", "keys=9", " trace=shift"),
+            ("miss-ratio keys=9 trace=zipf.csv", "keys=9", ",zipf"),
+            ("miss-ratio skew=1 trace=shift", "skew=1", ",scan"),
+            ("eviction skew=1", "skew=1", " trace=zipf"),
+            (
+                "miss-ratio samples=9 policy=sieve,fifo",
+                "samples=9",
+                ",volatile-lru",
+            ),
+            ("lfu-log-factor=9 policy=lru", "lfu-log-factor=9", ",lfu"),
+        ] {
+            assert_refused(line, what);
+            checked(&format!("{line}{remedy}")).unwrap();
+        }
+        checked("miss-ratio samples=9").unwrap();
+        checked("report --name=cache,memory keys=9").unwrap();
+    }
+
+    #[test]
     fn each_condition_names_real_parameters_and_decides() {
         for &(benchmarks, names, only) in CONDITIONS {
             let (other, list) = match only {
@@ -518,6 +563,10 @@ mod tests {
     fn commands_that_the_reports_print_are_accepted() {
         let suites = SUITES.iter().map(|suite| suite.0).chain([REPORT, "notes"]);
         let mut lines = Vec::from_iter(LESSONS.iter().map(|lesson| lesson.full_command.to_owned()));
+        let exercises = LESSONS.iter().flat_map(|lesson| lesson.exercise.commands);
+        lines.extend(
+            exercises.filter_map(|line| Some(line.strip_prefix("dovetail-bench ")?.to_owned())),
+        );
         for name in suites {
             for one in suite::invocations(suite::named(name).unwrap(), &Vec::new()).unwrap() {
                 lines.push(format!(

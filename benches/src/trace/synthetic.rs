@@ -1,6 +1,6 @@
 //! Generated traces with known patterns. The same seed gives the same trace.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -29,20 +29,6 @@ pub(crate) const SHAPES: [Shape; 3] = [
     ("scan", Synthetic::scan),
     ("shift", Synthetic::shift),
 ];
-
-/// Fails unless the parameter `param`, which is `keys` or `skew`, changes one of the traces with these names.
-pub(crate) fn ensure_effect(param: &str, traces: &[String]) -> Result<()> {
-    let mut affected = Vec::from(SHAPES.map(|(name, _)| name));
-    if param == "skew" {
-        affected.retain(|&name| name != "shift");
-    }
-    ensure!(
-        traces.iter().any(|name| affected.contains(&name.as_str())),
-        "{param}= applies only to the generated traces {}: choose one with trace=, or leave it out",
-        affected.join(", ")
-    );
-    Ok(())
-}
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Synthetic {
@@ -183,22 +169,6 @@ mod tests {
                 "{skew}: {found}"
             );
         }
-    }
-
-    #[test]
-    fn option_is_refused_unless_it_changes_a_trace() {
-        let has_effect = |param, name: &str| {
-            ensure_effect(param, &["web12".to_owned(), name.to_owned()]).is_ok()
-        };
-        let names = ["zipf", "scan", "shift", "zipf.csv"];
-        assert_eq!(
-            names.map(|name| has_effect("keys", name)),
-            [true, true, true, false]
-        );
-        assert_eq!(
-            names.map(|name| has_effect("skew", name)),
-            [true, true, false, false]
-        );
     }
 
     #[test]

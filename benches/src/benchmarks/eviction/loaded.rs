@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result};
 
 use crate::parameters::{number, rounded_down, values_of};
 use crate::round::Round;
-use crate::trace::synthetic::{Synthetic, ensure_effect};
+use crate::trace::synthetic::Synthetic;
 use crate::trace::{Format, Sample, TextOptions, TraceSelection};
 
 /// The traces that the round's parameters choose. `limit` is the most requests to take from a file, unless the parameter
@@ -15,11 +15,6 @@ pub(crate) fn selection(round: &Round, limit: Option<u32>) -> Result<TraceSelect
     let columns = scenario.given("columns").map(str::parse).transpose();
     let default = Synthetic::default();
     let decimal = |param| scenario.given(param).and_then(number);
-    for param in ["keys", "skew"] {
-        if scenario.given(param).is_some() {
-            ensure_effect(param, values_of(&round.params, "trace"))?;
-        }
-    }
 
     Ok(TraceSelection {
         folder: scenario.given("traces").map(Into::into),

@@ -45,7 +45,7 @@ use crate::trace::{Format, Trace};
 pub(super) const TRACE: Parameter = Parameter::text(
     "trace",
     "web12",
-    "files, traces in the directory, web12, orm-busy, cloudphysics, or synthetic: zipf, scan, shift",
+    "files, web12, orm-busy, cloudphysics, or synthetic: zipf, scan, shift",
 )
 .with_role(Role::Data);
 pub(super) const TRACES: Parameter = Parameter::text("traces", "", "a directory with trace files")
