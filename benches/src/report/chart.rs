@@ -321,9 +321,12 @@ fn draw_marks(canvas: &Canvas<'_>, marks: &[Mark<'_>], frame: &Frame) {
     }
 }
 
-/// Formats a number with `k`, `M` or `G` for thousands, millions and billions.
+/// Formats a number with `k`, `M` or `G` for thousands, millions and billions, unless that saves no digit.
 pub(crate) fn short(value: f64) -> String {
     match value.abs() {
+        size if (1e3..1e6).contains(&size) && size.fract() == 0.0 && size % 10.0 > 0.0 => {
+            super::thousands(&plain(value))
+        }
         size if size >= 1e9 => format!("{}G", plain(value / 1e9)),
         size if size >= 1e6 => format!("{}M", plain(value / 1e6)),
         size if size >= 1e3 => format!("{}k", plain(value / 1e3)),
@@ -472,6 +475,7 @@ mod tests {
             [0.0, 250.0, 2_500.0, 1e6, 12e9].map(short),
             ["0", "250", "2.5k", "1M", "12G"]
         );
+        assert_eq!([1024.0, 32_768.0].map(short), ["1,024", "32,768"]);
         assert_eq!([10.0, 1e3, 2.5e6].map(micros), ["10 us", "1 ms", "2.5 s"]);
         assert_eq!(plain(-0.0), "0");
     }
