@@ -32,9 +32,9 @@ pub(super) static LESSON: Lesson = Lesson {
     why: &[
         "Most of the downtime is deliberate. A dead server looks just like a slow one, so the sentinels have to wait. \
          A shorter timeout gives a faster failover, but also more false alarms.",
-        "The servers differ in the steps after the agreement. The sentinels of Redis and Valkey advance on a timer, about ten times a \
-         second, and learn that the promotion has worked from a status query that they send once a second. Dovetail's \
-         sentinels take each step as soon as the reply to the previous one arrives.",
+        "The servers differ in the steps after the agreement. The sentinels of Redis and Valkey advance on a timer, \
+         about ten times a second, and learn that the promotion has worked from a status query that they send once a \
+         second. Dovetail's sentinels take each step as soon as the reply to the previous one arrives.",
     ],
     demonstrations: &[
         &failover::PROMOTION,

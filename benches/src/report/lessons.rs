@@ -17,7 +17,7 @@ use super::comparison::comparison_by;
 use super::page::{Page, escape};
 use super::{Table, canvas, curves, overview, thousands};
 use crate::notes::{self, Figure, LESSONS, Lesson, Results, Support, server_name};
-use crate::parameters::Scenario;
+use crate::parameters::{Scenario, number};
 use crate::record::{Record, Row, Section, distinct};
 use crate::server::Kind;
 
@@ -30,8 +30,8 @@ const INTRODUCTION: [&str; 3] = [
     "Each lesson explains one mechanism, and then measures it. The experiments run on Dovetail, a Redis-compatible \
      server whose parts can be swapped. Where Redis or Valkey (a fork of Redis) is installed, it runs alongside. The \
      runs are short, so trust the shapes and ratios more than the absolute values.",
-    "Each lesson ends with an exercise. To do them, run `cargo build --release -p dovetail-server -p dovetail-bench`, \
-     add `target/release` to your `PATH`, and change to an empty directory. Two of them also need `redis-cli`.",
+    "Each lesson ends with an exercise. To prepare, run `cargo build --release -p dovetail-server -p dovetail-bench`, \
+     add `target/release` to your `PATH`, and change to an empty directory. Two exercises also need `redis-cli`.",
 ];
 const COMMAND: &str = "cargo run --release -p dovetail-bench -- notes";
 const FOLDED: &str = "Method, tables and commands";
@@ -93,7 +93,9 @@ impl Experiment<'_> {
         let mut text = self.lesson.experiment.to_owned();
         let rows = &self.section.rows;
         for param in ["keys", "jitter"] {
-            let values = rows.iter().map(|row| row.scenario.number_of(param));
+            let values = rows
+                .iter()
+                .filter_map(|row| number(row.scenario.given(param)?));
             let largest = values.reduce(f64::max);
             let value = largest.map_or("some".to_owned(), |value| thousands(&value.to_string()));
             text = text.replace(&format!("{{{param}}}"), &value);
@@ -640,6 +642,11 @@ mod tests {
         let text = experiments(&record).unwrap()[0].description();
         assert!(text.starts_with("75,000 keys expire"), "{text}");
         assert!(text.contains("over 2.5 seconds"), "{text}");
+
+        record.sections[0].name = "fork".to_owned();
+        record.sections[0].rows = vec![row("size=1G", "x", "", &[])];
+        let text = experiments(&record).unwrap()[0].description();
+        assert!(text.starts_with("A server with some keys"), "{text}");
     }
 
     #[test]

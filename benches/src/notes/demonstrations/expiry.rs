@@ -14,7 +14,7 @@ pub(crate) static LAZY: Demonstration = Demonstration {
         "The search for expired keys is called **active expiry**, and it can be late. Yet no client ever reads an \
          expired key, because each command first checks the TTL of its key, and deletes the key if it is due. This is \
          **lazy expiry**. Alone, it would never free the keys that nobody asks for.",
-        "A replica does not delete expired keys, in either way. If it went by its own clock, it could delete a key \
+        "A replica uses neither active nor lazy expiry. If it went by its own clock, it could delete a key \
          whose TTL the primary has just extended. So it only hides the key from its clients, and waits for the \
          primary to send a `DEL`.",
         "Below, active expiry is turned off on the primary, and `DBSIZE` counts the keys in memory. Valkey sends \
