@@ -61,8 +61,8 @@ const PROBATION_WEIGHT: f64 = 0.4;
 /// How far below the smallest share the window's goal can sink. In a loop, the hits and the misses come in long runs,
 /// and the window must not grow during each run of misses.
 const GOAL_RESERVE: f64 = 0.25;
-/// A key that returns with this use count belongs in the main part, so it shrinks the window. Otherwise a loop that is
-/// a little larger than the cache would grow the window to its maximum, and it would still miss there.
+/// A key that returns with this use count belongs in the main part, so it leaves the window as it is. Otherwise a loop
+/// that is a little larger than the cache would grow the window to its maximum, and it would still miss there.
 const FREQUENT_COUNT: u32 = 8;
 /// The window remembers `keys / GHOSTS_DIVISOR` evicted keys, where `keys` are the stored keys.
 const GHOSTS_DIVISOR: usize = 5;
@@ -272,8 +272,8 @@ impl WTinyLfu {
 impl EvictionPolicy for WTinyLfu {
     fn enter(&mut self, new: Candidate) -> u16 {
         let count = self.sketch.record(new.key, self.queues.total_len());
-        if self.ghosts.take(new.key, 1) {
-            self.adapt_window(if count < FREQUENT_COUNT { 1.0 } else { -1.0 });
+        if self.ghosts.take(new.key, 1) && count < FREQUENT_COUNT {
+            self.adapt_window(1.0);
         }
         self.queues.enter_with_data(WINDOW, &new, self.pack(count))
     }

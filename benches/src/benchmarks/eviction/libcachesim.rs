@@ -134,6 +134,19 @@ fn tinylfu_keeps_most_of_a_loop_that_is_larger_than_the_cache() {
     }
 }
 
+/// If frequent keys that return could shrink the window, it would stay closed at some sizes, and cost three points.
+#[test]
+fn window_of_wtinylfu_does_not_get_stuck_at_some_sizes() {
+    let trace = Trace::named("orm-busy", 600_000).unwrap();
+    let hits = [7500, 8000, 8500].map(|capacity| {
+        let replay = policy("wtinylfu")
+            .unwrap()
+            .replay(&trace, capacity, &Settings::DEFAULT, 1);
+        replay.unwrap().hits
+    });
+    assert!(hits.is_sorted(), "{hits:?}");
+}
+
 #[test]
 fn hits_of_cloudphysics_agree() {
     let path = concat!(
