@@ -72,6 +72,9 @@ const WINDOW_SLACK_DIVISOR: u64 = 100;
 /// The most keys that do so between two evictions from the window. All keys are in the window when memory fills up,
 /// and moving them at once would cause a pause.
 const MOVES_MAX: u32 = 32;
+/// The most keys that do so between two new keys. One command can evict thousands of keys, for example to make room for
+/// the sketch, and that would move the whole window after all.
+const MOVES_PER_NEW_KEY_MAX: u32 = 1024;
 /// One in this many keys that were used twice displaces a key that was used once.
 const CLOSE_CALLS_PER_ADMISSION: u8 = 4;
 
@@ -82,6 +85,8 @@ struct WTinyLfu {
     ghosts: Ghosts,
     /// The keys that have left the window since its last key had to compete.
     moves: u32,
+    /// The keys that have left the window without an eviction since the last new key.
+    moves_since_new_key: u32,
     /// Counts up to [`CLOSE_CALLS_PER_ADMISSION`].
     close_calls: u8,
     /// The window's share, but it can be below the minimum.
@@ -96,6 +101,7 @@ fn open(settings: PolicySettings) -> Box<dyn EvictionPolicy> {
         sketch: Sketch::new(SKETCH_PERIOD),
         ghosts: Ghosts::default(),
         moves: 0,
+        moves_since_new_key: 0,
         close_calls: 0,
         window_goal: settings.parameters.get(WINDOW_SHARE),
         adapt: settings.parameters.get(ADAPT),
@@ -226,8 +232,9 @@ impl WTinyLfu {
         let main_has_room = self.queues.bytes(WINDOW) > self.window_limit() + slack;
         let may_move =
             main_victim.is_none_or(|rival| main_has_room && (first.count > 1 || rival.count <= 1));
-        if may_move && self.moves < MOVES_MAX {
+        if may_move && self.moves < MOVES_MAX && self.moves_since_new_key < MOVES_PER_NEW_KEY_MAX {
             self.moves += 1;
+            self.moves_since_new_key += 1;
             self.push(PROBATION, first);
             return None;
         }
@@ -271,6 +278,7 @@ impl WTinyLfu {
 
 impl EvictionPolicy for WTinyLfu {
     fn enter(&mut self, new: Candidate) -> u16 {
+        self.moves_since_new_key = 0;
         let count = self.sketch.record(new.key, self.queues.total_len());
         if self.ghosts.take(new.key, 1) {
             self.adapt_window(if count < FREQUENT_COUNT { 1.0 } else { -1.0 });

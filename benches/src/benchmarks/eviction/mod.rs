@@ -484,6 +484,21 @@ mod tests {
     }
 
     #[test]
+    fn burst_of_evictions_does_not_move_the_whole_window_of_wtinylfu() {
+        // The small keys fill the cache, and the last key displaces most of them.
+        let mut sizes = vec![1; 60_000];
+        sizes.push(50_000);
+        let trace = Trace::of(&Vec::from_iter(0..=60_000), &sizes);
+        let policy = Policy::named("wtinylfu").unwrap();
+        let outcome = policy
+            .replay(&trace, 60_000, &Settings::DEFAULT, 1)
+            .unwrap();
+        let steps = outcome.cost.unwrap().steps_p999;
+        assert_eq!(outcome.evictions, 50_000);
+        assert!(steps < 4, "{steps}");
+    }
+
+    #[test]
     fn warm_up_is_a_count_or_a_percentage_and_leaves_some_requests() {
         let trace = Trace::of(&[0; 2000], &[1]);
         let warm_up = |text: &str| {
