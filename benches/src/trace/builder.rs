@@ -441,8 +441,10 @@ mod tests {
             })
         };
 
-        let adders: [&dyn Fn(&mut Builder) -> Result<()>; 2] = [&accesses, &operations];
-        for add in adders {
+        for add in [
+            &accesses as &dyn Fn(&mut Builder) -> Result<()>,
+            &operations,
+        ] {
             let [small, large] = [100, EARLY_KEYS].map(|early| with_early_keys(early, add));
             assert_ne!(small.stats.checksum, large.stats.checksum);
             let checksum = large.stats.checksum;
