@@ -55,12 +55,14 @@ const ROUND_BITS: u32 = PartQueues::DATA_BITS - COUNT_BITS;
 /// All counts are halved once in this many accesses per key.
 const SKETCH_PERIOD: u32 = 15;
 
+/// Scales every change of the window. A higher speed follows recent keys better, but needs a larger [`GOAL_RESERVE`].
+const SPEED: f64 = 1.25;
 /// How much a hit on probation shrinks the window, if a key that returns grows it by 1. It is less, because the main
 /// part would give up only its least used keys.
 const PROBATION_WEIGHT: f64 = 0.4;
 /// How far below the smallest share the window's goal can sink. In a loop, the hits and the misses come in long runs,
 /// and the window must not grow during each run of misses.
-const GOAL_RESERVE: f64 = 0.25;
+const GOAL_RESERVE: f64 = 0.35;
 /// A key that returns with this use count belongs in the main part, so it leaves the window as it is. Otherwise a loop
 /// that is a little larger than the cache would grow the window to its maximum, and it would still miss there.
 const FREQUENT_COUNT: u32 = 8;
@@ -158,7 +160,7 @@ impl WTinyLfu {
 
     /// Grows the window by about this many keys, or shrinks it if the number is negative.
     fn adapt_window(&mut self, keys: f64) {
-        let step = self.adapt * keys / self.queues.total_len().max(1) as f64;
+        let step = SPEED * self.adapt * keys / self.queues.total_len().max(1) as f64;
         let lowest = WINDOW_SHARE.min - GOAL_RESERVE;
         self.window_goal = (self.window_goal + step).clamp(lowest, WINDOW_SHARE.max);
     }
@@ -289,7 +291,10 @@ impl EvictionPolicy for WTinyLfu {
     fn restore(&mut self, victim: Candidate, _was_used: bool) -> u16 {
         // The key has never left, so it says nothing about the window's size.
         self.ghosts.take(victim.key, 1);
-        self.enter(victim)
+        let moves = self.moves_since_new_key;
+        let mark = self.enter(victim);
+        self.moves_since_new_key = moves;
+        mark
     }
 
     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
