@@ -3,6 +3,7 @@
 use crate::backends::Backends;
 use crate::invocation::Sources;
 use crate::resources::Resources;
+use crate::test_server::harmless::{OWN_FILE, keep_harmless};
 use anyhow::{Result, anyhow};
 use dovetail_acl::Catalog;
 use dovetail_backends::sys::file::{is_device_or_pipe, write_to_device};
@@ -26,6 +27,8 @@ pub(crate) struct Loaded {
     pub(crate) config: Config,
     /// Absolute path of the configuration file.
     pub(crate) file: Option<PathBuf>,
+    /// The directives that a test server has left out of its files.
+    pub(crate) dropped: Vec<&'static str>,
 }
 
 /// Reads the configuration from all `sources`. Also changes the working directory as the directive `dir` says. Directives
@@ -61,6 +64,7 @@ pub(crate) fn load_into(
         catalog,
         commands,
         read: Vec::new(),
+        dropped: sources.is_test_server.then(Vec::new),
     };
 
     let mut lines = match &file {
@@ -71,8 +75,9 @@ pub(crate) fn load_into(
         None => Vec::new(),
     };
     if sources.reads_stdin {
-        lines.push(b'\n');
-        io::stdin().read_to_end(&mut lines)?;
+        let mut input = vec![b'\n'];
+        io::stdin().read_to_end(&mut input)?;
+        lines.extend(source.filtered(input));
     }
 
     let mut lines = text::with_options(&lines, &sources.options);
@@ -83,7 +88,11 @@ pub(crate) fn load_into(
 
     // Make `dir` absolute: relative names in later changes refer to it.
     config.process.dir = working_directory()?;
-    Ok(Loaded { config, file })
+    Ok(Loaded {
+        config,
+        file,
+        dropped: source.dropped.unwrap_or_default(),
+    })
 }
 
 /// Changes the working directory, and returns its absolute path.
@@ -141,9 +150,19 @@ struct SourceFiles {
     catalog: Catalog,
     /// Paths and texts of the files read so far, for error messages.
     read: Vec<(Vec<u8>, Vec<u8>)>,
+    /// For a test server, the directives that it has left out so far.
+    dropped: Option<Vec<&'static str>>,
 }
 
 impl SourceFiles {
+    /// What this server may take from a text that could be production's.
+    fn filtered(&mut self, text: Vec<u8>) -> Vec<u8> {
+        match &mut self.dropped {
+            Some(dropped) => keep_harmless(&text, dropped),
+            None => text,
+        }
+    }
+
     /// The file that has `line` at this line number; if there are several, the one that was read last.
     fn file_with_line(&self, number: usize, line: &[u8]) -> Option<&[u8]> {
         let holds = |text: &[u8]| text::lines(text).any(|found| found == (number, line));
@@ -154,7 +173,11 @@ impl SourceFiles {
 
 impl ConfigSource for SourceFiles {
     fn read(&mut self, path: &[u8]) -> Result<Vec<u8>, String> {
-        let text = fs::read(OsStr::from_bytes(path)).map_err(|error| reason(&error))?;
+        let file = Path::new(OsStr::from_bytes(path));
+        let mut text = fs::read(file).map_err(|error| reason(&error))?;
+        if !file.ends_with(OWN_FILE) {
+            text = self.filtered(text);
+        }
         self.read.push((path.to_vec(), text.clone()));
         Ok(text)
     }

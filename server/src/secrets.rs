@@ -5,8 +5,10 @@
 //! needs its arguments, so it moves them into the environment.
 
 use crate::invocation::{Invocation, Sources};
+use crate::test_server::harmless::is_harmless;
 use dovetail_config::{Kind, text};
 use std::ffi::{OsStr, OsString};
+use std::io::Write as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -24,6 +26,16 @@ pub(crate) fn add_from_environment(sources: &mut Sources) {
         if let Some(value) = env::var_os(variable.to_ascii_uppercase())
             && !value.is_empty()
         {
+            // The tests may run where production's variables are set, such as in its container.
+            if sources.is_test_server && !is_harmless(row) {
+                let warning = format!(
+                    "WARNING: A test server ignores the variable for {}",
+                    row.name
+                );
+                // If standard error is closed, there is no other place to report to.
+                let _ignored = writeln!(io::stderr(), "{warning}");
+                continue;
+            }
             options.push(format!("--{}", row.name).into_bytes());
             options.push(value.into_vec());
         }

@@ -160,7 +160,11 @@ fn serve(
 
 /// Opens the log, finds the supervisor, becomes a daemon if configured, and installs the panic hook.
 fn prepare(loaded: Loaded, test: Option<Arc<Launch>>) -> Result<(Settings, Launcher)> {
-    let Loaded { config, file } = loaded;
+    let Loaded {
+        config,
+        file,
+        dropped,
+    } = loaded;
     let mut log = Log::open(&config).map_err(|error| {
         let name = &config.logging.logfile;
         let why = reason(&error);
@@ -172,6 +176,17 @@ fn prepare(loaded: Loaded, test: Option<Arc<Launch>>) -> Result<(Settings, Launc
     })?;
     if test.is_some() {
         log.use_stderr();
+    }
+    if !dropped.is_empty() {
+        let names = dropped.join(", ");
+        let line = format!(
+            "A test server takes only harmless directives from a file, and has dropped these: {names}. Pass those that the test \
+             needs as options"
+        );
+        log.line(
+            log_event::SETTING_IGNORED.at(log_event::LogLevel::Warning),
+            &line,
+        );
     }
 
     let supervisor = Supervisor::find(config.process.supervised, Environment::here());

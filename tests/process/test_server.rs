@@ -207,24 +207,70 @@ fn only_the_folders_of_dead_test_servers_are_removed(setup: &Setup) -> Result<()
     Ok(())
 }
 
-fn a_configuration_file_cannot_move_files_out_of_the_private_folder(setup: &Setup) -> Result<()> {
+fn a_test_server_takes_only_harmless_directives_from_production(setup: &Setup) -> Result<()> {
     if !setup.is_dovetail() {
         return Ok(());
     }
     let production = TempDir::new()?;
     let path = production.path().display();
-    let dir = TempDir::new()?;
+    let config = production.path().join("production.conf");
     let lines = format!(
-        "dir {path}\nappendonly yes\nunixsocket {path}/socket\ncluster-enabled yes\n\
+        "dir {path}\nappendonly yes\nunixsocket {path}/socket\ncluster-enabled yes\ninclude {path}/more.conf\n\
          cluster-config-file {path}/nodes.conf\ntiering yes\nmaxmemory 100mb\ntiered-dir {path}/cold\n"
     );
-    std::fs::write(dir.path().join("production.conf"), lines)?;
+    std::fs::write(&config, &lines)?;
+    let more = format!(
+        "aclfile {path}/users.acl\nSLAVEOF 127.0.0.1 1\ncdc-url nats://127.0.0.1:1\nhz 20\n"
+    );
+    std::fs::write(production.path().join("more.conf"), more)?;
 
-    let server = Process::start_in(dir, setup, &["production.conf"])?;
-    server.client()?.expect("CLUSTER SAVECONFIG", OK)?;
-    let files: Vec<_> = std::fs::read_dir(production.path())?.collect();
-    ensure!(files.is_empty(), "{files:?}");
+    let own = TempDir::new()?;
+    let own_dir = own.path().display().to_string();
+    let copy = own.path().join("test-server.conf");
+    // The last start is a restart from the rewritten copy.
+    for (file, options) in [
+        (&config, &[][..]),
+        (&config, &["--dir", &own_dir]),
+        (&copy, &["--dir", &own_dir]),
+    ] {
+        let mut command = Command::new(&setup.program);
+        command
+            .arg(file)
+            .args(["--test-server", "--poller", setup.name()])
+            .args(options);
+        command.env("DOVETAIL_REPLICATION_LOG", "nats://127.0.0.1:1");
+        let log = own.path().join("log");
+        command.arg("--logfile").arg(&log);
+        let server = Process::spawn(command, TempDir::new()?)?;
+
+        let mut client = server.client()?;
+        client.expect("CLUSTER SAVECONFIG", OK)?;
+        client.expect("CONFIG REWRITE", OK)?;
+        ensure!(client.say("ACL SAVE")?.is_error());
+        ensure!(field(&mut client, "role")? == "master");
+        ensure!(field(&mut client, "configured_hz")? == "20");
+        let log = std::fs::read_to_string(log)?;
+        let dropped = "dropped these: dir, unixsocket, cluster-config-file, tiered-dir, aclfile, slaveof, cdc-url.";
+        ensure!(log.contains(dropped), "{log}");
+    }
+    ensure!(std::fs::read_dir(production.path())?.count() == 2);
+    ensure!(std::fs::read_to_string(config)? == lines);
     Ok(())
+}
+
+fn a_test_sentinel_does_not_join_the_sentinels_of_production(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let dir = TempDir::new()?;
+    std::fs::write(
+        dir.path().join("sentinel.conf"),
+        "sentinel monitor shop 127.0.0.1 1 1\n",
+    )?;
+    let mut command = Command::new(&setup.program);
+    command.args(["sentinel.conf", "--sentinel", "--test-server"]);
+    let sentinel = Process::spawn(command, dir)?;
+    sentinel.client()?.expect("SENTINEL MASTERS", "*0\r\n")
 }
 
 fn idle_times_follow_jumps_of_any_length(setup: &Setup) -> Result<()> {
@@ -520,7 +566,8 @@ each_poller!(
     a_saving_child_ends_with_the_test_server,
     a_stopped_test_server_ends_with_its_parent,
     only_the_folders_of_dead_test_servers_are_removed,
-    a_configuration_file_cannot_move_files_out_of_the_private_folder,
+    a_test_server_takes_only_harmless_directives_from_production,
+    a_test_sentinel_does_not_join_the_sentinels_of_production,
     idle_times_follow_jumps_of_any_length,
     the_clock_refuses_to_overflow,
     blocked_clients_follow_the_clock,

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 Directive = Union[str, int, bool, Path, Sequence[Union[str, int]]]
 
-# Other users can read a command line, so these directives go through the environment.
+# Other users can read a command line, so passwords go through the environment. A test server takes no URL from there.
 _SECRET_VARIABLES = {
     name: "DOVETAIL_" + name.upper().replace("-", "_")
     for name in (
@@ -31,8 +31,6 @@ _SECRET_VARIABLES = {
         "masterauth",
         "tls-key-file-pass",
         "tls-client-key-file-pass",
-        "replication-log",
-        "cdc-url",
     )
 }
 
@@ -155,7 +153,7 @@ class Node:
         args = []
         if self._has_config_file:
             # The server copies the empty file into its folder. There, CONFIG REWRITE records the node's role for a restart.
-            args.append(str(self._kept.path / "dovetail.conf") if self._kept else os.devnull)
+            args.append(str(self._kept.path / "test-server.conf") if self._kept else os.devnull)
 
         # The empty values keep the user's own variables away from a test server.
         variables = dict.fromkeys(_SECRET_VARIABLES.values(), "")

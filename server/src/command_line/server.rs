@@ -109,7 +109,7 @@ pub(crate) fn command_with(backends: &Backends) -> Command {
         .arg(flag(
             "test-server",
             "Run a server for tests. It listens on a free port, prints its URL as a line of JSON when it is ready, leaves \
-             no files, and exits with its parent. TEST.CLOCK, TEST.FAULT and TEST.RESET control it",
+             no files, takes only harmless directives from FILE, and exits with its parent. TEST.CLOCK, TEST.FAULT and TEST.RESET control it",
         ))
         .arg(flag(
             "check-ready",

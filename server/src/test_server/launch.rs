@@ -1,6 +1,7 @@
 //! The configuration of a test server: the options that `--test-server` stands for, its ports and its folder.
 
 use super::folder::{self, Folder};
+use super::harmless::{OWN_FILE, keep_harmless};
 use crate::config_file::Loaded;
 use crate::invocation::Sources;
 use crate::listeners::Reserved;
@@ -18,15 +19,7 @@ use std::path::Path;
 use std::sync::Mutex;
 
 /// The options of every test server and test sentinel.
-const COMMON: &[&str] = &[
-    "--bind 127.0.0.1",
-    "--unixsocket \"\"",
-    "--daemonize no",
-    "--supervised no",
-    "--pidfile \"\"",
-    "--logfile \"\"",
-    "--loglevel warning",
-];
+const COMMON: &[&str] = &["--bind 127.0.0.1", "--loglevel warning"];
 /// The further options of a server with data.
 const WITH_DATA: &[&str] = &[
     "--save \"\"",
@@ -34,12 +27,8 @@ const WITH_DATA: &[&str] = &[
     "--enable-test-commands yes",
     "--enable-debug-command yes",
 ];
-/// The further options of a server with a private folder. All its files are in there, and none is worth waiting for at the end.
+/// The further options of a server with a private folder. None of its files is worth waiting for at the end.
 const WITHOUT_DIR: &[&str] = &[
-    "--tiered-dir tiered",
-    "--hotbackup-dir backups",
-    "--cluster-config-file nodes.conf",
-    "--quorum-config-file quorum.conf",
     "--shutdown-on-sigterm nosave now force",
     "--shutdown-on-sigint nosave now force",
 ];
@@ -64,9 +53,10 @@ pub(crate) struct Launch {
 }
 
 impl Launch {
-    /// Reserves ports and a folder, and puts the options of a test server before those of `sources`. They override the
-    /// configuration file, so a file from production cannot make a test use its port or its data.
+    /// Reserves ports and a folder, and puts the options of a test server before those of `sources`. Only the
+    /// harmless directives of its files will then be loaded.
     pub(crate) fn prepare(sources: &mut Sources, kind: Kind) -> Result<Self> {
+        sources.is_test_server = true;
         let has_dir = sources.options.iter().any(|option| is_dir_option(option));
         let folder = (!has_dir).then(Folder::create).transpose();
         let folder = folder.context("Can't create a temporary folder")?;
@@ -112,23 +102,27 @@ impl Launch {
             }
         }
 
-        let Some(folder) = self.folder() else {
-            let dir = Path::new(OsStr::from_bytes(config.process.dir.as_bytes()));
-            *lock(&self.inherited_folder) = folder::protect(dir);
-            return Ok(());
-        };
         let text = |path: &Path| Text::from(path.as_os_str().as_bytes());
-        config.process.dir = text(folder);
-        let nodes = folder.join(config.cluster.cluster_config_file.to_text());
-        config.cluster.cluster_config_file = text(&nodes);
+        if let Some(folder) = self.folder() {
+            config.process.dir = text(folder);
+            let nodes = folder.join(config.cluster.cluster_config_file.to_text());
+            config.cluster.cluster_config_file = text(&nodes);
+        }
+        let dir = Path::new(OsStr::from_bytes(config.process.dir.as_bytes()));
+        if self.folder.is_none() {
+            *lock(&self.inherited_folder) = folder::protect(dir);
+        }
 
         // CONFIG REWRITE changes the configuration file, and a sentinel saves its state there. So they get a copy.
-        if self.kind == Kind::Sentinel || loaded.file.is_some() {
-            let lines = loaded.file.as_ref().map(std::fs::read).transpose()?;
-            let copy = folder.join("dovetail.conf");
-            std::fs::write(&copy, lines.unwrap_or_default())?;
-            loaded.file = Some(copy);
-        }
+        let copy = dir.join(OWN_FILE);
+        let lines = match &loaded.file {
+            None if self.kind == Kind::Server => return Ok(()),
+            None => Vec::new(),
+            Some(own) if own.ends_with(OWN_FILE) => std::fs::read(own)?,
+            Some(other) => keep_harmless(&std::fs::read(other)?, &mut Vec::new()),
+        };
+        std::fs::write(&copy, lines)?;
+        loaded.file = Some(copy);
         Ok(())
     }
 

@@ -5,6 +5,7 @@
 mod control;
 mod fault;
 mod folder;
+pub(crate) mod harmless;
 mod launch;
 mod parent;
 
