@@ -160,7 +160,11 @@ impl Assembly {
             Program::Plain(Box::new(Engine::new(options)?))
         } else {
             let reset = parts.into_reset(&options.config, test.and_then(Launch::folder));
-            Program::WithTestCommands(Box::new(TestEngine::new(options, reset)?))
+            let mut engine = Box::new(TestEngine::new(options, reset)?);
+            if let Some(unix_ms) = frozen_start()? {
+                engine.start_frozen_at(unix_ms);
+            }
+            Program::WithTestCommands(engine)
         };
         Ok(Self {
             program,
@@ -204,6 +208,21 @@ fn open_disk(waker: Arc<Waker>) -> SystemDisk {
     let disk = SystemDisk::new();
     disk.waker().set(waker);
     disk
+}
+
+/// The unix millisecond in `DOVETAIL_TEST_CLOCK`. TEST.CLOCK would come too late for the keys that a server loads at startup.
+fn frozen_start() -> Result<Option<u64>> {
+    let text = std::env::var("DOVETAIL_TEST_CLOCK").unwrap_or_default();
+    if text.is_empty() {
+        return Ok(None);
+    }
+    match text.parse() {
+        Ok(unix_ms) if unix_ms <= TestEngine::UNIX_MS_MAX => Ok(Some(unix_ms)),
+        _ => Err(Error::invalid(
+            "DOVETAIL_TEST_CLOCK must be a unix time in milliseconds, before the year 10000",
+        )
+        .into()),
+    }
 }
 
 /// What each engine of this server is made from. TEST.RESET makes more than one.

@@ -292,8 +292,8 @@ fn blocked_clients_follow_the_clock(setup: &Setup) -> Result<()> {
 
     let mut blocked = Vec::new();
     for line in [
-        "BLPOP list 0.002",
-        "WAIT 1 2",
+        "BLPOP list 3600",
+        "WAIT 1 3600000",
         "XREADGROUP GROUP workers bob BLOCK 0 CLAIM 2 STREAMS jobs >",
     ] {
         let mut client = server.client()?;
@@ -302,24 +302,28 @@ fn blocked_clients_follow_the_clock(setup: &Setup) -> Result<()> {
     }
     await_field(&mut control, "blocked_clients", "3")?;
 
-    // In real time, all three waits end during this sleep. A longer one changes nothing, because the clock is frozen.
-    control.expect("DEBUG SLEEP 0.01", OK)?;
+    // A timeout ends in real time although the clock is frozen. The entry does not become idle meanwhile.
+    control.expect("BLPOP list 0.01", "*-1\r\n")?;
     control.expect("TEST.CLOCK ADVANCE 1", OK)?;
     ensure!(field(&mut control, "blocked_clients")? == "3");
 
-    control.send_raw(b"TEST.CLOCK ADVANCE 60000\r\nINFO clients\r\nCLIENT LIST\r\n")?;
+    control.send_raw(b"TEST.CLOCK ADVANCE 3600000\r\nINFO clients\r\nCLIENT LIST\r\n")?;
     let replies = control.read_many(3)?;
     ensure!(
         replies[1].text().contains("blocked_clients:0"),
         "{replies:?}"
     );
-    ensure!(replies[2].text().contains(" age=60 "), "{replies:?}");
+    ensure!(replies[2].text().contains(" age=3600 "), "{replies:?}");
     ensure!(blocked[0].read()?.is_null());
     ensure!(blocked[1].read()?.integer() == Some(0));
     ensure!(!blocked[2].read()?.is_null(), "the entry was not claimed");
 
-    control.expect("TEST.CLOCK RESUME", OK)?;
-    control.expect("BLPOP list 0.01", "*-1\r\n")
+    // Only ADVANCE skips a wait. A new date does not.
+    blocked[0].send(&["BLPOP", "list", "3600"])?;
+    await_field(&mut control, "blocked_clients", "1")?;
+    control.expect("TEST.CLOCK SET 1000000000000", OK)?;
+    ensure!(field(&mut control, "blocked_clients")? == "1");
+    Ok(())
 }
 
 fn faults_keep_the_order_of_a_pipeline(setup: &Setup) -> Result<()> {
@@ -372,7 +376,6 @@ fn state(client: &mut Client) -> Result<Vec<Vec<u8>>> {
         "CONFIG GET *",
         "ACL LIST",
         "FUNCTION LIST",
-        "PUBSUB CHANNELS",
         "TEST.FAULT LIST",
     ];
     let replies = lines.iter().map(|line| Ok(client.say(line)?.encode()));
@@ -403,7 +406,6 @@ fn a_reset_undoes_all_that_a_test_has_done(setup: &Setup) -> Result<()> {
         ] {
             test.expect(line, OK)?;
         }
-        test.say("SUBSCRIBE news")?;
 
         let mut admin = server.client()?;
         admin.expect("AUTH secret", OK)?;
@@ -413,7 +415,7 @@ fn a_reset_undoes_all_that_a_test_has_done(setup: &Setup) -> Result<()> {
         control.send_raw(b"TEST.FAULT CLEAR\r\nTEST.RESET\r\nEXISTS key\r\n")?;
         let replies = control.read_many(3)?;
         ensure!(replies[2].integer() == Some(0), "{replies:?}");
-        ensure!(test.read().is_err() && admin.read().is_err());
+        ensure!(state(&mut test)? == fresh && state(&mut admin)? == fresh);
         ensure!(state(&mut server.client()?)? == fresh);
         ensure!(control.say("TIME")?.elements()[0].text().len() >= 10);
 
@@ -423,6 +425,88 @@ fn a_reset_undoes_all_that_a_test_has_done(setup: &Setup) -> Result<()> {
         ensure!(state(&mut control)? == fresh);
     }
     Ok(())
+}
+
+fn a_reset_keeps_the_connections_that_do_not_depend_on_the_data(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let server = Process::start(setup, &[])?;
+    let client_after = |lines: &[&str]| -> Result<Client> {
+        let mut client = server.client()?;
+        for line in lines {
+            ensure!(!client.say(line)?.is_error(), "{line}");
+        }
+        Ok(client)
+    };
+
+    let mut control = client_after(&["ACL SETUSER ann on nopass +@all"])?;
+    let mut idle = client_after(&["SELECT 3", "SET key 1", "CLIENT SETNAME app"])?;
+    let id = idle.say("CLIENT ID")?.integer();
+    let mut subscriber = client_after(&["PSUBSCRIBE n*"])?;
+    let mut halfway = server.client()?;
+    halfway.send_raw(b"*2\r\n$4\r\nECHO\r\n$2\r\nh")?;
+    let mut worker = server.client()?;
+    worker.send_raw(b"BLPOP jobs 0\r\nECHO behind\r\n")?;
+    await_field(&mut control, "blocked_clients", "1")?;
+
+    let mut closed = Vec::new();
+    for line in ["MULTI", "WATCH key", "CLIENT TRACKING ON", "AUTH ann any"] {
+        closed.push(client_after(&[line])?);
+    }
+    control.expect("TEST.RESET", OK)?;
+
+    ensure!(closed.iter_mut().all(|client| client.read().is_err()));
+    ensure!(worker.read()?.is_null() && worker.read()?.text() == "behind");
+    halfway.send_raw(b"i\r\n")?;
+    ensure!(halfway.read()?.text() == "hi");
+    control.expect("PUBLISH news hello", ":1\r\n")?;
+    ensure!(subscriber.read()?.elements()[3].text() == "hello");
+
+    idle.expect("INCR key", ":1\r\n")?;
+    control.expect("EXISTS key", ":0\r\n")?;
+    ensure!(idle.say("CLIENT GETNAME")?.text() == "app");
+    ensure!(idle.say("CLIENT ID")?.integer() == id);
+    Ok(())
+}
+
+fn a_reset_logs_nobody_in(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let server = Process::start(setup, &["--requirepass", "secret"])?;
+    let mut stranger = server.client()?;
+    ensure!(stranger.say("DBSIZE")?.is_error());
+
+    let mut control = server.client()?;
+    control.expect("AUTH secret", OK)?;
+    control.expect("TEST.RESET", OK)?;
+    ensure!(stranger.say("DBSIZE")?.text().contains("NOAUTH"));
+    control.expect("DBSIZE", ":0\r\n")
+}
+
+fn an_outage_fails_every_request_and_keeps_the_data(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let server = Process::start(setup, &[])?;
+    let mut control = server.client()?;
+    let mut idle = server.client()?;
+    idle.expect("SET order 1", OK)?;
+    let mut subscriber = server.client()?;
+    subscriber.say("SUBSCRIBE news")?;
+    let mut worker = server.client()?;
+    worker.send(&["BLPOP", "jobs", "0"])?;
+    await_field(&mut control, "blocked_clients", "1")?;
+
+    control.expect("TEST.FAULT OUTAGE ON", OK)?;
+    ensure!(subscriber.read().is_err() && worker.read().is_err());
+    for line in ["PING", "INFO", "HELLO 3", "DEL order"] {
+        ensure!(server.client()?.say(line).is_err(), "{line}");
+    }
+
+    server.client()?.expect("TEST.FAULT OUTAGE OFF", OK)?;
+    idle.expect("EXISTS order", ":1\r\n")
 }
 
 fn replication_keeps_real_time(setup: &Setup) -> Result<()> {
@@ -526,6 +610,9 @@ each_poller!(
     blocked_clients_follow_the_clock,
     faults_keep_the_order_of_a_pipeline,
     a_reset_undoes_all_that_a_test_has_done,
+    a_reset_keeps_the_connections_that_do_not_depend_on_the_data,
+    a_reset_logs_nobody_in,
+    an_outage_fails_every_request_and_keeps_the_data,
     replication_keeps_real_time,
     other_servers_have_no_test_commands,
     test_commands_count_as_dangerous,

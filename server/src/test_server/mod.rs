@@ -130,7 +130,7 @@ impl TestServer {
         Ok(UNIX_EPOCH + Duration::from_millis(unix_ms))
     }
 
-    /// Stops the clock. From now on, keys expire and blocked clients time out only if you move it.
+    /// Stops the clock. From now on, keys expire only if you move it. Blocked clients still time out in real time.
     ///
     /// # Errors
     /// When the server has ended or refuses the command.
@@ -182,7 +182,15 @@ impl TestServer {
         self.run(&command)
     }
 
-    /// Removes all faults, and ends the delays that have begun.
+    /// Begins or ends an outage, in which the server keeps its data but closes the connection of every request.
+    ///
+    /// # Errors
+    /// When the server has ended or refuses the command.
+    pub fn set_outage(&self, is_on: bool) -> Result<(), Error> {
+        self.run(&["TEST.FAULT", "OUTAGE", if is_on { "ON" } else { "OFF" }])
+    }
+
+    /// Removes all faults, and ends an outage and the delays that have begun.
     ///
     /// # Errors
     /// When the server has ended or refuses the command.
@@ -190,7 +198,7 @@ impl TestServer {
         self.run(&["TEST.FAULT", "CLEAR"])
     }
 
-    /// Returns the server to its state at startup, and disconnects all clients.
+    /// Returns the server to its state at startup. Clients stay connected and subscribed, and blocked ones time out.
     ///
     /// # Errors
     /// When the server has ended, or is part of a replicated group or a cluster.

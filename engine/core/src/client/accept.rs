@@ -146,31 +146,6 @@ fn free_reserved_place(server: &mut ServerState) -> bool {
     true
 }
 
-/// Takes over the connection of a client from the engine that TEST.RESET has replaced. The client keeps its unread
-/// requests, and the settings that a library makes only once for each connection.
-pub(crate) fn adopt_client(server: &mut ServerState, former: Conn) {
-    let old = former.session;
-    let user = server.acl.find(old.user_name());
-    let user = user.unwrap_or_else(|| server.acl.default_user());
-    let client_id = server.clients.take_client_id();
-    let now = server.now.monotonic;
-    let mut conn = Box::new(Conn::new(former.id, client_id, old.socket_info, now));
-    conn.input = former.input;
-    conn.unsent = former.unsent;
-
-    let session = &mut conn.session;
-    session.log_in(user);
-    session.db = old.db;
-    session.protocol = old.protocol;
-    session.name = old.name;
-    let kept = SessionFlags::TESTED
-        | SessionFlags::ENCRYPTED
-        | SessionFlags::HALF_CLOSED
-        | SessionFlags::DISCOVERY;
-    session.flags.set(SessionFlags(old.flags.0 & kept.0));
-    server.clients.add(conn);
-}
-
 /// Authenticates the client as the first user named in its TLS certificate who may log in. If there is none, the
 /// client stays the default user, and may send AUTH.
 fn log_in_by_certificate(server: &mut ServerState, id: ConnId, users: &CertificateUsers) {

@@ -2,6 +2,7 @@
 
 mod accept;
 mod activity;
+mod adopt;
 mod batch;
 mod check;
 mod close;
@@ -28,7 +29,8 @@ mod streamed_reply;
 mod table;
 mod users;
 
-pub(crate) use accept::{Acceptor, adopt_client, on_accept_failed};
+pub(crate) use accept::{Acceptor, on_accept_failed};
+pub(crate) use adopt::{adopt_client, can_adopt};
 pub(crate) use check::check;
 pub(crate) use close::{close_marked_connections, kill_client, on_end_of_input, remove_client};
 pub(crate) use connection::{Conn, no_socket};

@@ -28,7 +28,7 @@ const GONE_MAX: usize = 10_000;
 pub(crate) struct Clients {
     pub(super) rows: Vec<Option<Box<Conn>>>,
     by_client_id: Map<u64, ConnId>,
-    next_client_id: u64,
+    pub(super) next_client_id: u64,
     /// Connections with new replies, in the order of the first reply.
     pub(super) with_replies: Vec<ConnId>,
     /// For each reply to a write in this iteration, in order: its connection and its byte range in the output. One list

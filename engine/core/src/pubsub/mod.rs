@@ -11,5 +11,7 @@ pub(crate) use deliver::{
     EncodedMessage, deliver, deliver_forwarded, send_message, send_own_messages,
 };
 pub(crate) use notify::pass_on_changes;
-pub(crate) use subscriber::{Subscriptions, check, drop_subscriptions, unsubscribe};
+pub(crate) use subscriber::{
+    Subscriptions, check, drop_subscriptions, subscribe_again, unsubscribe,
+};
 pub(crate) use subscriptions::{Pubsub, Topic};

@@ -78,6 +78,16 @@ pub(super) fn subscribe(ctx: &mut ServerCtx<'_>, topic: Topic, name: &Bytes, see
     ctx.server.clients.update_memory(ctx.conn);
 }
 
+/// Gives the client the subscriptions that it had before TEST.RESET, without a reply.
+pub(crate) fn subscribe_again(ctx: &mut ServerCtx<'_>, former: &Subscriptions) {
+    for topic in TOPICS {
+        for name in former.sorted_names(topic) {
+            let seed = ctx.rng.bits();
+            subscribe(ctx, topic, &name, seed);
+        }
+    }
+}
+
 /// Removes one subscription of the client, if it exists.
 pub(crate) fn unsubscribe(ctx: &mut ServerCtx<'_>, topic: Topic, name: &[u8]) {
     let Some(names) = &mut ctx.session().subscriptions_mut().0 else {

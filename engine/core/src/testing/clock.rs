@@ -1,7 +1,8 @@
 //! The clock that a test controls.
 //!
-//! It has two readings. The *wall time* is what TIME shows, and can go back. The *elapsed time* measures timeouts and idle
-//! times. It stops and jumps forward with the wall time, but never goes back.
+//! It has three readings. The *wall time* is what TIME shows, and can go back. The *elapsed time* measures idle times. It stops
+//! and jumps forward with the wall time, but never goes back. The *waited time* measures the timeouts of blocked clients. It is
+//! the real time plus all that ADVANCE has skipped, so a timeout also ends while the clock is frozen.
 
 use dovetail_base::{Micros, Now};
 
@@ -15,6 +16,8 @@ pub(super) enum Change {
     Freeze(Option<u64>),
     /// Lets the clock run on from where it is.
     Resume,
+    /// Skips this much time.
+    Advance(Micros),
     /// Sets the wall time, in unix microseconds.
     Set(u64),
     /// Lets the clock run, and show the time of the machine.
@@ -57,6 +60,8 @@ pub(super) struct Clock {
     current: Period,
     /// The earlier periods, oldest first. They convert the real times that sessions store.
     past: Vec<Period>,
+    /// The sum of all [`Change::Advance`].
+    skipped: Micros,
     /// Set from a change until the keys and the timeouts have caught up with it.
     is_unsettled: bool,
 }
@@ -85,6 +90,11 @@ impl Clock {
     /// The elapsed time.
     pub(super) fn elapsed(&self) -> Micros {
         self.current.elapsed_at(self.real.monotonic)
+    }
+
+    /// The waited time.
+    pub(super) fn waited(&self) -> Micros {
+        self.real.monotonic.plus(self.skipped)
     }
 
     /// The elapsed time after `wait`. It is never the present, so that a timer cannot spin on a frozen clock.
@@ -117,6 +127,10 @@ impl Clock {
         let (unix_us, is_frozen) = match change {
             Change::Freeze(at) => (at.unwrap_or(before), true),
             Change::Resume => (before, false),
+            Change::Advance(jump) => {
+                self.skipped = self.skipped.plus(jump);
+                (before + jump.0, self.is_frozen())
+            }
             Change::Set(at) => (at, self.is_frozen()),
             Change::Reset => (self.real.unix_us, false),
         };
@@ -132,6 +146,12 @@ impl Clock {
         };
         self.past.push(std::mem::replace(&mut self.current, next));
         self.is_unsettled = true;
+    }
+
+    /// Freezes the clock of an engine that has not loaded its data yet, so that nothing has to catch up.
+    pub(super) fn start_frozen(&mut self, unix_us: u64) {
+        self.change(Change::Freeze(Some(unix_us)));
+        self.is_unsettled = false;
     }
 
     /// Whether the keys and the timeouts have caught up with the last change.

@@ -1,7 +1,7 @@
 //! TEST.CLOCK, TEST.FAULT and TEST.RESET. Only a server with `enable-test-commands` has them.
 
 use super::clock::Change;
-use super::faults::{Effect, Fault};
+use super::faults::{Effect, Fault, close_waiting_clients};
 use super::{is_test_command, testing};
 use crate::admin::row;
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help};
@@ -15,7 +15,7 @@ use dovetail_resp::Args;
 const SINCE: &str = "8.8.0";
 const FLAGS: Flags = ADMIN.union(Flags::NO_MULTI);
 /// The last millisecond of the year 9999, where the calendars of most languages end.
-const UNIX_MS_MAX: i64 = 253_402_300_799_999;
+pub(super) const UNIX_MS_MAX: i64 = 253_402_300_799_999;
 /// The commands with which a replica connects.
 const REPLICA_HANDSHAKE: [&str; 3] = ["psync", "sync", "replconf"];
 
@@ -58,7 +58,8 @@ pub(crate) const SPECS: &[ServerSpec] = &[
     container("test.fault", Group::Server, SINCE)
         .doc("", "Makes requests to a server under test fail.")
         .subcommands(&[
-            busy_row("clear", 2, clear).doc("", "Removes all faults, and ends all delays."),
+            busy_row("clear", 2, clear)
+                .doc("", "Removes all faults, and ends all delays and an outage."),
             busy_row("delay", -3, delay).doc(
                 with_filters!("milliseconds "),
                 "Makes a request wait before it runs.",
@@ -77,12 +78,16 @@ pub(crate) const SPECS: &[ServerSpec] = &[
                 with_filters!(""),
                 "Runs a request, and closes the connection instead of replying.",
             ),
+            busy_row("outage", 3, outage).doc(
+                "ON|OFF",
+                "Closes the connection of every request, and keeps the data.",
+            ),
         ]),
     busy_row("test.reset", 1, reset)
         .cost("O(N) where N is the number of keys")
         .doc(
             "",
-            "Returns the server to its state at startup, and closes all other connections.",
+            "Returns the server to its state at startup, and keeps the connections open.",
         ),
 ];
 
@@ -91,7 +96,7 @@ fn advance(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         // A running clock can pass the limit by itself.
         let left = UNIX_MS_MAX.saturating_sub_unsigned(unix_us / 1000).max(0);
         let jump = millis(args.get(2), left)?;
-        Ok(Change::Set(unix_us + jump.0))
+        Ok(Change::Advance(jump))
     })
 }
 
@@ -250,6 +255,19 @@ fn find_target(ctx: &ServerCtx<'_>, name: &[u8]) -> Result<CommandId, CmdError> 
     Ok(id)
 }
 
+fn outage(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let mut state = Options::from(args, 2);
+    let is_on = state.take("on");
+    if !is_on && !state.take("off") {
+        return Err(CmdError::Syntax);
+    }
+
+    testing(ctx.server.clients).faults.has_outage = is_on;
+    close_waiting_clients(ctx);
+    ctx.reply.ok();
+    Ok(())
+}
+
 fn clear(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     testing(ctx.server.clients).faults.clear();
     ctx.reply.ok();
@@ -299,7 +317,7 @@ fn reset(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         );
     }
 
-    // A second caller is disconnected, like all other clients.
+    // A second caller is disconnected, like every client whose request is unfinished.
     testing.reset_caller.get_or_insert(ctx.conn);
     ctx.server.clients.block(ctx.conn);
     ctx.server.effects.recheck_client();

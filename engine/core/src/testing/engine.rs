@@ -1,9 +1,9 @@
 //! The engine of a server with `enable-test-commands`.
 
 use super::faults::close_after_lost_replies;
-use super::{Testing, testing};
-use crate::blocking::announce_own_changes;
-use crate::client::{Awaited, Conn, adopt_client};
+use super::{Testing, is_chosen_by_client, testing};
+use crate::blocking::{UnblockReason, announce_own_changes, answer_unblocked_clients};
+use crate::client::{Awaited, Conn, adopt_client, can_adopt};
 use crate::expire::remove_all_due;
 use crate::process::restore_process;
 use crate::scripting::end_debug_child;
@@ -42,7 +42,7 @@ enum Phase {
     Serving,
     /// The caller has got all its earlier replies. The engine is replaced at the end of this iteration.
     Replacing(ConnId),
-    /// The other connections are closed. The caller gets its reply when the new engine is ready.
+    /// The new engine has the connections. When it is ready, the caller gets its reply, and all of them go on.
     Starting(ConnId),
 }
 
@@ -57,10 +57,17 @@ pub struct TestEngine {
     phase: Phase,
     /// All connections, whichever feature they belong to.
     open: OrderedSet<ConnId>,
+    /// The clients that have come from the former engine, and wait until the new one is ready.
+    adopted: Vec<ConnId>,
+    /// The wall time at which the first engine starts, frozen, in unix microseconds.
+    frozen_start: Option<u64>,
     poller: &'static str,
 }
 
 impl TestEngine {
+    /// The latest time to which the clock can be set.
+    pub const UNIX_MS_MAX: u64 = super::commands::UNIX_MS_MAX.unsigned_abs();
+
     /// Creates an engine with an empty dataset. Its configuration should have `enable-test-commands`.
     ///
     /// # Errors
@@ -77,8 +84,15 @@ impl TestEngine {
             reset,
             phase: Phase::Serving,
             open: OrderedSet::new(),
+            adopted: Vec::new(),
+            frozen_start: None,
             poller: "",
         })
+    }
+
+    /// Makes the engine start with its clock frozen at `unix_ms`. That time then decides which of the stored keys have expired.
+    pub const fn start_frozen_at(&mut self, unix_ms: u64) {
+        self.frozen_start = Some(unix_ms.saturating_mul(1000));
     }
 
     /// The configuration at startup.
@@ -96,8 +110,8 @@ impl TestEngine {
         }
     }
 
-    /// Replaces the engine, and closes all connections except that of `caller`. Only the host and the immutable
-    /// [`Tables`] pass to the new engine. So no feature can leak state into the next test.
+    /// Replaces the engine. Only the host, the immutable [`Tables`] and the client connections pass to the new one. So no
+    /// feature can leak state into the next test.
     fn replace_engine(
         &mut self,
         caller: ConnId,
@@ -110,12 +124,12 @@ impl TestEngine {
         let no_engine = Err(SeamError::new(ErrorKind::Io, ""));
         let mut former =
             std::mem::replace(&mut self.engine, no_engine).map_err(|why| why.to_string())?;
-        let is_controller = testing(&mut former.server.clients).is_controller(caller);
-        let kept = former.server.clients.remove(caller);
-        let kept = kept.filter(|_| self.open.contains(&caller));
-        let others = self.open.iter().filter(|conn| **conn != caller);
-        out.actions
-            .extend(others.map(|conn| Action::Close(*conn, Close::Now)));
+        end_waits(&mut former);
+        let controllers = std::mem::take(&mut testing(&mut former.server.clients).controllers);
+        let mut conns = Vec::new();
+        for &id in &self.open {
+            conns.push((id, former.server.clients.remove(id)));
+        }
 
         let (host, tables, former_config) = dismantle(*former);
         let options = make_options(self.config.clone(), host)?;
@@ -128,12 +142,23 @@ impl TestEngine {
         let now = read_clock(&mut engine.server, real);
         engine.start(now, self.poller, out);
 
-        if let Some(conn) = kept {
-            adopt_client(&mut engine.server, *conn);
-            engine.server.clients.block(caller);
-            if is_controller {
-                testing(&mut engine.server.clients).add_controller(caller);
+        let server = &mut engine.server;
+        for (id, conn) in conns {
+            let Some(conn) = conn.filter(|conn| id == caller || can_adopt(server, conn)) else {
+                out.actions.push(Action::Close(id, Close::Now));
+                continue;
+            };
+            adopt_client(server, *conn);
+            server.clients.block(id);
+            self.adopted.push(id);
+            if controllers.contains(&id) {
+                testing(&mut server.clients).add_controller(id);
             }
+        }
+
+        // The rules at startup may forbid a subscription that the test has allowed.
+        for id in server.clients.update_users(&server.acl) {
+            server.clients.close_now(id);
         }
         self.engine = Ok(engine);
         Ok(())
@@ -150,6 +175,20 @@ fn create(
     let testing = Testing::new(reset_refusal);
     engine.server.clients.begin_testing(testing);
     Ok(engine)
+}
+
+/// Answers the blocked clients as if they had timed out, so that none of them takes the data of the next test.
+fn end_waits(engine: &mut Engine) {
+    let server = &mut engine.server;
+    engine.requests.run_cross_client_batch(server);
+
+    // Some timeouts run a command, which is impossible while a script is suspended. Such clients are then disconnected.
+    if server.scripts.busy.is_none() {
+        for conn in server.blocked.waiting_for(&is_chosen_by_client) {
+            server.blocked.unblock(conn, UnblockReason::Timeout);
+        }
+        answer_unblocked_clients(server);
+    }
 }
 
 /// Ends the child processes of an engine, and drops all of it except its host, its tables and its configuration.
@@ -190,8 +229,7 @@ fn run_timers(engine: &mut Engine, now: Now) {
     }
 
     let testing = testing(&mut server.clients);
-    let elapsed = testing.clock.elapsed();
-    testing.timers.fire(elapsed, &mut server.blocked);
+    testing.timers.fire(&testing.clock, &mut server.blocked);
     for conn in testing.faults.take_delayed(now.monotonic) {
         if server.clients.awaits(conn, Awaited::EndOfDelay) {
             engine.requests.retry(server, conn);
@@ -199,14 +237,16 @@ fn run_timers(engine: &mut Engine, now: Now) {
     }
 }
 
-/// Sends the reply to TEST.RESET, and runs the requests behind it.
-fn answer_reset(engine: &mut Engine, caller: ConnId) {
+/// Sends the reply to TEST.RESET, and runs the requests that the `adopted` clients have sent meanwhile.
+fn answer_reset(engine: &mut Engine, caller: ConnId, adopted: Vec<ConnId>) {
     let server = &mut engine.server;
     if server.clients.conn_to_write_to(caller).is_some() {
         server.as_client(caller, |dispatcher| dispatcher.ctx.reply.ok());
     }
-    if server.clients.get(caller).is_some() {
-        engine.requests.retry(server, caller);
+    for conn in adopted {
+        if server.clients.get(conn).is_some() {
+            engine.requests.retry(server, conn);
+        }
     }
 }
 
@@ -214,6 +254,11 @@ impl Machine for TestEngine {
     fn start(&mut self, real: Now, poller: &'static str, out: &mut Outbox) {
         self.poller = poller;
         if let Ok(engine) = &mut self.engine {
+            if let Some(unix_us) = self.frozen_start.take() {
+                let clock = &mut testing(&mut engine.server.clients).clock;
+                clock.read(real);
+                clock.start_frozen(unix_us);
+            }
             let now = read_clock(&mut engine.server, real);
             engine.start(now, poller, out);
         }
@@ -255,7 +300,7 @@ impl Machine for TestEngine {
             && !engine.server.is_loading()
         {
             self.phase = Phase::Serving;
-            answer_reset(engine, caller);
+            answer_reset(engine, caller, std::mem::take(&mut self.adopted));
         }
 
         // A request that has run since the last reading may have changed the clock.
@@ -286,7 +331,7 @@ impl Machine for TestEngine {
         }
 
         let testing = testing(clients);
-        let timer = testing.clock.real_wait_until(testing.timers.next());
+        let timer = testing.timers.real_wait(&testing.clock);
         let delay = testing.faults.next_end_of_delay().minus(real.monotonic);
         let sleep = match self.phase {
             Phase::Serving => timer.min(delay),

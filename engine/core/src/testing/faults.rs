@@ -3,7 +3,7 @@
 //! A request is judged once, after all other checks have admitted it. A transaction is one request, which is judged at EXEC.
 
 use super::testing;
-use crate::client::{Awaited, Clients, SessionFlags};
+use crate::client::{Awaited, Clients, Conn, Session, SessionFlags, kill_client};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{Refusal, commands_of_exec, each_key};
 use dovetail_base::glob::{self, CaseFold};
@@ -83,6 +83,8 @@ pub(super) struct Faults {
     judged: OrderedMap<ConnId, u64>,
     /// The delayed clients in the order of arrival, with the real time at which each goes on.
     delayed: Vec<(ConnId, Micros)>,
+    /// Set by TEST.FAULT OUTAGE ON.
+    pub(super) has_outage: bool,
 }
 
 impl Faults {
@@ -94,8 +96,9 @@ impl Faults {
         &self.pending
     }
 
-    /// Removes all faults, and ends the delays that have begun.
+    /// Removes all faults, and ends an outage and the delays that have begun.
     pub(super) fn clear(&mut self) {
+        self.has_outage = false;
         self.pending.clear();
         for (_, until) in &mut self.delayed {
             *until = Micros(0);
@@ -152,7 +155,7 @@ pub(crate) fn inject_fault(
     let session = ctx.session();
     let request = session.commands();
     let flags = session.flags();
-    let is_server = flags.intersects(SessionFlags::REPLICA) || session.is_sentinel();
+    let is_server = is_server(session);
 
     let traits = ctx.commands.row(command).spec.traits;
     let is_queued =
@@ -182,6 +185,44 @@ pub(crate) fn inject_fault(
             Ok(())
         }
     }
+}
+
+/// Whether the connection belongs to a replica or a sentinel, which no fault hits.
+fn is_server(session: &Session) -> bool {
+    session.has(SessionFlags::REPLICA) || session.is_sentinel()
+}
+
+/// Whether there is an outage, and it concerns this client.
+fn is_cut_off(clients: &Clients, conn: &Conn) -> bool {
+    clients.testing().is_some_and(|testing| {
+        testing.faults.has_outage && !testing.is_controller(conn.id()) && !is_server(conn.session())
+    })
+}
+
+/// Closes the connections that an outage concerns, and that wait for a reply or for messages.
+///
+/// An idle connection is closed only when it sends a request. Otherwise it would fail once more after the outage.
+pub(super) fn close_waiting_clients(ctx: &mut ServerCtx<'_>) {
+    let clients = &*ctx.server.clients;
+    let waits = SessionFlags::WAITING | SessionFlags::PUBSUB | SessionFlags::MONITOR;
+    let conns = (0..clients.slots()).filter_map(|slot| clients.at(slot));
+    let waiting = conns.filter(|conn| conn.session().has(waits) && is_cut_off(clients, conn));
+    for conn in waiting.map(Conn::id).collect::<Vec<_>>() {
+        kill_client(ctx, conn);
+    }
+}
+
+/// Closes the connection of a request that arrives during an outage. Returns whether it did.
+pub(crate) fn close_during_outage(ctx: &mut ServerCtx<'_>, command: CommandId) -> bool {
+    let clients = &*ctx.server.clients;
+    let conn = clients.get(ctx.conn);
+    // A new control connection must be able to log in, or it could never end the outage.
+    let is_closed = conn.is_some_and(|conn| is_cut_off(clients, conn))
+        && &*ctx.commands.row(command).full_name != "auth";
+    if is_closed {
+        ctx.server.clients.close_after_reply(ctx.conn);
+    }
+    is_closed
 }
 
 /// The indexes of the pending faults that match a request.
@@ -219,7 +260,7 @@ pub(super) fn close_after_lost_replies(clients: &mut Clients) {
         session.has(SessionFlags::LOSES_REPLY)
             && !session.has(SessionFlags::WAITING | SessionFlags::CLOSING)
     });
-    for conn in ended.map(crate::client::Conn::id).collect::<Vec<_>>() {
+    for conn in ended.map(Conn::id).collect::<Vec<_>>() {
         clients.close_after_reply(conn);
     }
 }

@@ -14,7 +14,7 @@ mod timers;
 
 pub(crate) use clock::Ages;
 pub use engine::{Reset, TestEngine};
-pub(crate) use faults::{close_behind_lost_reply, inject_fault};
+pub(crate) use faults::{close_behind_lost_reply, close_during_outage, inject_fault};
 
 use crate::ctx::ServerCtx;
 use clock::Clock;
@@ -97,12 +97,10 @@ impl Testing {
         now: Now,
     ) -> Option<Micros> {
         // The other waits are for work of the servers, which takes real time.
-        let is_chosen_by_client = matches!(
-            on,
-            BlockedOn::Keys { .. } | BlockedOn::Replicas { .. } | BlockedOn::Durability { .. }
-        );
+        let is_chosen_by_client = is_chosen_by_client(on);
         let timeout = deadline.filter(|_| is_chosen_by_client);
-        let timeout = timeout.map(|deadline| self.clock.after(deadline.minus(now.monotonic)));
+        let wait = timeout.map(|deadline| deadline.minus(now.monotonic));
+        let timeout = wait.map(|wait| self.clock.waited().plus(wait));
         self.timers.set_timeout(conn, timeout);
         deadline.filter(|_| !is_chosen_by_client)
     }
@@ -113,6 +111,14 @@ impl Testing {
         let retry_at = retry_at.map(|at| self.clock.after(at.minus(now.monotonic)));
         self.timers.set_retry(conn, retry_at);
     }
+}
+
+/// Whether a client has asked for this wait, as with BLPOP or WAIT.
+const fn is_chosen_by_client(on: &BlockedOn) -> bool {
+    matches!(
+        on,
+        BlockedOn::Keys { .. } | BlockedOn::Replicas { .. } | BlockedOn::Durability { .. }
+    )
 }
 
 /// Whether `command` is one of the `TEST.*` commands.

@@ -1,16 +1,18 @@
-//! The timeouts of blocked clients, in the elapsed time of the test clock.
+//! The timers of blocked clients, on the test clock.
 //!
 //! `blocking` knows these clients as having no deadline. When a timer is due, it gets one that has passed.
 //! Cost: a pass over the blocked clients in each iteration. A server under test has few.
 
+use super::clock::Clock;
 use crate::blocking::Blocked;
 use dovetail_base::{ConnId, Micros, OrderedMap};
 
 /// The timers of one blocked client.
 #[derive(Clone, Copy, Debug)]
 struct Timer {
+    /// The waited time at which the client times out.
     timeout: Micros,
-    /// When the command runs again even if no key has changed.
+    /// The elapsed time at which the command runs again even if no key has changed.
     retry: Micros,
 }
 
@@ -34,15 +36,17 @@ impl Timers {
         }
     }
 
-    /// Hands the timers that are due at `elapsed` to `blocked`, and forgets the clients that no longer wait.
-    pub(super) fn fire(&mut self, elapsed: Micros, blocked: &mut Blocked) {
+    /// Hands the timers that are due to `blocked`, and forgets the clients that no longer wait.
+    pub(super) fn fire(&mut self, clock: &Clock, blocked: &mut Blocked) {
+        let (elapsed, waited) = (clock.elapsed(), clock.waited());
         self.0.retain(|&conn, timer| {
             // One jump may pass both times. The retry counts only if it would have come first.
-            if timer.retry <= elapsed.min(timer.timeout) {
+            let since_timeout = waited.minus(timer.timeout);
+            if timer.retry <= elapsed && elapsed.minus(timer.retry) >= since_timeout {
                 timer.retry = Micros::NEVER;
                 blocked.retry_at_once(conn);
             }
-            if timer.timeout <= elapsed {
+            if timer.timeout <= waited {
                 blocked.time_out_at_once(conn);
                 return false;
             }
@@ -50,9 +54,12 @@ impl Timers {
         });
     }
 
-    /// The elapsed time at which the first timer is due.
-    pub(super) fn next(&self) -> Micros {
-        let times = self.0.values().map(|timer| timer.timeout.min(timer.retry));
-        times.min().unwrap_or(Micros::NEVER)
+    /// The real time until the first timer is due.
+    pub(super) fn real_wait(&self, clock: &Clock) -> Micros {
+        let waits = self.0.values().map(|timer| {
+            let until_timeout = timer.timeout.minus(clock.waited());
+            until_timeout.min(clock.real_wait_until(timer.retry))
+        });
+        waits.min().unwrap_or(Micros::NEVER)
     }
 }

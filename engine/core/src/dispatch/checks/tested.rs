@@ -5,7 +5,7 @@ use crate::admin::locality;
 use crate::client::SessionFlags;
 use crate::ctx::ServerCtx;
 use crate::evict::Eviction;
-use crate::testing::{close_behind_lost_reply, inject_fault, is_test_command};
+use crate::testing::{close_behind_lost_reply, close_during_outage, inject_fault, is_test_command};
 use dovetail_command::{CmdError, CommandId};
 use dovetail_resp::Args;
 
@@ -26,6 +26,9 @@ pub(crate) fn admit_tested_client(
     if is_test_command(ctx, command) {
         check_controller(ctx, flags, command, args)?;
         return check_modes(ctx, flags, command, args);
+    }
+    if close_during_outage(ctx, command) {
+        return Err(Refusal::Closing);
     }
 
     admit_client(ctx, eviction, flags, command, args)?;
