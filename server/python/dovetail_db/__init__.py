@@ -8,7 +8,8 @@
         server.clock.advance(3600)
         assert client.get("session") is None
 
-With pytest, use the fixtures `dovetail`, `dovetail_clock`, `dovetail_group` and `dovetail_cluster`.
+With pytest, use the fixtures `dovetail`, `dovetail_session`, `dovetail_clock`, `dovetail_group` and `dovetail_cluster`.
+For tests that use fakeredis, see `dovetail_db.fakeredis`.
 """
 
 from ._clock import Clock

@@ -12,6 +12,7 @@ from ._topology import Topology, require
 
 if TYPE_CHECKING:
     import redis
+    import redis.asyncio
 
 _SLOTS = 16384
 
@@ -65,6 +66,12 @@ class Cluster(Topology):
     def client(self, **options: Any) -> redis.RedisCluster:
         """Returns a new redis-py client. The options are those of `redis.RedisCluster`."""
         client: redis.RedisCluster = import_redis("redis").RedisCluster.from_url(self._any_node()._url_for(options), **options)
+        return client
+
+    def async_client(self, **options: Any) -> redis.asyncio.RedisCluster:
+        """Returns such a client for asyncio."""
+        url = self._any_node()._url_for(options)
+        client: redis.asyncio.RedisCluster = import_redis("redis.asyncio").RedisCluster.from_url(url, **options)
         return client
 
     def wait_until_ready(self, timeout: float = TIMEOUT) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, TypedDict
 
 from ._node import Node
@@ -40,16 +42,34 @@ class Faults:
         self._inject(["DELAY", to_millis(duration)], filters)
 
     def disconnect(self, **filters: Unpack[Filters]) -> None:
-        """The request does not run, and the server closes the connection."""
-        self._inject(["DISCONNECT"], filters)
+        """The request does not run, and the server closes the connection.
+
+        With `times=None` and no other filter, this begins an `outage`, which lasts until `clear`.
+        """
+        if filters == {"times": None}:
+            self._set_outage(True)
+        else:
+            self._inject(["DISCONNECT"], filters)
+
+    @contextmanager
+    def outage(self) -> Iterator[None]:
+        """Inside the `with` block, every request fails with a closed connection, also `PING`. The data stays."""
+        self._set_outage(True)
+        try:
+            yield
+        finally:
+            self._set_outage(False)
 
     def lose_reply(self, **filters: Unpack[Filters]) -> None:
         """The request runs, and the server closes the connection instead of replying."""
         self._inject(["LOSE-REPLY"], filters)
 
     def clear(self) -> None:
-        """Removes all faults, and ends the delays that have begun."""
+        """Removes all faults, and ends an outage and the delays that have begun."""
         self._server._call("TEST.FAULT", "CLEAR")
+
+    def _set_outage(self, is_on: bool) -> None:
+        self._server._call("TEST.FAULT", "OUTAGE", "ON" if is_on else "OFF")
 
     def _inject(self, args: list[Argument], filters: Filters) -> None:
         for name, value in filters.items():

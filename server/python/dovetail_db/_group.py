@@ -6,13 +6,14 @@ import socket
 from typing import TYPE_CHECKING, Any, Literal
 
 from ._control import to_dict
-from ._node import Directive, Node, import_redis
+from ._node import Directive, Node, for_pool, import_redis
 from ._server import Server
 from ._time import TIMEOUT, Duration
 from ._topology import Topology, require
 
 if TYPE_CHECKING:
     import redis
+    import redis.asyncio
 
 _SENTINELS = 3
 
@@ -75,12 +76,12 @@ class ReplicatedGroup(Topology):
 
     def client(self, **options: Any) -> redis.Redis:
         """Returns a new redis-py client that asks the sentinels for the primary, and so follows a failover."""
-        # Without a timeout, a paused sentinel would block the client. Retries would only delay asking the next one.
-        no_retry = import_redis("redis.retry").Retry(import_redis("redis.backoff").NoBackoff(), 0)
-        discovery = {"password": self.sentinels[0]._password, "socket_timeout": 2, "retry": no_retry}
-        sentinel = import_redis("redis").Sentinel(self.sentinel_addresses, sentinel_kwargs=discovery)
+        client: redis.Redis = self._new_client("redis", options)
+        return client
 
-        client: redis.Redis = sentinel.master_for(self.name, **{"password": self.servers[0]._password, **options})
+    def async_client(self, **options: Any) -> redis.asyncio.Redis:
+        """Returns such a client for asyncio."""
+        client: redis.asyncio.Redis = self._new_client("redis.asyncio", options)
         return client
 
     def failover(self, timeout: float = TIMEOUT) -> Server:
@@ -94,6 +95,13 @@ class ReplicatedGroup(Topology):
         Raises `TimeoutError` after `timeout` seconds, for example if no majority is running.
         """
         return self._settle("a primary", self._settled_primary, timeout)
+
+    def _new_client(self, module: str, options: dict[str, Any]) -> Any:
+        # Without a timeout, a paused sentinel would block the client. Retries would only delay asking the next one.
+        no_retry = import_redis(f"{module}.retry").Retry(import_redis("redis.backoff").NoBackoff(), 0)
+        discovery = {"password": self.sentinels[0]._password, "socket_timeout": 2, "retry": no_retry}
+        sentinel = import_redis(module).Sentinel(self.sentinel_addresses, sentinel_kwargs=discovery)
+        return sentinel.master_for(self.name, **{"password": self.servers[0]._password, **for_pool(options)})
 
     def _start_async(self, count: int, directives: dict[str, Directive]) -> None:
         for _ in range(count):

@@ -89,7 +89,7 @@ class Node:
         return self._process.log()
 
     def client(self, **options: Any) -> redis.Redis:
-        """Returns a new redis-py client. The options are those of `redis.from_url`, such as `decode_responses=True`."""
+        """Returns a new redis-py client. The options are those of `redis.Redis`, such as `decode_responses=True`."""
         client: redis.Redis = self._new_client("redis", options)
         return client
 
@@ -157,8 +157,7 @@ class Node:
             # The server copies the empty file into its folder. There, CONFIG REWRITE records the node's role for a restart.
             args.append(str(self._kept.path / "dovetail.conf") if self._kept else os.devnull)
 
-        # The empty values keep the user's own variables away from a test server.
-        variables = dict.fromkeys(_SECRET_VARIABLES.values(), "")
+        variables = self._variables()
         for name, value in {**self._directives, **place}.items():
             words = _words(name, value)
             if name in _SECRET_VARIABLES and len(words) == 1 and words[0]:
@@ -169,6 +168,10 @@ class Node:
         self._process = Process(args, variables)
         self._control = Control(self.host, self.port, self._password)
         self._is_paused = False
+
+    def _variables(self) -> dict[str, str]:
+        """The environment variables of a new process. The empty values keep the user's own away from a test server."""
+        return dict.fromkeys(_SECRET_VARIABLES.values(), "")
 
     def _replace_process(self, place: Mapping[str, Directive]) -> None:
         previous = self._process
@@ -189,11 +192,7 @@ class Node:
         return "dir" not in map(str.lower, self._directives) and self._process.dir.is_dir()
 
     def _new_client(self, module: str, options: dict[str, Any]) -> Any:
-        # Unless it is told, redis-py reads its own version from disk for each connection. That takes longer than connecting.
-        library = import_redis("redis")
-        if hasattr(library, "DriverInfo") and options.keys().isdisjoint({"driver_info", "lib_name", "lib_version"}):
-            options = {**options, "driver_info": library.DriverInfo(lib_version=library.__version__)}
-        return import_redis(module).Redis.from_url(self._url_for(options), **options)
+        return import_redis(module).Redis.from_url(self._url_for(options), **with_driver_info(for_pool(options)))
 
     def _url_for(self, options: Mapping[str, Any]) -> str:
         # In redis-py, a password in the URL would override the one in the options.
@@ -204,6 +203,28 @@ class Node:
             raise ServerError(f"only the process that has started {self!r} can do this")
         if self not in _nodes:
             raise ServerError(f"{self!r} has been stopped")
+
+
+def nodes_on(port: object) -> list[Node]:
+    """Returns the nodes with this port, which a client may hold as a number or as text."""
+    return [node for node in list(_nodes) if port in (node.port, str(node.port))]
+
+
+def for_pool(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Leaves out the options with which `redis.Redis` chooses a kind of connection, and which a pool does not know."""
+    choices = ("ssl", "unix_socket_path", "connection_pool")
+    for name in choices:
+        if options.get(name):
+            raise ValueError(f"this client uses plain TCP, so it cannot have {name}={options[name]!r}")
+    return {name: value for name, value in options.items() if name not in choices and not name.startswith("ssl_")}
+
+
+def with_driver_info(options: dict[str, Any]) -> dict[str, Any]:
+    """Tells redis-py its own version. It would read that from disk for each connection, which takes longer than connecting."""
+    library = import_redis("redis")
+    if hasattr(library, "DriverInfo") and options.keys().isdisjoint({"driver_info", "lib_name", "lib_version"}):
+        return {**options, "driver_info": library.DriverInfo(lib_version=library.__version__)}
+    return options
 
 
 def import_redis(module: str) -> Any:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
+from typing import Any
 
 from ._clock import Clock
 from ._control import ServerError
+from ._fake_time import call_before_requests
 from ._faults import Faults
-from ._node import Directive, Node
+from ._node import Directive, Node, nodes_on
 
 
 class Server(Node):
@@ -38,9 +40,10 @@ class Server(Node):
         return server
 
     def _launch(self, directives: Mapping[str, Directive], clock: Clock, *, has_config_file: bool) -> None:
-        super().__init__(directives, has_config_file=has_config_file)
+        call_before_requests(_follow_fake_time)
         self.faults = Faults(self)
         self.clock = clock
+        super().__init__(directives, has_config_file=has_config_file)
         try:
             clock._add(self)
         except BaseException:
@@ -48,8 +51,9 @@ class Server(Node):
             raise
 
     def reset(self) -> None:
-        """Returns to the state at startup: keys, scripts, users, settings, faults and the clock. Clients are disconnected.
+        """Returns to the state at startup: keys, scripts, users, settings, faults and the clock.
 
+        Clients stay connected and subscribed, and blocked ones time out.
         If the test has killed or restarted the server, or given it replicas, a new process takes its place.
         Raises `ServerError` for a server with `dir`, and for a member of a group or a cluster.
         """
@@ -70,6 +74,12 @@ class Server(Node):
             self._replace_process({})
         self.clock._catch_up(self)
 
+    def _variables(self) -> dict[str, str]:
+        # At the real time, the server would drop keys from a fake past while it loads them.
+        self.clock._follow()
+        unix_ms = self.clock._expected_unix_ms()
+        return {**super()._variables(), "DOVETAIL_TEST_CLOCK": "" if unix_ms is None else str(unix_ms)}
+
     def restart(self) -> None:
         super().restart()
         self.clock._catch_up(self)
@@ -78,3 +88,10 @@ class Server(Node):
         super().resume()
         if self.is_running and self in self.clock._behind:
             self.clock._catch_up(self)
+
+
+def _follow_fake_time(connection: Any) -> None:
+    """Brings the clock of a test server up to date before a client sends it a request."""
+    for node in nodes_on(getattr(connection, "port", None)):
+        if isinstance(node, Server):
+            node.clock._follow()

@@ -42,6 +42,12 @@ def _dovetail_shared() -> Iterator[_SharedServer]:
     shared.server.stop()
 
 
+@pytest.fixture(scope="session")
+def dovetail_session(_dovetail_shared: _SharedServer) -> Server:
+    """The server of the whole test run, for fixtures of any scope. Each test that uses `dovetail` resets it first."""
+    return _dovetail_shared.server
+
+
 @pytest.fixture
 def dovetail(request: pytest.FixtureRequest) -> Iterator[Server]:
     """An empty server with default settings and the real time. `@pytest.mark.dovetail(maxmemory="10mb")` sets directives."""

@@ -44,7 +44,7 @@ def test_both_clients_take_options(dovetail):
         async with dovetail.async_client(db=3, decode_responses=True) as client:
             return await client.get("key")
 
-    dovetail.client(db=3).set("key", "value")
+    dovetail.client(db=3, ssl=False, ssl_ca_certs=None, unix_socket_path=None).set("key", "value")
     assert asyncio.run(read()) == "value"
     assert dovetail.client().get("key") is None
 
@@ -56,6 +56,9 @@ def test_the_clock_freezes_moves_and_resumes(dovetail):
     assert dovetail.client().time() == (NEW_YEAR.timestamp() + 86400, 1000)
 
     dovetail.clock.set(NEW_YEAR)
+    assert dovetail.clock.now() == NEW_YEAR
+
+    assert dovetail.client().blpop("nothing", 0.01) is None
     assert dovetail.clock.now() == NEW_YEAR
 
     dovetail.clock.resume()
@@ -124,6 +127,48 @@ def test_a_fault_without_a_limit_lasts_until_it_is_cleared(dovetail):
 
     dovetail.faults.clear()
     assert client.incr("visits") == 1
+
+
+def test_an_outage_fails_health_checks_and_keeps_the_data(dovetail):
+    client = dovetail.client()
+    client.set("order", 1)
+
+    with dovetail.faults.outage():
+        for health_check in [client.ping, client.info, dovetail.client().ping]:
+            with pytest.raises(redis.ConnectionError):
+                health_check()
+    assert client.get("order") == b"1"
+
+    dovetail.faults.disconnect(times=None)
+    with pytest.raises(redis.ConnectionError):
+        client.ping()
+
+
+def test_shared_clients_outlive_resets(dovetail):
+    async def visit_in_six_tests():
+        async with dovetail.async_client() as shared:
+            for _ in range(6):
+                dovetail.reset()
+                assert await shared.incr("visits") == 1
+
+    subscriber = dovetail.client().pubsub()
+    subscriber.subscribe("news")
+    subscriber.get_message(timeout=60)
+
+    asyncio.run(visit_in_six_tests())
+    assert dovetail.client().publish("news", "hello") == 1
+    subscriber.close()
+
+
+@pytest.fixture(scope="module")
+def module_client(dovetail_session):
+    return dovetail_session.client()
+
+
+@pytest.mark.parametrize("_run", range(2))
+def test_a_client_of_a_wider_scope_sees_the_reset_server(module_client, dovetail, _run):
+    assert module_client.incr("visits") == 1
+    assert dovetail.client().get("visits") == b"1"
 
 
 def test_a_delay_makes_a_client_time_out(dovetail):

@@ -1,5 +1,6 @@
 """Replicated groups and clusters."""
 
+import asyncio
 import socket
 from datetime import datetime, timedelta, timezone
 
@@ -17,6 +18,14 @@ NEW_YEAR = datetime(2040, 1, 1, tzinfo=timezone.utc)
 RETRY = Retry(NoBackoff(), 10)
 
 
+def get_with_asyncio(topology, key):
+    async def get():
+        async with topology.async_client(ssl=False) as client:
+            return await client.get(key)
+
+    return asyncio.run(get())
+
+
 @pytest.mark.parametrize("mode", ["async", "quorum"])
 def test_a_group_fails_over_twice_with_one_clock(mode):
     with ReplicatedGroup(mode, requirepass="secret") as group:
@@ -24,6 +33,7 @@ def test_a_group_fails_over_twice_with_one_clock(mode):
         client = group.client()
         client.set("owner", "ann")
         assert client.wait(2, 0) == 2
+        assert get_with_asyncio(group, "owner") == b"ann"
 
         first = group.primary
         assert group.failover() is not first
@@ -74,7 +84,7 @@ def test_a_cluster_replaces_a_primary_and_takes_it_back(dovetail_cluster):
 
     first.kill()
     assert dovetail_cluster.primary_for("owner") is not first
-    assert dovetail_cluster.client().get("owner") == b"ann"
+    assert dovetail_cluster.client().get("owner") == get_with_asyncio(dovetail_cluster, "owner") == b"ann"
 
     first.restart()
     assert len(dovetail_cluster.primaries) == 3

@@ -1,0 +1,98 @@
+"""`FakeRedis` and `FakeConnection`, and what their versions for asyncio share with them."""
+
+from __future__ import annotations
+
+import inspect
+from typing import Any
+
+from redis import Connection, ConnectionPool, Redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from .._node import with_driver_info
+from ._server import FakeServer, is_subscription, redirect, server_at, take_kind
+
+
+class FakeConnection(Connection):
+    """A connection to `server`, or else to the server that all connections with the same address share."""
+
+    def __init__(self, **options: Any) -> None:
+        self._fake_server = redirect(options)
+        self._has_subscribed = False
+        super().__init__(**with_driver_info(options))  # type: ignore[no-untyped-call]
+
+    # With fakeredis, a subscription is in effect at once, and `get_message()` finds a message without a timeout.
+    def send_command(self, *args: Any, **options: Any) -> None:
+        super().send_command(*args, **options)  # type: ignore[no-untyped-call]
+        if is_subscription(args[0]):
+            self._has_subscribed = True
+            self._fake_server._catch_up()
+
+    def can_read(self, timeout: float = 0) -> bool:
+        if self._has_subscribed:
+            self._fake_server._catch_up()
+        return super().can_read(timeout)
+
+
+class ClientMixin:
+    """Gives a client of redis-py a pool of fake connections."""
+
+    _real_client: Any
+    _pool_class: Any
+    _connection_class: Any
+    _retry_class: Any
+
+    def __init__(self, *args: Any, server: FakeServer | None = None, **options: Any) -> None:
+        take_kind(options)
+        options = inspect.signature(self._real_client).bind_partial(*args, **options).arguments
+        makes_pool = options.get("connection_pool") is None
+        if makes_pool:
+            options["connection_pool"] = self._new_pool(server, options)
+
+        super().__init__(**options)
+        self.auto_close_connection_pool = makes_pool
+
+    @classmethod
+    def from_url(cls, url: str, **options: Any) -> Any:
+        """Returns a client for `server`, or else for the server that all clients with this address share."""
+        take_kind(options)
+        is_single = options.pop("single_connection_client", False)
+        pool = cls._pool_class.from_url(url, **options)
+        cls._make_fake(pool)
+
+        client = cls(connection_pool=pool, single_connection_client=is_single)
+        client.auto_close_connection_pool = True
+        return client
+
+    def _new_pool(self, server: FakeServer | None, options: dict[str, Any]) -> Any:
+        # By default, redis-py retries for seconds during an outage. This client only translates the options, and never connects.
+        no_retry = self._retry_class(NoBackoff(), 0)
+        plain = {"single_connection_client": False, "unix_socket_path": None, "ssl": False}
+        template = self._real_client(**with_driver_info({"retry": no_retry, **options, **plain}))
+        template.auto_close_connection_pool = False
+
+        pool = template.connection_pool
+        pool.connection_kwargs["server"] = server if server or "host" in options else FakeServer()
+        self._make_fake(pool)
+        return pool
+
+    @classmethod
+    def _make_fake(cls, pool: Any) -> None:
+        pool.connection_class = cls._connection_class
+        pool.connection_kwargs["server"] = server_at(pool.connection_kwargs)
+
+
+class FakeRedis(ClientMixin, Redis):
+    """A `redis.Redis` for `server`. Without one, clients with the same `host` and `port` share their data.
+
+    A client with neither `server` nor `host` has its own data.
+    """
+
+    _real_client = Redis
+    _pool_class = ConnectionPool
+    _connection_class = FakeConnection
+    _retry_class = Retry
+
+
+class FakeStrictRedis(FakeRedis):
+    """The older name of `FakeRedis`."""

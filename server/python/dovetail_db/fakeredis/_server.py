@@ -1,0 +1,150 @@
+"""`FakeServer`, and the processes behind it."""
+
+from __future__ import annotations
+
+import gc
+import os
+import threading
+import weakref
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from .._server import Server
+
+_LUA_MODULES = {"bit", "cjson", "cmsgpack", "struct"}
+
+# How many more processes are started before the garbage collector looks for unused ones.
+_STARTS_PER_COLLECTION = 8
+
+
+class _Processes:
+    """Reuses the processes of the fake servers that are gone, because a reset is much faster than a start."""
+
+    def __init__(self) -> None:
+        self.lock = threading.RLock()
+        self.unused: list[Server] = []
+        self._starts_left = _STARTS_PER_COLLECTION
+
+    def take(self) -> Server:
+        # Clients are part of reference cycles, so only a collection frees their server.
+        if not self.unused and self._starts_left == 0:
+            gc.collect()
+            if not self.unused:
+                self._starts_left = _STARTS_PER_COLLECTION
+
+        if self.unused:
+            server = self.unused.pop()
+            server.reset()
+            return server
+
+        self._starts_left -= 1
+        return Server()
+
+
+_processes = _Processes()
+
+# The servers of the clients that have an address, but no `server` argument. They live until Python exits.
+_by_address: dict[tuple[str, ...], FakeServer] = {}
+
+
+class FakeServer:
+    """The data that several clients share."""
+
+    dovetail: Server
+    """The real server, with its `url`, `clock` and `faults`. It is yours as long as this object lives."""
+
+    def __init__(self, version: Any = 8, server_type: str = "redis", config: Mapping[Any, Any] | None = None) -> None:
+        check_kind(version, server_type)
+        self._is_connected = True
+
+        # A start at the first request would fall into the part of a test that measures time.
+        with _processes.lock:
+            self.dovetail = _processes.take()
+        weakref.finalize(self, _processes.unused.append, self.dovetail)
+        for name, value in (config or {}).items():
+            self.dovetail._call("CONFIG", "SET", name, value)
+
+    def __getattr__(self, name: str) -> Any:
+        raise AttributeError(f"Dovetail's stand-in for FakeServer has no {name!r}: use a client, or the attribute `dovetail`")
+
+    def __deepcopy__(self, _memo: object) -> FakeServer:
+        # Frameworks copy their settings. A copy would give the process away when the original is gone.
+        return self
+
+    @property
+    def connected(self) -> bool:
+        """While this is `False`, every request raises `ConnectionError`. The data stays."""
+        return self._is_connected
+
+    @connected.setter
+    def connected(self, is_connected: bool) -> None:
+        self.dovetail.faults._set_outage(not is_connected)
+        self._is_connected = is_connected
+
+    def _catch_up(self) -> None:
+        """Waits until the server has handled what was sent to it before, and has sent its earlier messages."""
+        self.dovetail._call("TEST.CLOCK", "GET")
+
+    def _checks_login(self, username: str | None) -> bool:
+        """Whether the test has set up this user, or a password for the default user."""
+        if username:
+            return username.encode() in self.dovetail._call("ACL", "USERS")
+        return bool(self.dovetail._call("CONFIG", "GET", "requirepass")[1])
+
+
+def check_kind(version: Any = 8, server_type: str = "redis", lua_modules: Iterable[str] | None = None) -> None:
+    """Refuses the arguments that ask fakeredis for another server than the one that Dovetail is."""
+    major = version[0] if isinstance(version, (tuple, list)) else str(version).split(".")[0]
+    if str(major) != "8" or server_type != "redis":
+        raise NotImplementedError(f"Dovetail behaves like Redis 8, not like {server_type} {major}: remove that argument")
+    if missing := set(lua_modules or ()) - _LUA_MODULES:
+        raise NotImplementedError(f"Dovetail has the Lua modules of Redis, and so lacks {', '.join(sorted(missing))}")
+
+
+def take_kind(options: dict[str, Any]) -> None:
+    """Removes those arguments from `options`, and checks them."""
+    check_kind(**{name: options.pop(name) for name in ("version", "server_type", "lua_modules") if name in options})
+
+
+def server_at(options: Mapping[str, Any]) -> FakeServer:
+    """Returns the server in the arguments of a connection, or else the one for their address."""
+    if isinstance(server := options.get("server"), FakeServer):
+        return server
+    if server is not None:
+        raise TypeError(f"server must be a FakeServer of Dovetail's stand-in, but is {server!r}")
+
+    address = tuple(str(options.get(name)) for name in ("host", "port", "path"))
+    with _processes.lock:
+        if address not in _by_address:
+            _by_address[address] = FakeServer()
+        return _by_address[address]
+
+
+def redirect(options: dict[str, Any]) -> FakeServer:
+    """Finds the server for the arguments of a connection, and changes them so that they lead there."""
+    take_kind(options)
+    fake = server_at(options)
+    options.pop("server", None)
+    options.pop("path", None)
+    options.update(host=fake.dovetail.host, port=fake.dovetail.port)
+
+    # The settings of an application often ask for TLS and a login, which fakeredis ignores.
+    for name in [name for name in options if name.startswith("ssl")]:
+        del options[name]
+    if (options.get("username") or options.get("password")) and not fake._checks_login(options.get("username")):
+        options.update(username=None, password=None)
+    return fake
+
+
+def is_subscription(command: Any) -> bool:
+    """Whether `command` is SUBSCRIBE, UNSUBSCRIBE or one of their variants, whose reply redis-py does not wait for."""
+    name = command.decode(errors="replace") if isinstance(command, bytes) else str(command)
+    return name.upper().endswith("SUBSCRIBE")
+
+
+def _leave_processes_to_parent() -> None:
+    global _processes
+    _processes = _Processes()
+
+
+os.register_at_fork(after_in_child=_leave_processes_to_parent)

@@ -1,0 +1,115 @@
+"""The server's clock follows freezegun and time-machine without any call in the test."""
+
+import asyncio
+import time
+from contextlib import contextmanager
+from datetime import datetime, timedelta, timezone
+from unittest import mock
+
+import pytest
+import redis
+import time_machine
+from freezegun import freeze_time
+
+from dovetail_db import Server
+from dovetail_db._time import attempts
+
+PAST = datetime(2001, 1, 1, tzinfo=timezone.utc)
+FUTURE = datetime(2040, 1, 1, tzinfo=timezone.utc)
+
+
+@contextmanager
+def with_freezegun(when, tick=False):
+    with freeze_time(when, tick=tick) as frozen:
+        yield frozen.tick
+
+
+@contextmanager
+def with_time_machine(when, tick=False):
+    with time_machine.travel(when.timestamp(), tick=tick) as traveller:
+        yield traveller.shift
+
+
+@pytest.fixture(params=[with_freezegun, with_time_machine])
+def travel(request):
+    """Begins a fake time, and gives the function that moves it."""
+    return request.param
+
+
+@pytest.mark.parametrize("when", [PAST, FUTURE], ids=["past", "future"])
+def test_a_ttl_follows_in_both_directions(dovetail, travel, when):
+    client = redis.Redis(port=dovetail.port)
+    with travel(when) as move:
+        client.set("session", "ann", ex=10)
+        move(timedelta(seconds=-5))
+        assert client.ttl("session") == 15
+        move(timedelta(seconds=14, milliseconds=999))
+        assert client.pttl("session") == 1
+        move(timedelta(milliseconds=1))
+        assert client.get("session") is None
+
+    before = int(time.time())
+    assert before <= client.time()[0] <= time.time() + 1
+
+
+def test_a_key_outlives_the_gap_between_two_blocks_in_the_past(dovetail, travel):
+    async def ttl():
+        async with dovetail.async_client() as client:
+            return await client.ttl("session")
+
+    with travel(PAST):
+        dovetail.client().set("session", "ann", ex=10)
+    with travel(PAST + timedelta(seconds=4)):
+        assert asyncio.run(ttl()) == 6
+
+
+def test_a_mock_of_the_function_time_counts_too(dovetail):
+    with mock.patch("time.time", return_value=1000.25):
+        assert dovetail.client().time() == (1000, 250_000)
+
+
+def test_a_ticking_time_keeps_the_server_running(dovetail, travel):
+    client = dovetail.client()
+    with travel(PAST, tick=True) as move:
+        client.set("short", 1, px=5)
+        client.set("long", 1, ex=3600)
+        time.time()
+        assert any(not client.exists("short") for _ in attempts(60))
+        assert client.exists("long")
+
+        move(timedelta(hours=2))
+        assert not client.exists("long")
+
+
+def test_following_does_not_move_the_fake_time(dovetail):
+    with freeze_time(PAST, auto_tick_seconds=15) as stepping:
+        client = dovetail.client()
+        client.ping()
+        before = stepping.time_to_freeze
+        dovetail.clock.now()
+        assert stepping.time_to_freeze == before
+
+
+@pytest.mark.parametrize("saving", [{"appendonly": True, "appendfsync": "always"}, {}], ids=["aof", "rdb"])
+def test_a_restart_in_the_past_keeps_the_keys(travel, saving):
+    with Server(**saving) as server, travel(PAST) as move:
+        server.client().set("session", "ann", ex=10)
+        server.client().save()
+        server.kill()
+        move(timedelta(seconds=4))
+        server.restart()
+        assert server.client().ttl("session") == 6
+
+
+def test_a_reset_keeps_following(dovetail, travel):
+    with travel(PAST):
+        assert dovetail.clock.now() == PAST
+        dovetail.reset()
+        assert dovetail.client().time() == (PAST.timestamp(), 0)
+
+
+def test_timeouts_keep_real_time(dovetail, travel):
+    with travel(PAST):
+        assert dovetail.client().blpop("nothing", 0.01) is None
+        # The package's own deadlines end too.
+        assert list(attempts(0.01))

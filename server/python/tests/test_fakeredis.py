@@ -1,0 +1,125 @@
+"""The stand-in for fakeredis. Those tests that do not name Dovetail describe what fakeredis 2.42 does."""
+
+import asyncio
+import copy
+
+import pytest
+import redis
+from freezegun import freeze_time
+
+from dovetail_db import fakeredis
+from dovetail_db.fakeredis import FakeAsyncRedis, FakeConnection, FakeRedis, FakeServer, FakeStrictRedis
+
+CONFTEST = """
+import dovetail_db.fakeredis
+
+dovetail_db.fakeredis.install()
+"""
+
+UNCHANGED_TESTS = """
+import asyncio, gc
+import fakeredis.aioredis
+from fakeredis import FakeRedis
+
+def test_is_dovetail():
+    assert FakeRedis().eval("return cmsgpack.pack(1)", 0) == b"\\x01"
+
+def test_leaves_a_client_open():
+    assert asyncio.run(fakeredis.aioredis.FakeRedis().ping())
+    gc.collect()
+"""
+
+
+def with_pool(url):
+    return redis.Redis(connection_pool=redis.ConnectionPool.from_url(url, connection_class=FakeConnection))
+
+
+def test_three_lines_replace_fakeredis(run_pytest, tmp_path):
+    (tmp_path / "conftest.py").write_text(CONFTEST)
+    (tmp_path / "test_unchanged.py").write_text(UNCHANGED_TESTS)
+    run_pytest("-Werror::ResourceWarning", "-Werror::pytest.PytestUnraisableExceptionWarning")
+
+
+def test_clients_share_data_by_server_or_by_address():
+    server = FakeServer()
+    FakeRedis(server=server).set("key", "by server")
+    FakeRedis("cache").set("key", "by address")
+    FakeRedis().set("key", "alone")
+
+    assert FakeStrictRedis(host="cache", server=server).get("key") == b"by server"
+    assert FakeRedis.from_url("unix:///nowhere", server=server).get("key") == b"by server"
+    assert FakeRedis(host="cache", port=6379, ssl=True, password="any").get("key") == b"by address"
+    assert FakeRedis.from_url("rediss://ann:any@cache:6379", decode_responses=True).get("key") == "by address"
+    assert with_pool("redis://cache:6379").get("key") == b"by address"
+    assert asyncio.run(FakeAsyncRedis.from_url("redis://cache:6379").get("key")) == b"by address"
+
+    for other in [FakeRedis(single_connection_client=True), FakeRedis("cache", db=1), FakeRedis("cache", 6380)]:
+        assert other.get("key") is None
+
+
+def test_a_password_counts_once_the_server_has_one():
+    server = FakeServer(config={b"requirepass": b"secret"})
+    assert FakeRedis(server=server, password="secret").ping()
+    with pytest.raises(redis.AuthenticationError):
+        FakeRedis(server=server, password="wrong").ping()
+
+
+def test_a_disconnected_server_keeps_its_data():
+    server = FakeServer()
+    client = FakeRedis(server=server)
+    client.set("order", 1)
+
+    server.connected = False
+    for ping in [client.ping, FakeRedis(server=server).ping, lambda: asyncio.run(FakeAsyncRedis(server=server).ping())]:
+        with pytest.raises(redis.ConnectionError):
+            ping()
+
+    server.connected = True
+    assert client.get("order") == b"1"
+
+
+def test_an_async_client_works_in_several_loops_and_follows_the_time():
+    client = FakeAsyncRedis()
+    with freeze_time("2001-01-01", real_asyncio=True) as frozen:
+        asyncio.run(client.set("session", "ann", ex=10))
+        frozen.tick(4)
+        assert asyncio.run(client.ttl("session")) == 6
+
+
+def test_a_message_is_there_at_once():
+    async def with_asyncio():
+        client = FakeAsyncRedis()
+        subscriber = client.pubsub()
+        for channel in map(str, range(20)):
+            await subscriber.subscribe(channel)
+            assert await client.publish(channel, "hello") == 1
+            assert [(await subscriber.get_message())["type"] for _ in range(2)] == ["subscribe", "message"]
+
+    asyncio.run(with_asyncio())
+
+    client = FakeRedis()
+    subscriber = client.pubsub()
+    for channel in map(str, range(20)):
+        subscriber.subscribe(channel)
+        assert client.publish(channel, "hello") == 1
+        assert [subscriber.get_message()["type"] for _ in range(2)] == ["subscribe", "message"]
+
+
+def test_dovetail_reuses_its_processes_but_not_their_data():
+    pids = set()
+    for _ in range(30):
+        server = FakeServer()
+        assert FakeRedis(server=copy.deepcopy(server)).incr("visits") == 1
+        server.connected = False
+        pids.add(server.dovetail.pid)
+    assert len(pids) < 30
+
+
+def test_dovetail_refuses_what_it_lacks():
+    for options in [{"version": 6}, {"version": (7, 2)}, {"server_type": "valkey"}, {"lua_modules": {"socket"}}]:
+        with pytest.raises(NotImplementedError, match="Dovetail"):
+            FakeRedis(**options)
+    with pytest.raises(NotImplementedError, match="TcpFakeServer"):
+        _ = fakeredis.TcpFakeServer
+    with pytest.raises(AttributeError, match="stand-in"):
+        _ = FakeServer().dbs
