@@ -12,6 +12,7 @@ mod budget;
 mod client_suites;
 mod compressed;
 mod docs;
+mod fakeredis_projects;
 mod guides;
 mod kafka;
 mod lab;
@@ -100,6 +101,9 @@ enum Task {
         #[arg(long, value_name = "FOLDER")]
         programs: Option<PathBuf>,
     },
+    /// Run the tests of public projects with fakeredis and with its stand-in. This builds nothing: it tests the server in
+    /// target/ci.
+    FakeredisProjects,
     /// Run the test suites of client libraries for PHP, Ruby, Perl and Go (needs root on Debian 12). This builds
     /// nothing: it tests $DOVETAIL_SERVER, or the server in target/ci.
     ClientSuites {
@@ -180,6 +184,7 @@ fn run(task: Task) -> Result<()> {
         Task::Setup { programs: true, .. } => programs::install(&workspace),
         Task::Setup { .. } => setup::install(&workspace),
         Task::Python { programs } => python::test(&workspace, programs),
+        Task::FakeredisProjects => fakeredis_projects::test(&workspace),
         Task::ClientSuites { clients } => client_suites::run(&workspace, &clients),
         Task::Wheel(args) => wheel::make(&workspace, &args),
         Task::Portable => portable::test(&workspace),

@@ -594,6 +594,14 @@ pub(crate) const SUITES: &[Suite] = &[
     .long()
     .waits(),
     suite(
+        "fakeredis-projects",
+        "do the tests of public projects end with the stand-in for fakeredis as they do with fakeredis?",
+        one!(Xtask, "fakeredis-projects"),
+    )
+    .needs(SERVERS)
+    .long()
+    .waits(),
+    suite(
         "client-suites",
         "do the test suites of clients for PHP, Ruby, Perl and Go pass, as far as they do with Redis, and do clients follow a failover?",
         one!(XtaskAsDebianRoot, "client-suites"),
