@@ -1,4 +1,4 @@
-"""The stand-in for fakeredis. Those tests that do not name Dovetail describe what fakeredis 2.42 does."""
+"""The stand-in for fakeredis."""
 
 import asyncio
 import copy
