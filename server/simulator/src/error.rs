@@ -19,6 +19,8 @@ pub enum ErrorKind {
     Refused,
     /// The connection was reset or closed.
     Closed,
+    /// The connection is broken, because its keepalive probes were not answered. This is `ETIMEDOUT`.
+    Unreachable,
     /// The timeout has passed, in simulated time.
     TimedOut,
     /// The timeout is zero, and the call would have to wait.
@@ -71,7 +73,7 @@ impl From<Error> for io::Error {
             ErrorKind::Misuse => io::ErrorKind::InvalidInput,
             ErrorKind::Refused => io::ErrorKind::ConnectionRefused,
             ErrorKind::Closed => io::ErrorKind::ConnectionReset,
-            ErrorKind::TimedOut => io::ErrorKind::TimedOut,
+            ErrorKind::TimedOut | ErrorKind::Unreachable => io::ErrorKind::TimedOut,
             ErrorKind::WouldBlock => io::ErrorKind::WouldBlock,
             _ => io::ErrorKind::Other,
         };

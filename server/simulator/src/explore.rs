@@ -11,6 +11,9 @@ const SEED: &str = "DOVETAIL_SEED";
 /// The environment variable that adds the logs of the servers to the timeline of a failure.
 const VERBOSE: &str = "DOVETAIL_VERBOSE";
 
+const DOES_NOT_REPEAT: &str = "This failure does not repeat: a second run with the same seed went differently. Look for \
+    the order of a HashMap, the real clock, random numbers that do not come from the seed, threads, and state that outlives a run.";
+
 /// A test that has failed. `Debug` and `Display` both show the timeline, the reason and how to repeat the run, so a test can
 /// return it or unwrap it.
 #[derive(Clone)]
@@ -30,15 +33,20 @@ impl Failure {
         Self { seed: None, report }
     }
 
-    fn of(simulation: &Simulation, reason: &str) -> Self {
+    fn of(simulation: &Simulation, reason: &str, repeats: bool) -> Self {
         let seed = simulation.seed();
         let timeline = match env::var_os(VERBOSE) {
             Some(_) => simulation.verbose_timeline(),
             None => simulation.timeline(),
         };
+        let advice = if repeats {
+            format!("Repeat it with {SEED}={seed}. Add {VERBOSE}=1 to see the logs of the servers.")
+        } else {
+            DOES_NOT_REPEAT.to_owned()
+        };
+
         let report = format!(
-            "the simulation with seed {seed} has failed\n\n{timeline}\n{reason}\n\n\
-             Repeat it with {SEED}={seed}. Add {VERBOSE}=1 to see the logs of the servers."
+            "the simulation with seed {seed} has failed\n\n{timeline}\n{reason}\n\n{advice}"
         );
         Self {
             seed: Some(seed),
@@ -63,22 +71,29 @@ impl Error for Failure {}
 
 /// Runs `test` in a new simulation for each seed. If `DOVETAIL_SEED` is set, runs only that seed.
 ///
+/// After a failure, it runs that seed a second time, so that the report can say whether the failure repeats.
+///
 /// # Errors
 /// For the first run that returns an error or panics.
 pub fn explore(
     seeds: impl IntoIterator<Item = u64>,
     mut test: impl FnMut(&Simulation) -> Result<(), Box<dyn Error>>,
 ) -> Result<(), Failure> {
+    let mut why_it_fails =
+        |simulation: &Simulation| match catch_unwind(AssertUnwindSafe(|| test(simulation))) {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) => Some(format!("error: {error}")),
+            Err(panic) => Some(format!("panic: {}", message(&*panic))),
+        };
     let mut run = |seed| {
-        let simulation = Simulation::new(seed);
-        match catch_unwind(AssertUnwindSafe(|| test(&simulation))) {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(Failure::of(&simulation, &format!("error: {error}"))),
-            Err(panic) => Err(Failure::of(
-                &simulation,
-                &format!("panic: {}", message(&*panic)),
-            )),
-        }
+        let first = Simulation::new(seed);
+        let Some(reason) = why_it_fails(&first) else {
+            return Ok(());
+        };
+
+        let second = Simulation::new(seed);
+        let repeats = why_it_fails(&second).is_some() && second.timeline() == first.timeline();
+        Err(Failure::of(&first, &reason, repeats))
     };
 
     if let Some(text) = env::var_os(SEED) {

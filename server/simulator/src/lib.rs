@@ -44,7 +44,7 @@ mod world;
 
 #[cfg(feature = "redis")]
 pub use connection::RedisConnection;
-pub use connection::{Connection, Interest};
+pub use connection::{Connection, Interest, Keepalive};
 pub use dovetail_backends::sys::alloc::Counting as CountingAllocator;
 pub use dovetail_resp::Value;
 pub use error::{Error, ErrorKind, Result};

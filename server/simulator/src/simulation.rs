@@ -3,7 +3,7 @@
 use crate::connection::{Connection, Interest};
 use crate::error::{Error, Result};
 use crate::parts::{CrashKind, NodeId, Traffic};
-use crate::world::{Node, PlannedLoss, World, span};
+use crate::world::{Node, PlannedLoss, Process, World, span};
 use dovetail_base::Micros;
 use dovetail_resp::Value;
 use std::cell::{RefCell, RefMut};
@@ -138,6 +138,7 @@ impl Simulation {
     ) -> Result<Vec<usize>> {
         for (connection, _) in interests {
             self.world().id(connection.client())?;
+            connection.check_client()?;
         }
 
         let deadline = self.world().deadline(timeout)?;
@@ -247,20 +248,22 @@ impl Simulation {
 }
 
 /// Faults of processes and machines.
+///
+/// They also apply to clients. While a client is paused or down, connecting, reading and writing fail with
+/// [`ErrorKind::Misuse`](crate::ErrorKind::Misuse), because its code could not run. So do the old connections of a restarted client.
 impl Simulation {
-    /// Whether the process of a server or a sentinel exists. It may be paused.
+    /// Whether the process on a machine exists. It may be paused.
     ///
     /// # Errors
-    /// For a client.
+    /// For a node of another simulation.
     pub fn is_alive(&self, node: Node) -> Result<bool> {
-        let world = self.world();
-        Ok(world.machines.is_alive(world.program(node)?))
+        Ok(self.world().process(node)? != Process::Down)
     }
 
     /// Kills a process, as `kill -9` does. Its connections close, and new ones are refused.
     ///
     /// # Errors
-    /// For a client, or if the process is not alive.
+    /// If the process is not alive.
     pub fn kill(&self, node: Node) -> Result<()> {
         self.crash(node, CrashKind::Process, "is killed")
     }
@@ -268,79 +271,53 @@ impl Simulation {
     /// Cuts the power of a machine. It falls silent, and can lose what it has not synced to its disk.
     ///
     /// # Errors
-    /// For a client, or if the process is not alive.
+    /// If the process is not alive.
     pub fn cut_power(&self, node: Node) -> Result<()> {
         self.crash(node, CrashKind::Power, "loses its power")
     }
 
     fn crash(&self, node: Node, crash: CrashKind, text: &str) -> Result<()> {
-        let id = self.expect(node, &[Process::Running, Process::Paused])?;
         let mut world = self.world();
+        world.expect(node, &[Process::Running, Process::Paused])?;
         world.note_about(node, text);
-        world.kill(id, crash);
+        world.kill(node, crash);
         Ok(())
     }
 
     /// Restarts a process that was killed, lost power or exited. It reads the files on its disk.
     ///
     /// # Errors
-    /// For a client, or if the process is alive. `Config` if it refuses its files.
+    /// If the process is alive. `Config` if it refuses its files.
     pub fn restart(&self, node: Node) -> Result<()> {
-        let id = self.expect(node, &[Process::Down])?;
         let mut world = self.world();
+        world.expect(node, &[Process::Down])?;
         world.note_about(node, "restarts");
-        world.start(id)
+        world.start(node)
     }
 
     /// Stops a process, as SIGSTOP does. Its machine still accepts connections and bytes.
     ///
     /// # Errors
-    /// For a client, or if the process is not running.
+    /// If the process is not running.
     pub fn pause(&self, node: Node) -> Result<()> {
-        let id = self.expect(node, &[Process::Running])?;
         let mut world = self.world();
+        world.expect(node, &[Process::Running])?;
         world.note_about(node, "is paused");
-        world.machines.freeze(id);
+        world.pause(node);
         Ok(())
     }
 
     /// Continues a paused process.
     ///
     /// # Errors
-    /// For a client, or if the process is not paused.
+    /// If the process is not paused.
     pub fn resume(&self, node: Node) -> Result<()> {
-        let id = self.expect(node, &[Process::Paused])?;
         let mut world = self.world();
+        world.expect(node, &[Process::Paused])?;
         world.note_about(node, "resumes");
-        world.machines.unfreeze(id);
+        world.resume(node);
         Ok(())
     }
-
-    /// The machine of a process, which must be in one of the `allowed` states.
-    fn expect(&self, node: Node, allowed: &[Process]) -> Result<NodeId> {
-        let world = self.world();
-        let id = world.program(node)?;
-        let (state, word) = if world.machines.is_running(id) {
-            (Process::Running, "running")
-        } else if world.machines.is_alive(id) {
-            (Process::Paused, "paused")
-        } else {
-            (Process::Down, "down")
-        };
-
-        if !allowed.contains(&state) {
-            return Err(Error::misuse(format!("{} is {word}", world.name(node)?)));
-        }
-        Ok(id)
-    }
-}
-
-/// The state of a server or a sentinel.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Process {
-    Running,
-    Paused,
-    Down,
 }
 
 /// Faults of the network.

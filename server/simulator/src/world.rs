@@ -105,6 +105,21 @@ pub(crate) struct PlannedLoss {
     pub(crate) command: Option<String>,
 }
 
+/// The state of the process on a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Process {
+    Running,
+    Paused,
+    Down,
+}
+
+/// The process on a client's machine. Its code is the test's, so the simulator can only refuse its calls while it does not run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClientProcess {
+    state: Process,
+    pub(crate) crashes: u64,
+}
+
 /// A simulation.
 #[derive(Debug)]
 pub(crate) struct World {
@@ -118,6 +133,7 @@ pub(crate) struct World {
     pub(crate) timeline: Timeline,
     /// The disk of each server and sentinel.
     disks: BTreeMap<Node, SimDisk>,
+    clients: BTreeMap<Node, ClientProcess>,
     began: Micros,
     reports: Reports,
 }
@@ -144,6 +160,7 @@ impl World {
             planned_losses: Vec::new(),
             timeline: Timeline::default(),
             disks: BTreeMap::new(),
+            clients: BTreeMap::new(),
             reports: Reports::default(),
         }
     }
@@ -216,6 +233,34 @@ impl World {
         Ok(node.id)
     }
 
+    pub(crate) fn process(&self, node: Node) -> Result<Process> {
+        let id = self.id(node)?;
+        Ok(match self.clients.get(&node) {
+            Some(client) => client.state,
+            None if self.machines.is_running(id) => Process::Running,
+            None if self.machines.is_alive(id) => Process::Paused,
+            None => Process::Down,
+        })
+    }
+
+    /// Fails unless the process on a machine is in one of the `allowed` states.
+    pub(crate) fn expect(&self, node: Node, allowed: &[Process]) -> Result<()> {
+        let word = match self.process(node)? {
+            state if allowed.contains(&state) => return Ok(()),
+            Process::Running => "running",
+            Process::Paused => "paused",
+            Process::Down => "down",
+        };
+        Err(Error::misuse(format!("{} is {word}", self.name(node)?)))
+    }
+
+    /// The process of a client, which must be running.
+    pub(crate) fn running_client(&self, node: Node) -> Result<ClientProcess> {
+        self.client(node)?;
+        self.expect(node, &[Process::Running])?;
+        Ok(self.clients[&node])
+    }
+
     pub(crate) fn find(&self, name: &str) -> Option<Node> {
         let mut nodes = self.nodes.iter().copied();
         nodes.find(|node| self.machines.name(node.id) == name)
@@ -258,7 +303,14 @@ impl World {
                 "there is a machine called {name} already"
             )));
         }
-        self.add(name, Box::new(Idle))
+
+        let client = self.add(name, Box::new(Idle))?;
+        let process = ClientProcess {
+            state: Process::Running,
+            crashes: 0,
+        };
+        self.clients.insert(client, process);
+        Ok(client)
     }
 
     pub(crate) fn add_server(&mut self, directives: &[String]) -> Result<Node> {
@@ -303,7 +355,7 @@ impl World {
 
     fn start_first_time(&mut self, node: Node) -> Result<()> {
         self.note_about(node, &format!("starts at {}", node.address));
-        self.start(node.id)
+        self.start(node)
     }
 
     fn add(&mut self, name: &str, program: Box<dyn Program>) -> Result<Node> {
@@ -325,18 +377,48 @@ impl World {
     }
 
     /// Starts a program that does not run, and lets it make its first iteration.
-    pub(crate) fn start(&mut self, id: NodeId) -> Result<()> {
-        self.machines.start(id);
+    pub(crate) fn start(&mut self, node: Node) -> Result<()> {
+        if let Some(client) = self.clients.get_mut(&node) {
+            client.state = Process::Running;
+            self.machines.net(node.id).set_power(true);
+            return Ok(());
+        }
+
+        self.machines.start(node.id);
         self.machines.step(self.machines.now());
         self.read_reports()
             .map_or(Ok(()), |why| Err(Error::config(why)))
     }
 
     /// Ends a program that runs.
-    pub(crate) fn kill(&mut self, id: NodeId, crash: CrashKind) {
-        self.machines.kill(id, crash);
+    pub(crate) fn kill(&mut self, node: Node, crash: CrashKind) {
+        if let Some(client) = self.clients.get_mut(&node) {
+            client.state = Process::Down;
+            client.crashes += 1;
+            let net = self.machines.net(node.id);
+            return match crash {
+                CrashKind::Process => net.end_process(),
+                CrashKind::Power => net.set_power(false),
+            };
+        }
+
+        self.machines.kill(node.id, crash);
         // The caller says how the program has ended.
         self.reports.take();
+    }
+
+    pub(crate) fn pause(&mut self, node: Node) {
+        match self.clients.get_mut(&node) {
+            Some(client) => client.state = Process::Paused,
+            None => self.machines.freeze(node.id),
+        }
+    }
+
+    pub(crate) fn resume(&mut self, node: Node) {
+        match self.clients.get_mut(&node) {
+            Some(client) => client.state = Process::Running,
+            None => self.machines.unfreeze(node.id),
+        }
     }
 }
 

@@ -19,7 +19,7 @@ fn calls_that_make_no_sense_are_refused() -> Outcome {
     let kinds = [
         kind(sim.restart(server)),
         kind(sim.resume(server)),
-        kind(sim.kill(app)),
+        kind(sim.restart(app)),
         kind(sim.kill(stranger)),
         kind(sim.call(app, stranger, &["PING"])),
         kind(sim.call::<&str>(app, server, &[])),

@@ -1,5 +1,6 @@
 //! The public API of `dovetail-simulator`, as the tests of an application use it.
 
+mod clients;
 mod examples;
 mod misuse;
 mod protocol;

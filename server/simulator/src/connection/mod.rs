@@ -30,6 +30,17 @@ pub enum Interest {
     Writable,
 }
 
+/// The settings of TCP keepalive, for [`Connection::set_keepalive`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Keepalive {
+    /// The silence before the first probe: `TCP_KEEPIDLE`.
+    pub idle: Duration,
+    /// The time between probes: `TCP_KEEPINTVL`.
+    pub interval: Duration,
+    /// How many unanswered probes break the connection: `TCP_KEEPCNT`.
+    pub count: u32,
+}
+
 /// The state of a connection.
 #[derive(Debug)]
 enum State {
@@ -87,7 +98,10 @@ impl Socket {
                     self.reset();
                 }
             },
-            None if peer.is_broken() => self.reset(),
+            None if peer.is_broken() => {
+                let error = why_broken(peer);
+                self.state = State::Failed(self.tap.fail(error));
+            }
             None => {
                 self.tap.note("the server has closed the connection");
                 self.state = State::Ended;
@@ -133,6 +147,8 @@ impl Socket {
 pub struct Connection {
     simulation: Simulation,
     client: Node,
+    /// How often the client had been killed when it opened this connection.
+    crashes: u64,
     timeout: Option<Duration>,
     socket: RefCell<Socket>,
     replies: ValueReader,
@@ -143,6 +159,7 @@ pub struct Connection {
 impl Connection {
     pub(crate) fn open(simulation: &Simulation, client: Node, to: SocketAddr) -> Result<Self> {
         let world = simulation.world();
+        let crashes = world.running_client(client)?.crashes;
         let peer = world
             .machines
             .net(world.client(client)?)
@@ -161,6 +178,7 @@ impl Connection {
         Ok(Self {
             simulation: simulation.clone(),
             client,
+            crashes,
             timeout: None,
             socket: RefCell::new(socket),
             replies: ValueReader::new(wire::VALUE_BYTES_MAX),
@@ -184,6 +202,45 @@ impl Connection {
     pub fn set_timeout(&mut self, timeout: Option<Duration>) -> Result<()> {
         timeout.map(span).transpose()?;
         self.timeout = timeout;
+        Ok(())
+    }
+
+    /// Turns TCP keepalive on or off. When the probes are not answered, reads and writes fail with `Unreachable`.
+    ///
+    /// # Errors
+    /// If a setting is zero, or a duration is longer than 24 hours.
+    pub fn set_keepalive(&mut self, keepalive: Option<Keepalive>) -> Result<()> {
+        let (State::Connecting(peer) | State::Open(peer)) = &self.socket.get_mut().state else {
+            return Ok(());
+        };
+        let Some(Keepalive {
+            idle,
+            interval,
+            count,
+        }) = keepalive
+        else {
+            peer.stop_keepalive();
+            return Ok(());
+        };
+
+        if idle.is_zero() || interval.is_zero() || count == 0 {
+            return Err(Error::misuse(
+                "the settings of keepalive must be above zero",
+            ));
+        }
+        peer.start_keepalive(span(idle)?, span(interval)?, count);
+        Ok(())
+    }
+
+    /// Fails unless the process that has opened this connection is running.
+    pub(crate) fn check_client(&self) -> Result<()> {
+        let world = self.simulation.world();
+        if world.running_client(self.client)?.crashes != self.crashes {
+            return Err(Error::misuse(format!(
+                "{} has been killed since it opened this connection",
+                world.name(self.client)?
+            )));
+        }
         Ok(())
     }
 
@@ -211,6 +268,7 @@ impl Connection {
         let Some(name) = command.first() else {
             return Err(Error::misuse("the command is empty"));
         };
+        self.check_client()?;
 
         let reply = self
             .send_all(&wire::request(command))
@@ -229,6 +287,7 @@ impl Connection {
     /// # Errors
     /// `Reply` if the reply is an error, `Closed`, or the error of the timeout.
     pub fn receive(&mut self) -> Result<Value> {
+        self.check_client()?;
         match self.pushes.pop_front() {
             Some(message) => Ok(message),
             None => self.read_value(),
@@ -323,9 +382,7 @@ impl Connection {
                 socket.tap.on_sent(&bytes[..count]);
                 Ok(count)
             }
-            State::Open(_) => Err(socket
-                .tap
-                .fail(Error::new(ErrorKind::Closed, "connection reset"))),
+            State::Open(peer) => Err(socket.tap.fail(why_broken(peer))),
             State::Failed(error) => Err(error.clone()),
             State::Connecting(_) | State::Ended => Err(closed_by_server()),
         }
@@ -340,6 +397,7 @@ impl Connection {
 
     /// Lets time pass until `is_done` holds, or the timeout has passed.
     fn wait_for(&mut self, what: &str, is_done: fn(&mut Socket) -> bool) -> Result<()> {
+        self.check_client()?;
         let deadline = self.simulation.world().deadline(self.timeout)?;
         let socket = self.socket.get_mut();
         while !is_done(socket) {
@@ -349,6 +407,16 @@ impl Connection {
         }
         Ok(())
     }
+}
+
+fn why_broken(peer: &SimPeer) -> Error {
+    if peer.has_timed_out() {
+        return Error::new(
+            ErrorKind::Unreachable,
+            "the keepalive probes were not answered",
+        );
+    }
+    Error::new(ErrorKind::Closed, "connection reset")
 }
 
 fn closed_by_server() -> Error {

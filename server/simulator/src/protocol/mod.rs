@@ -174,6 +174,7 @@ fn error_reply(error: &Error) -> Value {
         ErrorKind::NotReady => "NOTREADY",
         ErrorKind::Refused => "REFUSED",
         ErrorKind::Closed => "CLOSED",
+        ErrorKind::Unreachable => "UNREACHABLE",
         ErrorKind::TimedOut => "TIMEDOUT",
         ErrorKind::WouldBlock => "WOULDBLOCK",
         ErrorKind::Stuck => "STUCK",

@@ -4,7 +4,9 @@ use super::arguments::Arguments;
 use super::{Table, integer, ok};
 use crate::error::{Error, Result};
 use crate::wire::bulk;
-use crate::{Cluster, ClusterOptions, Connection, Group, GroupOptions, Interest, Node, Simulation};
+use crate::{
+    Cluster, ClusterOptions, Connection, Group, GroupOptions, Interest, Keepalive, Node, Simulation,
+};
 use dovetail_resp::Value;
 use std::net::SocketAddr;
 use std::time::SystemTime;
@@ -91,6 +93,7 @@ impl Session {
                 .connections
                 .remove(args.last(Arguments::number)?)
                 .map(|_| ok()),
+            "KEEPALIVE" => self.set_keepalive(args).map(|()| ok()),
             "WAIT" => self.wait(args),
 
             "TIMELINE" => args.end().map(|()| bulk(self.sim.timeline())),
@@ -180,6 +183,18 @@ impl Session {
             .iter()
             .position(|shard| shard.servers() == found.servers());
         Ok(at.map_or(Value::Null, |at| integer(numbers[at])))
+    }
+
+    fn set_keepalive(&mut self, args: &mut Arguments<'_>) -> Result<()> {
+        let connection = self.connections.get_mut(args.number()?)?;
+        let keepalive = args.optional(|args| {
+            Ok(Keepalive {
+                idle: args.duration()?,
+                interval: args.duration()?,
+                count: args.number()?,
+            })
+        })?;
+        connection.set_keepalive(keepalive)
     }
 
     fn wait(&self, args: &mut Arguments<'_>) -> Result<Value> {

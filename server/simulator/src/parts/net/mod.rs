@@ -232,6 +232,21 @@ impl SimPeer {
         self.net.state.borrow().connect_result(self.line) == Some(false)
     }
 
+    /// Turns on TCP keepalive.
+    pub(crate) fn start_keepalive(&self, idle: Micros, interval: Micros, count: u32) {
+        let mut state = self.net.state.borrow_mut();
+        state.start_keepalive(self.line, idle, interval, count);
+    }
+
+    pub(crate) fn stop_keepalive(&self) {
+        self.net.state.borrow_mut().stop_keepalive(self.line);
+    }
+
+    /// Whether the connection is broken because its keepalive probes were not answered.
+    pub(crate) fn has_timed_out(&self) -> bool {
+        self.net.state.borrow().has_timed_out(self.line)
+    }
+
     /// Whether a write would not block.
     pub(crate) fn is_writable(&self) -> bool {
         self.net

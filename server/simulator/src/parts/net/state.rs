@@ -4,10 +4,13 @@
 //! packet, which reaches the other end after the delay of that direction. Packets of one end arrive in
 //! order. Without delays they arrive at once.
 
+mod keepalive;
+
 use super::NetworkQuality;
 use crate::parts::meter::unmeasured;
 use dovetail_base::rng::Rng;
 use dovetail_base::{Endpoint, Micros};
+use keepalive::Prober;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -129,6 +132,12 @@ pub(crate) struct NetworkState {
     lines: Vec<[End; 2]>,
     /// When the first packet of each end arrives.
     arrivals: BTreeSet<(Micros, usize, Side)>,
+    /// The lines with TCP keepalive.
+    probers: BTreeMap<usize, Prober>,
+    /// When the keepalive timer of each such line expires.
+    probes: BTreeSet<(Micros, usize)>,
+    /// The lines on which keepalive has given up.
+    timed_out: BTreeSet<usize>,
 }
 
 impl NetworkState {
@@ -143,6 +152,9 @@ impl NetworkState {
             listeners: Vec::new(),
             lines: Vec::new(),
             arrivals: BTreeSet::new(),
+            probers: BTreeMap::new(),
+            probes: BTreeSet::new(),
+            timed_out: BTreeSet::new(),
         }
     }
 
@@ -416,6 +428,10 @@ impl NetworkState {
             self.end_mut(line, from).in_flight_bytes -= bytes.len();
         }
 
+        if let Some(prober) = self.probers.get_mut(&line) {
+            prober.heard_at = self.now;
+        }
+
         let to = from.other();
         let end = self.end_mut(line, to);
         if end.is_closed {
@@ -505,9 +521,11 @@ impl NetworkState {
 
 /// Time, power failures, and changes of routes.
 impl NetworkState {
-    /// The time of the next arrival.
+    /// The time of the next arrival or keepalive probe.
     pub(super) fn next_arrival(&self) -> Option<Micros> {
-        self.arrivals.first().map(|(at, ..)| *at)
+        let packet = self.arrivals.first().map(|(at, ..)| *at);
+        let probe = self.probes.first().map(|(at, _)| *at);
+        packet.into_iter().chain(probe).min()
     }
 
     /// Advances the clock and delivers the packets that arrive until then.
@@ -521,6 +539,7 @@ impl NetworkState {
             self.deliver_due(line, side);
         }
         self.now = now;
+        self.probe_due();
     }
 
     /// Whether something has arrived at a machine since the last call.
