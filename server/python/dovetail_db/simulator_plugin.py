@@ -13,6 +13,7 @@ from collections.abc import Generator, Iterator
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from _pytest.runner import runtestprotocol
 
 if TYPE_CHECKING:
     from .simulator import Simulation
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
 # The simulation of the running test, and the state of `random` after its fixtures.
 _simulations: dict[pytest.Item, Simulation] = {}
 _random_states: dict[pytest.Item, tuple[Any, ...]] = {}
+# The first failure of the running test: the report of pytest, the seed, and the report of the simulation.
+_failures: dict[pytest.Item, tuple[Any, int, str]] = {}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -66,6 +69,29 @@ def simulation(request: pytest.FixtureRequest, _dovetail_seed: int) -> Iterator[
 
 
 @pytest.hookimpl(tryfirst=True)
+def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
+    """Runs a failed simulation a second time before it is reported, to see whether its seed repeats it."""
+    if "_dovetail_seed" not in getattr(item, "fixturenames", ()):
+        return None
+
+    item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
+    reports = runtestprotocol(item, log=False, nextitem=nextitem)
+    if first := _failures.pop(item, None):
+        report, seed, text = first
+        # Somebody who has just left the debugger does not want to enter it again.
+        if not item.config.getoption("usepdb", False):
+            runtestprotocol(item, log=False, nextitem=nextitem)
+            second = _failures.pop(item, None)
+            text += "\n" + _how_to_repeat(item, seed, repeats=second is not None and second[2] == text)
+        _add_section(report, text)
+
+    for report in reports:
+        item.ihook.pytest_runtest_logreport(report=report)
+    item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
+    return True
+
+
+@pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
     # pytest-randomly seeds `random` again between the fixtures and the test, with another seed in each session.
     if state := _random_states.get(pyfuncitem):
@@ -80,7 +106,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
         return
 
     if report.failed:
-        _add_timeline(report, item, running)
+        _failures.setdefault(item, (report, running.seed, running.report()))
     if report.when == "setup":
         _random_states[item] = random.getstate()
     elif report.when == "teardown":
@@ -88,12 +114,15 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
         _random_states.pop(item, None)
 
 
-def _add_timeline(report: Any, item: pytest.Item, running: Simulation) -> None:
+def _how_to_repeat(item: pytest.Item, seed: int, *, repeats: bool) -> str:
     from .simulator._explore import how_to_repeat
 
     path = os.path.relpath(item.path if hasattr(item, "path") else item.fspath, item.config.invocation_params.dir)
     command = shlex.join(["pytest", f"{path}::{item.nodeid.partition('::')[2]}"])
-    text = f"{running.report()}\n{how_to_repeat(running.seed, command)}"
+    return how_to_repeat(seed, repeats=repeats, command=command)
+
+
+def _add_section(report: Any, text: str) -> None:
     if hasattr(report.longrepr, "addsection"):
         report.longrepr.addsection("simulation", text)
     else:

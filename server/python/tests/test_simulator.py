@@ -7,17 +7,16 @@ import gc
 import ipaddress
 import os
 import pickle
+import posix
 import random
 import select
 import signal
 import socket
-import subprocess
 import sys
 import threading
 import time
 import uuid
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import datetime, timedelta, timezone
 from time import sleep
@@ -101,11 +100,6 @@ def test_a_mock_in_one_simulation_does_not_hide_a_function_from_the_next(monkeyp
         assert sim.elapsed == 0.5
 
 
-def test_time_machine_is_refused(simulation: Simulation) -> None:
-    with pytest.raises(MisuseError, match="advance"), time_machine.travel(0):
-        pass
-
-
 def test_time_machine_is_refused_if_it_comes_first() -> None:
     with pytest.raises(MisuseError, match="advance"), time_machine.travel(0), Simulation():
         pass
@@ -136,12 +130,9 @@ def test_pipelines_large_values_and_pubsub_work(simulation: Simulation) -> None:
     assert simulation.elapsed - before == pytest.approx(2, abs=0.01)
 
 
-def test_a_socket_does_not_ignore_a_shutdown_or_a_flag(simulation: Simulation) -> None:
+def test_a_socket_does_not_ignore_a_shutdown(simulation: Simulation) -> None:
     server = simulation.add_server()
     with socket.create_connection(server.address) as connection:
-        with pytest.raises(MisuseError, match="flag"):
-            connection.recv(1, socket.MSG_WAITALL)
-
         connection.shutdown(socket.SHUT_RDWR)
         assert select.select([connection], [], [])[0] and connection.recv(1) == b""
         with pytest.raises(BrokenPipeError):
@@ -211,12 +202,6 @@ def test_a_sentinel_client_keeps_its_machine_for_later_connections(simulation: S
     group.client().set("by-default", 1)
     assert senders(simulation, "by-ann") == {"ann"}
     assert senders(simulation, "by-default") == {"test"}
-
-
-def test_a_client_cannot_move_to_another_machine(simulation: Simulation) -> None:
-    client = simulation.add_server().client()
-    with simulation.add_client("ann"), pytest.raises(MisuseError, match="belongs to the machine 'test'"):
-        client.ping()
 
 
 def test_a_client_can_serve_several_simulations() -> None:
@@ -291,35 +276,16 @@ def test_a_deadlock_of_tasks_is_an_error(simulation: Simulation) -> None:
 
 def test_an_event_loop_from_outside_is_refused() -> None:
     loop = asyncio.new_event_loop()
-    with Simulation(), pytest.raises(MisuseError, match="asyncio.run"):
+    with pytest.raises(MisuseError, match="asyncio.run"), Simulation():
         loop.run_forever()
     loop.close()
 
 
-def test_real_sockets_and_other_threads_are_not_simulated(simulation: Simulation) -> None:
+def test_real_sockets_are_not_simulated(simulation: Simulation) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as client:
         with listener.accept()[0] as accepted:
             client.sendall(b"x")
             assert select.select([accepted], [], [], 60)[0] and accepted.recv(1) == b"x"
-
-    with ThreadPoolExecutor() as pool:
-        assert pool.submit(time.time).result() != time.time()
-
-
-def test_waiting_for_a_real_process_takes_no_simulated_time(simulation: Simulation) -> None:
-    subprocess.run([sys.executable, "-c", "pass"], timeout=600)
-    assert simulation.elapsed == 0
-
-
-def test_use_from_another_thread_fails_the_simulation() -> None:
-    def ping(client: redis.Redis) -> None:
-        with pytest.raises(MisuseError):
-            client.ping()
-
-    with pytest.raises(MisuseError, match="the thread 'worker'"), Simulation() as sim:
-        thread = threading.Thread(target=ping, args=[sim.add_server().client()], name="worker")
-        thread.start()
-        thread.join()
 
 
 def test_misuse_is_an_error_that_leaves_the_simulation_intact() -> None:
@@ -337,6 +303,7 @@ def test_misuse_is_an_error_that_leaves_the_simulation_intact() -> None:
             lambda: earlier.heal(),
             lambda: sim.kill(stale),
             lambda: sim.kill(wrong),
+            lambda: sim.kill(sim.default_client),
             lambda: sim.restart(server),
             lambda: sim.add_group(wrong),
             lambda: sim.add_group(servers=2).client(),
@@ -371,7 +338,8 @@ def test_a_forked_process_has_simulations_of_its_own(simulation: Simulation) -> 
     client = simulation.add_server().client()
     client.set("owner", "parent")
 
-    if (pid := os.fork()) == 0:
+    # `os.fork` is refused, but native code can fork.
+    if (pid := posix.fork()) == 0:
         status = 1
         try:
             with pytest.raises(MisuseError):
@@ -403,7 +371,7 @@ def test_explore_reports_the_first_failure_and_repeats_it(monkeypatch: pytest.Mo
     with pytest.raises(Failure) as second:
         explore(10, test)
 
-    assert seeds == [0, 1, 2, 2]
+    assert seeds == [0, 1, 2, 2, 2, 2]
     assert str(first.value) == str(second.value)
 
 

@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-import ctypes
 import gc
 import os
 import random
 import subprocess
-import sys
-import threading
 import time
 import uuid
+from collections.abc import Callable
 from contextlib import ExitStack
 from datetime import datetime, timezone, tzinfo
 from types import SimpleNamespace
-from typing import NoReturn
+from typing import Any
 
-from ._errors import MisuseError
-from ._patches import register, replace_attribute, simulated
-from ._session import Session, microseconds
+from ._patches import register, replace_attribute, replace_method, simulated
+from ._session import Session
 
 # Code often uses 0 for "long ago", so the monotonic clock starts well after it.
 _UPTIME_US = 100_000 * 1_000_000
@@ -27,7 +24,6 @@ _UPTIME_US = 100_000 * 1_000_000
 _UUID_TICKS_UNTIL_1970 = 12_219_292_800 * 10_000_000
 
 _real_time = SimpleNamespace(**vars(time))
-_real_wait = threading.Condition.wait
 
 
 def _monotonic_us(session: Session) -> int:
@@ -40,19 +36,20 @@ def _unix_us(session: Session) -> int:
     return session.unix_us
 
 
-def _sleep(session: Session, seconds: float) -> None:
-    if seconds < 0:
-        raise ValueError("sleep length must be non-negative")
-    # A loop around `sleep(0)` must reach its deadline, too.
-    session.request("ADVANCE", microseconds(seconds) or 100)
+def _clock_us(session: Session, clock: int) -> int:
+    if clock == time.CLOCK_REALTIME:
+        return _unix_us(session)
+    if clock in (time.CLOCK_PROCESS_CPUTIME_ID, time.CLOCK_THREAD_CPUTIME_ID):
+        return int(_real_time.clock_gettime_ns(clock)) // 1000
+    return _monotonic_us(session)
 
 
-def _wait(session: Session, condition: threading.Condition, timeout: float | None = None) -> bool:
-    """Waits in real time, since only a real thread can notify. A timeout also advances the simulation, so deadlines expire."""
-    was_notified = _real_wait(condition, timeout)
-    if not was_notified and timeout is not None and timeout > 0:
-        _sleep(session, timeout)
-    return was_notified
+def _defaulting_to_now(original: Callable[[float], object]) -> Callable[..., object]:
+    return lambda session, seconds=None: original(_unix_us(session) / 1e6 if seconds is None else seconds)
+
+
+def _local(session: Session, given: tuple[Any, ...]) -> Any:
+    return given[0] if given else _real_time.localtime(_unix_us(session) / 1e6)
 
 
 def _now(session: Session, cls: type[datetime], tz: tzinfo | None = None) -> datetime:
@@ -73,17 +70,20 @@ def _uuid1(session: Session, node: int | None = None, clock_seq: int | None = No
     return uuid.UUID(fields=(*time_fields, clock_seq >> 8 & 0x3F, clock_seq & 0xFF, node), version=1)
 
 
-def _refuse_travel(*_: object) -> NoReturn:
-    raise MisuseError("time-machine and `dovetail_clock` cannot move the clock of a simulation: use its method `advance`")
-
-
-register(time.sleep, _sleep)
+register(time.sleep, Session.sleep)
 register(time.time, lambda session: _unix_us(session) / 1e6)
 register(time.time_ns, lambda session: _unix_us(session) * 1000)
 register(time.monotonic, lambda session: _monotonic_us(session) / 1e6)
 register(time.monotonic_ns, lambda session: _monotonic_us(session) * 1000)
 register(time.perf_counter, lambda session: _monotonic_us(session) / 1e6)
 register(time.perf_counter_ns, lambda session: _monotonic_us(session) * 1000)
+register(time.clock_gettime, lambda session, clock: _clock_us(session, clock) / 1e6)
+register(time.clock_gettime_ns, lambda session, clock: _clock_us(session, clock) * 1000)
+register(time.gmtime, _defaulting_to_now(time.gmtime))
+register(time.localtime, _defaulting_to_now(time.localtime))
+register(time.ctime, _defaulting_to_now(time.ctime))
+register(time.asctime, lambda session, *given: _real_time.asctime(_local(session, given)))
+register(time.strftime, lambda session, pattern, *given: _real_time.strftime(pattern, _local(session, given)))
 register(uuid.uuid1, _uuid1)
 # `uuid.uuid4` and `secrets` draw from it.
 register(os.urandom, lambda session, size: session.entropy.randbytes(size))
@@ -92,34 +92,14 @@ register(os.urandom, lambda session, size: session.entropy.randbytes(size))
 def install(undo: ExitStack, seed: int) -> None:
     undo.callback(random.setstate, random.getstate())
     random.seed(seed)
-    replace_attribute(undo, threading.Condition, "wait", simulated(_real_wait, _wait))
 
     # `Popen.wait` polls with `time.sleep`. The speed of a real process must not decide how much simulated time passes.
     replace_attribute(undo, subprocess, "time", _real_time)
-
-    # time-machine patches the built-in functions in place. It has no effect on their replacements, and version 2 crashes on them.
-    if time_machine := sys.modules.get("time_machine"):
-        if time_machine.escape_hatch.is_travelling():
-            _refuse_travel()
-        replace_attribute(undo, time_machine.travel, "start", _refuse_travel)
 
     # The collector would close forgotten connections at moments that the seed does not decide.
     if gc.isenabled():
         undo.callback(gc.enable)
         gc.disable()
 
-    if sys.implementation.name == "cpython":
-        for name, function in (("now", _now), ("utcnow", _utcnow)):
-            original = vars(datetime)[name]
-            undo.callback(_set_on_datetime, name, original)
-            _set_on_datetime(name, classmethod(simulated(original, function)))
-
-
-def _set_on_datetime(name: str, method: object) -> None:
-    """Sets a method of the built-in class, which refuses `setattr`.
-
-    A subclass in its place would break `pickle` and every comparison of types.
-    """
-    (namespace,) = gc.get_referents(vars(datetime))
-    namespace[name] = method
-    ctypes.pythonapi.PyType_Modified(ctypes.py_object(datetime))
+    for name, function in (("now", _now), ("utcnow", _utcnow)):
+        replace_method(undo, datetime, name, classmethod(simulated(vars(datetime)[name], function)))

@@ -1,5 +1,6 @@
 """The errors of a simulation. Faults of the network are the usual subclasses of `OSError`."""
 
+import asyncio
 import errno
 import socket
 import sys
@@ -28,8 +29,22 @@ class NotReadyError(SimulationError):
     """A new group or cluster did not become ready."""
 
 
-class StuckError(SimulationError):
-    """A wait without a timeout has lasted for ten simulated minutes."""
+class NotSimulatedError(BaseException):
+    """The code has done something that the simulator cannot simulate.
+
+    It is not an `Exception`, so that a library does not swallow it. Even if it is caught, the simulation ends with a `MisuseError`.
+    """
+
+
+class StuckError(BaseException):
+    """A wait without a timeout has lasted for ten simulated minutes.
+
+    It is not an `Exception`, because a library that carried on would do what it never does on a real network.
+    """
+
+
+class Killed(asyncio.CancelledError):
+    """Unwinds the code of a client that was killed. The `with` block of that client catches it."""
 
 
 class ReplyError(SimulationError):
@@ -40,7 +55,7 @@ class CrashError(SimulationError):
     """The program `dovetail-simulator` has ended. The next simulation starts a new one."""
 
 
-_BY_KIND = {
+_BY_KIND: dict[str, type[BaseException]] = {
     "MISUSE": MisuseError,
     "CONFIG": ConfigError,
     "NOTREADY": NotReadyError,
@@ -52,11 +67,12 @@ _BY_KIND = {
 _ERRNO_BY_KIND = {
     "REFUSED": errno.ECONNREFUSED,
     "CLOSED": errno.ECONNRESET,
+    "UNREACHABLE": errno.ETIMEDOUT,
     "WOULDBLOCK": errno.EWOULDBLOCK,
 }
 
 
-def from_reply(text: str) -> Exception:
+def from_reply(text: str) -> BaseException:
     """Returns the exception for an error of the simulator's protocol."""
     kind, _, message = text.partition(" ")
     if kind == "TIMEDOUT":

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Iterable
-from contextlib import ExitStack, suppress
 
-from ._errors import MisuseError
+from ._errors import Killed, MisuseError, StuckError
 from ._simulation import Simulation
 
 _SEED = "DOVETAIL_SEED"
+
+_DOES_NOT_REPEAT = """This failure does not repeat: a second run with the same seed went differently. Likely causes are
+the order of a set of objects, `random.Random()` without a seed, a clock that was stored before the
+simulation, and state that outlives a run, such as a global client, a cache or a file."""
 
 
 class Failure(AssertionError):
@@ -38,31 +41,53 @@ def select_seeds(seeds: int | Iterable[int]) -> list[int]:
     return selected
 
 
-def how_to_repeat(seed: int, command: str = "") -> str:
+def how_to_repeat(seed: int, *, repeats: bool, command: str = "") -> str:
+    """Returns the end of a report. `repeats` says whether a second run has failed with the same timeline."""
+    if not repeats:
+        return _DOES_NOT_REPEAT
+
     words = [f"{_SEED}={seed}"]
-    if hash_seed := os.environ.get("PYTHONHASHSEED"):
+    advice = "Add DOVETAIL_VERBOSE=1 to see the logs of the servers."
+    if (hash_seed := os.environ.get("PYTHONHASHSEED", "")).isdecimal():
         words.append(f"PYTHONHASHSEED={hash_seed}")
+    else:
+        advice += "\nA second run in this process was the same. If your code iterates over sets of strings, set PYTHONHASHSEED too."
     line = " ".join([*words, command]).strip()
-    return f"Repeat it with: {line}\nAdd DOVETAIL_VERBOSE=1 to see the logs of the servers."
+    return f"Repeat it with: {line}\n{advice}"
+
+
+def _run(simulation: Simulation, test: Callable[[Simulation], object]) -> BaseException | None:
+    """Returns the error of the test, or that of the simulation if it has refused something."""
+    failure = None
+    try:
+        with simulation:
+            try:
+                result = test(simulation)
+                if asyncio.iscoroutine(result):
+                    asyncio.run(result)
+            except (Exception, StuckError, Killed) as error:
+                # If the simulation saw the error, it would add its report a second time.
+                failure = error
+    except MisuseError as error:
+        if simulation._started is None:
+            raise
+        return error
+    return failure
 
 
 def explore(seeds: int | Iterable[int], test: Callable[[Simulation], object]) -> None:
     """Calls `test` in a new simulation for each seed, and raises `Failure` for the first error.
 
     A number `n` stands for `range(n)`. If DOVETAIL_SEED is set, only that seed runs. If `test` is
-    a coroutine function, it runs in `asyncio.run`.
+    a coroutine function, it runs in `asyncio.run`. A seed that fails runs a second time, so that
+    the report can say whether the failure repeats.
     """
     for seed in select_seeds(seeds):
-        with ExitStack() as stack:
-            simulation = stack.enter_context(Simulation(seed))
-            try:
-                result = test(simulation)
-                if asyncio.iscoroutine(result):
-                    asyncio.run(result)
-            except Exception as error:
-                # The simulation ends first, so that it does not add its report a second time.
-                with suppress(MisuseError):
-                    stack.close()
-                reason = f"{type(error).__name__}: {error}"
-                message = f"{simulation.report()}\n{reason}\n\n{how_to_repeat(seed)}"
-                raise Failure(seed, message) from error
+        first, second = Simulation(seed), Simulation(seed)
+        error = _run(first, test)
+        if error is None:
+            continue
+
+        repeats = type(_run(second, test)) is type(error) and second.report() == first.report()
+        reason = f"{type(error).__name__}: {error}"
+        raise Failure(seed, f"{first.report()}\n{reason}\n\n{how_to_repeat(seed, repeats=repeats)}") from error

@@ -6,7 +6,9 @@ affected, and a reference that outlives the simulation does no harm.
 
 from __future__ import annotations
 
+import ctypes
 import functools
+import gc
 import sys
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -15,10 +17,8 @@ from typing import Any
 
 from ._session import current
 
-# These packages time the tests, or wait for real threads and processes.
-_KEEP_ORIGINALS = frozenset(
-    {"_pytest", "pytest_timeout", "xdist", "execnet"} | {"threading", "queue", "subprocess", "socketserver", "posix"}
-)
+# These packages time the tests, or wait for real processes and sockets.
+_KEEP_ORIGINALS = frozenset({"_pytest", "pytest_timeout", "xdist", "execnet", "subprocess", "socketserver", "posix"})
 
 _PACKAGE = __name__.rpartition(".")[0]
 
@@ -64,6 +64,22 @@ def replace_attribute(undo: ExitStack, owner: object, name: str, value: object) 
     else:
         undo.callback(delattr, owner, name)
     setattr(owner, name, value)
+
+
+def replace_method(undo: ExitStack, cls: type, name: str, method: object) -> None:
+    """Replaces a method of a built-in class, which refuses `setattr`. This works only on CPython.
+
+    A subclass in its place would miss the existing objects, and break `pickle` and every comparison of types.
+    """
+    if sys.implementation.name == "cpython":
+        undo.callback(_set_method, cls, name, vars(cls)[name])
+        _set_method(cls, name, method)
+
+
+def _set_method(cls: type, name: str, method: object) -> None:
+    (namespace,) = gc.get_referents(vars(cls))
+    namespace[name] = method
+    ctypes.pythonapi.PyType_Modified(ctypes.py_object(cls))
 
 
 def _rebind(*, is_simulated: bool) -> None:

@@ -6,22 +6,48 @@ import math
 import os
 import random
 import threading
+from collections.abc import Callable
 from contextvars import ContextVar
+from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any
+from enum import Enum, auto
+from typing import Any, NoReturn
 
 from .._resp import Argument, ErrorReply
 from .._time import Duration
 from . import _process
-from ._errors import CrashError, MisuseError, from_reply
+from ._errors import CrashError, Killed, MisuseError, NotSimulatedError, from_reply
 
 DEFAULT_CLIENT = "test"
 
 # Code that reads the clock this often without a request is waiting for it in a busy loop.
 _BUSY_READINGS = 10_000
 
-# The machines of the enclosing `with client:` blocks. Each asyncio task has its own.
-scopes: ContextVar[tuple[str, ...]] = ContextVar("dovetail_scopes", default=())
+
+class State(Enum):
+    RUNNING = auto()
+    PAUSED = auto()
+    KILLED = auto()
+
+
+@dataclass(eq=False)
+class ClientProcess:
+    """The process on a client's machine. A restart creates another one, so the objects of the old one stay dead."""
+
+    name: str
+    state: State = State.RUNNING
+    # Each of these gives a callback back to its event loop, when the pause ends.
+    postponed: list[Callable[[], None]] = field(default_factory=list)
+
+    def end_pause(self, state: State) -> None:
+        self.state = state
+        postponed, self.postponed = self.postponed, []
+        for schedule in postponed:
+            schedule()
+
+
+# The processes of the enclosing `with client:` blocks. Each asyncio task has its own.
+scopes: ContextVar[tuple[ClientProcess, ...]] = ContextVar("dovetail_scopes", default=())
 
 
 class Session:
@@ -33,14 +59,19 @@ class Session:
         self.seed = seed
         self.thread = threading.get_ident()
         self.entropy = random.Random(f"urandom {seed}")
-        # The machine of each pool, connection and so on of redis-py, by `id`.
-        self.owners: dict[int, str] = {}
+        # The process of each pool, connection and so on of redis-py, by `id`.
+        self.owners: dict[int, ClientProcess] = {}
+        # The latest process of each client.
+        self.processes = {DEFAULT_CLIENT: ClientProcess(DEFAULT_CLIENT)}
+        self.redis_clients = 0
         # The connection of each simulated socket, by file descriptor.
         self.connections: dict[int, int] = {}
         # The IP address of each client.
         self.hosts: dict[str, str] = {}
-        # An error in another thread would go unnoticed, so the simulation raises it at its end.
-        self.foreign_use: MisuseError | None = None
+        # The IP addresses of the machines without power.
+        self.unpowered: set[str] = set()
+        # Code can catch a refusal, so the simulation raises the first one again at its end.
+        self.refusal: NotSimulatedError | None = None
 
         self._process = _process.shared()
         self._closed: list[int] = []
@@ -70,13 +101,33 @@ class Session:
         if self._clock_readings == _BUSY_READINGS:
             self.request("ADVANCE", _BUSY_READINGS)
 
+    def sleep(self, seconds: float) -> None:
+        if seconds < 0:
+            raise ValueError("sleep length must be non-negative")
+        self.check_running(self.process_in_scope())
+        # A loop around `sleep(0)` must reach its deadline, too.
+        self.request("ADVANCE", microseconds(seconds) or 100)
+
+    def refuse(self, what: str, advice: str) -> NoReturn:
+        error = NotSimulatedError(f"{what} is not simulated. {advice}")
+        self.refusal = self.refusal or error
+        raise error
+
     def check_thread(self) -> None:
         if threading.get_ident() != self.thread:
-            self.foreign_use = MisuseError(
-                f"the thread {threading.current_thread().name!r} has used the simulation, which "
-                "belongs to another thread. Run concurrent clients as asyncio tasks instead."
-            )
-            raise self.foreign_use
+            name = threading.current_thread().name
+            self.refuse(f"the thread {name!r}", "A simulation belongs to one thread. Run concurrent clients as asyncio tasks.")
+
+    def process_in_scope(self) -> ClientProcess:
+        scope = scopes.get()
+        return scope[-1] if scope else self.processes[DEFAULT_CLIENT]
+
+    def check_running(self, process: ClientProcess) -> None:
+        """Stops the code of a client that could not run now."""
+        if process.state is State.KILLED:
+            raise Killed(f"the client {process.name!r} has been killed")
+        if process.state is State.PAUSED:
+            self.refuse(f"running the code of the paused client {process.name!r}", "Call `resume` first.")
 
     def close_later(self, connection: int) -> None:
         """Closes a connection before the next request, and so at the same simulated time.
@@ -88,6 +139,7 @@ class Session:
 
     def add_client(self, name: str) -> Any:
         description = self.request("CLIENT", name)
+        self.processes.setdefault(name, ClientProcess(name))
         self.hosts[name] = description[1].decode()
         return description
 

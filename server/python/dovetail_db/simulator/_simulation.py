@@ -13,9 +13,9 @@ from typing import Any
 
 from .._resp import Argument
 from .._time import Duration
-from . import _clock, _event_loop, _owners, _patches, _sockets
+from . import _clock, _event_loop, _owners, _patches, _pollers, _refusals, _sockets
 from ._errors import CrashError, MisuseError
-from ._session import DEFAULT_CLIENT, Session, microseconds, scopes, timeout_argument
+from ._session import DEFAULT_CLIENT, ClientProcess, Session, State, microseconds, scopes, timeout_argument
 from ._topology import Client, Cluster, Group, Mode, Node, name_of, parse_node
 
 _VERBOSE = "DOVETAIL_VERBOSE"
@@ -33,6 +33,8 @@ class Simulation:
 
     Durations are seconds or a `timedelta`, up to 24 hours. Directives are lines of a
     configuration file, such as "appendonly yes". A call that makes no sense raises `MisuseError`.
+
+    What is not simulated, such as a thread, raises `NotSimulatedError`. The block then ends with a `MisuseError`.
     """
 
     def __init__(self, seed: int = 0, *, start: datetime | None = None) -> None:
@@ -59,6 +61,8 @@ class Simulation:
             _event_loop.install(undo)
             _owners.install(undo)
             _sockets.install(undo)
+            _pollers.install(undo)
+            _refusals.install(undo)
             _clock.install(undo, self.seed)
             _patches.replace_functions(undo)
 
@@ -78,8 +82,10 @@ class Simulation:
             with suppress(CrashError):
                 session.request("DROP")
 
-        if error is None and session.foreign_use:
-            raise session.foreign_use
+        # After a refusal, neither a success nor a failure of the test means anything.
+        if session.refusal and not isinstance(error, KeyboardInterrupt):
+            raise MisuseError(f"the simulation has no result: {session.refusal}") from session.refusal
+
         # The errors of `pytest.fail` and `pytest.raises` are not instances of `Exception`.
         if error is not None:
             error.__dict__.setdefault("__notes__", []).append(self.report())
@@ -150,24 +156,39 @@ class Simulation:
     # Faults
 
     def kill(self, node: Node) -> None:
-        """Ends the process. Its connections close, and new ones are refused."""
-        self._act("KILL", node)
+        """Ends the process. Its connections close, and new ones are refused.
+
+        The `with` blocks and the asyncio tasks of a client end, and nothing that they send reaches a server.
+        """
+        self._crash("KILL", node)
 
     def cut_power(self, node: Node) -> None:
         """Silences the machine. It can lose what it has not synced to disk."""
-        self._act("CUT-POWER", node)
+        self._crash("CUT-POWER", node)
 
     def restart(self, node: Node) -> None:
         """Starts the process again from the files on its disk."""
         self._act("RESTART", node)
+        self._session.unpowered.discard(node.host)
+        if isinstance(node, Client):
+            self._session.processes[node.name] = ClientProcess(node.name)
 
     def pause(self, node: Node) -> None:
-        """Stops the process until `resume`. Its machine still accepts connections."""
+        """Stops the process until `resume`. Its machine still accepts connections.
+
+        The asyncio tasks of a client wait. Its blocking code must not use a socket or sleep until then.
+        """
+        process = self._client_process(node)
         self._act("PAUSE", node)
+        if process:
+            process.state = State.PAUSED
 
     def resume(self, node: Node) -> None:
         """Lets a paused process continue."""
+        process = self._client_process(node)
         self._act("RESUME", node)
+        if process:
+            process.end_pause(State.RUNNING)
 
     def is_alive(self, node: Node) -> bool:
         """Returns whether the process exists, even if it is paused."""
@@ -275,6 +296,22 @@ class Simulation:
         if isinstance(nodes, Node):
             raise MisuseError(f"expected a list of machines, but got only {nodes.name!r}")
         return [name_of(self._session, node) for node in nodes]
+
+    def _client_process(self, node: Node) -> ClientProcess | None:
+        name = name_of(self._session, node)
+        if name == DEFAULT_CLIENT:
+            raise MisuseError("the default client runs the test itself, so it cannot stop: use `add_client`")
+        return self._session.processes.get(name)
+
+    def _crash(self, verb: str, node: Node) -> None:
+        process = self._client_process(node)
+        self._act(verb, node)
+        if verb == "CUT-POWER":
+            self._session.unpowered.add(node.host)
+        if process:
+            _event_loop.kill(process)
+            if process is self._session.process_in_scope():
+                self._session.check_running(process)
 
     def _act(self, verb: str, *nodes: Node) -> Any:
         return self._session.request(verb, *self._names(nodes))

@@ -7,28 +7,40 @@ from __future__ import annotations
 
 import errno
 import os
-import select
 import socket
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass
-from typing import Any, NoReturn
+from typing import Any, NoReturn, cast
 
 from .._resp import Argument
 from .._time import Duration
 from . import _owners
 from ._errors import MisuseError
-from ._patches import register, replace_attribute
-from ._session import DEFAULT_CLIENT, Session, scopes, timeout_argument
+from ._patches import replace_attribute
+from ._session import DEFAULT_CLIENT, ClientProcess, Session, State, microseconds, scopes, timeout_argument
 
 # These are multicast addresses, to which a real socket cannot connect. So no guard is needed once the simulation has ended.
 _NETWORK = "233.252.0."
 
+# Like the buffer of a real socket, this limit keeps the pressure on a server whose client reads slowly.
+_READ_AHEAD_MAX = 64 * 1024
+
 _real_connect = socket.socket.connect
 _real_connect_ex = socket.socket.connect_ex
-_real_poll = select.poll
-_real_select = select.select
+
+# macOS has another name for the first one.
+_KEEPALIVE_OPTIONS = [getattr(socket, name, None) for name in ("TCP_KEEPIDLE", "TCP_KEEPINTVL", "TCP_KEEPCNT")]
+_KEEPALIVE_OPTIONS[0] = _KEEPALIVE_OPTIONS[0] or getattr(socket, "TCP_KEEPALIVE", None)
+
+# These options would end a wait or a connection.
+_REFUSED_OPTIONS = {
+    "SO_RCVTIMEO": socket.SOL_SOCKET,
+    "SO_SNDTIMEO": socket.SOL_SOCKET,
+    "SO_LINGER": socket.SOL_SOCKET,
+    "TCP_USER_TIMEOUT": socket.IPPROTO_TCP,
+}
 
 
 @dataclass
@@ -37,11 +49,26 @@ class _Link:
 
     session: Session
     connection: int
-    machine: str
+    process: ClientProcess
     peer: tuple[str, int]
-    # Bytes that `MSG_PEEK` has shown, and that the next read returns.
+    # Bytes that `MSG_PEEK` or `has_ended` has seen, and that the next read returns.
     peeked: bytes = b""
     is_shut_down: bool = False
+
+    def has_ended(self) -> bool:
+        """Returns whether the end of the stream has arrived, even behind unread bytes."""
+        if self.is_shut_down or self.session is not Session.running:
+            return True
+
+        while len(self.peeked) < _READ_AHEAD_MAX:
+            try:
+                data = self.session.request("RECV", self.connection, 0, _READ_AHEAD_MAX)
+            except OSError as error:
+                return not isinstance(error, BlockingIOError)
+            if not data:
+                return True
+            self.peeked += data
+        return False
 
     def shut_down(self, fd: int) -> None:
         if not self.is_shut_down:
@@ -51,7 +78,7 @@ class _Link:
 
 
 # By file descriptor. A link outlives its simulation if its socket does.
-_links: dict[int, _Link] = {}
+links: dict[int, _Link] = {}
 
 
 class _SimulatedSocket(socket.socket):
@@ -60,10 +87,13 @@ class _SimulatedSocket(socket.socket):
 
     def send(self, data: Any, flags: int = 0, /) -> int:
         link = self._link()
-        if (scope := scopes.get()) and scope[-1] != link.machine:
-            raise MisuseError(
-                f"this client belongs to the machine {link.machine!r}, but is used on "
-                f"{scope[-1]!r}. Create it inside the `with` block of its machine."
+        if link.process.state is State.KILLED and self.gettimeout() == 0:
+            # asyncio would log an error. The task ends at its next `await`.
+            return len(data)
+        if link.session is Session.running and (scope := scopes.get()) and scope[-1].name != link.process.name:
+            link.session.refuse(
+                f"using a client that belongs to the machine {link.process.name!r} on {scope[-1].name!r}",
+                "Create it inside the `with` block of its machine.",
             )
         return int(self._request("SEND", bytes(data)))
 
@@ -77,7 +107,7 @@ class _SimulatedSocket(socket.socket):
 
     def recv(self, size: int, flags: int = 0, /) -> bytes:
         if flags not in (0, socket.MSG_PEEK):
-            raise MisuseError("a simulated socket supports no flag of `recv` other than MSG_PEEK")
+            self._link().session.refuse("a flag of `recv` other than MSG_PEEK", "Leave it out.")
         link = self._link()
         if link.is_shut_down:
             return b""
@@ -91,6 +121,26 @@ class _SimulatedSocket(socket.socket):
         data = self.recv(nbytes or len(view), flags)
         view[: len(data)] = data
         return len(data)
+
+    def setsockopt(self, *option: Any) -> None:
+        super().setsockopt(*option)
+        self.apply_options()
+
+    def apply_options(self) -> None:
+        """Hands the options of the real socket to the simulator."""
+        link, option = self._link(), super().getsockopt
+        if link.is_shut_down or link.session is not Session.running:
+            return
+
+        for name, level in _REFUSED_OPTIONS.items():
+            if hasattr(socket, name) and any(option(level, getattr(socket, name), 16)):
+                link.session.refuse(f"the socket option {name}", "Use `settimeout`, or TCP keepalive.")
+
+        keepalive: list[int] = []
+        if option(socket.SOL_SOCKET, socket.SO_KEEPALIVE):
+            idle, interval, count = (option(socket.IPPROTO_TCP, name or 0) for name in _KEEPALIVE_OPTIONS)
+            keepalive = [microseconds(idle), microseconds(interval), count]
+        link.session.request("KEEPALIVE", link.connection, *keepalive)
 
     def getsockopt(self, level: int, option: int, *length: Any) -> Any:
         if (level, option) != (socket.SOL_SOCKET, socket.SO_ERROR):
@@ -109,19 +159,19 @@ class _SimulatedSocket(socket.socket):
     def getsockname(self) -> tuple[str, int]:
         """Returns the client's address. The simulator does not reveal the port."""
         link = self._link()
-        return link.session.hosts[link.machine], 0
+        return link.session.hosts[link.process.name], 0
 
     def shutdown(self, how: int, /) -> None:
         if how != socket.SHUT_RDWR:
-            raise MisuseError("the simulator cannot shut down one direction of a connection")
+            self._link().session.refuse("shutting down one direction of a connection", "Use SHUT_RDWR.")
         self._link().shut_down(self.fileno())
 
     def detach(self) -> NoReturn:
-        raise MisuseError("a simulated socket cannot be detached, so it does not support TLS")
+        self._link().session.refuse("detaching a socket, as TLS does,", "Connect without TLS.")
 
     def _real_close(self) -> None:
         """Closes the connection. The base class calls this when no `makefile` needs it any more."""
-        if link := _links.pop(self.fileno(), None):
+        if link := links.pop(self.fileno(), None):
             link.shut_down(self.fileno())
         super()._real_close()  # type: ignore[misc]
 
@@ -131,7 +181,7 @@ class _SimulatedSocket(socket.socket):
             self._real_close()
 
     def _link(self) -> _Link:
-        link = _links.get(self.fileno())
+        link = links.get(self.fileno())
         if link is None:
             raise OSError(errno.EBADF, os.strerror(errno.EBADF))
         return link
@@ -144,8 +194,15 @@ class _SimulatedSocket(socket.socket):
             # A client that serves several simulations reconnects after this error.
             raise ConnectionResetError(errno.ECONNRESET, "the simulation has ended")
 
+        link.session.check_running(link.process)
         timeout = timeout_argument(self.gettimeout())
-        return link.session.request(verb, link.connection, timeout, *arguments)
+        try:
+            return link.session.request(verb, link.connection, timeout, *arguments)
+        except TimeoutError as error:
+            # A machine without power does not answer ARP either. When keepalive gives up, Linux reports that instead.
+            if error.errno == errno.ETIMEDOUT and link.peer[0] in link.session.unpowered:
+                raise OSError(errno.EHOSTUNREACH, os.strerror(errno.EHOSTUNREACH)) from None
+            raise
 
 
 def _running_session() -> Session:
@@ -168,8 +225,10 @@ def _connect(sock: socket.socket, address: Any) -> None:
 
     session.check_thread()
     if type(sock) is not socket.socket:
-        raise MisuseError(f"the simulator cannot connect a {type(sock).__name__}")
-    machine = _owners.machine_of_caller(session)
+        session.refuse(f"a {type(sock).__name__}", "Connect without TLS, and with the sockets of the standard library.")
+    process = _owners.process_of_caller(session)
+    session.check_running(process)
+    machine = process.name
     if machine == DEFAULT_CLIENT:
         session.default_client()
 
@@ -181,8 +240,9 @@ def _connect(sock: socket.socket, address: Any) -> None:
         connection = session.request("CONNECT", machine, target, timeout_argument(timeout))
 
     sock.__class__ = _SimulatedSocket
-    _links[sock.fileno()] = _Link(session, connection, machine, (address[0], address[1]))
+    links[sock.fileno()] = _Link(session, connection, process, (address[0], address[1]))
     session.connections[sock.fileno()] = connection
+    cast(_SimulatedSocket, sock).apply_options()
     if timeout == 0:
         raise BlockingIOError(errno.EINPROGRESS, os.strerror(errno.EINPROGRESS))
 
@@ -199,8 +259,12 @@ def _connect_ex(sock: socket.socket, address: Any) -> int:
 
 def wait(session: Session, interests: list[tuple[int, str]], timeout: Duration | None) -> list[tuple[int, str]]:
     """Returns those pairs of a file descriptor and "r" or "w" that are ready."""
+    for fd, _ in interests:
+        if fd in session.connections:
+            session.check_running(links[fd].process)
+
     # A socket without a connection is ready, because using it does not block.
-    ready = [(fd, kind) for fd, kind in interests if fd not in session.connections or (kind == "r" and _links[fd].peeked)]
+    ready = [(fd, kind) for fd, kind in interests if fd not in session.connections or (kind == "r" and links[fd].peeked)]
     if ready:
         return ready
 
@@ -209,65 +273,6 @@ def wait(session: Session, interests: list[tuple[int, str]], timeout: Duration |
     words: list[Argument] = [word for number, kind, _ in ordered for word in (number, kind)]
     positions = session.request("WAIT", timeout_argument(timeout), *words)
     return [(ordered[at][2], ordered[at][1]) for at in positions]
-
-
-class _Poll:
-    """A `select.poll` that also takes simulated sockets. redis-py uses it with hiredis."""
-
-    def __init__(self, session: Session) -> None:
-        self._session = session
-        self._real = _real_poll()
-        self._masks: dict[int, int] = {}
-
-    def register(self, file: Any, mask: int = select.POLLIN | select.POLLOUT) -> None:
-        self._real.register(file, mask)
-        self._masks[_descriptor(file)] = mask
-
-    modify = register
-
-    def unregister(self, file: Any) -> None:
-        self._real.unregister(file)
-        del self._masks[_descriptor(file)]
-
-    def poll(self, milliseconds: float | None = None) -> list[tuple[int, int]]:
-        if _links.keys().isdisjoint(self._masks):
-            return self._real.poll(milliseconds)
-        if not self._masks.keys() <= _links.keys():
-            raise MisuseError("one call cannot wait for both real and simulated sockets")
-
-        flags = {"r": select.POLLIN, "w": select.POLLOUT}
-        interests = [(fd, kind) for fd, mask in self._masks.items() for kind in flags if mask & flags[kind]]
-        timeout = None if milliseconds is None or milliseconds < 0 else milliseconds / 1000
-
-        events: dict[int, int] = {}
-        for fd, kind in wait(self._session, interests, timeout):
-            events[fd] = events.get(fd, 0) | flags[kind]
-        return list(events.items())
-
-
-def _descriptor(file: Any) -> int:
-    return file if isinstance(file, int) else int(file.fileno())
-
-
-def _select(
-    session: Session, read: Any, write: Any, errors: Any, timeout: float | None = None
-) -> tuple[list[Any], list[Any], list[Any]]:
-    read, write = list(read), list(write)
-    interests = [(_descriptor(file), "r") for file in read]
-    interests += [(_descriptor(file), "w") for file in write]
-    if not any(fd in _links for fd, _ in interests):
-        return _real_select(read, write, errors, timeout)
-    if not all(fd in _links for fd, _ in interests):
-        raise MisuseError("one call cannot wait for both real and simulated sockets")
-
-    ready = wait(session, interests, timeout)
-    readable = [file for file in read if (_descriptor(file), "r") in ready]
-    writable = [file for file in write if (_descriptor(file), "w") in ready]
-    return readable, writable, []
-
-
-register(_real_poll, _Poll)
-register(_real_select, _select)
 
 
 def install(undo: ExitStack) -> None:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from .._node import import_redis
 from .._time import Duration
 from ._errors import MisuseError
-from ._session import Session, microseconds, scopes
+from ._session import Session, State, microseconds, scopes
 
 if TYPE_CHECKING:
     import redis
@@ -46,17 +47,39 @@ class Node:
 class Client(Node):
     """A machine for your code, which runs on it inside `with client:`.
 
-    A client of redis-py stays on the machine on which it was created, also after the block.
+    A client of redis-py stays on the machine on which it was created, also after the block. If the client is killed,
+    its block ends without an error.
     """
 
     def __enter__(self) -> Client:
         if self._session is not Session.running:
             raise MisuseError(f"the simulation of {self.name!r} has ended")
-        scopes.set((*scopes.get(), self.name))
+        process = self._session.processes[self.name]
+        if process.state is not State.RUNNING:
+            raise MisuseError(f"the client {self.name!r} is {process.state.name.lower()}")
+        scopes.set((*scopes.get(), process))
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> bool:
+        process = self._session.process_in_scope()
         scopes.set(scopes.get()[:-1])
+
+        was_unwound = process.state is State.KILLED and isinstance(error, asyncio.CancelledError)
+        if was_unwound:
+            _forget_cancellation()
+
+        # The code of the enclosing block goes on, unless it has been killed meanwhile.
+        enclosing = self._session.process_in_scope()
+        if enclosing.state is State.KILLED and (error is None or was_unwound):
+            self._session.check_running(enclosing)
+        return was_unwound
+
+
+def _forget_cancellation() -> None:
+    """Since Python 3.11, a task that has been cancelled would take each later timeout for a cancellation."""
+    task: Any = asyncio._get_running_loop() and asyncio.current_task()
+    while hasattr(task, "uncancel") and task.cancelling():
+        task.uncancel()
 
 
 class Group:
