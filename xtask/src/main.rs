@@ -25,6 +25,7 @@ mod python;
 mod redis;
 mod release;
 mod setup;
+mod simulator_scenarios;
 mod suites;
 mod surface;
 mod test;
@@ -97,6 +98,13 @@ enum Task {
     /// Check and test the Python package from its sources. This builds nothing.
     Python {
         /// The folder with dovetail-server and dovetail-simulator; target/ci by default.
+        #[arg(long, value_name = "FOLDER")]
+        programs: Option<PathBuf>,
+    },
+    /// Run scenarios with Python libraries in the simulator and on Redis 8.8, and compare them (needs root on Debian 12). This
+    /// builds nothing.
+    SimulatorScenarios {
+        /// The folder with dovetail-simulator; target/ci by default.
         #[arg(long, value_name = "FOLDER")]
         programs: Option<PathBuf>,
     },
@@ -180,6 +188,7 @@ fn run(task: Task) -> Result<()> {
         Task::Setup { programs: true, .. } => programs::install(&workspace),
         Task::Setup { .. } => setup::install(&workspace),
         Task::Python { programs } => python::test(&workspace, programs),
+        Task::SimulatorScenarios { programs } => simulator_scenarios::run(&workspace, programs),
         Task::ClientSuites { clients } => client_suites::run(&workspace, &clients),
         Task::Wheel(args) => wheel::make(&workspace, &args),
         Task::Portable => portable::test(&workspace),

@@ -602,6 +602,14 @@ pub(crate) const SUITES: &[Suite] = &[
     .long()
     .waits(),
     suite(
+        "simulator-scenarios",
+        "do Celery, RQ and other libraries end in the simulator as on Redis, unless it refuses them?",
+        one!(XtaskAsDebianRoot, "simulator-scenarios"),
+    )
+    .needs(SERVERS)
+    .long()
+    .waits(),
+    suite(
         "release-budget",
         "is the machine code of the release build within its budget?",
         &[(Program::Cargo, "build --release"), (Program::Xtask, "budget")],
