@@ -26,6 +26,7 @@ mod python;
 mod redis;
 mod release;
 mod setup;
+mod simulator_scenarios;
 mod suites;
 mod surface;
 mod test;
@@ -104,6 +105,13 @@ enum Task {
     /// Run the tests of public projects with fakeredis and with its stand-in. This builds nothing: it tests the server in
     /// target/ci.
     FakeredisProjects,
+    /// Run scenarios with Python libraries in the simulator and on Redis 8.8, and compare them (needs root on Debian 12). This
+    /// builds nothing.
+    SimulatorScenarios {
+        /// The folder with dovetail-simulator; target/ci by default.
+        #[arg(long, value_name = "FOLDER")]
+        programs: Option<PathBuf>,
+    },
     /// Run the test suites of client libraries for PHP, Ruby, Perl and Go (needs root on Debian 12). This builds
     /// nothing: it tests $DOVETAIL_SERVER, or the server in target/ci.
     ClientSuites {
@@ -185,6 +193,7 @@ fn run(task: Task) -> Result<()> {
         Task::Setup { .. } => setup::install(&workspace),
         Task::Python { programs } => python::test(&workspace, programs),
         Task::FakeredisProjects => fakeredis_projects::test(&workspace),
+        Task::SimulatorScenarios { programs } => simulator_scenarios::run(&workspace, programs),
         Task::ClientSuites { clients } => client_suites::run(&workspace, &clients),
         Task::Wheel(args) => wheel::make(&workspace, &args),
         Task::Portable => portable::test(&workspace),
