@@ -25,12 +25,6 @@ const NOTICES: &str = "LICENSE-THIRD-PARTY";
 /// Lua's sources come from a crate that only a build script uses, so the notices of the linked crates lack it.
 const LUA_NOTICE: &str = "The programs contain Lua, Copyright (C) 1994-2012 Lua.org, PUC-Rio, under the terms in LICENSE-MIT.";
 
-/// The files with the licences of the traces and the recording in `dovetail-bench`.
-const DATA_NOTICES: [&str; 2] = [
-    "benches/traces/ATTRIBUTION.md",
-    "benches/recordings/README.md",
-];
-
 /// Options of `cargo x wheel`.
 #[derive(Args, Debug)]
 pub(crate) struct WheelArgs {
@@ -97,7 +91,7 @@ fn build(workspace: &Workspace, args: &WheelArgs) -> Result<PathBuf> {
     Ok(wheel)
 }
 
-/// Writes [`NOTICES`]. Most licences of the code and data in the programs require that every copy carries their notice.
+/// Writes [`NOTICES`]. Most licences of the libraries in the programs require that every copy carries their notice.
 fn write_notices(workspace: &Workspace, target: Option<&str>) -> Result<()> {
     let host = output_of(&mut program("rustc", "--print host-tuple"))?;
     let triple = target.unwrap_or(host.trim());
@@ -108,13 +102,7 @@ fn write_notices(workspace: &Workspace, target: Option<&str>) -> Result<()> {
         triple,
     )?;
 
-    let mut text = format!("{LUA_NOTICE}\n\n{crates}");
-    for path in DATA_NOTICES {
-        text += &format!(
-            "\n======== Data in dovetail-bench\n\n{}",
-            workspace.read(path)?
-        );
-    }
+    let text = format!("{LUA_NOTICE}\n\n{crates}");
     Ok(fs::write(workspace.root.join(PACKAGE).join(NOTICES), text)?)
 }
 
@@ -146,10 +134,6 @@ fn check(workspace: &Workspace, wheel: &Path) -> Result<()> {
     };
     run_visibly(isolated("python", "-m pip install --quiet --no-index").arg(wheel))?;
     run_visibly(isolated("python", "-c").arg(FIRST_REPLY))?;
-    run_visibly(&mut isolated(
-        "dovetail-bench",
-        "requests server=dovetail workload=get seconds=0.1 --rounds 1",
-    ))?;
 
     // The example for Node does not use the package, and the machines that build releases have no Node.
     let tests = workspace.root.join(PACKAGE).join("tests");
