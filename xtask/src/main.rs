@@ -83,7 +83,7 @@ enum Task {
         #[arg(long, conflicts_with_all = ["programs", "kafka"])]
         guides: bool,
     },
-    /// Build the static programs, the Debian package, the image or the crates, in target/release-artifacts.
+    /// Build the static programs, the Debian package or the image, in target/release-artifacts.
     Package(package::PackageArgs),
     /// The steps of a release that build nothing. See docs/releasing.md.
     #[command(subcommand)]

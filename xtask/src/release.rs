@@ -7,8 +7,8 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use clap::Subcommand;
 
-use crate::package::{VERSION, artifacts, crates};
-use crate::workspace::{Workspace, cargo, output_of, run_visibly};
+use crate::package::{VERSION, artifacts};
+use crate::workspace::{Workspace, output_of};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Step {
@@ -20,8 +20,6 @@ pub(crate) enum Step {
     },
     /// Write SHA256SUMS for the files in target/release-artifacts, and target/release-notes.md from the changelog.
     Describe,
-    /// Upload the crates whose version the Rust registry does not have yet. This cannot be undone.
-    PublishCrates,
 }
 
 /// The files that repeat the version, each with the text that precedes it on its line.
@@ -40,7 +38,6 @@ pub(crate) fn run(workspace: &Workspace, step: Step) -> Result<()> {
     match step {
         Step::Check { tag } => check(workspace, tag.as_deref()),
         Step::Describe => describe(workspace),
-        Step::PublishCrates => publish_crates(workspace),
     }
 }
 
@@ -113,32 +110,6 @@ pub(crate) fn write_checksums(folder: &Path) -> Result<()> {
 
     let checksums = output_of(Command::new("sha256sum").args(names).current_dir(folder))?;
     Ok(fs::write(folder.join("SHA256SUMS"), checksums)?)
-}
-
-/// Publishes the missing crates. Cargo refuses a list with a crate that is published already, so without this filter a
-/// run that the registry's rate limit has stopped could not be continued.
-fn publish_crates(workspace: &Workspace) -> Result<()> {
-    let mut missing = crates::publishable(workspace)?;
-    missing.retain(|name| {
-        let mut info = cargo();
-        info.args([
-            "info",
-            "--registry",
-            "crates-io",
-            &format!("{name}@{VERSION}"),
-        ]);
-        output_of(&mut info).is_err()
-    });
-    if missing.is_empty() {
-        println!("the registry has version {VERSION} of all crates");
-        return Ok(());
-    }
-
-    // `cargo x package crates --check` has verified them.
-    let mut publish = cargo();
-    publish.args(["publish", "--locked", "--no-verify"]);
-    publish.args(missing.iter().map(|name| format!("--package={name}")));
-    run_visibly(publish.current_dir(&workspace.root))
 }
 
 #[cfg(test)]

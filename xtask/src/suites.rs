@@ -620,12 +620,6 @@ pub(crate) const SUITES: &[Suite] = &[
     )
     .long(),
     suite(
-        "crates",
-        "do the packaged crates build and run without this repository?",
-        one!(Xtask, "package crates --check"),
-    )
-    .long(),
-    suite(
         "arm64",
         "does the server with all features work on arm64, with pages of 16 and 64 KiB?",
         one!(Xtask, "arm64"),

@@ -6,7 +6,6 @@
 mod archive;
 mod build;
 mod chart;
-pub(crate) mod crates;
 mod debian;
 mod image;
 pub(crate) mod notices;
@@ -55,8 +54,6 @@ enum Kind {
     Deb,
     /// One container image for all processors whose archive has been built.
     Image,
-    /// The crates, as the Rust registry would get them.
-    Crates,
 }
 
 pub(crate) fn run(workspace: &Workspace, args: &PackageArgs) -> Result<()> {
@@ -91,12 +88,6 @@ pub(crate) fn run(workspace: &Workspace, args: &PackageArgs) -> Result<()> {
         if args.check {
             image::check(workspace, build.target)?;
             chart::check(workspace)?;
-        }
-    }
-    if wants(Kind::Crates) {
-        let packaged = crates::build(workspace)?;
-        if args.check {
-            crates::check(workspace, &packaged)?;
         }
     }
     Ok(())
