@@ -1,39 +1,78 @@
-# A tag such as v0.1.0 builds and publishes a release. A manual run only builds. See docs/releasing.md.
+# Each run builds one platform, and publishes it if the run is on a tag. Pushing a tag such as v0.1.0 starts the run for
+# Linux on x86-64. See docs/releasing.md.
 name: Release
+run-name: Release ${{ github.ref_name }} for ${{ inputs.platform || 'linux-x86_64' }}
 
 on:
   push:
     tags: ["v*"]
   workflow_dispatch:
+    inputs:
+      platform:
+        description: The platform to build. On a tag, it is also published.
+        type: choice
+        options: [linux-x86_64, linux-aarch64, macos-aarch64]
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: release-${{ github.ref }}-${{ inputs.platform || 'linux-x86_64' }}
 
 env:
   CARGO_INCREMENTAL: 0
+  PLATFORM: ${{ inputs.platform || 'linux-x86_64' }}
 
 jobs:
-  version:
+  plan:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
+    permissions:
+      actions: read # for the results of CI
+      contents: read
+    outputs:
+      runner: ${{ steps.platform.outputs.runner }}
+      wheel-container: ${{ steps.platform.outputs.container }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      # The containers have glibc 2.28, so the wheels install on RHEL 8, Debian 10 and Ubuntu 20.04.
+      - name: Choose the machines
+        id: platform
+        run: |
+          case "$PLATFORM" in
+            linux-x86_64)  runner=ubuntu-24.04     container=quay.io/pypa/manylinux_2_28_x86_64 ;;
+            linux-aarch64) runner=ubuntu-24.04-arm container=quay.io/pypa/manylinux_2_28_aarch64 ;;
+            macos-aarch64) runner=macos-15         container='' ;;
+            *) exit 1 ;;
+          esac
+          printf 'runner=%s\ncontainer=%s\n' "$runner" "$container" >>"$GITHUB_OUTPUT"
+      # Only runs for a push count: a run for a pull request tests a merge, not this commit.
+      - name: Require that this commit has passed CI
+        if: github.ref_type == 'tag'
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          commit=$(git rev-parse HEAD)
+          workflows=(ci.yml)
+          if [[ $PLATFORM == macos-* ]]; then workflows+=(macos.yml); fi
+          for workflow in "${workflows[@]}"; do
+            result=$(gh run list --workflow "$workflow" --commit "$commit" --event push --limit 1 --json conclusion --jq '.[].conclusion')
+            if [[ $result != success ]]; then
+              echo "::error::$workflow has not passed on $commit: ${result:-no finished run}"
+              exit 1
+            fi
+          done
       - run: rustup toolchain install
       - run: cargo x release check ${TAG:+--tag "$TAG"}
         env:
-          TAG: ${{ github.event_name == 'push' && github.ref_name || '' }}
+          TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
 
   programs:
-    needs: version
-    strategy:
-      matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
-    runs-on: ${{ matrix.runner }}
+    if: inputs.platform != 'macos-aarch64'
+    needs: plan
+    runs-on: ${{ needs.plan.outputs.runner }}
     # A Debian package needs at least the libraries that it was built with. Debian 12 is the oldest system that we support.
     container: rust:bookworm
     timeout-minutes: 180
@@ -46,60 +85,41 @@ jobs:
       - run: cargo x package deb
       - uses: actions/upload-artifact@v4
         with:
-          name: programs-${{ matrix.runner }}
-          path: target/release-artifacts
+          name: built-programs
+          path: |
+            target/release-artifacts
+            target/inventories
           if-no-files-found: error
 
-  wheels:
-    needs: version
-    strategy:
-      matrix:
-        include:
-          # These containers have glibc 2.28, so the wheels install on RHEL 8, Debian 10 and Ubuntu 20.04.
-          - target: x86_64-unknown-linux-gnu
-            runner: ubuntu-24.04
-            container: quay.io/pypa/manylinux_2_28_x86_64
-          - target: aarch64-unknown-linux-gnu
-            runner: ubuntu-24.04-arm
-            container: quay.io/pypa/manylinux_2_28_aarch64
-          - target: aarch64-apple-darwin
-            runner: macos-15
-            container: ""
-    runs-on: ${{ matrix.runner }}
-    container: ${{ matrix.container }}
+  wheel:
+    needs: plan
+    runs-on: ${{ needs.plan.outputs.runner }}
+    container: ${{ needs.plan.outputs.wheel-container }}
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - name: Get rustup and Python in the container
-        if: matrix.container != ''
+        if: needs.plan.outputs.wheel-container != ''
         run: |
           curl --proto '=https' --fail --silent --show-error --output "$RUNNER_TEMP/rustup.sh" https://sh.rustup.rs
           sh "$RUNNER_TEMP/rustup.sh" -y --default-toolchain none
           printf '%s\n' "$HOME/.cargo/bin" /opt/python/cp312-cp312/bin >>"$GITHUB_PATH"
       - run: rustup toolchain install
-      - run: cargo x wheel --target ${{ matrix.target }} --profile dist --check
+      - run: cargo x wheel --check
       - uses: actions/upload-artifact@v4
         with:
-          name: wheel-${{ matrix.target }}
-          path: target/wheels/*.whl
+          name: built-wheel
+          path: |
+            target/wheels
+            target/inventories
           if-no-files-found: error
 
-  crates:
-    needs: version
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - run: rustup toolchain install
-      - run: cargo x package crates --check
-
-  # This job needs all builds, and each job that publishes needs this one.
+  # macOS skips `programs`. Without `!cancelled()` in their conditions, all later jobs would be skipped too.
   assemble:
-    needs: [programs, wheels, crates]
+    if: ${{ !cancelled() && needs.wheel.result == 'success' && (needs.programs.result == 'success' || needs.programs.result == 'skipped') }}
+    needs: [programs, wheel]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
@@ -108,12 +128,18 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@v4
         with:
-          pattern: "{programs,wheel}-*"
-          path: target/release-artifacts
+          pattern: built-*
+          path: target
           merge-multiple: true
       - run: rustup toolchain install
-      - run: cargo x package image
-      - run: cargo x release describe
+      # Syft, which writes the SBOMs, comes from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+      - if: needs.programs.result == 'success'
+        run: cargo x package image
+      - run: |
+          mkdir -p target/release-artifacts
+          mv target/wheels/*.whl target/release-artifacts
+          cargo x release describe "$PLATFORM"
       - uses: actions/upload-artifact@v4
         with:
           name: release
@@ -123,79 +149,88 @@ jobs:
           if-no-files-found: error
 
   # Each destination has a job of its own, which has only the rights for it, and can be repeated alone.
-  publish-crates:
-    if: github.event_name == 'push'
-    needs: assemble
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    environment: release
-    permissions:
-      contents: read
-      id-token: write
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - run: rustup toolchain install
-      - uses: rust-lang/crates-io-auth-action@v1
-        id: registry
-      - run: cargo x release publish-crates
-        env:
-          CARGO_REGISTRY_TOKEN: ${{ steps.registry.outputs.token }}
-
-  publish-wheels:
-    if: github.event_name == 'push'
+  publish-wheel:
+    if: ${{ !cancelled() && needs.assemble.result == 'success' && github.ref_type == 'tag' }}
     needs: assemble
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     environment: release
     permissions:
-      id-token: write
+      id-token: write # for trusted publishing, and the attestation on PyPI
     steps:
       - uses: actions/download-artifact@v4
         with:
-          pattern: wheel-*
-          path: dist
-          merge-multiple: true
+          name: built-wheel
       - uses: pypa/gh-action-pypi-publish@release/v1
         with:
+          packages-dir: wheels
           skip-existing: true
 
-  publish-image:
-    if: github.event_name == 'push'
-    needs: assemble
-    runs-on: ubuntu-24.04
-    timeout-minutes: 15
-    environment: release
-    permissions:
-      packages: write
-    steps:
-      - uses: actions/download-artifact@v4
-        with:
-          name: release
-      - name: Push the image to GitHub's registry, under the name of the repository
-        env:
-          TOKEN: ${{ github.token }}
-        run: |
-          skopeo login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$TOKEN"
-          skopeo copy --all dir:release-artifacts/image "docker://ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
-
   publish-files:
-    if: github.event_name == 'push'
+    if: ${{ !cancelled() && needs.assemble.result == 'success' && github.ref_type == 'tag' }}
     needs: assemble
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     environment: release
     permissions:
-      contents: write
+      attestations: write
+      contents: write # for the release
+      id-token: write # to sign the attestation
     steps:
       - uses: actions/download-artifact@v4
         with:
           name: release
-      - name: Create the release on GitHub
+      - uses: actions/attest-build-provenance@v3
+        with:
+          subject-checksums: release-artifacts/SHA256SUMS-${{ env.PLATFORM }}
+      # The first platform creates the release. No two platforms have a file with the same name.
+      - name: Add the files to the release on GitHub
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
-        run: >-
-          gh release create "$GITHUB_REF_NAME" --verify-tag --title "Dovetail ${GITHUB_REF_NAME#v}"
-          --notes-file release-notes.md release-artifacts/dovetail* release-artifacts/SHA256SUMS
+        run: |
+          tag=$GITHUB_REF_NAME
+          gh release create "$tag" --verify-tag --title "Dovetail ${tag#v}" --notes-file release-notes.md || gh release view "$tag"
+          gh release upload "$tag" release-artifacts/dovetail* "release-artifacts/SHA256SUMS-$PLATFORM"
+
+  publish-image:
+    if: github.ref_type == 'tag' && inputs.platform != 'macos-aarch64'
+    needs: assemble
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    environment: release
+    permissions:
+      attestations: write
+      id-token: write # to sign the attestation
+      packages: write # for the image
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: release
+      # The tag VERSION-PLATFORM has one platform, and the tag VERSION lists all that have been published so far.
+      - name: Push the image to GitHub's registry, under the name of the repository
+        id: push
+        shell: bash # with pipefail
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          image=ghcr.io/${GITHUB_REPOSITORY,,}
+          version=${GITHUB_REF_NAME#v}
+          skopeo login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$TOKEN"
+          skopeo copy --all dir:release-artifacts/image "docker://$image:$version-$PLATFORM"
+
+          # Another platform may publish meanwhile, so this repeats until the tags have not changed.
+          listed=''
+          while true; do
+            tags=$(skopeo list-tags "docker://$image" | jq --raw-output --arg start "$version-linux-" '.Tags | sort[] | select(startswith($start))')
+            if [[ $tags == "$listed" ]]; then break; fi
+            buildah manifest create platforms
+            for tag in $tags; do buildah manifest add --all platforms "docker://$image:$tag"; done
+            buildah manifest push --all --rm --format v2s2 --digestfile digest platforms "docker://$image:$version"
+            listed=$tags
+          done
+          printf 'image=%s\ndigest=%s\n' "$image" "$(cat digest)" >>"$GITHUB_OUTPUT"
+      - uses: actions/attest-build-provenance@v3
+        with:
+          subject-name: ${{ steps.push.outputs.image }}
+          subject-digest: ${{ steps.push.outputs.digest }}

@@ -7,6 +7,7 @@
 )]
 
 mod arm64;
+mod audit;
 mod book;
 mod budget;
 mod client_suites;
@@ -30,6 +31,7 @@ mod surface;
 mod test;
 mod tidy;
 mod tiered;
+mod tool;
 mod wheel;
 mod workspace;
 
@@ -55,6 +57,9 @@ enum Task {
     Test(TestArgs),
     /// Check what the compiler and clippy cannot check: file lengths, unfinished work.
     Tidy,
+    /// Check the dependencies or the workflows.
+    #[command(subcommand)]
+    Audit(audit::Subject),
     /// Check that all programs and tests share one build of the libraries, and that the server's machine code is within its budget.
     Budget {
         /// The profile with which the server has been built: `release` or `ci`.
@@ -170,6 +175,7 @@ fn run(task: Task) -> Result<()> {
     match task {
         Task::Test(args) => test::run(&workspace, &args),
         Task::Tidy => tidy::run(&workspace),
+        Task::Audit(subject) => audit::run(&workspace, subject),
         Task::Budget { profile } => budget::check(&workspace, &profile),
         Task::Docs { check: true } => docs::compare(&workspace),
         Task::Docs { check: false } => docs::write(&workspace),

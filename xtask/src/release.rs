@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use clap::Subcommand;
 
-use crate::package::{VERSION, artifacts};
+use crate::package::{VERSION, artifacts, sbom};
 use crate::workspace::{Workspace, output_of};
 
 #[derive(Debug, Subcommand)]
@@ -18,9 +18,15 @@ pub(crate) enum Step {
         #[arg(long)]
         tag: Option<String>,
     },
-    /// Write SHA256SUMS for the files in target/release-artifacts, and target/release-notes.md from the changelog.
-    Describe,
+    /// Write SBOMs and checksums for the files in target/release-artifacts, and target/release-notes.md from the changelog.
+    Describe {
+        /// The platform of these files, such as linux-x86_64. Each platform has its own file of checksums.
+        platform: String,
+    },
 }
+
+/// The name of a file of checksums, or its beginning.
+pub(crate) const CHECKSUMS: &str = "SHA256SUMS";
 
 /// The files that repeat the version, each with the text that precedes it on its line.
 const VERSIONED: [(&str, &str); 5] = [
@@ -37,7 +43,7 @@ const VERSIONED: [(&str, &str); 5] = [
 pub(crate) fn run(workspace: &Workspace, step: Step) -> Result<()> {
     match step {
         Step::Check { tag } => check(workspace, tag.as_deref()),
-        Step::Describe => describe(workspace),
+        Step::Describe { platform } => describe(workspace, &platform),
     }
 }
 
@@ -86,22 +92,25 @@ fn newest_section(changelog: &str) -> Option<(&str, &str)> {
     changelog.split("\n## ").nth(1)?.split_once('\n')
 }
 
-fn describe(workspace: &Workspace) -> Result<()> {
+fn describe(workspace: &Workspace, platform: &str) -> Result<()> {
     let changelog = workspace.read("CHANGELOG.md")?;
     let (_, notes) = newest_section(&changelog).context("CHANGELOG.md has no version")?;
     fs::write(
         workspace.target.join("release-notes.md"),
         notes.trim_start(),
     )?;
-    write_checksums(&artifacts(workspace)?)
+
+    let folder = artifacts(workspace)?;
+    sbom::write_all(workspace, &folder)?;
+    write_checksums(&folder, &format!("{CHECKSUMS}-{platform}"))
 }
 
-/// Writes the file `SHA256SUMS` for the other files that are directly in `folder`.
-pub(crate) fn write_checksums(folder: &Path) -> Result<()> {
+/// Writes the file `name`, with the checksums of the other files that are directly in `folder`.
+pub(crate) fn write_checksums(folder: &Path, name: &str) -> Result<()> {
     let mut names = Vec::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        if entry.file_type()?.is_file() && entry.file_name() != "SHA256SUMS" {
+        if entry.file_type()?.is_file() && entry.file_name() != name {
             names.push(entry.file_name());
         }
     }
@@ -109,7 +118,7 @@ pub(crate) fn write_checksums(folder: &Path) -> Result<()> {
     names.sort();
 
     let checksums = output_of(Command::new("sha256sum").args(names).current_dir(folder))?;
-    Ok(fs::write(folder.join("SHA256SUMS"), checksums)?)
+    Ok(fs::write(folder.join(name), checksums)?)
 }
 
 #[cfg(test)]

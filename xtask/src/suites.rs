@@ -250,6 +250,12 @@ pub(crate) const SUITES: &[Suite] = &[
         one!(Xtask, "book --check"),
     )
     .waits(),
+    suite(
+        "audit",
+        "are the licences and sources of all dependencies allowed, and do the workflows pass their linters?",
+        &[(Program::Xtask, "audit dependencies"), (Program::Xtask, "audit workflows")],
+    )
+    .waits(),
     // The second line has the doctests of the libraries whose other tests `cargo test` runs through another package.
     suite(
         "tools",

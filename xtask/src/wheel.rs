@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use clap::Args;
 
-use crate::package::notices;
+use crate::package::{Linked, notices, sbom};
 use crate::python::{self, PACKAGE};
 use crate::setup::{pip_install, start_afresh};
 use crate::workspace::{Workspace, apt_install, is_installed, output_of, program, run_visibly};
@@ -57,7 +57,8 @@ fn build(workspace: &Workspace, args: &WheelArgs) -> Result<PathBuf> {
     let work = workspace.target.join("wheel");
     let out = work.join("out");
     start_afresh(&out)?;
-    write_notices(workspace, args.target.as_deref())?;
+    let linked = linked(args.target.as_deref())?;
+    write_notices(workspace, &linked)?;
 
     let mut maturin = program(tools.join("bin/maturin"), "build --locked --profile");
     maturin.arg(&args.profile).arg("--out").arg(&out);
@@ -88,20 +89,22 @@ fn build(workspace: &Workspace, args: &WheelArgs) -> Result<PathBuf> {
     fs::create_dir_all(&wheels)?;
     let wheel = wheels.join(built.file_name());
     fs::rename(built.path(), &wheel)?;
+    sbom::record_crates(workspace, &wheel, &linked)?;
     Ok(wheel)
 }
 
-/// Writes [`NOTICES`]. Most licences of the libraries in the programs require that every copy carries their notice.
-fn write_notices(workspace: &Workspace, target: Option<&str>) -> Result<()> {
+fn linked(target: Option<&str>) -> Result<Linked> {
     let host = output_of(&mut program("rustc", "--print host-tuple"))?;
-    let triple = target.unwrap_or(host.trim());
-    let crates = notices::collect(
-        workspace,
-        "dovetail-python",
-        "dovetail-python/programs",
-        triple,
-    )?;
+    Ok(Linked {
+        package: "dovetail-python",
+        features: "dovetail-python/programs",
+        triple: target.unwrap_or(host.trim()).to_owned(),
+    })
+}
 
+/// Writes [`NOTICES`]. Most licences of the libraries in the programs require that every copy carries their notice.
+fn write_notices(workspace: &Workspace, linked: &Linked) -> Result<()> {
+    let crates = notices::collect(workspace, linked)?;
     let text = format!("{LUA_NOTICE}\n\n{crates}");
     Ok(fs::write(workspace.root.join(PACKAGE).join(NOTICES), text)?)
 }

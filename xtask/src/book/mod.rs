@@ -3,14 +3,15 @@
 mod site;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 
-use crate::setup::{conda_install, start_afresh};
-use crate::workspace::{Workspace, is_installed, output_of, program, version_of};
+use crate::setup::start_afresh;
+use crate::tool::Tool;
+use crate::workspace::{Workspace, output_of, program};
 use site::Site;
 
 const MDBOOK: Tool = Tool {
@@ -78,35 +79,4 @@ fn check_links<'a>(
     let status = command.args(inputs).current_dir(folder).status()?;
     ensure!(status.success(), "lychee failed ({status})");
     Ok(())
-}
-
-/// A program from conda-forge, whose package has the same name.
-struct Tool {
-    name: &'static str,
-    version: &'static str,
-}
-
-impl Tool {
-    /// Returns the pinned version, and installs it if necessary. Without micromamba, any version in `PATH` will do.
-    fn find(&self, workspace: &Workspace) -> Result<PathBuf> {
-        let Self { name, version } = self;
-        let is_pinned = |path: &Path| version_of(path).is_ok_and(|says| says.ends_with(version));
-
-        let folder = workspace.target.join("tools").join(name);
-        let installed = folder.join("bin").join(name);
-        if is_pinned(&installed) {
-            return Ok(installed);
-        }
-
-        let in_path = PathBuf::from(name);
-        if is_pinned(&in_path) || (is_installed(name) && !is_installed("micromamba")) {
-            return Ok(in_path);
-        }
-
-        println!("installing {name} {version}");
-        conda_install(&folder, &format!("{name}={version}")).with_context(|| {
-            format!("{name} is missing: install `micromamba`, or run `cargo install --locked {name}@{version}`")
-        })?;
-        Ok(installed)
-    }
 }

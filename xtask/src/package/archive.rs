@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::{Build, PROGRAMS, Target, VERSION, artifacts, notices};
-use crate::release::write_checksums;
+use super::{Build, Linked, PROGRAMS, Target, VERSION, artifacts, notices, sbom};
+use crate::release::{CHECKSUMS, write_checksums};
 use crate::setup::start_afresh;
 use crate::workspace::{Workspace, output_of, program, version_of};
 
@@ -49,7 +49,7 @@ pub(super) fn build(workspace: &Workspace, build: &Build) -> Result<()> {
         notices::write(workspace, build.target)?,
         folder.join(notices::NAME),
     )?;
-    write_checksums(&folder)?;
+    write_checksums(&folder, CHECKSUMS)?;
 
     let archive = path(workspace, build.target)?;
     let mut tar = program(
@@ -57,6 +57,9 @@ pub(super) fn build(workspace: &Workspace, build: &Build) -> Result<()> {
         "--create --gzip --sort=name --owner=0 --group=0 --numeric-owner --file",
     );
     output_of(tar.arg(&archive).arg(name).current_dir(staging))?;
+
+    sbom::record_crates(workspace, &archive, &Linked::in_packages(build.target))?;
+    sbom::record_static_libraries(workspace, &archive, build.target)?;
     println!("{}", archive.display());
     Ok(())
 }
@@ -66,7 +69,12 @@ pub(super) fn unpack(workspace: &Workspace, target: Target, folder: &Path) -> Re
     start_afresh(folder)?;
     let mut tar = program("tar", "--extract --strip-components=1 --file");
     output_of(tar.arg(path(workspace, target)?).current_dir(folder))?;
-    output_of(program("sha256sum", "--check SHA256SUMS").current_dir(folder)).map(drop)
+    output_of(
+        program("sha256sum", "--check")
+            .arg(CHECKSUMS)
+            .current_dir(folder),
+    )
+    .map(drop)
 }
 
 /// Checks that the programs in the archive start.

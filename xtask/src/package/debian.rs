@@ -10,7 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::{Build, artifacts, notices};
+use super::{Build, Linked, artifacts, notices, sbom};
 use crate::workspace::{
     Workspace, cargo, output_of, program, remove_folder, require, run_visibly, version_of,
 };
@@ -53,7 +53,10 @@ pub(super) fn build(workspace: &Workspace, build: &Build) -> Result<PathBuf> {
         "{package} does not depend on its libraries: see whether dpkg-shlibdeps works"
     );
     println!("{package} depends on {}", depends.trim());
-    Ok(PathBuf::from(package))
+
+    let package = PathBuf::from(package);
+    sbom::record_crates(workspace, &package, &Linked::in_packages(build.target))?;
+    Ok(package)
 }
 
 /// Installs cargo-deb if it is missing, and returns its path.

@@ -8,7 +8,9 @@ mod build;
 mod chart;
 mod debian;
 mod image;
+mod linked;
 pub(crate) mod notices;
+pub(crate) mod sbom;
 
 use std::fs;
 use std::path::PathBuf;
@@ -17,6 +19,7 @@ use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 
 pub(crate) use self::build::{Build, Target, add_architecture};
+pub(crate) use self::linked::Linked;
 use crate::workspace::{Workspace, is_root};
 
 /// The version of all crates and artifacts.

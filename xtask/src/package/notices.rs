@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use super::{FEATURES, Target};
+use super::{Linked, Target};
 use crate::docs::PACKAGED_FOLDER;
-use crate::workspace::{Workspace, cargo, output_of, text};
+use crate::workspace::{Workspace, text};
 
 /// The name of the file with the notices.
 pub(super) const NAME: &str = "third-party-notices";
@@ -19,7 +19,7 @@ const PREFIXES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTI
 
 /// Writes the notices of the packages for `target` among the generated files, and returns the path.
 pub(super) fn write(workspace: &Workspace, target: Target) -> Result<PathBuf> {
-    let notices = collect(workspace, "dovetail-server", FEATURES, &target.triple())?;
+    let notices = collect(workspace, &Linked::in_packages(target))?;
 
     let folder = workspace.root.join(PACKAGED_FOLDER);
     fs::create_dir_all(&folder)?;
@@ -28,29 +28,11 @@ pub(super) fn write(workspace: &Workspace, target: Target) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// The notices of the crates that `package` links, with these features and for this target.
-pub(crate) fn collect(
-    workspace: &Workspace,
-    package: &str,
-    features: &str,
-    triple: &str,
-) -> Result<String> {
-    let ask = |question: &str| {
-        let mut command = cargo();
-        command.args(question.split(' ')).arg(triple);
-        output_of(
-            command
-                .args(["--locked", "--features", features])
-                .current_dir(&workspace.root),
-        )
-    };
-    // The tree has only what is linked. A line has a name, a version, and perhaps a remark such as the path of our own crates.
-    let tree = ask(&format!(
-        "tree --package {package} --edges normal,no-proc-macro --prefix none --color never --target"
-    ))?;
-    let linked: BTreeSet<&str> = tree.lines().collect();
-    let metadata: Value =
-        serde_json::from_str(&ask("metadata --format-version=1 --filter-platform")?)?;
+/// The notices of the third-party crates in some programs.
+pub(crate) fn collect(workspace: &Workspace, linked: &Linked) -> Result<String> {
+    let crates = linked.crates(workspace)?;
+    let metadata = linked.ask(workspace, "metadata --format-version=1 --filter-platform")?;
+    let metadata: Value = serde_json::from_str(&metadata)?;
 
     let mut notices =
         String::from("The programs contain these crates. The texts of their licences follow.\n\n");
@@ -60,7 +42,8 @@ pub(crate) fn collect(
         .context("no packages in metadata")?
     {
         let name = format!("{} v{}", text(package, "name")?, text(package, "version")?);
-        if !linked.contains(name.as_str()) {
+        let is_ours = package["source"].is_null();
+        if is_ours || !crates.contains(&name) {
             continue;
         }
         notices += &format!("{name}: {}\n", text(package, "license")?);

@@ -1,0 +1,68 @@
+//! `cargo x audit`: checks the dependencies and the workflows with other people's linters.
+
+use std::fs;
+
+use anyhow::Result;
+use clap::Subcommand;
+
+use crate::tool::Tool;
+use crate::workspace::{Workspace, program, run_visibly};
+
+const CARGO_DENY: Tool = Tool {
+    name: "cargo-deny",
+    version: "0.19.0",
+};
+
+const ACTIONLINT: Tool = Tool {
+    name: "actionlint",
+    version: "1.7.12",
+};
+
+const SHELLCHECK: Tool = Tool {
+    name: "shellcheck",
+    version: "0.11.0",
+};
+
+const ZIZMOR: Tool = Tool {
+    name: "zizmor",
+    version: "1.23.1",
+};
+
+#[derive(Clone, Copy, Debug, Subcommand)]
+pub(crate) enum Subject {
+    /// Check the licences and sources of the dependencies against .cargo/deny.toml.
+    Dependencies,
+    /// Look up the dependencies in the RustSec database. This needs the internet.
+    Advisories,
+    /// Check the workflows in .github for mistakes and for insecure patterns.
+    Workflows,
+}
+
+pub(crate) fn run(workspace: &Workspace, subject: Subject) -> Result<()> {
+    match subject {
+        Subject::Dependencies => cargo_deny(workspace, &["licenses", "bans", "sources"]),
+        Subject::Advisories => cargo_deny(workspace, &["advisories"]),
+        Subject::Workflows => lint_workflows(workspace),
+    }
+}
+
+fn cargo_deny(workspace: &Workspace, checks: &[&str]) -> Result<()> {
+    let mut deny = program(CARGO_DENY.find(workspace)?, "--workspace --locked check");
+    run_visibly(deny.args(checks).current_dir(&workspace.root))
+}
+
+fn lint_workflows(workspace: &Workspace) -> Result<()> {
+    // The linters would find the files only in a git repository.
+    let mut workflows = Vec::new();
+    for entry in fs::read_dir(workspace.root.join(".github/workflows"))? {
+        workflows.push(entry?.path());
+    }
+
+    // By default, the result would depend on which linters for scripts are in `PATH`.
+    let mut actionlint = program(ACTIONLINT.find(workspace)?, "-pyflakes= -shellcheck");
+    run_visibly(actionlint.arg(SHELLCHECK.find(workspace)?).args(&workflows))?;
+
+    let options = "--offline --quiet --strict-collection --config .github/zizmor.yml";
+    let mut zizmor = program(ZIZMOR.find(workspace)?, options);
+    run_visibly(zizmor.args(&workflows).current_dir(&workspace.root))
+}
