@@ -7,6 +7,7 @@
 )]
 
 mod arm64;
+mod audit;
 mod book;
 mod budget;
 mod client_suites;
@@ -32,6 +33,7 @@ mod surface;
 mod test;
 mod tidy;
 mod tiered;
+mod tool;
 mod wheel;
 mod workspace;
 
@@ -57,6 +59,9 @@ enum Task {
     Test(TestArgs),
     /// Check what the compiler and clippy cannot check: file lengths, unfinished work.
     Tidy,
+    /// Check the dependencies or the workflows.
+    #[command(subcommand)]
+    Audit(audit::Subject),
     /// Check that all programs and tests share one build of the libraries, and that the server's machine code is within its budget.
     Budget {
         /// The profile with which the server has been built: `release` or `ci`.
@@ -85,7 +90,7 @@ enum Task {
         #[arg(long, conflicts_with_all = ["programs", "kafka"])]
         guides: bool,
     },
-    /// Build the static programs, the Debian package, the image or the crates, in target/release-artifacts.
+    /// Build the static programs, the Debian package or the image, in target/release-artifacts.
     Package(package::PackageArgs),
     /// The steps of a release that build nothing. See docs/releasing.md.
     #[command(subcommand)]
@@ -182,6 +187,7 @@ fn run(task: Task) -> Result<()> {
     match task {
         Task::Test(args) => test::run(&workspace, &args),
         Task::Tidy => tidy::run(&workspace),
+        Task::Audit(subject) => audit::run(&workspace, subject),
         Task::Budget { profile } => budget::check(&workspace, &profile),
         Task::Docs { check: true } => docs::compare(&workspace),
         Task::Docs { check: false } => docs::write(&workspace),

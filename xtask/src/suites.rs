@@ -250,6 +250,12 @@ pub(crate) const SUITES: &[Suite] = &[
         one!(Xtask, "book --check"),
     )
     .waits(),
+    suite(
+        "audit",
+        "are the licences and sources of all dependencies allowed, and do the workflows pass their linters?",
+        &[(Program::Xtask, "audit dependencies"), (Program::Xtask, "audit workflows")],
+    )
+    .waits(),
     // The second line has the doctests of the libraries whose other tests `cargo test` runs through another package.
     suite(
         "tools",
@@ -633,12 +639,6 @@ pub(crate) const SUITES: &[Suite] = &[
         "package",
         "can it be installed where there is no Rust, and does it start there?",
         one!(Xtask, "package static deb image --check --profile release"),
-    )
-    .long(),
-    suite(
-        "crates",
-        "do the packaged crates build and run without this repository?",
-        one!(Xtask, "package crates --check"),
     )
     .long(),
     suite(

@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use clap::Args;
 
-use crate::package::notices;
+use crate::package::{Linked, notices, sbom};
 use crate::python::{self, PACKAGE};
 use crate::setup::{pip_install, start_afresh};
 use crate::workspace::{Workspace, apt_install, is_installed, output_of, program, run_visibly};
@@ -24,12 +24,6 @@ const NOTICES: &str = "LICENSE-THIRD-PARTY";
 
 /// Lua's sources come from a crate that only a build script uses, so the notices of the linked crates lack it.
 const LUA_NOTICE: &str = "The programs contain Lua, Copyright (C) 1994-2012 Lua.org, PUC-Rio, under the terms in LICENSE-MIT.";
-
-/// The files with the licences of the traces and the recording in `dovetail-bench`.
-const DATA_NOTICES: [&str; 2] = [
-    "benches/traces/ATTRIBUTION.md",
-    "benches/recordings/README.md",
-];
 
 /// Options of `cargo x wheel`.
 #[derive(Args, Debug)]
@@ -63,7 +57,8 @@ fn build(workspace: &Workspace, args: &WheelArgs) -> Result<PathBuf> {
     let work = workspace.target.join("wheel");
     let out = work.join("out");
     start_afresh(&out)?;
-    write_notices(workspace, args.target.as_deref())?;
+    let linked = linked(args.target.as_deref())?;
+    write_notices(workspace, &linked)?;
 
     let mut maturin = program(tools.join("bin/maturin"), "build --locked --profile");
     maturin.arg(&args.profile).arg("--out").arg(&out);
@@ -94,27 +89,23 @@ fn build(workspace: &Workspace, args: &WheelArgs) -> Result<PathBuf> {
     fs::create_dir_all(&wheels)?;
     let wheel = wheels.join(built.file_name());
     fs::rename(built.path(), &wheel)?;
+    sbom::record_crates(workspace, &wheel, &linked)?;
     Ok(wheel)
 }
 
-/// Writes [`NOTICES`]. Most licences of the code and data in the programs require that every copy carries their notice.
-fn write_notices(workspace: &Workspace, target: Option<&str>) -> Result<()> {
+fn linked(target: Option<&str>) -> Result<Linked> {
     let host = output_of(&mut program("rustc", "--print host-tuple"))?;
-    let triple = target.unwrap_or(host.trim());
-    let crates = notices::collect(
-        workspace,
-        "dovetail-python",
-        "dovetail-python/programs",
-        triple,
-    )?;
+    Ok(Linked {
+        package: "dovetail-python",
+        features: "dovetail-python/programs",
+        triple: target.unwrap_or(host.trim()).to_owned(),
+    })
+}
 
-    let mut text = format!("{LUA_NOTICE}\n\n{crates}");
-    for path in DATA_NOTICES {
-        text += &format!(
-            "\n======== Data in dovetail-bench\n\n{}",
-            workspace.read(path)?
-        );
-    }
+/// Writes [`NOTICES`]. Most licences of the libraries in the programs require that every copy carries their notice.
+fn write_notices(workspace: &Workspace, linked: &Linked) -> Result<()> {
+    let crates = notices::collect(workspace, linked)?;
+    let text = format!("{LUA_NOTICE}\n\n{crates}");
     Ok(fs::write(workspace.root.join(PACKAGE).join(NOTICES), text)?)
 }
 
@@ -146,10 +137,6 @@ fn check(workspace: &Workspace, wheel: &Path) -> Result<()> {
     };
     run_visibly(isolated("python", "-m pip install --quiet --no-index").arg(wheel))?;
     run_visibly(isolated("python", "-c").arg(FIRST_REPLY))?;
-    run_visibly(&mut isolated(
-        "dovetail-bench",
-        "requests server=dovetail workload=get seconds=0.1 --rounds 1",
-    ))?;
 
     // The example for Node does not use the package, and the machines that build releases have no Node.
     let tests = workspace.root.join(PACKAGE).join("tests");

@@ -6,10 +6,11 @@
 mod archive;
 mod build;
 mod chart;
-pub(crate) mod crates;
 mod debian;
 mod image;
+mod linked;
 pub(crate) mod notices;
+pub(crate) mod sbom;
 
 use std::fs;
 use std::path::PathBuf;
@@ -18,6 +19,7 @@ use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 
 pub(crate) use self::build::{Build, Target, add_architecture};
+pub(crate) use self::linked::Linked;
 use crate::workspace::{Workspace, is_root};
 
 /// The version of all crates and artifacts.
@@ -55,8 +57,6 @@ enum Kind {
     Deb,
     /// One container image for all processors whose archive has been built.
     Image,
-    /// The crates, as the Rust registry would get them.
-    Crates,
 }
 
 pub(crate) fn run(workspace: &Workspace, args: &PackageArgs) -> Result<()> {
@@ -91,12 +91,6 @@ pub(crate) fn run(workspace: &Workspace, args: &PackageArgs) -> Result<()> {
         if args.check {
             image::check(workspace, build.target)?;
             chart::check(workspace)?;
-        }
-    }
-    if wants(Kind::Crates) {
-        let packaged = crates::build(workspace)?;
-        if args.check {
-            crates::check(workspace, &packaged)?;
         }
     }
     Ok(())
