@@ -50,8 +50,17 @@ class Announcing:
 db = Announcing()
 ";
 
+/// The blocks of code in a page of `docs/operations`.
+pub(crate) fn code_blocks(page: &str, language: &str) -> Result<Vec<String>> {
+    let guide = fs::read_to_string(Path::new(SOURCES).join("../docs/operations").join(page))?;
+    let fence = format!("```{language}\n");
+    let rests = guide.split(&fence).skip(1);
+    let blocks = rests.filter_map(|rest| rest.split("```").next());
+    Ok(blocks.map(str::to_owned).collect())
+}
+
 /// The consumer from the guide, in its own folder.
-struct Consumer {
+pub(crate) struct Consumer {
     process: Background,
     dir: TempDir,
 }
@@ -59,12 +68,7 @@ struct Consumer {
 impl Consumer {
     /// Starts it. The topic must exist. `extra` is more Python, which runs before the loop.
     fn start(log: &Log, extra: &str) -> Result<Self> {
-        let guide = fs::read_to_string(Path::new(SOURCES).join("../docs/operations/cdc.md"))?;
-        let blocks = guide
-            .split("```python\n")
-            .skip(1)
-            .filter_map(|rest| rest.split("```").next());
-        let [tables, kafka, nats] = blocks.collect::<Vec<_>>()[..] else {
+        let [_, kafka, nats] = &code_blocks("cdc.md", "python")?[..] else {
             bail!("the guide must have three blocks of Python");
         };
 
@@ -72,10 +76,21 @@ impl Consumer {
             Log::Kafka(_) => ("confluent_kafka", kafka),
             Log::JetStream(_) => ("nats", nats),
         };
+        Self::start_with(
+            log,
+            python_program(package, &[])?,
+            &format!("{extra}{main}"),
+        )
+    }
+
+    /// Starts `python` with the tables and the function `apply` of the guide, followed by `main`.
+    pub(crate) fn start_with(log: &Log, mut python: Command, main: &str) -> Result<Self> {
+        let blocks = code_blocks("cdc.md", "python")?;
+        let tables = blocks.first().context("the guide has no Python")?;
         let dir = TempDir::new()?;
         fs::write(
             dir.path().join("consumer.py"),
-            [tables, PRINT_COMMITS, extra, main].concat(),
+            [tables.as_str(), PRINT_COMMITS, main].concat(),
         )?;
         let addresses = log.addresses();
         let address = addresses
@@ -84,7 +99,6 @@ impl Consumer {
             .unwrap_or_default()
             .trim_start_matches("kafka://");
 
-        let mut python = python_program(package, &[])?;
         python
             .current_dir(dir.path())
             .args(["consumer.py", address, log.name()]);
@@ -93,7 +107,7 @@ impl Consumer {
     }
 
     /// Waits until SQLite has exactly the keys of `primaries`.
-    fn await_equal(&mut self, primaries: &[&Server]) -> Result<()> {
+    pub(crate) fn await_equal(&mut self, primaries: &[&Server]) -> Result<()> {
         let mut dataset = Mirror::default();
         for primary in primaries {
             await_field(primary, "cdc_caught_up", "1")?;
@@ -157,7 +171,7 @@ fn read_tables(dir: &Path) -> Result<Mirror> {
     Ok(mirror)
 }
 
-fn launch(log: &Log) -> Result<Launch> {
+pub(crate) fn launch(log: &Log) -> Result<Launch> {
     let launch = quick_replication(Launch::new(&program()?));
     let launch = launch
         .option("cdc-url", &log.addresses())
@@ -178,7 +192,7 @@ pub(crate) fn await_field(server: &Server, name: &str, value: &str) -> Result<()
     reached.with_context(|| format!("the log of the server ends with:\n{}", tail(&server.log())))
 }
 
-fn say_all(client: &mut Client, lines: &[&str]) -> Result<()> {
+pub(crate) fn say_all(client: &mut Client, lines: &[&str]) -> Result<()> {
     for line in lines {
         let reply = client.say(line)?;
         ensure!(!reply.is_error(), "{line}: {reply:?}");
@@ -187,7 +201,7 @@ fn say_all(client: &mut Client, lines: &[&str]) -> Result<()> {
 }
 
 /// Changes keys of all types and sizes. In a cluster, a node executes only the commands for its own keys.
-fn write(server: &Server, round: u32) -> Result<()> {
+pub(crate) fn write(server: &Server, round: u32) -> Result<()> {
     let mut commands: Vec<Vec<Vec<u8>>> = Vec::new();
     for number in round * 30..(round + 1) * 30 {
         let lines = format!(
@@ -291,8 +305,8 @@ fn sqlite_follows_collections_that_change_during_their_rewrite(log: Log) -> Resu
 const PRINT_REASONS: &str = "
 silent = apply
 def apply(key, value):
-    if value and json.loads(value)['op'] == 'd':
-        print(json.loads(key)['key'], json.loads(value)['source']['reason'], flush=True)
+    if value and (event := json.loads(value)['payload'])['op'] == 'd':
+        print(event['before']['key'], event['source']['reason'], flush=True)
     silent(key, value)
 ";
 
@@ -337,9 +351,9 @@ fn a_consumer_learns_why_a_key_is_gone(log: Log) -> Result<()> {
 const ONLY_GROWTH: &str = "
 counters, unchecked = {}, apply
 def apply(key, value):
-    if 'part' not in json.loads(key):
-        after = json.loads(value)['after']
-        if after.get('key', '').startswith('counter:'):
+    if json.loads(key)['payload']['part'] == 0:
+        after = json.loads(value)['payload']['after']
+        if after['key'].startswith('counter:'):
             assert int(after['value']) >= counters.get(key, 0), value
             counters[key] = int(after['value'])
         assert after['type'], value

@@ -216,16 +216,12 @@ impl Appender {
         let (mut messages, mut bytes) = (Vec::new(), 0);
         while let Some(record) = records.next() {
             // A tombstone would replace the deletion before any consumer has seen it, so the deletion stands in for it.
-            let has_tombstone = records
+            let is_deletion = records
                 .next_if(|next| next.key == record.key && next.value.is_none())
                 .is_some();
-            let is_deletion = record
-                .value
-                .is_some_and(|value| has_tombstone && fingerprint(value).is_none());
-            let value = record.value.filter(|_| is_deletion || !has_tombstone);
 
-            let mut message = self.message_of(Record { value, ..record })?;
-            if self.supports_ttls && (has_tombstone || value.is_none()) {
+            let mut message = self.message_of(record)?;
+            if self.supports_ttls && is_deletion {
                 message.headers.insert("Nats-TTL", DELETION_TTL);
             }
             bytes += message.payload.len();
@@ -506,12 +502,18 @@ mod tests {
 
     #[test]
     fn any_key_is_one_token_of_a_subject() {
-        let subject = |key: &str| subject_of("shop", &RecordKey::parse(key.as_bytes()).unwrap());
-        assert_eq!(subject(r#"{"db":0,"key":"user:7"}"#), "shop.0.user:7");
+        let subject = |row: &str| {
+            let key = format!(r#"{{"payload":{row}}}"#);
+            subject_of("shop", &RecordKey::parse(key.as_bytes()).unwrap())
+        };
+        assert_eq!(
+            subject(r#"{"db":0,"key":"user:7","part":0}"#),
+            "shop.0.user:7"
+        );
         assert_eq!(
             subject(r#"{"db":2,"key":"a.* >","part":3}"#),
             "shop.2.a%2E%2A%20%3E.3"
         );
-        assert!(subject(r#"{"db":0,"key":""}"#).starts_with("shop.0.#"));
+        assert!(subject(r#"{"db":0,"key":"","part":0}"#).starts_with("shop.0.#"));
     }
 }

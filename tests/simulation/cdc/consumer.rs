@@ -2,19 +2,30 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use dovetail_seam::cdc::{RecordKey, fingerprint};
 use dovetail_tests::mirror::{Mirror, MirroredKey};
 use dovetail_tests::sim::{SimTopic, StoredRecord};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
-/// The envelope of a record. `None` for a tombstone.
+/// The envelope of a record, with the fields of a document in place of `after.value`. `None` for a tombstone.
 pub(super) fn envelope(record: &StoredRecord) -> Option<Json> {
-    Some(serde_json::from_slice(record.value.as_ref()?).expect("a record is JSON"))
+    let mut value: Json = serde_json::from_slice(record.value.as_ref()?).expect("a record is JSON");
+    let mut envelope = value["payload"].take();
+
+    if envelope["after"]["format"] == "json" {
+        let after = envelope["after"].as_object_mut().expect("a row");
+        let text = after.remove("value").expect("a value");
+        let document: serde_json::Map<_, _> =
+            serde_json::from_str(text.as_str().expect("a string")).expect("a JSON object");
+        after.extend(document);
+    }
+    Some(envelope)
 }
 
 /// The bytes of a string in `after`.
 pub(super) fn decode(after: &Json, text: &str) -> Vec<u8> {
-    if after["encoding"] == "base64" {
+    if after["format"] == "base64" || after["encoding"] == "base64" {
         STANDARD.decode(text).expect("Base64")
     } else {
         text.as_bytes().to_vec()
@@ -38,7 +49,7 @@ pub(super) fn replay(records: &[StoredRecord]) -> Mirror {
 
 fn apply(key: &mut MirroredKey, after: &Json) {
     key.type_name = after["type"].as_str().expect("a type").to_owned();
-    key.expires_at = after["expires_at"].as_i64();
+    key.expires_at = after["expires_at"].as_i64().filter(|time| *time != -1);
     if let Some(first) = after["trimmed_before"].as_str() {
         key.elements
             .retain(|id, _| stream_id(id) >= stream_id(first.as_bytes()));
@@ -89,6 +100,21 @@ fn apply(key: &mut MirroredKey, after: &Json) {
     }
 }
 
+/// The rows of a consumer such as Flink, which has one for each record key, and ignores tombstones.
+fn table_rows(records: &[StoredRecord]) -> BTreeMap<&RecordKey, &[u8]> {
+    let values = records
+        .iter()
+        .filter_map(|record| Some((&record.key, record.value.as_deref()?)));
+    let mut rows = BTreeMap::new();
+    for (key, value) in values {
+        match fingerprint(value) {
+            Some(_) => rows.insert(key, value),
+            None => rows.remove(key),
+        };
+    }
+    rows
+}
+
 fn stream_id(text: &[u8]) -> Vec<u64> {
     let numbers = str::from_utf8(text).expect("an id").split('-');
     numbers
@@ -102,6 +128,10 @@ pub(super) fn ensure_mirrored(topic: &SimTopic, dataset: &Mirror) -> Result<(), 
     for (consumer, records) in [("old", &topic.records()), ("new", &compacted)] {
         let compared = replay(records).ensure_equals(dataset);
         compared.map_err(|error| format!("{consumer} consumer: {error}"))?;
+    }
+
+    if table_rows(&topic.records()) != table_rows(&compacted) {
+        return Err("a consumer that ignores tombstones has other rows".to_owned());
     }
 
     let mut next_parts = BTreeMap::new();

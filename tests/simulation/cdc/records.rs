@@ -61,9 +61,9 @@ fn a_record_has_the_result_the_ttl_the_time_and_the_reason() {
     let now = secs * 1000 + micros / 1000;
     let expected = json!({
         "before": null,
-        "after": {"db": 0, "key": "visits", "type": "string", "expires_at": expires_at, "value": "42"},
-        "source": {"connector": "dovetail", "name": "dovetail-cdc", "ts_ms": now, "snapshot": "false", "reason": "write"},
-        "op": "u",
+        "after": {"db": 0, "key": "visits", "part": 0, "type": "string", "expires_at": expires_at, "format": "text", "value": "42"},
+        "source": {"connector": "dovetail", "name": "dovetail-cdc", "ts_ms": now, "reason": "write"},
+        "op": "c",
         "ts_ms": now,
     });
     assert_eq!(records_for(&mut server, "INCR visits"), [expected]);
@@ -77,12 +77,12 @@ fn a_record_has_the_result_the_ttl_the_time_and_the_reason() {
 fn commands_that_move_or_remove_keys_cause_deletions() {
     let mut server = started(&[]);
     for (line, expected) in [
-        ("SADD a x", &["u 0 a write"][..]),
-        ("RENAME a b", &["d 0 a write", "u 0 b write"]),
-        ("MOVE b 1", &["d 0 b write", "u 1 b write"]),
+        ("SADD a x", &["c 0 a write"][..]),
+        ("RENAME a b", &["d 0 a write", "c 0 b write"]),
+        ("MOVE b 1", &["d 0 b write", "c 1 b write"]),
         ("SWAPDB 0 1", &["d 1 b snapshot", "r 0 b snapshot"]),
         ("SREM b x", &["d 0 b write"]),
-        ("SET c 1", &["u 0 c write"]),
+        ("SET c 1", &["c 0 c write"]),
         ("FLUSHALL", &["d 0 c snapshot"]),
     ] {
         assert_eq!(
@@ -144,7 +144,7 @@ fn a_large_collection_gets_records_with_only_the_changed_elements() {
     server.say("HPEXPIRE h 5000 FIELDS 1 9");
     server.catch_up();
     let records = records_of(&mut server, |server| server.wait(5_000));
-    assert_eq!(summaries(&records), ["u 0 h expiry"]);
+    assert_eq!(summaries(&records), ["c 0 h expiry"]);
     assert_eq!(records[0]["after"]["elements"], json!({"9": null}));
     server.verify().unwrap();
 }
@@ -167,10 +167,15 @@ fn many_changed_elements_are_published_in_steps() {
 
 #[test]
 fn no_record_exceeds_the_limit_and_omissions_are_reported() {
-    let mut server = started(&["cdc-max-record-size 64kb", "value-compression lz4"]);
+    let mut server = started(&[
+        "cdc-max-record-size 64kb",
+        "cdc-schema yes",
+        "value-compression lz4",
+    ]);
     let long = |text: &str| text.repeat(200_000 / text.len()).into_bytes();
     server.call(&[&b"SET"[..], b"\xff\0", &long("\"\u{20ac}\n")]);
     server.call(&[&b"SET"[..], &[b'"'; 8192], &long("\0")]);
+    server.call(&[&b"SET"[..], b"quotes", &long("\"")]);
     server.call(&[&b"SET"[..], b"compressed", &long("abc")[..5000]]);
     server.call(&[
         &b"JSON.SET"[..],
@@ -235,6 +240,76 @@ fn a_restart_publishes_only_the_differences() {
             "r 0 new snapshot"
         ]
     );
+}
+
+#[test]
+fn a_restart_with_another_schema_setting_publishes_every_key() {
+    let mut first = started(&[]);
+    first.say("SET same 1");
+    first.catch_up();
+    let topic = first.topic.clone();
+    drop(first);
+
+    for (seed, expected) in [(2, &["r 0 same snapshot"][..]), (3, &[])] {
+        let mut server = Server::with_topic(seed, &["cdc-schema yes"], &topic);
+        let records = records_for(&mut server, "SET same 1");
+        assert_eq!(summaries(&records), expected);
+    }
+}
+
+/// Whether `value` has the type that `schema` describes, in the notation of Kafka Connect, and no other fields.
+fn conforms(value: &Json, schema: &Json) -> bool {
+    match (value, schema["type"].as_str().expect("a type")) {
+        (Json::Null, _) => schema["optional"] == true,
+        (Json::String(_), "string") => true,
+        (Json::Number(number), "int32" | "int64") => number.is_i64(),
+        (Json::Object(members), "struct") => {
+            let fields = schema["fields"].as_array().expect("fields");
+            let is_declared = |name: &String| fields.iter().any(|field| field["field"] == *name);
+            let is_valid =
+                |field: &Json| conforms(&value[field["field"].as_str().expect("a name")], field);
+            members.keys().all(is_declared) && fields.iter().all(is_valid)
+        }
+        _ => false,
+    }
+}
+
+#[test]
+fn records_of_every_shape_have_what_consumers_of_debezium_need() {
+    let mut server = started(&["cdc-schema yes", "cdc-max-record-size 64kb"]);
+    let writes = "SET s \0 EX 90;HSET h a 1 b 2;HEXPIRE h 90 FIELDS 1 a;SADD set a;ZADD z 1 a;RPUSH l a;ARSET a 1 a;\
+                  XADD x MAXLEN 1 * f v;JSON.SET j $ [1];BF.ADD filter a;SET base64:YQ== 1";
+    for max_whole_size in [1000, 0, 0] {
+        server.say(&format!("CONFIG SET cdc-max-whole-size {max_whole_size}"));
+        for line in writes.split(';') {
+            server.say(line);
+        }
+        server.verify().unwrap();
+    }
+    let oversized = format!("HSET h large {}", "x".repeat(70_000));
+    for line in ["HDEL h b", &oversized, "FLUSHALL"] {
+        server.say(line);
+        server.catch_up();
+    }
+    server.verify().unwrap();
+
+    for record in server.topic.records() {
+        let Some(value) = record.value else { continue };
+        let value: Json = serde_json::from_slice(&value).unwrap();
+        let (schema, payload) = (&value["schema"], &value["payload"]);
+        assert!(schema["name"].as_str().unwrap().ends_with(".Envelope"));
+        assert!(conforms(payload, schema), "{payload}");
+
+        // Pathway refuses a row in which a column is missing or null.
+        if let Some(row) = payload["after"].as_object() {
+            let cells = row.values().filter(|cell| !cell.is_null());
+            assert_eq!(cells.count(), 7, "{payload}");
+        }
+
+        // Flink ends its job at an update or a deletion without `before`.
+        let needs_before = payload["op"] == "u" || payload["op"] == "d";
+        assert_eq!(payload["before"].is_object(), needs_before, "{payload}");
+    }
 }
 
 #[test]

@@ -94,7 +94,8 @@ mod tests {
         ] {
             assert_eq!(partition_of(key.as_bytes(), i32::MAX), hash & i32::MAX);
         }
-        let (head, part) = (br#"{"db":0,"key":"k"}"#, br#"{"db":0,"key":"k","part":7}"#);
+        let head = br#"{"payload":{"db":0,"key":"k","part":0}}"#;
+        let part = br#"{"payload":{"db":0,"key":"k","part":7}}"#;
         assert_eq!(partition_of(head, 1000), partition_of(part, 1000));
     }
 }

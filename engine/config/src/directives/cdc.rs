@@ -23,6 +23,11 @@ group! {
         partitions: u32 = 12,
         "cdc-partitions", int(1, 10_000), StartOnly, Live;
 
+        /// Whether each record includes its schema, as Kafka Connect needs it for Debezium's transformations. This adds
+        /// about 1 KB to each record.
+        schema: bool = false,
+        "cdc-schema", Kind::Bool, StartOnly, Live;
+
         /// Minimum time in milliseconds between two batches of changed keys. A key that changes several times
         /// within this time gets one record, with its latest value.
         interval_ms: u32 = 100,

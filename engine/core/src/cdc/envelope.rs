@@ -1,5 +1,6 @@
 //! Writes records as JSON, in the envelope of Debezium. `docs/formats/cdc.md` describes the format.
 
+use super::schema::OPENING_WITH_SCHEMA;
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
 use dovetail_config::Config;
@@ -15,10 +16,12 @@ use dovetail_seam::value_type::TypeName;
 const COPY_BYTES: u64 = 64 << 20;
 /// Longer Redis keys are not published. A record has its key twice, and NATS limits its headers to 64 KiB.
 pub(super) const NAME_BYTES_MAX: usize = 8 << 10;
-/// An upper bound for the bytes of a record besides its Redis key and its value.
+/// An upper bound for the bytes of a record besides its opening, its Redis key and its value.
 const ENVELOPE_BYTES_MAX: usize = 1024;
-/// The usual size of a record with a short key and value.
-const SMALL_RECORD_BYTES: usize = 288;
+/// The usual size of a record with a short key and value, without its opening.
+const SMALL_RECORD_BYTES: usize = 352;
+/// What precedes the envelope in a record without a schema.
+const OPENING: &str = r#"{"payload":"#;
 
 /// Why a key is published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,28 +79,39 @@ pub(super) struct Records {
     /// The bytes of memory that a rewrite can use for a copy of its collection.
     pub(super) max_copy: usize,
     max_record: usize,
+    /// What precedes the envelope in each record.
+    opening: &'static [u8],
     /// The fields of the record key that is being written, which the envelope repeats.
     key_fields: Vec<u8>,
+    /// The JSON text in the `value` of the record that is being written.
+    document: Vec<u8>,
     trailer: Trailer,
 }
 
 impl Records {
     /// No records yet, with room for about `expected`.
     pub(super) fn new(config: &Config, now_ms: u64, expected: usize) -> Self {
+        let opening = if config.cdc.schema {
+            OPENING_WITH_SCHEMA
+        } else {
+            OPENING
+        };
         Self {
-            batch: Batch::with_capacity(expected, SMALL_RECORD_BYTES),
+            batch: Batch::with_capacity(expected, opening.len() + SMALL_RECORD_BYTES),
+            opening: opening.as_bytes(),
             omitted: 0,
             max_whole: config.cdc.max_whole_size as usize,
             max_copy: usize::try_from(config.cdc.buffer_size.max(COPY_BYTES)).unwrap_or(usize::MAX),
             max_record: config.cdc.max_record_size as usize,
             key_fields: Vec::new(),
+            document: Vec::new(),
             trailer: Trailer::new(config, now_ms),
         }
     }
 
     /// The bytes that a record about `subject` has left for its value.
     pub(super) const fn room(&self, subject: Subject<'_>) -> usize {
-        self.max_record - ENVELOPE_BYTES_MAX - 4 * subject.name.len()
+        self.max_record - self.opening.len() - ENVELOPE_BYTES_MAX - 4 * subject.name.len()
     }
 
     /// Adds a whole string. Returns false if it does not fit.
@@ -106,11 +120,11 @@ impl Records {
         if text.len() > room || (text.len() > room / 4 && encoded_len(text) > room) {
             return false;
         }
-        self.add(subject, 0, header, |out| {
-            let encoding = write_encoding(Encoding::of(text), out);
-            out.extend_from_slice(br#","value":"#);
-            encoding.write(text, out);
-        });
+        let format = match Encoding::of(text) {
+            Encoding::Text => Format::Text,
+            Encoding::Base64 => Format::Base64,
+        };
+        self.add(subject, 0, header, format, text);
         true
     }
 
@@ -124,9 +138,9 @@ impl Records {
         if elements.iter().map(element_len).sum::<usize>() > self.room(subject) {
             return false;
         }
-        self.add(subject, 0, header, |out| {
+        self.add_document(subject, 0, header, |out| {
             let encoding = write_encoding(encoding_of(elements), out);
-            out.extend_from_slice(br#","value":"#);
+            out.extend_from_slice(br#","elements":"#);
             match header.kind {
                 Kind::List => write_joined(*b"[]", elements, out, |element, out| {
                     write_value(&element.value, encoding, out)
@@ -143,16 +157,16 @@ impl Records {
 
     /// Adds the head of a value whose elements follow in parts.
     pub(super) fn add_head(&mut self, subject: Subject<'_>, header: Header) {
-        self.add(subject, 0, header, |out| {
-            out.extend_from_slice(br#","value":null,"complete":false"#)
+        self.add_document(subject, 0, header, |out| {
+            out.extend_from_slice(br#","complete":false"#)
         });
     }
 
     /// Adds a head that says that the value is missing, because the cold store cannot read it.
     pub(super) fn add_unreadable(&mut self, subject: Subject<'_>, header: Header) {
         self.omitted += 1;
-        self.add(subject, 0, header, |out| {
-            out.extend_from_slice(br#","value":null,"complete":false,"unreadable":true"#);
+        self.add_document(subject, 0, header, |out| {
+            out.extend_from_slice(br#","complete":false,"unreadable":true"#);
         });
     }
 
@@ -180,13 +194,13 @@ impl Records {
 
             *last_part += 1;
             self.omitted += u64::from(oversized.is_some());
-            self.add(subject, *last_part, update.header, |out| {
+            self.add_document(subject, *last_part, update.header, |out| {
                 if let Some(id) = trimmed_before.take() {
                     out.extend_from_slice(br#","trimmed_before":"#);
                     Encoding::Text.write(id.text().as_bytes(), out);
                 }
                 match oversized {
-                    Some(element) => write_oversized(element, out),
+                    Some(element) => write_oversized(element, room, out),
                     None => write_part(elements, out),
                 }
                 let is_complete = update.is_complete && rest.is_empty();
@@ -202,44 +216,66 @@ impl Records {
         }
     }
 
-    /// Adds a deletion, and its tombstone.
-    pub(super) fn add_deletion(&mut self, subject: Subject<'_>) {
+    /// Adds the deletion of a key or of one of its parts, and a tombstone. Compaction needs the tombstone, but Flink and Pathway
+    /// ignore it.
+    pub(super) fn add_deletion(&mut self, subject: Subject<'_>, part: u64) {
+        let key_fields = &mut self.key_fields;
+        key_fields.clear();
+        RecordKey::write_fields(subject.db, subject.name, part, key_fields);
         let trailer = self.trailer.of(subject.cause, Op::Delete);
-        self.batch.push(
-            |out| write_key(subject, 0, out),
-            |out| {
-                out.extend_from_slice(br#"{"before":"#);
-                write_key(subject, 0, out);
-                out.extend_from_slice(br#","after":null"#);
-                out.extend_from_slice(trailer);
-            },
-        );
-        self.add_tombstone(subject, 0);
+
+        let write_key = |out: &mut Vec<u8>| RecordKey::write(key_fields, out);
+        self.batch.push(write_key, |out| {
+            out.extend_from_slice(self.opening);
+            out.extend_from_slice(br#"{"before":"#);
+            out.extend_from_slice(key_fields);
+            out.extend_from_slice(br#"},"after":null"#);
+            out.extend_from_slice(trailer);
+        });
+        self.batch.push(write_key, |_| {});
     }
 
-    pub(super) fn add_tombstone(&mut self, subject: Subject<'_>, part: u64) {
-        self.batch.push(|out| write_key(subject, part, out), |_| {});
-    }
-
-    /// Adds a record for an existing key. `write_fields` appends the fields about the value, each after a comma.
-    fn add(
+    /// Adds a record whose value is the text of a JSON object. `write_fields` appends at least one field, each after a comma.
+    fn add_document(
         &mut self,
         subject: Subject<'_>,
         part: u64,
         header: Header,
         write_fields: impl FnOnce(&mut Vec<u8>),
     ) {
+        let mut document = std::mem::take(&mut self.document);
+        document.clear();
+        write_fields(&mut document);
+        document[0] = b'{';
+        document.push(b'}');
+
+        self.add(subject, part, header, Format::Json, &document);
+        self.document = document;
+    }
+
+    /// Adds a record for an existing key. Pathway refuses a row in which a column is missing, null or an object.
+    fn add(
+        &mut self,
+        subject: Subject<'_>,
+        part: u64,
+        header: Header,
+        format: Format,
+        value: &[u8],
+    ) {
+        let (format, encoding) = match format {
+            Format::Text => (r#","format":"text","value":"#, Encoding::Text),
+            Format::Base64 => (r#","format":"base64","value":"#, Encoding::Base64),
+            Format::Json => (r#","format":"json","value":"#, Encoding::Text),
+        };
         let key_fields = &mut self.key_fields;
         key_fields.clear();
         RecordKey::write_fields(subject.db, subject.name, part, key_fields);
         let trailer = self.trailer.of(subject.cause, Op::Set);
 
         self.batch.push(
+            |out| RecordKey::write(key_fields, out),
             |out| {
-                out.extend_from_slice(key_fields);
-                out.push(b'}');
-            },
-            |out| {
+                out.extend_from_slice(self.opening);
                 out.extend_from_slice(br#"{"before":null,"after":"#);
                 out.extend_from_slice(key_fields);
                 out.extend_from_slice(br#","type":""#);
@@ -252,9 +288,10 @@ impl Records {
                 out.extend_from_slice(br#"","expires_at":"#);
                 match header.expire_time {
                     Some(time) => write_number(time, out),
-                    None => out.extend_from_slice(b"null"),
+                    None => out.extend_from_slice(b"-1"),
                 }
-                write_fields(out);
+                out.extend_from_slice(format.as_bytes());
+                encoding.write(value, out);
                 out.push(b'}');
                 out.extend_from_slice(trailer);
             },
@@ -262,9 +299,12 @@ impl Records {
     }
 }
 
-fn write_key(subject: Subject<'_>, part: u64, out: &mut Vec<u8>) {
-    RecordKey::write_fields(subject.db, subject.name, part, out);
-    out.push(b'}');
+/// What the string in the field `value` holds.
+#[derive(Clone, Copy, Debug)]
+enum Format {
+    Text,
+    Base64,
+    Json,
 }
 
 /// Whether a record sets a key or deletes it.
@@ -308,16 +348,17 @@ impl Trailer {
     }
 
     fn encode(&mut self, cause: Cause, op: Op) {
-        let (unix_ms, is_snapshot, reason) = match cause {
-            Cause::Change(Reason::Write, at) => (at, "false", "write"),
-            Cause::Change(Reason::Expiry, at) => (at, "false", "expiry"),
-            Cause::Change(Reason::Eviction, at) => (at, "false", "eviction"),
-            Cause::Snapshot => (self.now_ms, "true", "snapshot"),
+        let (unix_ms, reason) = match cause {
+            Cause::Change(Reason::Write, at) => (at, "write"),
+            Cause::Change(Reason::Expiry, at) => (at, "expiry"),
+            Cause::Change(Reason::Eviction, at) => (at, "eviction"),
+            Cause::Snapshot => (self.now_ms, "snapshot"),
         };
         let letter = match (op, cause) {
             (Op::Delete, _) => "d",
             (Op::Set, Cause::Snapshot) => "r",
-            (Op::Set, Cause::Change(..)) => "u",
+            // An update would need the old value in `before`.
+            (Op::Set, Cause::Change(..)) => "c",
         };
         self.encoded_for = Some((cause, op));
 
@@ -325,9 +366,7 @@ impl Trailer {
         out.truncate(self.constant_len);
         write_number(unix_ms, out);
         for text in [
-            r#","snapshot":""#,
-            is_snapshot,
-            r#"","reason":""#,
+            r#","reason":""#,
             reason,
             r#""},"op":""#,
             letter,
@@ -336,7 +375,7 @@ impl Trailer {
             out.extend_from_slice(text.as_bytes());
         }
         write_number(self.now_ms, out);
-        out.push(b'}');
+        out.extend_from_slice(b"}}");
     }
 }
 
@@ -365,10 +404,10 @@ fn write_part(elements: &[Element], out: &mut Vec<u8>) {
 }
 
 /// Reports an element that is too large for a record. It appears as removed, so that no consumer keeps an older value.
-fn write_oversized(element: &Element, out: &mut Vec<u8>) {
-    let is_id_short = element.id.len() <= NAME_BYTES_MAX;
-    let removed = is_id_short.then(|| Element::new(&element.id, ElementValue::Removed));
-    write_part(removed.as_slice(), out);
+fn write_oversized(element: &Element, room: usize, out: &mut Vec<u8>) {
+    let removed = Element::new(&element.id, ElementValue::Removed);
+    let fitting = (element_len(&removed) <= room).then_some(removed);
+    write_part(fitting.as_slice(), out);
     out.extend_from_slice(br#","omitted_bytes":"#);
     write_number(element.bytes() as u64, out);
 }
@@ -423,12 +462,13 @@ fn write_joined<T>(
     out.push(closing);
 }
 
-/// An upper bound for the length of `bytes` as a JSON string in either encoding, with a separator.
+/// An upper bound for the length of `bytes` as a JSON string in either encoding, with a separator, after it has been
+/// escaped again as part of a document.
 fn encoded_len(bytes: &[u8]) -> usize {
     let escapes = bytes
         .iter()
         .filter(|byte| matches!(byte, b'"' | b'\\' | b'\t' | b'\n' | b'\r'));
-    (bytes.len() + escapes.count()).max(bytes.len().div_ceil(3) * 4) + 3
+    (bytes.len() + 3 * escapes.count()).max(bytes.len().div_ceil(3) * 4) + 5
 }
 
 /// An upper bound for the bytes that `element` adds to a record.

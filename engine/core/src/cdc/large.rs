@@ -2,7 +2,7 @@
 //!
 //! Shape: such a value is a small log of its own. Its *head* has the ordinary record key, and tells consumers to forget the old
 //! value. Numbered *parts* follow, first with all elements and later with those that have changed. A *rewrite* starts again with
-//! the head, reuses the numbers, and ends with tombstones for the parts that are left over. So compaction keeps exactly the
+//! the head, reuses the numbers, and ends by deleting the parts that are left over. So compaction keeps exactly the
 //! records that a new consumer needs. A value is rewritten when a change cannot be described, or when its changes take more
 //! room than its elements.
 //!
@@ -32,7 +32,7 @@ use std::collections::VecDeque;
 
 /// A value is rewritten at most at this rate, so that one that changes all the time cannot use up a core.
 const REWRITE_BYTES_PER_MICRO: usize = 10;
-/// One step adds at most this many tombstones.
+/// One step deletes at most this many parts.
 const TOMBSTONES_PER_STEP: u64 = 256;
 
 type Known = OrderedMap<DbIndex, OrderedMap<Box<[u8]>, Large>>;
@@ -389,7 +389,7 @@ impl Large {
             .last_part
             .max(self.highest_part.saturating_sub(TOMBSTONES_PER_STEP));
         for part in kept + 1..=self.highest_part {
-            out.add_tombstone(subject, part);
+            out.add_deletion(subject, part);
         }
         self.highest_part = kept;
     }
@@ -462,7 +462,7 @@ impl Rewrite {
             cause: self.cause,
         };
         let Some(entry) = stored(keyspace, db, &keyspace.key(name)) else {
-            return out.add_deletion(subject);
+            return out.add_deletion(subject, 0);
         };
         let header = Header::of(entry);
 

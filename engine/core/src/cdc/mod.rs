@@ -12,6 +12,7 @@
 //! | `large` | values that need several records |
 //! | `reader` | reads values as elements |
 //! | `envelope` | the JSON of the records |
+//! | `schema` | their schema, for Kafka Connect |
 //! | `status` | INFO, metrics and alerts |
 //!
 //! Invariants: 1. each key in a claimed slot is equal in the topic, or waits in the journal, or waits for a snapshot; 2. a server
@@ -23,6 +24,7 @@ mod large;
 mod outbox;
 mod publisher;
 mod reader;
+mod schema;
 mod snapshot;
 mod status;
 

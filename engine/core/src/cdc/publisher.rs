@@ -518,7 +518,7 @@ impl Publisher {
         }
 
         match stored(keyspace, db, key) {
-            None => out.add_deletion(subject),
+            None => out.add_deletion(subject, 0),
             Some(entry) if entry.is_cold() => {
                 fetch_soon(keyspace, db, name);
                 self.cold.push_back(((db, name.into()), cause));

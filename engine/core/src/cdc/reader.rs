@@ -75,7 +75,8 @@ impl TextReader {
 
     /// Reads the next chunk. `room` is the number of bytes that a record can take.
     pub(super) fn step(&mut self, room: usize) -> Element {
-        let chunk = next_chunk(&self.text[self.offset..], CHUNK_BYTES.min(room / 3));
+        // A quote is escaped twice, and then takes four bytes.
+        let chunk = next_chunk(&self.text[self.offset..], CHUNK_BYTES.min(room / 5));
         let id = Digits::of_u64(self.offset as u64);
         self.offset += chunk.len();
         Element::new(id.as_bytes(), ElementValue::Text(chunk.to_vec()))

@@ -8,6 +8,8 @@ use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64;
 
 const PART_FIELD: &[u8] = b",\"part\":";
+/// Marks a Redis key that is in Base64. A key that begins like this is encoded too, so no two keys look the same.
+const BASE64_PREFIX: &[u8] = b"base64:";
 /// The bytes that JSON strings escape, each with the letter that follows the backslash.
 const ESCAPES: [(u8, u8); 5] = [
     (b'"', b'"'),
@@ -63,7 +65,7 @@ fn is_plain(bytes: &[u8]) -> bool {
     bytes.iter().fold(true, |all, byte| all & is_plain(*byte))
 }
 
-/// The key of a record, such as `{"db":0,"key":"user:7"}`.
+/// The key of a record, such as `{"payload":{"db":0,"key":"user:7","part":0}}`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecordKey {
     /// The database.
@@ -75,36 +77,42 @@ pub struct RecordKey {
 }
 
 impl RecordKey {
-    /// Appends the opening brace and the fields of a key. The caller can add more fields, and closes the object.
+    /// Appends the opening brace and the fields that identify a row. The caller can add more fields, and closes the object.
     pub fn write_fields(db: DbIndex, name: &[u8], part: u64, out: &mut Vec<u8>) {
         out.extend_from_slice(b"{\"db\":");
         out.extend_from_slice(Digits::of_u64(db.0.into()).as_bytes());
 
-        let encoding = Encoding::of(name);
-        match encoding {
-            Encoding::Text => out.extend_from_slice(b",\"key\":"),
-            Encoding::Base64 => out.extend_from_slice(b",\"key_base64\":"),
+        out.extend_from_slice(b",\"key\":");
+        if Encoding::of(name) == Encoding::Text && !name.starts_with(BASE64_PREFIX) {
+            Encoding::Text.write(name, out);
+        } else {
+            let encoded = [BASE64_PREFIX, STANDARD.encode(name).as_bytes()].concat();
+            Encoding::Text.write(&encoded, out);
         }
-        encoding.write(name, out);
 
-        if part > 0 {
-            out.extend_from_slice(PART_FIELD);
-            out.extend_from_slice(Digits::of_u64(part).as_bytes());
-        }
+        out.extend_from_slice(PART_FIELD);
+        out.extend_from_slice(Digits::of_u64(part).as_bytes());
+    }
+
+    /// Appends the record key that has `fields`, which come from [`Self::write_fields`].
+    pub fn write(fields: &[u8], out: &mut Vec<u8>) {
+        out.extend_from_slice(b"{\"payload\":");
+        out.extend_from_slice(fields);
+        out.extend_from_slice(b"}}");
     }
 
     /// Parses a key that the engine has written. `None` for the records of other programs.
     #[must_use]
     pub fn parse(key: &[u8]) -> Option<Self> {
-        let (fields, part) = split_part(key.strip_suffix(b"}")?);
-        let fields = fields.strip_prefix(b"{\"db\":")?.strip_suffix(b"\"")?;
+        let (fields, part) = split_part(key)?;
+        let fields = fields.strip_suffix(PART_FIELD)?.strip_suffix(b"\"")?;
+        let fields = fields.strip_prefix(b"{\"payload\":{\"db\":")?;
         let (db, name) = fields.split_at(fields.iter().position(|byte| *byte == b',')?);
 
-        let name = match name.strip_prefix(b",\"key\":\"") {
-            Some(text) => unescape(text)?,
-            None => STANDARD
-                .decode(name.strip_prefix(b",\"key_base64\":\"")?)
-                .ok()?,
+        let name = name.strip_prefix(b",\"key\":\"")?;
+        let name = match name.strip_prefix(BASE64_PREFIX) {
+            Some(encoded) => STANDARD.decode(encoded).ok()?,
+            None => unescape(name)?,
         };
         Some(Self {
             db: DbIndex(u32::try_from(parse_u64(db)?).ok()?),
@@ -113,22 +121,22 @@ impl RecordKey {
         })
     }
 
-    /// The encoded `key` without its part number. All records with the same result must go to the same partition.
+    /// The encoded `key` with the part number 0. All records with the same result must go to the same partition.
     #[must_use]
     pub fn head_of(key: &[u8]) -> Cow<'_, [u8]> {
-        match key.strip_suffix(b"}").map(split_part) {
-            Some((fields, 1..)) => [fields, b"}"].concat().into(),
+        match split_part(key) {
+            Some((fields, 1..)) => [fields, b"0}}"].concat().into(),
             _ => key.into(),
         }
     }
 }
 
-/// Splits the part number off the end of `fields`.
-fn split_part(fields: &[u8]) -> (&[u8], u64) {
+/// Splits a record key into the text before its part number, and that number.
+fn split_part(key: &[u8]) -> Option<(&[u8], u64)> {
+    let fields = key.strip_suffix(b"}}")?;
     let digits = fields.iter().rev().take_while(|byte| byte.is_ascii_digit());
     let (rest, number) = fields.split_at(fields.len() - digits.count());
-    let split = parse_u64(number).and_then(|part| Some((rest.strip_suffix(PART_FIELD)?, part)));
-    split.unwrap_or((fields, 0))
+    Some((rest, parse_u64(number)?))
 }
 
 fn unescape(text: &[u8]) -> Option<Vec<u8>> {
@@ -145,16 +153,17 @@ fn unescape(text: &[u8]) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// A hash of the key, value and TTL in an envelope. It ignores when and why the record was written. `None` for a deletion.
+/// A hash of the schema, key, value and TTL in an envelope. It ignores when and why the record was written. `None` for a deletion.
 #[must_use]
 pub fn fingerprint(envelope: &[u8]) -> Option<u64> {
     const SOURCE: &[u8] = b",\"source\":{";
+    const NO_ROW: &[u8] = b",\"after\":null";
 
-    let after = envelope.strip_prefix(b"{\"before\":null,")?;
-    let end = after
+    let end = envelope
         .windows(SOURCE.len())
         .rposition(|text| text == SOURCE)?;
-    Some(xxh3_64(&after[..end]))
+    let state = &envelope[..end];
+    (!state.ends_with(NO_ROW)).then(|| xxh3_64(state))
 }
 
 #[cfg(test)]
@@ -162,15 +171,16 @@ mod tests {
     use super::*;
 
     fn encode(name: &[u8], part: u64) -> Vec<u8> {
-        let mut key = Vec::new();
-        RecordKey::write_fields(DbIndex(3), name, part, &mut key);
-        key.push(b'}');
+        let (mut fields, mut key) = (Vec::new(), Vec::new());
+        RecordKey::write_fields(DbIndex(3), name, part, &mut fields);
+        RecordKey::write(&fields, &mut key);
         key
     }
 
     #[test]
     fn any_key_is_parsed_as_it_was_written() {
-        let names: [&[u8]; 6] = [
+        let names: [&[u8]; 7] = [
+            b"base64:/w==",
             b"",
             b"user:7",
             b"a\"\\\n\r\t\\",
@@ -191,7 +201,7 @@ mod tests {
         }
         assert_eq!(
             encode(b"\xff", 2),
-            br#"{"db":3,"key_base64":"/w==","part":2}"#
+            br#"{"payload":{"db":3,"key":"base64:/w==","part":2}}"#
         );
         assert_eq!(RecordKey::parse(b"{\"id\":1}"), None);
     }
