@@ -145,6 +145,14 @@ pub fn llama_index(own: &[PathBuf]) -> Result<Command> {
     python_with(library("programs/llama-index", "llama_index")?, own)
 }
 
+/// A command that runs Python with the package `name` of a stream processor, which is installed in its own `folder`.
+///
+/// # Errors
+/// When it is not installed.
+pub fn python_consumer(folder: &str, name: &str) -> Result<Command> {
+    python_with(library(&format!("consumers/{folder}"), name)?, &[])
+}
+
 /// A command that runs Node with the package `name` and the others of the suite `programs`.
 ///
 /// # Errors

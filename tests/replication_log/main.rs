@@ -5,6 +5,7 @@
 
 mod bad_logs;
 mod cdc;
+mod cdc_consumers;
 mod failures;
 mod group;
 mod journal;

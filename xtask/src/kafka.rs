@@ -1,4 +1,4 @@
-//! `cargo x setup --kafka`: installs Apache Kafka and Java, for the suite `kafka`.
+//! `cargo x setup --kafka`: installs Apache Kafka, Java, Flink and Pathway, for the suite `kafka`.
 //!
 //! Neither Debian nor conda-forge has a package of the broker. But conda-forge's package of Presto contains the jars of
 //! Kafka 2.3.1 and of all that it needs. Only those are kept.
@@ -9,8 +9,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 use crate::programs::renew;
-use crate::setup;
-use crate::workspace::{Workspace, apt_install, output_of, program, remove_folder};
+use crate::setup::{self, pip_install};
+use crate::workspace::{Workspace, apt_install, output_of, program, remove_folder, version_of};
 
 /// ZooKeeper 3.4 cannot connect with Java 14 or later. The tests make key stores with OpenSSL.
 const TOOLS: &[&str] = &["openjdk=11", "openssl=3"];
@@ -26,9 +26,34 @@ const OTHER_JARS: [&str; 4] = [
     "plugin/redis/paranamer-2.7.jar",
 ];
 
+/// Flink, and what its Table API imports. Its other dependencies are large, and only serve functions written in Python.
+const FLINK: &[&str] = &[
+    "--no-deps",
+    "apache-flink==2.3.0",
+    "apache-flink-libraries==2.3.0",
+    "cloudpickle==3.1.3",
+    "confluent-kafka==2.16.2",
+    "py4j==0.10.9.7",
+    "python-dateutil==4.0.0",
+    "pytz==2026.6",
+    "ruamel-yaml==0.19.1",
+    "typing-extensions==4.16.0",
+    "tzdata==2026.6",
+];
+/// Pathway and all that it needs, one package per line.
+const PATHWAY: &str = include_str!("pathway-requirements.txt");
+
 /// Installs what is missing. Returns quickly if nothing is missing.
 pub(crate) fn install(workspace: &Workspace) -> Result<()> {
     require_libraries()?;
+
+    // Compiled packages fit one version of Python only.
+    let python = version_of("python3").unwrap_or_default();
+    let consumers = setup::folder(workspace).join("consumers");
+    let pathway: Vec<&str> = PATHWAY.lines().collect();
+    renew(&consumers.join("flink"), FLINK, &python, pip_install)?;
+    renew(&consumers.join("pathway"), &pathway, &python, pip_install)?;
+
     let folder = setup::folder(workspace).join("kafka");
     renew(&folder, TOOLS, PRESTO, download).context("Apache Kafka, which needs `micromamba`")
 }

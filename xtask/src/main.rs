@@ -76,7 +76,7 @@ enum Task {
         /// Install what only long runs use instead: nats-server, and programs such as Celery and nutcracker.
         #[arg(long)]
         programs: bool,
-        /// Install Apache Kafka and Java instead, for the suite `kafka`. This downloads 1.5 GB.
+        /// Install Apache Kafka, Java, Flink and Pathway instead, for the suite `kafka`. This downloads about 2 GB.
         #[arg(long, conflicts_with = "programs")]
         kafka: bool,
         /// Install a Debian with Redis and Valkey, and an S3 service instead, for the suite `guides`. This needs root.

@@ -362,7 +362,7 @@ pub(crate) const SUITES: &[Suite] = &[
     .waits(),
     suite(
         "setup-kafka",
-        "is Apache Kafka installed?",
+        "are Apache Kafka, Flink and Pathway installed?",
         one!(Xtask, "setup --kafka"),
     )
     .long(),
@@ -462,7 +462,7 @@ pub(crate) const SUITES: &[Suite] = &[
     // they never run at the same time.
     suite(
         "kafka",
-        "do followers get every change through a log in Kafka?",
+        "do followers, Flink and Pathway get every change through Kafka?",
         &[
             (
                 Program::Cargo,
