@@ -52,7 +52,7 @@ fn follow(python: Command, script: &str) -> Result<()> {
         "XADD small-stream * field value",
     ];
     say_all(&mut client, &small_values)?;
-    // These programs take long to start.
+    // These programs take long to start, and Flink starts a job for each comparison.
     patiently(|| consumer.await_equal(&[&first]))?;
 
     write(&first, 1)?;
@@ -68,7 +68,7 @@ fn follow(python: Command, script: &str) -> Result<()> {
     until("the expiry", || {
         Ok((client.say("EXISTS brief")?.integer() == Some(0)).then_some(()))
     })?;
-    consumer.await_equal(&[&first])?;
+    patiently(|| consumer.await_equal(&[&first]))?;
     say_all(&mut client, &["DEL set"])?;
 
     // The failover loses writes that the table has. The new primary publishes all keys again, because it adds a schema.
@@ -78,12 +78,12 @@ fn follow(python: Command, script: &str) -> Result<()> {
     await_same_offset(&[&first, &second])?;
     replicate_from(&second, free_port()?)?;
     write(&first, 2)?;
-    consumer.await_equal(&[&first])?;
+    patiently(|| consumer.await_equal(&[&first]))?;
     drop(first);
     say_all(&mut second.client()?, &["REPLICAOF NO ONE"])?;
     write(&second, 3)?;
-    consumer.await_equal(&[&second])?;
+    patiently(|| consumer.await_equal(&[&second]))?;
 
     say_all(&mut second.client()?, &["FLUSHALL", "SET last 1"])?;
-    consumer.await_equal(&[&second])
+    patiently(|| consumer.await_equal(&[&second]))
 }
