@@ -7,6 +7,7 @@ use dovetail_tests::process::TempDir;
 use dovetail_tests::{Address, Client, Setup, each_poller, until};
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
@@ -255,6 +256,7 @@ fn a_test_server_takes_only_harmless_directives_from_production(setup: &Setup) -
     }
     ensure!(std::fs::read_dir(production.path())?.count() == 2);
     ensure!(std::fs::read_to_string(config)? == lines);
+    ensure!(copy.metadata()?.permissions().mode() & 0o777 == 0o600);
     Ok(())
 }
 

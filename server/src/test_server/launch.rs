@@ -15,6 +15,7 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::Mutex;
 
@@ -121,7 +122,10 @@ impl Launch {
             Some(own) if own.ends_with(OWN_FILE) => std::fs::read(own)?,
             Some(other) => keep_harmless(&std::fs::read(other)?, &mut Vec::new()),
         };
-        std::fs::write(&copy, lines)?;
+        // The copy has production's passwords, and other users may be able to enter the folder that `--dir` names.
+        let mut options = File::options();
+        options.write(true).create(true).truncate(true).mode(0o600);
+        options.open(&copy)?.write_all(&lines)?;
         loaded.file = Some(copy);
         Ok(())
     }
