@@ -89,9 +89,13 @@ class Server(Node):
         if self.is_running and self in self.clock._behind:
             self.clock._catch_up(self)
 
+    def _before_request(self, _connection: Any) -> None:
+        """The simulator replaces this method, because this server cannot follow its clock."""
+        self.clock._follow()
+
 
 def _follow_fake_time(connection: Any) -> None:
     """Brings the clock of a test server up to date before a client sends it a request."""
     for node in nodes_on(getattr(connection, "port", None)):
         if isinstance(node, Server):
-            node.clock._follow()
+            node._before_request(connection)

@@ -98,6 +98,14 @@ def test_a_refusal_cannot_be_swallowed(message, action):
             action(sim)
 
 
+def test_a_real_test_server_is_refused_because_its_ttls_keep_real_time(dovetail):
+    client = dovetail.client()
+    client.ping()
+    with pytest.raises(MisuseError, match="dovetail_db.Server.* is not simulated"), Simulation():
+        client.ping()
+    assert client.ping()
+
+
 def test_a_refusal_replaces_the_failure_that_it_may_have_caused():
     def test(_sim):
         with suppress(BaseException):

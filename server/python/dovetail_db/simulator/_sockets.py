@@ -15,10 +15,11 @@ from dataclasses import dataclass
 from typing import Any, NoReturn, cast
 
 from .._resp import Argument
+from .._server import Server
 from .._time import Duration
 from . import _owners
 from ._errors import MisuseError
-from ._patches import replace_attribute
+from ._patches import replace_attribute, simulated
 from ._session import DEFAULT_CLIENT, ClientProcess, Session, State, microseconds, scopes, timeout_argument
 
 # These are multicast addresses, to which a real socket cannot connect. So no guard is needed once the simulation has ended.
@@ -275,6 +276,13 @@ def wait(session: Session, interests: list[tuple[int, str]], timeout: Duration |
     return [(ordered[at][2], ordered[at][1]) for at in positions]
 
 
+def _refuse_real_server(session: Session, _server: Server, connection: Any) -> None:
+    # A simulated server can have the same port as a real one.
+    if not str(connection.host).startswith(_NETWORK):
+        session.refuse("a server of `dovetail_db.Server` or of the stand-in for fakeredis", "Use `add_server`.")
+
+
 def install(undo: ExitStack) -> None:
+    replace_attribute(undo, Server, "_before_request", simulated(Server._before_request, _refuse_real_server))
     replace_attribute(undo, socket.socket, "connect", _connect)
     replace_attribute(undo, socket.socket, "connect_ex", _connect_ex)
