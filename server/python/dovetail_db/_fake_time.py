@@ -30,7 +30,7 @@ class Reading(NamedTuple):
 def read_fake_time() -> Reading | None:
     """Returns the time of freezegun, time-machine or `mock.patch("time.time", return_value=...)`, or `None` if none is active.
 
-    Calling `time.time()` would disturb the test: it moves a clock with `auto_tick_seconds`, and starts a ticking traveller.
+    Calling `time.time()` would disturb the test: it moves a clock with `auto_tick_seconds`.
     """
     mocked = getattr(time.time, "return_value", None)
     if isinstance(mocked, (int, float)) and getattr(time.time, "side_effect", None) is None:
@@ -46,7 +46,8 @@ def read_fake_time() -> Reading | None:
     module = sys.modules.get("time_machine")
     if travellers := getattr(module, "traveller_stack", None) or getattr(module, "coordinates_stack", None):
         traveller = travellers[-1]
-        unix_ns = traveller.time_ns() if traveller._requested else traveller._destination_timestamp_ns
+        # A ticking traveller stands still until its first reading. Without this one, no TTL would pass.
+        unix_ns = traveller.time_ns()
         # A timestamp that was a float can lie just below its millisecond.
         return Reading((unix_ns + 500) // 1_000_000, not traveller._tick, real_seconds())
     return None

@@ -73,12 +73,18 @@ def test_a_ticking_time_keeps_the_server_running(dovetail, travel):
     with travel(PAST, tick=True) as move:
         client.set("short", 1, px=5)
         client.set("long", 1, ex=3600)
-        time.time()
         assert any(not client.exists("short") for _ in attempts(60))
         assert client.exists("long")
 
         move(timedelta(hours=2))
         assert not client.exists("long")
+
+
+def test_a_request_starts_a_ticking_traveller(dovetail):
+    with time_machine.travel(PAST.timestamp(), tick=True):
+        dovetail.clock.now()
+        assert list(attempts(0.01))
+        assert time.time() > PAST.timestamp()
 
 
 def test_following_does_not_move_the_fake_time(dovetail):

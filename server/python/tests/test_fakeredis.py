@@ -2,6 +2,7 @@
 
 import asyncio
 import copy
+from unittest import mock
 
 import pytest
 import redis
@@ -57,6 +58,20 @@ def test_clients_share_data_by_server_or_by_address():
         assert other.get("key") is None
 
 
+def test_a_copy_of_the_settings_of_a_client_leads_to_its_data():
+    client = FakeRedis()
+    client.set("key", 1)
+    settings = client.connection_pool.connection_kwargs
+
+    assert FakeRedis(host=settings["host"], port=settings["port"]).get("key") == b"1"
+    assert FakeRedis(**settings).get("key") == b"1"
+
+
+def test_arguments_that_fakeredis_ignores_are_ignored():
+    provider = redis.UsernamePasswordCredentialProvider("ann", "secret")
+    assert FakeRedis(singleton=False, charset="utf-8", credential_provider=provider).ping()
+
+
 def test_a_password_counts_once_the_server_has_one():
     server = FakeServer(config={b"requirepass": b"secret"})
     assert FakeRedis(server=server, password="secret").ping()
@@ -76,6 +91,28 @@ def test_a_disconnected_server_keeps_its_data():
 
     server.connected = True
     assert client.get("order") == b"1"
+
+
+def test_an_argument_or_a_patch_disconnects_too():
+    with pytest.raises(redis.ConnectionError):
+        asyncio.run(FakeAsyncRedis(connected=False).ping())
+
+    server = FakeServer()
+    with mock.patch.object(server, "connected", False), pytest.raises(redis.ConnectionError):
+        FakeRedis(server=server).ping()
+    assert FakeRedis(server=server).ping()
+
+
+def test_a_subscriber_hears_of_a_key_that_expires_in_fake_time():
+    client = FakeRedis(server=FakeServer(config={"notify-keyspace-events": "Ex"}))
+    subscriber = client.pubsub()
+    subscriber.subscribe("__keyevent@0__:expired")
+    assert subscriber.get_message()["type"] == "subscribe"
+
+    with freeze_time("2001-01-01") as frozen:
+        client.set("session", "ann", ex=10)
+        frozen.tick(11)
+        assert subscriber.get_message()["data"] == b"session"
 
 
 def test_an_async_client_works_in_several_loops_and_follows_the_time():

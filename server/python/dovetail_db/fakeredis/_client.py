@@ -10,7 +10,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from .._node import with_driver_info
-from ._server import FakeServer, is_subscription, redirect, server_at, take_kind
+from ._server import FakeServer, anonymous_server, is_subscription, redirect, server_at, take_kind
 
 
 class FakeConnection(Connection):
@@ -42,12 +42,17 @@ class ClientMixin:
     _connection_class: Any
     _retry_class: Any
 
-    def __init__(self, *args: Any, server: FakeServer | None = None, **options: Any) -> None:
+    def __init__(self, *args: Any, server: FakeServer | None = None, connected: bool = True, **options: Any) -> None:
         take_kind(options)
-        options = inspect.signature(self._real_client).bind_partial(*args, **options).arguments
+        # fakeredis ignores the arguments that redis-py does not know, such as those of a pool or of an older version.
+        signature = inspect.signature(self._real_client)
+        known = {name: value for name, value in options.items() if name in signature.parameters}
+        options = signature.bind_partial(*args, **known).arguments
         makes_pool = options.get("connection_pool") is None
         if makes_pool:
             options["connection_pool"] = self._new_pool(server, options)
+            if not connected and server is None:
+                options["connection_pool"].connection_kwargs["server"].connected = False
 
         super().__init__(**options)
         self.auto_close_connection_pool = makes_pool
@@ -67,12 +72,12 @@ class ClientMixin:
     def _new_pool(self, server: FakeServer | None, options: dict[str, Any]) -> Any:
         # By default, redis-py retries for seconds during an outage. This client only translates the options, and never connects.
         no_retry = self._retry_class(NoBackoff(), 0)
-        plain = {"single_connection_client": False, "unix_socket_path": None, "ssl": False}
+        plain = {"single_connection_client": False, "unix_socket_path": None, "ssl": False, "credential_provider": None}
         template = self._real_client(**with_driver_info({"retry": no_retry, **options, **plain}))
         template.auto_close_connection_pool = False
 
         pool = template.connection_pool
-        pool.connection_kwargs["server"] = server if server or "host" in options else FakeServer()
+        pool.connection_kwargs.update({"server": server} if server or "host" in options else anonymous_server())
         self._make_fake(pool)
         return pool
 

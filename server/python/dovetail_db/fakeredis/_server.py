@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import threading
+import uuid
 import weakref
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -46,6 +47,9 @@ _processes = _Processes()
 # The servers of the clients that have an address, but no `server` argument. They live until Python exits.
 _by_address: dict[tuple[str, ...], FakeServer] = {}
 
+# The servers of the clients with neither, by a host name that was made up for them.
+_anonymous: weakref.WeakValueDictionary[str, FakeServer] = weakref.WeakValueDictionary()
+
 
 class FakeServer:
     """The data that several clients share."""
@@ -55,7 +59,8 @@ class FakeServer:
 
     def __init__(self, version: Any = 8, server_type: str = "redis", config: Mapping[Any, Any] | None = None) -> None:
         check_kind(version, server_type)
-        self._is_connected = True
+        # `mock.patch.object` restores an attribute only if it finds it here.
+        vars(self)["connected"] = True
 
         # A start at the first request would fall into the part of a test that measures time.
         with _processes.lock:
@@ -74,16 +79,17 @@ class FakeServer:
     @property
     def connected(self) -> bool:
         """While this is `False`, every request raises `ConnectionError`. The data stays."""
-        return self._is_connected
+        return bool(vars(self)["connected"])
 
     @connected.setter
     def connected(self, is_connected: bool) -> None:
         self.dovetail.faults._set_outage(not is_connected)
-        self._is_connected = is_connected
+        vars(self)["connected"] = is_connected
 
     def _catch_up(self) -> None:
         """Waits until the server has handled what was sent to it before, and has sent its earlier messages."""
-        self.dovetail._call("TEST.CLOCK", "GET")
+        # This also follows a fake time, which may make keys expire and so cause notifications.
+        self.dovetail.clock.now()
 
     def _checks_login(self, username: str | None) -> bool:
         """Whether the test has set up this user, or a password for the default user."""
@@ -106,12 +112,22 @@ def take_kind(options: dict[str, Any]) -> None:
     check_kind(**{name: options.pop(name) for name in ("version", "server_type", "lua_modules") if name in options})
 
 
+def anonymous_server() -> dict[str, Any]:
+    """Returns the arguments for a new server. Code that copies the `host` of its client reaches it too."""
+    host, server = uuid.uuid4().hex, FakeServer()
+    _anonymous[host] = server
+    return {"host": host, "server": server}
+
+
 def server_at(options: Mapping[str, Any]) -> FakeServer:
     """Returns the server in the arguments of a connection, or else the one for their address."""
     if isinstance(server := options.get("server"), FakeServer):
         return server
     if server is not None:
         raise TypeError(f"server must be a FakeServer of Dovetail's stand-in, but is {server!r}")
+
+    if server := _anonymous.get(str(options.get("host"))):
+        return server
 
     address = tuple(str(options.get(name)) for name in ("host", "port", "path"))
     with _processes.lock:
