@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
@@ -158,6 +159,15 @@ def test_shared_clients_outlive_resets(dovetail):
     asyncio.run(visit_in_six_tests())
     assert dovetail.client().publish("news", "hello") == 1
     subscriber.close()
+
+
+def test_a_reset_survives_a_client_in_the_middle_of_a_large_argument(dovetail):
+    pid = dovetail.pid
+    with socket.create_connection((dovetail.host, dovetail.port)) as connection:
+        connection.sendall(b"PING\r\n*2\r\n$4\r\nECHO\r\n$1000000\r\nabc")
+        assert connection.recv(100) == b"+PONG\r\n"
+        dovetail.reset()
+        assert dovetail.client().ping() and dovetail.pid == pid
 
 
 @pytest.fixture(scope="module")

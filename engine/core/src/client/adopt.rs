@@ -29,7 +29,12 @@ const RESTORED: SessionFlags = SessionFlags(
 pub(crate) fn can_adopt(server: &ServerState, former: &Conn) -> bool {
     let session = &former.session;
     let other_flags = SessionFlags(!(KEPT | RESTORED).0);
+    // The poller holds the buffer of such an argument, so the new engine must not parse the request again.
+    let partial = former.input.partial.as_ref();
+    let receives_large_arg = partial.is_some_and(|partial| partial.large_arg_len > 0);
+
     !session.has(other_flags)
+        && !receives_large_arg
         && !former.closing
         && former.delayed.is_empty()
         && session.transaction().watched().is_empty()
