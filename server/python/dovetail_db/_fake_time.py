@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import importlib
+import inspect
 import sys
 import time
 from collections.abc import Callable
@@ -28,9 +29,9 @@ class Reading(NamedTuple):
 
 
 def read_fake_time() -> Reading | None:
-    """Returns the time of freezegun, time-machine or `mock.patch("time.time", return_value=...)`, or `None` if none is active.
+    """Returns the time of freezegun, time-machine or another replacement of `time.time`, or `None` if none is active.
 
-    Calling `time.time()` would disturb the test: it moves a clock with `auto_tick_seconds`.
+    It avoids calling `time.time()` where it can, because that moves a clock with `auto_tick_seconds`.
     """
     mocked = getattr(time.time, "return_value", None)
     if isinstance(mocked, (int, float)) and getattr(time.time, "side_effect", None) is None:
@@ -50,6 +51,10 @@ def read_fake_time() -> Reading | None:
         unix_ns = traveller.time_ns()
         # A timestamp that was a float can lie just below its millisecond.
         return Reading((unix_ns + 500) // 1_000_000, not traveller._tick, real_seconds())
+
+    # Any other replacement can only be called, as fakeredis does. The simulator's own merely wraps the built-in function.
+    if not inspect.isbuiltin(inspect.unwrap(time.time)) and isinstance(seconds := time.time(), (int, float)):
+        return Reading(round(seconds * 1_000_000) // 1000, True, real_seconds())
     return None
 
 

@@ -66,6 +66,8 @@ def test_a_key_outlives_the_gap_between_two_blocks_in_the_past(dovetail, travel)
 def test_a_mock_of_the_function_time_counts_too(dovetail):
     with mock.patch("time.time", return_value=1000.25):
         assert dovetail.client().time() == (1000, 250_000)
+    with mock.patch("time.time", lambda: 2000.5):
+        assert dovetail.client().time() == (2000, 500_000)
 
 
 def test_a_ticking_time_keeps_the_server_running(dovetail, travel):
