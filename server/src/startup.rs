@@ -183,10 +183,7 @@ fn prepare(loaded: Loaded, test: Option<Arc<Launch>>) -> Result<(Settings, Launc
             "A test server takes only harmless directives from a file, and has dropped these: {names}. Pass those that the test \
              needs as options"
         );
-        log.line(
-            log_event::SETTING_IGNORED.at(log_event::LogLevel::Warning),
-            &line,
-        );
+        log.line(log_event::SETTING_IGNORED.at(LogLevel::Warning), &line);
     }
 
     let supervisor = Supervisor::find(config.process.supervised, Environment::here());
