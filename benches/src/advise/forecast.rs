@@ -45,7 +45,7 @@ const MISFIT_MAX: f64 = 5.0;
 const LEAST_GAIN: f64 = 0.1;
 const RELATIVE_GAIN: f64 = 0.03;
 
-/// What is known about a size.
+/// How far the user can trust the predictions for one size.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Certainty {
     /// The miss ratios are within this many percentage points, with a confidence of about 95 %.

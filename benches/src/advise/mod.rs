@@ -75,6 +75,7 @@ pub(crate) fn run(args: &AdviseArgs) -> Result<()> {
             args.tls == TlsFiles::default() || args.source.starts_with("rediss://"),
             "--cacert, --cert and --key would have no effect: they need a URL that begins with rediss://"
         );
+
         let minutes = args.minutes.unwrap_or(DEFAULT_MINUTES);
         let time = Duration::try_from_secs_f64(60.0 * minutes).ok();
         let time = time.filter(|time| !time.is_zero());
@@ -93,6 +94,7 @@ pub(crate) fn run(args: &AdviseArgs) -> Result<()> {
             args.minutes.is_none() && args.tls == TlsFiles::default(),
             "--minutes and the options for TLS are for servers, not for recordings"
         );
+
         let maxmemory = args.maxmemory.as_ref().context(
             "a recording does not show how much memory the server had: pass it, as in --maxmemory 4gb",
         )?;

@@ -22,7 +22,7 @@ pub(super) struct Replay {
     pub(super) variant: usize,
 }
 
-/// What is known about a trace before it is replayed.
+/// What a sweep learns about a trace by reading it, before any replay.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Loaded {
     pub(super) stamp: Stamp,

@@ -44,7 +44,7 @@ pub(crate) struct Mention {
     expiry: Expiry,
 }
 
-/// What is known about a key.
+/// The size and the expire time of a key. The decoder tracks them, because MONITOR shows no replies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyState {
     /// Its memory; 0 if it does not exist.
