@@ -495,17 +495,20 @@ fn a_reset_keeps_the_connections_that_do_not_depend_on_the_data(setup: &Setup) -
     let mut halfway = server.client()?;
     halfway.send_raw(b"*2\r\n$4\r\nECHO\r\n$2\r\nh")?;
     let mut worker = server.client()?;
-    worker.send_raw(b"BLPOP jobs 0\r\nECHO behind\r\n")?;
-    await_field(&mut control, "blocked_clients", "1")?;
+    worker.send_raw(b"BLPOP jobs 0\r\n")?;
+    let mut pipelining = server.client()?;
+    pipelining.send_raw(b"BLPOP jobs 0\r\nSET leaked 1\r\n")?;
+    await_field(&mut control, "blocked_clients", "2")?;
 
-    let mut closed = Vec::new();
+    let mut closed = vec![pipelining];
     for line in ["MULTI", "WATCH key", "CLIENT TRACKING ON", "AUTH ann any"] {
         closed.push(client_after(&[line])?);
     }
     control.expect("TEST.RESET", OK)?;
 
     ensure!(closed.iter_mut().all(|client| client.read().is_err()));
-    ensure!(worker.read()?.is_null() && worker.read()?.text() == "behind");
+    ensure!(worker.read()?.is_null());
+    worker.expect("EXISTS leaked", ":0\r\n")?;
     halfway.send_raw(b"i\r\n")?;
     ensure!(halfway.read()?.text() == "hi");
     control.expect("PUBLISH news hello", ":1\r\n")?;

@@ -178,17 +178,24 @@ fn create(
 }
 
 /// Answers the blocked clients as if they had timed out, so that none of them takes the data of the next test.
+/// A client that stays blocked is not adopted, and so loses its connection.
 fn end_waits(engine: &mut Engine) {
     let server = &mut engine.server;
     engine.requests.run_cross_client_batch(server);
 
-    // Some timeouts run a command, which is impossible while a script is suspended. Such clients are then disconnected.
-    if server.scripts.busy.is_none() {
-        for conn in server.blocked.waiting_for(&is_chosen_by_client) {
-            server.blocked.unblock(conn, UnblockReason::Timeout);
-        }
-        answer_unblocked_clients(server);
+    // Some timeouts run a command, which is impossible while a script is suspended.
+    if server.scripts.busy.is_some() {
+        return;
     }
+
+    for id in server.blocked.waiting_for(&is_chosen_by_client) {
+        // The rest of a pipeline would run on the data of the next test.
+        let conn = server.clients.get(id);
+        if conn.is_some_and(|conn| conn.input().is_empty()) {
+            server.blocked.unblock(id, UnblockReason::Timeout);
+        }
+    }
+    answer_unblocked_clients(server);
 }
 
 /// Ends the child processes of an engine, and drops all of it except its host, its tables and its configuration.
