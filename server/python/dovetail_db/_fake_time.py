@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import functools
 import importlib
-import inspect
 import sys
 import time
 from collections.abc import Callable
 from datetime import timedelta
+from types import BuiltinFunctionType
 from typing import Any, NamedTuple
 
 from ._time import real_seconds
 
 # Two readings of a ticking clock differ by this much more or less than the real time between them, in milliseconds.
 _JITTER_MS = 2
+
+# A reading of a ticking clock that takes more seconds than this is repeated, up to this many times.
+_READING_SECONDS_MAX = 0.0005
+_READING_RETRIES = 10
 
 
 class Reading(NamedTuple):
@@ -33,9 +37,23 @@ def read_fake_time() -> Reading | None:
 
     It avoids calling `time.time()` where it can, because that moves a clock with `auto_tick_seconds`.
     """
-    mocked = getattr(time.time, "return_value", None)
+    for _ in range(_READING_RETRIES):
+        began, reading = real_seconds(), _read_once()
+        # If another thread or process runs in the middle of a reading, it looks as if the test had moved the time.
+        if reading is None or reading.is_frozen or reading.taken_at - began < _READING_SECONDS_MAX:
+            break
+    return reading
+
+
+def _read_once() -> Reading | None:
+    # Reading `return_value` would create one, which a mock with `wraps` then returns instead of the time.
+    mocked = getattr(time.time, "_mock_return_value", None)
     if isinstance(mocked, (int, float)) and getattr(time.time, "side_effect", None) is None:
         return Reading(round(mocked * 1_000_000) // 1000, True, real_seconds())
+
+    # Any other replacement can only be called, as fakeredis does.
+    if _is_other_replacement(time.time) and isinstance(seconds := time.time(), (int, float)):
+        return Reading(round(seconds * 1_000_000) // 1000, True, real_seconds())
 
     if factories := getattr(sys.modules.get("freezegun.api"), "freeze_factories", None):
         factory = factories[-1]
@@ -51,11 +69,15 @@ def read_fake_time() -> Reading | None:
         unix_ns = traveller.time_ns()
         # A timestamp that was a float can lie just below its millisecond.
         return Reading((unix_ns + 500) // 1_000_000, not traveller._tick, real_seconds())
-
-    # Any other replacement can only be called, as fakeredis does. The simulator's own merely wraps the built-in function.
-    if not inspect.isbuiltin(inspect.unwrap(time.time)) and isinstance(seconds := time.time(), (int, float)):
-        return Reading(round(seconds * 1_000_000) // 1000, True, real_seconds())
     return None
+
+
+def _is_other_replacement(function: object) -> bool:
+    """Whether `function` is none of the built-in `time.time`, that of freezegun and that of the simulator."""
+    of_freezegun = getattr(sys.modules.get("freezegun.api"), "fake_time", None)
+    is_of_simulator = type(function) is functools.partial and hasattr(function, "__wrapped__")
+    # A mock with `autospec` would pass `isinstance`.
+    return not (type(function) is BuiltinFunctionType or function is of_freezegun or is_of_simulator)
 
 
 def has_moved(before: Reading | None, after: Reading | None) -> bool:

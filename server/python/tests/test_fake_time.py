@@ -1,6 +1,7 @@
 """The server's clock follows freezegun and time-machine without any call in the test."""
 
 import asyncio
+import functools
 import time
 from contextlib import contextmanager
 from datetime import datetime, timedelta, timezone
@@ -12,7 +13,7 @@ import time_machine
 from freezegun import freeze_time
 
 from dovetail_db import Server
-from dovetail_db._time import attempts
+from dovetail_db._time import attempts, real_seconds
 
 PAST = datetime(2001, 1, 1, tzinfo=timezone.utc)
 FUTURE = datetime(2040, 1, 1, tzinfo=timezone.utc)
@@ -68,6 +69,37 @@ def test_a_mock_of_the_function_time_counts_too(dovetail):
         assert dovetail.client().time() == (1000, 250_000)
     with mock.patch("time.time", lambda: 2000.5):
         assert dovetail.client().time() == (2000, 500_000)
+
+
+def test_a_replacement_that_looks_like_the_original_counts_too(dovetail):
+    for options in [{"autospec": True, "side_effect": lambda: 1000}, {"new": functools.wraps(time.time)(lambda: 1000)}]:
+        with mock.patch("time.time", **options):
+            assert dovetail.client().time() == (1000, 0)
+
+
+def test_a_replacement_counts_inside_a_fake_time(dovetail, travel):
+    with travel(PAST), mock.patch("time.time", lambda: 1000):
+        assert dovetail.client().time() == (1000, 0)
+
+
+def test_a_mock_still_calls_the_function_that_it_wraps(dovetail):
+    with mock.patch("time.time", wraps=lambda: 1000):
+        dovetail.client().ping()
+        assert time.time() == 1000
+
+
+def test_an_interrupted_reading_of_a_ticking_time_does_not_undo_an_advance(dovetail, travel):
+    pauses = [0.01, 0.01]
+
+    def after_a_pause():
+        if pauses:
+            time.sleep(pauses.pop())
+        return real_seconds()
+
+    with travel(PAST, tick=True):
+        dovetail.clock.advance(timedelta(days=1))
+        with mock.patch("dovetail_db._fake_time.real_seconds", after_a_pause):
+            assert dovetail.clock.now().day == 2
 
 
 def test_a_ticking_time_keeps_the_server_running(dovetail, travel):

@@ -2,6 +2,7 @@
 
 import asyncio
 import copy
+import gc
 from unittest import mock
 
 import pytest
@@ -103,6 +104,32 @@ def test_an_argument_or_a_patch_disconnects_too():
     assert FakeRedis(server=server).ping()
 
 
+def test_the_argument_does_not_disconnect_later_clients_of_the_address():
+    for new_client in [lambda: FakeRedis("down", connected=False), lambda: FakeRedis.from_url("redis://down:6379")]:
+        with pytest.raises(redis.ConnectionError):
+            asyncio.run(FakeAsyncRedis(host="down", connected=False).ping())
+        assert new_client().ping()
+
+    with pytest.raises(redis.ConnectionError):
+        asyncio.run(FakeAsyncRedis.from_url("redis://down:6379", connected=False).ping())
+
+
+def test_no_default_timeout_cuts_a_blocking_command_short():
+    for client in [FakeRedis(), FakeAsyncRedis(), FakeRedis.from_url("redis://cache:6379"), with_pool("redis://cache:6379")]:
+        assert client.connection_pool.make_connection().socket_timeout is None
+    assert FakeRedis(socket_timeout=3).connection_pool.make_connection().socket_timeout == 3
+
+
+def test_a_subscriber_does_not_call_a_mock_of_sleep():
+    async def subscribe():
+        subscriber = FakeAsyncRedis().pubsub()
+        await subscriber.subscribe("news")
+        return await subscriber.get_message()
+
+    with mock.patch("asyncio.sleep", side_effect=AssertionError):
+        assert asyncio.run(subscribe())["type"] == "subscribe"
+
+
 def test_a_subscriber_hears_of_a_key_that_expires_in_fake_time():
     client = FakeRedis(server=FakeServer(config={"notify-keyspace-events": "Ex"}))
     subscriber = client.pubsub()
@@ -150,6 +177,18 @@ def test_dovetail_reuses_its_processes_but_not_their_data():
         server.connected = False
         pids.add(server.dovetail.pid)
     assert len(pids) < 30
+
+
+def test_dovetail_reuses_a_process_without_its_subscribers():
+    gc.collect()
+    server = FakeServer()
+    pid, subscriber = server.dovetail.pid, server.dovetail.client().pubsub()
+    subscriber.subscribe("news")
+    assert subscriber.get_message(timeout=60)
+
+    del server
+    server = FakeServer()
+    assert server.dovetail.pid == pid and FakeRedis(server=server).publish("news", "hello") == 0
 
 
 def test_dovetail_refuses_what_it_lacks():

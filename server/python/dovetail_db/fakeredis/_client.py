@@ -51,8 +51,9 @@ class ClientMixin:
         makes_pool = options.get("connection_pool") is None
         if makes_pool:
             options["connection_pool"] = self._new_pool(server, options)
-            if not connected and server is None:
-                options["connection_pool"].connection_kwargs["server"].connected = False
+            if server is None:
+                # The constructor of fakeredis ignores this argument, except for asyncio.
+                _set_connected(options["connection_pool"], connected or self._real_client is Redis)
 
         super().__init__(**options)
         self.auto_close_connection_pool = makes_pool
@@ -62,8 +63,11 @@ class ClientMixin:
         """Returns a client for `server`, or else for the server that all clients with this address share."""
         take_kind(options)
         is_single = options.pop("single_connection_client", False)
+        connected = options.pop("connected", True)
         pool = cls._pool_class.from_url(url, **options)
         cls._make_fake(pool)
+        if options.get("server") is None:
+            _set_connected(pool, connected)
 
         client = cls(connection_pool=pool, single_connection_client=is_single)
         client.auto_close_connection_pool = True
@@ -73,7 +77,7 @@ class ClientMixin:
         # By default, redis-py retries for seconds during an outage. This client only translates the options, and never connects.
         no_retry = self._retry_class(NoBackoff(), 0)
         plain = {"single_connection_client": False, "unix_socket_path": None, "ssl": False, "credential_provider": None}
-        template = self._real_client(**with_driver_info({"retry": no_retry, **options, **plain}))
+        template = self._real_client(**with_driver_info({"retry": no_retry, "socket_timeout": None, **options, **plain}))
         template.auto_close_connection_pool = False
 
         pool = template.connection_pool
@@ -85,6 +89,13 @@ class ClientMixin:
     def _make_fake(cls, pool: Any) -> None:
         pool.connection_class = cls._connection_class
         pool.connection_kwargs["server"] = server_at(pool.connection_kwargs)
+
+
+def _set_connected(pool: Any, connected: bool) -> None:
+    """Lets the newest client of an address decide, so that the outage of one test does not reach the next."""
+    server = pool.connection_kwargs["server"]
+    if server.connected != connected:
+        server.connected = connected
 
 
 class FakeRedis(ClientMixin, Redis):

@@ -36,6 +36,8 @@ class _Processes:
         if self.unused:
             server = self.unused.pop()
             server.reset()
+            # An event loop that no longer runs cannot close the sockets of its clients.
+            server._call("CLIENT", "KILL", "TYPE", "pubsub")
             return server
 
         self._starts_left -= 1
@@ -143,6 +145,8 @@ def redirect(options: dict[str, Any]) -> FakeServer:
     options.pop("server", None)
     options.pop("path", None)
     options.update(host=fake.dovetail.host, port=fake.dovetail.port)
+    # The default of redis-py 8 would end a blocking command after five seconds.
+    options.setdefault("socket_timeout", None)
 
     # The settings of an application often ask for TLS and a login, which fakeredis ignores.
     for name in [name for name in options if name.startswith("ssl")]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import weakref
+from asyncio import sleep  # Tests often replace `asyncio.sleep`.
 from collections.abc import Callable
 from typing import Any
 
@@ -57,8 +58,8 @@ class FakeConnection(Connection):
         if self._has_subscribed:
             self._fake_server._catch_up()
             # The loop reads the socket in its next iteration, but only after it has resumed this task.
-            await asyncio.sleep(0)
-            await asyncio.sleep(0)
+            await sleep(0)
+            await sleep(0)
         return await super().read_response(*args, **options)
 
     def _enter_running_loop(self) -> None:
