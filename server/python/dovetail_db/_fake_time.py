@@ -77,7 +77,8 @@ def _is_other_replacement(function: object) -> bool:
     of_freezegun = getattr(sys.modules.get("freezegun.api"), "fake_time", None)
     is_of_simulator = type(function) is functools.partial and hasattr(function, "__wrapped__")
     # A mock with `autospec` would pass `isinstance`.
-    return not (type(function) is BuiltinFunctionType or function is of_freezegun or is_of_simulator)
+    is_original = type(function) is BuiltinFunctionType and function.__name__ == "time"
+    return not (is_original or function is of_freezegun or is_of_simulator)
 
 
 def has_moved(before: Reading | None, after: Reading | None) -> bool:

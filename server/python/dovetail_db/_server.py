@@ -53,7 +53,7 @@ class Server(Node):
     def reset(self) -> None:
         """Returns to the state at startup: keys, scripts, users, settings, faults and the clock.
 
-        Clients stay connected and subscribed, and blocked ones time out.
+        Clients stay connected and subscribed, and blocked ones time out. A blocked pipeline loses its connection.
         If the test has killed or restarted the server, or given it replicas, a new process takes its place.
         Raises `ServerError` for a server with `dir`, and for a member of a group or a cluster.
         """

@@ -77,6 +77,11 @@ def test_a_replacement_that_looks_like_the_original_counts_too(dovetail):
             assert dovetail.client().time() == (1000, 0)
 
 
+def test_another_built_in_function_counts_too(dovetail):
+    with mock.patch("time.time", (1000.0).conjugate):
+        assert dovetail.client().time() == (1000, 0)
+
+
 def test_a_replacement_counts_inside_a_fake_time(dovetail, travel):
     with travel(PAST), mock.patch("time.time", lambda: 1000):
         assert dovetail.client().time() == (1000, 0)

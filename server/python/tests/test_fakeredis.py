@@ -80,6 +80,16 @@ def test_a_password_counts_once_the_server_has_one():
         FakeRedis(server=server, password="wrong").ping()
 
 
+def test_a_credential_provider_counts_once_the_server_has_a_login():
+    server, provider = FakeServer(), redis.UsernamePasswordCredentialProvider("ann", "secret")
+    options = {"url": "redis://cache:6379", "server": server, "credential_provider": provider}
+    assert FakeRedis.from_url(**options).ping()
+    assert asyncio.run(FakeAsyncRedis.from_url(**options).ping())
+
+    FakeRedis(server=server).execute_command("ACL", "SETUSER", "ann", "on", ">secret", "+@all")
+    assert FakeRedis.from_url(**options).acl_whoami() == "ann"
+
+
 def test_a_disconnected_server_keeps_its_data():
     server = FakeServer()
     client = FakeRedis(server=server)
@@ -114,6 +124,15 @@ def test_the_argument_does_not_disconnect_later_clients_of_the_address():
         asyncio.run(FakeAsyncRedis.from_url("redis://down:6379", connected=False).ping())
 
 
+def test_the_argument_counts_from_the_first_request():
+    down, up = FakeAsyncRedis(host="both", connected=False), FakeAsyncRedis(host="both")
+    for ping in [lambda: asyncio.run(up.ping()), with_pool("redis://both:6379").ping]:
+        with pytest.raises(redis.ConnectionError):
+            asyncio.run(down.ping())
+        down = FakeAsyncRedis(host="both", connected=False)
+        assert ping()
+
+
 def test_no_default_timeout_cuts_a_blocking_command_short():
     for client in [FakeRedis(), FakeAsyncRedis(), FakeRedis.from_url("redis://cache:6379"), with_pool("redis://cache:6379")]:
         assert client.connection_pool.make_connection().socket_timeout is None
@@ -124,7 +143,7 @@ def test_a_subscriber_does_not_call_a_mock_of_sleep():
     async def subscribe():
         subscriber = FakeAsyncRedis().pubsub()
         await subscriber.subscribe("news")
-        return await subscriber.get_message()
+        return await subscriber.get_message(timeout=60)
 
     with mock.patch("asyncio.sleep", side_effect=AssertionError):
         assert asyncio.run(subscribe())["type"] == "subscribe"
@@ -148,6 +167,13 @@ def test_an_async_client_works_in_several_loops_and_follows_the_time():
         asyncio.run(client.set("session", "ann", ex=10))
         frozen.tick(4)
         assert asyncio.run(client.ttl("session")) == 6
+
+
+def test_an_async_client_with_a_single_connection_need_not_be_closed():
+    client = FakeAsyncRedis(single_connection_client=True)
+    assert asyncio.run(client.ping())
+    # The garbage collector would only print an exception.
+    client.__del__()
 
 
 def test_a_message_is_there_at_once():

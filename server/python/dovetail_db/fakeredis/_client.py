@@ -53,7 +53,7 @@ class ClientMixin:
             options["connection_pool"] = self._new_pool(server, options)
             if server is None:
                 # The constructor of fakeredis ignores this argument, except for asyncio.
-                _set_connected(options["connection_pool"], connected or self._real_client is Redis)
+                options["connection_pool"].connection_kwargs["connected"] = connected or self._real_client is Redis
 
         super().__init__(**options)
         self.auto_close_connection_pool = makes_pool
@@ -67,7 +67,7 @@ class ClientMixin:
         pool = cls._pool_class.from_url(url, **options)
         cls._make_fake(pool)
         if options.get("server") is None:
-            _set_connected(pool, connected)
+            pool.connection_kwargs["connected"] = connected
 
         client = cls(connection_pool=pool, single_connection_client=is_single)
         client.auto_close_connection_pool = True
@@ -89,13 +89,6 @@ class ClientMixin:
     def _make_fake(cls, pool: Any) -> None:
         pool.connection_class = cls._connection_class
         pool.connection_kwargs["server"] = server_at(pool.connection_kwargs)
-
-
-def _set_connected(pool: Any, connected: bool) -> None:
-    """Lets the newest client of an address decide, so that the outage of one test does not reach the next."""
-    server = pool.connection_kwargs["server"]
-    if server.connected != connected:
-        server.connected = connected
 
 
 class FakeRedis(ClientMixin, Redis):

@@ -99,6 +99,9 @@ class FakeServer:
             return username.encode() in self.dovetail._call("ACL", "USERS")
         return bool(self.dovetail._call("CONFIG", "GET", "requirepass")[1])
 
+    def _checks_any_login(self) -> bool:
+        return self._checks_login(None) or len(self.dovetail._call("ACL", "USERS")) > 1
+
 
 def check_kind(version: Any = 8, server_type: str = "redis", lua_modules: Iterable[str] | None = None) -> None:
     """Refuses the arguments that ask fakeredis for another server than the one that Dovetail is."""
@@ -142,7 +145,12 @@ def redirect(options: dict[str, Any]) -> FakeServer:
     """Finds the server for the arguments of a connection, and changes them so that they lead there."""
     take_kind(options)
     fake = server_at(options)
-    options.pop("server", None)
+    # The newest connection to an address decides, so that the outage of one test does not reach the next.
+    has_server = options.pop("server", None) is not None
+    connected = options.pop("connected", fake.connected if has_server else True)
+    if fake.connected != connected:
+        fake.connected = connected
+
     options.pop("path", None)
     options.update(host=fake.dovetail.host, port=fake.dovetail.port)
     # The default of redis-py 8 would end a blocking command after five seconds.
@@ -153,6 +161,8 @@ def redirect(options: dict[str, Any]) -> FakeServer:
         del options[name]
     if (options.get("username") or options.get("password")) and not fake._checks_login(options.get("username")):
         options.update(username=None, password=None)
+    if options.get("credential_provider") and not fake._checks_any_login():
+        del options["credential_provider"]
     return fake
 
 

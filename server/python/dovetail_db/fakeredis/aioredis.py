@@ -91,5 +91,8 @@ class FakeRedis(ClientMixin, Redis):  # type: ignore[misc]
     _connection_class = FakeConnection
     _retry_class = Retry
 
+    def __del__(self, *_: Any) -> None:
+        """Leaves the socket to its connection, which can close it even after the end of its event loop."""
+
 
 FakeAsyncConnection = FakeAsyncRedisConnection = FakeConnection
