@@ -7,7 +7,6 @@ use crate::test_server::harmless::{OWN_FILE, keep_harmless};
 use anyhow::{Result, anyhow};
 use dovetail_acl::Catalog;
 use dovetail_backends::sys::file::{is_device_or_pipe, write_to_device};
-use dovetail_base::SharedSort;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_command::{CommandTable, is_not_yet_here};
 use dovetail_commands::FAMILIES;
@@ -211,7 +210,7 @@ fn expand(pattern: &Path) -> Vec<Vec<u8>> {
         .into_iter()
         .map(|path| path.into_os_string().into_vec());
     let mut paths: Vec<_> = paths.collect();
-    paths.shared_sort();
+    paths.sort();
     paths
 }
 

@@ -6,10 +6,10 @@
 //! alive, and tells them when they were fenced.
 
 use super::{Claim, Shared, Writer};
-use dovetail_base::OrderedMap;
 use dovetail_base::slot_set::SlotSet;
 use dovetail_seam::cdc::{Event, Takeover};
 use dovetail_seam::error::SeamError;
+use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -132,7 +132,7 @@ impl Claims {
 
 /// Detects rivals that no longer renew their claims. It has the version of each claim, and when that was first seen.
 #[derive(Debug, Default)]
-struct SilenceDetector(OrderedMap<String, (u64, Instant)>);
+struct SilenceDetector(BTreeMap<String, (u64, Instant)>);
 
 impl SilenceDetector {
     /// Notes the present claims. Returns whether none of them has changed for [`SILENCE`].

@@ -12,9 +12,9 @@ mod worker;
 pub use worker::DiskWaker;
 
 use crate::sys::{file, process, retry_interrupted, system_error};
-use dovetail_base::OrderedMap;
 use dovetail_seam::disk::{Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, Open, Sync};
 use dovetail_seam::poller::SystemError;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ struct OpenFile {
 /// not exist there.
 #[derive(Debug)]
 pub struct SystemDisk {
-    files: OrderedMap<FileId, Arc<OpenFile>>,
+    files: BTreeMap<FileId, Arc<OpenFile>>,
     last_id: u64,
     finished_syncs: FinishedSyncs,
     sync_worker: Worker,
@@ -56,7 +56,7 @@ impl SystemDisk {
     fn with_waker(waker: DiskWaker) -> Self {
         let finished_syncs = FinishedSyncs::new(waker);
         Self {
-            files: OrderedMap::new(),
+            files: BTreeMap::new(),
             last_id: 0,
             sync_worker: Worker::new("disk-sync", finished_syncs.clone()),
             removal_worker: Worker::new("disk-remove", finished_syncs.clone()),

@@ -8,7 +8,6 @@
 
 use super::files::Files;
 use dovetail_aof::names;
-use dovetail_base::SharedSort;
 use dovetail_seam::persistence::BacklogFile;
 use std::path::Path;
 
@@ -35,7 +34,7 @@ impl KeptFiles {
             Some(BacklogFile { seq, path })
         };
         let mut kept: Vec<_> = found.iter().filter_map(file).collect();
-        kept.shared_sort_by_key(|file| file.seq);
+        kept.sort_by_key(|file| file.seq);
         Self {
             kept,
             ..Self::default()
@@ -63,7 +62,7 @@ impl KeptFiles {
             seq,
             path: kept_path,
         });
-        self.kept.shared_sort_by_key(|file| file.seq);
+        self.kept.sort_by_key(|file| file.seq);
         true
     }
 

@@ -11,7 +11,6 @@ use super::backup;
 use super::files::Files;
 use dovetail_aof::names::{self, BaseFormat, FileKind as Kind};
 use dovetail_aof::{Manifest, ManifestEntry};
-use dovetail_base::SharedSort;
 use dovetail_seam::backup::LastBackup;
 use dovetail_seam::disk::DiskResult;
 use dovetail_seam::persistence::{
@@ -505,7 +504,7 @@ impl Folder {
 
         let mut files = self.backlog.files().to_vec();
         files.extend(listed);
-        files.shared_sort_by_key(|file| file.seq);
+        files.sort_by_key(|file| file.seq);
         files
     }
 

@@ -35,13 +35,13 @@ pub use rules::UserError;
 pub use selector::{KeyAccess, Selector};
 pub use user::{DEFAULT_USER, User};
 
-use dovetail_base::OrderedMap;
 use dovetail_config::{PubsubDefault, Security};
 use selector::is_space_or_nul;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// All users by name.
-type Users = OrderedMap<Box<[u8]>, Rc<User>>;
+type Users = BTreeMap<Box<[u8]>, Rc<User>>;
 
 /// The users of the server.
 #[derive(Debug)]

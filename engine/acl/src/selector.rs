@@ -6,8 +6,8 @@ use super::catalog::{Catalog, Sign};
 use super::commands::CommandRules;
 use super::pattern::{Beginning, Pattern};
 use super::rules::{self, RuleError};
+use dovetail_base::DbIndex;
 use dovetail_base::glob;
-use dovetail_base::{DbIndex, SharedSort};
 use dovetail_config::PubsubDefault;
 
 /// The permissions that a request needs for a key.
@@ -356,7 +356,7 @@ fn parse_databases(list: &[u8]) -> Result<Vec<u32>, RuleError> {
     };
     let numbers = list.split(|byte| *byte == b',').map(number);
     let mut numbers = numbers.collect::<Result<Vec<u32>, _>>()?;
-    numbers.shared_sort();
+    numbers.sort();
     numbers.dedup();
     Ok(numbers)
 }

@@ -1,4 +1,4 @@
-//! Basic types and algorithms: time, ids, numbers, patterns, checksums, compression, random numbers, maps, sorting.
+//! Basic types and algorithms: time, ids, numbers, patterns, checksums, compression, random numbers, hash maps.
 
 #![forbid(unsafe_code)]
 
@@ -21,15 +21,11 @@ pub mod murmur;
 pub mod nearest;
 pub mod node_id;
 pub mod number;
-pub mod ordered;
 pub mod rng;
 pub mod slot_set;
-pub mod sort;
 pub mod time;
 pub mod varint;
 
 pub use endpoint::Endpoint;
 pub use ids::{ConnId, DbIndex, ListenerId, ListenerPurpose};
-pub use ordered::{OrderedMap, OrderedSet};
-pub use sort::SharedSort;
 pub use time::{Micros, Now};

@@ -11,9 +11,10 @@ use crate::flags::{MessageFlags, NodeFlags};
 use crate::message::{Body, Header, Heartbeat};
 use crate::node::{ME, Node, NodeKey};
 use crate::state::NodeState;
+use dovetail_base::Micros;
 use dovetail_base::slot_set::slots_in;
-use dovetail_base::{Micros, OrderedSet};
 use dovetail_seam::log_event;
+use std::collections::BTreeSet;
 
 /// The longest base delay before a replica starts an election. Redis always uses this value.
 const DELAY_MAX: Micros = Micros::from_millis(500);
@@ -34,7 +35,7 @@ struct Election {
     rank: u64,
     /// The epoch of the election, once the replica has asked for votes.
     epoch: Option<u64>,
-    votes: OrderedSet<NodeKey>,
+    votes: BTreeSet<NodeKey>,
     /// When this attempt expires, and the replica may start another election.
     ends_at: Micros,
 }
@@ -167,7 +168,7 @@ fn schedule_election(state: &mut NodeState, is_manual: bool) {
         stands_at: now.plus(delay),
         rank,
         epoch: None,
-        votes: OrderedSet::new(),
+        votes: BTreeSet::new(),
         ends_at: now.plus(delay).plus(election_duration(state)),
     });
 

@@ -1,8 +1,7 @@
 //! Messages that are held back until `nodes.conf` contains the state that they announce.
 
 use crate::links::LinkId;
-use dovetail_base::{OrderedMap, OrderedSet};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The kind of a bus message, which decides whether it must wait until `nodes.conf` is saved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,9 +42,9 @@ struct HeldMessage {
 pub(crate) struct HeldMessages {
     messages: VecDeque<HeldMessage>,
     /// The number of waiting bytes for each connection.
-    bytes: OrderedMap<LinkId, usize>,
+    bytes: BTreeMap<LinkId, usize>,
     /// The connections whose first message (the greeting) has not been sent yet.
-    greetings: OrderedSet<LinkId>,
+    greetings: BTreeSet<LinkId>,
 }
 
 impl HeldMessages {
@@ -134,7 +133,7 @@ impl HeldMessages {
 }
 
 /// Subtracts the size of a released or dropped message from the waiting bytes of its connection.
-fn forget_bytes(held: &mut OrderedMap<LinkId, usize>, message: &HeldMessage) {
+fn forget_bytes(held: &mut BTreeMap<LinkId, usize>, message: &HeldMessage) {
     if let Some(bytes) = held.get_mut(&message.link) {
         *bytes -= message.bytes.len();
         if *bytes == 0 {

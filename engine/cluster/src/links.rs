@@ -5,11 +5,12 @@
 
 use crate::message::FrameReader;
 use crate::node::NodeKey;
-use dovetail_base::{ConnId, Endpoint, Micros, OrderedMap};
+use dovetail_base::{ConnId, Endpoint, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::outbound::{OutboundConnections, Target};
 use dovetail_seam::poller::{Close, SocketInfo, SystemError};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 /// The maximum number of inbound connections whose node has not identified itself, plus one for each known node.
@@ -53,7 +54,7 @@ struct Inbound {
 #[derive(Debug)]
 pub(crate) struct Links {
     outbound: OutboundConnections<Outbound>,
-    inbound: OrderedMap<ConnId, Inbound>,
+    inbound: BTreeMap<ConnId, Inbound>,
     /// The number of accepted connections whose node has not identified itself.
     strangers: usize,
     /// The accepted connections that have output to send at the end of this iteration.
@@ -74,7 +75,7 @@ impl Links {
     pub(crate) fn new(uses_tls: bool) -> Self {
         Self {
             outbound: OutboundConnections::with_tickets_from(FIRST_TICKET),
-            inbound: OrderedMap::new(),
+            inbound: BTreeMap::new(),
             strangers: 0,
             to_send: Vec::new(),
             actions: Vec::new(),

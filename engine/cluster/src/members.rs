@@ -9,9 +9,10 @@ use crate::message::{GossipEntry, Header, Heartbeat};
 use crate::node::{Node, NodeKey};
 use crate::nodes_conf::NodeAddress;
 use crate::state::NodeState;
+use dovetail_base::Micros;
 use dovetail_base::node_id::NodeId;
-use dovetail_base::{Micros, OrderedMap};
 use dovetail_seam::log_event;
+use std::collections::BTreeMap;
 
 /// How many handshakes can run at the same time. Further nodes are skipped until gossip mentions them again.
 const HANDSHAKES_MAX: usize = 2_000;
@@ -20,9 +21,9 @@ const HANDSHAKES_MAX: usize = 2_000;
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     /// Nodes that were removed, and until when they are banned.
-    forgotten: OrderedMap<NodeId, Micros>,
+    forgotten: BTreeMap<NodeId, Micros>,
     /// Nodes that gossip has named but that have not answered, and when this node stopped trying.
-    unreached: OrderedMap<NodeId, Micros>,
+    unreached: BTreeMap<NodeId, Micros>,
 }
 
 impl Members {

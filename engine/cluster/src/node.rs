@@ -6,7 +6,8 @@ use crate::nodes_conf::NodeAddress;
 use crate::secret::InternalSecret;
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::SlotSet;
-use dovetail_base::{ConnId, Micros, OrderedMap};
+use dovetail_base::{ConnId, Micros};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// Identifies a node within this process. Unlike the node's name, the key stays the same during the handshake.
@@ -69,7 +70,7 @@ pub(crate) struct Node {
     pub(crate) heard_at: Micros,
     pub(crate) failed_at: Micros,
     /// The primaries that cannot reach the node, and when each one said so.
-    pub(crate) reports: OrderedMap<NodeKey, Micros>,
+    pub(crate) reports: BTreeMap<NodeKey, Micros>,
     /// The connection that this process has opened to the node.
     pub(crate) link: Option<LinkId>,
     /// When this process last tried to connect to the node.
@@ -107,7 +108,7 @@ impl Node {
             pong_received_at: None,
             heard_at: Micros(0),
             failed_at: Micros(0),
-            reports: OrderedMap::new(),
+            reports: BTreeMap::new(),
             link: None,
             link_since: Micros(0),
             inbound: None,

@@ -5,9 +5,9 @@
 
 use crate::flags::NodeFlags;
 use crate::host_name::HostName;
-use dovetail_base::OrderedSet;
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::{SLOTS, SlotSet};
+use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
@@ -418,7 +418,7 @@ impl ClusterRecord {
         let mut record = Self::default();
         let mut has_vars = false;
         let mut assigned = SlotSet::default();
-        let mut names = OrderedSet::new();
+        let mut names = BTreeSet::new();
         let mut last_line = 0;
 
         for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {

@@ -3,8 +3,9 @@
 use crate::flags::NodeFlags;
 use crate::node::{Node, NodeKey};
 use crate::state::NodeState;
+use dovetail_base::Micros;
 use dovetail_base::node_id::NodeId;
-use dovetail_base::{Micros, OrderedMap};
+use std::collections::BTreeMap;
 
 /// How long a primary must have had no working replica before another replica migrates to it.
 const ORPHANED_FOR: Micros = Micros::from_secs(5);
@@ -13,14 +14,14 @@ const ORPHANED_FOR: Micros = Micros::from_secs(5);
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaMigration {
     /// For each primary without a working replica, the time when this node first noticed that.
-    orphaned_since: OrderedMap<NodeKey, Micros>,
+    orphaned_since: BTreeMap<NodeKey, Micros>,
 }
 
 impl ReplicaMigration {
     /// Notes which primaries have no working replica. Returns one of them if this replica should move to it now.
     pub(crate) fn choose_orphan(&mut self, state: &NodeState) -> Option<NodeId> {
         let working = state.table.iter().filter(|(_, node)| !node.is_down());
-        let mut replicas: OrderedMap<NodeId, Vec<NodeId>> = OrderedMap::new();
+        let mut replicas: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();
         for (_, node) in working {
             if let Some(primary) = node.primary {
                 replicas.entry(primary).or_default().push(node.id);
@@ -49,7 +50,7 @@ impl ReplicaMigration {
         Some(state.table.get(*key)?.id)
     }
 
-    fn note_orphans(&mut self, state: &NodeState, replicas: &OrderedMap<NodeId, Vec<NodeId>>) {
+    fn note_orphans(&mut self, state: &NodeState, replicas: &BTreeMap<NodeId, Vec<NodeId>>) {
         let is_orphan = |(_, node): &(NodeKey, &Node)| {
             node.has_slots()
                 && !node.is_down()

@@ -8,16 +8,16 @@ use crate::node::{ME, Node, NodeKey};
 use dovetail_base::map::{Map, map};
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::{SLOTS, SlotSet};
-use dovetail_base::{OrderedMap, OrderedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The table of nodes.
 #[derive(Debug)]
 pub(crate) struct NodeTable {
-    nodes: OrderedMap<NodeKey, Node>,
+    nodes: BTreeMap<NodeKey, Node>,
     /// An index by node ID. Lookups must be fast, because each heartbeat mentions many nodes.
     by_id: Map<NodeId, NodeKey>,
     /// The suspected (PFAIL) nodes. They have their own set, because each heartbeat lists them all.
-    suspected: OrderedSet<NodeKey>,
+    suspected: BTreeSet<NodeKey>,
     /// The owner of each slot.
     owners: Vec<Option<NodeKey>>,
     /// The number of slots with an owner.
@@ -35,8 +35,8 @@ impl NodeTable {
         by_id.insert(me.id, ME);
         Self {
             by_id,
-            nodes: OrderedMap::from([(ME, me)]),
-            suspected: OrderedSet::new(),
+            nodes: BTreeMap::from([(ME, me)]),
+            suspected: BTreeSet::new(),
             owners: vec![None; usize::from(SLOTS)],
             assigned: 0,
             voters: 0,

@@ -5,9 +5,9 @@
 
 use crate::node::Announced;
 use crate::nodes_conf::NodeAddress;
-use dovetail_base::OrderedMap;
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::{SLOTS, SlotSet};
+use std::collections::BTreeMap;
 
 /// The value in `owners` for a slot without an owner.
 const NOBODY: u16 = u16::MAX;
@@ -67,9 +67,9 @@ pub struct ClusterView {
     /// The slots of this node's primary.
     copied: SlotSet,
     /// The migrating slots, each with its target node.
-    pub migrating: OrderedMap<u16, NodeId>,
+    pub migrating: BTreeMap<u16, NodeId>,
     /// The importing slots, each with its source node.
-    pub importing: OrderedMap<u16, NodeId>,
+    pub importing: BTreeMap<u16, NodeId>,
     /// Whether the server must pause all writes, so that a replica can catch up in a manual failover.
     pub must_pause_writes: bool,
     /// The slots whose commands need no redirect check: this node owns them, they are not migrating, and the cluster

@@ -14,7 +14,6 @@ use super::keys::keys_of;
 use super::spec::Begin;
 use super::{CmdError, Ctx, Outcome};
 use crate::Server;
-use dovetail_base::SharedSort;
 pub use dovetail_base::budget::{BYTES_PER_STEP, Budget, ELEMENT_BYTES, Limits, OverBudget};
 use dovetail_config::MemoryOrPercent;
 use dovetail_dataset::keyspace::Entry;
@@ -218,7 +217,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             .iter()
             .map(|key| args.get(key.index))
             .collect();
-        keys.shared_sort();
+        keys.sort();
         keys.dedup();
         let values: u64 = keys.iter().map(|key| self.input_of_key(key)).sum();
         request_input(args) + values

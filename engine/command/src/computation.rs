@@ -12,7 +12,7 @@
 use super::{Ctx, Wait, Waiting};
 use crate::Server;
 use bytes::Bytes;
-use dovetail_base::{ConnId, DbIndex, SharedSort};
+use dovetail_base::{ConnId, DbIndex};
 use dovetail_dataset::keyspace::cold::FrozenStrings;
 use dovetail_dataset::value::string::{INLINE_BYTES_MAX, as_paged};
 use dovetail_resp::{Args, OwnedArgs};
@@ -105,7 +105,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
                 hashes.push(key.hash);
             }
         }
-        hashes.shared_sort();
+        hashes.sort();
         hashes
     }
 }

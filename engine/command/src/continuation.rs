@@ -4,11 +4,12 @@
 //! queue, and share the time of an iteration. Then the request runs from the start, and its handler takes the progress back.
 //! Invariant: only the request that has left a continuation gets it.
 
+use dovetail_base::ConnId;
 use dovetail_base::budget::Pool;
 use dovetail_base::node_id::NodeId;
-use dovetail_base::{ConnId, OrderedMap};
 use dovetail_resp::Value;
 use std::any::Any;
+use std::collections::BTreeMap;
 
 /// A node that was asked, with its reply or the reason why there is none.
 pub type Answer = (NodeId, Result<Value, String>);
@@ -29,9 +30,9 @@ pub struct Progress {
 pub struct Continuations {
     /// The memory that handlers hold for such requests. It does not count towards `maxmemory`.
     pub pool: Pool,
-    progress: OrderedMap<ConnId, Progress>,
+    progress: BTreeMap<ConnId, Progress>,
     /// The answers that no handler has taken yet, each with the number of its request.
-    answers: OrderedMap<ConnId, (u64, Vec<Answer>)>,
+    answers: BTreeMap<ConnId, (u64, Vec<Answer>)>,
 }
 
 impl Continuations {

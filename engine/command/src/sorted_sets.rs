@@ -3,7 +3,6 @@
 use super::collections::{has_elements, notify_write, remove_if_exists};
 use super::{CmdError, Ctx, Outcome};
 use crate::refuse;
-use dovetail_base::SharedSort;
 use dovetail_dataset::keyspace::{Entry, EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::zset::{self, Limits, Zset, ZsetRef};
@@ -217,7 +216,7 @@ fn sorted_if_distinct<'m>(
         .iter()
         .map(|(member, _)| rules.hasher.hash_one(member));
     let mut hashes: Vec<u64> = hashes.collect();
-    hashes.shared_sort();
+    hashes.sort();
     if hashes.windows(2).any(|pair| pair[0] == pair[1]) {
         return None;
     }

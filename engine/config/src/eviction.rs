@@ -5,8 +5,8 @@
 use super::Memory;
 use super::error::ConfigError;
 use super::setting::{EMPTY, Kind, Setting, Source};
-use dovetail_base::{OrderedMap, OrderedSet};
 use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 const NOT_PAIRS: ConfigError = ConfigError::Syntax(
@@ -18,13 +18,13 @@ const NOT_PARAMETERS: ConfigError = ConfigError::Syntax(
 
 /// The name of the eviction policy of each database that has its own, by the number of the database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DatabasePolicies(pub OrderedMap<u32, String>);
+pub struct DatabasePolicies(pub BTreeMap<u32, String>);
 
 impl Setting for DatabasePolicies {
     fn parse(&self, _: &Kind, argv: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
         let words = words(argv);
         let mut policies = inherited(self, &words, source);
-        let mut named = OrderedSet::new();
+        let mut named = BTreeSet::new();
         for pair in words.chunks(2) {
             let [number, policy] = pair else {
                 return Err(NOT_PAIRS);

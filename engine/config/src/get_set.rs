@@ -6,8 +6,8 @@ use super::directive::{Apply, Directive, Mutability, Visibility};
 use super::error::{ConfigError, SetError, UnknownBackend};
 use super::setting::{Kind, Source};
 use super::{Config, all, find};
-use dovetail_base::OrderedMap;
 use dovetail_base::glob::{self, CaseFold};
+use std::collections::BTreeMap;
 
 /// The directives that a CONFIG SET changed, and the configuration before it, to undo the change.
 #[derive(Clone, Debug)]
@@ -205,7 +205,7 @@ pub(super) fn settable_names() -> impl Iterator<Item = &'static str> {
 #[must_use]
 pub fn matching(patterns: &[&[u8]]) -> Vec<(Vec<u8>, &'static Directive)> {
     // Sorted by the name in the table. The first match of a name decides its spelling.
-    let mut found = OrderedMap::new();
+    let mut found = BTreeMap::new();
     let mut add = |name: &'static str, spelling: &[u8], row: &'static Directive| {
         found
             .entry(name)

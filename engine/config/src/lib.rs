@@ -31,8 +31,8 @@ mod setting;
 pub mod text;
 mod tiering;
 
-use dovetail_base::OrderedMap;
 use get_set::settable_names;
+use std::collections::BTreeMap;
 
 pub use backend::{BackendName, Selector};
 pub use choice::{
@@ -135,7 +135,7 @@ pub struct Config {
     container: Option<bool>,
     /// For each directive that is set in an included file: its value once the whole configuration was loaded. If the
     /// current value differs, CONFIG REWRITE writes the directive after the last `include` line.
-    included: OrderedMap<&'static str, Secret>,
+    included: BTreeMap<&'static str, Secret>,
     /// The names that the directives which select a backend take.
     backends: backend::Registered,
     /// The facilities that the program around the engine lacks.

@@ -12,9 +12,9 @@ use super::exchange::{ApiSettings, KillReason, Resume, ScriptOutcome, Yield};
 use super::lua_vm::{Environment, LuaVm, NO_VM};
 use super::shebang::{self, Declared};
 use bytes::Bytes;
-use dovetail_base::OrderedMap;
 use dovetail_base::map::{self, Map};
 use dovetail_seam::log_event::LogLevel;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// How long the code of a library may run during FUNCTION LOAD, in ticks of the VM: about half a second. Unlike
@@ -81,7 +81,7 @@ type LoadResult<T> = Result<T, Vec<u8>>;
 #[derive(Debug)]
 pub struct Functions {
     /// The libraries by name. They are sorted, so that all servers list and save them in the same order.
-    libraries: OrderedMap<Bytes, Library>,
+    libraries: BTreeMap<Bytes, Library>,
     /// The functions by their names in lower case.
     by_name: Map<Box<[u8]>, Rc<Function>>,
     /// The id that the next registered function gets.
@@ -97,7 +97,7 @@ impl Functions {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
-            libraries: OrderedMap::new(),
+            libraries: BTreeMap::new(),
             by_name: map::map(seed),
             next_id: 0,
             seed,
@@ -175,7 +175,7 @@ impl Functions {
         policy: RestorePolicy,
         loader: &mut Loader<'_>,
     ) -> LoadResult<()> {
-        let mut libraries = OrderedMap::new();
+        let mut libraries = BTreeMap::new();
         for source in sources {
             let loaded = shebang::read_library(source).and_then(|(name, code_start)| {
                 if libraries.contains_key(&*name) {
@@ -202,7 +202,7 @@ impl Functions {
     /// instead.
     fn add(
         &mut self,
-        libraries: OrderedMap<Bytes, Library>,
+        libraries: BTreeMap<Bytes, Library>,
         policy: RestorePolicy,
     ) -> LoadResult<()> {
         if let Err(error) = self.check_names(&libraries, policy) {
@@ -234,7 +234,7 @@ impl Functions {
     /// Checks that the names of these libraries and of their functions do not conflict with existing ones.
     fn check_names(
         &self,
-        libraries: &OrderedMap<Bytes, Library>,
+        libraries: &BTreeMap<Bytes, Library>,
         policy: RestorePolicy,
     ) -> LoadResult<()> {
         let mut names = libraries.keys();
@@ -248,7 +248,7 @@ impl Functions {
         let stays = |old: &Rc<Function>| {
             policy != RestorePolicy::Flush && !libraries.contains_key(&old.library)
         };
-        let mut owners: OrderedMap<Vec<u8>, &Bytes> = OrderedMap::new();
+        let mut owners: BTreeMap<Vec<u8>, &Bytes> = BTreeMap::new();
         for function in libraries.values().flat_map(|library| &library.functions) {
             let is_taken = self.find(&function.name).is_some_and(stays);
             let key = function.name.to_ascii_lowercase();

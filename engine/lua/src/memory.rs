@@ -5,8 +5,8 @@
 
 use crate::api::Lua;
 use crate::exchange::SharedBuffers;
-use dovetail_base::OrderedMap;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
 /// The memory limit for all scripts together, in bytes.
 pub(super) const MEMORY_BYTES_MAX: usize = 1 << 30;
@@ -22,7 +22,7 @@ pub(super) struct Memory<'a> {
     /// The bytes that were in use after the last full garbage collection.
     live_bytes: Cell<usize>,
     /// The bytes that loading each script or library has allocated, by its id or the id of its first function.
-    loaded: RefCell<OrderedMap<usize, usize>>,
+    loaded: RefCell<BTreeMap<usize, usize>>,
     /// The sum of `loaded` and the size of the sandbox. This is an upper bound, because loading also creates garbage.
     code_bytes: Cell<usize>,
     /// The bytes that were alive when the first function ran after loading a library. Unlike `code_bytes`, this does not

@@ -8,9 +8,9 @@
 
 use crate::machine::{Action, ConnectTicket};
 use crate::poller::{Close, Endpoint, Reading, SystemError};
-use dovetail_base::{ConnId, OrderedMap};
+use dovetail_base::ConnId;
 use dovetail_resp::ReplyBuf;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The server to connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,8 +46,8 @@ struct Connection<T> {
 /// All connections that a machine has opened.
 #[derive(Debug)]
 pub struct OutboundConnections<T> {
-    connections: OrderedMap<ConnectTicket, Connection<T>>,
-    tickets_by_conn: OrderedMap<ConnId, ConnectTicket>,
+    connections: BTreeMap<ConnectTicket, Connection<T>>,
+    tickets_by_conn: BTreeMap<ConnId, ConnectTicket>,
     tickets_issued: u64,
     /// Connections that may have output to send this iteration.
     to_send: Vec<ConnectTicket>,
@@ -62,8 +62,8 @@ pub struct OutboundConnections<T> {
 impl<T> Default for OutboundConnections<T> {
     fn default() -> Self {
         Self {
-            connections: OrderedMap::new(),
-            tickets_by_conn: OrderedMap::new(),
+            connections: BTreeMap::new(),
+            tickets_by_conn: BTreeMap::new(),
             tickets_issued: 0,
             to_send: Vec::new(),
             last_output: Vec::new(),

@@ -3,7 +3,7 @@
 //! Invariant: a host has neither spaces nor commas, because those separate the fields of the configuration file, of
 //! hello messages and of commands.
 
-use dovetail_base::OrderedMap;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -64,7 +64,7 @@ pub(crate) fn read_host(arg: &[u8]) -> Option<String> {
 
 /// A cache of DNS results: the IP address to which each hostname last resolved.
 #[derive(Debug, Default)]
-pub(crate) struct HostCache(OrderedMap<String, IpAddr>);
+pub(crate) struct HostCache(BTreeMap<String, IpAddr>);
 
 impl HostCache {
     /// The IP address of `host`: `host` itself if it is an IP address, or else the cached result of resolving it.

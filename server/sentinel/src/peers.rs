@@ -4,7 +4,7 @@ use crate::address::Address;
 use crate::ids::{NodeId, PeerId};
 use crate::node::Node;
 use crate::state::SentinelState;
-use dovetail_base::{OrderedMap, OrderedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Another sentinel.
 #[derive(Debug)]
@@ -15,10 +15,10 @@ pub(crate) struct Peer {
 
 /// All other sentinels that watch one of this sentinel's primaries.
 #[derive(Debug, Default)]
-pub(crate) struct Peers(OrderedMap<PeerId, Peer>);
+pub(crate) struct Peers(BTreeMap<PeerId, Peer>);
 
 impl Peers {
-    pub(crate) const fn by_id(&self) -> &OrderedMap<PeerId, Peer> {
+    pub(crate) const fn by_id(&self) -> &BTreeMap<PeerId, Peer> {
         &self.0
     }
 
@@ -62,8 +62,8 @@ impl Peers {
     }
 
     /// Forgets the sentinels that are not in `kept`, and closes their connections.
-    pub(crate) fn keep_only(&mut self, kept: &OrderedSet<PeerId>, state: &mut SentinelState) {
-        for (_, peer) in self.0.remove_where(|id, _| !kept.contains(id)) {
+    pub(crate) fn keep_only(&mut self, kept: &BTreeSet<PeerId>, state: &mut SentinelState) {
+        for (_, peer) in self.0.extract_if(.., |id, _| !kept.contains(id)) {
             peer.node.disconnect(state);
         }
     }

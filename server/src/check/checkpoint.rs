@@ -6,13 +6,13 @@ use super::source::SourceFile;
 use dovetail_aof::names::BaseFormat;
 use dovetail_backends::cold::value_log::{DamagedFile, Inspection, LogStore};
 use dovetail_backends::cold::{self, Compressed};
-use dovetail_base::OrderedSet;
 use dovetail_config::Tiered;
 use dovetail_dataset::keyspace::cold::{
     CheckpointField, IndexReader, handles_of_cold_keys, pages_of_paged_key,
 };
 use dovetail_dataset::rdb::{Event, Reader};
 use dovetail_seam::cold::{ColdStore, Handle};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 const BAD_FIELD: Unreadable = Unreadable::because("its cold keys have an unknown format");
@@ -29,9 +29,9 @@ pub(crate) struct ColdValues {
     /// The values and pages that are intact.
     pub(crate) intact: u64,
     /// The values and pages that an earlier repair has given up.
-    pub(crate) lost: OrderedSet<Handle>,
+    pub(crate) lost: BTreeSet<Handle>,
     /// The other ones that a key needs, and that cannot be read.
-    pub(crate) damaged: OrderedSet<Handle>,
+    pub(crate) damaged: BTreeSet<Handle>,
     pub(crate) damaged_keys: Vec<DamagedKey>,
     /// Empty unless the checkpoint needs a repair.
     pub(crate) files: Vec<DamagedFile>,

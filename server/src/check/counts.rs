@@ -1,8 +1,8 @@
 //! Counters whose memory does not grow with the size of the file.
 
-use dovetail_base::OrderedMap;
 use std::borrow::Borrow;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// The maximum number of separate counters in a [`Tally`]; all further names share one counter.
 const ROWS_MAX: usize = 4096;
@@ -32,7 +32,7 @@ impl Count {
 /// A table of counters, one for each name or number, such as a command name or a database.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tally<K> {
-    rows: OrderedMap<K, Count>,
+    rows: BTreeMap<K, Count>,
     rest: Count,
 }
 
@@ -68,14 +68,14 @@ impl<K: Ord> Tally<K> {
 pub(crate) struct Biggest<T> {
     wanted: usize,
     /// Items by size and offset; of items with equal sizes, the first in the file counts as larger.
-    held: OrderedMap<(u64, Reverse<u64>), T>,
+    held: BTreeMap<(u64, Reverse<u64>), T>,
 }
 
 impl<T> Biggest<T> {
     pub(crate) fn new(wanted: usize) -> Self {
         Self {
             wanted,
-            held: OrderedMap::new(),
+            held: BTreeMap::new(),
         }
     }
 

@@ -1,7 +1,6 @@
 //! Finds and reads the manifests of AOFs.
 
 use super::report::Unreadable;
-use dovetail_base::SharedSort;
 use dovetail_config::Persistence;
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -56,7 +55,7 @@ pub(crate) fn manifests_in(folder: &Path) -> Result<Vec<String>, Unreadable> {
         let name = name.to_str().filter(|name| is_manifest_name(name));
         names.extend(name.map(str::to_owned));
     }
-    names.shared_sort();
+    names.sort();
     Ok(names)
 }
 

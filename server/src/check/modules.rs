@@ -1,13 +1,13 @@
 //! Counts the data of modules in a snapshot, by type: values, and blocks beside the keys.
 
 use super::counts::Count;
-use dovetail_base::OrderedMap;
 use dovetail_command::module::types_of;
 use dovetail_command::opaque::module_name;
 use dovetail_dataset::rdb::{BlockPosition, ModuleBlock};
 use dovetail_dataset::value::module::{ModuleTypes, StoredType};
 use dovetail_seam::value_type::ModuleValue as _;
 use dovetail_server::Backends;
+use std::collections::BTreeMap;
 
 /// The maximum number of entries in [`ModuleCounts`]. Without a limit, a hostile file could use up the memory by giving
 /// every key a different type.
@@ -49,7 +49,7 @@ impl ModuleData {
 
 /// The number and size of the values or blocks, for each kind of data.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ModuleCounts(pub(crate) OrderedMap<ModuleData, Count>);
+pub(crate) struct ModuleCounts(pub(crate) BTreeMap<ModuleData, Count>);
 
 impl ModuleCounts {
     /// Counts one value or block that takes `bytes` in the file.

@@ -5,7 +5,6 @@ use super::modules::{ModuleCounts, ModuleData, known_types};
 use super::source::SourceFile;
 use dovetail_aof::names::BaseFormat;
 use dovetail_backends::sys::clock;
-use dovetail_base::OrderedMap;
 use dovetail_base::crc64::Crc64;
 use dovetail_config::{Encodings, RdbVersionCheck};
 use dovetail_core::SnapshotCheck;
@@ -19,6 +18,7 @@ use dovetail_dataset::value::module::ModuleTypes;
 use dovetail_dataset::value::restore::Limits;
 use dovetail_seam::value_type::TypeName;
 use dovetail_server::command_line::check::Arguments;
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 
@@ -93,7 +93,7 @@ pub(crate) struct Snapshot {
     pub(crate) libraries: Vec<Excerpt>,
     pub(crate) functions: Count,
     /// Counters by database number.
-    pub(crate) databases: OrderedMap<u64, Database>,
+    pub(crate) databases: BTreeMap<u64, Database>,
     /// Sum of all databases.
     pub(crate) total: Database,
     /// The number and size of the keys, for each RDB type byte that occurs, in ascending order of that byte.

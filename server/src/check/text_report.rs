@@ -6,7 +6,6 @@ use super::log::Log;
 use super::report::{Checked, FileReport, Role, Verdict};
 use super::snapshot::{Excerpt, Snapshot, type_name};
 use dovetail_backends::sys::clock::local_time;
-use dovetail_base::SharedSort;
 use dovetail_config::text::quote_if_needed;
 use dovetail_dataset::rdb::{ChecksumStatus, value_types};
 use std::cmp::Reverse;
@@ -235,7 +234,7 @@ fn describe_cold(out: &mut String, values: &ColdValues) {
 
 fn kinds_table(snapshot: &Snapshot) -> Table {
     let mut rows = snapshot.kinds.clone();
-    rows.shared_sort_by_key(|(kind, count)| (type_name(*kind), Reverse(count.bytes)));
+    rows.sort_by_key(|(kind, count)| (type_name(*kind), Reverse(count.bytes)));
     let mut table = Table::new(&["type", "encoding in the file", "", ">keys", ">bytes"]);
     for (kind, count) in rows {
         let texts = [
@@ -350,7 +349,7 @@ fn describe_log(out: &mut String, log: &Log, bytes: u64) {
 
 fn commands_table(names: &Tally<Vec<u8>>) -> Table {
     let mut rows: Vec<_> = names.rows().collect();
-    rows.shared_sort_by_key(|(_, count)| Reverse(count.bytes));
+    rows.sort_by_key(|(_, count)| Reverse(count.bytes));
     let mut rest = names.rest();
     for (_, count) in rows.iter().skip(COMMANDS_SHOWN) {
         rest.merge(**count);

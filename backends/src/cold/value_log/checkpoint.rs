@@ -8,7 +8,6 @@ use super::files::Creation;
 use super::index::{IndexWriter, NotedFile};
 use super::io::{FileId, Operation};
 use super::reads::Contents;
-use dovetail_base::SharedSort;
 use dovetail_seam::cold::ColdResult;
 use std::collections::VecDeque;
 
@@ -52,7 +51,7 @@ impl Checkpoint {
             noted.push(NotedFile::new(id, file, stored));
         }
         // Syncs are taken from the end of the list, so the files that are written already come first.
-        unsynced.shared_sort_by_key(|&(id, stored)| files[id].written() >= stored);
+        unsynced.sort_by_key(|&(id, stored)| files[id].written() >= stored);
 
         let mut carried = VecDeque::new();
         if is_failing {

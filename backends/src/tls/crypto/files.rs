@@ -1,6 +1,5 @@
 //! Reads the files of certificates and keys, and notices when they change.
 
-use dovetail_base::SharedSort;
 use dovetail_config::Text;
 use std::ffi::OsStr;
 use std::fs::{self, Metadata};
@@ -38,7 +37,7 @@ impl Files {
             paths.push(entry.map_err(|error| reason(&error))?.path());
         }
         paths.retain(|path| path.is_file());
-        paths.shared_sort();
+        paths.sort();
         let texts = paths.iter().map(|path| self.read_path(path));
         let texts: io::Result<_> = texts.collect();
         texts.map_err(|error| reason(&error))

@@ -11,8 +11,8 @@ use crate::node::{ME, Node, NodeKey};
 use crate::nodes_conf::{LineFormat, NodeAddress, OpenSlot};
 use crate::traffic::TYPE_NAMES;
 use crate::view::{ClusterView, NodeView};
-use dovetail_base::OrderedMap;
 use dovetail_base::node_id::NodeId;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The numbers that CLUSTER INFO shows.
@@ -302,7 +302,7 @@ impl ClusterBus {
     /// All shards.
     #[must_use]
     pub fn shards(&self) -> Vec<Shard> {
-        let mut shards: OrderedMap<NodeKey, Shard> = OrderedMap::new();
+        let mut shards: BTreeMap<NodeKey, Shard> = BTreeMap::new();
         let members = || self.state.table.members();
         let primaries = members().filter(|(_, node)| node.is_primary());
         for (key, node) in primaries.chain(members().filter(|(_, node)| node.is_replica())) {

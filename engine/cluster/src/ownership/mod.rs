@@ -16,17 +16,17 @@ use crate::nodes_conf::ClusterRecord;
 use crate::state::NodeState;
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::{SlotBits, SlotSet, slots_in};
-use dovetail_base::{OrderedMap, OrderedSet};
 use dovetail_seam::log_event;
 use shard_evidence::ShardEvidence;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of slots, such as migrating or importing. Their owners are in `NodeTable`.
 #[derive(Debug, Default)]
 pub(crate) struct Ownership {
     /// The migrating slots, each with its target node.
-    migrating: OrderedMap<u16, NodeId>,
+    migrating: BTreeMap<u16, NodeId>,
     /// The importing slots, each with its source node.
-    importing: OrderedMap<u16, NodeId>,
+    importing: BTreeMap<u16, NodeId>,
     /// Slots that their recorded owner no longer claims. The next node that claims one gets it, whatever its config
     /// epoch.
     unclaimed: SlotSet,
@@ -216,7 +216,7 @@ impl Ownership {
         let Some(link) = state.table.get(sender).and_then(|node| node.link) else {
             return;
         };
-        let mut owners = OrderedSet::new();
+        let mut owners = BTreeSet::new();
         for slot in slots_in(header.slots) {
             let owner = state.table.owner(slot).filter(|owner| *owner != claimant);
             let owner = owner.filter(|owner| state.table.shard_epoch(*owner) > header.config_epoch);

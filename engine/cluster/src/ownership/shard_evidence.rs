@@ -11,9 +11,9 @@ use crate::message::Header;
 use crate::node::{ME, Node, NodeKey};
 use crate::nodes_conf::{ClusterRecord, NodeRecord};
 use crate::state::NodeState;
-use dovetail_base::OrderedSet;
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::SlotSet;
+use std::collections::BTreeSet;
 
 /// The evidence that this node has about its linearizable shard.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub(crate) struct ShardEvidence {
     slots: SlotSet,
     mates: CheckedMates,
     /// The nodes that have taken slots from this node's present primary, or from this node as a primary.
-    heirs: OrderedSet<NodeId>,
+    heirs: BTreeSet<NodeId>,
 }
 
 impl ShardEvidence {

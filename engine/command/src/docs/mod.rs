@@ -8,7 +8,6 @@ pub mod syntax;
 use super::table::Row;
 use super::{CommandId, CommandTable, Ctx};
 use crate::CommandInfo;
-use dovetail_base::SharedSort;
 use dovetail_resp::Reply;
 use syntax::Argument;
 
@@ -230,7 +229,7 @@ Commands that only Dovetail has, such as `HOTBACKUP`, also report a Redis versio
 pub fn render_markdown(table: &CommandTable) -> String {
     let rows = table.rows().map(|(_, row)| row);
     let mut rows: Vec<&Row> = rows.filter(|row| !row.spec.internal).collect();
-    rows.shared_sort_by_key(|row| (row.spec.group.name(), &row.full_name));
+    rows.sort_by_key(|row| (row.spec.group.name(), &row.full_name));
 
     let mut text = MARKDOWN_HEAD.to_owned();
     for rows in rows.chunk_by(|one, next| one.spec.group == next.spec.group) {

@@ -5,7 +5,7 @@
 use crate::keys::keys_of;
 use crate::spec::Traits;
 use crate::{CommandInfo, KeyFlags};
-use dovetail_base::{DbIndex, SharedSort};
+use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::cold::external::Membership;
 use dovetail_dataset::keyspace::cold::{TieredKeyspace, has_more_pages, paged_value};
 use dovetail_dataset::keyspace::{Entry, Keyspace};
@@ -180,7 +180,7 @@ impl<'a> Operands<'a> {
     /// The indexes of the keys, with the shortest set first.
     pub(super) fn by_len(&self) -> Vec<usize> {
         let mut sets = self.sets.clone();
-        sets.shared_sort_by_key(|set| set.len);
+        sets.sort_by_key(|set| set.len);
         sets.iter().map(|set| set.key_index).collect()
     }
 

@@ -8,7 +8,7 @@ mod paged;
 
 use super::row;
 use bytes::Bytes;
-use dovetail_base::{DbIndex, OrderedMap};
+use dovetail_base::DbIndex;
 use dovetail_command::collections::{notify_key_miss, notify_write, remove_if_exists};
 use dovetail_command::computation::{STEP_BYTES, Steps};
 use dovetail_command::options::is;
@@ -22,6 +22,7 @@ use dovetail_dataset::value::string::{
 };
 use dovetail_memory::NewBody;
 use dovetail_resp::Args;
+use std::collections::BTreeMap;
 
 /// BITOP computes its result in blocks of this size. Two blocks and a part of a source fit into the first-level
 /// cache.
@@ -244,7 +245,7 @@ fn read_sources<'k>(
     args: &Args<'_>,
 ) -> Result<Vec<StringRef<'k>>, CmdError> {
     let db = keyspace.peek_db(db);
-    let mut copies = OrderedMap::new();
+    let mut copies = BTreeMap::new();
     let mut sources = Vec::with_capacity(args.len());
     for key in args.iter_from(3) {
         let source = match (db.read(&keyspace.key(key)), copies.get(key)) {

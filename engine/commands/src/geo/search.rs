@@ -5,7 +5,6 @@ use super::geometry::Shape;
 use super::geometry::{Point, bits_of};
 use super::request::{AreaQuery, Details, GeoCommand, Order, Target};
 use super::{pages, reply_distance, reply_point, row};
-use dovetail_base::SharedSort;
 use dovetail_base::double::DoubleText;
 use dovetail_command::budget::{Budget, ELEMENT_BYTES, OverBudget};
 use dovetail_command::collections::{notify_if_missing, reply_item};
@@ -280,7 +279,7 @@ fn collect_hits<'z>(
         visit_scores(Area::all_scores(), &areas, usize::MAX);
         if hits.len() > 1 && request.depends_on_cell_order() {
             let neighbours = shape.neighbours();
-            hits.shared_sort_by_key(|hit| neighbours.rank(hit.score));
+            hits.sort_by_key(|hit| neighbours.rank(hit.score));
             hits.truncate(wanted);
         }
     }

@@ -1,7 +1,7 @@
 //! Sets: union, intersection and difference.
 
 use super::{limits, reply_members, row, set_of};
-use dovetail_base::{DbIndex, SharedSort};
+use dovetail_base::DbIndex;
 use dovetail_command::collections::{
     has_elements, notify_key_miss, notify_write, propagate_stored, remove_if_exists, reply_item,
 };
@@ -270,7 +270,7 @@ pub(super) fn sets_at<'k>(
 pub(super) fn intersect(sets: &[Option<SetRef<'_>>], mut visit: impl FnMut(Item<'_>) -> bool) {
     let present: Option<Vec<SetRef<'_>>> = sets.iter().copied().collect();
     let Some(mut sets) = present else { return };
-    sets.shared_sort_by_key(|set| set.len());
+    sets.sort_by_key(|set| set.len());
     let Some((smallest, others)) = sets.split_first() else {
         return;
     };
@@ -329,7 +329,7 @@ pub(super) fn subtract<'l>(sets: &[Option<SetRef<'_>>], limits: &'l Limits) -> S
     let others_len: usize = others.iter().map(|set| set.len()).sum();
     if first.len().saturating_mul(others.len()) <= first.len() + others_len {
         // Probe the largest set first: it most likely has the member.
-        others.shared_sort_by_key(|set| std::cmp::Reverse(set.len()));
+        others.sort_by_key(|set| std::cmp::Reverse(set.len()));
         Batch::each(ScoredMembers::Set(*first), &mut |batch| {
             batch.subtract_all(others.iter().copied().map(ScoredMembers::Set));
             for (member, _) in batch.members() {

@@ -4,7 +4,6 @@ use super::algebra::{
     COST, INTER_COST, intersect, notify_key_misses, plan, sets_at, subtract, unite,
 };
 use super::{limits, row};
-use dovetail_base::SharedSort;
 use dovetail_command::collections::{count_limit, key_count};
 use dovetail_command::external::{self, Membership, Output, Target};
 use dovetail_command::options::is;
@@ -146,7 +145,7 @@ fn sunioncard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
 
         // Put the largest set first: the members of the first set are counted without any lookup.
-        present.shared_sort_by_key(|set| Reverse(set.len()));
+        present.sort_by_key(|set| Reverse(set.len()));
         count_union(&present, counter);
     })
 }
@@ -214,7 +213,7 @@ fn sdiffcard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
 
         // Probe the largest set first: it most likely has the member.
-        others.shared_sort_by_key(|set| Reverse(set.len()));
+        others.sort_by_key(|set| Reverse(set.len()));
         first.visit(|member| {
             if others.iter().any(|other| other.contains_item(member)) {
                 return true;

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::common::count_read;
 use dovetail_base::number::{Digits, parse_i64};
-use dovetail_base::{Micros, Now, SharedSort};
+use dovetail_base::{Micros, Now};
 use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_command::options::{is, parse_positive};
 use dovetail_command::rows::{DELETE, FAST_WRITE, UPDATE, VARIES};
@@ -334,7 +334,7 @@ impl Claimer<'_> {
 
         let stream = peek(ctx.keyspace, ctx.db, &self.key);
         let mut sorted = ids.to_vec();
-        sorted.shared_sort();
+        sorted.sort();
         let mut bytes = 0;
         for equal in sorted
             .chunk_by(StreamId::eq)

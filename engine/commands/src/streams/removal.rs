@@ -2,11 +2,11 @@
 //! older servers know.
 
 use super::trim::References;
-use dovetail_base::OrderedMap;
 use dovetail_command::Ctx;
 use dovetail_command::collections::propagate_list;
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::stream::{Stream, StreamId};
+use std::collections::BTreeMap;
 
 /// The maximum number of ids in one propagated command.
 const RECORD_IDS: usize = 10_000;
@@ -21,7 +21,7 @@ pub(super) const NEEDED: i64 = 2;
 pub(super) struct Removed {
     entries: Vec<StreamId>,
     /// For each group, the ids that were removed from its pending entries.
-    references: OrderedMap<Box<[u8]>, Vec<StreamId>>,
+    references: BTreeMap<Box<[u8]>, Vec<StreamId>>,
 }
 
 impl Removed {

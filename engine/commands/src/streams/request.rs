@@ -1,12 +1,13 @@
 //! Streams: the arguments of XREAD and XREADGROUP, and the limits of their replies.
 
+use dovetail_base::Micros;
 use dovetail_base::number::parse_i64;
-use dovetail_base::{Micros, OrderedSet};
 use dovetail_command::ctx::{NullReply, WakeOn};
 use dovetail_command::options::{is, timeout_deadline};
 use dovetail_command::rows::READ;
 use dovetail_command::{CmdError, Ctx, Keys, Options, Outcome, refuse};
 use dovetail_resp::{Args, Reply};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The key specification of XREAD and XREADGROUP: the first half of the arguments after STREAMS are keys.
@@ -67,7 +68,7 @@ impl<'a> ReadRequest<'a> {
     /// the entries themselves. If XREADGROUP names a key twice, the second read depends on the first.
     pub(super) fn can_stream(&self, args: &Args<'a>) -> bool {
         let has_distinct_keys = || {
-            let mut seen = OrderedSet::new();
+            let mut seen = BTreeSet::new();
             self.streams(args).all(|(key, _)| seen.insert(key))
         };
         self.max_size == usize::MAX

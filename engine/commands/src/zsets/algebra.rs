@@ -2,8 +2,8 @@
 
 use super::{reply_member, row, score_at, text_of};
 use crate::common::propagate_zadd;
+use dovetail_base::DbIndex;
 use dovetail_base::map::Map;
-use dovetail_base::{DbIndex, SharedSort};
 use dovetail_command::collections::{count_limit, notify_key_miss};
 use dovetail_command::external::{self, Membership, Order, Output, Plan, Target};
 use dovetail_command::options::{integer, is};
@@ -462,7 +462,7 @@ impl Combination {
 
         let mut inputs: Vec<_> = self.keys.clone().map(input).collect();
         if self.op != Op::Diff {
-            inputs.shared_sort_by_key(|input| input.map_or(0, |input| input.members.len()));
+            inputs.sort_by_key(|input| input.map_or(0, |input| input.members.len()));
         }
         inputs
     }
@@ -566,7 +566,7 @@ fn subtract<'a>(inputs: &[Option<Input<'a>>], mut positions: Positions<'a>) -> M
     let first = first.members;
     if first.len().saturating_mul(others.len()) <= first.len() + others_len {
         // Probe the largest set first: it most likely has the member.
-        others.shared_sort_by_key(|other| Reverse(other.len()));
+        others.sort_by_key(|other| Reverse(other.len()));
         Batch::each(first, &mut |batch| {
             batch.subtract_all(others.iter().copied());
             let kept = batch.members();

@@ -3,8 +3,9 @@
 //! Clients with the same demand are satisfied in the order of their offsets. So a search looks only at the satisfied
 //! clients and at one more for each demand, however many wait.
 
-use dovetail_base::{ConnId, OrderedMap, SharedSort};
+use dovetail_base::ConnId;
 use dovetail_command::ctx::BlockedOn;
+use std::collections::BTreeMap;
 
 /// The acknowledgements that a blocked client needs for its writes before it gets its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +34,7 @@ const fn demand_of(on: &BlockedOn) -> Option<(Demand, u64)> {
 
 /// For each demand, the waiting clients by their offset and their ticket.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct AckWaits(OrderedMap<Demand, OrderedMap<(u64, u64), ConnId>>);
+pub(super) struct AckWaits(BTreeMap<Demand, BTreeMap<(u64, u64), ConnId>>);
 
 impl AckWaits {
     /// Adds a blocked client, if it waits for acknowledgements.
@@ -72,7 +73,7 @@ impl AckWaits {
             }
         }
 
-        found.shared_sort();
+        found.sort();
         found.into_iter().map(|(_, conn)| conn).collect()
     }
 }

@@ -13,12 +13,13 @@ use crate::client::{Clients, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::map::{Map, hasher, shrink_map};
-use dovetail_base::{ConnId, DbIndex, Micros, Now, OrderedSet, SharedSort};
+use dovetail_base::{ConnId, DbIndex, Micros, Now};
 use dovetail_command::CommandId;
 use dovetail_command::ctx::{BlockedOn, WakeOn};
 use dovetail_dataset::keyspace::{Keyspace, Waiter};
 use dovetail_dataset::value::Kind;
 use dovetail_resp::{Args, OwnedArgs};
+use std::collections::BTreeSet;
 
 /// The memory of a key that a client waits for, in bytes, besides its name: its entry in the table of its database, and
 /// the first node of its queue.
@@ -103,9 +104,9 @@ impl BlockedClient {
 #[derive(Debug)]
 pub(crate) struct Blocked {
     waiting: Map<ConnId, BlockedClient>,
-    deadlines: OrderedSet<(Micros, u64, ConnId)>,
+    deadlines: BTreeSet<(Micros, u64, ConnId)>,
     /// When commands run again even if no key has changed. Few clients need this.
-    retry_at: OrderedSet<(Micros, u64, ConnId)>,
+    retry_at: BTreeSet<(Micros, u64, ConnId)>,
     tickets: u64,
     to_unblock: Vec<(ConnId, UnblockReason)>,
     pub(super) ack_waits: AckWaits,
@@ -121,8 +122,8 @@ impl Blocked {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             waiting: Map::with_hasher(hasher(seed)),
-            deadlines: OrderedSet::new(),
-            retry_at: OrderedSet::new(),
+            deadlines: BTreeSet::new(),
+            retry_at: BTreeSet::new(),
             tickets: 0,
             to_unblock: Vec::new(),
             ack_waits: AckWaits::default(),
@@ -301,7 +302,7 @@ impl Blocked {
         let mut found: Vec<_> = waiting
             .map(|(conn, client)| (client.ticket, *conn))
             .collect();
-        found.shared_sort();
+        found.sort();
         found.into_iter().map(|(_, conn)| conn).collect()
     }
 
@@ -356,7 +357,7 @@ impl Blocked {
     }
 
     /// One entry for each pair of a blocked client and a key that it waits for.
-    pub(crate) fn waiters(&self) -> OrderedSet<Waiter<'_>> {
+    pub(crate) fn waiters(&self) -> BTreeSet<Waiter<'_>> {
         let waiting = self.waiting.iter();
         let places = waiting.flat_map(|(conn, client)| {
             client.keys().map(|key| Waiter {
@@ -395,7 +396,7 @@ impl Blocked {
         });
         assert_eq!(
             self.retry_at,
-            retry_at.collect::<OrderedSet<_>>(),
+            retry_at.collect::<BTreeSet<_>>(),
             "the times when commands run again"
         );
 

@@ -11,11 +11,12 @@ use crate::stats::reply_with_error;
 use crate::timers::refresh_time;
 use crate::tracking::send_broadcasts;
 use crate::{AT_ONCE, NEVER};
-use dovetail_base::{ConnId, DbIndex, Micros, OrderedSet};
+use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_command::CommandId;
 use dovetail_command::ctx::WakeOn;
 use dovetail_dataset::value::unblocks_clients;
 use dovetail_resp::{Args, Reply};
+use std::collections::BTreeSet;
 
 impl Dispatcher<'_> {
     /// Serves the clients that are blocked on keys that have changed, in the order of arrival.
@@ -36,7 +37,7 @@ impl Dispatcher<'_> {
         // The lowest ticket (position in the key's queue) that was not visited yet.
         let mut next_ticket = 0;
         // The consumer groups that have turned out to have no entries left for their consumers.
-        let mut idle_groups = OrderedSet::new();
+        let mut idle_groups = BTreeSet::new();
         loop {
             let key = self.ctx.keyspace.key(key);
             let keyspace = &*self.ctx.keyspace;

@@ -18,7 +18,7 @@ use super::publisher::stored;
 use super::reader::{CollectionReader, STEP_BYTES, TextReader, add_whole};
 use crate::tiering::HeldValue;
 use crate::{AT_ONCE, NEVER};
-use dovetail_base::{DbIndex, Micros, OrderedMap, OrderedSet};
+use dovetail_base::{DbIndex, Micros};
 use dovetail_command::CmdError;
 use dovetail_command::cold::{unreadable, with_value};
 use dovetail_dataset::keyspace::cold::TieredKeyspace;
@@ -28,14 +28,14 @@ use dovetail_dataset::keyspace::journal::{
 use dovetail_dataset::keyspace::{Entry, KeyName, Keyspace};
 use dovetail_dataset::value::object_in_memory;
 use dovetail_dataset::value::stream::StreamId;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A value is rewritten at most at this rate, so that one that changes all the time cannot use up a core.
 const REWRITE_BYTES_PER_MICRO: usize = 10;
 /// One step deletes at most this many parts.
 const TOMBSTONES_PER_STEP: u64 = 256;
 
-type Known = OrderedMap<DbIndex, OrderedMap<Box<[u8]>, Large>>;
+type Known = BTreeMap<DbIndex, BTreeMap<Box<[u8]>, Large>>;
 
 /// What the topic has of a large value.
 #[derive(Debug, Default)]
@@ -114,7 +114,7 @@ impl Changes {
 pub(super) struct LargeValues {
     journal: SharedJournal,
     known: Known,
-    schedule: OrderedSet<(Micros, KeyName)>,
+    schedule: BTreeSet<(Micros, KeyName)>,
     rewrite: Option<Rewrite>,
     /// The rewrite of a key pauses while the key is in here, because older elements must not follow newer ones.
     backlog: VecDeque<Changes>,
@@ -126,8 +126,8 @@ impl LargeValues {
         journal.borrow_mut().unfollow_all();
         Self {
             journal,
-            known: OrderedMap::new(),
-            schedule: OrderedSet::new(),
+            known: BTreeMap::new(),
+            schedule: BTreeSet::new(),
             rewrite: None,
             backlog: VecDeque::new(),
         }
@@ -236,7 +236,7 @@ impl LargeValues {
         self.backlog.retain(|changes| is_kept(&changes.key.1));
         self.schedule.retain(|(_, (_, name))| is_kept(name));
         for (db, keys) in &mut self.known {
-            for (name, _) in keys.remove_where(|name, _| !is_kept(name)) {
+            for (name, _) in keys.extract_if(.., |name, _| !is_kept(name)) {
                 self.journal.borrow_mut().unfollow(*db, &name);
             }
         }

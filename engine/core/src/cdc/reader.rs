@@ -2,7 +2,6 @@
 
 use super::envelope::{Header, Records, Subject};
 use bytes::Bytes;
-use dovetail_base::SharedSort;
 use dovetail_base::number::Digits;
 use dovetail_dataset::keyspace::cold::{Tier, paged_value};
 use dovetail_dataset::keyspace::journal::{Element, ElementValue, ListPositions, Scan};
@@ -44,7 +43,7 @@ pub(super) fn add_whole(out: &mut Records, subject: Subject<'_>, entry: Entry<'_
 
     match scan.kind() {
         // The order in memory differs between servers, but equal values need equal fingerprints.
-        Kind::Hash | Kind::Set => elements.shared_sort_by(|one, other| one.id.cmp(&other.id)),
+        Kind::Hash | Kind::Set => elements.sort_by(|one, other| one.id.cmp(&other.id)),
         Kind::SortedSet => elements.reverse(),
         _ => {}
     }

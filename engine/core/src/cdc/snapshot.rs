@@ -4,10 +4,11 @@
 //! fingerprint is kept. Then a scan of the dataset publishes each key whose record has no listed fingerprint. Clients can write
 //! meanwhile, because the journal has their changes.
 
+use dovetail_base::DbIndex;
 use dovetail_base::map::{Set, set};
 use dovetail_base::slot_set::SlotSet;
-use dovetail_base::{DbIndex, OrderedMap};
 use dovetail_dataset::keyspace::{KeyName, Keyspace};
+use std::collections::BTreeMap;
 
 /// The fingerprints are spread over this many tables, so that growing one does not make clients wait.
 const TABLES: usize = 1024;
@@ -31,7 +32,7 @@ pub(super) struct Snapshot {
     pub(super) slots: SlotSet,
     pub(super) phase: Phase,
     /// The highest listed part of each large value.
-    pub(super) parts: OrderedMap<KeyName, u64>,
+    pub(super) parts: BTreeMap<KeyName, u64>,
     fingerprints: Vec<Set<u64>>,
     /// The total capacity of `fingerprints`.
     capacity: usize,
@@ -42,7 +43,7 @@ impl Snapshot {
         Self {
             slots,
             phase: Phase::Listing,
-            parts: OrderedMap::new(),
+            parts: BTreeMap::new(),
             fingerprints: (0..TABLES).map(|_| set(0)).collect(),
             capacity: 0,
         }

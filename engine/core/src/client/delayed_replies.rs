@@ -1,6 +1,6 @@
 //! Delayed replies, which wait for the fsync of the AOF, for acknowledgements of replicas, or for `nodes.conf`.
 
-use dovetail_base::{Micros, SharedSort};
+use dovetail_base::Micros;
 use dovetail_resp::ReplyBuf;
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -33,7 +33,7 @@ impl Errors<'_> {
         let writes = writes.into_iter().map(|range| (range, self.write));
         let reads = reads.into_iter().map(|range| (range, self.read));
         let mut edits: Vec<_> = writes.chain(reads).collect();
-        edits.shared_sort_by_key(|(range, _)| range.start);
+        edits.sort_by_key(|(range, _)| range.start);
         replies.replaced(&edits)
     }
 }

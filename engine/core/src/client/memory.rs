@@ -7,7 +7,7 @@
 use super::connection::Conn;
 use super::session::SessionFlags;
 use super::table::Clients;
-use dovetail_base::{ConnId, SharedSort};
+use dovetail_base::ConnId;
 use std::cmp::Reverse;
 
 /// Connections with any of these flags are not closed because of `maxmemory-clients`. Replicas have a limit
@@ -222,7 +222,7 @@ impl Clients {
                 (Reverse(bytes), conn.session.client_id, conn.id)
             })
             .collect();
-        sorted.shared_sort();
+        sorted.sort();
         sorted.into_iter().map(|(_, _, id)| id).collect()
     }
 

@@ -9,7 +9,7 @@ use super::session::{Session, SessionFlags};
 use crate::testing::{Ages, Testing};
 use dovetail_base::ids::PRIMARY;
 use dovetail_base::map::{Map, map, shrink_map};
-use dovetail_base::{ConnId, Micros, Now, SharedSort};
+use dovetail_base::{ConnId, Micros, Now};
 use dovetail_command::continuation::Continuations;
 use dovetail_memory::prefetch;
 use dovetail_resp::ReplyBuf;
@@ -515,7 +515,7 @@ impl Clients {
         let detached = detached.filter(|conn| conn.session.is_primary() || is_gone(conn));
         let all = connected.chain(detached).filter(|conn| is_wanted(conn));
         let mut all: Vec<&Conn> = all.collect();
-        all.shared_sort_by_key(|conn| conn.session.client_id);
+        all.sort_by_key(|conn| conn.session.client_id);
         all
     }
 

@@ -15,7 +15,7 @@ use crate::outbound::{
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
 use dovetail_aof::write::command;
-use dovetail_base::{ConnId, Micros, OrderedMap};
+use dovetail_base::{ConnId, Micros};
 use dovetail_cluster::NodeId;
 use dovetail_command::module::shards::{Answer, Fanout};
 use dovetail_resp::{Value, ValueReader};
@@ -23,6 +23,7 @@ use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::outbound::Target;
 use dovetail_seam::poller::Close;
+use std::collections::BTreeMap;
 
 /// The maximum number of idle connections to all nodes.
 const IDLE_CONNECTIONS_MAX: usize = 1024;
@@ -183,8 +184,8 @@ impl FanoutQueue {
 /// Asks other nodes for the handlers of clients.
 #[derive(Debug, Default)]
 pub(crate) struct Fanouts {
-    collections: OrderedMap<ConnId, Collection>,
-    calls: OrderedMap<ConnectTicket, Call>,
+    collections: BTreeMap<ConnId, Collection>,
+    calls: BTreeMap<ConnectTicket, Call>,
     idle: IdleConnections<Setup>,
     /// When the calls are next checked for a reason to end.
     next_tick: Micros,

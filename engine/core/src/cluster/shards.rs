@@ -1,7 +1,6 @@
 //! The shards of the cluster, for commands that need the keys of all hash slots.
 
 use super::SlotMigrations;
-use dovetail_base::SharedSort;
 use dovetail_cluster::{ClusterView, SlotSet};
 use dovetail_command::CmdError;
 use dovetail_command::module::shards::Shard;
@@ -21,7 +20,7 @@ pub(crate) fn list(view: Option<&ClusterView>) -> Result<Vec<Shard>, CmdError> {
         slots,
     });
     let mut shards: Vec<Shard> = shards.collect();
-    shards.shared_sort_by_key(|shard| shard.id);
+    shards.sort_by_key(|shard| shard.id);
     Ok(shards)
 }
 

@@ -9,11 +9,11 @@
 use super::request;
 use super::request::{HEAD_BYTES_MAX, Parsed, Request};
 use super::response::{AfterResponse, Response, Status};
-use dovetail_base::{ConnId, Micros, OrderedMap};
+use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::{Close, Reading};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The maximum number of HTTP connections. To accept another, the server closes one that it has refused, or else the
 /// longest idle one. They use reserved file descriptors, so HTTP clients take none from RESP clients.
@@ -63,7 +63,7 @@ struct Connection {
 /// All connections of HTTP clients.
 #[derive(Debug, Default)]
 pub(crate) struct HttpServer {
-    connections: OrderedMap<ConnId, Connection>,
+    connections: BTreeMap<ConnId, Connection>,
     /// The requests that wait for a response, oldest first. A refused request is stored as its error status.
     queue: VecDeque<(ConnId, Result<Request, Status>)>,
     /// When the next request may get its response.

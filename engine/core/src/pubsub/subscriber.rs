@@ -4,8 +4,8 @@ use super::subscriptions::{Pubsub, Topic};
 use crate::client::{Clients, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
 use bytes::Bytes;
+use dovetail_base::ConnId;
 use dovetail_base::map::{self, Set};
-use dovetail_base::{ConnId, SharedSort};
 
 const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::Shard];
 /// The memory of a subscription outside its client, in bytes: its entry in the table of [`Pubsub`], its list of
@@ -54,7 +54,7 @@ impl Subscriptions {
     /// The names of one kind, sorted, so that the order of replies does not depend on hashes.
     pub(super) fn sorted_names(&self, topic: Topic) -> Vec<Bytes> {
         let mut names: Vec<Bytes> = self.names(topic).cloned().collect();
-        names.shared_sort();
+        names.sort();
         names
     }
 }

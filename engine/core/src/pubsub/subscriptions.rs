@@ -6,10 +6,11 @@
 //! Cost: subscribing is O(1), unsubscribing O(subscribers of the name), matching O(patterns).
 
 use bytes::Bytes;
+use dovetail_base::ConnId;
 use dovetail_base::budget::{Budget, OverBudget};
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_base::map::{Map, map, shrink_map};
-use dovetail_base::{ConnId, OrderedMap, SharedSort};
+use std::collections::BTreeMap;
 
 /// The names of channels are seldom longer.
 const USUAL_CHANNEL_BYTES: usize = 256;
@@ -40,7 +41,7 @@ pub(crate) struct Pubsub {
     patterns: Map<Bytes, Subscribers>,
     shards: Map<Bytes, Subscribers>,
     /// The patterns, sorted by when they got their first subscriber.
-    order: OrderedMap<u64, Bytes>,
+    order: BTreeMap<u64, Bytes>,
     next_sequence: u64,
     /// Number of connections with at least one subscription.
     pub(super) clients: usize,
@@ -54,7 +55,7 @@ impl Pubsub {
             channels: map(seed),
             patterns: map(seed),
             shards: map(seed),
-            order: OrderedMap::new(),
+            order: BTreeMap::new(),
             next_sequence: 0,
             clients: 0,
         }
@@ -171,7 +172,7 @@ impl Pubsub {
     #[must_use]
     pub(crate) fn names(&self, topic: Topic) -> Vec<&Bytes> {
         let mut names: Vec<&Bytes> = self.table(topic).keys().collect();
-        names.shared_sort();
+        names.sort();
         names
     }
 

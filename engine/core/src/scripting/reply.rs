@@ -2,7 +2,6 @@
 
 use super::eval::REPLY_KEPT_BYTES;
 use crate::ctx::ServerCtx;
-use dovetail_base::SharedSort;
 use dovetail_base::number::parse_i64;
 use dovetail_command::{CmdError, CommandId, Outcome};
 use dovetail_lua::{Callee, LuaVm, NestedErrors, ScriptOutcome};
@@ -96,7 +95,7 @@ pub(super) fn sort_elements(reply: &mut ReplyBuf) {
         rest = after;
     }
 
-    elements.shared_sort();
+    elements.sort();
     reply.clear(REPLY_KEPT_BYTES);
     reply.tail().extend_from_slice(header);
     for (_, encoded) in elements {

@@ -4,7 +4,6 @@ use super::counters::{Counter, Gauge, SlowCalls};
 use super::jobs::Job;
 use crate::admin::{InfoFields, View, counter, gauge, ratio};
 use crate::pubsub::Topic;
-use dovetail_base::SharedSort;
 use dovetail_config::ExpiryCycle;
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::expire::Overdue;
@@ -421,7 +420,7 @@ pub(crate) fn hotkeys(view: &View<'_, '_>, out: &mut InfoFields) {
 /// Writes the `errorstats` section of INFO: the number of error replies for each prefix, such as ERR.
 pub(crate) fn errorstats(view: &View<'_, '_>, out: &mut InfoFields) {
     let mut errors: Vec<_> = view.ctx.server.stats.errors_by_prefix().iter().collect();
-    errors.shared_sort();
+    errors.sort();
     for (prefix, count) in errors {
         // Errors such as "CMS: key does not exist" have no code. In INFO, `:` ends a name and `#` begins a comment.
         let prefix = prefix.replace([':', '#'], "_");

@@ -9,13 +9,14 @@ use crate::process::restore_process;
 use crate::scripting::end_debug_child;
 use crate::server_state::{ServerState, Tables};
 use crate::{Engine, EngineOptions, StartError};
-use dovetail_base::{ConnId, Micros, Now, OrderedSet};
+use dovetail_base::{ConnId, Micros, Now};
 use dovetail_config::Config;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::Host;
 use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// Makes the options of a fresh engine from the configuration at startup and the host of the former engine.
@@ -56,7 +57,7 @@ pub struct TestEngine {
     reset: Reset,
     phase: Phase,
     /// All connections, whichever feature they belong to.
-    open: OrderedSet<ConnId>,
+    open: BTreeSet<ConnId>,
     /// The clients that have come from the former engine, and wait until the new one is ready.
     adopted: Vec<ConnId>,
     /// The wall time at which the first engine starts, frozen, in unix microseconds.
@@ -83,7 +84,7 @@ impl TestEngine {
             config,
             reset,
             phase: Phase::Serving,
-            open: OrderedSet::new(),
+            open: BTreeSet::new(),
             adopted: Vec::new(),
             frozen_start: None,
             poller: "",

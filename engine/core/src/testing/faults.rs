@@ -7,10 +7,11 @@ use crate::client::{Awaited, Clients, Conn, Session, SessionFlags, kill_client};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{Refusal, commands_of_exec, each_key};
 use dovetail_base::glob::{self, CaseFold};
-use dovetail_base::{ConnId, Micros, OrderedMap};
+use dovetail_base::{ConnId, Micros};
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, CommandId, Group};
 use dovetail_resp::Args;
+use std::collections::BTreeMap;
 
 /// What happens to a request that a fault hits.
 #[derive(Clone, Debug)]
@@ -80,7 +81,7 @@ pub(super) struct Faults {
     /// The faults, oldest first.
     pending: Vec<Fault>,
     /// The number of each client's last request that was judged. A postponed request runs again with the same number.
-    judged: OrderedMap<ConnId, u64>,
+    judged: BTreeMap<ConnId, u64>,
     /// The delayed clients in the order of arrival, with the real time at which each goes on.
     delayed: Vec<(ConnId, Micros)>,
     /// Set by TEST.FAULT OUTAGE ON.

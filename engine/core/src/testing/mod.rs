@@ -18,11 +18,12 @@ pub(crate) use faults::{close_behind_lost_reply, close_during_outage, inject_fau
 
 use crate::ctx::ServerCtx;
 use clock::Clock;
-use dovetail_base::{ConnId, Micros, Now, OrderedSet};
+use dovetail_base::{ConnId, Micros, Now};
 use dovetail_command::CommandId;
 use dovetail_command::ctx::BlockedOn;
 use dovetail_dataset::keyspace::Keyspace;
 use faults::Faults;
+use std::collections::BTreeSet;
 use timers::Timers;
 
 /// The state of the `TEST.*` commands.
@@ -33,7 +34,7 @@ pub(crate) struct Testing {
     faults: Faults,
     /// The connections that were once allowed to run a `TEST.*` command. They keep that right, so that a fixture can
     /// clean up after a test that has changed the users.
-    controllers: OrderedSet<ConnId>,
+    controllers: BTreeSet<ConnId>,
     /// The error of TEST.RESET, if this server cannot be reset.
     reset_refusal: Option<&'static str>,
     /// The client that waits for the reply to TEST.RESET.
@@ -46,7 +47,7 @@ impl Testing {
             clock: Clock::default(),
             timers: Timers::default(),
             faults: Faults::default(),
-            controllers: OrderedSet::new(),
+            controllers: BTreeSet::new(),
             reset_refusal,
             reset_caller: None,
         }

@@ -5,7 +5,8 @@
 
 use super::clock::Clock;
 use crate::blocking::Blocked;
-use dovetail_base::{ConnId, Micros, OrderedMap};
+use dovetail_base::{ConnId, Micros};
+use std::collections::BTreeMap;
 
 /// The timers of one blocked client.
 #[derive(Clone, Copy, Debug)]
@@ -18,7 +19,7 @@ struct Timer {
 
 /// The timers of all blocked clients.
 #[derive(Debug, Default)]
-pub(super) struct Timers(OrderedMap<ConnId, Timer>);
+pub(super) struct Timers(BTreeMap<ConnId, Timer>);
 
 impl Timers {
     /// Replaces the timers of a client that has just blocked.

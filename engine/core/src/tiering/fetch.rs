@@ -16,7 +16,7 @@ use crate::evict::{Eviction, note_time};
 use crate::scripting::QueuePrefetch;
 use crate::server_state::ServerState;
 use crate::stats::Job;
-use dovetail_base::{ConnId, DbIndex, Micros, SharedSort};
+use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_command::cold::{make_hot, unreadable};
 use dovetail_command::keys::{find_key, resolved_flags};
 use dovetail_command::options::db_index;
@@ -385,9 +385,9 @@ fn needed_values(
         && let Some(tier) = ctx.keyspace.tier()
     {
         // A key may be named more than once.
-        needed.shared_sort_by_key(|(key_index, handle)| (*handle, *key_index));
+        needed.sort_by_key(|(key_index, handle)| (*handle, *key_index));
         needed.dedup_by_key(|(_, handle)| *handle);
-        needed.shared_sort();
+        needed.sort();
         let mut demand = Demand::default();
         for (_, handle) in &needed {
             demand.add(ctx, tier.value_bytes(*handle))?;

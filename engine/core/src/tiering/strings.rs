@@ -4,7 +4,6 @@
 
 use super::fetch::needs_value;
 use crate::ctx::ServerCtx;
-use dovetail_base::SharedSort;
 use dovetail_command::keys::find_key;
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, CommandId, Group};
@@ -46,7 +45,7 @@ pub(super) fn check_joined_strings(
         }
         false
     });
-    lens.shared_sort();
+    lens.sort();
     lens.dedup();
 
     let bytes: u64 = lens.iter().map(|(_, len)| len).sum();

@@ -2,10 +2,11 @@
 //!
 //! The changes of an iteration are collected, so that a client gets one message for each of its prefixes.
 
-use dovetail_base::{ConnId, DbIndex, OrderedMap};
+use dovetail_base::{ConnId, DbIndex};
+use std::collections::BTreeMap;
 
 /// The changed keys of each database, each with the client that changed it.
-pub(crate) type ChangedKeys = OrderedMap<DbIndex, OrderedMap<Box<[u8]>, Writer>>;
+pub(crate) type ChangedKeys = BTreeMap<DbIndex, BTreeMap<Box<[u8]>, Writer>>;
 
 /// The origin of a key's changes in this iteration. With NOLOOP, a client gets no invalidation for its own changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +21,7 @@ pub(crate) enum Writer {
 #[derive(Debug, Default)]
 struct Audience {
     /// The clients that track the prefix, by CLIENT ID.
-    clients: OrderedMap<u64, ConnId>,
+    clients: BTreeMap<u64, ConnId>,
     /// The keys that have changed in this iteration.
     changed: ChangedKeys,
 }
@@ -37,9 +38,9 @@ pub(crate) struct Broadcast {
 /// All prefixes that clients track with BCAST.
 #[derive(Debug, Default)]
 pub(crate) struct Broadcasts {
-    audiences: OrderedMap<Box<[u8]>, Audience>,
+    audiences: BTreeMap<Box<[u8]>, Audience>,
     /// The number of prefixes of each length. To find the prefixes that match a key, only these lengths are tried.
-    lengths: OrderedMap<usize, usize>,
+    lengths: BTreeMap<usize, usize>,
     has_changes: bool,
 }
 
@@ -122,7 +123,7 @@ impl Broadcasts {
 
     /// Asserts that no changed keys are left over from the iteration, and that `lengths` matches the prefixes.
     pub(super) fn check(&self) {
-        let mut lengths = OrderedMap::new();
+        let mut lengths = BTreeMap::new();
         for (prefix, audience) in &self.audiences {
             *lengths.entry(prefix.len()).or_default() += 1;
             assert!(!audience.clients.is_empty(), "a prefix without clients");

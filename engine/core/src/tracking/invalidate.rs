@@ -12,12 +12,13 @@ use crate::ctx::{Caller as _, ServerCtx};
 use crate::pubsub::{EncodedMessage, send_message};
 use crate::server_state::ServerState;
 use dovetail_base::ids::LOADER;
-use dovetail_base::{ConnId, DbIndex, OrderedMap, SharedSort};
+use dovetail_base::{ConnId, DbIndex};
 use dovetail_command::keys::keys_of;
 use dovetail_command::options::is;
 use dovetail_command::spec::{Find, Traits};
 use dovetail_command::{CommandId, CommandInfo, Flags, KeyFlags};
 use dovetail_resp::{Args, Protocol, Reply};
+use std::collections::BTreeMap;
 
 /// A key that has changed.
 #[derive(Clone, Copy)]
@@ -206,7 +207,7 @@ pub(crate) fn send_broadcasts(ctx: &mut ServerCtx<'_>) {
             let has_no_loop = caching.is_some_and(|caching| caching.options.no_loop);
             // The writer whose changes this client does not want to hear of.
             let ignored_writer = has_no_loop.then_some(Writer::One(client));
-            let mut writers = changed.values().flat_map(OrderedMap::values);
+            let mut writers = changed.values().flat_map(BTreeMap::values);
             let has_own_changes = has_no_loop && writers.any(|by| *by == Writer::One(client));
             let has_rules = ctx
                 .server
@@ -338,7 +339,7 @@ fn list_changed(
         let keys = keys.filter(|(key, by)| is_wanted(*key, *by));
         wanted.extend(keys.map(|(key, _)| key));
     }
-    wanted.shared_sort_by(|one, other| one.name.cmp(other.name));
+    wanted.sort_by(|one, other| one.name.cmp(other.name));
     wanted.dedup_by(|one, other| one.name == other.name);
     wanted
 }

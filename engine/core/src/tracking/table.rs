@@ -13,9 +13,10 @@ use crate::client::SessionFlags;
 use crate::server_state::ServerState;
 
 use dovetail_base::map::{Map, map, shrink_map};
-use dovetail_base::{ConnId, DbIndex, OrderedSet, SharedSort};
+use dovetail_base::{ConnId, DbIndex};
 use dovetail_dataset::keyspace::{Key, KeyName};
 use dovetail_memory::PageSource;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// The pub/sub channel on which RESP2 connections get invalidation messages.
@@ -72,7 +73,7 @@ pub(crate) struct CachingClient {
     pub(super) exception: Exception,
     client_id: u64,
     number: ReaderNumber,
-    prefixes: OrderedSet<Box<[u8]>>,
+    prefixes: BTreeSet<Box<[u8]>>,
     /// The databases of the keys that it has read.
     dbs: Vec<DbIndex>,
 }
@@ -206,7 +207,7 @@ impl Tracking {
             exception: Exception::None,
             client_id,
             number: take_number(by_number, client_id, conn),
-            prefixes: OrderedSet::new(),
+            prefixes: BTreeSet::new(),
             dbs: Vec::new(),
         });
         debug_assert_eq!(
@@ -315,7 +316,7 @@ impl Tracking {
             has_cached_keys.then_some((client.client_id, *conn))
         });
         let mut concerned: Vec<(u64, ConnId)> = concerned.collect();
-        concerned.shared_sort();
+        concerned.sort();
         concerned.into_iter().map(|(_, conn)| conn).collect()
     }
 

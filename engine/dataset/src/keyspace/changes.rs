@@ -14,10 +14,11 @@ use super::waiters::Waiters;
 use super::watch::Watch;
 use crate::value::{Value, kind_of_tag, module};
 use ahash::RandomState;
-use dovetail_base::{ConnId, DbIndex, OrderedMap, SharedSort};
+use dovetail_base::{ConnId, DbIndex};
 pub use dovetail_config::EventClasses;
 use dovetail_memory::{EntryRef, NewBody};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// A key with its database.
@@ -104,7 +105,7 @@ pub(super) struct Changes {
     expired_found: RefCell<Vec<KeyName>>,
     /// Changed keys that blocked clients wait for, numbered in the order of their first change. The executor reads
     /// them only when the whole transaction or script has ended, not after each of its commands.
-    ready: RefCell<OrderedMap<KeyName, usize>>,
+    ready: RefCell<BTreeMap<KeyName, usize>>,
     /// Keeps `is_unread` set until the event loop iteration ends; see [`super::Keyspace::collect_until_end_of_iteration`].
     is_collecting: Cell<bool>,
 }
@@ -146,7 +147,7 @@ impl Changes {
     #[inline]
     pub(super) fn take_ready(&self) -> Vec<KeyName> {
         let mut keys: Vec<_> = self.ready.take().into_iter().collect();
-        keys.shared_sort_by_key(|(_, order)| *order);
+        keys.sort_by_key(|(_, order)| *order);
         debug_assert!(
             keys.last().is_none_or(|(_, order)| order + 1 == keys.len()),
             "two keys have the same place in the order"

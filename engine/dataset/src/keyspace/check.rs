@@ -2,7 +2,8 @@
 //! functions.
 
 use super::{Db, Keyspace, Watched};
-use dovetail_base::{ConnId, DbIndex, OrderedSet};
+use dovetail_base::{ConnId, DbIndex};
+use std::collections::BTreeSet;
 
 /// One pair of a blocked client and a key that it waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +46,7 @@ impl Keyspace {
     ///
     /// # Panics
     /// When an invariant is broken.
-    pub fn check(&self, watched: &[(ConnId, &Watched)], waiters: &OrderedSet<Waiter<'_>>) {
+    pub fn check(&self, watched: &[(ConnId, &Watched)], waiters: &BTreeSet<Waiter<'_>>) {
         self.common.changes.check();
         self.dbs.iter().for_each(Db::check_state);
         self.eviction.check(&self.dbs);

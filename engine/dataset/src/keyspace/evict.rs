@@ -13,7 +13,7 @@ use super::policy_config::{
 };
 use super::{Db, Entry};
 use crate::value::Value;
-use dovetail_base::{DbIndex, SharedSort};
+use dovetail_base::DbIndex;
 use dovetail_config::{BackendName, Memory};
 use dovetail_memory::{Among, Store};
 use dovetail_seam::eviction::{
@@ -528,7 +528,7 @@ fn largest_first(sizes: impl Iterator<Item = (Choice, u64)>) -> Vec<(Choice, u64
             None => groups.push((choice, size)),
         }
     }
-    groups.shared_sort_by_key(|(_, size)| Reverse(*size));
+    groups.sort_by_key(|(_, size)| Reverse(*size));
     groups
 }
 

@@ -6,13 +6,13 @@
 use super::{Db, Key, Keyspace};
 use crate::value::Value;
 use crate::value::stream::Producers;
-use dovetail_base::OrderedSet;
 use dovetail_memory::Body;
+use std::collections::BTreeSet;
 
 /// The names of the streams of one database that may remember idempotent ids.
 #[derive(Debug, Default)]
 pub(super) struct IdempotentStreams {
-    names: OrderedSet<Box<[u8]>>,
+    names: BTreeSet<Box<[u8]>>,
     /// The sweep continues at this name, or at the next one.
     next: Box<[u8]>,
 }

@@ -295,11 +295,11 @@ mod tests {
     use crate::keyspace::evict::Policy;
     use crate::rdb::Usage;
     use crate::value::string::{TAG_STRING, body_of};
-    use dovetail_base::OrderedSet;
     use dovetail_memory::{HeapPages, Lookup};
     use dovetail_seam::eviction::{
         Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, PolicySettings, Scope, Touch,
     };
+    use std::collections::BTreeSet;
 
     const DB: DbIndex = DbIndex(0);
 
@@ -341,7 +341,7 @@ mod tests {
         let target = keyspace.load_target(DB);
         target.put(&key, TAG_STRING, body_of(b"1"), ExpireTime::Clear);
         keyspace.finish_async_load();
-        keyspace.check(&[], &OrderedSet::new());
+        keyspace.check(&[], &BTreeSet::new());
         assert!(!keyspace.register_keys(100));
         let db = keyspace.peek_db(DB);
         let loaded = db.peek(&key).expect("the key was loaded");

@@ -4,7 +4,8 @@
 //! write to the replica, so the replica records their expire times and removes these keys itself.
 //! Invariant: a key is removed only if it still has the recorded expire time: the primary may have overwritten it.
 
-use dovetail_base::{DbIndex, OrderedMap, OrderedSet};
+use dovetail_base::DbIndex;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// Outdated expire times are dropped once there are this many more recorded expire times than keys with a TTL.
@@ -13,8 +14,8 @@ const STALE_NOTES_MAX: usize = 1024;
 /// The expire times that clients have set on a writable replica, in unix milliseconds.
 #[derive(Debug, Default)]
 pub(super) struct OwnExpireTimes {
-    by_key: OrderedMap<(DbIndex, Rc<[u8]>), u64>,
-    by_time: OrderedSet<(u64, DbIndex, Rc<[u8]>)>,
+    by_key: BTreeMap<(DbIndex, Rc<[u8]>), u64>,
+    by_time: BTreeSet<(u64, DbIndex, Rc<[u8]>)>,
 }
 
 impl OwnExpireTimes {

@@ -1,10 +1,11 @@
 //! Turns the directives for eviction into a policy for each database, and checks them against the registered policies.
 
-use dovetail_base::{DbIndex, OrderedMap, SharedSort};
+use dovetail_base::DbIndex;
 use dovetail_config::{BackendName, Config, Memory, ParameterSetting, PolicyParameters};
 use dovetail_seam::eviction::{
     NO_EVICTION, ParameterValues, PolicyEntry, Scope, maxmemory_policies,
 };
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The policy that chooses the values to spill if the eviction policy cannot.
@@ -27,14 +28,14 @@ impl PartialEq for Choice {
 #[derive(Clone, Debug, Default)]
 pub(super) struct PerDatabase<T> {
     pub(super) usual: T,
-    exceptions: OrderedMap<u32, T>,
+    exceptions: BTreeMap<u32, T>,
 }
 
 impl<T> PerDatabase<T> {
     pub(super) const fn uniform(usual: T) -> Self {
         Self {
             usual,
-            exceptions: OrderedMap::new(),
+            exceptions: BTreeMap::new(),
         }
     }
 
@@ -226,7 +227,7 @@ fn policies_in_use(config: &Config, policies: &'static [PolicyEntry]) -> Vec<&'s
         .filter_map(|evicting| running_policy(*evicting, tiered, policies))
         .map(|choice| choice.entry)
         .collect();
-    in_use.shared_sort_by_key(|entry| entry.name);
+    in_use.sort_by_key(|entry| entry.name);
     in_use.dedup_by_key(|entry| entry.name);
     in_use
 }

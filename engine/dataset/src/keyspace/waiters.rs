@@ -1,8 +1,9 @@
 //! One queue of blocked clients for each key that they wait for, ordered by ticket: the lowest is served first.
 
 use ahash::RandomState;
+use dovetail_base::ConnId;
 use dovetail_base::map::{Map, shrink_map};
-use dovetail_base::{ConnId, OrderedMap, SharedSort};
+use std::collections::BTreeMap;
 
 /// The blocked clients of one database.
 #[derive(Debug)]
@@ -16,9 +17,9 @@ pub(super) struct Waiters {
 struct Queue {
     /// The clients blocked on this key, by ticket (queue position), each with its consumer group if it has one. Deleting
     /// the key unblocks those with a group.
-    clients: OrderedMap<u64, (ConnId, Option<u64>)>,
+    clients: BTreeMap<u64, (ConnId, Option<u64>)>,
     /// The number of clients in each consumer group.
-    groups: OrderedMap<u64, usize>,
+    groups: BTreeMap<u64, usize>,
     /// The number of clients without a group.
     others: usize,
 }
@@ -44,7 +45,7 @@ impl Waiters {
     /// The keys that clients wait for, sorted.
     pub(super) fn sorted_keys(&self) -> Vec<&[u8]> {
         let mut keys: Vec<_> = self.queues.keys().map(AsRef::as_ref).collect();
-        keys.shared_sort();
+        keys.sort();
         keys
     }
 

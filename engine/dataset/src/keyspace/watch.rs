@@ -2,7 +2,7 @@
 
 use ahash::RandomState;
 use dovetail_base::map::{Map, shrink_map};
-use dovetail_base::{ConnId, DbIndex, SharedSort};
+use dovetail_base::{ConnId, DbIndex};
 
 /// A key that a client watches with WATCH, as stored in the client's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -120,7 +120,7 @@ impl Watch {
             .map(|watcher| watcher.conn)
             .collect();
         // Sort the clients, because the table returns the keys in no defined order.
-        watchers.shared_sort();
+        watchers.sort();
         watchers
     }
 }

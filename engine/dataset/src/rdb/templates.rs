@@ -9,8 +9,8 @@ use super::value_types;
 use super::values::DecodeContext;
 use crate::value::restore::{BuiltValue, HashLoader, InvalidValue};
 use crate::value::{Item, with_text};
-use dovetail_base::OrderedMap;
 use dovetail_memory::listpack::{Listpack, foreign};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The names of the fields of a hash.
@@ -18,7 +18,7 @@ type Names = Arc<[Box<[u8]>]>;
 
 /// The templates of a snapshot by number. A template is a list of field names that several hashes share.
 #[derive(Debug, Default)]
-pub(super) struct Templates(OrderedMap<u64, Names>);
+pub(super) struct Templates(BTreeMap<u64, Names>);
 
 impl Templates {
     /// Reads and stores one template: its number, then its field names.

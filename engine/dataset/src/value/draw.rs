@@ -10,8 +10,8 @@ use super::pieces::Element;
 use super::sampling::{Random, random_index};
 use super::table::{DRAWS_PER_PASS, Place};
 use super::{Value, with_text};
-use dovetail_base::OrderedSet;
 use dovetail_seam::value_type::PageReader;
+use std::collections::BTreeSet;
 
 /// A command that draws more elements needs all pages.
 const DRAWS_MAX: usize = 16_384;
@@ -100,13 +100,13 @@ impl Draw {
     pub fn page_in(&self, value: &mut Value, from: &mut dyn PageReader) {
         match (&self.places, value) {
             (Places::Table(places), Value::Hash(table) | Value::Set(table)) => {
-                for place in OrderedSet::from_iter(places) {
+                for place in BTreeSet::from_iter(places) {
                     table.page_in_place(place, from);
                 }
             }
             (Places::Ranks(ranks), Value::Zset(zset)) => {
                 let len = zset.len();
-                let existing: OrderedSet<_> = ranks.iter().filter(|rank| **rank < len).collect();
+                let existing: BTreeSet<_> = ranks.iter().filter(|rank| **rank < len).collect();
                 for rank in existing {
                     zset.page_in_ranks(*rank..rank + 1, from);
                 }
@@ -151,7 +151,7 @@ fn several<T: Copy + Ord>(
     is_distinct: bool,
     one: impl FnMut() -> Option<T>,
 ) -> Vec<T> {
-    let mut seen = OrderedSet::new();
+    let mut seen = BTreeSet::new();
     let drawn = std::iter::from_fn(one).filter(|place| !is_distinct || seen.insert(*place));
     drawn.take(count).collect()
 }

@@ -15,7 +15,6 @@ use super::{
     with_text, zset,
 };
 use bytes::Bytes;
-use dovetail_base::SharedSort;
 use dovetail_base::double::{DoubleText, integral, parse_score};
 use dovetail_base::number::parse_i64;
 use dovetail_config::Encodings;
@@ -652,7 +651,7 @@ impl ZsetLoader {
         };
 
         let member_of = |pair: &LoadedPair| &texts[pair.member.clone()];
-        pairs.shared_sort_by(|left, right| {
+        pairs.sort_by(|left, right| {
             let by_score = left
                 .score
                 .partial_cmp(&right.score)

@@ -4,7 +4,6 @@
 //! Both strings end with a NUL.
 
 use crate::text::lower;
-use dovetail_base::SharedSort;
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, TypeName,
     ValueType,
@@ -217,7 +216,7 @@ impl Suggestions {
         let mut found = Vec::new();
         let cut = |found: &mut Vec<(&Suggestion, f32)>| {
             // The sort is stable, so equal scores stay in alphabetical order.
-            found.shared_sort_by(|one, other| other.1.total_cmp(&one.1));
+            found.sort_by(|one, other| other.1.total_cmp(&one.1));
             found.truncate(limit);
         };
 

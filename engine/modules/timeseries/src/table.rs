@@ -4,7 +4,6 @@ use crate::aggregate::Aggregator;
 use crate::chunk::Sample;
 use crate::range::{Query, Room, TooLarge, Visible};
 use crate::samples::Order;
-use dovetail_base::SharedSort;
 
 /// Columns of samples. Invariant: all columns have the same timestamps, in the order of the query.
 #[derive(Debug)]
@@ -63,8 +62,8 @@ impl Table {
         let mut times: Vec<u64> = columns.iter().flatten().map(|row| row.time).collect();
         // The stable sort merges the runs that are sorted already.
         match query.order {
-            Order::OldestFirst => times.shared_sort(),
-            Order::NewestFirst => times.shared_sort_by_key(|time| !time),
+            Order::OldestFirst => times.sort(),
+            Order::NewestFirst => times.sort_by_key(|time| !time),
         }
         times.dedup();
         times.truncate(query.count);

@@ -20,7 +20,6 @@ mod tests;
 use crate::projection::Projection;
 use crate::set::{DIMENSION_MAX, ELEMENTS_MAX, Element, M_DEFAULT, M_RANGE, VectorSet};
 use crate::vector::{Quantization, Vector, VectorFormat};
-use dovetail_base::SharedSort;
 use dovetail_indexes::vectors::hnsw::{LEVEL_MAX, Node};
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, TypeName,
@@ -284,7 +283,7 @@ fn read_links(items: &mut ItemReader) -> Result<Vec<Vec<u64>>, Damaged> {
 /// Puts the elements into an empty set.
 fn insert_records(mut set: VectorSet, records: Vec<Record>) -> Result<VectorSet, Damaged> {
     let mut nodes: Vec<(u64, Node)> = records.iter().map(|record| record.id).zip(0..).collect();
-    nodes.shared_sort();
+    nodes.sort();
     if nodes.windows(2).any(|pair| pair[0].0 == pair[1].0) {
         return Err(Damaged("two elements have the same id"));
     }

@@ -2,8 +2,9 @@
 
 use super::{number, text};
 use crate::timers::Timers;
-use dovetail_base::{Micros, OrderedMap};
+use dovetail_base::Micros;
 use dovetail_config::text::quote_if_needed;
+use std::collections::BTreeMap;
 
 /// The settings of one primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +24,7 @@ pub(crate) struct Settings {
     /// off.
     pub(crate) reboot_down_after: Micros,
     /// The new names of renamed commands, by their original names in lower case.
-    pub(crate) renamed: OrderedMap<String, String>,
+    pub(crate) renamed: BTreeMap<String, String>,
 }
 
 /// The error text for a refused value.
@@ -69,7 +70,7 @@ impl Settings {
             user: Vec::new(),
             password: Vec::new(),
             reboot_down_after: Micros(0),
-            renamed: OrderedMap::new(),
+            renamed: BTreeMap::new(),
         }
     }
 

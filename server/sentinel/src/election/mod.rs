@@ -10,7 +10,8 @@ use crate::hello::Announcement;
 use crate::ids::PeerId;
 use crate::peers::Peers;
 use crate::state::SentinelState;
-use dovetail_base::{Micros, OrderedMap, SharedSort};
+use dovetail_base::Micros;
+use std::collections::BTreeMap;
 
 /// This sentinel's knowledge of another sentinel that watches the same primary.
 #[derive(Debug, Default)]
@@ -52,7 +53,7 @@ pub(crate) enum ElectionState {
 #[derive(Debug)]
 pub(crate) struct Election {
     /// The state of each other sentinel that watches this primary.
-    pub(crate) views: OrderedMap<PeerId, PeerView>,
+    pub(crate) views: BTreeMap<PeerId, PeerView>,
     /// The last vote of this sentinel.
     pub(crate) own_vote: Vote,
     /// Since when the primary is objectively down (`+odown`): enough sentinels see it as down.
@@ -63,7 +64,7 @@ impl Election {
     /// An election that knows no other sentinels yet. This sentinel last voted in `leader_epoch`.
     pub(crate) const fn new(leader_epoch: u64) -> Self {
         Self {
-            views: OrderedMap::new(),
+            views: BTreeMap::new(),
             own_vote: Vote {
                 candidate: None,
                 epoch: leader_epoch,
@@ -175,7 +176,7 @@ impl Election {
 /// votes still expected.
 fn count_votes(cast: &[&str], to_come: usize, needed: usize) -> ElectionState {
     let mut sorted = cast.to_vec();
-    sorted.shared_sort();
+    sorted.sort();
     let candidates = sorted.chunk_by(|a, b| a == b);
     let best = candidates.map(|votes| (votes.len(), votes[0])).max();
     match best.unwrap_or_default() {

@@ -4,8 +4,9 @@ use crate::group::Group;
 use crate::ids::{ReplicaId, ServerId};
 use crate::server_info::Role;
 use crate::state::SentinelState;
-use dovetail_base::{Micros, OrderedMap};
+use dovetail_base::Micros;
 use dovetail_seam::log_event;
+use std::collections::BTreeMap;
 
 /// The progress of a replica in switching to the new primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +22,7 @@ pub(crate) enum Reconf {
 #[derive(Debug)]
 pub(super) struct Reconfiguration {
     promoted: ServerId,
-    progress: OrderedMap<ReplicaId, Reconf>,
+    progress: BTreeMap<ReplicaId, Reconf>,
     is_primary_told: bool,
 }
 
@@ -29,7 +30,7 @@ impl Reconfiguration {
     pub(super) const fn new(promoted: ServerId) -> Self {
         Self {
             promoted,
-            progress: OrderedMap::new(),
+            progress: BTreeMap::new(),
             is_primary_told: false,
         }
     }

@@ -15,9 +15,10 @@ use crate::node::{Node, Periods, note_sdown};
 use crate::peers::Peer;
 use crate::server_info::Role;
 use crate::state::SentinelState;
-use dovetail_base::{Micros, OrderedMap};
+use dovetail_base::Micros;
 use dovetail_resp::Value;
 use dovetail_seam::log_event::{self, LogEvent};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The largest number of replicas per primary.
@@ -49,7 +50,7 @@ pub(crate) struct Group {
     /// Each node of the group shares these settings.
     settings: Rc<Settings>,
     pub(crate) primary: Node,
-    pub(crate) replicas: OrderedMap<ReplicaId, Replica>,
+    pub(crate) replicas: BTreeMap<ReplicaId, Replica>,
     /// The epoch of the failover that gave the primary its address. If sentinels disagree on the address, the newer
     /// epoch wins.
     pub(crate) config_epoch: u64,
@@ -69,7 +70,7 @@ impl Group {
             name: config.name.clone(),
             primary: Node::new(node_id, config.address.clone(), Some(settings.clone()), now),
             settings,
-            replicas: OrderedMap::new(),
+            replicas: BTreeMap::new(),
             config_epoch: config.config_epoch,
             rebooted_at: None,
             has_unsupported_mode: false,

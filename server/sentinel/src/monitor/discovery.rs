@@ -5,8 +5,8 @@ use crate::hello::Hello;
 use crate::ids::{PeerId, PrimaryId, ServerId};
 use crate::node::Periods;
 use crate::watched_primary::WatchedPrimary;
-use dovetail_base::OrderedSet;
 use dovetail_seam::log_event::{self, LogEvent};
+use std::collections::BTreeSet;
 
 /// The largest number of sentinels per primary. It is limited because any client that can publish can send
 /// hellos of sentinels that do not exist.
@@ -99,7 +99,7 @@ impl Monitor {
     }
 
     /// All other sentinels that watch at least one of this sentinel's primaries.
-    pub(super) fn all_voters(&self) -> OrderedSet<PeerId> {
+    pub(super) fn all_voters(&self) -> BTreeSet<PeerId> {
         let views = self
             .primaries
             .values()

@@ -17,8 +17,9 @@ use crate::ids::{PrimaryId, ServerId};
 use crate::peers::Peers;
 use crate::state::SentinelState;
 use crate::watched_primary::WatchedPrimary;
-use dovetail_base::{Micros, OrderedMap, OrderedSet};
+use dovetail_base::Micros;
 use dovetail_seam::log_event::{self, LogLevel};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The timer ticks 10 to 19 times a second. The rate is random, so that sentinels that were started
 /// together do not all act at the same moment.
@@ -28,10 +29,10 @@ const TICKS_PER_SECOND_MIN: u64 = 10;
 #[derive(Debug)]
 pub(crate) struct Monitor {
     pub(crate) state: SentinelState,
-    primaries: OrderedMap<PrimaryId, WatchedPrimary>,
+    primaries: BTreeMap<PrimaryId, WatchedPrimary>,
     pub(crate) peers: Peers,
     /// The primaries whose state has changed. The end of the iteration checks whether they are down or need a failover.
-    to_review: OrderedSet<PrimaryId>,
+    to_review: BTreeSet<PrimaryId>,
     /// The time of the next periodic tick. The event loop must wake up by then.
     pub(crate) next_tick_at: Micros,
     pub(crate) has_stopped: bool,
@@ -44,9 +45,9 @@ impl Monitor {
         let mut monitor = Self {
             next_tick_at: state.time(),
             state,
-            primaries: OrderedMap::new(),
+            primaries: BTreeMap::new(),
             peers: Peers::default(),
-            to_review: OrderedSet::new(),
+            to_review: BTreeSet::new(),
             has_stopped: false,
         };
         for primary in &config.watched {

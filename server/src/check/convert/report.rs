@@ -4,8 +4,8 @@ use super::Request;
 use crate::modules::ModuleCounts;
 use crate::snapshot::Excerpt;
 use crate::text_report::{excerpt_text, grouped, plural, put};
-use dovetail_base::OrderedMap;
 use dovetail_dataset::rdb::{Format, Omission};
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 /// The maximum number of keys whose names are kept for the report.
@@ -39,8 +39,8 @@ pub(crate) struct Contents {
     /// The values and blocks of modules that `--drop-type` has left out.
     pub(super) dropped_modules: ModuleCounts,
     /// The numbers of keys of other types that it has left out.
-    pub(super) dropped_keys: OrderedMap<&'static str, u64>,
-    left_out: OrderedMap<Omission, LeftOut>,
+    pub(super) dropped_keys: BTreeMap<&'static str, u64>,
+    left_out: BTreeMap<Omission, LeftOut>,
 }
 
 impl Contents {

@@ -12,8 +12,8 @@ use super::super::record::{self, Identity};
 use super::super::sizes::LogSizes;
 use super::MAGIC;
 use crate::cold::checksum::CheckedReader;
-use dovetail_base::OrderedMap;
 use dovetail_seam::cold::{ColdError, ColdResult, VALUE_BYTES_MAX};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Read};
 
@@ -197,7 +197,7 @@ impl Index {
     /// The files on the disk that are not those of the index. `found` has their lengths.
     pub(in super::super) fn faults(
         &self,
-        found: &OrderedMap<FileId, u64>,
+        found: &BTreeMap<FileId, u64>,
         device: &mut Device,
     ) -> Vec<(FileId, FileFault)> {
         let mut block = device.pool.of_len(BLOCK_BYTES);
@@ -226,7 +226,7 @@ impl Index {
     /// Fails if there are [`Self::faults`].
     pub(in super::super) fn compare(
         &self,
-        found: &OrderedMap<FileId, u64>,
+        found: &BTreeMap<FileId, u64>,
         has_marker: bool,
         device: &mut Device,
     ) -> ColdResult<()> {
@@ -255,11 +255,7 @@ impl Index {
     }
 
     /// Gives all values to an empty store. `found` has the lengths of the files.
-    pub(in super::super) fn install(
-        self,
-        contents: &mut Contents,
-        found: &OrderedMap<FileId, u64>,
-    ) {
+    pub(in super::super) fn install(self, contents: &mut Contents, found: &BTreeMap<FileId, u64>) {
         contents.places = self.places;
         for (file, id) in self.files.into_iter().zip(0..=u16::MAX) {
             let Some(mut file) = file else { continue };

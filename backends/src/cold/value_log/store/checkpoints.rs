@@ -5,12 +5,13 @@ use super::super::index::{Index, MAGIC};
 use super::super::io::{FileId, Operation};
 use super::super::marker::Marker;
 use super::LogStore;
-use dovetail_base::{Micros, OrderedMap};
+use dovetail_base::Micros;
 use dovetail_seam::backup::{BackupFile, Contents};
 use dovetail_seam::cold::{
     CheckpointEnd, Checkpoints, ColdError, ColdResult, FileLayout, Handle, ImportedFile, StartFrom,
 };
 use dovetail_seam::poller::SystemError;
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::PathBuf;
 use std::task::Poll;
@@ -28,7 +29,7 @@ impl LogStore {
     /// Gives a store without data files those that `from` needs, and removes all others. No request may be in flight.
     fn take_over_files(&mut self, from: StartFrom<'_>) -> ColdResult<()> {
         let device = &mut self.device;
-        let mut found = OrderedMap::from_iter(device.io.open()?);
+        let mut found = BTreeMap::from_iter(device.io.open()?);
         // The marker file says that a committed checkpoint needs the files in this directory.
         let has_marker = found.remove(&FileId::MARKER).is_some();
 

@@ -5,8 +5,8 @@ use super::super::reads;
 use super::super::sizes::LogSizes;
 use super::super::system::ReadOnlyIo;
 use super::LogStore;
-use dovetail_base::{OrderedMap, SharedSort};
 use dovetail_seam::cold::{ColdResult, Handle};
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -49,9 +49,9 @@ impl LogStore {
     pub(in crate::cold) fn inspect(folder: &Path, index: &mut dyn Read) -> ColdResult<Inspection> {
         let mut store = Self::read_only(folder)?;
         let (contents, device) = (&mut store.contents, &mut store.device);
-        let found = OrderedMap::from_iter(device.io.open()?);
+        let found = BTreeMap::from_iter(device.io.open()?);
         let index = Index::read(index, &mut device.pool)?;
-        let faults = OrderedMap::from_iter(index.faults(&found, device));
+        let faults = BTreeMap::from_iter(index.faults(&found, device));
         index.install(contents, &found);
 
         // Read the values in their order on the disk.
@@ -60,7 +60,7 @@ impl LogStore {
             Some((place.file(), handle, place.offset()))
         });
         let mut places: Vec<_> = places.collect();
-        places.shared_sort_by_key(|&(file, _, offset)| (file, offset));
+        places.sort_by_key(|&(file, _, offset)| (file, offset));
 
         let mut inspection = Inspection::default();
         let mut value = Vec::new();
@@ -82,7 +82,7 @@ impl LogStore {
             inspection.damaged.append(&mut damaged);
         }
 
-        inspection.damaged.shared_sort();
+        inspection.damaged.sort();
         Ok(inspection)
     }
 }

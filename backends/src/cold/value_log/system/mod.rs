@@ -23,10 +23,10 @@ use crate::sys::file_ring::FileRing;
 use crate::sys::poll;
 use crate::sys::ready::Interest;
 use child_reader::ChildReader;
-use dovetail_base::OrderedMap;
 use dovetail_seam::cold::{ColdError, ColdResult, ColdSettings, ImportedFile};
 use dovetail_seam::poller::Wake;
 use folder::{Folder, NOT_OPEN};
+use std::collections::BTreeMap;
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ pub enum ReadsBy {
 }
 
 /// The open files, by their ids.
-type OpenFiles = OrderedMap<FileId, Arc<DirectFile>>;
+type OpenFiles = BTreeMap<FileId, Arc<DirectFile>>;
 
 /// The files of the log in a real directory.
 #[derive(Debug)]

@@ -4,10 +4,9 @@ use super::super::buffer::Buffer;
 use super::super::io::{BlockIo, Completion, FileId, IoResult, Operation, Request};
 use super::folder::{error_at, file_named, io_error_at, locked, name_of};
 use crate::sys::file::{self, Purpose};
-use dovetail_base::OrderedMap;
 use dovetail_seam::cold::ColdResult;
 use dovetail_seam::poller::SystemError;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
@@ -34,7 +33,7 @@ pub(in super::super) struct ReadOnlyIo {
     /// The file that was read last.
     open: Option<(FileId, File)>,
     /// The contents of the files that the log has created or written.
-    changed: OrderedMap<FileId, Vec<u8>>,
+    changed: BTreeMap<FileId, Vec<u8>>,
     ended: VecDeque<Completion>,
 }
 

@@ -4,7 +4,7 @@ use super::part::{OTHER_SLOTS, Part};
 use super::{NodeId, ask, on_behalf, reachable, take_answers};
 use crate::module::resumable::{Continuation, SliceResult, Stop};
 use crate::{CmdError, Ctx};
-use dovetail_base::{DbIndex, Micros, SharedSort};
+use dovetail_base::{DbIndex, Micros};
 use dovetail_resp::{OwnedArgs, Protocol, ReplyBuf, Value, ValueReader};
 use std::io::IoSlice;
 use std::mem::{replace, swap};
@@ -208,7 +208,7 @@ impl Exchange {
         if must_retry && now < *self.deadline.get_or_insert(now.plus(PATIENCE)) {
             return Err(ask(ctx, Vec::new(), RETRY).into());
         }
-        answers.shared_sort_by_key(|(id, _)| *id);
+        answers.sort_by_key(|(id, _)| *id);
         Ok(answers)
     }
 

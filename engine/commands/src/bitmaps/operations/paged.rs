@@ -6,7 +6,6 @@
 
 use super::{BLOCK_BYTES, Operator, combine};
 use bytes::Bytes;
-use dovetail_base::OrderedMap;
 use dovetail_command::cold::unreadable;
 use dovetail_command::computation::Steps;
 use dovetail_command::paged_strings::page_in_if_short;
@@ -19,6 +18,7 @@ use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::{PagedString, as_paged, len_of};
 use dovetail_resp::Args;
 use dovetail_seam::value_type::PageReader;
+use std::collections::BTreeMap;
 
 /// The index of the first source among the arguments.
 const FIRST_SOURCE: usize = 3;
@@ -139,7 +139,7 @@ impl Sources {
     fn freeze(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Self, CmdError> {
         let db = ctx.keyspace.peek_db(ctx.db);
         let mut sources = Self::default();
-        let mut first_positions = OrderedMap::new();
+        let mut first_positions = BTreeMap::new();
         let mut distinct_bytes = 0;
         let mut read_bytes = 0;
 

@@ -8,7 +8,6 @@ use super::shape::Bounds;
 use super::{
     CELLS, LATITUDE_MAX, LONGITUDE_MAX, bits_of, cell, columns_and_rows, interleave, score_of_bits,
 };
-use dovetail_base::SharedSort;
 use std::ops::RangeInclusive;
 
 /// How many blocks (ranges of scores) may cover a rectangle. More blocks fit more closely, but each costs a range
@@ -86,7 +85,7 @@ impl Area {
         let mut blocks = [0; BLOCKS_MAX];
         let (count, bits) = self.blocks(&mut blocks);
         let blocks = &mut blocks[..count];
-        blocks.shared_sort();
+        blocks.sort();
         let mut ranges = [(0, 0); BLOCKS_MAX];
         let mut len = 0;
         for &block in &*blocks {

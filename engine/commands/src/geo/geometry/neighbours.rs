@@ -7,7 +7,6 @@ use super::{
     Area, CELLS, EARTH_RADIUS_METERS, LATITUDE_MAX, LONGITUDE_MAX, Point, bits_of, cell,
     interleave, score_of_bits,
 };
-use dovetail_base::SharedSort;
 use std::ops::RangeInclusive;
 
 /// The steps east and north from the center's cell to each cell, in the order of the results.
@@ -78,7 +77,7 @@ impl Neighbours {
         for cell in self.cells {
             cuts.extend([cell << self.shift, (cell + 1) << self.shift]);
         }
-        cuts.shared_sort();
+        cuts.sort();
         cuts.dedup();
 
         let mut ranges: Vec<_> = cuts
@@ -86,7 +85,7 @@ impl Neighbours {
             .filter(|piece| covered.iter().any(|range| range.contains(&piece[0])))
             .map(|piece| score_of_bits(piece[0])..=score_of_bits(piece[1] - 1))
             .collect();
-        ranges.shared_sort_by_key(|scores| self.rank(*scores.start()));
+        ranges.sort_by_key(|scores| self.rank(*scores.start()));
         ranges
     }
 }

@@ -5,12 +5,13 @@
 
 use super::InfoFields;
 use crate::memory::bytes_of;
-use dovetail_base::{DbIndex, OrderedMap};
+use dovetail_base::DbIndex;
 use dovetail_command::module::{may_suspend, resume, suspend};
 use dovetail_command::{Ctx, Waiting};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::string::len_of;
 use dovetail_dataset::value::{Kind, elements_of, kind_of};
+use std::collections::BTreeMap;
 
 /// How many buckets of the table a slice visits.
 const SLICE_BUCKETS: usize = 256;
@@ -36,9 +37,9 @@ const MEMORY_TYPES: [(Kind, &str); 4] = [
 #[derive(Debug, Default)]
 struct Histograms {
     /// For each of [`TYPES`], the number of values by their length, which is rounded down to a power of two.
-    by_type: [OrderedMap<usize, u64>; TYPES.len()],
+    by_type: [BTreeMap<usize, u64>; TYPES.len()],
     /// For each of [`MEMORY_TYPES`], the number of keys by their bytes in memory, which are rounded in the same way.
-    by_memory: [OrderedMap<usize, u64>; MEMORY_TYPES.len()],
+    by_memory: [BTreeMap<usize, u64>; MEMORY_TYPES.len()],
     /// The number of values whose length is unknown, because they are cold.
     cold: u64,
 }
@@ -75,7 +76,7 @@ fn rounded(size: usize) -> usize {
 /// The histograms of all databases, and how far the scan has come.
 #[derive(Debug, Default)]
 pub(super) struct KeySizes {
-    by_db: OrderedMap<DbIndex, Histograms>,
+    by_db: BTreeMap<DbIndex, Histograms>,
     db: DbIndex,
     cursor: u64,
 }

@@ -5,7 +5,7 @@ use crate::client::session::SessionFlags;
 use crate::ctx::ServerCtx;
 use crate::testing::Ages;
 use dovetail_base::number::parse_i64;
-use dovetail_base::{ConnId, DbIndex, Endpoint, SharedSort};
+use dovetail_base::{ConnId, DbIndex, Endpoint};
 use dovetail_command::options::{choice, existing_db, is, parse_as};
 use dovetail_command::{CmdError, Options, Outcome};
 use dovetail_resp::Args;
@@ -105,7 +105,7 @@ impl<'a> Filter<'a> {
 
         for (mut ids, negated) in [(wanted_ids, false), (excluded_ids, true)] {
             if !ids.is_empty() {
-                ids.shared_sort();
+                ids.sort();
                 ids.dedup();
                 tests.push((Test::Ids(ids), negated));
             }

@@ -3,7 +3,7 @@
 use super::{bus, slot};
 use crate::ctx::ServerCtx;
 use crate::memory::bytes_of;
-use dovetail_base::{DbIndex, SharedSort};
+use dovetail_base::DbIndex;
 use dovetail_cluster::SLOTS;
 use dovetail_command::module::{may_suspend, resume, suspend};
 use dovetail_command::options::{is, parse_positive};
@@ -75,9 +75,9 @@ impl Order {
         let with_value = |row: &Row| (row.value(ctx, self.metric), *row);
         let mut sorted: Vec<_> = rows.iter().map(with_value).collect();
         if self.is_ascending {
-            sorted.shared_sort_by_key(|(value, _)| *value);
+            sorted.sort_by_key(|(value, _)| *value);
         } else {
-            sorted.shared_sort_by_key(|(value, _)| Reverse(*value));
+            sorted.sort_by_key(|(value, _)| Reverse(*value));
         }
         sorted.truncate(self.limit);
         *rows = sorted.into_iter().map(|(_, row)| row).collect();

@@ -4,11 +4,11 @@ use super::{bus, node_id, refusal};
 use crate::cluster::redirect::client_side;
 use crate::cluster::trim_stats::migration_fields;
 use crate::ctx::ServerCtx;
-use dovetail_base::OrderedMap;
 use dovetail_cluster::{ClientSide, NodeId, NodeView, ShardNode};
 use dovetail_command::{Outcome, refuse};
 use dovetail_config::EndpointType;
 use dovetail_resp::{Args, Reply};
+use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
 pub(super) fn info(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
@@ -158,7 +158,7 @@ pub(super) fn slots(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let client = client_side(ctx);
     let bus = bus(ctx)?;
     let view = bus.newest_view();
-    let mut replicas: OrderedMap<NodeId, Vec<&NodeView>> = OrderedMap::new();
+    let mut replicas: BTreeMap<NodeId, Vec<&NodeView>> = BTreeMap::new();
     for node in &view.nodes {
         if let Some(primary) = node.primary
             && !node.has_failed

@@ -40,7 +40,7 @@ use crate::client::{HeldSlots, SessionFlags};
 use crate::outbound::ConnectionEvent;
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
-use dovetail_base::{ConnId, Micros, OrderedMap};
+use dovetail_base::{ConnId, Micros};
 use dovetail_cluster::{ClusterView, SlotSet};
 use dovetail_command::CmdError;
 use dovetail_command::ctx::BlockedOn;
@@ -48,6 +48,7 @@ use dovetail_seam::machine::ConnectTicket;
 use jobs::fail_migration;
 use replicas::announce_end;
 use state::{Job, Operation, Stage};
+use std::collections::BTreeMap;
 use table::SlotEvent;
 use target::on_target_event;
 
@@ -298,7 +299,7 @@ fn answer_importing_clients(server: &mut ServerState) {
         return;
     }
 
-    let mut outcomes = OrderedMap::new();
+    let mut outcomes = BTreeMap::new();
     // The latest job of a slot counts, and comes first.
     for job in server.migrations.iter().filter(|job| job.slots.len() == 1) {
         if let Some(slot) = job.slots.iter().next() {

@@ -4,8 +4,8 @@
 //! slot that the record does not list belongs to the node that the bus names.
 //! Invariants: a slot is in at most one of `owned`, `foreign` and the offers; no closed slot is in `owned` or `added`.
 
-use dovetail_base::OrderedMap;
 use dovetail_cluster::{NodeId, SLOTS, SlotSet};
+use std::collections::BTreeMap;
 
 /// Slots that the source no longer serves, and that the target may or may not have taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(crate) struct SlotRecord {
     /// At most one for each target.
     offers: Vec<Offer>,
     /// For each source, the last migration whose slots this shard has taken. A source asks only about its last offer.
-    receipts: OrderedMap<NodeId, NodeId>,
+    receipts: BTreeMap<NodeId, NodeId>,
     /// The other slots of this shard, which it did not receive in a migration. A new primary may not have heard of them on the bus.
     /// Unlike `owned` slots, they yield to the claim of another shard, because an operator can give one slot to two shards.
     added: SlotSet,

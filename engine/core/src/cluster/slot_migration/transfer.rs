@@ -8,10 +8,11 @@
 //! Invariant: a key that the target lacks, or has in an older state, is in `missing`, is `begun`, or was not read
 //! yet.
 
+use dovetail_base::DbIndex;
 use dovetail_base::hash_slot::slot_of;
-use dovetail_base::{DbIndex, OrderedMap};
 use dovetail_cluster::SlotSet;
 use dovetail_dataset::value::write_position::PartStart;
+use std::collections::BTreeMap;
 
 /// A key and its database.
 type KeyName = (DbIndex, Vec<u8>);
@@ -66,7 +67,7 @@ pub(crate) struct Transfer {
     /// The database and the cursor at which the scan of the current slot continues.
     next: (DbIndex, u64),
     /// The keys that must still be sent. The flag is true if the target may have an older value of the key.
-    missing: OrderedMap<KeyName, bool>,
+    missing: BTreeMap<KeyName, bool>,
     /// The key that is partly sent, and where its next part begins.
     begun: Option<(KeyName, PartStart)>,
     /// The slot of the last sent key that is linked with other keys.
@@ -83,7 +84,7 @@ impl Transfer {
             slots,
             unread,
             next: (DbIndex(0), 0),
-            missing: OrderedMap::new(),
+            missing: BTreeMap::new(),
             begun: None,
             linked_slot: None,
         }

@@ -8,7 +8,6 @@ use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::request_info::{
     commands_of_exec, each_arg_with_slot, each_key, request_flags, request_slots,
 };
-use dovetail_base::OrderedSet;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_cluster::{ClusterView, NodeView};
 use dovetail_command::keys::keys_of;
@@ -17,6 +16,7 @@ use dovetail_command::{CmdError, CommandId, KeyFlags};
 use dovetail_dataset::keyspace::Key;
 use dovetail_resp::Args;
 use std::cell::Cell;
+use std::collections::BTreeSet;
 
 const DOWN: CmdError = CmdError::fixed("CLUSTERDOWN The cluster is down");
 const READS_ONLY: CmdError =
@@ -342,8 +342,8 @@ fn check_when_down(
 
 /// Counts the distinct keys of a request that exist on this node, and those that do not.
 fn presence(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> Presence {
-    let mut here = OrderedSet::new();
-    let mut missing = OrderedSet::new();
+    let mut here = BTreeSet::new();
+    let mut missing = BTreeSet::new();
     let db = ctx.keyspace.peek_db(ctx.db);
     each_arg_with_slot(ctx, command, args, &mut |arg, flags| {
         let key = ctx.keyspace.key(arg);

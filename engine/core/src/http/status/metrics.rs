@@ -11,7 +11,7 @@ use crate::memory::Usage;
 use crate::replication::{Replica, replica_address};
 use crate::stats::{CommandStats, Histogram};
 use crate::tiering::{STATES, state};
-use dovetail_base::{Micros, SharedSort};
+use dovetail_base::Micros;
 use dovetail_command::module::report::{Report, Unit};
 use std::fmt::{Display, Write as _};
 
@@ -134,7 +134,7 @@ fn borrowed<'a>(labels: &'a [(&str, String)]) -> Vec<Label<'a>> {
 /// Writes `redis_instance_info` with `labels`, the start time and a few directives.
 fn identity(view: &View<'_, '_>, mut labels: Vec<(&str, String)>, out: &mut MetricText) {
     let ctx = view.ctx;
-    labels.shared_sort();
+    labels.sort();
     let help = "The version, the role and the process of this server.";
     out.metric("redis_instance_info", "gauge", help);
     out.sample(&borrowed(&labels), 1);

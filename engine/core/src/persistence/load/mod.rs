@@ -27,7 +27,7 @@ use crate::{AT_ONCE, NEVER};
 use aof::{AofPart, load_commands};
 use dovetail_aof::names::BaseFormat;
 use dovetail_base::ids::LOADER;
-use dovetail_base::{DbIndex, Micros, OrderedMap};
+use dovetail_base::{DbIndex, Micros};
 use dovetail_command::module;
 use dovetail_dataset::keyspace::cold::CheckpointLoad;
 use dovetail_dataset::keyspace::{EventClasses, KeyName};
@@ -43,6 +43,7 @@ use reload::may_reload;
 use snapshot::{KEYS_PER_BATCH, SnapshotPart, end_snapshot, load_keys};
 use source::FileSource;
 use spilling::Spilling;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The file that is being loaded.
@@ -73,7 +74,7 @@ struct Loading {
     module_blocks: Vec<rdb::ModuleBlock>,
     module_caches: Vec<module::CachePart>,
     /// The number of keys for each type that this server keeps as opaque bytes.
-    carried: OrderedMap<StoredType, u64>,
+    carried: BTreeMap<StoredType, u64>,
     /// The number of empty keys that were skipped.
     skipped: u64,
     /// How many commands of the AOF have run, and how many of them have failed.

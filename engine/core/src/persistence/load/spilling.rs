@@ -11,12 +11,13 @@ use crate::memory::free_discarded;
 use crate::memory::reason_to_stop_replica;
 use crate::server_state::ServerState;
 use crate::tiering::is_store_behind;
-use dovetail_base::{DbIndex, OrderedSet};
+use dovetail_base::DbIndex;
 use dovetail_config::Config;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::{Spilled, TieredKeyspace};
 use dovetail_dataset::rdb::Batch;
 use dovetail_seam::cold::Refusal;
+use std::collections::BTreeSet;
 
 /// The memory that a cold key needs besides its name: the rest of its record, and its place in the store's index.
 const COLD_KEY_BYTES: u64 = 24;
@@ -31,7 +32,7 @@ const FREED_PER_BATCH: u32 = 8192;
 #[derive(Debug, Default)]
 pub(super) struct Spilling {
     /// The databases whose number of keys the snapshot has stated.
-    announced: OrderedSet<DbIndex>,
+    announced: BTreeSet<DbIndex>,
     /// The number of announced keys that are not loaded yet.
     keys_to_come: u64,
     /// The loaded keys, by database and hash, whose values are to be spilled next.

@@ -27,9 +27,10 @@ use crate::pubsub::Topic;
 use crate::replication::state::Replication;
 use crate::replication::{ReplicationRestriction, no_quorum_error};
 use crate::server_state::ServerState;
-use dovetail_base::{ConnId, Micros, OrderedSet};
+use dovetail_base::{ConnId, Micros};
 use dovetail_command::CmdError;
 use dovetail_command::ctx::BlockedOn;
+use std::collections::BTreeSet;
 
 /// How often a primary that is cut off looks for clients that have begun to wait or to listen since the last time.
 const SWEEP_PERIOD: Micros = Micros::from_millis(100);
@@ -59,7 +60,7 @@ pub(super) struct Dismissal {
     /// Whether this server has `quorum-members`, so that its clients can ask for the primary again.
     is_member: bool,
     /// The clients that got a refusal, and may have to be disconnected at the end of the iteration.
-    refused: OrderedSet<ConnId>,
+    refused: BTreeSet<ConnId>,
 }
 
 impl Dismissal {

@@ -10,7 +10,7 @@ use crate::replication::replica::primary_state::PrimaryConn;
 use crate::replication::trust::DataLossPolicy;
 use crate::replication::{execute_received, roles};
 use crate::server_state::ServerState;
-use dovetail_base::{Endpoint, Micros, SharedSort};
+use dovetail_base::{Endpoint, Micros};
 use dovetail_cluster::NodeId;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_config::Text;
@@ -132,9 +132,7 @@ fn waiting_replicas(server: &ServerState) -> Vec<(&Replica, Ballot)> {
             rows.retain(|(_, ballot)| ballot.node.is_none_or(|id| bus.knows(id)));
         }
     }
-    rows.shared_sort_by_key(|(_, ballot)| {
-        (ballot.report.id, std::cmp::Reverse(ballot.received_at))
-    });
+    rows.sort_by_key(|(_, ballot)| (ballot.report.id, std::cmp::Reverse(ballot.received_at)));
     rows.dedup_by_key(|(_, ballot)| ballot.report.id);
     rows
 }

@@ -6,7 +6,7 @@
 //! Source: Metwally, Agrawal, El Abbadi: Efficient Computation of Frequent and Top-k Elements in Data Streams
 //! (2005).
 
-use dovetail_base::{DbIndex, SharedSort};
+use dovetail_base::DbIndex;
 use std::cmp::Reverse;
 
 /// Longer names are cut, so that clients cannot fill the memory with them.
@@ -132,7 +132,7 @@ impl TopKeys {
             })
             .filter(|key| key.weight >= least.max(1))
             .collect();
-        keys.shared_sort_by_key(|key| (Reverse(key.weight), key.db, key.name));
+        keys.sort_by_key(|key| (Reverse(key.weight), key.db, key.name));
         keys.truncate(most);
         keys
     }

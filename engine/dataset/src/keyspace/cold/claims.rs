@@ -3,10 +3,11 @@
 //! Invariant: whatever the checkpoint says, each handle has one owner: a record, or a [`Page`], which several values may share.
 
 use super::{ColdKeyError, HandleSet, Tier};
+use dovetail_base::DbIndex;
 use dovetail_base::map::{Map, map};
-use dovetail_base::{DbIndex, OrderedSet};
 use dovetail_seam::cold::Handle;
 use dovetail_seam::value_type::{Page, PageInfo};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// A key whose value, or pages of it, `dovetail-check` has declared lost.
@@ -38,7 +39,7 @@ pub(super) struct Claims {
     /// The values that no key has so far.
     pub(super) unclaimed: HandleSet,
     /// The values that `dovetail-check` has declared damaged. No key gets them, and the store need not have them.
-    lost: OrderedSet<Handle>,
+    lost: BTreeSet<Handle>,
     /// The claimed pages that a later key may have too, because of COPY.
     shared: Map<Handle, Page>,
     /// The keys that have named a lost value.
@@ -50,7 +51,7 @@ impl Claims {
     pub(super) fn new(unclaimed: HandleSet) -> Self {
         Self {
             unclaimed,
-            lost: OrderedSet::new(),
+            lost: BTreeSet::new(),
             shared: map(0),
             losses: Vec::new(),
         }

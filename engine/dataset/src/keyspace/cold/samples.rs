@@ -7,9 +7,8 @@ use crate::value::pieces::{Element, Piece};
 use crate::value::sampling::{SelectionSampler, random_index};
 use crate::value::{Item, with_text};
 use dovetail_base::rng::Rng;
-use dovetail_base::{OrderedMap, OrderedSet, SharedSort};
 use dovetail_seam::cold::ColdResult;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The elements of a batch take about this much memory. A larger batch would need fewer reads.
 const BATCH_BYTES: usize = 8 << 20;
@@ -115,10 +114,10 @@ pub struct RepeatingSample {
     pieces: VecDeque<Piece>,
     /// For each piece, the number of elements in it and in all pieces before it, including expired ones.
     ends: Vec<usize>,
-    expired: OrderedSet<Box<[u8]>>,
+    expired: BTreeSet<Box<[u8]>>,
     batch_len_max: usize,
     /// The draws of the batch whose elements have not been copied, by the index of their piece.
-    tickets: OrderedMap<usize, Vec<Ticket>>,
+    tickets: BTreeMap<usize, Vec<Ticket>>,
     /// The elements of the batch. `None` if one has not been copied yet, or has expired.
     batch: VecDeque<Option<Drawn>>,
     left: usize,
@@ -151,7 +150,7 @@ impl RepeatingSample {
             ends,
             expired,
             batch_len_max,
-            tickets: OrderedMap::new(),
+            tickets: BTreeMap::new(),
             batch: VecDeque::new(),
             left,
             rng,
@@ -190,7 +189,7 @@ impl RepeatingSample {
         };
 
         let mut tickets = self.tickets.remove(&next).unwrap_or_default();
-        tickets.shared_sort_by_key(|ticket| ticket.index);
+        tickets.sort_by_key(|ticket| ticket.index);
         let mut tickets = tickets.into_iter().peekable();
         let mut index = 0;
         piece.visit(&bytes, &mut |element| {

@@ -3,11 +3,10 @@
 use super::Tier;
 use crate::value::pieces::{Content, Element, Piece};
 use crate::value::with_text;
-use dovetail_base::OrderedSet;
 use dovetail_seam::cold::{ColdResult, Handle};
 use dovetail_seam::value_type::Page;
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 /// One slice uses about this many bytes. That takes less than a millisecond.
@@ -179,7 +178,7 @@ impl ElementSource for FrozenElements {
 pub struct FrozenElements {
     pieces: VecDeque<Piece>,
     /// The elements in the pieces that had expired at that moment.
-    expired: OrderedSet<Box<[u8]>>,
+    expired: BTreeSet<Box<[u8]>>,
     len: usize,
     memory: usize,
 }
@@ -193,7 +192,7 @@ impl FrozenElements {
             len: pieces.iter().map(Piece::len).sum(),
             memory: copied + pieces.capacity() * size_of::<Piece>(),
             pieces,
-            expired: OrderedSet::new(),
+            expired: BTreeSet::new(),
         }
     }
 
@@ -218,7 +217,7 @@ impl FrozenElements {
     }
 
     /// The pieces, and the hidden elements in them.
-    pub(super) fn into_pieces(self) -> (VecDeque<Piece>, OrderedSet<Box<[u8]>>) {
+    pub(super) fn into_pieces(self) -> (VecDeque<Piece>, BTreeSet<Box<[u8]>>) {
         (self.pieces, self.expired)
     }
 

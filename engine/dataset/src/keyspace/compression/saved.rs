@@ -5,8 +5,8 @@
 
 use crate::keyspace::Keyspace;
 use crate::keyspace::cold::ColdKeyError;
-use dovetail_base::OrderedMap;
 use dovetail_seam::error::SeamError;
+use std::collections::BTreeMap;
 
 /// No server has written more dictionaries than 64. A file with more than this many could use up their numbers.
 const SAVED_MAX: usize = 128;
@@ -25,7 +25,7 @@ pub(in crate::keyspace) fn saved_dictionaries(keyspace: &Keyspace) -> Vec<Vec<u8
 /// The dictionaries of the checkpoint that is being loaded, by their numbers. One that cannot be opened fails the start only
 /// if a cold key needs it.
 #[derive(Debug, Default)]
-pub(in crate::keyspace) struct SavedDictionaries(OrderedMap<u8, Result<(), ColdKeyError>>);
+pub(in crate::keyspace) struct SavedDictionaries(BTreeMap<u8, Result<(), ColdKeyError>>);
 
 impl SavedDictionaries {
     /// Gives `keyspace` the dictionary in `field`, under its old number. No key may have been loaded yet.

@@ -13,7 +13,6 @@ use crate::value::set::SetRef;
 use crate::value::stream::StreamId;
 use crate::value::zset::ZsetRef;
 use crate::value::{Value, object_in_memory, with_text};
-use dovetail_base::SharedSort;
 use dovetail_base::double::DoubleText;
 use dovetail_base::number::Digits;
 use std::collections::{BTreeMap, btree_map};
@@ -294,7 +293,7 @@ impl Edits {
         }
 
         // From the tail to the head, no removal changes the index of a later one.
-        indexes.shared_sort();
+        indexes.sort();
         for index in indexes.into_iter().rev() {
             self.put_at(index, ElementValue::Removed);
             self.positions.remove(index);

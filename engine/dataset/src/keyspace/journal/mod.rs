@@ -15,9 +15,10 @@ pub use positions::{GAPS_MAX, ListPositions};
 pub use scan::{ReadPage, Scan, Slice};
 
 use super::{Db, Entry, Key, KeyHasher, Keyspace};
-use dovetail_base::{DbIndex, OrderedMap};
+use dovetail_base::DbIndex;
 use queue::Queue;
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// A journal that the databases write and another feature reads.
@@ -52,7 +53,7 @@ pub struct ChangedKey {
 pub struct Journal {
     hasher: KeyHasher,
     queue: Queue,
-    followed: OrderedMap<DbIndex, OrderedMap<Box<[u8]>, Edits>>,
+    followed: BTreeMap<DbIndex, BTreeMap<Box<[u8]>, Edits>>,
     /// The bytes of the queued keys and of all edits.
     bytes: usize,
     edit_bytes: usize,
@@ -216,7 +217,7 @@ impl Keyspace {
         let journal = Rc::new(RefCell::new(Journal {
             hasher: self.hasher.clone(),
             queue: Queue::default(),
-            followed: OrderedMap::new(),
+            followed: BTreeMap::new(),
             bytes: 0,
             edit_bytes: 0,
             limit,

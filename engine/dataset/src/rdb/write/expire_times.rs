@@ -8,7 +8,6 @@ use crate::value::expiring::{buckets_of, each_in_bucket, is_listpack, len_and_ea
 use crate::value::table::{Table, elements_of_page};
 use crate::value::write_position::PartStart;
 use crate::value::{Item, Kind, Value, kind_of};
-use dovetail_base::SharedSort;
 use dovetail_memory::EntryRef;
 use dovetail_memory::listpack::{EMPTY, Encoded, push};
 
@@ -166,7 +165,7 @@ impl Encoder<'_> {
         each_in_bucket(entry, 0, self.hidden_until, |element, value, at| {
             elements.push((at, element, value));
         });
-        elements.shared_sort_by_key(|(at, ..)| at.wrapping_sub(1));
+        elements.sort_by_key(|(at, ..)| at.wrapping_sub(1));
         let mut pack = EMPTY.to_vec();
         for (at, element, value) in elements {
             push(&mut pack, &Encoded::new(element));

@@ -4,8 +4,8 @@ use super::{Packed, Source};
 use crate::value::sampling::{self, Random, SelectionSampler};
 use crate::value::table::{DRAWS_PER_PASS, Table};
 use crate::value::{Item, item_of};
-use dovetail_base::OrderedSet;
 use dovetail_memory::listpack::{Encoded, Finder};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The number of random picks to try for each wanted element of a hash table. If all picks hit expired elements,
@@ -197,7 +197,7 @@ impl<'a> LiveView<'a> {
     ) {
         // For a small share of a table, draw at random. The draws are limited, because they may
         // keep hitting expired elements.
-        let mut seen = OrderedSet::new();
+        let mut seen = BTreeSet::new();
         if let Source::Table(table) = self.source
             && wanted.saturating_mul(DRAWS_PER_PASS) < self.len()
         {

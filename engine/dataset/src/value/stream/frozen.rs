@@ -7,10 +7,9 @@ use super::node::Node;
 use super::{Entry, Stream, StreamId};
 use crate::keyspace::cold::{PAGES_AHEAD_MAX, Pause, Slices, Tier, has_few_pages};
 use crate::value::zset::Direction;
-use dovetail_base::OrderedMap;
 use dovetail_seam::cold::{ColdResult, Handle};
 use dovetail_seam::value_type::{Page, PageReader};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 /// The first `count` entries, in the given direction, whose ids are between `first` and `last`.
@@ -211,7 +210,7 @@ fn ids_of(node: &Node) -> Vec<StreamId> {
 /// It keeps the pages, so that no other page gets their handles.
 #[derive(Debug, Default)]
 pub struct KnownIds {
-    by_page: OrderedMap<Handle, (Page, Vec<StreamId>)>,
+    by_page: BTreeMap<Handle, (Page, Vec<StreamId>)>,
     /// The number of ids that were added.
     ids: usize,
 }

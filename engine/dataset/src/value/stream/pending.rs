@@ -8,7 +8,6 @@
 //! A consumer can release an entry (XNACK). It stays pending, without a consumer, until another consumer claims it.
 
 use super::StreamId;
-use dovetail_base::SharedSort;
 use dovetail_memory::heap_bytes;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::RangeInclusive;
@@ -324,7 +323,7 @@ impl PendingList {
         let pages = pages.filter(|page| page.earliest < IS_DELIVERED);
         let entries = pages.flat_map(|page| &page.entries).copied();
         let mut released: Vec<Stored> = entries.filter(|entry| entry.is_released()).collect();
-        released.shared_sort();
+        released.sort();
         released.into_iter().map(Stored::get).collect()
     }
 

@@ -8,7 +8,6 @@ use super::{Entry, Group, Groups, Pending, Producers, Stream, StreamId};
 use crate::value::Item;
 use crate::value::rebuild::{Arg, CommandSink};
 use crate::value::write_position::{GroupPart, StreamPart};
-use dovetail_base::SharedSort;
 use dovetail_base::number::Digits;
 use dovetail_seam::value_type::Pageable as _;
 
@@ -117,7 +116,7 @@ fn add_placeholders(groups: &Groups, from: StreamId, out: &mut dyn CommandSink) 
         let pending = group.pending().range(from..=StreamId::MAX);
         ids.extend(pending.take(PART_COMMANDS + 1).map(|pending| pending.id));
     }
-    ids.shared_sort();
+    ids.sort();
     ids.dedup();
     for id in ids.iter().take(PART_COMMANDS) {
         out.command(&argv("XADD", &[id.text().as_bytes(), b"x", b"y"]));

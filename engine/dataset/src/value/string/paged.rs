@@ -11,7 +11,6 @@
 use crate::value::directory::ensure;
 use crate::value::pieces::Content;
 use bytes::{Bytes, BytesMut};
-use dovetail_base::SharedSort;
 use dovetail_base::varint::push;
 use dovetail_memory::heap_bytes;
 use dovetail_seam::cold::VALUE_BYTES_MAX;
@@ -350,7 +349,7 @@ impl PagedString {
         }
 
         // A stable sort merges two sorted runs in linear time.
-        spans.shared_sort_by_key(|span| span.start);
+        spans.sort_by_key(|span| span.start);
         spans
     }
 
@@ -612,7 +611,7 @@ impl Pageable for PagedString {
 
         let mut numbers: Vec<_> = self.pages_of(0..self.block_len()).collect();
         numbers.extend(self.stored.keys().chain(self.hot.keys()));
-        numbers.shared_sort();
+        numbers.sort();
         numbers.dedup();
         for number in numbers {
             match self.stored.get(&number) {

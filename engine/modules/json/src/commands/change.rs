@@ -9,7 +9,6 @@ use crate::document::edit::{self, Action, Edit};
 use crate::document::tree::PACKED_MAX;
 use crate::document::{Document, ValueRef};
 use crate::path::{Path, PathBudget};
-use dovetail_base::{OrderedMap, SharedSort};
 use dovetail_command::collections::notify_write;
 use dovetail_command::module::changed;
 use dovetail_command::{CmdError, Ctx, Outcome};
@@ -17,6 +16,7 @@ use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Key};
 use dovetail_dataset::value::module;
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::value_type::ModuleValue;
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 /// The steps for planning, sorting and applying the edit of one match.
@@ -75,7 +75,7 @@ pub(super) fn locate<'a>(
 
 /// Puts `matches` into the order of the document, in which each is followed by those inside it.
 pub(super) fn sort(matches: &mut [Match<'_>]) {
-    matches.shared_sort_by(|one, other| one.location.cmp(&other.location));
+    matches.sort_by(|one, other| one.location.cmp(&other.location));
 }
 
 /// Keeps only the matches that are not inside another one, each once, in the order of the document.
@@ -156,7 +156,7 @@ impl<'a> Targets<'a> {
         {
             return Vec::new();
         }
-        let mut last_seen = OrderedMap::new();
+        let mut last_seen = BTreeMap::new();
         let indexed = self.matches.iter().enumerate();
         indexed
             .map(|(index, found)| last_seen.insert(&found.location, index))

@@ -10,12 +10,12 @@ use super::replies::{
 use crate::document::ValueRef;
 use crate::path::{Path, PathBudget};
 use crate::text::{Printer, Style};
-use dovetail_base::OrderedSet;
 use dovetail_command::batch::each_key;
 use dovetail_command::budget::OverBudget;
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Ctx, Options, Outcome};
 use dovetail_resp::{Args, Reply};
+use std::collections::BTreeSet;
 
 /// Usual white space makes a text at most this many times longer than its document. With more memory left, the document is not measured.
 const WHITE_SPACE_FACTOR: usize = 256;
@@ -183,7 +183,7 @@ fn print_object(
         is_legacy &= parse_path(arg)?.is_legacy();
     }
 
-    let mut seen = OrderedSet::new();
+    let mut seen = BTreeSet::new();
     printer.open(true);
     for arg in request.paths().filter(|arg| seen.insert(*arg)) {
         if printer.is_cut() {

@@ -8,11 +8,11 @@ use super::errors::{EXPECTED_STRING, NO_ARRAY, NO_KEY, NO_OBJECT, NO_PATH, error
 use super::replies::reply_each;
 use crate::document::{Document, Storage, ValueRef};
 use crate::path::{Node, Number, View};
-use dovetail_base::OrderedMap;
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 /// The replies of one command for the cases in which it has no value to describe. `None` is a null.
 struct Failures {
@@ -177,7 +177,7 @@ pub(super) fn arrindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
 
     // A short path can match one large array many thousand times. Each such array is searched only once.
-    let searched = RefCell::new(OrderedMap::new());
+    let searched = RefCell::new(BTreeMap::new());
     describe(ctx, args, &FAILURES, scan_steps, &|reply, array| {
         if array.view() != View::Array {
             return false;

@@ -8,7 +8,6 @@ use crate::document::edit::{self, Action, Edit};
 use crate::document::{Document, ValueRef, packed};
 use crate::path::{Node, Path, PathBudget, PathStep, View};
 use crate::text::{self, Narrow, Parsed};
-use dovetail_base::SharedSort;
 use dovetail_command::budget::{Budget, Limits};
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Ctx, Options, Outcome};
@@ -271,7 +270,7 @@ fn dry_run(
     }
 
     let mut by_key: Vec<_> = writes.iter().collect();
-    by_key.shared_sort_by_key(|(key_index, _)| args.get(*key_index));
+    by_key.sort_by_key(|(key_index, _)| args.get(*key_index));
     for writes in by_key.chunk_by(|one, next| args.get(one.0) == args.get(next.0)) {
         let key = ctx.key(args.get(writes[0].0));
         if !writes[1..].iter().copied().any(is_query) {

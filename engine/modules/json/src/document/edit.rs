@@ -6,7 +6,6 @@
 use super::packed::{self, Run, Shape};
 use super::read::ValueRef;
 use super::tree::{self, Body, Container, Content, Large, PACKED_MAX, Piece};
-use dovetail_base::SharedSort;
 use std::borrow::Cow;
 
 #[derive(Debug)]
@@ -48,7 +47,7 @@ impl<'e> Edit<'e> {
 
 /// Puts `edits` into the order of the document, which the functions that apply them need.
 pub(crate) fn sort(edits: &mut [Edit<'_>]) {
-    edits.shared_sort_by(|one, other| {
+    edits.sort_by(|one, other| {
         let by_kind = other.is_for_parent().cmp(&one.is_for_parent());
         one.location.cmp(&other.location).then(by_kind)
     });

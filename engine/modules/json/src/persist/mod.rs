@@ -19,7 +19,6 @@ mod tests;
 use crate::document::{Document, LOADED_DEPTH_MAX, Storage, ValueRef, packed};
 use crate::path::{Node, View};
 use crate::text;
-use dovetail_base::SharedSort;
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, Rebuilt, TypeName,
 };
@@ -105,7 +104,7 @@ fn print_sorted(value: ValueRef<'_>, out: &mut Vec<u8>) {
     };
     let mut children: Vec<_> = value.children().collect();
     if is_object {
-        children.shared_sort_by_key(|(name, _)| *name);
+        children.sort_by_key(|(name, _)| *name);
     }
     let [opening, closing] = text::brackets(is_object);
     out.push(opening);

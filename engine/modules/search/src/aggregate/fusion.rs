@@ -9,9 +9,9 @@ use super::sort::Sort;
 use crate::catalog::KEY_STEPS;
 use crate::expression::Value;
 use crate::matching::Hit;
-use dovetail_base::OrderedMap;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_seam::index::{DocId, Metric};
+use std::collections::BTreeMap;
 
 /// The first columns of a row. Until the row leaves the last fusion, they hold the negated text
 /// score and the vector distance, so that the lowest value is the best in both.
@@ -40,7 +40,7 @@ pub(super) struct Fusion {
     /// The best rows by [`TEXT`] and by [`VECTOR`].
     windows: [Sort; 2],
     /// The rows that have left the windows, by sequence, each with its combined score so far.
-    joined: OrderedMap<u64, (Row, f64)>,
+    joined: BTreeMap<u64, (Row, f64)>,
     /// The rows by their combined scores; `None` if their order does not matter.
     ranked: Option<Sort>,
     /// Whether [`Self::pop`] has returned a row.
@@ -78,7 +78,7 @@ impl Fusion {
             metric,
             has_documents: true,
             windows: [TEXT, VECTOR].map(|column| least_first(column, sizes[column])),
-            joined: OrderedMap::new(),
+            joined: BTreeMap::new(),
             ranked: is_ranked.then(|| least_first(SCORE, usize::MAX)),
             has_given: false,
         }
@@ -92,7 +92,7 @@ impl Fusion {
             metric: self.metric,
             has_documents: true,
             windows: self.windows.each_ref().map(Sort::empty_copy),
-            joined: OrderedMap::new(),
+            joined: BTreeMap::new(),
             ranked: None,
             has_given: false,
         }

@@ -3,7 +3,6 @@
 use super::collect::{Collect, Collected};
 use super::row::{Costs, Row, StageContext};
 use crate::expression::Value;
-use dovetail_base::SharedSort;
 use dovetail_command::{CmdError, Outcome};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -328,7 +327,7 @@ impl Reducer {
                 return Some(first.map_or(Value::Null, |(_, value)| value));
             }
             Function::Sample(_) => {
-                kept.chosen.shared_sort_by_key(|(position, _)| *position);
+                kept.chosen.sort_by_key(|(position, _)| *position);
                 let values = kept.chosen.into_iter().map(|(_, value)| value);
                 return Some(Value::List(values.collect()));
             }

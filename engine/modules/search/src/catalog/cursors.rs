@@ -2,9 +2,10 @@
 
 use super::SharedIndex;
 use super::claims::Pieces;
-use dovetail_base::{Micros, OrderedMap, OrderedSet};
+use dovetail_base::Micros;
 use dovetail_seam::index::{Progress, Steps};
 use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The most cursors of one index.
@@ -47,8 +48,8 @@ pub(crate) struct Cursor {
 
 #[derive(Debug, Default)]
 pub(crate) struct Cursors {
-    by_id: OrderedMap<u64, Cursor>,
-    deadlines: OrderedSet<(Micros, u64)>,
+    by_id: BTreeMap<u64, Cursor>,
+    deadlines: BTreeSet<(Micros, u64)>,
     /// The rows of ended aggregations. The catalog frees them in the background, so that no client waits for that.
     discarded: Vec<Box<dyn Remainder>>,
     pub(super) pieces: Pieces,

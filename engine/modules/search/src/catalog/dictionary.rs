@@ -1,14 +1,14 @@
 //! A dictionary for spell checking.
 
 use crate::text::lower;
-use dovetail_base::OrderedSet;
+use std::collections::BTreeSet;
 
 /// Words as they were added.
 #[derive(Debug, Default)]
 pub(crate) struct Dictionary {
-    words: OrderedSet<Vec<u8>>,
+    words: BTreeSet<Vec<u8>>,
     /// The words that have capitals, each behind its form in lower case.
-    capitalized: OrderedSet<(Vec<u8>, Vec<u8>)>,
+    capitalized: BTreeSet<(Vec<u8>, Vec<u8>)>,
 }
 
 /// The entry of `word` in [`Dictionary::capitalized`].
@@ -19,7 +19,7 @@ fn capitalized(word: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
 
 impl Dictionary {
     /// The words in the order of their bytes.
-    pub(crate) const fn words(&self) -> &OrderedSet<Vec<u8>> {
+    pub(crate) const fn words(&self) -> &BTreeSet<Vec<u8>> {
         &self.words
     }
 

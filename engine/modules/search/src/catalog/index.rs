@@ -14,7 +14,7 @@ use crate::budget::RowBudget;
 use crate::expression::Value;
 use crate::schema::{FieldKind, KeyType, Members, Schema};
 use crate::text::{Analysis, Language};
-use dovetail_base::{Micros, OrderedSet};
+use dovetail_base::Micros;
 use dovetail_command::CmdError;
 use dovetail_command::cold::{with_fields, with_value};
 use dovetail_dataset::keyspace::cold::{ReadBatch, paged_value};
@@ -22,6 +22,7 @@ use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::{Kind, kind_of};
 use dovetail_seam::index::{DocId, DocSet, FieldIndex, Progress, Steps};
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 
@@ -82,9 +83,9 @@ pub(crate) struct Index {
     /// Whether the work that the indexes of fields have deferred during a scan may still go on.
     is_catching_up: bool,
     /// The keys whose cold values could not be read. They may be documents.
-    unread: OrderedSet<Vec<u8>>,
+    unread: BTreeSet<Vec<u8>>,
     /// Changed keys that other indexes have left no time for; see [`Self::defer`].
-    deferred: OrderedSet<Vec<u8>>,
+    deferred: BTreeSet<Vec<u8>>,
     pub(super) pins: Pins,
     failures: Failures,
     uses: u64,
@@ -312,8 +313,8 @@ impl Index {
             ahead: ScanAhead::default(),
             was_scanned: false,
             is_catching_up: false,
-            unread: OrderedSet::new(),
-            deferred: OrderedSet::new(),
+            unread: BTreeSet::new(),
+            deferred: BTreeSet::new(),
             pins: Pins::default(),
             failures: Failures::default(),
             uses: 0,

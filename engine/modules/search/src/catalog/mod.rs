@@ -58,7 +58,7 @@ pub(crate) use view::{Access, Counter, DENSE, Data, LOOKUP, View};
 
 use crate::schema::{Members, Schema};
 use copies::Copies;
-use dovetail_base::{DbIndex, Micros, OrderedMap};
+use dovetail_base::{DbIndex, Micros};
 use dovetail_command::module::report::{Audience, Condition, Report};
 use dovetail_command::module::{self, CachePart, CacheParts, ModuleState};
 use dovetail_command::{CmdError, Ctx};
@@ -72,7 +72,7 @@ use prefixes::Prefixes;
 use room::Room;
 use slots::Slots;
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use view::Pinned;
 
@@ -112,7 +112,7 @@ pub(crate) enum OnDrop {
 /// The state of the module.
 #[derive(Debug, Default)]
 pub(crate) struct Catalog {
-    pub(crate) dictionaries: OrderedMap<Vec<u8>, Dictionary>,
+    pub(crate) dictionaries: BTreeMap<Vec<u8>, Dictionary>,
     pub(crate) cursors: Cursors,
     pub(crate) copies: Copies,
     /// For each alias, the name of an index that exists.
@@ -124,7 +124,7 @@ pub(crate) struct Catalog {
     slots: Slots,
     pinned: Pinned,
     tally: report::Tally,
-    indexes: OrderedMap<Vec<u8>, SharedIndex>,
+    indexes: BTreeMap<Vec<u8>, SharedIndex>,
     /// The same indexes by their prefixes. The keyspace shares them, to leave out the keys that no index covers.
     prefixes: Rc<RefCell<Prefixes<SharedIndex>>>,
     /// The indexes that have work to do, which take turns. Dropped ones stay until they are freed.

@@ -1,12 +1,12 @@
 //! A table of names that is also in the order of their values: for aliases, and for the deadlines of temporary indexes.
 
-use dovetail_base::{OrderedMap, OrderedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A value for each name.
 #[derive(Debug, Default)]
 pub(crate) struct Names<V> {
-    by_name: OrderedMap<Vec<u8>, V>,
-    by_value: OrderedSet<(V, Vec<u8>)>,
+    by_name: BTreeMap<Vec<u8>, V>,
+    by_value: BTreeSet<(V, Vec<u8>)>,
 }
 
 impl<V: Ord + Clone> Names<V> {

@@ -1,6 +1,5 @@
 //! Finds the indexes that cover a key, in a time that does not depend on the others: a radix tree of their prefixes.
 
-use dovetail_base::SharedSort;
 use std::mem::take;
 
 /// The items of prefixes. The nodes are in one array, so that nothing recurses, however deep the tree is.
@@ -147,7 +146,7 @@ impl<T> Prefixes<T> {
 /// Those `prefixes` that do not begin with another one. No key has two of them.
 fn shortest(prefixes: &[Vec<u8>]) -> Vec<&[u8]> {
     let mut sorted: Vec<_> = prefixes.iter().map(Vec::as_slice).collect();
-    sorted.shared_sort();
+    sorted.sort();
     sorted.dedup_by(|later, earlier| later.starts_with(earlier));
     sorted
 }

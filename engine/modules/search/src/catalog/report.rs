@@ -3,11 +3,12 @@
 //! Cost: a report reads a few counters for each field of each index.
 
 use super::{Catalog, DB, Index};
-use dovetail_base::{Micros, OrderedMap, SharedSort};
+use dovetail_base::Micros;
 use dovetail_command::module::report::{Audience, Condition, Item, Metric, Report, Unit};
 use dovetail_dataset::keyspace::Keyspace;
 use std::cell::Ref;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// An alert about failures stays for so long after the last one.
 const ALERT_TIME: Micros = Micros::from_secs(60);
@@ -50,7 +51,7 @@ pub(super) struct Tally {
     /// All queries, also those of indexes that are gone or have never existed.
     queries: Queries,
     /// The queries of each index that exists and has had any.
-    by_index: OrderedMap<Vec<u8>, Queries>,
+    by_index: BTreeMap<Vec<u8>, Queries>,
     /// The failures of the indexes that are gone.
     past_failures: u64,
     /// The failures of all indexes at the last check of the alerts.
@@ -188,7 +189,7 @@ impl Catalog {
             audience.items_max > 0 && (audience.may_read)(&index.schema().prefixes)
         });
         // First the indexes that are being built, then those with failures, then the largest.
-        all.shared_sort_by_key(|(figures, _)| {
+        all.sort_by_key(|(figures, _)| {
             (
                 figures.percent == 100,
                 figures.failures == 0,

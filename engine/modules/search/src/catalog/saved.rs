@@ -7,13 +7,13 @@
 
 use super::{Catalog, Definition, ExistingKeys, SharedIndex};
 use crate::schema::saved::{Items, VERSION, VERSIONS, list, string};
-use dovetail_base::OrderedSet;
 use dovetail_base::number::parse_u64;
 use dovetail_command::module::CachePart;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{BlockPosition, ModuleBlock};
 use dovetail_dataset::value::module::Opaque;
 use dovetail_seam::value_type::{Damaged, ItemReader, ModuleId, ModuleValue as _, TypeName};
+use std::collections::BTreeSet;
 
 /// The blocks, in the versions that are written.
 const INDEXES: ModuleId = ModuleId::new(TypeName::new("ft_index0"), VERSION);
@@ -115,7 +115,7 @@ impl Catalog {
         items: &mut ItemReader,
         version: u16,
     ) -> Result<(), Damaged> {
-        let mut names = OrderedSet::new();
+        let mut names = BTreeSet::new();
         let indexes = list(items, |items| {
             let definition = Definition::read_from(items, version, &self.members)?;
             let name = &definition.schema.name;

@@ -5,7 +5,6 @@
 //! Invariant: each pin that needs a retired document has an entry for it in `kept`. The last entry frees it.
 
 use super::claims::Claim;
-use dovetail_base::OrderedMap;
 use dovetail_command::CmdError;
 use dovetail_command::cold::unreadable;
 use dovetail_dataset::keyspace::cold::Tier;
@@ -14,6 +13,7 @@ use dovetail_dataset::value::shared_bytes;
 use dovetail_memory::Body;
 use dovetail_seam::index::{DocId, DocSet};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The largest value that is copied. The write that changes it waits for the copy.
@@ -63,7 +63,7 @@ pub(super) struct Pin {
 #[derive(Debug)]
 struct PinState {
     needed: DocSet,
-    kept: OrderedMap<DocId, Kept>,
+    kept: BTreeMap<DocId, Kept>,
     /// Entries of `kept` that are no longer needed.
     released: Vec<(DocId, Kept)>,
     claim: Claim,
@@ -86,7 +86,7 @@ impl Pin {
         let bytes = needed.max().unwrap_or(0) as usize / 4;
         let state = RefCell::new(PinState {
             needed,
-            kept: OrderedMap::new(),
+            kept: BTreeMap::new(),
             released: Vec::new(),
             claim,
             is_closed: false,
@@ -143,7 +143,7 @@ impl Pin {
     pub(super) fn narrow(&self, docs: &DocSet) {
         let state = &mut *self.state.borrow_mut();
         state.needed &= docs;
-        let unneeded = state.kept.remove_where(|doc, _| !docs.contains(*doc));
+        let unneeded = state.kept.extract_if(.., |doc, _| !docs.contains(*doc));
         state.released.extend(unneeded);
         self.note_released(state);
     }

@@ -9,7 +9,6 @@ use crate::catalog::{Catalog, Counter, DENSE, Dictionary, Index, LOOKUP, View};
 use crate::matching::{BAD_DIALECT, default_dialect, named};
 use crate::query::{self, Node, Proximity, Reading, Test};
 use crate::text::{is_plain_word, lower};
-use dovetail_base::{OrderedMap, OrderedSet, SharedSort};
 use dovetail_command::acl::KeyAccess;
 use dovetail_command::budget::{Budget, ELEMENT_BYTES};
 use dovetail_command::module::resumable::{self, Continuation, SliceResult, Stop, pause, resumed};
@@ -19,6 +18,7 @@ use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
 use dovetail_indexes::selector;
 use dovetail_resp::{Args, Reply, Value};
 use dovetail_seam::index::{DocSet, FieldIndex, Pattern, Progress, Resume, Steps, TextFields};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
@@ -98,7 +98,7 @@ pub(super) fn dump_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Continuation
     let state = module::state::<Catalog>(ctx);
     let catalog = state.borrow();
     let terms = catalog.dictionaries.get(args.get(1)).map(Dictionary::words);
-    ctx.reply.set(terms.map_or(0, OrderedSet::len));
+    ctx.reply.set(terms.map_or(0, BTreeSet::len));
     for term in terms.into_iter().flatten() {
         ctx.reply.bulk(term);
     }
@@ -161,7 +161,7 @@ struct Unknown {
     term: Vec<u8>,
     fields: TextFields,
     /// Similar terms, each with the number of its documents.
-    similar: OrderedMap<Vec<u8>, u64>,
+    similar: BTreeMap<Vec<u8>, u64>,
 }
 
 /// A check that has begun.
@@ -309,7 +309,7 @@ impl Check {
                 position: self.seen,
                 term: term.clone(),
                 fields: *fields,
-                similar: OrderedMap::new(),
+                similar: BTreeMap::new(),
             });
         }
         node.parts()
@@ -383,8 +383,8 @@ impl Check {
         let mut check = Self::default();
         let shards = answers.len();
         // By position and term: how many shards do not know it, and its similar terms with counts.
-        let mut terms = OrderedMap::<_, (usize, OrderedMap<_, u64>)>::new();
-        let mut missing: Option<OrderedSet<Vec<u8>>> = None;
+        let mut terms = BTreeMap::<_, (usize, BTreeMap<_, u64>)>::new();
+        let mut missing: Option<BTreeSet<Vec<u8>>> = None;
 
         for (_, answer) in &answers {
             let [Value::Integer(total), Value::Array(names), unknown @ ..] = elements(answer)?
@@ -393,7 +393,7 @@ impl Check {
             };
             check.total = check.total.checked_add(u64::try_from(*total).ok()?)?;
 
-            let mut lacking = OrderedSet::new();
+            let mut lacking = BTreeSet::new();
             for name in names {
                 let Value::Bulk(name) = name else { return None };
                 if missing
@@ -524,7 +524,7 @@ fn find_dictionaries<'c>(
     names: &[&[u8]],
     missing: &mut Vec<Vec<u8>>,
 ) -> Vec<&'c Dictionary> {
-    let mut seen = OrderedSet::new();
+    let mut seen = BTreeSet::new();
     let mut found = Vec::new();
     for &name in names {
         if !seen.insert(name) {
@@ -551,7 +551,7 @@ fn is_indexed(text: &dyn FieldIndex, counter: &Counter<'_>, term: &[u8]) -> bool
 
 /// Adds the `pairs` of a term and its count, which a shard has sent, to `counts`. `None` if they
 /// have the wrong form.
-fn add_counts(counts: &mut OrderedMap<Vec<u8>, u64>, pairs: &[Value]) -> Option<()> {
+fn add_counts(counts: &mut BTreeMap<Vec<u8>, u64>, pairs: &[Value]) -> Option<()> {
     for pair in pairs.chunks(2) {
         let [Value::Bulk(term), Value::Integer(count)] = pair else {
             return None;
@@ -574,7 +574,7 @@ impl Unknown {
         reply.bulk(&self.term);
 
         let mut similar = Vec::from_iter(self.similar);
-        similar.shared_sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+        similar.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         reply.array(similar.len());
         for (term, count) in similar {
             let score = count as f64 / divisor as f64;

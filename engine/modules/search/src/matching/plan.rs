@@ -6,7 +6,6 @@ use crate::catalog::{Counter, DENSE, Index, LOOKUP};
 use crate::query::{Node, Proximity, Test};
 use crate::schema::{FieldKind, Schema};
 use crate::text::is_plain_word;
-use dovetail_base::SharedSort;
 use dovetail_command::budget::Budget;
 use dovetail_seam::index::{
     Condition, DocId, DocSet, FieldIndex, Pattern, Progress, Resume, Shape, Steps, TextFields,
@@ -219,7 +218,7 @@ impl Expansion {
             let first = self
                 .terms
                 .partition_point(|(pattern, _)| *pattern < self.next);
-            self.terms[first..].shared_sort_by(|a, b| a.1.text.cmp(&b.1.text));
+            self.terms[first..].sort_by(|a, b| a.1.text.cmp(&b.1.text));
         }
         self.next += 1;
         self.count = 0;
@@ -379,12 +378,11 @@ impl Part {
     /// The intersection of `parts`. The part with the fewest documents is evaluated first.
     fn intersection(mut parts: Vec<Self>, proximity: Proximity) -> Self {
         if !proximity.is_in_order {
-            parts.shared_sort_by_key(|part| part.costs.documents);
+            parts.sort_by_key(|part| part.costs.documents);
         }
 
         let mut waiting: Vec<usize> = (0..parts.len()).collect();
-        waiting
-            .shared_sort_by_key(|position| Reverse((parts[*position].costs.documents, *position)));
+        waiting.sort_by_key(|position| Reverse((parts[*position].costs.documents, *position)));
         let Some(rarest) = waiting.last().map(|position| parts[*position].costs) else {
             return Self::nothing();
         };

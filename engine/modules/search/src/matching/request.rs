@@ -14,7 +14,6 @@ use crate::schema::{FieldKind, KeyType, Schema};
 use crate::text::{Language, utf8_lossy};
 use dovetail_base::double::parse_score;
 use dovetail_base::number::{parse_i64, parse_u64};
-use dovetail_base::{OrderedSet, SharedSort};
 use dovetail_command::Ctx;
 use dovetail_command::budget::Budget;
 use dovetail_command::options::{Options, is};
@@ -22,6 +21,7 @@ use dovetail_config::{Scorer, Search as Directives};
 use dovetail_indexes::geo;
 use dovetail_resp::Protocol;
 use dovetail_seam::index::{Condition, Point, TextFields};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::rc::Rc;
 
@@ -46,7 +46,7 @@ pub(crate) struct Request<'a> {
     expander: Expander,
     keeps_stop_words: bool,
     /// INFIELDS; empty for all.
-    fields: OrderedSet<&'a [u8]>,
+    fields: BTreeSet<&'a [u8]>,
     keys: Option<Vec<&'a [u8]>>,
     proximity: Proximity,
     language: Option<Language>,
@@ -157,7 +157,7 @@ impl<'a> Request<'a> {
             .chunks_exact(2)
             .map(|pair| (pair[0], pair[1]))
             .collect();
-        self.parameters.shared_sort_by_key(|(name, _)| *name);
+        self.parameters.sort_by_key(|(name, _)| *name);
         match self
             .parameters
             .windows(2)

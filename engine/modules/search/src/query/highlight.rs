@@ -5,10 +5,10 @@ use crate::budget::RowBudget;
 use crate::schema::{FieldKind, Schema, TextOptions};
 use crate::text::{self, Language, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, phonetic, utf8_lossy};
 use dovetail_base::number::parse_u64;
-use dovetail_base::{OrderedSet, SharedSort};
 use dovetail_command::Options;
 use dovetail_seam::index::Pattern;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// `LEN` is given in words, but is applied in bytes: each word counts as this many.
@@ -32,14 +32,14 @@ pub(crate) struct Highlighter {
 
 #[derive(Clone, Debug)]
 struct Highlight {
-    fields: OrderedSet<Vec<u8>>,
+    fields: BTreeSet<Vec<u8>>,
     open: Vec<u8>,
     close: Vec<u8>,
 }
 
 #[derive(Clone, Debug)]
 struct Summary {
-    fields: OrderedSet<Vec<u8>>,
+    fields: BTreeSet<Vec<u8>>,
     fragments: usize,
     /// The words in a fragment besides its hits.
     length: usize,
@@ -103,7 +103,7 @@ impl Highlighter {
         let is_selected =
             self.named().next().is_none() || self.named().any(|name| name == field_name);
         let applies =
-            |own: &OrderedSet<Vec<u8>>| own.contains(field_name) || (own.is_empty() && is_selected);
+            |own: &BTreeSet<Vec<u8>>| own.contains(field_name) || (own.is_empty() && is_selected);
         let highlight = self
             .highlight
             .as_ref()
@@ -144,8 +144,8 @@ impl Highlighter {
 }
 
 /// Reads FIELDS with its names, if it is there.
-fn read_fields(options: &mut Options<'_>) -> Option<OrderedSet<Vec<u8>>> {
-    let mut fields = OrderedSet::new();
+fn read_fields(options: &mut Options<'_>) -> Option<BTreeSet<Vec<u8>>> {
+    let mut fields = BTreeSet::new();
     if options.take("FIELDS") {
         for _ in 0..read_count(options)? {
             fields.insert(options.next()?.to_vec());
@@ -220,9 +220,9 @@ impl Summary {
 
         let are_close = |a: &Hit, b: &Hit| b.position - a.position <= FRAGMENT_GAP;
         let mut fragments: Vec<_> = hits.chunk_by(are_close).collect();
-        fragments.shared_sort_by_key(|fragment| Reverse(fragment.len()));
+        fragments.sort_by_key(|fragment| Reverse(fragment.len()));
         fragments.truncate(self.fragments);
-        fragments.shared_sort_by_key(|fragment| fragment[0].position);
+        fragments.sort_by_key(|fragment| fragment[0].position);
 
         let terms: Vec<_> = text::spans(text, language).collect();
         // `free` is the position of the first word that no fragment has written yet.
@@ -293,7 +293,7 @@ fn hits(
     text: &[u8],
     budget: &RowBudget,
 ) -> Result<Vec<Hit>, String> {
-    let mut terms = OrderedSet::new();
+    let mut terms = BTreeSet::new();
     let mut patterns = Vec::new();
     collect(&query.root, &mut terms, &mut patterns, budget)?;
     let patterns = patterns.into_iter().take(MAX_PATTERNS);
@@ -335,16 +335,16 @@ fn hits(
 }
 
 /// The `terms` of a query include synonym groups, stems and phonetic codes, each with its `mark` in front.
-fn has_marked(terms: &OrderedSet<&[u8]>, mark: u8, rest: &[u8]) -> bool {
+fn has_marked(terms: &BTreeSet<&[u8]>, mark: u8, rest: &[u8]) -> bool {
     terms.contains(&[&[mark], rest].concat()[..])
 }
 
-fn has_stem_of(terms: &OrderedSet<&[u8]>, term: &[u8], language: Language) -> bool {
+fn has_stem_of(terms: &BTreeSet<&[u8]>, term: &[u8], language: Language) -> bool {
     let stem = language.indexed_stem(term);
     stem.is_some_and(|stem| has_marked(terms, STEM_MARK, stem.as_bytes()))
 }
 
-fn has_phonetic_code_of(terms: &OrderedSet<&[u8]>, term: &[u8]) -> bool {
+fn has_phonetic_code_of(terms: &BTreeSet<&[u8]>, term: &[u8]) -> bool {
     let code = phonetic::indexed_code(term);
     code.is_some_and(|code| has_marked(terms, PHONETIC_MARK, code.as_bytes()))
 }
@@ -371,7 +371,7 @@ fn matching_parts(
 /// Collects the words and the other patterns that are not negated.
 fn collect<'q>(
     node: &'q Node,
-    terms: &mut OrderedSet<&'q [u8]>,
+    terms: &mut BTreeSet<&'q [u8]>,
     patterns: &mut Vec<&'q Pattern>,
     budget: &RowBudget,
 ) -> Result<(), String> {

@@ -14,9 +14,9 @@ use super::{Node, Query, Reading, Test};
 use crate::budget::refusal;
 use crate::schema::Field;
 use crate::text::{unescape, utf8_lossy};
-use dovetail_base::OrderedSet;
 use dovetail_command::budget::Budget;
 use dovetail_seam::index::TextFields;
+use std::collections::BTreeSet;
 
 /// How deep parentheses and operators may be nested.
 const MAX_DEPTH: usize = 100;
@@ -41,7 +41,7 @@ pub(crate) fn parse(text: &[u8], reading: &Reading<'_>, budget: &Budget) -> Resu
         reading,
         is_verbatim: reading.is_verbatim || lexer.has_knn(),
         scope: None,
-        distance_names: OrderedSet::new(),
+        distance_names: BTreeSet::new(),
         depth: 0,
         deepest: 0,
         closed: None,
@@ -72,7 +72,7 @@ pub(super) struct Parser<'q> {
     pub(super) is_verbatim: bool,
     /// The text fields of the `@field:` around the current token.
     pub(super) scope: Option<TextFields>,
-    pub(super) distance_names: OrderedSet<Vec<u8>>,
+    pub(super) distance_names: BTreeSet<Vec<u8>>,
     /// How many operands are around the current token.
     depth: usize,
     /// The greatest depth of an operand so far in the current parentheses.

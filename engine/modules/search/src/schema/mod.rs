@@ -16,9 +16,9 @@ pub(crate) use describe::surface_name;
 
 use crate::expression::Expression;
 use crate::text::{Language, StopWords, Synonyms, lacks_feature, utf8_lossy};
-use dovetail_base::OrderedMap;
 use dovetail_json::path::Path;
 use dovetail_seam::index::{FieldIndex, IndexType, Kind, Settings, TextFields, VectorSettings};
+use std::collections::BTreeMap;
 
 /// The start of the error for a field whose name is taken.
 pub(crate) const DUPLICATE_FIELD: &str = "Duplicate field";
@@ -74,7 +74,7 @@ pub(crate) struct Schema {
     /// The bits of the text fields with PHONETIC.
     pub(crate) phonetic_fields: TextFields,
     /// The position of each name in `fields`.
-    positions: OrderedMap<Vec<u8>, usize>,
+    positions: BTreeMap<Vec<u8>, usize>,
 }
 
 /// The options of FT.CREATE that have no value.

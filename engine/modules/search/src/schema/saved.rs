@@ -15,7 +15,6 @@ use super::{
 };
 use crate::expression::Expression;
 use crate::text::{Language, StopWords};
-use dovetail_base::SharedSort;
 use dovetail_seam::index::{Compression, VectorSettings};
 use dovetail_seam::value_type::{Damaged, ItemReader, ModuleItem};
 use std::ops::RangeInclusive;
@@ -201,8 +200,7 @@ impl Schema {
         self.save(&mut items);
         let kept = Self::load(&mut ItemReader::new(items.0), VERSION, members);
         let mut kept = kept.unwrap_or_else(|_| self.clone());
-        kept.fields
-            .shared_sort_by(|one, other| one.name.cmp(&other.name));
+        kept.fields.sort_by(|one, other| one.name.cmp(&other.name));
         let mut sum = 0_u64;
         kept.commands(&mut |argv| {
             let hash = argv

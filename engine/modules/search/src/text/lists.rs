@@ -1,7 +1,7 @@
 //! The lists of words that belong to an index: stop words and synonyms. The copy of a schema shares them.
 
 use super::lower;
-use dovetail_base::{OrderedMap, SharedSort};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The words that are too common to be indexed. The default has 33 English ones.
@@ -17,7 +17,7 @@ impl StopWords {
         for word in &mut words {
             *word = lower(word).into_owned();
         }
-        words.shared_sort();
+        words.sort();
         words.dedup();
         Self {
             own: Some(words.into()),
@@ -44,7 +44,7 @@ impl StopWords {
 
 /// For each word, the groups of synonyms to which it belongs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Synonyms(Rc<OrderedMap<Vec<u8>, Vec<Vec<u8>>>>);
+pub(crate) struct Synonyms(Rc<BTreeMap<Vec<u8>, Vec<Vec<u8>>>>);
 
 impl Synonyms {
     /// Adds a word in any case to a group.

@@ -12,7 +12,6 @@ use crate::chunk::Sample;
 use crate::number::parse_value;
 use crate::rule::Rule;
 use crate::series::{Ignore, Refused, Series, USUAL_CHANGE_STEPS};
-use dovetail_base::OrderedMap;
 use dovetail_base::number::{Digits, parse_double, parse_i64};
 use dovetail_command::budget::{Budget, Limits};
 use dovetail_command::{CmdError, Ctx, Outcome, module};
@@ -20,6 +19,7 @@ use dovetail_config::DuplicatePolicy;
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::module::{Opaque, boxed};
 use dovetail_resp::Args;
+use std::collections::BTreeMap;
 
 const NOT_A_SERIES: CmdError = CmdError::fixed("ERR TSDB: the key is not a TSDB key");
 const NOT_THE_NEWEST: CmdError = CmdError::fixed(
@@ -237,7 +237,7 @@ fn charge_samples(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     let budget = ctx.budget(args);
-    let mut pending = OrderedMap::new();
+    let mut pending = BTreeMap::new();
     for key_index in (1..args.len()).step_by(3) {
         let key = ctx.key(args.get(key_index));
         let series = peek_series(ctx.keyspace.peek_db(ctx.db), &key);

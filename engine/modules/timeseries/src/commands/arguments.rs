@@ -6,7 +6,6 @@
 use crate::aggregate::{Aggregation, Aggregator};
 use crate::range::{Bucketing, Query, SampleFilter, TIME_MAX};
 use crate::samples::Order;
-use dovetail_base::SharedSort;
 use dovetail_base::number::{parse_double, parse_i64};
 use dovetail_command::CmdError;
 use dovetail_command::options::is;
@@ -212,7 +211,7 @@ fn parse_filter(argv: Argv<'_>) -> Result<SampleFilter, CmdError> {
         if filter.times.is_empty() {
             return Err(error("FILTER_BY_TS one or more arguments are missing"));
         }
-        filter.times.shared_sort();
+        filter.times.sort();
     }
     Ok(filter)
 }

@@ -4,7 +4,7 @@ use super::arguments::{Argv, error};
 use super::hot_series;
 use crate::series::Series;
 use dovetail_acl::KeyAccess;
-use dovetail_base::{DbIndex, SharedSort};
+use dovetail_base::DbIndex;
 use dovetail_command::budget::{Budget, OverBudget};
 use dovetail_command::{CmdError, Ctx};
 use dovetail_dataset::keyspace::{Db, Keyspace};
@@ -40,7 +40,7 @@ impl<'w> Condition<'w> {
             [b'(', list @ ..] => {
                 let list = list.strip_suffix(b")")?;
                 let mut values: Vec<_> = list.split(|byte| *byte == b',').collect();
-                values.shared_sort();
+                values.sort();
                 values.dedup();
                 if values[0].is_empty() {
                     return None;
@@ -103,7 +103,7 @@ impl<'w> Filter<'w> {
     ) -> Result<Vec<Match<'k>>, OverBudget> {
         let db = keyspace.peek_db(index);
         let mut names = self.candidates(db, budget)?;
-        names.shared_sort();
+        names.sort();
         names.dedup();
 
         let mut matches = Vec::new();

@@ -9,7 +9,6 @@ use crate::chunk::Chunk;
 use crate::pages::{ColdReads, chunk_for, chunks_of_bucket, chunks_of_query};
 use crate::range::Query;
 use crate::series::Series;
-use dovetail_base::{OrderedMap, SharedSort};
 use dovetail_command::cold::unreadable;
 use dovetail_command::paged::await_pages_of;
 use dovetail_command::spec::PagePlan;
@@ -18,6 +17,7 @@ use dovetail_dataset::keyspace::cold::page_in_if_few;
 use dovetail_dataset::value::Value;
 use dovetail_seam::value_type::Pageable as _;
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// A query fetches its cold chunks in the background if they are at most so many. Otherwise it reads them as it goes.
@@ -66,7 +66,7 @@ fn series_at<'c>(ctx: &'c Ctx<'_>, name: &[u8]) -> Option<&'c Series> {
 
 /// Cold chunks, as ranges of indexes by the key of their series.
 #[derive(Debug, Default)]
-struct Needed(OrderedMap<Box<[u8]>, Vec<Range<usize>>>);
+struct Needed(BTreeMap<Box<[u8]>, Vec<Range<usize>>>);
 
 impl Needed {
     fn add(&mut self, (name, series): Match<'_>, indexes: Range<usize>) {
@@ -136,7 +136,7 @@ impl Needed {
 
 /// Makes sure that no chunk is asked for twice, which would count its bytes twice.
 fn merge_overlapping(ranges: &mut Vec<Range<usize>>) {
-    ranges.shared_sort_by_key(|range| range.start);
+    ranges.sort_by_key(|range| range.start);
     ranges.dedup_by(|next, kept| {
         let overlaps = next.start <= kept.end;
         if overlaps {
@@ -164,7 +164,7 @@ pub(super) fn await_for_samples(ctx: &mut Ctx<'_>, samples: &[(&[u8], u64)]) -> 
     }
 
     let mut needed = Needed::default();
-    let mut added = OrderedMap::new();
+    let mut added = BTreeMap::new();
     for &(name, time) in samples {
         let Some(series) = series_at(ctx, name) else {
             continue;

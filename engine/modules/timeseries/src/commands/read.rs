@@ -10,12 +10,12 @@ use crate::pages::ColdReads;
 use crate::range::{Query, Room, TIME_MAX, TooLarge, Visible};
 use crate::samples::Order;
 use crate::table::Table;
-use dovetail_base::OrderedSet;
 use dovetail_base::number::parse_u64;
 use dovetail_command::budget::Budget;
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 /// The bytes of the shortest sample in a reply.
@@ -158,7 +158,7 @@ pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
     let cold = ColdReads::new(ctx.keyspace.tier());
     let budget = ctx.budget(args);
     let mut room = room_for(&ctx.reply, &budget);
-    let mut seen = OrderedSet::new();
+    let mut seen = BTreeSet::new();
     let mut tables = Vec::new();
     for (index, name) in names.iter().enumerate() {
         // This counts the access, and refuses a missing key.

@@ -4,7 +4,6 @@ use super::{empty, read, score, set_of};
 use crate::projection::Projection;
 use crate::set::VectorSet;
 use crate::vector::Quantization;
-use dovetail_base::OrderedMap;
 use dovetail_base::number::parse_i64;
 use dovetail_base::rng::Rng;
 use dovetail_command::collections::{notify_key_miss, read_number};
@@ -13,6 +12,7 @@ use dovetail_command::sample::SampleRequest;
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_indexes::vectors::hnsw::Node;
 use dovetail_resp::{Args, Reply};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 /// Calls `found` to reply about the element at argument 2. Replies null if it or the key does not exist.
@@ -153,7 +153,7 @@ pub(super) fn random_members(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             |reply, rng| reply.bulk(set.name(any_node_from(0, set, rng))),
             |count, reply, rng| {
                 // This shuffles the beginning of the list of all nodes, and stores only the positions that have changed.
-                let mut moved = OrderedMap::new();
+                let mut moved = BTreeMap::new();
                 for next in (0..).take(count) {
                     let drawn = any_node_from(next, set, rng);
                     let displaced = moved.remove(&next).unwrap_or(next);

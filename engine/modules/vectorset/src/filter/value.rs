@@ -1,7 +1,6 @@
 //! The values of a filter, and its operators. As in Redis, any value can be used as a number, so no operator fails.
 
 use super::{Work, json};
-use dovetail_base::SharedSort;
 use dovetail_base::double::parse_bound;
 use std::borrow::Cow;
 
@@ -41,11 +40,11 @@ impl<'t> List<'t> {
             }
         }
 
-        list.texts.shared_sort();
+        list.texts.sort();
         for numbers in [&mut list.numbers, &mut list.texts_as_numbers] {
             // NaN equals nothing.
             numbers.retain(|number| !number.is_nan());
-            numbers.shared_sort_by(f64::total_cmp);
+            numbers.sort_by(f64::total_cmp);
         }
         list
     }

@@ -12,11 +12,12 @@ use crate::cluster::slot_migration::state::{Dialect, Job, Operation};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::server_state::ServerState;
 use dovetail_base::number::parse_u64;
-use dovetail_base::{ConnId, Endpoint, OrderedMap};
+use dovetail_base::{ConnId, Endpoint};
 use dovetail_cluster::{NodeId, SlotSet};
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, refuse};
 use dovetail_resp::{Value, ValueReader};
+use std::collections::BTreeMap;
 
 /// The user in `AUTH`. No ACL user has a name with a space.
 pub(crate) const INTERNAL_USER: &[u8] = b"internal connection";
@@ -80,7 +81,7 @@ struct Connection {
 
 /// The internal connections that have sent something since their login.
 #[derive(Debug, Default)]
-pub(crate) struct InternalConnections(OrderedMap<ConnId, Connection>);
+pub(crate) struct InternalConnections(BTreeMap<ConnId, Connection>);
 
 impl InternalConnections {
     pub(in crate::cluster) fn forget(&mut self, conn: ConnId) {

@@ -7,13 +7,13 @@ use super::restate::write_request;
 use crate::ctx::ServerCtx;
 use crate::dispatch::shown;
 use crate::replication::has_arg;
-use dovetail_base::OrderedMap;
 use dovetail_command::Group;
 use dovetail_command::keys::{KeyArg, keys_of};
 use dovetail_command::opaque::module_with_type;
 use dovetail_command::spec::{Begin, Find, KeyFlags, Keys};
 use dovetail_command::table::Row;
 use dovetail_resp::Args;
+use std::collections::BTreeMap;
 
 /// The commands in a stream that change neither data nor the selected database.
 const WITHOUT_EFFECT: [&[u8]; 6] = [
@@ -131,7 +131,7 @@ struct NameState {
 /// The keys whose values may differ from those at the end of the backlog.
 #[derive(Clone, Debug)]
 pub(super) struct DivergedKeys {
-    names: OrderedMap<Box<[u8]>, NameState>,
+    names: BTreeMap<Box<[u8]>, NameState>,
     /// How many of `names` have diverged, and how many are requested.
     diverged: usize,
     requested: usize,
@@ -145,7 +145,7 @@ impl DivergedKeys {
     /// An empty set, for a dataset with `dataset_keys` keys.
     pub(super) fn new(dataset_keys: usize) -> Self {
         Self {
-            names: OrderedMap::new(),
+            names: BTreeMap::new(),
             diverged: 0,
             requested: 0,
             is_database_known: true,

@@ -6,16 +6,17 @@
 //! also report each change, and the turn remembers whether one has concerned an input.
 
 use crate::keyspace::cold::{Tier, TieredKeyspace};
-use dovetail_base::{ConnId, DbIndex, OrderedSet};
+use dovetail_base::{ConnId, DbIndex};
 use dovetail_seam::cold::Refusal;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// The keys that the running operation needs unchanged.
 #[derive(Debug)]
 struct Guarded {
     db: DbIndex,
-    keys: OrderedSet<Box<[u8]>>,
+    keys: BTreeSet<Box<[u8]>>,
     has_changed: bool,
 }
 

@@ -6,7 +6,6 @@
 use crate::keyspace::cold::{PAGES_AHEAD_MAX, Pause, Slices, Tier};
 use crate::value::string::{PagedString, Span, SpanBytes, Version};
 use bytes::Bytes;
-use dovetail_base::SharedSort;
 use dovetail_seam::cold::ColdError;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -178,7 +177,7 @@ impl FrozenStrings {
                 }
             }
         }
-        pages.shared_sort_by_key(|(needed_at, _)| *needed_at);
+        pages.sort_by_key(|(needed_at, _)| *needed_at);
 
         let memory = self.strings.iter().map(FrozenString::memory).sum();
         self.slices.set_memory(memory);

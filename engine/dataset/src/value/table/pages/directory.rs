@@ -4,11 +4,11 @@ use super::{HashRange, Pages, SortedRuns, Table, elements_of_page, kept_bytes};
 use crate::value::directory::{IMPOSSIBLE, Rehashing, ensure};
 use crate::value::expiring::EXPIRE_TIME_MAX;
 use crate::value::{ElementHasher, Kind};
-use dovetail_base::OrderedMap;
 use dovetail_base::varint;
 use dovetail_seam::value_type::{
     Damaged, DirectoryReader, DirectoryWriter, Pageable as _, ValueType as _,
 };
+use std::collections::BTreeMap;
 
 /// Elements that have no page are saved in pages of about this size.
 const NEW_PAGE_BYTES: usize = 4 << 10;
@@ -23,7 +23,7 @@ fn push_range(out: &mut Vec<u8>, first: u64, last: u64, elements: usize) {
 }
 
 /// The expire time of each element that has one.
-type ExpireTimes<'b> = OrderedMap<&'b [u8], u64>;
+type ExpireTimes<'b> = BTreeMap<&'b [u8], u64>;
 
 /// Reads the expire times at the end of a directory. There are none if it ends after its ranges.
 fn load_expire_times<'b>(from: &mut DirectoryReader<'b>) -> Result<ExpireTimes<'b>, Damaged> {

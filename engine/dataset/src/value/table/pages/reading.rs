@@ -4,7 +4,6 @@ use super::{Table, elements_of_page};
 use crate::value::Kind;
 use crate::value::pieces::{Content, Element, Layout, Piece};
 use crate::value::sampling::{Random, random_index};
-use dovetail_base::SharedSort;
 use dovetail_seam::value_type::PageReader;
 
 /// The size of a piece with elements that are in memory.
@@ -118,7 +117,7 @@ impl Table {
     /// hash positions and an index in it. `Drawn::Cold` has an index among all cold elements.
     pub(in crate::value) fn places(&self, drawn: Vec<Drawn>) -> Vec<Place> {
         let mut sorted: Vec<(Drawn, usize)> = drawn.into_iter().zip(0..).collect();
-        sorted.shared_sort();
+        sorted.sort();
 
         // In sorted order, one pass over the cold ranges finds all places.
         let ranges = self.pages.iter().flat_map(|pages| &pages.ranges);
@@ -151,7 +150,7 @@ impl Table {
             .into_iter()
             .map(|(drawn, order)| (order, place_of(drawn)))
             .collect();
-        places.shared_sort_by_key(|(order, _)| *order);
+        places.sort_by_key(|(order, _)| *order);
         places.into_iter().map(|(_, place)| place).collect()
     }
 

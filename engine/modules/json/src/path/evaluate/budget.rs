@@ -4,9 +4,9 @@
 
 use crate::path::PathError;
 use crate::path::node::{Node, View};
-use dovetail_base::OrderedSet;
 use dovetail_command::budget::{Budget, Limits, OverBudget};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 /// The limits of a path outside a command. They are fixed, so that a replica decides as its primary does.
 const FIXED: Limits = Limits {
@@ -69,7 +69,7 @@ pub struct PathBudget {
     document: Cell<u64>,
     has_patterns: Cell<bool>,
     /// The allowances that documents have added. Each counts once, however often the command names its document.
-    allowed: RefCell<OrderedSet<(u64, Allowance)>>,
+    allowed: RefCell<BTreeSet<(u64, Allowance)>>,
 }
 
 impl Default for PathBudget {
@@ -87,7 +87,7 @@ impl PathBudget {
             budget,
             document: Cell::new(0),
             has_patterns: Cell::new(false),
-            allowed: RefCell::new(OrderedSet::new()),
+            allowed: RefCell::new(BTreeSet::new()),
         }
     }
 

@@ -10,7 +10,6 @@ use super::hnsw::{Hnsw, LEVEL_MAX, Measure as _, Node};
 use super::search::WALK_STEPS;
 use super::space::Space;
 use super::store::{Owner, Store};
-use dovetail_base::SharedSort;
 use dovetail_base::crc64::checksum;
 use dovetail_base::rng::Rng;
 use dovetail_seam::index::{DocId, Progress, Steps};
@@ -277,7 +276,7 @@ impl Restore {
     /// Joins the smaller one of two components to the larger one, which keeps the paths to the roots short.
     fn unite(&mut self, one: usize, other: usize) {
         let mut roots = [self.root(one), self.root(other)];
-        roots.shared_sort_by_key(|&root| self.nodes.get(root)[0].size);
+        roots.sort_by_key(|&root| self.nodes.get(root)[0].size);
         let [small, large] = roots;
         if small != large {
             self.node(small).parent = large;

@@ -4,7 +4,7 @@ use super::super::common::{check_use, no_such_index};
 use super::lookup::{Lookup, Repair};
 use super::part::{self, NO_INDEX, OTHER_INDEX, needs_index, set_subject};
 use crate::catalog::{Catalog, SharedIndex};
-use dovetail_base::{Micros, OrderedSet};
+use dovetail_base::Micros;
 use dovetail_command::module::resumable::{SliceResult, Stop};
 use dovetail_command::module::shards::{
     self, Answers, BAD_ANSWER, Exchange, NodeId, RETRY, is_error, without_errors,
@@ -12,6 +12,7 @@ use dovetail_command::module::shards::{
 use dovetail_command::module::{self, state};
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply, Value};
+use std::collections::BTreeSet;
 
 /// How long a query waits for a change of the definition that has not reached all shards yet.
 const PATIENCE: Micros = Micros::from_secs(1);
@@ -132,7 +133,7 @@ pub(in super::super) fn reply_union(
 ) -> Outcome {
     let (answers, _) = gather(ctx, subcommand, args, missing)?;
 
-    let mut all = OrderedSet::new();
+    let mut all = BTreeSet::new();
     for (_, answer) in answers {
         let Value::Array(strings) = answer else {
             return Err(BAD_ANSWER);

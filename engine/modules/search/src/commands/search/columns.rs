@@ -7,12 +7,12 @@ use crate::expression::Value;
 use crate::query::{Highlighter, Query};
 use crate::schema::{Field, FieldKind, KeyType, Schema};
 use crate::text::utf8_lossy;
-use dovetail_base::{OrderedMap, OrderedSet, SharedSort};
 use dovetail_command::CmdError;
 use dovetail_command::budget::Limits;
 use dovetail_json::reply_text_expanded;
 use dovetail_resp::Reply;
 use dovetail_seam::index::DocId;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Where a value comes from.
 #[derive(Clone)]
@@ -62,7 +62,7 @@ enum Content {
 struct Resolver<'r> {
     schema: &'r Schema,
     /// The position of each distance, by its name.
-    distances: OrderedMap<&'r [u8], usize>,
+    distances: BTreeMap<&'r [u8], usize>,
 }
 
 impl<'r> Resolver<'r> {
@@ -128,9 +128,9 @@ impl Columns {
             }
         };
         // Of several columns with the same name, only the first stays.
-        let mut names = OrderedSet::new();
+        let mut names = BTreeSet::new();
         wanted.retain(|(_, name)| names.insert(*name));
-        wanted.shared_sort_by_key(|&(_, name)| {
+        wanted.sort_by_key(|&(_, name)| {
             let position = resolver.distance(name).unwrap_or(usize::MAX);
             (position, Some(name) != options.sort)
         });

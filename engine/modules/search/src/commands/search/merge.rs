@@ -10,11 +10,11 @@ use super::options::Options;
 use super::ranking::{OrderKey, is_by_distance};
 use crate::catalog::Claim;
 use crate::matching::{Rows, SLICE};
-use dovetail_base::{OrderedMap, OrderedSet};
 use dovetail_command::module::resumable::{SliceResult, Stop};
 use dovetail_command::module::shards::{Answers, BAD_ANSWER};
 use dovetail_command::{CmdError, Ctx, Outcome, module};
 use dovetail_resp::{Args, Value};
+use std::collections::{BTreeMap, BTreeSet};
 use std::vec::IntoIter;
 
 /// The steps for moving a row from one collection to the next.
@@ -33,11 +33,11 @@ struct Merge {
     neighbours: Option<usize>,
     width: usize,
     /// The keys so far, to drop duplicates: while MIGRATE moves a key, two shards have it.
-    keys: OrderedSet<Vec<u8>>,
+    keys: BTreeSet<Vec<u8>>,
     /// With KNN: the nearest rows so far. Here and below, the position of the shard decides the last ties.
-    nearest: OrderedMap<(OrderKey, usize), (OrderKey, Vec<u8>)>,
+    nearest: BTreeMap<(OrderKey, usize), (OrderKey, Vec<u8>)>,
     /// The best `offset + count` rows so far.
-    best: OrderedMap<(OrderKey, usize), Vec<u8>>,
+    best: BTreeMap<(OrderKey, usize), Vec<u8>>,
     /// The number of rows that were taken from `best`, including the first `offset` ones, which are dropped.
     passed: usize,
     rows: Rows,
@@ -86,9 +86,9 @@ impl Merge {
             total: 0,
             neighbours: None,
             width: 0,
-            keys: OrderedSet::new(),
-            nearest: OrderedMap::new(),
-            best: OrderedMap::new(),
+            keys: BTreeSet::new(),
+            nearest: BTreeMap::new(),
+            best: BTreeMap::new(),
             passed: 0,
             rows,
             claim: Claim::new(ctx),

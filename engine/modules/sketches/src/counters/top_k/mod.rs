@@ -17,7 +17,6 @@ pub(crate) use persist::TYPE;
 use crate::counters::grid::Grid;
 use crate::table::{Limit, TooLarge};
 use decay::{Decay, Decayed};
-use dovetail_base::SharedSort;
 use dovetail_base::murmur::murmur32;
 use dovetail_memory::heap_bytes;
 use dovetail_seam::value_type::ValueType;
@@ -215,7 +214,7 @@ impl TopK {
     fn ranking(&self) -> Vec<&Slot> {
         let counted = self.heap.iter().filter(|slot| slot.tally.count > 0);
         let mut slots: Vec<_> = counted.collect();
-        slots.shared_sort_by_key(|slot| std::cmp::Reverse(slot.tally.count));
+        slots.sort_by_key(|slot| std::cmp::Reverse(slot.tally.count));
         slots
     }
 }

@@ -16,8 +16,8 @@ use super::grouping::Member;
 use super::range::MultiRange;
 use super::{LabelQuery, Wanted, reply_strings};
 use crate::chunk::Sample;
+use dovetail_base::DbIndex;
 use dovetail_base::number::parse_u64;
-use dovetail_base::{DbIndex, SharedSort};
 use dovetail_command::module::resumable::{Continuation, SliceResult};
 use dovetail_command::module::shards::{Answers, BAD_ANSWER, Exchange, Part, without_errors};
 use dovetail_command::{CmdError, Ctx, Outcome, module};
@@ -191,7 +191,7 @@ fn records<const FIELDS: usize>(answers: Answers) -> Result<Vec<[Vec<u8>; FIELDS
         }
     }
 
-    records.shared_sort_by(|one, other| one[0].cmp(&other[0]));
+    records.sort_by(|one, other| one[0].cmp(&other[0]));
     records.dedup_by(|one, other| one[0] == other[0]);
     Ok(records)
 }

@@ -8,10 +8,10 @@ use crate::chunk::Sample;
 use crate::labels::{Label, Labels};
 use crate::range::Query;
 use crate::samples::Order;
-use dovetail_base::{OrderedMap, SharedSort};
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Ctx};
 use dovetail_resp::Reply;
+use std::collections::BTreeMap;
 
 /// The option `GROUPBY label REDUCE reducer`.
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +82,7 @@ impl<'w> Grouping<'w> {
         members: Vec<Member<'_>>,
         selection: LabelSelection<'_>,
     ) {
-        let mut groups = OrderedMap::<_, Group<'_>>::new();
+        let mut groups = BTreeMap::<_, Group<'_>>::new();
         for mut member in members {
             let group = groups.entry(member.value).or_default();
             group.sources.push(member.key);
@@ -119,7 +119,7 @@ impl<'w> Grouping<'w> {
         reply_note(reply, "reducers", &[reducer]);
         reply_note(reply, "sources", &group.sources);
 
-        group.rows.shared_sort_by_key(|row| match self.order {
+        group.rows.sort_by_key(|row| match self.order {
             Order::OldestFirst => row.time,
             Order::NewestFirst => !row.time,
         });

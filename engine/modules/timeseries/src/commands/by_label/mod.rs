@@ -18,7 +18,7 @@ use super::read::reply_newest;
 use crate::pages::ColdReads;
 use crate::samples::Order;
 use cluster::Recipient;
-use dovetail_base::{DbIndex, OrderedSet};
+use dovetail_base::DbIndex;
 use dovetail_command::budget::Budget;
 use dovetail_command::module::shards;
 use dovetail_command::options::is;
@@ -26,6 +26,7 @@ use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
 use entries::{LabelSelection, begin_entry};
 use range::MultiRange;
+use std::collections::BTreeSet;
 
 /// The handler of all queries by label.
 pub(super) fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -177,7 +178,7 @@ impl<'w> LabelQuery<'w> {
 }
 
 /// The values that the `matches` have for `label`, or the names of all their labels.
-fn texts_of<'k>(matches: &[Match<'k>], label: Option<&[u8]>) -> OrderedSet<&'k [u8]> {
+fn texts_of<'k>(matches: &[Match<'k>], label: Option<&[u8]>) -> BTreeSet<&'k [u8]> {
     let labels = matches.iter().flat_map(|(_, series)| series.labels.iter());
     let text = |(name, value)| match label {
         None => Some(name),

@@ -21,7 +21,6 @@ pub(super) use search::Trail;
 pub use search::{Filter, Measure, Near};
 
 use super::Rows;
-use dovetail_base::SharedSort;
 use links::Links;
 use search::{Vectors, Walk};
 use std::cell::RefCell;
@@ -340,7 +339,7 @@ impl<F: Measure> Hnsw<F> {
             }
         }
         // The links that exist come first, and then the others by their length.
-        pairs.shared_sort();
+        pairs.sort();
 
         // Kruskal's algorithm. `parts` has the connected component of each node.
         let mut parts: Vec<usize> = (0..nodes.len()).collect();
