@@ -2,7 +2,7 @@
 
 use crate::backends::SinkEntry;
 use crate::replication_log::BrokerKind;
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result};
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_config::Cdc;
 use dovetail_seam::cdc::ChangeSink;
@@ -50,17 +50,7 @@ pub(crate) fn open(
             .context("Can't open the sink in cdc-url");
     }
 
-    let kind = BrokerKind::of(&url);
-    let feature = match kind {
-        BrokerKind::JetStream => "jetstream",
-        BrokerKind::Kafka => "kafka",
-    };
-    let (_, open) = BUILT_IN.iter().find(|(built_in, _)| *built_in == kind).ok_or_else(|| {
-        anyhow!(
-            "cdc-url needs a client library that this program was built without. The packages have it; with cargo, build with \
-             `--features {feature}`"
-        )
-    })?;
+    let open = BrokerKind::of(&url).choose("cdc-url", BUILT_IN)?;
     open(&url, config, waker)
         .map(Some)
         .context("cdc-url is invalid")

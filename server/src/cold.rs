@@ -47,8 +47,8 @@ pub(crate) fn open(
     let Some(entry) = stores.iter().find(|entry| entry.name == name) else {
         // The directive takes only the registered stores, and the optional ones.
         return Err(anyhow!(
-            "tiered-store {name} needs a library that this program was built without. The packages have it; \
-             with cargo, build with `--features {name}`"
+            "tiered-store {name} needs a library that this program was built without: \
+             build it with `cargo build --release --features {name}`"
         ));
     };
 
@@ -131,7 +131,7 @@ mod tests {
             config.tiered.store = name.into();
             let wake = Arc::new(Waker::new().unwrap());
             let error = open(&config, COLD_STORES, wake, 100).unwrap_err();
-            let advice = format!("build with `--features {name}`");
+            let advice = format!("build it with `cargo build --release --features {name}`");
             assert!(error.to_string().ends_with(&advice), "{error}");
         }
     }

@@ -1,6 +1,6 @@
 //! Opens the external log that carries writes to other servers (`replication-log`).
 
-use anyhow::{Error, Result, anyhow};
+use anyhow::{Result, anyhow};
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_config::Replication;
 use dovetail_seam::replication::ReplicationLink;
@@ -22,23 +22,20 @@ impl BrokerKind {
         }
     }
 
-    /// Finds the entry for this broker. Fails if the program was built without its client.
-    pub(crate) fn choose<T: Copy>(self, built_in: &[(Self, T)]) -> Result<T> {
-        let found = built_in.iter().find(|(kind, _)| *kind == self);
-        found.map(|(_, entry)| *entry).ok_or_else(|| self.missing())
-    }
-
-    fn missing(self) -> Error {
-        match self {
-            Self::JetStream => anyhow!(
-                "replication-log needs the client of NATS, which this program was built without. The packages have it; \
-                 with cargo, build with `--features jetstream`"
-            ),
-            Self::Kafka => anyhow!(
-                "replication-log needs the client of Kafka, which this program was built without. The packages have \
-                 it; with cargo, build with `--features kafka`"
-            ),
+    /// Finds the entry for this broker, which `directive` asks for. Fails if the program was built without its client.
+    pub(crate) fn choose<T: Copy>(self, directive: &str, built_in: &[(Self, T)]) -> Result<T> {
+        if let Some((_, entry)) = built_in.iter().find(|(kind, _)| *kind == self) {
+            return Ok(*entry);
         }
+
+        let (broker, feature) = match self {
+            Self::JetStream => ("NATS", "jetstream"),
+            Self::Kafka => ("Kafka", "kafka"),
+        };
+        Err(anyhow!(
+            "{directive} needs the client of {broker}, which this program was built without: \
+             build it with `cargo build --release --features {feature}`"
+        ))
     }
 }
 
@@ -72,7 +69,7 @@ fn starter(kind: BrokerKind) -> Result<Start> {
         #[cfg(feature = "kafka")]
         (BrokerKind::Kafka, start::<dovetail_kafka::Kafka>),
     ];
-    kind.choose(built_in)
+    kind.choose("replication-log", built_in)
 }
 
 #[cfg(any(feature = "jetstream", feature = "kafka"))]

@@ -235,7 +235,11 @@ mod built_in {
         let zstd = row("zstd");
         if let Err(error) = (zstd.open)(&[]) {
             assert_eq!(error.kind(), ErrorKind::Unsupported);
-            assert!(error.to_string().ends_with("build with `--features zstd`"));
+            assert!(
+                error
+                    .to_string()
+                    .ends_with("`cargo build --release --features zstd`")
+            );
             return;
         }
         super::values_of_all_lengths_and_kinds_come_back_exactly(zstd);

@@ -5,7 +5,7 @@ use dovetail_tests::Launch;
 use dovetail_tests::process::free_port;
 use dovetail_tests::setup::subject;
 
-const ADVICE: &str = "build it with the cargo feature 'tls'";
+const ADVICE: &str = "build it with `cargo build --release --features tls`";
 
 #[test]
 fn server_and_sentinel_do_not_start_with_tls_and_name_the_feature() -> Result<()> {

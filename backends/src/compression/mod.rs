@@ -12,8 +12,8 @@ use dovetail_seam::compression::CompressorEntry;
 use dovetail_seam::error::SeamError;
 
 /// Why a program without the cargo feature `zstd` refuses this algorithm.
-pub(crate) const NO_ZSTD: &str = "zstd needs a library that this program was built without. The packages have it; \
-                                  with cargo, build with `--features zstd`";
+pub(crate) const NO_ZSTD: &str = "zstd needs a library that this program was built without: \
+                                  build it with `cargo build --release --features zstd`";
 
 /// The built-in compressors. Every build knows the name `zstd`, so that it can say how to get it.
 pub static COMPRESSORS: &[CompressorEntry] = &[

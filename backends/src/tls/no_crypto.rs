@@ -11,7 +11,7 @@ use std::convert::Infallible;
 use std::net::TcpStream;
 
 const MISSING: &str = "tls-port, tls-replication and tls-cluster need TLS, which this program was built without: \
-                       build it with the cargo feature 'tls'";
+                       build it with `cargo build --release --features tls`";
 
 /// Certificates and keys, which this build cannot read.
 #[derive(Debug)]

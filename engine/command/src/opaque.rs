@@ -120,7 +120,9 @@ fn missing(module: &str) -> String {
     let text = format!("the module '{module}', which this server does not have");
     let row = FOREIGN.iter().find(|foreign| foreign.name == module);
     match row.and_then(|foreign| foreign.feature) {
-        Some(feature) => format!("{text}: build it with the cargo feature '{feature}'"),
+        Some(feature) => {
+            format!("{text}: build it with `cargo build --release --features {feature}`")
+        }
         None => text,
     }
 }

@@ -54,7 +54,7 @@ fn each_command_that_is_left_out_names_its_feature() {
         for spec in module.families.iter().copied().flatten() {
             let reply = call(&mut engine, spec.info.name);
             assert!(reply.starts_with("-ERR unknown command"), "{reply}");
-            assert!(reply.contains(&format!("feature '{feature}'")), "{reply}");
+            assert!(reply.contains(&format!("--features {feature}`")), "{reply}");
         }
         for value_type in module.types {
             assert_eq!(module_name(&[], value_type.name), Some(module.name));
@@ -95,7 +95,7 @@ fn values_of_a_module_that_is_left_out_are_kept_as_they_are() {
         assert!(!call(&mut with, create).starts_with('-'), "{create}");
         copy(&mut with, &mut without);
         let reply = call(&mut without, "GET k");
-        assert!(reply.contains(&format!("feature '{feature}'")), "{reply}");
+        assert!(reply.contains(&format!("--features {feature}`")), "{reply}");
         let mut with_again = engine(options(1));
         copy(&mut without, &mut with_again);
         assert_eq!(call(&mut with_again, "TYPE k"), call(&mut with, "TYPE k"));

@@ -137,7 +137,12 @@ fn a_codec_that_was_not_built_names_its_feature() {
     let mut store = store(Compression::Lz4);
     let error = store.set_compression(Compression::Zstd).unwrap_err();
     assert_eq!(error.kind(), dovetail_seam::error::ErrorKind::Unsupported);
-    assert!(error.message().ends_with("`--features zstd`"), "{error}");
+    assert!(
+        error
+            .message()
+            .ends_with("`cargo build --release --features zstd`"),
+        "{error}"
+    );
     assert!(is_compressed(&mut store, &text(1000)));
 }
 

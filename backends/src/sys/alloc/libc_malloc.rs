@@ -7,7 +7,8 @@ use std::alloc::System;
 
 pub(super) const ALLOCATOR: System = System;
 
-const NEEDS_JEMALLOC: &str = "this server uses the malloc of the C library: build it for Linux with the cargo feature 'jemalloc'";
+const NEEDS_JEMALLOC: &str = "this server uses the malloc of the C library: \
+                              on Linux, build it with `cargo build --release --features jemalloc`";
 
 /// The usable size of a block.
 ///
@@ -91,7 +92,7 @@ mod tests {
     fn what_only_jemalloc_has_names_the_feature() {
         let refused = control("version", AllocatorRequest::Text).unwrap_err();
         assert_eq!(refused.kind(), dovetail_seam::error::ErrorKind::Unsupported);
-        assert!(refused.message().contains("feature 'jemalloc'"));
-        assert!(report().contains("feature 'jemalloc'"));
+        assert!(refused.message().contains("--features jemalloc"));
+        assert!(report().contains("--features jemalloc"));
     }
 }

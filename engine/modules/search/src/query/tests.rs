@@ -236,7 +236,7 @@ fn an_index_that_needs_another_build_answers_no_query_for_a_term() {
     assert_eq!(outcome(b"@g:{a}", &reading), "TAG:@g { a }");
     assert_eq!(
         outcome(b"@g:{a} jon", &reading),
-        "-PHONETIC needs a server that is built with the cargo feature 'phonetic'"
+        "-PHONETIC needs a server that is built with `cargo build --release --features phonetic`"
     );
 }
 
@@ -246,7 +246,7 @@ fn a_chinese_index_answers_no_query_for_a_term_without_the_feature() {
     let schema = schema_of("LANGUAGE chinese SCHEMA t TEXT");
     assert_eq!(
         outcome(b"-aa", &reading(&schema, 2, false)),
-        "-The language chinese needs a server that is built with the cargo feature 'chinese'"
+        "-The language chinese needs a server that is built with `cargo build --release --features chinese`"
     );
 }
 

@@ -32,7 +32,7 @@ pub(crate) const fn is_plain_word(word: &[u8]) -> bool {
 
 /// The error for `what`, in a build without the cargo feature that it needs.
 pub(crate) fn lacks_feature(what: &str, feature: &str) -> String {
-    format!("{what} needs a server that is built with the cargo feature '{feature}'")
+    format!("{what} needs a server that is built with `cargo build --release --features {feature}`")
 }
 
 /// Bytes from a client as text for an error or an explanation.
