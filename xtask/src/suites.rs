@@ -643,7 +643,7 @@ pub(crate) const SUITES: &[Suite] = &[
     .long(),
     suite(
         "arm64",
-        "does the server with all features work on arm64, with pages of 16 and 64 KiB?",
+        "does the packaged server work on arm64, with pages of 16 and 64 KiB?",
         one!(Xtask, "arm64"),
     )
     .long(),

@@ -119,13 +119,4 @@ crash_and_compare "$@"
 stop
 echo 'tiering with Zstandard keeps the data through a crash'
 
-enter redb
-start --tiered-store redb --maxmemory 100mb
-fill 2000
-expect 'CONFIG SET maxmemory 1' '^\+OK'
-await 'INFO tiered' 'tiered_entries:[1-9][0-9]{3} '
-expect 'GET key:1' '^[$]1000 (356a192b7913b04c54574d18c28d46e6395428ab){25} $'
-stop
-echo 'tiering works with redb'
-
 echo 'all checks have passed'

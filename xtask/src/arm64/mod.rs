@@ -1,4 +1,4 @@
-//! `cargo x arm64`: cross-compiles the static server with all features, and tests it in QEMU.
+//! `cargo x arm64`: cross-compiles the static server with the packages' features, and tests it in QEMU.
 //!
 //! Shape: there are two runs. In the first, the ordinary tests of this machine start the server through QEMU's user mode,
 //! which reports pages of 64 KiB. That mode has no `io_uring` and no real large pages, so the second run boots Debian's

@@ -28,9 +28,10 @@ pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The programs in the archive, the Debian package and the image.
 pub(crate) const PROGRAMS: [&str; 2] = ["dovetail-server", "dovetail-check"];
 
-/// The features that these programs have besides the default ones.
+/// The features that these programs have besides the default ones. `redb` is left out, because a damaged file of that
+/// store can crash the server.
 const FEATURES: &str = "dovetail-server/chinese,dovetail-server/phonetic,dovetail-server/jetstream,\
-                        dovetail-server/kafka,dovetail-server/redb,dovetail-server/zstd";
+                        dovetail-server/kafka,dovetail-server/zstd";
 
 /// Options of `cargo x package`.
 #[derive(Args, Debug)]

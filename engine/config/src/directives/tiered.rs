@@ -17,7 +17,7 @@ group! {
         "tiering", Kind::Bool, StartOnly, Live;
 
         /// Where the server moves cold values when it reaches `maxmemory`, instead of evicting their keys.
-        /// `log` is the built-in store, `redb` uses that library if the build includes it, and `none` keeps
+        /// `log` is the built-in store, `redb` is for comparisons in builds that include it, and `none` keeps
         /// all values in memory. A store requires `maxmemory`. Unlike `tiering yes`, this directive leaves
         /// the persistence settings as they are.
         store: BackendName = BackendName::NONE.into(),
