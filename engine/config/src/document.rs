@@ -196,7 +196,7 @@ fn markdown_row(row: &Directive, default: &Config) -> String {
     };
     let (effect, advice) = match row.effect {
         Effect::Live => ("yes", None),
-        Effect::Later(reason) => ("later", Some(format!("For now, {reason}."))),
+        Effect::Later(reason) => ("later", Some(format!("Ignored: {reason}."))),
         Effect::Missing(advice) => ("refused", Some(advice.to_owned())),
     };
 

@@ -136,7 +136,7 @@ group! {
         /// Whether the allocator returns unused memory to the system in a background thread.
         jemalloc_bg_thread: bool = true,
         "jemalloc-bg-thread", Kind::Bool, Mutable,
-        Later("the allocator releases memory without a background thread");
+        Later("the build decides this, and the default build for Linux with glibc has such a thread");
 
         /// Seed for hashing keys. Servers with the same version and seed return keys in the same order, so
         /// clients can continue a SCAN after a failover. Keep it secret, because an attacker who knows it can

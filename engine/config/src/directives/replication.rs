@@ -233,7 +233,7 @@ group! {
         /// the replica output buffer limit applies.
         replica_full_sync_buffer_limit: u64 = 0,
         "replica-full-sync-buffer-limit", MEMORY, Mutable,
-        Later("the primary buffers these writes, subject to its own limit");
+        Later("the primary keeps these writes, in its output buffer or its AOF");
 
         /// The NATS JetStream or Kafka brokers to replicate through, as a comma-separated list of
         /// `nats://host:port` or `kafka://host:port`. A primary publishes its changes there, and servers with

@@ -110,7 +110,8 @@ group! {
         /// Specifies a module that Redis or Valkey would load. JSON, Bloom and time series support is built
         /// into Dovetail, and the arguments for those modules are mapped to the `bf-*`, `cf-*` and `ts-*`
         /// directives. Other modules that ship with Redis 8, Redis Stack or the Valkey bundle are skipped
-        /// with a log message. Any other module prevents startup.
+        /// with a log message. That includes search, which is built in too, but takes no arguments from this
+        /// line. Any other module prevents startup.
         loadmodule: Declarations = Declarations::default(),
         "loadmodule", Kind::Checked { shape: "file name and arguments", check: refuse_unknown_module },
         StartOnly, Live, FileOnly;
@@ -119,7 +120,7 @@ group! {
         /// rest of the name.
         of_modules: Declarations = Declarations::default(),
         "search-*" | "search.*" | "vset-*" | "json.*" | "redisgears_2.*", ANY_ARGUMENTS,
-        StartOnly, Later("Dovetail does not implement these modules or settings"), FileOnly;
+        StartOnly, Later("search, JSON and vector sets are built in and have no such setting, and RedisGears is not supported"), FileOnly;
 
         /// Configures Sentinel. Allowed only in a Sentinel configuration file.
         sentinel: Declarations = Declarations::default(),
