@@ -1,6 +1,6 @@
 //! The errors for refused values, lines of configuration files, and CONFIG SET, with the texts of Redis.
 
-use dovetail_base::nearest::nearest;
+use super::suggest::did_you_mean;
 use std::fmt;
 
 /// Why the server refuses a value of a directive. `Display` prints the reason without the directive.
@@ -143,8 +143,8 @@ impl fmt::Display for SetError {
                     "Unknown option or number of arguments for CONFIG SET - '{}'",
                     String::from_utf8_lossy(name)
                 )?;
-                match nearest(name, super::settable_names()) {
-                    Some(suggestion) => write!(f, ". Did you mean '{suggestion}'?"),
+                match did_you_mean(name) {
+                    Some(suggestion) => write!(f, ". {suggestion}"),
                     None => f.write_str(" (CONFIG INFO * describes all directives)"),
                 }
             }

@@ -28,10 +28,10 @@ mod modules;
 mod number;
 mod rewrite;
 mod setting;
+mod suggest;
 pub mod text;
 mod tiering;
 
-use get_set::settable_names;
 use std::collections::BTreeMap;
 
 pub use backend::{BackendName, Selector};
@@ -82,6 +82,7 @@ pub use rewrite::rewrite_users;
 pub use setting::{
     CommandMemory, Kind, MemoryOrPercent, OrAuto, Secret, Setting, Source, SourceAddress, Text,
 };
+pub use suggest::did_you_mean;
 
 /// The version of Redis that written files and payloads name as their origin. Clients, scripts and operators
 /// see the value of the directive `redis-version` instead.

@@ -4,10 +4,10 @@ use super::directive::{Directive, Visibility};
 use super::error::ConfigError;
 use super::modules::directive_of_argument;
 use super::setting::{Kind, Source};
+use super::suggest::did_you_mean;
 use super::{Config, Declarations, find, text};
 use crate::error::BusPortError;
 use dovetail_base::glob;
-use dovetail_base::nearest::nearest;
 use std::fmt;
 
 /// The maximum number of levels of included files.
@@ -193,8 +193,8 @@ fn advice(line: &[u8], reason: &ConfigError) -> Option<String> {
         }
         let shown = text::first_words(&String::from_utf8_lossy(arg), 1);
         let unknown = format!("There is no directive '{shown}'.");
-        return Some(match nearest(arg, super::settable_names()) {
-            Some(suggestion) => format!("{unknown} Did you mean '{suggestion}'?"),
+        return Some(match did_you_mean(arg) {
+            Some(suggestion) => format!("{unknown} {suggestion}"),
             None => format!("{unknown} Remove the line, or correct the name."),
         });
     };

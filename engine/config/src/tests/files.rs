@@ -383,6 +383,13 @@ fn a_refused_line_comes_with_what_to_change() {
     for (line, advice) in [
         ("maxmemry 1gb", "Did you mean 'maxmemory'?"),
         ("slave-off a 1", "Did you mean 'slaveof'?"),
+        (
+            "compression lz4",
+            "Did you mean 'rdbcompression', 'value-compression' or 'tiered-compression'?",
+        ),
+        ("THREADS 4", "Did you mean 'io-threads'"),
+        ("memory 1gb", "Did you mean 'maxmemory'"),
+        ("io 4", "Remove the line, or correct the name."),
         ("frobnicate 1", "Remove the line, or correct the name."),
         ("timeout", "'timeout' takes: integer 0 to 2^31-1"),
         (

@@ -1,0 +1,38 @@
+//! Suggests directives for a name that is not one.
+
+use super::get_set::settable_names;
+use dovetail_base::nearest::nearest;
+
+/// A shorter word is a part of too many names to say anything.
+const PART_BYTES_MIN: usize = 3;
+const SUGGESTIONS_MAX: usize = 3;
+
+/// The question "Did you mean ...?" for the unknown directive `name`, or `None` if no directive resembles it.
+#[must_use]
+pub fn did_you_mean(name: &[u8]) -> Option<String> {
+    let names = match nearest(name, settable_names()) {
+        Some(corrected) => vec![corrected],
+        None => names_containing(name),
+    };
+
+    Some(match names.split_last()? {
+        (only, []) => format!("Did you mean '{only}'?"),
+        (last, others) => format!("Did you mean '{}' or '{last}'?", others.join("', '")),
+    })
+}
+
+/// The shortest names that contain `part`. A short name tends to turn a feature on, and the longer ones tune it.
+fn names_containing(part: &[u8]) -> Vec<&'static str> {
+    if part.len() < PART_BYTES_MIN {
+        return Vec::new();
+    }
+
+    let has_part = |name: &&str| {
+        let mut windows = name.as_bytes().windows(part.len());
+        windows.any(|window| window.eq_ignore_ascii_case(part))
+    };
+    let mut names: Vec<_> = settable_names().filter(has_part).collect();
+    names.sort_by_key(|name| name.len());
+    names.truncate(SUGGESTIONS_MAX);
+    names
+}
