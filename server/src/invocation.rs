@@ -1,7 +1,7 @@
 //! Parses the arguments of the server into an `Invocation`: a configuration file, directives as
 //! options, `--version` and `--help`.
 
-use crate::{Backends, command_line, entrypoint};
+use crate::entrypoint;
 use anyhow::{Result, bail};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -12,6 +12,8 @@ use std::path::PathBuf;
 pub(crate) enum Invocation {
     Version,
     Help,
+    /// Describe the directive with this name.
+    HelpOn(String),
     Server(Sources),
     Sentinel(Sources),
     /// Run a health check against the server that these arguments would start.
@@ -45,8 +47,8 @@ pub(crate) struct Sources {
 
 /// Parses the arguments; the first one is the name of the program.
 ///
-/// `--version` and `--help` work only as the single argument; after others they are read as directives. The
-/// program is a sentinel with the argument `--sentinel`, or if its name ends in `sentinel`.
+/// `--version` works only as the single argument, as in Redis. `--help` works anywhere, and may be followed by a
+/// directive. The program is a sentinel with the argument `--sentinel`, or if its name ends in `sentinel`.
 ///
 /// # Errors
 /// When the first argument starts with a single dash, such as `-p`: it is neither a file nor a directive.
@@ -66,6 +68,10 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Inv
 /// Parses the arguments after the name of the `program`, by the rules of `redis-server`: a file or
 /// `-` for standard input, then directives as options, then perhaps `-`.
 fn parse_args(program: &OsStr, mut args: Vec<OsString>, is_container: bool) -> Result<Invocation> {
+    if let Some(help) = parse_help(&args) {
+        return Ok(help);
+    }
+
     let question = match args.first().map(|arg| arg.as_bytes()) {
         Some(b"--check-ready") => Some(Question::IsReady),
         Some(b"--check-alive") => Some(Question::IsAlive),
@@ -77,12 +83,8 @@ fn parse_args(program: &OsStr, mut args: Vec<OsString>, is_container: bool) -> R
         return Ok(Invocation::Check(question, Box::new(server)));
     }
 
-    if let [only] = args.as_slice() {
-        match only.as_bytes() {
-            b"-v" | b"--version" => return Ok(Invocation::Version),
-            b"-h" | b"--help" => return Ok(Invocation::Help),
-            _ => {}
-        }
+    if matches!(args.as_slice(), [only] if only == "-v" || only == "--version") {
+        return Ok(Invocation::Version);
     }
 
     let has_sentinel_flag = args.extract_if(.., |arg| arg == "--sentinel").count() > 0;
@@ -120,10 +122,20 @@ fn parse_args(program: &OsStr, mut args: Vec<OsString>, is_container: bool) -> R
     })
 }
 
-pub(crate) fn help(backends: &Backends) -> String {
-    command_line::server::command_with(backends)
-        .render_help()
-        .to_string()
+/// The help that `args` ask for, if any.
+fn parse_help(args: &[OsString]) -> Option<Invocation> {
+    // In a later position, `-h` could be the value of a directive.
+    let position = if args.first()? == "-h" {
+        0
+    } else {
+        args.iter().position(|arg| arg == "--help")?
+    };
+
+    let Some(name) = args.get(position + 1) else {
+        return Some(Invocation::Help);
+    };
+    let name = name.to_string_lossy();
+    Some(Invocation::HelpOn(name.trim_start_matches('-').to_owned()))
 }
 
 /// The output of `--version`, in the format of Redis, because tools take the third word and compare it with Redis versions.
@@ -162,10 +174,22 @@ mod tests {
     }
 
     #[test]
-    fn version_and_help_work_only_as_the_single_argument() {
+    fn help_works_anywhere_and_takes_a_directive() {
+        assert_eq!(parsed(&["-h"]), Invocation::Help);
+        assert_eq!(parsed(&["--port", "1", "--help"]), Invocation::Help);
+        assert_eq!(parsed(&["--check-ready", "--help"]), Invocation::Help);
+        for args in [["--help", "port"], ["-h", "--port"]] {
+            assert_eq!(parsed(&args), Invocation::HelpOn("port".to_owned()));
+        }
+
+        let password = ["--requirepass", "-h"];
+        assert_eq!(parsed(&password), serve(None, &password));
+    }
+
+    #[test]
+    fn version_works_only_as_the_single_argument() {
         assert_eq!(parsed(&["--version"]), Invocation::Version);
         assert_eq!(parsed(&["-v"]), Invocation::Version);
-        assert_eq!(parsed(&["-h"]), Invocation::Help);
         let options = serve(None, &["--port", "1", "--version"]);
         assert_eq!(parsed(&["--port", "1", "--version"]), options);
     }

@@ -2,6 +2,7 @@
 
 use crate::assemble::{Assembly, Settings};
 use crate::backends::Backends;
+use crate::command_line::server::{help, help_on};
 use crate::config_file::{self, Loaded, reason};
 use crate::daemon::Launcher;
 use crate::entrypoint;
@@ -54,7 +55,8 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
 
     let done = read_invocation(&args).and_then(|invocation| match invocation {
         Invocation::Version => print(&format!("{}\n", invocation::version_line())),
-        Invocation::Help => print(&invocation::help(&backends)),
+        Invocation::Help => print(&help(&backends)),
+        Invocation::HelpOn(name) => print(&help_on(&name, &backends)?),
         Invocation::Check(question, server) => {
             health::check(question, *server, &backends).map(|()| ExitCode::SUCCESS)
         }

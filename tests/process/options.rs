@@ -35,6 +35,10 @@ fn version_and_help_are_printed_and_nothing_starts(setup: &Setup) -> Result<()> 
         for word in ["--version", "--help", "poller", "port"] {
             ensure!(text.contains(word), "{flag} doesn't say {word}:\n{text}");
         }
+
+        let output = run(setup, &[flag, "io-threads"])?;
+        let is_described = output.stdout.starts_with(b"--io-threads\n");
+        ensure!(output.status.success() && is_described, "{output:?}");
     }
     Ok(())
 }

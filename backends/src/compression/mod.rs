@@ -11,6 +11,9 @@ use dovetail_seam::compression::CompressorEntry;
 #[cfg(not(feature = "zstd"))]
 use dovetail_seam::error::SeamError;
 
+/// Whether this build has Zstandard.
+pub const HAS_ZSTD: bool = cfg!(feature = "zstd");
+
 /// Why a program without the cargo feature `zstd` refuses this algorithm.
 pub(crate) const NO_ZSTD: &str = "zstd needs a library that this program was built without: \
                                   build it with `cargo build --release --features zstd`";

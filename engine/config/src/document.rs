@@ -1,4 +1,4 @@
-//! The documents that are generated from the table: `dovetail.conf` and `docs/config.md`.
+//! The documents that are generated from the table: `dovetail.conf`, `docs/config.md` and `--help DIRECTIVE`.
 
 use super::Config;
 use super::directive::{Directive, Effect, Mutability, Visibility};
@@ -116,6 +116,34 @@ pub fn render_markdown(default: &Config) -> String {
         out.extend(rows.into_iter().map(|row| markdown_row(row, default)));
     }
     out
+}
+
+/// The text of `--help DIRECTIVE`. `default` is as for [`render_default_conf`].
+#[must_use]
+pub fn render_help(row: &Directive, default: &Config) -> String {
+    let names: Vec<_> = row.names().map(|name| format!("--{name}")).collect();
+    let mut out = names.join(", ") + "\n";
+    out.extend(row.doc.iter().map(|line| format!(" {line}\n")));
+
+    match row.effect {
+        Effect::Live => {}
+        Effect::Later(reason) => out += &format!("  Ignored: {reason}.\n"),
+        Effect::Missing(advice) => out += &format!("  {advice}\n"),
+    }
+
+    out += &format!("\n  Value: {}\n", row.syntax(default));
+    let value = row.value(default);
+    if !value.is_empty() {
+        out += &format!("  Default: {}\n", String::from_utf8_lossy(&value));
+    }
+    let when = match row.mutability {
+        Mutability::Mutable => "at startup, or with CONFIG SET",
+        Mutability::StartOnly => "only at startup",
+        Mutability::Protected => {
+            "at startup, or with CONFIG SET if enable-protected-configs allows it"
+        }
+    };
+    out + &format!("  Set: {when}\n")
 }
 
 /// A line for each directive that this version accepts without effect, with the reason why that is safe.

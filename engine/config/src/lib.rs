@@ -64,7 +64,7 @@ pub use directives::tiered::Tiered;
 pub use directives::timeseries::{AGGREGATORS, Compaction, TimeSeries};
 pub use directives::tls::Tls;
 pub use directives::{all, find};
-pub use document::{render_default_conf, render_ignored, render_markdown};
+pub use document::{render_default_conf, render_help, render_ignored, render_markdown};
 pub use error::{BusPortError, ConfigError, SetError, UnknownBackend, Unsupported};
 pub use events::EventClasses;
 pub use eviction::{DatabasePolicies, ParameterSetting, PolicyParameters};

@@ -1,8 +1,10 @@
 //! The command line of `dovetail-server`. Each directive of the configuration is an option.
 
-use crate::Backends;
+use crate::{Backends, cold};
+use anyhow::{Result, bail};
 use clap::builder::{PossibleValuesParser, ValueParser};
 use clap::{Arg, ArgAction, Command, ValueHint};
+use dovetail_backends::compression::HAS_ZSTD;
 use dovetail_config::{Config, Directive, Effect, Kind, Visibility};
 
 /// The directives that `--help` shows. The manual page has all of them.
@@ -14,14 +16,18 @@ const COMMON: &[&str] = &[
     "maxclients",
     "maxmemory",
     "maxmemory-policy",
+    "value-compression",
+    "tiering",
     "dir",
     "save",
+    "snapshot-method",
     "appendonly",
     "replicaof",
     "cluster-enabled",
     "loglevel",
     "logfile",
     "poller",
+    "io-threads",
     "daemonize",
 ];
 
@@ -47,11 +53,11 @@ dovetail-server [FILE] [--DIRECTIVE VALUE...]... [-]
        dovetail-server FILE --sentinel
        dovetail-server --test-server [FILE] [--sentinel] [--DIRECTIVE VALUE...]...
        dovetail-server --check-ready | --check-alive [FILE] [--DIRECTIVE VALUE...]...
-       dovetail-server --version | --help";
+       dovetail-server --version | --help [DIRECTIVE]";
 
 const MORE: &str = "\
-Every configuration directive also works as an option. For the full list, see the manual page dovetail-server(1) \
-or docs/config.md. Options override FILE, and later options override earlier ones. You can pass a directive and \
+Every configuration directive also works as an option, and --help DIRECTIVE describes it. For the full list, see \
+docs/config.md or the manual page dovetail-server(1). Options override FILE, and later options override earlier ones. You can pass a directive and \
 its values as one argument, as in '--save 60 1'.
 
 Other users of the machine can read a command line, so put passwords into FILE or the environment. Each secret \
@@ -62,15 +68,56 @@ hour if there was at least one change, after 5 minutes if there were 100, and af
 
 The exit status is 0 after a clean shutdown and 1 after an error.";
 
-/// The options of `dovetail-server`, with the built-in backends.
-#[must_use]
-pub fn command() -> Command {
-    command_with(&Backends::default())
+/// A value of a directive that this build refuses, because it lacks a cargo feature.
+struct LeftOut {
+    directive: &'static str,
+    value: &'static str,
+    feature: &'static str,
 }
 
-/// The options of a server that has these `backends`.
-pub(crate) fn command_with(backends: &Backends) -> Command {
+/// The options of `dovetail-server`, with the built-in backends of all cargo features.
+#[must_use]
+pub fn command() -> Command {
+    command_with(&Backends::default().default_config(), &[])
+}
+
+/// The text of `--help`, for a server that has these `backends`.
+pub(crate) fn help(backends: &Backends) -> String {
+    let mut command = command_with(&backends.default_config(), &left_out(backends));
+    command.render_help().to_string()
+}
+
+/// The text of `--help NAME`.
+///
+/// # Errors
+/// When `name` is neither a directive nor a flag.
+pub(crate) fn help_on(name: &str, backends: &Backends) -> Result<String> {
     let config = backends.default_config();
+    let command = command_with(&config, &[]);
+    let mut flags = command
+        .get_arguments()
+        .filter(|arg| !arg.get_action().takes_values());
+    if flags.any(|flag| flag.get_id() == name) {
+        // The general help says all that there is about a flag, and has examples.
+        return Ok(help(backends));
+    }
+
+    let Some((_, row)) = dovetail_config::find(name.as_bytes()) else {
+        let suggestion = dovetail_config::did_you_mean(name.as_bytes());
+        let advice = suggestion
+            .as_deref()
+            .unwrap_or("docs/config.md lists them all.");
+        let shown = dovetail_config::text::first_words(name, 1);
+        bail!("There is no directive '{shown}'. {advice}");
+    };
+
+    let mut left_out = left_out(backends);
+    left_out.retain(|missing| missing.directive == row.name);
+    Ok(dovetail_config::render_help(row, &config) + &left_out_list(&left_out))
+}
+
+/// The options of a server whose default configuration is `config`.
+fn command_with(config: &Config, left_out: &[LeftOut]) -> Command {
     let rows = dovetail_config::all().filter(|row| {
         let is_here = matches!(row.effect, Effect::Live) && row.visibility != Visibility::Hidden;
         // The lines `sentinel ...` of a file are no option, but there is a flag with this name.
@@ -93,7 +140,7 @@ pub(crate) fn command_with(backends: &Backends) -> Command {
         .disable_version_flag(true)
         .max_term_width(100)
         .override_usage(USAGE)
-        .after_help(format!("{}\n{MORE}", backend_list(&config)))
+        .after_help(format!("{}{}\n{MORE}", backend_list(config, left_out), left_out_list(left_out)))
         .arg(
             Arg::new("file")
                 .value_name("FILE")
@@ -121,19 +168,75 @@ pub(crate) fn command_with(backends: &Backends) -> Command {
             "Like --check-ready, but also succeed if the server is still loading its data",
         ))
         .arg(flag("version", "Print the version and exit").short('v'))
-        .arg(flag("help", "Print this help and exit").short('h'))
+        .arg(flag("help", "Print this help, or that of the directive that follows, and exit").short('h'))
         .next_help_heading("Directives")
-        .args(rows.map(|row| option(row, &config)))
+        .args(rows.map(|row| option(row, config)))
 }
 
-/// The names of the backends, by the directive that selects them.
-fn backend_list(config: &Config) -> String {
+/// The optional backends that this build does not have.
+fn left_out(backends: &Backends) -> Vec<LeftOut> {
+    let mut missing = Vec::new();
+    let mut add = |directive, value, feature| {
+        missing.push(LeftOut {
+            directive,
+            value,
+            feature,
+        })
+    };
+
+    if !HAS_ZSTD {
+        add("value-compression", "zstd", "zstd");
+        add("tiered-compression", "zstd", "zstd");
+    }
+    for name in cold::OPTIONAL {
+        if !backends
+            .cold_stores()
+            .iter()
+            .any(|store| store.name == name)
+        {
+            add("tiered-store", name, name);
+        }
+    }
+    for directive in ["replication-log", "cdc-url"] {
+        if !cfg!(feature = "kafka") {
+            add(directive, "kafka://...", "kafka");
+        }
+        if !cfg!(feature = "jetstream") {
+            add(directive, "nats://...", "jetstream");
+        }
+    }
+    missing
+}
+
+/// A paragraph that says how to get each of these backends. It is empty if there are none.
+fn left_out_list(left_out: &[LeftOut]) -> String {
+    if left_out.is_empty() {
+        return String::new();
+    }
+
+    let mut text = "\nNot in this build:\n".to_owned();
+    for missing in left_out {
+        let option = format!("--{} {}", missing.directive, missing.value);
+        let feature = missing.feature;
+        text += &format!("  {option:<30} needs `cargo build --release --features {feature}`\n");
+    }
+    text
+}
+
+/// The names of the backends that work, by the directive that selects them.
+fn backend_list(config: &Config, left_out: &[LeftOut]) -> String {
     let lines = dovetail_config::all().filter_map(|row| {
         let Kind::Backend(selector) = row.kind else {
             return None;
         };
-        let names = config.backend_names(selector).join(", ");
-        Some(format!("  --{}: {names}\n", row.name))
+        let mut names = config.backend_names(selector).to_vec();
+        for missing in left_out
+            .iter()
+            .filter(|missing| missing.directive == row.name)
+        {
+            names.retain(|name| name != missing.value);
+        }
+        Some(format!("  --{}: {}\n", row.name, names.join(", ")))
     });
     format!("Backends:\n{}", lines.collect::<String>())
 }
@@ -215,14 +318,56 @@ mod tests {
             dovetail_backends::cold::COLD_STORES[0].open,
         );
         let backends = Backends::default().with_cold_store(mine).unwrap();
-        let help = command_with(&backends).render_help().to_string();
+        let help = help(&backends);
         let line = help.lines().find(|line| line.contains("--tiered-store:"));
         assert!(line.is_some_and(|line| line.ends_with(", mine")), "{help}");
     }
 
     #[test]
+    fn help_offers_an_optional_backend_or_says_how_to_build_it() {
+        let backends = Backends::default();
+        let help = help(&backends);
+        for (directive, name, is_built) in [
+            ("value-compression", "zstd", HAS_ZSTD),
+            ("tiered-store", "redb", cfg!(feature = "redb")),
+        ] {
+            let start = format!("  --{directive}:");
+            let offered = help.lines().find(|line| line.starts_with(&start)).unwrap();
+            assert_eq!(offered.contains(name), is_built, "{offered}");
+
+            let advice = format!("cargo build --release --features {name}");
+            for text in [&help, &help_on(directive, &backends).unwrap()] {
+                assert_eq!(text.contains(&advice), !is_built, "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn help_on_a_name_says_what_this_server_does_with_it() {
+        for (name, part) in [
+            ("io-threads", "Default: 1\n"),
+            ("SLAVEOF", "--replicaof, --slaveof\n"),
+            ("tiering", "only at startup"),
+            ("include", "another configuration file"),
+            ("dynamic-hz", "Ignored: "),
+            ("mptcp", "does not support"),
+            ("sentinel", "Run as a sentinel"),
+            ("test-server", "Run a server for tests"),
+        ] {
+            let text = help_on(name, &Backends::default()).unwrap();
+            assert!(text.contains(part), "{name}: {text}");
+        }
+    }
+
+    #[test]
+    fn help_on_an_unknown_name_suggests_directives() {
+        let error = help_on("compression", &Backends::default()).unwrap_err();
+        assert!(error.to_string().contains("'value-compression'"), "{error}");
+    }
+
+    #[test]
     fn help_shows_common_directives_only() {
-        let help = command().render_help().to_string();
+        let help = help(&Backends::default());
         assert!(help.contains("--maxmemory-policy <VALUE>"), "{help}");
         assert!(!help.contains("--hash-max-listpack-entries"), "{help}");
         let longest = help.lines().map(str::len).max();

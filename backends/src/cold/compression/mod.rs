@@ -13,7 +13,7 @@ mod lengths;
 #[cfg(test)]
 mod tests;
 
-use crate::compression::NO_ZSTD;
+use crate::compression::{HAS_ZSTD, NO_ZSTD};
 use backoff::Backoff;
 use codec::Codecs;
 use dovetail_base::Micros;
@@ -202,7 +202,7 @@ impl ColdStore for Compressed {
     }
 
     fn set_compression(&mut self, compression: Compression) -> ColdResult<()> {
-        if compression == Compression::Zstd && !cfg!(feature = "zstd") {
+        if compression == Compression::Zstd && !HAS_ZSTD {
             return Err(ColdError::unsupported(NO_ZSTD));
         }
         if compression != self.compression {
