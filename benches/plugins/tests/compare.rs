@@ -38,11 +38,11 @@ fn read(folder: &Path, name: &str) -> String {
 fn assert_measured(record: &str, systems: &[&str]) {
     for system in systems {
         assert!(
-            record.contains(&format!("\"system\": \"{system}\"")),
+            record.contains(&format!("\"system\":\"{system}\"")),
             "{record}"
         );
     }
-    assert!(record.contains("\"remarks\": []"), "{record}");
+    assert!(record.contains("\"remarks\":[]"), "{record}");
 }
 
 /// Writes a trace that asks for each of 100 keys in turn, and `times` times for all.
@@ -105,7 +105,7 @@ fn plugin_persistence_and_link_get_the_writes() {
     let params = "persistence=one-file-no link=to-file keys=1000 clients=2 seconds=0.1";
     // The files are kept if the server works in this folder. Its own one is one level below.
     let record = compare(&folder, params, &["--dir", ".", "dir=.."]).unwrap();
-    assert!(record.contains("\"remarks\": []"), "{record}");
+    assert!(record.contains("\"remarks\":[]"), "{record}");
     for name in ["one-file.log", "changes.resp"] {
         assert!(read(&folder, name).contains("$3\r\nSET\r\n"), "{name}");
     }
@@ -113,7 +113,7 @@ fn plugin_persistence_and_link_get_the_writes() {
 
 /// The values of a metric in each row of the first section, in the order of the rows.
 fn values_of(record: &str, label: &str) -> Vec<f64> {
-    let label = format!("\"label\": \"{label}\"");
+    let label = format!("\"label\":\"{label}\"");
     let first_value = |rest: &str| rest.split(['[', ']']).nth(1)?.trim().parse().ok();
     record
         .split(&label)

@@ -23,7 +23,7 @@ fn run(params: &str) -> Result<String, String> {
     }
 
     let record = fs::read_to_string(folder.path().join("record.json")).expect("there is a record");
-    assert!(record.contains("\"remarks\": []"), "{record}");
+    assert!(record.contains("\"remarks\":[]"), "{record}");
     Ok(record)
 }
 

@@ -34,7 +34,7 @@ fn requests(params: &str, more: &[&str]) -> String {
 fn assert_measured(output: &str, systems: &[&str]) {
     for system in systems {
         assert!(
-            output.contains(&format!("\"system\": \"{system}\"")),
+            output.contains(&format!("\"system\":\"{system}\"")),
             "{output}"
         );
     }
@@ -76,7 +76,7 @@ fn local_cluster_gets_each_request_at_its_node_over_tls() {
 fn keys_of_different_slots_make_the_row_invalid() {
     let output = requests("server=dovetail shards=1 workload=mget10", &[]);
     assert!(
-        output.contains("\"invalid\": \"the server replied CROSSSLOT"),
+        output.contains("\"invalid\":\"the server replied CROSSSLOT"),
         "{output}"
     );
 }

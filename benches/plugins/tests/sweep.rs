@@ -251,7 +251,7 @@ fn traces_from_different_machines_are_joined_without_cpu_times() {
 
     lab.write(
         "1.json",
-        &lab.read("1.json").replace("\"cores\": ", "\"cores\": 1"),
+        &lab.read("1.json").replace("\"cores\":", "\"cores\":1"),
     );
     let (output, csv) = lab.export("compare 0.json 1.json");
     assert_eq!(csv.lines().count(), 1 + 2 * 4);

@@ -90,10 +90,7 @@ impl Record {
 
     pub(crate) fn write_to(&self, path: &Path) -> Result<()> {
         // Indentation would triple the size of a file that nobody reads by eye.
-        if self.sections.iter().any(Section::is_large_sweep) {
-            return write_text(path, &serde_json::to_string(self)?);
-        }
-        write_text(path, &serde_json::to_string_pretty(self)?)
+        write_text(path, &(serde_json::to_string(self)? + "\n"))
     }
 
     /// Whether there is nothing to save. A shard counts even without rows, because it would be missed in the join.

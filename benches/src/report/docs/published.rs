@@ -8,7 +8,7 @@ use crate::benchmarks::spec;
 use crate::compare::suite::{self, REPORT};
 use crate::measure::MIN_ROUNDS;
 use crate::record::{Record, Section};
-use crate::report::{print_text, write_text};
+use crate::report::print_text;
 
 /// The results of one section, and the conditions under which they were measured.
 pub(super) struct Published(pub(super) Record);
@@ -45,7 +45,7 @@ pub(super) fn replace(root: &Path, file: &Path) -> Result<()> {
     let records = split(&Record::read_from(file)?).with_context(|| file.display().to_string())?;
     for record in records {
         let path = path_of(root, &record.sections[0].name);
-        write_text(&path, &(serde_json::to_string(&record)? + "\n"))?;
+        record.write_to(&path)?;
         print_text(&format!("{} written", path.display()));
     }
     Ok(())
