@@ -1,4 +1,6 @@
 //! Reads the configuration from files, standard input and options, and replaces the file atomically.
+//!
+//! Invariant: wherever possible, a configuration file is replaced as a whole rather than modified in place.
 
 use crate::backends::Backends;
 use crate::invocation::Sources;

@@ -2,8 +2,12 @@
 //!
 //! Cost: a build waits for the disk, so it runs in a background job. It reads the AOF files that have no checksum of their
 //! own, and the files that it cannot link.
-//! Invariant: the manifest gets its name last, when everything else is durable. A directory that has a manifest is therefore
-//! a complete backup, even after a power failure.
+//!
+//! Invariants (decision 0056):
+//! - A backup links only files that no server writes to again, and copies the others.
+//! - The manifest gets its name last, when everything else is durable. A directory that has a manifest is therefore a
+//!   complete backup, even after a power failure.
+//! - The manifest has a checksum of itself and of each AOF file.
 
 use super::files::Files;
 use dovetail_aof::names::{self, BaseFormat};

@@ -24,6 +24,8 @@
 //!
 //! Like the engine and Sentinel, the bus makes no system calls, takes the time as an argument, and draws all random numbers
 //! from a seed.
+//!
+//! Invariant: each epoch has at most one winner, and a node saves its vote to disk before sending it.
 
 #![forbid(unsafe_code)]
 

@@ -12,6 +12,9 @@
 //! Each of them may end the handler with [`Waiting`]. The request then runs again from its start,
 //! so call them before any change. A command that cannot wait, as in a transaction, reads its pages
 //! while all clients wait. On a server without tiering, a call costs one inlined check.
+//!
+//! Invariant: a handler can rely on the pages that its `Spec` declares, and panics if it touches any other cold page. A
+//! handler that needs many pages, or cannot list them in advance, uses this module.
 
 mod parts;
 mod streamed;

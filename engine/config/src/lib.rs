@@ -7,6 +7,10 @@
 //!
 //! Units: field names end in `_secs`, `_ms`, `_us`, `_minutes` or `_bytes`. Sizes without a unit are bytes.
 //! Source: the public documentation of redis.conf, and the ranges and error texts of running servers.
+//!
+//! Invariant: every accepted directive takes effect, unless it only tunes Redis internals. A directive is rejected if
+//! it needs something that the engine's options or the embedding program do not provide, such as a network
+//! ([`Facility`]).
 
 #![forbid(unsafe_code)]
 

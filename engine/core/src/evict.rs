@@ -8,6 +8,8 @@
 //! With a store for cold values, the same steps spill values instead. Keys are then evicted only if the store is at its
 //! limit, or if no value is left to spill. While the disk is behind, or a snapshot keeps the store full, commands that
 //! need memory wait.
+//!
+//! Invariant: a key is evicted only if the policy of its database allows it (decision 0047).
 
 use crate::ctx::ServerCtx;
 use crate::memory::free_discarded;

@@ -3,7 +3,8 @@
 //! The event loop reads the clocks when it wakes up. But a request may wait behind a slow command, or arrive while one
 //! runs, and a TTL must not count from before that.
 //! Invariant: requests get a fresh time (`ctx.now`). The hooks judge timeouts by the time of the wakeup (`server.now`),
-//! because what peers have sent since then has not been read yet.
+//! because what peers have sent since then has not been read yet. Timeouts, leases and idle times are kept in microseconds.
+//! The PINGs of Sentinel and the silences in a slot migration count from the wakeup, so a long iteration shortens their timeouts.
 
 use crate::client::{restart_idle_times, start_reply_timeouts};
 use crate::ctx::ServerCtx;

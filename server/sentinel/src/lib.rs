@@ -21,6 +21,11 @@
 //!
 //! Like the engine, it makes no system calls, takes the time as an argument, and draws all random numbers
 //! from a seed.
+//!
+//! Invariants (decision 0011):
+//! - Each epoch has at most one winner, and a sentinel saves its vote to disk before sending it.
+//! - Sentinel never changes the roles in a linearizable shard, whose servers also refuse that
+//!   (`quorum::sentinel_guard`).
 
 #![forbid(unsafe_code)]
 

@@ -9,6 +9,8 @@
 //! | `rewrite` | the job that starts a new incremental file |
 //!
 //! The event loop owns the AOF, and gives single operations to background I/O threads (decision 0023).
+//!
+//! Invariant: the manifest lists only complete files. Only the last file of an AOF can end in a torn write.
 
 mod begin;
 mod open_aof;

@@ -3,7 +3,8 @@
 //! Shape: each side has one enum of phases. The server translates messages, timers and facts of the
 //! bus into events, gives them to `step`, and performs the action that `step` returns. The machines
 //! know no keys, no connections and no bytes. So `model` can explore all orders of their events.
-//! Invariant: at any time at most one of the two nodes accepts writes to the slots.
+//! Invariant: at any time at most one of the two nodes accepts writes to the slots (decision 0021). A Valkey source can
+//! break this rule, if it abandons the migration while the target is taking over.
 
 pub mod export;
 mod failure;

@@ -1,6 +1,11 @@
 //! The module API: value types and their commands, from a package of their own. Also the helpers of their handlers.
 //!
 //! Modules are compiled into the server. Clients see them in MODULE LIST, as they see the modules that Redis loads.
+//!
+//! Invariants:
+//! - A stateful module is notified of every change to a key in database 0 before the next command runs.
+//! - A module can store a cache in a snapshot, but only to save time. Replies are correct even if the cache is wrong
+//!   (decision 0032).
 
 pub mod report;
 pub mod resumable;

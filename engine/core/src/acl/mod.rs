@@ -1,4 +1,6 @@
 //! Access control lists: the ACL command, and how changed users reach their clients. The rules are in `dovetail_acl`.
+//!
+//! Invariant: every client is subject to the current ACL rules of its user.
 
 pub(crate) mod commands;
 mod users;

@@ -1,4 +1,8 @@
 //! Blocked clients: BLPOP, XREAD BLOCK, WAIT and long computations, with their timeouts and wakeups.
+//!
+//! Invariants:
+//! - When a wait ends, only the requests that can proceed are woken.
+//! - The result of a long computation, such as a large `BITOP`, is used only if its input strings have not changed.
 
 mod acks;
 mod blocked;

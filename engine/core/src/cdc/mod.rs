@@ -15,9 +15,14 @@
 //! | `schema` | their schema, for Kafka Connect |
 //! | `status` | INFO, metrics and alerts |
 //!
-//! Invariants: 1. each key in a claimed slot is equal in the topic, or waits in the journal, or waits for a snapshot; 2. a server
-//! publishes a key only while its session has claimed the slot, and the slot is not moving; 3. in a linearizable shard, a
-//! request reaches the sink only after a majority has confirmed a round that began after the request was made.
+//! Invariants:
+//! - Each key in a claimed slot is equal in the topic, or waits in the journal, or waits for a snapshot.
+//! - A server publishes a key only while its session has claimed the slot, which fences every other writer, and the
+//!   slot is not moving.
+//! - In a linearizable shard, a request reaches the sink only after a majority has confirmed a round that began after
+//!   the request was made.
+//! - A command that does not describe its change to a large collection causes a rewrite of the whole value. It never
+//!   causes a wrong one.
 
 mod envelope;
 mod large;

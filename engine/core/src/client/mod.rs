@@ -1,4 +1,10 @@
 //! Client connections: the table of clients, reading requests, sending replies, buffer limits, and the CLIENT command.
+//!
+//! Invariants:
+//! - If a client disconnects, its pending requests still run, even those that have to wait, up to the first blocking
+//!   command such as `BLPOP`. They are dropped only if the server itself closes the connection, because of `CLIENT
+//!   KILL`, a limit or a shutdown.
+//! - An idle connection owns no buffer.
 
 mod accept;
 mod activity;

@@ -3,9 +3,21 @@
 //! Shape: the bus is a machine inside the engine. It gets the events of the connections between nodes, and its iteration
 //! ends before the replies of this iteration are sent. When the bus has a new view of the cluster, the engine applies it:
 //! it changes its role, holds back writes for a replica that takes over, and redirects clients.
-//! Invariant: only INFO can show cluster state that `nodes.conf` does not have yet. The exception is what other
-//! nodes announce about themselves, because they repeat it. While another thread writes the file, replies to CLUSTER
-//! commands wait, and the engine serves all other clients.
+//!
+//! Invariants (decision 0018):
+//! - A node saves its state to `nodes.conf` before it sends a message or reply that depends on it. The exceptions are
+//!   INFO, and what other nodes announce about themselves, because they repeat it. While another thread writes the
+//!   file, replies to CLUSTER commands wait, and the engine serves all other clients.
+//! - `nodes.conf` is locked, so a second process cannot run as the same node.
+//! - A linearizable shard elects its own primary, and the roles on the bus follow that election (decision 0053). The
+//!   elected node takes only slots that are known to belong to its shard.
+//! - A linearizable shard never serves a slot that its slot record marks as closed, and deletes a slot's keys only if
+//!   the record allows it (decision 0040).
+//! - A search, or a time series query by label, either covers every hash slot exactly once or fails. All shards in a
+//!   search use the same index definition (decision 0029).
+//! - A node with `masterauth` sends nothing to an address that it learned from the bus until the node at that address
+//!   has proved that it knows the password. This check is skipped if the address is trusted or the bus uses TLS
+//!   (decision 0031).
 
 pub(crate) mod commands;
 mod fanout;

@@ -12,7 +12,13 @@
 //! | shown to MONITOR | yes | yes | as `lua` | | yes | |
 //!
 //! The commands of the AOF have only `checks` and the handler (`replay`).
-//! Invariant: a command inside another one gets a [`Dispatcher`] of its own, so the outer one finds its context unchanged.
+//!
+//! Invariants (decision 0005):
+//! - A command inside another one gets a [`Dispatcher`] of its own, so the outer one finds its context unchanged.
+//! - The server decides once, before the first write, whether a transaction or script is allowed to write.
+//! - While a transaction or script is suspended, or `MIGRATE` is running, no other client can change data. Other
+//!   clients also cannot see the changes that a suspended transaction or script has made.
+//! - A flush blocks only the client that sent it, unless it is part of a transaction or script.
 
 mod apply_effects;
 mod checks;

@@ -1,4 +1,8 @@
 //! The HTTP server of `metrics-port`: Prometheus metrics, health checks and the status page.
+//!
+//! Invariant: HTTP clients on `metrics-port` cannot delay other clients, and never see keys, values or arguments. They
+//! see index names only if `metrics-max-names` allows it. Modules report their metrics through
+//! `command::module::report`.
 
 mod clients;
 pub(crate) mod endpoint;

@@ -2,8 +2,11 @@
 //!
 //! Shape: a checkpoint is an AOF rewrite in slices (`forkless`), whose file is put to use when the store is durable (`save`). This
 //! file starts the store from one, decides when the next one is due, and lets the store release the last one.
-//! Invariant: the store holds each checkpoint that a start may load, until the whole dataset is in newer files.
 //! Not here: the contents of the file (`dovetail_dataset::keyspace::cold`).
+//!
+//! Invariants (decision 0042):
+//! - The cold store is durable before the manifest lists the checkpoint.
+//! - The store holds each checkpoint that a start may load, until the whole dataset is in newer files.
 
 use super::backend;
 use super::load::source::FileSource;

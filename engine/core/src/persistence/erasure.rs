@@ -1,8 +1,12 @@
 //! `BGREWRITEAOF` with tiering: erases deleted values from the cold store and the dictionaries, and then rewrites the AOF.
 //!
 //! Shape: an erasure pauses for each save. Checkpoints thus go on, and release the files that it has emptied so far.
-//! Invariant: the status is `ok` only if a rewrite has begun after the preparation, and the emptied files are gone.
 //! Not here: the steps themselves (`dovetail_dataset::keyspace::cold::Erasure`).
+//!
+//! Invariants:
+//! - After an *erasure* has succeeded, neither the AOF nor the cold store nor a dictionary has a value that was deleted
+//!   before it. Only an explicit `BGREWRITEAOF` without `FAST` starts one.
+//! - The status is `ok` only if a rewrite has begun after the preparation, and the emptied files are gone.
 
 use super::bgsave::start_rewrite;
 use super::state::PersistenceState;

@@ -1,4 +1,13 @@
 //! Persistence: RDB snapshots and the AOF, with BGSAVE, AOF rewrites, and loading at the start.
+//!
+//! Invariants (decisions 0007, 0016 and 0023):
+//! - Under `appendfsync always`, output waits until all earlier changes are durable, except for reads whose declared
+//!   keys have no unsynced change (`command::unsynced`, decision 0052, which also lists the limits of this guarantee).
+//! - A snapshot is written by a child process, or in time slices by the event loop. Before a record changes,
+//!   `dovetail_memory::capture` passes the old version to a snapshot in slices.
+//! - While switching between two persistence backends that both have an AOF, the server writes both AOFs until the new
+//!   one is complete. A separate file records which AOF is complete.
+//! - Closing the AOF cancels an unfinished hot backup.
 
 mod aof;
 mod aof_position;

@@ -3,8 +3,11 @@
 //! Shape: the folders are the roles. `primary` sends every replica the changes after its offset, and a snapshot first if it needs
 //! one. `replica` receives and executes them. `stream` has what both share, `trust` decides whose data count, and `quorum` makes
 //! a shard linearizable. `seeding` has both ends of a seed. The files here serve all roles: `state` has what commands show and change.
-//! Invariant: changes are passed on to replicas before the client gets its reply, in the same order as to
-//! the AOF.
+//!
+//! Invariants (decisions 0010 and 0017):
+//! - Changes are passed on to replicas before the client gets its reply, in the same order as to the AOF.
+//! - Two servers with the same replication ID and offset have executed the same changes.
+//! - A replication link looks like a replica to the primary, and like a primary to the servers that follow it.
 
 mod api;
 mod check;

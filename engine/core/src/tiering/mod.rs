@@ -1,4 +1,15 @@
 //! Tiered storage: spills values to the cold store, and fetches them for the commands that need them.
+//!
+//! Invariants (decision 0027):
+//! - By the time a handler runs, the values of its keys are hot.
+//! - Reads in flight use at most a sixteenth of `maxmemory`, and the cold values of one client command use at most
+//!   half, not counting one value. These limits apply to sizes before `tiered-compression`, whereas `tiered-max-disk`
+//!   applies to sizes after it.
+//! - As long as a value can be spilled, the server neither evicts keys nor rejects writes. Buffers do not count towards
+//!   `maxmemory`.
+//! - If a replica's store stops accepting values, the replica falls behind rather than using more memory.
+//! - A disk failure never causes an eviction. An unreadable value produces an error, and is never reported as a missing
+//!   key.
 
 mod fetch;
 mod held_value;

@@ -1,4 +1,6 @@
 //! Client-side caching: the keys that clients track, invalidation messages, and CLIENT TRACKING.
+//!
+//! Invariant: a client that caches a key is notified the next time the key changes.
 
 mod broadcasts;
 pub(crate) mod commands;

@@ -1,7 +1,15 @@
 //! The keyspace: all databases, and everything that happens to a key regardless of its type.
 //!
-//! Invariants: an expired key is never visible, except under `expiry_by_removal`; every change marks the clients that watch the key.
 //! Not here: commands (`commands`), the storage of records (`dovetail-memory`).
+//!
+//! Invariants (decisions 0002, 0006 and 0008):
+//! - A key never holds an empty collection, unless it is a stream. A value from an unknown module is saved exactly as
+//!   it was loaded.
+//! - Clients never see a key or an element after the millisecond of its expiry time. The exception is the primary of a
+//!   linearizable shard, where expired data stays visible until it is removed (`expiry_by_removal`).
+//! - A read changes nothing except the access clock.
+//! - Every change marks the clients that watch the key.
+//! - The removal of an expired element reaches the AOF and the replicas before any change that depends on it.
 
 pub mod access;
 mod capacity;

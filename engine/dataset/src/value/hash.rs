@@ -1,6 +1,9 @@
 //! Hashes: small ones are a listpack in the record of the key, large ones a hash table.
 //!
 //! Not here: small hashes with long values or shared field names (`compact`), and the expire times of fields (`expiring`).
+//!
+//! Invariant: a hash refers to a template only inside its own store (decision 0051). Code that copies the bytes of a
+//! record elsewhere calls `hash::standalone`.
 
 mod compact;
 

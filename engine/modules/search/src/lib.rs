@@ -15,6 +15,13 @@
 //! | `commands` | the commands |
 //!
 //! Each module imports only those above it. The index of a single field is a backend of [`dovetail_seam::index`].
+//!
+//! Invariants (decision 0028):
+//! - A query never starts on an incomplete index. It either waits or fails (`commands::building`).
+//! - Vector distances are exact. A quantized index returns lower bounds, and the query reranks the candidates using the
+//!   original vectors in the keys (decision 0046).
+//! - A time-sliced query reads only through a `View`, so its result reflects the moment it started. Writes never wait
+//!   for a query.
 
 #![forbid(unsafe_code)]
 

@@ -2,6 +2,12 @@
 //!
 //! Shape: `resync` answers PSYNC, and `send` sends the stream to the `replicas`. `failover`, `restart` and `stall` hold back
 //! writes while another server may be the better primary.
+//!
+//! Invariants:
+//! - Changes that outgrow the output limit during a full resync come from the AOF, whose rewrites wait meanwhile
+//!   (`disk_backlog::hold`).
+//! - A snapshot does not count towards an output buffer limit. If full resyncs keep failing, they are retried less and
+//!   less often.
 
 pub(super) mod disk_backlog;
 pub(super) mod failover;

@@ -9,8 +9,22 @@
 //! `dismissal` sends clients away while this server cannot serve them, and `sentinel_guard` refuses Sentinel.
 //! `identity` tells the other servers from clients that merely may replicate.
 //! `flow` slows down the writers to the pace of the replicas.
-//! Invariants: 1. no reply shows data unless a round or a lease of the present epoch covers it; 2. no report and no
-//! acknowledgement is sent while the file lacks something that it depends on.
+//!
+//! Invariants:
+//! - A reply shows data only if a majority has confirmed the primary in the present epoch since the request arrived, or
+//!   if the primary holds a lease of that epoch.
+//! - No promise, report or acknowledgement is sent while the file lacks something that it depends on.
+//! - Safety does not depend on the election or the cluster bus.
+//! - In a shard that elects its primary (decision 0053), only a member that a majority has chosen begins an epoch.
+//!   While a healthy member is connected to a healthy majority, the shard serves.
+//! - Only a client with the members' login can vote or send heartbeats (`identity`). A server with `quorum-members`
+//!   sends its password only to a server that has proved that it knows it (decision 0031).
+//! - Load never deposes a primary (decision 0065). A member that is busy for less than 30 seconds stays up, a round
+//!   waits for replicas that make progress, and writers wait while too many bytes are unconfirmed (`flow`).
+//! - A primary without a majority ends the waits and subscriptions of its clients, and sends them away (`dismissal`).
+//!   Connections that use no data stay open.
+//! - One of the `quorum-members` says `master` only while it serves, and closes each connection that it refuses as a
+//!   replica.
 
 mod dismissal;
 mod election;

@@ -2,6 +2,18 @@
 //!
 //! Shape: `connection` leads through the `handshake`, at whose end the replica may refuse to sync (`sync_refusal`). It
 //! then gets a snapshot if it needs one (`receive_snapshot`), and executes the stream (`apply`).
+//!
+//! Invariants:
+//! - A replica's offset moves back only over commands that have changed no data, and only to where its primary has left
+//!   the stream (`rewind`). In a linearizable shard, it can also move back over writes, whose keys the replica then
+//!   *repairs* (`quorum::repair`, decision 0066). Until that is done, it keeps its old position and votes, but
+//!   acknowledges nothing, serves no data, is not copied from and never leads.
+//! - A replica executes everything it has received before it reconnects, leaves its primary or shuts down
+//!   (`apply::execute_received`).
+//! - A replica never skips a change. If a change fails, the replica stops there. The exception is a replica that
+//!   accepts writes or evicts keys, which skips changes that fail because its data differs. A repair skips the changes
+//!   of keys that it will replace.
+//! - A replica discards its data only for a snapshot that it can load.
 
 pub(super) mod apply;
 pub(super) mod connection;

@@ -3,6 +3,11 @@
 //! Shape: each answer is a pure function of named states, and decision 0022 has its table. Nothing here sees the server.
 //! Not here: collecting the inputs and acting on the answers (`restriction`, `sync_refusal`, `restart`), and the votes of a
 //! linearizable shard (`quorum`).
+//!
+//! Invariants:
+//! - A server keeps data that its primary has lost, unless an operator decides otherwise.
+//! - A restarted primary with a replication log serves no data until the log, a replica, an election or an operator
+//!   establishes which data is current. Only a cluster node with an AOF stops waiting after a minute.
 
 #[cfg(test)]
 mod documented;

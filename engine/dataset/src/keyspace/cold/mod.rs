@@ -9,10 +9,18 @@
 //! pages in `slices`, compute from them in `external` operations, and a `batch` reads values ahead. `strings` decides which strings
 //! are split into pages. `frozen_bytes` and `samples` feed streamed replies, and `damage` finds the key of an unreadable value.
 //! `erasure` removes what is left of deleted values.
-//! Invariants: 1. spilling and fetching are not changes: no client, AOF or replica learns of them. 2. a value stays
-//! in the store while a record has its handle, while it is being read, and while a snapshot runs. 3. nothing reads
-//! the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
 //! Not here: when values are spilled, and which requests wait (`core::tiering`).
+//!
+//! Invariants (decision 0027):
+//! - Spilling and fetching are not changes: no client, AOF or replica learns of them.
+//! - Nothing reads the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
+//! - A large collection, or a long string that commands use in parts, stays hot and moves individual *pages* to the
+//!   store instead (decision 0041). Each type has a `pages.rs` (for strings, `paged.rs`) next to its data structure.
+//!   Each command family also has a `pages.rs`, which works out the pages that its commands need.
+//! - A value that has labels or links to other keys is never spilled as a whole, only in pages. Its labels and links
+//!   are therefore always in memory.
+//! - A value stays in the store as long as a record holds its handle, a read is in flight, or a snapshot is running.
+//!   Values that are retained only for a snapshot never cause an eviction.
 
 mod batch;
 mod bytes;

@@ -4,9 +4,17 @@
 //! empty. `training` samples the strings that are written, and replaces the current dictionary when it finds a better one.
 //! The `sweep` converts the strings that are stored already, and frees the dictionaries that no record needs. `retirement` keeps
 //! their number small. `saved` puts dictionaries into checkpoints, because a cold string stays compressed.
-//! Invariants: 1. compressing and decompressing are not changes: no client, AOF or replica learns of them. 2. only strings
-//! that were set as a whole are compressed, because one that was edited in place is likely to be edited again.
 //! Not here: how a compressed string is read (`value::compressed`); when the background work runs (`core::compression`).
+//!
+//! Invariants (decision 0050):
+//! - Compressing and decompressing are not changes: no client, AOF or replica learns of them. Only the cold store and
+//!   checkpoints ever see compressed bytes.
+//! - Only strings that were set as a whole are compressed, because one that was edited in place is likely to be edited
+//!   again.
+//! - Code reads a string through `StringRef`, never through the body of its record. A read does not change the record.
+//! - A dictionary stays as long as a record needs it, hot or cold, or a snapshot scans the cold store.
+//! - The number of dictionaries is bounded. The sweep converts the strings of a retired dictionary, including cold
+//!   ones.
 
 mod reservoir;
 mod retirement;
