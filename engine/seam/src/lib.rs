@@ -1,15 +1,23 @@
 //! The seams: the interfaces between the engine and everything outside it, one trait in each file.
 //!
+//! Dovetail is one executor and these four traits. The documentation of each has its contract and a complete backend.
+//!
 //! | trait | what it hides | backends |
 //! | --- | --- | --- |
 //! | [`poller::Poller`] | how to wait for sockets | select, poll, epoll, io_uring, simulated |
+//! | [`persistence::Persistence`] | how the dataset is stored | rdb, aof, hybrid, checkpoint; none |
+//! | [`eviction::EvictionPolicy`] | which key to evict when memory is full | random, ttl, lru, lfu, sieve and others |
+//! | [`replication::ReplicationLink`] | how changes travel, other than directly to a replica | Kafka, NATS JetStream |
+//!
+//! The other seams let tests simulate the system, or belong to a single feature:
+//!
+//! | trait | what it hides | backends |
+//! | --- | --- | --- |
 //! | [`host::Host`] | the process: log, signals, listeners, children | of the server, of the simulation |
 //! | [`machine::Machine`] | the program that the event loop runs | the engine, Sentinel, a benchmark's responder |
 //! | [`disk::Disk`] | files and when they are durable | of the system, of the simulation |
 //! | [`cold::ColdStore`] | where values lie that do not fit into memory | log, redb, memory |
 //! | [`compression::Compressor`] | how a value in memory is compressed | lz4, zstd |
-//! | [`eviction::EvictionPolicy`] | which key to evict when memory is full | random, ttl, lru, lfu and others |
-//! | [`persistence::Persistence`] | how the dataset is stored | rdb, aof, hybrid, checkpoint; none |
 //! | [`replication::AckPolicy`] | how many replicas must acknowledge a write before its reply | async, quorum, all |
 //! | [`cdc::ChangeSink`] | where the records of change data capture go | Kafka, NATS JetStream |
 //! | [`value_type::ValueType`] | how a value is kept, saved and freed | the types of Redis, JSON, sketches, time series |

@@ -1,4 +1,4 @@
-//! The chart at the top of the README: the median latency of three servers against the offered load.
+//! The chart in the README: the median latency of three servers against the offered load.
 //!
 //! Many readers see no other figure, so it explains itself: its lines have their names beside them, and its conditions
 //! are part of it.
