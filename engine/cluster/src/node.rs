@@ -3,7 +3,6 @@
 use crate::flags::NodeFlags;
 use crate::links::LinkId;
 use crate::nodes_conf::NodeAddress;
-use crate::secret::InternalSecret;
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::SlotSet;
 use dovetail_base::{ConnId, Micros};
@@ -60,8 +59,8 @@ pub(crate) struct Node {
     /// the former one, which is that of this replica.
     pub(crate) moved_to: Option<NodeId>,
     pub(crate) announced: Announced,
-    /// Only Redis 8 has one. It is not saved.
-    pub(crate) secret: Option<InternalSecret>,
+    /// Whether the node's last heartbeat came from Redis. It is not saved.
+    pub(crate) runs_redis: bool,
     pub(crate) known_since: Micros,
     /// When the PING that is still unanswered was sent.
     pub(crate) ping_sent_at: Option<Micros>,
@@ -102,7 +101,7 @@ impl Node {
             is_provisional: false,
             moved_to: None,
             announced: Announced::default(),
-            secret: None,
+            runs_redis: false,
             known_since: now,
             ping_sent_at: None,
             pong_received_at: None,

@@ -56,10 +56,6 @@ pub trait CommandOutput {
     fn buffer(&mut self) -> &mut Vec<u8>;
     /// Called after each command, so that the implementation can write out and empty a full buffer.
     fn flush_if_full(&mut self) {}
-    /// Writes a command that only newer servers know. By default it is wrapped, so that the others skip it.
-    fn optional(&mut self, argv: &[&[u8]]) {
-        log::optional(self.buffer(), argv);
-    }
     /// Called before each command that adds elements to `key`, with the arguments of its first element.
     fn before_elements(&mut self, _key: &[u8], _first: &[Arg<'_>]) {}
     /// See [`CommandSink::read_page`].
@@ -255,7 +251,7 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
             arg.with_text(self.key, |text| texts.push(text.to_vec()));
         }
         let argv: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
-        self.out.optional(&argv);
+        log::optional(self.out.buffer(), &argv);
         self.out.flush_if_full();
     }
 
@@ -275,7 +271,7 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
         let at = Digits::of_u64(at);
         with_text(element, |element| {
             let args = [name, self.key, at.as_bytes(), keyword, b"1", element];
-            self.out.optional(&args);
+            log::optional(self.out.buffer(), &args);
         });
         self.out.flush_if_full();
     }

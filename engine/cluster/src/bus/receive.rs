@@ -10,7 +10,6 @@ use crate::message::{
     self, BadFrame, Body, Extension, Extensions, Gossip, Header, Heartbeat, Message, Published,
 };
 use crate::node::{Announced, ME, Node, NodeKey};
-use crate::secret::InternalSecret;
 use dovetail_base::Micros;
 use dovetail_base::node_id::NodeId;
 use dovetail_seam::log_event;
@@ -240,14 +239,8 @@ impl ClusterBus {
     fn on_extensions(&mut self, sender: NodeKey, header: &Header<'_>, extensions: Extensions<'_>) {
         // Only Valkey and Dovetail nodes set `LIGHT_PUBLISH`.
         let is_redis = !header.flags.intersects(NodeFlags::LIGHT_PUBLISH);
-        // Redis leaves all extensions out on a connection whose other end it does not know yet.
-        if let Some(node) = self.state.table.get_mut(sender)
-            && !(is_redis && extensions.is_empty())
-        {
-            node.secret = extensions.known().find_map(|extension| match extension {
-                Extension::Four(text) if is_redis => InternalSecret::parse(text),
-                _ => None,
-            });
+        if let Some(node) = self.state.table.get_mut(sender) {
+            node.runs_redis = is_redis;
         }
 
         if extensions.is_empty() {

@@ -4,7 +4,6 @@
 use super::{ClusterBus, Refused};
 use crate::message::Heartbeat;
 use crate::node::{ME, Node};
-use crate::secret::InternalSecret;
 use dovetail_base::Micros;
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::SlotSet;
@@ -94,12 +93,6 @@ impl ClusterBus {
         }
     }
 
-    /// Whether the node `id` has answered a PING that was sent at `since` or later.
-    #[must_use]
-    pub fn has_answered_since(&self, id: NodeId, since: Micros) -> bool {
-        self.answered_ping(id).is_some_and(|sent| sent >= since)
-    }
-
     /// When this node sent the latest PING that the node `id` has answered.
     #[must_use]
     pub fn answered_ping(&self, id: NodeId) -> Option<Micros> {
@@ -118,21 +111,11 @@ impl ClusterBus {
         claimed.without(self.ownership.unclaimed_slots())
     }
 
-    /// The internal secret that the node `id` has announced last. `None` unless it runs Redis 8.
+    /// Whether the node `id` is known to run Redis.
     #[must_use]
-    pub fn secret_of(&self, id: NodeId) -> Option<InternalSecret> {
-        self.state.table.member(id)?.secret
-    }
-
-    /// Whether a member has announced `given` as its internal secret.
-    #[must_use]
-    pub fn is_secret(&self, given: &[u8]) -> bool {
-        let mut secrets = self
-            .state
-            .table
-            .members()
-            .filter_map(|(_, node)| node.secret);
-        secrets.any(|secret| secret.is(given))
+    pub fn runs_redis(&self, id: NodeId) -> bool {
+        let node = self.state.table.member(id);
+        node.is_some_and(|node| node.runs_redis)
     }
 
     /// Whether the node `id` is suspected (PFAIL) or has failed (FAIL).

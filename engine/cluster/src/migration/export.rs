@@ -7,15 +7,15 @@
 //! ```
 //!
 //! The *grant* is the permission for the target to take over. Before it, any failure ends the
-//! export. A target that runs Dovetail has a lease, so its grant expires. Redis and Valkey use a
-//! grant whenever they read it, even after they were frozen. Linearizable shards do not rely on
+//! export. A target that runs Dovetail has a lease, so its grant expires. Valkey uses a
+//! grant whenever it reads it, even after it was frozen. Linearizable shards do not rely on
 //! time at all: they record an *offer* (decision 0040).
 //! Invariant: after the grant, this node accepts no write to the slots until it is certain that the
 //! target has not taken over, and no longer can. Silence proves neither, so only an operator can
 //! give up on a target.
 
 use super::rule::Rule;
-use super::{Dialect, Failure, LEASE, Stage};
+use super::{Failure, LEASE, Stage};
 use dovetail_base::Micros;
 use dovetail_base::node_id::NodeId;
 
@@ -32,9 +32,10 @@ const CATCH_UP_MAX: Micros = Micros::from_secs(1);
 const PAUSE_MAX: Micros = Micros::from_secs(3);
 
 /// The progress of an export.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Phase {
     /// The target has not accepted the migration yet.
+    #[default]
     Connecting,
     /// The source sends the keys, and the changes of keys that it has sent.
     Copying,
@@ -178,10 +179,8 @@ pub enum Event {
     },
     /// A new view gives some of the slots to another node.
     SlotsMoved(SlotLoss),
-    /// The connection that this node has opened has ended, with this error.
+    /// The connection to the target has ended, with this error.
     ConnectionLost(Option<String>),
-    /// The connection that carries the changes and the grant has ended.
-    StreamClosed,
     /// The target has sent an error, or something that this node cannot read.
     Fault(Failure),
     /// Time has passed.
@@ -196,8 +195,6 @@ pub enum Event {
 /// An action that the server must perform for an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Send what precedes the keys.
-    BeginCopy,
     /// Ask the target to confirm that it has processed all that was sent.
     RequestAck,
     /// Tell the target that it has all keys, and record in `nodes.conf` that the slots may leave.
@@ -225,10 +222,9 @@ pub enum Action {
 type Transition = Result<Option<Action>, Failure>;
 
 /// The source of one slot migration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ExportMachine {
     phase: Phase,
-    dialect: Dialect,
     /// The target uses a grant only during its [`LEASE`].
     has_lease: bool,
     /// When the pause began. It has no meaning before [`Phase::Paused`].
@@ -236,25 +232,14 @@ pub struct ExportMachine {
 }
 
 impl ExportMachine {
-    /// An export that is connecting to its target.
-    #[must_use]
-    pub const fn new(dialect: Dialect) -> Self {
-        Self {
-            phase: Phase::Connecting,
-            dialect,
-            has_lease: false,
-            paused_at: Micros(0),
-        }
-    }
-
     /// An export whose grant `nodes.conf` has recorded before a restart. Its connection has ended
     /// with the former process, but the target may have used the grant, or may still find it in its
     /// socket.
     #[must_use]
-    pub const fn restored(now: Micros) -> Self {
+    pub fn restored(now: Micros) -> Self {
         Self {
             phase: Phase::Undecided(Grant::Until(now.plus(GRANT_EXPIRY))),
-            ..Self::new(Dialect::Valkey)
+            ..Self::default()
         }
     }
 
@@ -349,7 +334,8 @@ impl ExportMachine {
         match (self.phase, event) {
             (Phase::Connecting, Event::Accepted { has_lease }) => {
                 self.has_lease = has_lease;
-                self.enter(Phase::Copying, Action::BeginCopy)
+                // Valkey expects an `ACK` before the first key.
+                self.enter(Phase::Copying, Action::RequestAck)
             }
             (_, Event::KeysQueued) => self.finish_copy(now),
             (Phase::Settling { .. }, Event::Acked) => self.wait_in(Phase::Settled),
@@ -397,7 +383,6 @@ impl ExportMachine {
 
             (_, Event::SlotsMoved(_)) => Err(Failure::SlotsLost),
             (_, Event::ConnectionLost(error)) => Err(Failure::ConnectionLost(error)),
-            (_, Event::StreamClosed) => Err(Failure::ConnectionLost(None)),
             (_, Event::Fault(failure)) => Err(failure),
             (
                 _,
@@ -421,12 +406,9 @@ impl ExportMachine {
     /// Ends the snapshot once the target has processed the keys, or has had time for that.
     fn finish_copy(&mut self, now: Micros) -> Transition {
         match self.phase {
-            // Redis needs no such question: it asks for the pause only when it has caught up.
-            Phase::Copying if self.dialect == Dialect::Valkey => {
-                self.enter(Phase::Settling { since: now }, Action::RequestAck)
-            }
+            Phase::Copying => self.enter(Phase::Settling { since: now }, Action::RequestAck),
             Phase::Settling { since } if now.minus(since) < SETTLING_MAX => Ok(None),
-            Phase::Copying | Phase::Settling { .. } | Phase::Settled => {
+            Phase::Settling { .. } | Phase::Settled => {
                 let pause_requested_at = None;
                 self.enter(Phase::Following { pause_requested_at }, Action::EndSnapshot)
             }
@@ -469,15 +451,20 @@ impl ExportMachine {
         match (self.phase, event) {
             (_, Event::SlotsMoved(loss)) => self.on_slots_moved(loss),
             (_, Event::Bus(bus)) => self.check_grant(grant, bus, now),
-            (_, Event::Revoked { version }) => self.replace_grant(Grant::Revoked { version }),
+            (_, Event::Revoked { version }) => {
+                self.replace_grant(Grant::Revoked { version });
+                Ok(None)
+            }
 
             (_, Event::ConnectionLost(error)) if !Rule::GrantOutlivesConnection.holds() => {
                 Err(Failure::ConnectionLost(error))
             }
-            // A target closes the connection when it has taken over.
-            (_, Event::ConnectionLost(_)) => Ok(Some(Action::PingTarget)),
-            (_, Event::StreamClosed) if grant == Grant::Unlimited => {
-                self.replace_grant(Grant::Until(now.plus(GRANT_EXPIRY)))
+            (_, Event::ConnectionLost(_)) => {
+                if grant == Grant::Unlimited {
+                    self.replace_grant(Grant::Until(now.plus(GRANT_EXPIRY)));
+                }
+                // A target closes the connection when it has taken over.
+                Ok(Some(Action::PingTarget))
             }
             (_, Event::Fault(failure)) if !Rule::GrantOutlivesFaults.holds() => Err(failure),
 
@@ -511,11 +498,10 @@ impl ExportMachine {
         now > deadline
     }
 
-    const fn replace_grant(&mut self, new: Grant) -> Transition {
+    const fn replace_grant(&mut self, new: Grant) {
         if let Phase::Granted { grant, .. } | Phase::Undecided(grant) = &mut self.phase {
             *grant = new;
         }
-        Ok(None)
     }
 
     /// Fails once it is certain that the target has not used its grant, and no longer can. Revokes
@@ -609,11 +595,18 @@ mod tests {
         pause_timeout: Micros::NEVER,
     };
 
-    /// An export to Redis that has just paused writes.
+    /// An export to Valkey that has just paused writes.
     fn paused() -> ExportMachine {
-        let mut export = ExportMachine::new(Dialect::Redis);
+        let mut export = ExportMachine::default();
         let accepted = Event::Accepted { has_lease: false };
-        for event in [accepted, Event::KeysQueued, Event::PauseRequested, READY] {
+        for event in [
+            accepted,
+            Event::KeysQueued,
+            Event::Acked,
+            Event::KeysQueued,
+            Event::PauseRequested,
+            READY,
+        ] {
             export.step(event, START).unwrap();
         }
         assert_eq!(export.phase(), Phase::Paused);
@@ -681,19 +674,19 @@ mod tests {
 
     #[test]
     fn the_grant_needs_a_pause() {
-        let mut export = ExportMachine::new(Dialect::Valkey);
+        let mut export = ExportMachine::default();
         let step = export.step(Event::GrantRequested, START);
         assert_eq!(step, Err(Failure::UnexpectedFromTarget));
     }
 
     #[test]
     fn an_error_of_the_target_ends_an_export_only_before_the_grant() {
-        let busy = || Event::Fault("the target has refused INFO: BUSY".into());
-        assert!(paused().step(busy(), START).is_err());
+        let fault = || Event::Fault(Failure::UnexpectedFromTarget);
+        assert!(paused().step(fault(), START).is_err());
 
         let mut export = paused();
         export.step(Event::GrantRequested, START).unwrap();
-        assert_eq!(export.step(busy(), START), Ok(None));
+        assert_eq!(export.step(fault(), START), Ok(None));
         assert!(export.pauses_writes());
     }
 }

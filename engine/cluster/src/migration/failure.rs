@@ -11,8 +11,6 @@ pub enum Failure {
     TargetSilent,
     /// The target has sent a message that is unknown, or that does not fit the phase.
     UnexpectedFromTarget,
-    /// A target that runs Redis has skipped a command. Another attempt would fail as well.
-    TargetCannotStore,
     /// The target has not asked for the grant while the source paused writes.
     PauseTimedOut,
     /// The source has lost slots before the grant.
@@ -29,8 +27,6 @@ pub enum Failure {
     ReplicasLag(String),
     /// The grant has arrived after the lease of the target.
     LeaseExpired,
-    /// A source that runs Redis has ended its pause.
-    SourceGaveUp,
     /// Any other reason. No code decides by this text.
     Other(String),
 }
@@ -44,9 +40,6 @@ impl fmt::Display for Failure {
             }
             Self::TargetSilent => "the target does not answer",
             Self::UnexpectedFromTarget => "the target has sent an unexpected message",
-            Self::TargetCannotStore => {
-                "the target cannot store some of the values; its log names the commands"
-            }
             Self::PauseTimedOut => "the target did not take over in time",
             Self::SlotsLost => "this node does not own all of them any more",
             Self::SlotsLostToThirdNode => "neither this node nor the target owns them now",
@@ -59,7 +52,6 @@ impl fmt::Display for Failure {
                 return write!(f, "{replicas} of this node has not got all keys in time");
             }
             Self::LeaseExpired => "the permission of the source has come too late",
-            Self::SourceGaveUp => "the source has given up, and accepts writes again",
             Self::Other(text) => text,
         })
     }

@@ -1,26 +1,24 @@
 //! The state machine of the target of a slot migration.
 //!
 //! ```text
-//! Copying -> CatchingUp -> Following -> Paused -> Requested -> Granted -> Done    Valkey's dialect
-//! Copying -> CatchingUp -> Acknowledging -> Verifying -> Done                     Redis's dialect
+//! Copying -> CatchingUp -> Following -> Paused -> Requested -> Granted -> Done
 //! ```
 //!
-//! Redis has no message that asks for the grant. Its last change is the grant, and it may resume
-//! writes without saying so. So the target *inspects* it before each of its two decisions.
 //! Invariant: the target takes over only with a grant, during its lease, and when its replicas have
 //! the last change.
 
 use super::rule::Rule;
-use super::{Dialect, Failure, LEASE, REDIS_LEASE, Stage};
+use super::{Failure, LEASE, Stage};
 use dovetail_base::Micros;
 
 /// How long the replicas have to acknowledge the last changes, while the source pauses writes.
 const REPLICATION_TIME_MAX: Micros = Micros::from_millis(1_500);
 
 /// The progress of an import.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Phase {
     /// The keys arrive.
+    #[default]
     Copying,
     /// All keys have arrived. The target waits for its replicas now, so that the pause is short.
     CatchingUp,
@@ -41,18 +39,6 @@ pub enum Phase {
         /// The end of the lease.
         lease_end: Micros,
     },
-    /// The target acknowledges the changes of Redis. Any such `ACK` may begin the pause.
-    Acknowledging {
-        /// The end of the lease, which began with the first `ACK`.
-        lease_end: Micros,
-    },
-    /// The last change of Redis has arrived. The target waits for its replicas and the inspection.
-    Verifying {
-        /// When that change arrived.
-        since: Micros,
-        /// The end of the lease.
-        lease_end: Micros,
-    },
     /// The import has succeeded or failed.
     Done,
 }
@@ -70,11 +56,6 @@ pub enum Event {
     Replicated,
     /// These replicas still lack some of it.
     ReplicasLag(String),
-    /// The result of [`Action::InspectSource`].
-    Inspected {
-        /// The source has sent its last change, and still pauses writes.
-        awaits_takeover: bool,
-    },
     /// The iteration ends, so all executed changes have reached the AOF and the replicas.
     Tick,
 }
@@ -85,9 +66,6 @@ pub enum Action {
     /// Report [`Event::Replicated`] or [`Event::ReplicasLag`] in each iteration, until the next
     /// request to the source.
     AwaitReplicas,
-    /// Ask the source for its state, unless that question is open. Report [`Event::Inspected`] if
-    /// the answer has arrived.
-    InspectSource,
     /// Ask the source to pause writes, and to send the last changes.
     RequestPause,
     /// Ask the source for the grant.
@@ -99,20 +77,12 @@ pub enum Action {
 type Transition = Result<Option<Action>, Failure>;
 
 /// The target of one slot migration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ImportMachine {
     phase: Phase,
-    dialect: Dialect,
 }
 
 impl ImportMachine {
-    /// An import whose keys begin to arrive.
-    #[must_use]
-    pub const fn new(dialect: Dialect) -> Self {
-        let phase = Phase::Copying;
-        Self { phase, dialect }
-    }
-
     /// The present phase.
     #[must_use]
     pub const fn phase(&self) -> Phase {
@@ -124,10 +94,7 @@ impl ImportMachine {
     pub const fn stage(&self) -> Option<Stage> {
         Some(match self.phase {
             Phase::Copying | Phase::CatchingUp => Stage::Copying,
-            Phase::Following
-            | Phase::Paused { .. }
-            | Phase::Acknowledging { .. }
-            | Phase::Verifying { .. } => Stage::Following,
+            Phase::Following | Phase::Paused { .. } => Stage::Following,
             Phase::Requested { .. } | Phase::Granted { .. } => Stage::Paused,
             Phase::Done => return None,
         })
@@ -155,9 +122,7 @@ impl ImportMachine {
             (Phase::Copying, Event::SnapshotEnded) => {
                 self.enter(Phase::CatchingUp, Action::AwaitReplicas)
             }
-
-            // The dialect of Valkey.
-            (Phase::CatchingUp, Event::Replicated) if self.dialect == Dialect::Valkey => {
+            (Phase::CatchingUp, Event::Replicated) => {
                 self.enter(Phase::Following, Action::RequestPause)
             }
             (Phase::Following, Event::ChangesEnded) => {
@@ -176,29 +141,11 @@ impl ImportMachine {
                 self.take_over(lease_end, now)
             }
 
-            // The dialect of Redis.
-            (Phase::CatchingUp | Phase::Verifying { .. }, Event::Replicated) => {
-                Ok(Some(Action::InspectSource))
+            (Phase::Paused { since }, Event::ReplicasLag(replicas))
+                if now.minus(since) > REPLICATION_TIME_MAX =>
+            {
+                Err(Failure::ReplicasLag(replicas))
             }
-            (Phase::CatchingUp, Event::Inspected { .. }) => {
-                let lease_end = now.plus(REDIS_LEASE);
-                self.enter(Phase::Acknowledging { lease_end }, Action::RequestPause)
-            }
-            (Phase::Acknowledging { lease_end }, Event::ChangesEnded) => {
-                let since = now;
-                self.enter(Phase::Verifying { since, lease_end }, Action::AwaitReplicas)
-            }
-            (Phase::Verifying { lease_end, .. }, Event::Inspected { awaits_takeover }) => {
-                if !awaits_takeover && Rule::RedisSourceIsInspected.holds() {
-                    return Err(Failure::SourceGaveUp);
-                }
-                self.take_over(lease_end, now)
-            }
-
-            (
-                Phase::Paused { since } | Phase::Verifying { since, .. },
-                Event::ReplicasLag(replicas),
-            ) if now.minus(since) > REPLICATION_TIME_MAX => Err(Failure::ReplicasLag(replicas)),
             (_, Event::SnapshotEnded | Event::ChangesEnded | Event::Granted) => {
                 Err(Failure::UnexpectedFromSource)
             }

@@ -15,18 +15,10 @@ mod rule;
 mod stage;
 
 pub use failure::Failure;
-pub use stage::{Dialect, Operation, Stage};
+pub use stage::{Operation, Stage};
 
 use dovetail_base::Micros;
 
 /// How long a target that runs Dovetail may use `FAILOVER-GRANTED`, counted from its
 /// `REQUEST-FAILOVER`.
 pub const LEASE: Micros = Micros::from_secs(2);
-
-/// How long a target may take slots from a source that runs Redis, counted from its first `ACK`.
-/// The source begins its pause later.
-pub const REDIS_LEASE: Micros = Micros::from_secs(5);
-
-/// A source that runs Redis must pause writes for at least this time, which is its default. That
-/// leaves time to tell it of a late takeover.
-pub const REDIS_PAUSE_TIMEOUT_MIN: Micros = REDIS_LEASE.times(2);

@@ -13,8 +13,6 @@ pub(super) enum Rule {
     TargetNeedsGrant,
     /// The target ignores a grant that arrives after its lease.
     TargetKeepsLease,
-    /// The target takes over from Redis only if Redis still pauses writes.
-    RedisSourceIsInspected,
     /// A client cannot cancel an export after the grant.
     GrantCannotBeCancelled,
     /// A broken connection does not end an export after the grant.

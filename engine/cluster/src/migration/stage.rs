@@ -1,4 +1,4 @@
-//! The properties of a slot migration that clients see: its direction, its dialect and its stage.
+//! The properties of a slot migration that clients see: its direction and its stage.
 
 use super::rule::Rule;
 
@@ -20,15 +20,6 @@ impl Operation {
             Self::Import => "IMPORT",
         }
     }
-}
-
-/// The protocol of a slot migration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Dialect {
-    /// The other node runs Dovetail or Valkey.
-    Valkey,
-    /// The other node runs Redis.
-    Redis,
 }
 
 /// The progress of a slot migration, as clients see it. A stage covers one or more phases.

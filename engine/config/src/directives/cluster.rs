@@ -213,9 +213,8 @@ group! {
         "cluster-preferred-endpoint-type", choice::<EndpointType>(), Mutable(ClusterBus), Live;
 
         /// Addresses of nodes that receive `masterauth` without first proving that they know it. Redis and
-        /// Valkey nodes need this, because they cannot provide the proof. Redis nodes at these addresses can
-        /// also fetch slots with their internal secret. List IP addresses or subnets in one string, such as
-        /// `"10.0.1.7 10.0.2.0/24"`. Not needed with `tls-cluster yes`.
+        /// Valkey nodes need this, because they cannot provide the proof. List IP addresses or subnets in one
+        /// string, such as `"10.0.1.7 10.0.2.0/24"`. Not needed with `tls-cluster yes`.
         cluster_trusted_networks: Text = Text::default(),
         "cluster-trusted-networks",
         Kind::Checked { shape: "IP addresses or subnets", check: check_subnets }, Mutable(ClusterBus), Live;

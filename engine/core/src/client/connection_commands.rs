@@ -4,7 +4,7 @@
 
 use super::session::SessionFlags;
 use crate::acl::log_denial;
-use crate::cluster::{INTERNAL_USER, log_in_internal};
+use crate::cluster::NO_MIGRATION_WITH_REDIS;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
 use crate::pubsub::drop_subscriptions;
 use crate::replication::warn_of_sentinel;
@@ -91,13 +91,12 @@ fn auth(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return on_busy_notice(ctx, password);
     }
 
-    // Nodes of a Redis cluster log in with a shared secret, which is no ACL user.
-    let is_internal = user == INTERNAL_USER
-        && log_in_internal(ctx, password).inspect_err(|_| log_failed_login(ctx, user, args))?;
-    if !is_internal {
-        authenticate(ctx, user, password, args)?;
+    // A node of Redis logs in under this name to import slots. No ACL user has a space in its name.
+    if user == b"internal connection" && ctx.server.cluster.is_some() {
+        return Err(NO_MIGRATION_WITH_REDIS);
     }
 
+    authenticate(ctx, user, password, args)?;
     ctx.reply.ok();
     Ok(())
 }

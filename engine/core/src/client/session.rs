@@ -110,10 +110,8 @@ impl SessionFlags {
     /// The client has connected to `quorum-discovery-port`, and takes this server for a sentinel.
     pub(crate) const DISCOVERY: Self = Self(1 << 43);
 
-    /// The peer is a cluster node in a slot migration. `cluster::slot_migration` reads its input.
+    /// The peer is the source of a slot migration. `cluster::slot_migration` reads its input.
     pub(crate) const SLOT_PEER: Self = Self(1 << 36);
-    /// Such a peer has logged in with the internal secret of Redis. It gets the keys, and is no user.
-    pub(crate) const INTERNAL: Self = Self(1 << 56);
     /// The running command is a change from the primary outside any transaction or script, so it may wait for a long
     /// computation.
     pub(crate) const LONE_CHANGE: Self = Self(1 << 37);

@@ -28,11 +28,12 @@ mod slot_cleanup;
 pub(crate) mod slot_migration;
 mod trim_stats;
 
-pub(crate) use commands::{SlotStates, await_cluster, cluster_state, follow_snapshot};
+pub(crate) use commands::{
+    NO_MIGRATION_WITH_REDIS, SlotStates, await_cluster, cluster_state, follow_snapshot,
+};
 pub(crate) use fanout::{FanoutQueue, Fanouts};
 pub(crate) use redirect::client_side;
 pub(crate) use slot_migration::jobs::settled_slots;
-pub(crate) use slot_migration::redis::internal::{INTERNAL_USER, log_in_internal};
 pub(crate) use slot_migration::state::SlotMigrations;
 pub(crate) use trim_stats::migration_fields;
 
@@ -53,7 +54,6 @@ use slot_cleanup::{SlotCleanup, continue_slot_flush, next_slot_flush};
 use slot_migration::export::Exports;
 use slot_migration::handover::Handovers;
 use slot_migration::import::Imports;
-use slot_migration::redis::internal::InternalConnections;
 use slot_migration::requests::SlotRequests;
 use slot_migration::{fail_overtaken_imports, show_adopted_slots};
 use std::rc::Rc;
@@ -68,7 +68,6 @@ pub(crate) struct Node {
     exports: Exports,
     imports: Imports,
     requests: SlotRequests,
-    internal: InternalConnections,
     handovers: Handovers,
     /// When the timers of the migrations are checked next.
     next_tick: Micros,

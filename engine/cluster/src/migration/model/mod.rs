@@ -3,7 +3,7 @@
 //! Shape: `world` joins the real [`ExportMachine`](super::export::ExportMachine) and
 //! [`ImportMachine`](super::import::ImportMachine) with a connection, a bus, a disk and a clock.
 //! Messages are late or lost, the connection breaks, either node freezes or restarts, timers fire,
-//! and clients cancel. `redis_source` does the same for an import from Redis.
+//! and clients cancel.
 //! The claim: the target never accepts writes while the source does, or after the source has
 //! accepted a write that the target lacks. The source accepts none after a takeover, so it does not
 //! drop the target's writes. It reports success only if the target has taken over.
@@ -25,51 +25,33 @@
 //!    heartbeats with the source before it serves.
 //! 8. The slot record keeps what a majority has confirmed (the model of `dovetail-quorum`), and the
 //!    question for the outcome ends the import. The simulations test that with whole servers.
-//! 9. A source that runs Redis does not cancel between its answer to the last inspection and the
-//!    takeover. It hears of a takeover within five seconds.
 //!
 //! Failovers of shards that are not linearizable are left out: they can lose writes by design.
 //! So the claim says nothing about the writes of a third node that takes slots from the source.
 
-mod redis_source;
 mod world;
 
 use super::rule::Rule;
-use redis_source::RedisImport;
 use std::collections::{BTreeSet, VecDeque};
-use std::fmt::Debug;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
-use world::{Target, World};
-
-/// The state of two nodes, and of all that is between them.
-trait State: Clone + Eq + Hash {
-    type Step: Copy + Debug + 'static;
-
-    /// All that can happen. A step that is impossible in a state leaves it unchanged.
-    const STEPS: &'static [Self::Step];
-
-    fn apply(&mut self, step: Self::Step);
-
-    /// Whether the claim of the model is false in this state.
-    fn breaks_claim(&self) -> bool;
-}
+use world::{Step, Target, World};
 
 /// Visits each state that can follow `start`. Returns their number, or the shortest way to one that
 /// `is_wanted`.
-fn explore<S: State>(start: S, is_wanted: impl Fn(&S) -> bool) -> Result<usize, Vec<S::Step>> {
+fn explore(start: World, is_wanted: impl Fn(&World) -> bool) -> Result<usize, Vec<Step>> {
     let mut seen = BTreeSet::from([fingerprint(&start)]);
     // How each state was reached: from which other one, and by which step.
-    let mut origins: Vec<(Option<usize>, S::Step)> = Vec::new();
+    let mut origins: Vec<(Option<usize>, Step)> = Vec::new();
     let mut queue = VecDeque::from([(None, start)]);
 
     while let Some((number, state)) = queue.pop_front() {
         if is_wanted(&state) {
             let way = std::iter::successors(number, |number: &usize| origins[*number].0);
-            let way: Vec<S::Step> = way.map(|number| origins[number].1).collect();
+            let way: Vec<Step> = way.map(|number| origins[number].1).collect();
             return Err(way.into_iter().rev().collect());
         }
 
-        for &step in S::STEPS {
+        for &step in World::STEPS {
             let mut next = state.clone();
             next.apply(step);
             if next != state && seen.insert(fingerprint(&next)) {
@@ -89,14 +71,14 @@ fn fingerprint(state: &impl Hash) -> u64 {
 
 /// Asserts that no order of events breaks the claim, and that there are at least so many states.
 #[track_caller]
-fn assert_one_writer<S: State>(start: S, states_min: usize) {
-    let states = explore(start, S::breaks_claim).unwrap();
+fn assert_one_writer(start: World, states_min: usize) {
+    let states = explore(start, World::breaks_claim).unwrap();
     assert!(states >= states_min, "only {states} states");
 }
 
 #[track_caller]
-fn assert_needed<S: State>(rule: Rule, start: S) {
-    let found = rule.without(|| explore(start, S::breaks_claim));
+fn assert_needed(rule: Rule, start: World) {
+    let found = rule.without(|| explore(start, World::breaks_claim));
     assert!(found.is_err(), "{rule:?} is not needed");
 }
 
@@ -111,29 +93,14 @@ fn one_node_accepts_writes_if_the_target_runs_valkey() {
 }
 
 #[test]
-fn one_node_accepts_writes_if_the_target_runs_redis() {
-    assert_one_writer(World::new(Target::Redis), 6_000);
-}
-
-#[test]
 fn one_node_accepts_writes_between_linearizable_shards() {
     assert_one_writer(World::new(Target::Linearizable), 4_000);
-}
-
-#[test]
-fn one_node_accepts_writes_if_the_source_runs_redis() {
-    assert_one_writer(RedisImport::new(), 1_000);
 }
 
 /// A model in which nothing moves would also have only one writer.
 #[test]
 fn the_slots_can_move_and_can_stay_after_a_grant() {
-    for target in [
-        Target::Dovetail,
-        Target::Valkey,
-        Target::Redis,
-        Target::Linearizable,
-    ] {
+    for target in [Target::Dovetail, Target::Valkey, Target::Linearizable] {
         assert!(
             explore(World::new(target), World::has_moved).is_err(),
             "{target:?}"
@@ -143,7 +110,6 @@ fn the_slots_can_move_and_can_stay_after_a_grant() {
             "{target:?}"
         );
     }
-    assert!(explore(RedisImport::new(), RedisImport::has_moved).is_err());
 }
 
 #[test]
@@ -152,12 +118,11 @@ fn each_rule_is_needed() {
         (Rule::PauseHoldsWrites, Target::Dovetail),
         (Rule::GrantIsSavedFirst, Target::Dovetail),
         (Rule::GrantIsSavedFirst, Target::Valkey),
-        (Rule::GrantIsSavedFirst, Target::Redis),
         (Rule::TargetNeedsGrant, Target::Dovetail),
         (Rule::TargetKeepsLease, Target::Dovetail),
         (Rule::GrantCannotBeCancelled, Target::Dovetail),
         (Rule::GrantOutlivesConnection, Target::Dovetail),
-        (Rule::GrantOutlivesFaults, Target::Redis),
+        (Rule::GrantOutlivesFaults, Target::Valkey),
         (Rule::SourceWaitsForExpiry, Target::Dovetail),
         (Rule::OnlyLeasesExpire, Target::Valkey),
         (Rule::ClaimIsRespected, Target::Dovetail),
@@ -172,6 +137,4 @@ fn each_rule_is_needed() {
     for (rule, target) in cases {
         assert_needed(rule, World::new(target));
     }
-    assert_needed(Rule::RedisSourceIsInspected, RedisImport::new());
-    assert_needed(Rule::TargetKeepsLease, RedisImport::new());
 }

@@ -4,10 +4,9 @@
 //! message is one that is never read. A target that is cut off needs none either: it serves its
 //! clients, and no heartbeat happens.
 
-use super::State;
 use crate::migration::export::{self, BusFacts, ExportMachine, GRANT_EXPIRY, Phase, SlotLoss};
 use crate::migration::import::{self, ImportMachine};
-use crate::migration::{Dialect, Failure, LEASE, Operation};
+use crate::migration::{Failure, LEASE, Operation};
 use dovetail_base::Micros;
 use dovetail_base::node_id::{ID_DIGITS, NodeId};
 use std::collections::VecDeque;
@@ -21,7 +20,6 @@ const TIME_MAX: Micros = TIME_STEP.times(4);
 pub(super) enum Target {
     Dovetail,
     Valkey,
-    Redis,
     /// Dovetail, and both shards are linearizable.
     Linearizable,
 }
@@ -156,14 +154,10 @@ pub(super) struct World {
 impl World {
     /// The target has just accepted the migration.
     pub(super) fn new(target: Target) -> Self {
-        let dialect = match target {
-            Target::Redis => Dialect::Redis,
-            _ => Dialect::Valkey,
-        };
         let mut world = Self {
             target,
             now: Micros(0),
-            export: Some(ExportMachine::new(dialect)),
+            export: Some(ExportMachine::default()),
             open_grant: Entry::Absent,
             revocation: Entry::Absent,
             is_revocation_stale: false,
@@ -173,8 +167,8 @@ impl World {
             to_target: VecDeque::new(),
             to_source: VecDeque::new(),
             closed_at: None,
-            // With their events translated, Valkey and Redis behave like this machine, too.
-            import: Some(ImportMachine::new(Dialect::Valkey)),
+            // Valkey behaves like this machine, too.
+            import: Some(ImportMachine::default()),
             is_target_forgotten: false,
             has_taken_over: false,
             is_last_change_sent: false,
@@ -218,7 +212,7 @@ impl World {
             return;
         };
         match export.step(event, self.now) {
-            Ok(None | Some(Action::BeginCopy | Action::PingTarget)) => {}
+            Ok(None | Some(Action::PingTarget)) => {}
             Ok(Some(Action::WithholdSlots)) => self.withholds_slots = true,
             Ok(Some(Action::RequestAck)) => self.send_to_target(ToTarget::Ack),
             Ok(Some(Action::EndSnapshot)) => {
@@ -392,7 +386,7 @@ impl World {
             Micros(0)
         };
         match import.step(event, now) {
-            Ok(None | Some(Action::AwaitReplicas | Action::InspectSource)) => {}
+            Ok(None | Some(Action::AwaitReplicas)) => {}
             Ok(Some(Action::RequestPause)) => self.send_to_source(ToSource::RequestPause),
             Ok(Some(Action::RequestGrant)) => self.send_to_source(ToSource::RequestGrant),
             Ok(Some(Action::TakeOver)) => {
@@ -443,12 +437,9 @@ impl World {
             self.answered_ping = None;
         }
     }
-}
 
-impl State for World {
-    type Step = Step;
-
-    const STEPS: &'static [Step] = &[
+    /// All that can happen. A step that is impossible in a state leaves it unchanged.
+    pub(super) const STEPS: &[Step] = &[
         Step::Wait,
         Step::SourceSends,
         Step::SourceReads,
@@ -475,7 +466,7 @@ impl State for World {
         Step::ThirdNodeTakesAllSlots,
     ];
 
-    fn apply(&mut self, step: Step) {
+    pub(super) fn apply(&mut self, step: Step) {
         let is_open = self.closed_at.is_none();
         let is_target_up = !self.is_target_forgotten;
         let stage = self.export.and_then(|export| export.stage());
@@ -490,7 +481,6 @@ impl State for World {
             Step::SourceSeesClose if is_open => {
                 self.close();
                 self.step_export(export::Event::ConnectionLost(None));
-                self.step_export(export::Event::StreamClosed);
             }
             Step::SourceTicks => self.source_ticks(false),
             Step::SourceTimesOut => self.source_ticks(true),
@@ -542,7 +532,8 @@ impl State for World {
         self.normalize();
     }
 
-    fn breaks_claim(&self) -> bool {
+    /// Whether the claim of the model is false in this state.
+    pub(super) fn breaks_claim(&self) -> bool {
         let has_source_written = self.source_accepts_writes() || self.has_unsent_write;
         self.has_false_success || (self.target_accepts_writes() && has_source_written)
     }

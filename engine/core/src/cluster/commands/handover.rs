@@ -1,11 +1,11 @@
 //! The variants of CLUSTER's slot subcommands for a linearizable shard, which has a slot record.
 
 use super::bus;
-use super::migration::{add_job, view};
+use super::migration::{add_job, check_peer, view};
 use crate::cluster::slot_migration::handover::OTHER_MODE;
 use crate::cluster::slot_migration::inquiry::{DECLINED, TAKEN};
 use crate::cluster::slot_migration::record::SlotRecord;
-use crate::cluster::slot_migration::state::{Dialect, Job, Operation, Stage};
+use crate::cluster::slot_migration::state::{Job, Operation, Stage};
 use crate::ctx::ServerCtx;
 use dovetail_cluster::{NodeId, SlotChange, SlotSet};
 use dovetail_command::ctx::BlockedOn;
@@ -33,22 +33,6 @@ pub(super) fn check_primary(ctx: &ServerCtx<'_>) -> Outcome {
         Err(UNCONFIRMED)
     } else {
         Ok(())
-    }
-}
-
-/// The protocol of a migration with `node`. That of Redis has no slot record, so a linearizable shard refuses it.
-pub(super) fn dialect_with(ctx: &ServerCtx<'_>, node: NodeId) -> Result<Dialect, CmdError> {
-    match ctx
-        .server
-        .cluster
-        .as_deref()
-        .and_then(|bus| bus.secret_of(node))
-    {
-        None => Ok(Dialect::Valkey),
-        Some(_) if ctx.server.replication.is_linearizable() => {
-            Err(CmdError::text(format!("ERR {OTHER_MODE}")))
-        }
-        Some(_) => Ok(Dialect::Redis),
     }
 }
 
@@ -202,7 +186,7 @@ fn import_slot(ctx: &mut ServerCtx<'_>, slot: u16, source: NodeId) -> Outcome {
         let text = format!("ERR Node {source} is not the owner of hash slot {slot}");
         return Err(CmdError::text(text));
     }
-    dialect_with(ctx, source)?;
+    check_peer(ctx, source)?;
 
     let slots: SlotSet = [slot].into_iter().collect();
     if ctx.server.migrations.overlapping(&slots).is_some() {

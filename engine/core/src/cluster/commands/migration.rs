@@ -5,7 +5,8 @@ use super::topology::text_field;
 use super::{bus, handover, replicas, slot_pairs, valid_slot};
 use crate::client::SessionFlags;
 use crate::cluster::SlotMigrations;
-use crate::cluster::slot_migration::state::{Dialect, ESTABLISHED, Job, Operation, Stage};
+use crate::cluster::slot_migration::handover::OTHER_MODE;
+use crate::cluster::slot_migration::state::{ESTABLISHED, Job, Operation, Stage};
 use crate::ctx::{Caller as _, ServerCtx};
 use dovetail_base::ids::PRIMARY;
 use dovetail_base::number::parse_i64;
@@ -22,6 +23,11 @@ const OVERLAP: CmdError = CmdError::fixed("ERR Slot ranges in migrations overlap
 /// nodes.
 const HALF_MOVED: CmdError = CmdError::fixed(
     "ERR A move of these slots by SETSLOT was not finished. redis-cli --cluster fix finishes it",
+);
+
+/// Redis has its own protocol for atomic slot migration, which it has not published.
+pub(crate) const NO_MIGRATION_WITH_REDIS: CmdError = CmdError::fixed(
+    "ERR Dovetail does not support atomic slot migration with Redis. Use redis-cli --cluster reshard",
 );
 
 /// Returns this node's current view of the cluster. Like [`bus`], it delays the reply until `nodes.conf` is saved.
@@ -109,11 +115,7 @@ pub(super) fn migrate_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome
         if target == view.me().id {
             return refuse("ERR Target node can not be this node.");
         }
-        if handover::dialect_with(ctx, target)? == Dialect::Redis {
-            return refuse(
-                "ERR The target runs Redis, which must ask for the slots. Send it CLUSTER MIGRATION IMPORT",
-            );
-        }
+        check_peer(ctx, target)?;
         check_export(&view, ctx.server.migrations, &slots)?;
         let overlaps = |other: &ExportRequest| slots.iter().any(|slot| other.slots.has(slot));
         if requests.iter().any(overlaps) {
@@ -147,12 +149,22 @@ pub(super) fn migrate_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome
     Ok(())
 }
 
+/// Refuses a migration to or from `node` if that runs Redis.
+pub(super) fn check_peer(ctx: &ServerCtx<'_>, node: NodeId) -> Outcome {
+    let bus = ctx.server.cluster.as_deref();
+    if !bus.is_some_and(|bus| bus.runs_redis(node)) {
+        return Ok(());
+    }
+
+    // A linearizable shard cannot move slots key by key either, so it must not suggest that.
+    if ctx.server.replication.is_linearizable() {
+        return Err(CmdError::text(format!("ERR {OTHER_MODE}")));
+    }
+    Err(NO_MIGRATION_WITH_REDIS)
+}
+
 /// Checks that this node owns `slots`, and that no other migration moves them.
-pub(in crate::cluster) fn check_export(
-    view: &ClusterView,
-    migrations: &SlotMigrations,
-    slots: &SlotSet,
-) -> Outcome {
+fn check_export(view: &ClusterView, migrations: &SlotMigrations, slots: &SlotSet) -> Outcome {
     if !slots.iter().all(|slot| view.is_mine(slot)) {
         return refuse("ERR Slots are not served by this node.");
     }
@@ -446,7 +458,7 @@ fn write_status(reply: &mut Reply<'_>, job: &Job) {
     text_field(reply, "operation", operation);
     text_field(reply, "state", state);
     text_field(reply, "last_error", &job.message);
-    reply.field("retries").count(job.retries);
+    reply.field("retries").count(0);
     reply.field("create_time").unsigned(job.created_ms);
     reply.field("start_time").unsigned(job.created_ms);
     reply.field("end_time").unsigned(ended_ms.unwrap_or(0));
@@ -480,18 +492,13 @@ fn import(ctx: &mut ServerCtx<'_>, view: &ClusterView, args: &Args<'_>) -> Outco
         return Err(OVERLAP);
     }
 
+    check_peer(ctx, source)?;
     handover::check_old_keys(ctx, &slots)?;
 
     let id = NodeId::random(ctx.rng);
     let nodes = [source, me.id];
     let unix_ms = ctx.now.unix_ms();
-    let mut job = Job::new(id, Operation::Import, slots, nodes, unix_ms);
-    job.dialect = handover::dialect_with(ctx, source)?;
-    if job.dialect == Dialect::Redis {
-        // Redis is not asked to connect. This node fetches the keys.
-        check_room(ctx, view, &job.slots)?;
-        job.enter(Stage::Connecting, unix_ms);
-    }
+    let job = Job::new(id, Operation::Import, slots, nodes, unix_ms);
     add_job(ctx, job);
     ctx.reply.bulk(&id.digits());
     Ok(())

@@ -16,7 +16,7 @@ mod slots;
 mod topology;
 mod trim;
 
-pub(super) use migration::check_export;
+pub(crate) use migration::NO_MIGRATION_WITH_REDIS;
 pub(crate) use replicas::{SlotStates, follow_snapshot};
 
 use crate::client::SessionFlags;
@@ -356,9 +356,7 @@ fn valid_slot(number: impl TryInto<u16>) -> Option<u16> {
 }
 
 /// Reads pairs of a first and a last slot, with the errors of Redis.
-pub(super) fn slot_pairs<'w>(
-    args: impl IntoIterator<Item = &'w [u8]>,
-) -> Result<SlotSet, CmdError> {
+fn slot_pairs<'w>(args: impl IntoIterator<Item = &'w [u8]>) -> Result<SlotSet, CmdError> {
     let mut slots = SlotSet::default();
     let mut args = args.into_iter();
     while let Some(first) = args.next() {

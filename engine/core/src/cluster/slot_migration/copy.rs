@@ -38,13 +38,15 @@ const STEPS_AHEAD: usize = 1024;
 const PRESIZED_ELEMENTS_MIN: usize = 256;
 
 impl Export {
+    const fn output(&mut self) -> Output<'_> {
+        Output::new(&mut self.queue, &mut self.presize)
+    }
+
     /// Prepares to announce the value of `entry` with PRESIZE, if it is a hash or set that moves to disk in pages. The target
     /// and its replicas can then fill these pages one after the other.
     fn plan_presize(&mut self, keyspace: &Keyspace, entry: Entry<'_>) {
         self.presize = None;
-        // Redis does not have the command.
-        if self.redis.is_none()
-            && let Some(tier) = keyspace.tier()
+        if let Some(tier) = keyspace.tier()
             && let Some(value @ (Value::Hash(table) | Value::Set(table))) = object_in_memory(entry)
             && table.len() >= PRESIZED_ELEMENTS_MIN
             && tier.moves_in_pages(value)
@@ -96,7 +98,7 @@ impl Export {
             // The first pages must be read before anything can be queued.
             Some(PagedKey::START)
         } else {
-            let output = Output::new(&mut self.queue, self.redis.is_some(), &mut self.presize);
+            let output = Output::new(&mut self.queue, &mut self.presize);
             paged.add_part(output, from)?
         };
         if let Some(next) = next {

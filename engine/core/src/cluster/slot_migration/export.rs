@@ -12,14 +12,13 @@ use super::grant::{
     RestoredGrant, bus_event, moved_slots, offer_outcome, ping_target, revoke_grant,
 };
 use super::handover::{change_record, keeps_record};
-use super::jobs::{ACK_PERIOD, fail_migration, hide_arriving_keys, show_stage};
-use super::paged_key::{Output, PagedKey};
+use super::jobs::{ACK_PERIOD, fail_migration, hide_arriving_keys, show_stage, write_sync};
+use super::paged_key::PagedKey;
 use super::record::Offer;
-use super::redis::target::{RedisTarget, check_if_complete};
-use super::state::{Dialect, Stage};
+use super::state::Stage;
 use super::transfer::{ChangedKey, Transfer};
 use crate::client::WritePause;
-use crate::outbound::{Purpose, address_of_node, connect_to_node};
+use crate::outbound::{Purpose, address_of_node, close_connection, connect_to_node};
 use crate::server_state::{Pace, ServerState};
 use crate::tiering::HeldValue;
 use crate::{AT_ONCE, NEVER};
@@ -28,11 +27,11 @@ use dovetail_base::{DbIndex, Micros};
 use dovetail_cluster::migration::Failure;
 use dovetail_cluster::migration::export::{Action, Event, ExportMachine, Phase};
 use dovetail_cluster::{ClusterView, NodeId, SlotSet};
-use dovetail_command::key_commands::CommandOutput as _;
 use dovetail_dataset::value::table::Presize;
 use dovetail_resp::{Args, ValueReader};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
+use dovetail_seam::poller::Close;
 use std::rc::Rc;
 
 /// More data is given to the poller while it has fewer unsent bytes than this.
@@ -53,13 +52,11 @@ pub(super) struct Export {
     /// The view of the cluster in which this node last checked that it still owns the slots.
     view: Option<Rc<ClusterView>>,
 
-    /// The connection to the target. With Redis, it carries only questions.
+    /// The connection to the target.
     pub(super) ticket: ConnectTicket,
     pub(super) is_connected: bool,
-    /// The other connections, if the target runs Redis.
-    pub(super) redis: Option<RedisTarget>,
     pub(super) reader: ValueReader,
-    /// The number of replies that Valkey's handshake still needs.
+    /// The number of replies that the handshake still needs.
     pub(super) missing_replies: usize,
     /// When the target last showed that it is alive.
     pub(super) heard_at: Micros,
@@ -96,7 +93,7 @@ impl Export {
     /// Gives `event` to the machine, and fails the job if the machine says so.
     pub(super) fn handle(&mut self, server: &mut ServerState, event: Event) {
         if let Err(failure) = self.step(server, event) {
-            self.fail(server, &failure);
+            fail_migration(server, self.name, failure);
         }
     }
 
@@ -114,14 +111,13 @@ impl Export {
 
         match action {
             None => {}
-            Some(Action::BeginCopy) => self.begin_copy(server),
-            Some(Action::RequestAck) => self.request_ack(),
+            Some(Action::RequestAck) => self.send(b"ACK"),
             Some(Action::EndSnapshot) => {
-                self.end_snapshot(server);
+                self.send(b"SNAPSHOT-EOF");
                 hide_arriving_keys(server);
             }
-            Some(Action::AnnouncePause) => self.announce_pause(),
-            Some(Action::SendGrant) => self.send_grant(),
+            Some(Action::AnnouncePause) => self.send(b"PAUSED"),
+            Some(Action::SendGrant) => self.send(b"FAILOVER-GRANTED"),
             Some(Action::RecordOffer { shard }) => {
                 let offset = self.record_offer(server, shard);
                 self.step(server, Event::OfferRecorded { offset })?;
@@ -141,13 +137,9 @@ impl Export {
         Ok(())
     }
 
-    /// Ends the job as failed.
-    fn fail(&self, server: &mut ServerState, failure: &Failure) {
-        if let Some(job) = server.migrations.find_running(self.name) {
-            // Redis would try again each second, and skip the same commands.
-            job.is_given_up |= *failure == Failure::TargetCannotStore;
-        }
-        fail_migration(server, self.name, failure);
+    /// Adds a message of `CLUSTER SYNCSLOTS` to the queue.
+    fn send(&mut self, subcommand: &[u8]) {
+        write_sync(&mut self.queue, &[subcommand]);
     }
 
     /// Ends the job as successful and logs it, now that the target owns the slots.
@@ -211,15 +203,10 @@ impl Export {
         }
         self.select(db);
         if is_newer {
-            self.output()
-                .optional(&args.iter_from(0).collect::<Vec<_>>())
+            write::optional(&mut self.queue, &args.iter_from(0).collect::<Vec<_>>())
         } else {
             write::request(&mut self.queue, args)
         }
-    }
-
-    pub(super) const fn output(&mut self) -> Output<'_> {
-        Output::new(&mut self.queue, self.redis.is_some(), &mut self.presize)
     }
 
     /// Queues a SELECT, unless the target is in the database `db` already.
@@ -231,7 +218,7 @@ impl Export {
 
     /// Whether the poller has sent enough to be given more data for the target.
     pub(super) fn has_room(&self, server: &ServerState) -> bool {
-        self.unsent(server) < UNSENT_BYTES_MAX
+        server.outbound.unsent(self.ticket) < UNSENT_BYTES_MAX
     }
 
     /// Whether the bus has a view that [`Self::follow_view`] has not seen.
@@ -303,11 +290,10 @@ impl Export {
         let now = server.now.monotonic;
         if stage != Stage::Connecting && now.minus(self.keepalive_at) >= ACK_PERIOD {
             self.keepalive_at = now;
-            self.keep_alive(server);
+            self.send(b"ACK");
         }
 
         self.give_queue(server);
-        check_if_complete(server, self);
         if let Some(job) = server.migrations.find_running(self.name) {
             job.unsent_bytes = self.queue.len() as u64;
         }
@@ -325,8 +311,8 @@ impl Export {
 
         // A negative limit means that any backlog is short enough.
         let limit = server.config.cluster.slot_migration_max_failover_repl_bytes;
-        let is_within_limit =
-            usize::try_from(limit).is_ok_and(|limit| self.unsent(server) <= limit);
+        let unsent = server.outbound.unsent(self.ticket);
+        let is_within_limit = usize::try_from(limit).is_ok_and(|limit| unsent <= limit);
         let ready = Event::ReadyToPause {
             is_backlog_short: is_within_limit || limit < 0,
             is_saved: server.is_cluster_settled(),
@@ -337,8 +323,11 @@ impl Export {
     /// Hands the queue to the poller if most of the previous data was sent, and decides whether to
     /// throttle writes.
     fn give_queue(&mut self, server: &mut ServerState) {
-        if self.has_room(server) && !self.queue.is_empty() {
-            self.flush(server);
+        if self.has_room(server)
+            && !self.queue.is_empty()
+            && let Some(output) = server.outbound.output(self.ticket)
+        {
+            output.splice(std::mem::take(&mut self.queue).into());
         }
         let limit = if self.is_throttled {
             QUEUE_BYTES_LOW
@@ -379,19 +368,11 @@ impl Exports {
         let Some(job) = server.migrations.find_running(name) else {
             return;
         };
-        let (target, dialect) = (job.target, job.dialect);
+        let target = job.target;
         let slots = job.slots.clone();
-        // A target that runs Redis has opened the main connection itself.
-        let redis = match dialect {
-            Dialect::Redis => job.conn.map(RedisTarget::new),
-            Dialect::Valkey => None,
-        };
         job.enter(Stage::Connecting, now.unix_ms());
 
         let Some(address) = address_of_node(server, target) else {
-            if let Some(redis) = redis {
-                redis.close(server);
-            }
             fail_migration(server, name, "the address of the target is unknown");
             return;
         };
@@ -401,11 +382,10 @@ impl Exports {
         self.all.push(Export {
             name,
             target,
-            machine: ExportMachine::new(dialect),
+            machine: ExportMachine::default(),
             view: None,
             ticket,
             is_connected: false,
-            redis,
             reader: ValueReader::new(MESSAGE_BYTES_MAX),
             missing_replies: 0,
             heard_at: now.monotonic,
@@ -426,7 +406,7 @@ impl Exports {
         self.all.retain(|export| {
             let is_running = server.migrations.find_running(export.name).is_some();
             if !is_running {
-                export.close(server);
+                close_connection(server, export.ticket, Close::Now);
             }
             is_running
         });
@@ -453,7 +433,7 @@ impl Exports {
             if server.migrations.find_running(export.name).is_some()
                 && let Err(failure) = export.advance(server)
             {
-                export.fail(server, &failure);
+                fail_migration(server, export.name, failure);
             }
         }
     }
@@ -462,7 +442,7 @@ impl Exports {
     pub(super) fn complete_exports(&mut self, server: &mut ServerState) {
         for export in &mut self.all {
             if let Err(failure) = export.follow_view(server) {
-                export.fail(server, &failure);
+                fail_migration(server, export.name, failure);
             }
         }
     }

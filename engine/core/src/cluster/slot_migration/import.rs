@@ -8,9 +8,8 @@
 
 use super::handover::{change_record, keeps_record};
 use super::jobs::{fail_migration, hide_arriving_keys, note_ack, show_stage, write_sync};
-use super::redis::source::RedisSource;
 use super::replicas::{announce_end, announce_import};
-use super::state::{Dialect, Stage};
+use super::state::Stage;
 use super::table::SlotEvent;
 use crate::client::{Conn, SessionFlags};
 use crate::cluster::slot_cleanup::empty_slot_now;
@@ -18,7 +17,6 @@ use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{
     Dispatcher, ReplayError, Source, check_maxmemory, find_command, replay_change,
 };
-use crate::outbound::ConnectionEvent;
 use crate::replication::has_arg;
 use crate::server_state::{Pace, ServerState, TimeSlice};
 use crate::stats::{Job, error_text};
@@ -36,7 +34,7 @@ use dovetail_command::keys::keys_of;
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_resp::{Args, ReplyBuf};
 use dovetail_seam::log_event;
-use dovetail_seam::machine::{self, ConnectTicket};
+use dovetail_seam::machine;
 use dovetail_seam::poller::Reading;
 
 /// Reading from the source stops when this many received bytes are waiting to be executed.
@@ -91,21 +89,13 @@ impl ReplicaWait {
     }
 }
 
-/// How this node is connected with the source.
-#[derive(Debug)]
-enum Peer {
-    /// The source has connected to this node.
-    Valkey(ConnId),
-    /// This node connects to the source.
-    Redis(Box<RedisSource>),
-}
-
 /// One slot migration from another node to this node.
 #[derive(Debug)]
 pub(super) struct Import {
     pub(super) name: NodeId,
     machine: ImportMachine,
-    peer: Peer,
+    /// The connection from the source.
+    conn: ConnId,
     slots: SlotSet,
     reader: Reader,
     /// Fetches the cold values for the received commands.
@@ -136,21 +126,14 @@ impl Import {
     /// Handles `CLUSTER SYNCSLOTS subcommand` in the stream. `subcommand` is in upper case.
     fn on_message(&mut self, now: Now, subcommand: &[u8]) -> Result<(), String> {
         let unexpected = |failure: Failure| format!("{failure}: {}", subcommand.escape_ascii());
-        let event = match (&mut self.peer, subcommand) {
-            (Peer::Valkey(_), b"ACK") => {
+        let event = match subcommand {
+            b"ACK" => {
                 self.acks += 1;
                 return Ok(());
             }
-            (Peer::Valkey(_), b"SNAPSHOT-EOF") => Event::SnapshotEnded,
-            (Peer::Valkey(_), b"PAUSED") | (Peer::Redis(_), b"STREAM-EOF") => Event::ChangesEnded,
-            (Peer::Valkey(_), b"FAILOVER-GRANTED") => Event::Granted,
-            // It says how many keys a slot has.
-            (Peer::Redis(_), b"CONF") => return Ok(()),
-            (Peer::Redis(source), b"SNAPSHOT-EOF") => {
-                (self.reader, self.received) = source.end_snapshot()?;
-                self.ahead = ReadAhead::default();
-                Event::SnapshotEnded
-            }
+            b"SNAPSHOT-EOF" => Event::SnapshotEnded,
+            b"PAUSED" => Event::ChangesEnded,
+            b"FAILOVER-GRANTED" => Event::Granted,
             _ => return Err(unexpected(Failure::UnexpectedFromSource)),
         };
 
@@ -180,14 +163,6 @@ impl Import {
         match action {
             None => {}
             Some(Action::AwaitReplicas) => self.replica_wait = Some(ReplicaWait::default()),
-            Some(Action::InspectSource) => {
-                if let Peer::Redis(source) = &mut self.peer
-                    && let Some(report) = source.inspect(server)?
-                {
-                    let awaits_takeover = report.awaits_takeover;
-                    self.step(server, Event::Inspected { awaits_takeover })?;
-                }
-            }
             Some(Action::RequestPause) => self.send_request(server, &[b"REQUEST-PAUSE"]),
             Some(Action::RequestGrant) => match server.migrations.known.record.id {
                 Some(shard) => self.send_request(server, &[b"REQUEST-FAILOVER", &shard.digits()]),
@@ -198,20 +173,16 @@ impl Import {
         Ok(())
     }
 
-    /// Ends the wait for the replicas, and sends a request in the dialect of Valkey. Redis has no
-    /// such messages: it takes the `ACK`s of [`Phase::Acknowledging`] as the request.
+    /// Ends the wait for the replicas, and sends a request to the source.
     fn send_request(&mut self, server: &mut ServerState, argv: &[&[u8]]) {
         self.replica_wait = None;
-        let Peer::Valkey(conn) = self.peer else {
-            return;
-        };
 
         // If replies to writes wait for the AOF, the request must wait for it too.
         let end = server.propagation.last_record_end();
-        if let Some(conn) = server.clients.get_mut(conn) {
+        if let Some(conn) = server.clients.get_mut(self.conn) {
             conn.session_mut().note_write(end);
         }
-        send_to_source(server, conn, argv);
+        send_to_source(server, self.conn, argv);
     }
 }
 
@@ -228,13 +199,11 @@ impl Imports {
         let Some(job) = server.migrations.find_running(name) else {
             return;
         };
+        let Some(conn) = job.conn else {
+            return;
+        };
         job.enter(Stage::Copying, now.unix_ms());
         let slots = job.slots.clone();
-        let machine = ImportMachine::new(job.dialect);
-        let peer = match (job.dialect, job.conn) {
-            (Dialect::Valkey, Some(conn)) => Peer::Valkey(conn),
-            _ => Peer::Redis(Box::new(RedisSource::new(job, now))),
-        };
 
         announce_import(&server.migrations, &mut server.replication, name);
         // Delete old keys in these slots. They may be left from an earlier export or from an interrupted migration.
@@ -251,8 +220,8 @@ impl Imports {
 
         self.all.push(Import {
             name,
-            machine,
-            peer,
+            machine: ImportMachine::default(),
+            conn,
             slots,
             reader: Reader::for_stream(0),
             ahead: ReadAhead::default(),
@@ -281,12 +250,10 @@ impl Imports {
             let stage = job.map_or(Stage::Failed, |job| job.stage);
             let why = job.map_or_else(String::new, |job| job.message.clone());
             announce_end(&mut server.replication, import.name, stage, &why);
-            match import.peer {
-                Peer::Valkey(conn) if stage == Stage::Succeeded => {
-                    server.clients.close_after_reply(conn)
-                }
-                Peer::Valkey(conn) => server.clients.close_now(conn),
-                Peer::Redis(source) => source.close(server),
+            if stage == Stage::Succeeded {
+                server.clients.close_after_reply(import.conn);
+            } else {
+                server.clients.close_now(import.conn);
             }
         }
 
@@ -298,9 +265,7 @@ impl Imports {
 
     /// Buffers bytes received from a source; they are executed at the end of the iteration.
     pub(super) fn add_input(&mut self, server: &mut ServerState, conn: ConnId, bytes: &[u8]) {
-        let has_conn =
-            |import: &&mut Import| matches!(import.peer, Peer::Valkey(own) if own == conn);
-        if let Some(import) = self.all.iter_mut().find(has_conn) {
+        if let Some(import) = self.all.iter_mut().find(|import| import.conn == conn) {
             import.add_input(server.now, bytes);
         }
         self.report_memory(server);
@@ -309,26 +274,6 @@ impl Imports {
     fn report_memory(&self, server: &mut ServerState) {
         let buffers = self.all.iter().map(|import| import.reader.memory());
         server.migrations.received_memory = buffers.sum();
-    }
-
-    /// Handles an event of a connection to a source that runs Redis.
-    pub(super) fn on_event(
-        &mut self,
-        server: &mut ServerState,
-        ticket: ConnectTicket,
-        event: &ConnectionEvent<'_>,
-    ) {
-        for import in &mut self.all {
-            if let Peer::Redis(source) = &mut import.peer
-                && source.has(ticket)
-            {
-                match source.on_event(server, ticket, event) {
-                    Ok(bytes) => import.add_input(server.now, bytes),
-                    Err(why) => fail_migration(server, import.name, &why),
-                }
-            }
-        }
-        self.report_memory(server);
     }
 
     /// Executes the commands that the sources have sent.
@@ -385,14 +330,12 @@ fn execute_stream(server: &mut ServerState, import: &mut Import) {
     // Stop reading when too much waits, and go on only when all of it is executed.
     let waiting = import.received - import.reader.offset();
     let is_paused = import.has_more && (import.is_paused || waiting > WAITING_BYTES_MAX);
-    if std::mem::replace(&mut import.is_paused, is_paused) != is_paused
-        && let Peer::Valkey(conn) = import.peer
-    {
+    if std::mem::replace(&mut import.is_paused, is_paused) != is_paused {
         let reading = if is_paused { Reading::Off } else { Reading::On };
         server
             .out
             .actions
-            .push(machine::Action::Pause(conn, reading));
+            .push(machine::Action::Pause(import.conn, reading));
     }
 }
 
@@ -532,20 +475,9 @@ fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), 
     if server.now.monotonic.minus(import.heard_at) > server.repl_timeout() {
         return Err("the source does not answer".into());
     }
-    match import.peer {
-        Peer::Valkey(conn) => continue_with_valkey(server, import, conn),
-        Peer::Redis(_) => continue_with_redis(server, import),
-    }
-}
 
-/// Answers the `ACK`s of a source that runs Dovetail or Valkey, and reports the replicas' progress.
-fn continue_with_valkey(
-    server: &mut ServerState,
-    import: &mut Import,
-    conn: ConnId,
-) -> Result<(), Failure> {
     for _ in 0..std::mem::take(&mut import.acks) {
-        send_to_source(server, conn, &[b"ACK"]);
+        send_to_source(server, import.conn, &[b"ACK"]);
         note_ack(&mut server.migrations, server.now, import.name);
     }
 
@@ -554,41 +486,6 @@ fn continue_with_valkey(
         None => Event::Tick,
     };
     import.step(server, event)
-}
-
-/// Keeps the connections to a source that runs Redis, and reports the replicas' progress.
-fn continue_with_redis(server: &mut ServerState, import: &mut Import) -> Result<(), Failure> {
-    let mut is_replicated = false;
-    if let Some(wait) = &mut import.replica_wait {
-        match wait.poll(server) {
-            Event::Replicated => is_replicated = true,
-            lag => import.step(server, lag)?,
-        }
-    }
-
-    let Peer::Redis(source) = &mut import.peer else {
-        return Ok(());
-    };
-    let waiting = import.received - import.reader.offset();
-    source.advance(server, import.has_more.then_some(waiting), import.is_paused)?;
-
-    let is_ready = is_replicated
-        && match import.machine.phase() {
-            Phase::Verifying { .. } => source.is_logged(server),
-            // Each ACK lets the source pause writes, so the first one waits until this node has
-            // caught up. A failure after STREAM-EOF would leave them paused until their timeout.
-            _ => !import.has_more,
-        };
-    if is_ready {
-        import.step(server, Event::Replicated)?;
-    }
-
-    if let Peer::Redis(source) = &mut import.peer
-        && matches!(import.machine.phase(), Phase::Acknowledging { .. })
-    {
-        source.acknowledge(server, import.reader.offset());
-    }
-    Ok(())
 }
 
 fn send_to_source(server: &mut ServerState, conn: ConnId, argv: &[&[u8]]) {

@@ -11,7 +11,7 @@
 //! | `export`, `grant` | drive the machine of the source, before and after the grant |
 //! | `copy`, `transfer`, `paged_key`, `changes` | queue the keys and their changes for the target |
 //! | `import`, `requests`, `replicas` | drive the machine of the target; ask for slots; tell the replicas |
-//! | `target`, `redis` | translate between the bytes of the two dialects and events or actions |
+//! | `target` | translates the target's messages into events |
 //! | `handover`, `record`, `inquiry` | the slot record of a linearizable shard |
 
 mod changes;
@@ -24,7 +24,6 @@ pub(crate) mod inquiry;
 pub(crate) mod jobs;
 mod paged_key;
 pub(crate) mod record;
-pub(crate) mod redis;
 mod replicas;
 pub(crate) mod requests;
 pub(crate) mod state;
@@ -36,7 +35,7 @@ use jobs::{TICK, hide_arriving_keys};
 
 use super::Node;
 use crate::blocking::finish_blocked_command;
-use crate::client::{HeldSlots, SessionFlags};
+use crate::client::HeldSlots;
 use crate::outbound::ConnectionEvent;
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
@@ -76,12 +75,10 @@ impl Node {
 
         // Each of these ignores a ticket that is not its own.
         self.handovers.inquiries.on_event(server, ticket, &event);
-        self.imports.on_event(server, ticket, &event);
         self.requests.on_slot_owner_event(server, ticket, event);
     }
 
-    /// Handles the bytes of another node that has connected to this one. Those of a source are executed at the end of the
-    /// iteration.
+    /// Handles the bytes of a source. They are executed at the end of the iteration.
     pub(crate) fn on_slot_peer_received(
         &mut self,
         server: &mut ServerState,
@@ -91,27 +88,16 @@ impl Node {
         if server.migrations.has_news {
             self.begin_and_end_migrations(server);
         }
-        if server.clients.has_flag(conn, SessionFlags::INTERNAL) {
-            self.internal
-                .on_received(server, &mut self.exports, conn, bytes);
-        } else {
-            self.imports.add_input(server, conn, bytes);
-        }
+        self.imports.add_input(server, conn, bytes);
     }
 
-    /// Handles the end of a connection that another node has opened for a migration.
+    /// Handles the end of a connection that a source has opened.
     pub(crate) fn on_slot_peer_closed(&mut self, server: &mut ServerState, conn: ConnId) {
-        self.internal.forget(conn);
-        for export in &mut self.exports.all {
-            redis::target::on_closed(server, export, conn);
-        }
-
         let job = server
             .migrations
             .running()
             .find(|job| job.conn == Some(conn));
-        // After the permission, only the bus can tell whether the target has taken over.
-        if let Some(name) = job.filter(|job| !job.has_handed_over()).map(|job| job.name) {
+        if let Some(name) = job.map(|job| job.name) {
             fail_migration(server, name, "the connection was lost");
         }
     }

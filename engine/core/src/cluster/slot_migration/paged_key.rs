@@ -22,22 +22,15 @@ pub(super) struct PagedKey {
 /// The queue for a target.
 pub(super) struct Output<'o> {
     queue: &'o mut Vec<u8>,
-    /// The target counts the commands that fail, and then does not get the slots. So none is wrapped to hide its failure.
-    counts_failures: bool,
     pages: Option<&'o mut ColdPageReader>,
     /// Taken by the first element that is written.
     presize: &'o mut Option<Presize>,
 }
 
 impl<'o> Output<'o> {
-    pub(super) const fn new(
-        queue: &'o mut Vec<u8>,
-        counts_failures: bool,
-        presize: &'o mut Option<Presize>,
-    ) -> Self {
+    pub(super) const fn new(queue: &'o mut Vec<u8>, presize: &'o mut Option<Presize>) -> Self {
         Self {
             queue,
-            counts_failures,
             pages: None,
             presize,
         }
@@ -66,14 +59,6 @@ impl CommandOutput for Output<'_> {
 
     fn read_page(&mut self, page: &Page) -> Option<Vec<u8>> {
         self.pages.as_mut()?.read(page)
-    }
-
-    fn optional(&mut self, argv: &[&[u8]]) {
-        if self.counts_failures {
-            write::command(self.queue, argv);
-        } else {
-            write::optional(self.queue, argv);
-        }
     }
 }
 
@@ -109,7 +94,6 @@ impl PagedKey {
         let (entry, pages) = (self.value.entry(), Some(&mut self.pages));
         let mut output = Output {
             queue: &mut *output.queue,
-            counts_failures: output.counts_failures,
             pages,
             presize: &mut *output.presize,
         };

@@ -17,7 +17,7 @@
 //! | target | `REQUEST-FAILOVER`, when they are as safe as other writes | |
 //! | source | `FAILOVER-GRANTED` | the target owns the slots, and tells all nodes |
 //!
-//! Both send `ACK` at least every second. With a node of Redis, the same stages have other messages (`redis`).
+//! Both send `ACK` at least every second.
 //!
 //! Invariant: at any time only one of the two nodes accepts writes to the slots. The state machines
 //! have the rules for that.
@@ -33,7 +33,7 @@ use dovetail_cluster::{NodeId, SlotSet};
 use dovetail_dataset::keyspace::Keyspace;
 use std::collections::VecDeque;
 
-pub(crate) use dovetail_cluster::migration::{Dialect, Operation, Stage};
+pub(crate) use dovetail_cluster::migration::{Operation, Stage};
 
 /// The reply to ESTABLISH, by which the target promises to keep to its lease. Valkey replies `OK`,
 /// and accepts any status.
@@ -68,14 +68,8 @@ pub(crate) struct Job {
     pub(in crate::cluster) unsent_bytes: u64,
     /// How long the source has held back writes.
     pub(in crate::cluster) pause: Micros,
-    /// The protocol.
-    pub(in crate::cluster) dialect: Dialect,
-    /// The connection on which the other node has begun the migration.
+    /// For an import: the connection from the source.
     pub(in crate::cluster) conn: Option<ConnId>,
-    /// How often it was tried before under this name. Only a target that runs Redis tries again.
-    pub(in crate::cluster) retries: usize,
-    /// Another attempt is refused: a client has cancelled the migration, or the target cannot store the values.
-    pub(in crate::cluster) is_given_up: bool,
     /// This node is a replica of the target, and only copies the keys that its primary receives.
     pub(in crate::cluster) is_inherited: bool,
     /// The ID of the source's slot record, if the shards are linearizable.
@@ -108,10 +102,7 @@ impl Job {
             acked_ms: 0,
             unsent_bytes: 0,
             pause: Micros(0),
-            dialect: Dialect::Valkey,
             conn: None,
-            retries: 0,
-            is_given_up: false,
             is_inherited: false,
             source_shard: None,
             is_undecided: false,
@@ -273,14 +264,10 @@ impl SlotMigrations {
     }
 
     /// Adds a job. Of the jobs that have ended, keeps only the latest `log_max_len`, and no earlier attempt of this one.
-    pub(crate) fn add(&mut self, mut job: Job, log_max_len: u64) {
+    pub(crate) fn add(&mut self, job: Job, log_max_len: u64) {
         debug_assert!(!job.stage.is_over(), "a new job has not ended");
-        let is_earlier = |other: &Job| other.name == job.name && other.stage.is_over();
-        if let Some(index) = self.jobs.iter().position(is_earlier)
-            && let Some(earlier) = self.jobs.remove(index)
-        {
-            job.retries = earlier.retries + 1;
-        }
+        self.jobs
+            .retain(|other| other.name != job.name || !other.stage.is_over());
 
         self.running += 1;
         self.jobs.push_front(job);
@@ -340,7 +327,6 @@ impl SlotMigrations {
         };
 
         let has_keys = job.is_receiving();
-        job.is_given_up |= stage == Stage::Cancelled;
         message.clone_into(&mut job.message);
         job.enter(stage, unix_ms);
         job.unsent_bytes = 0;

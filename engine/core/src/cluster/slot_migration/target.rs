@@ -1,115 +1,17 @@
-//! Translates between the messages of a target node and the events and actions of an export.
+//! Translates the messages of a target node into the events of an export.
 
 use super::export::Export;
 use super::handover::OTHER_MODE;
-use super::jobs::{note_ack, write_establish, write_sync};
-use super::redis;
+use super::jobs::{note_ack, write_establish};
 use super::state::ESTABLISHED;
 use crate::cluster::SlotMigrations;
-use crate::outbound::{ConnectionEvent, close_connection, send_bytes, server_login, write_login};
+use crate::outbound::{ConnectionEvent, server_login, write_login};
 use crate::server_state::ServerState;
-use dovetail_aof::write::command;
 use dovetail_cluster::NodeId;
 use dovetail_cluster::migration::Failure;
 use dovetail_cluster::migration::export::Event;
 use dovetail_config::Config;
 use dovetail_resp::Value;
-use dovetail_seam::poller::Close;
-
-/// How the stream reaches the target, in either dialect.
-impl Export {
-    /// The bytes that the poller has got for the target, and has not sent yet.
-    pub(super) fn unsent(&self, server: &ServerState) -> usize {
-        match &self.redis {
-            Some(redis) => redis.unsent(server),
-            None => server.outbound.unsent(self.ticket),
-        }
-    }
-
-    /// Hands the queue to the poller.
-    pub(super) fn flush(&mut self, server: &mut ServerState) {
-        if let Some(redis) = &mut self.redis {
-            if !redis.is_following() {
-                // Redis says nothing during the snapshot, but it reads.
-                self.heard_at = server.now.monotonic;
-            }
-            redis.send(server, std::mem::take(&mut self.queue));
-        } else if let Some(output) = server.outbound.output(self.ticket) {
-            output.splice(std::mem::take(&mut self.queue).into());
-        }
-    }
-
-    /// Shows the target that this node is alive.
-    pub(super) fn keep_alive(&mut self, server: &mut ServerState) {
-        let Some(redis) = &self.redis else {
-            self.send(b"ACK");
-            return;
-        };
-        let mut ping = Vec::new();
-        command(&mut ping, ["PING"]);
-        // Redis would close the connection for questions after its `timeout`.
-        send_bytes(server, self.ticket, &ping);
-        if !redis.is_following() {
-            self.queue.extend(ping);
-        }
-    }
-
-    /// Tells the target that it has all keys.
-    pub(super) fn end_snapshot(&mut self, server: &mut ServerState) {
-        self.send(b"SNAPSHOT-EOF");
-        if let Some(redis) = &mut self.redis {
-            redis.end_snapshot(server, std::mem::take(&mut self.queue));
-            self.db = None;
-        }
-    }
-
-    /// Queues what precedes the keys.
-    pub(super) fn begin_copy(&mut self, server: &ServerState) {
-        if self.redis.is_none() {
-            self.send(b"ACK");
-            return;
-        }
-        // As from a source that runs Redis, the libraries come before the keys.
-        for library in server.scripts.functions.libraries() {
-            let load = [b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", &library.source];
-            command(&mut self.queue, load);
-        }
-    }
-
-    /// Asks the target for an `ACK`, which it sends when it has processed all that came before.
-    pub(super) fn request_ack(&mut self) {
-        self.send(b"ACK");
-    }
-
-    /// Tells the target that no further change follows. Redis learns that only with the grant.
-    pub(super) fn announce_pause(&mut self) {
-        if self.redis.is_none() {
-            self.send(b"PAUSED");
-        }
-    }
-
-    /// Permits the target to take over.
-    pub(super) fn send_grant(&mut self) {
-        if self.redis.is_some() {
-            self.send(b"STREAM-EOF");
-        } else {
-            self.send(b"FAILOVER-GRANTED");
-        }
-    }
-
-    /// Adds a message of `CLUSTER SYNCSLOTS` to the queue.
-    fn send(&mut self, subcommand: &[u8]) {
-        write_sync(&mut self.queue, &[subcommand]);
-    }
-
-    /// Closes all connections with the target.
-    pub(super) fn close(&self, server: &mut ServerState) {
-        close_connection(server, self.ticket, Close::Now);
-        if let Some(redis) = &self.redis {
-            redis.close(server);
-        }
-    }
-}
 
 /// Handles an event of the connection that this node has opened to a target.
 pub(super) fn on_target_event(
@@ -117,26 +19,13 @@ pub(super) fn on_target_event(
     export: &mut Export,
     event: ConnectionEvent<'_>,
 ) {
-    // With Redis, this connection carries only questions. An answer does not show that the target
-    // reads the stream.
-    let carries_stream = export.redis.is_none();
-    if carries_stream {
-        export.heard_at = server.now.monotonic;
-    }
+    export.heard_at = server.now.monotonic;
     export.is_connected = !matches!(event, ConnectionEvent::Ended(_));
 
     match event {
-        ConnectionEvent::Open if carries_stream => {
-            greet_target(&server.migrations, &server.config, export);
-        }
-        ConnectionEvent::Open => redis::target::greet(server, export),
+        ConnectionEvent::Open => greet_target(&server.migrations, &server.config, export),
         ConnectionEvent::Drained => {}
-        ConnectionEvent::Ended(error) => {
-            export.handle(server, Event::ConnectionLost(error));
-            if carries_stream {
-                export.handle(server, Event::StreamClosed);
-            }
-        }
+        ConnectionEvent::Ended(error) => export.handle(server, Event::ConnectionLost(error)),
         ConnectionEvent::Received(bytes) => on_target_bytes(server, export, bytes),
     }
 }
@@ -164,10 +53,10 @@ fn on_target_bytes(server: &mut ServerState, export: &mut Export, bytes: &[u8]) 
             }
         };
 
-        let event = match &mut export.redis {
-            Some(redis) => redis.event_for(&value),
-            None if export.missing_replies > 0 => handshake_event(export, &value),
-            None => Some(message_event(&value, server.replication.is_linearizable())),
+        let event = if export.missing_replies > 0 {
+            handshake_event(export, &value)
+        } else {
+            Some(message_event(&value, server.replication.is_linearizable()))
         };
         if let Some(event) = event {
             if matches!(event, Event::Acked) {
@@ -194,7 +83,7 @@ fn handshake_event(export: &mut Export, reply: &Value) -> Option<Event> {
     Some(Event::Accepted { has_lease })
 }
 
-/// Translates a message that a target sends after the handshake, in the dialect of Valkey.
+/// Translates a message that a target sends after the handshake.
 fn message_event(value: &Value, is_linearizable: bool) -> Event {
     let Some((subcommand, shard)) = parse_message(value) else {
         return Event::Fault(Failure::UnexpectedFromTarget);

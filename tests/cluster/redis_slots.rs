@@ -1,15 +1,17 @@
-//! Slots move between Dovetail and real nodes of Redis 8.8, by `CLUSTER MIGRATION IMPORT`.
+//! Dovetail refuses atomic slot migration with Redis, but follows the migrations between nodes of Redis as a replica.
 
 use crate::life::dovetail;
-use crate::rig::{Cluster, Member};
+use crate::rig::{Cluster, Member, as_node};
 use crate::slot_moves::field;
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::deadline::until;
+use dovetail_tests::Client;
+use dovetail_tests::deadline::{TIMEOUT, until};
 use dovetail_tests::generate::words;
-use dovetail_tests::oracle::NewerServer;
-use dovetail_tests::process::Launch;
+use dovetail_tests::oracle::{NewerServer, launch_redis7};
+use dovetail_tests::process::{Launch, TempDir, free_port};
 use dovetail_tests::replicas::{await_same_offset, quick_replication};
-use dovetail_tests::value::Value;
+use dovetail_tests::value::{Value, request};
+use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The primaries. The first one owns the slots that move.
@@ -19,7 +21,10 @@ const OTHER_REDIS: usize = 2;
 /// The slot of the tag `b`, and some others.
 const SLOT: u16 = 3_300;
 const RANGES: &str = "3200 3300 3400 3400";
+/// The slot of the tag `a`.
+const OTHER_SLOT: u16 = 15_495;
 const STRINGS: usize = 20_000;
+const ADVICE: &str = "Use redis-cli --cluster reshard";
 
 fn redis() -> Result<Launch> {
     Ok(quick_replication(NewerServer::Redis88.launch()?).option("appendonly", "yes"))
@@ -132,16 +137,11 @@ fn write(cluster: &Cluster, is_over: &AtomicBool) -> Result<i64> {
 
 #[test]
 #[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_slots_move_in_all_directions_under_writes_and_replicas_follow() -> Result<()> {
+fn with_peers_replicas_follow_migrations_between_nodes_of_redis() -> Result<()> {
     let mut cluster = cluster()?;
     let mut replicas = Vec::new();
-    for (launch, primary) in [
-        (dovetail()?, REDIS),
-        (dovetail()?, DOVETAIL),
-        (redis()?, DOVETAIL),
-        (dovetail()?, OTHER_REDIS),
-    ] {
-        let launch = launch.option("cluster-allow-replica-migration", "no");
+    for primary in [REDIS, OTHER_REDIS] {
+        let launch = dovetail()?.option("cluster-allow-replica-migration", "no");
         replicas.push((cluster.add(&launch, Some(primary))?, primary));
     }
     let (resyncs, values) = (full_resyncs(&cluster)?, contents(&cluster.members[REDIS])?);
@@ -153,7 +153,7 @@ fn with_peers_slots_move_in_all_directions_under_writes_and_replicas_follow() ->
             .context("a number")
     };
     let mut source = REDIS;
-    for target in [DOVETAIL, OTHER_REDIS, REDIS] {
+    for target in [OTHER_REDIS, REDIS] {
         cluster.members[source].say("DEL {b}log")?;
         let is_over = AtomicBool::new(false);
         let written = std::thread::scope(|scope| {
@@ -193,112 +193,98 @@ fn with_peers_slots_move_in_all_directions_under_writes_and_replicas_follow() ->
 
 #[test]
 #[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_no_key_is_lost_if_either_node_cancels_or_is_killed() -> Result<()> {
-    let mut cluster = cluster()?;
-    let values = contents(&cluster.members[REDIS])?;
-    for (source, target) in [(REDIS, DOVETAIL), (DOVETAIL, REDIS)] {
-        for (node, is_killed) in [
-            (source, false),
-            (target, false),
-            (source, true),
-            (target, true),
-        ] {
-            let task = import(&cluster, target)?;
-            until("the source has begun", || {
-                Ok((status(&cluster.members[source], "id")? == task).then_some(()))
-            })?;
-            if is_killed {
-                cluster.members[node].kill()?;
-                cluster.members[node].restart()?;
-            } else {
-                cluster.members[node].say("CLUSTER MIGRATION CANCEL ALL")?;
-            }
-            // Redis would try again. The move may have been complete already.
-            cluster.members[target].say("CLUSTER MIGRATION CANCEL ALL")?;
-            cluster.await_health()?;
-            until(
-                "one of the two nodes has all keys, and the other one none",
-                || {
-                    let owner = cluster.owner_of(SLOT)?;
-                    let other = cluster.members[source + target - owner].say("INFO keyspace")?;
-                    Ok(
-                        (!other.contains("db0") && contents(&cluster.members[owner])? == values)
-                            .then_some(()),
-                    )
-                },
-            )?;
-            if cluster.owner_of(SLOT)? == target {
-                cluster.await_owner(SLOT, target)?;
-                move_to(&cluster, source)?;
-                await_empty(&cluster.members[target])?;
-            }
-        }
-        move_to(&cluster, target)?;
-        await_empty(&cluster.members[source])?;
+fn with_peers_a_target_that_runs_redis_shows_the_advice_to_reshard() -> Result<()> {
+    let cluster = Cluster::create(&[dovetail()?, redis()?, redis()?], 0)?;
+    let (source, target) = (0, 1);
+    import(&cluster, target)?;
+    until("the target shows the advice", || {
+        let error = status(&cluster.members[target], "last_error")?;
+        Ok(error.contains(ADVICE).then_some(()))
+    })?;
+    cluster.await_owner(SLOT, source)
+}
+
+#[test]
+fn an_atomic_migration_with_redis_is_refused_with_the_advice_to_reshard() -> Result<()> {
+    let cluster = Cluster::create(&[launch_redis7()?, dovetail()?, dovetail()?], 0)?;
+    let redis = cluster.members[REDIS].id()?;
+    let slot = cluster.slot_of(DOVETAIL)?.context("it has slots")?;
+    let mut client = cluster.members[DOVETAIL].client()?;
+
+    let export = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {redis}");
+    for reply in [
+        client.say(&export)?,
+        client.say(&format!("CLUSTER MIGRATION IMPORT {RANGES}"))?,
+        client.call(&["AUTH", "internal connection", "secret"])?,
+    ] {
+        ensure!(
+            reply.is_error() && reply.text().ends_with(ADVICE),
+            "{reply}"
+        );
     }
+    client.expect("CLUSTER GETSLOTMIGRATIONS", "*0\r\n")?;
+
+    cluster.reshard(1, DOVETAIL, REDIS)?;
+    cluster.await_owner(slot, REDIS)
+}
+
+fn wire(lines: &[&str]) -> Vec<u8> {
+    let requests = lines
+        .iter()
+        .map(|line| request(&line.split(' ').collect::<Vec<_>>()));
+    requests.flatten().collect()
+}
+
+#[test]
+fn a_replica_outside_a_cluster_trims_slots_in_slices() -> Result<()> {
+    let (replica, listener) = (dovetail()?.start()?, TcpListener::bind("127.0.0.1:0")?);
+    listener.set_nonblocking(true)?;
+    let mut client = replica.client()?;
+    client.say(&format!(
+        "REPLICAOF 127.0.0.1 {}",
+        listener.local_addr()?.port()
+    ))?;
+    let (socket, _) = until("the replica connects", || Ok(listener.accept().ok()))?;
+    let mut primary = Client::over(socket, None, TIMEOUT)?;
+    while primary.read()?.elements().first() != Some(&Value::bulk("PSYNC")) {
+        primary.send_raw(b"+OK\r\n")?;
+    }
+    let id = "1".repeat(40);
+    primary.send_raw(format!("+FULLRESYNC {id} 0\r\n$18\r\n").as_bytes())?;
+    primary.send_raw(b"REDIS0010\xff\0\0\0\0\0\0\0\0")?;
+    let keys: Vec<String> = (0..2_500)
+        .map(|it| format!("{{a}}{it} 1 {{b}}{it} 1"))
+        .collect();
+    let fill = format!("MSET {}", keys.join(" "));
+    let [trim_a, trim_b] =
+        [OTHER_SLOT, SLOT].map(|slot| format!("TRIMSLOTS RANGES 1 {slot} {slot}"));
+    primary.send_raw(&wire(&[
+        &fill, "SELECT 1", &fill, &trim_a, &trim_b, "SELECT 0", "SET a 1",
+    ]))?;
+    until("the last change", || {
+        Ok((client.say("GET a")?.text() == "1").then_some(()))
+    })?;
+    let info = client.say("INFO keyspace commandstats")?.text();
+    ensure!(
+        info.contains("db0:keys=1,") && !info.contains("db1:"),
+        "{info}"
+    );
+    ensure!(!info.contains("trimslots:calls=2,"), "{info}");
     Ok(())
 }
 
 #[test]
-#[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_no_msetex_is_lost_and_functions_follow_the_keys() -> Result<()> {
-    let cluster = Cluster::create(&[redis()?, dovetail()?, redis()?], 0)?;
-    let (ours, theirs) = (&cluster.members[DOVETAIL], &cluster.members[REDIS]);
-    // The paused target cannot finish before the MSETEX.
-    ours.say("CLIENT PAUSE 600000 WRITE")?;
-    import(&cluster, DOVETAIL)?;
-    until("the source has begun", || {
-        Ok((!status(theirs, "id")?.is_empty()).then_some(()))
-    })?;
-    theirs.client()?.expect("MSETEX 1 b 5", ":1\r\n")?;
-    ours.say("CLIENT UNPAUSE")?;
-    until("the import fails", || {
-        Ok(status(ours, "last_error")?.contains("MSETEX").then_some(()))
-    })?;
-    until("the source has noticed", || {
-        Ok((status(theirs, "state")? == "failed").then_some(()))
-    })?;
-    move_to(&cluster, DOVETAIL)?;
-    let library = "#!lua name=lib\nredis.register_function('f', function(keys) return redis.call('GET', keys[1]) end)";
-    ours.client()?.call(&["FUNCTION", "LOAD", library])?;
-    move_to(&cluster, OTHER_REDIS)?;
-    cluster.members[OTHER_REDIS]
-        .client()?
-        .expect("FCALL f 1 b", "$1\r\n5\r\n")
-}
-
-#[test]
-#[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_slots_stay_if_redis_lacks_a_value_and_move_with_passwords() -> Result<()> {
-    let cluster = cluster()?;
-    let values = contents(&cluster.members[REDIS])?;
-    for member in &cluster.members {
-        member.say("ACL SETUSER node on >secret +@all ~* &*")?;
-        member.say("CONFIG SET masteruser node masterauth secret")?;
+fn an_aof_of_redis_with_trimslots_is_loaded_with_and_without_a_cluster() -> Result<()> {
+    let trim = format!("TRIMSLOTS RANGES 1 {OTHER_SLOT} {OTHER_SLOT}");
+    let log = wire(&["SET {a}old 1", "SET b 1", &trim, "SET {a}new 1"]);
+    for launch in [dovetail()?, as_node(&dovetail()?, free_port()?)] {
+        let folder = TempDir::new()?;
+        std::fs::write(folder.path().join("appendonly.aof"), &log)?;
+        let mut server = launch.spawn_in(folder, free_port()?)?;
+        server.wait_ready()?;
+        let mut client = server.client()?;
+        client.expect("KEYS {a}*", "*1\r\n$6\r\n{a}new\r\n")?;
+        client.expect("DBSIZE", ":2\r\n")?;
     }
-    let (ours, theirs) = (&cluster.members[DOVETAIL], &cluster.members[REDIS]);
-    let await_error = |member: &Member, part: &str| {
-        until(part, || {
-            Ok(status(member, "last_error")?.contains(part).then_some(()))
-        })?;
-        member.say("CLUSTER MIGRATION CANCEL ALL")
-    };
-    import(&cluster, DOVETAIL)?;
-    await_error(ours, "cluster-trusted-networks")?;
-    ours.say("CONFIG SET cluster-trusted-networks 127.0.0.1")?;
-    move_to(&cluster, DOVETAIL)?;
-    await_empty(theirs)?;
-    for lines in [
-        &["JSON.SET {b}x $ 1"][..],
-        &["SADD {b}x m", "SEXPIRE {b}x 1000 MEMBERS 1 m"],
-    ] {
-        lines.iter().try_for_each(|line| ours.say(line).map(drop))?;
-        import(&cluster, REDIS)?;
-        await_error(theirs, "cannot store some of the values")?;
-        ours.client()?.expect("DEL {b}x", ":1\r\n")?;
-        await_empty(theirs)?;
-    }
-    move_to(&cluster, REDIS)?;
-    ensure!(contents(theirs)? == values);
     Ok(())
 }
