@@ -1,24 +1,15 @@
 //! Postpones a request that cannot finish yet. Other clients are served meanwhile, and later it runs from the start.
 
 use super::Flow;
-use crate::client::{Awaited, WritePause};
+use crate::client::Awaited;
 use crate::ctx::{Caller as _, ServerCtx};
+use crate::tiering;
 use dovetail_base::ids::PRIMARY;
 use dovetail_command::computation::Computation;
 
 /// Makes the current request wait for `awaited`, and undoes what the start of the request has changed in the session.
 pub(super) fn postpone(ctx: &mut ServerCtx<'_>, awaited: Awaited) -> Flow {
-    // A paused external operation gives up its turn, or large reads would also wait for the end of a pause of writes. It has
-    // changed nothing yet, and starts again afterwards. The pauses of MIGRATE are short and can follow each other closely, so
-    // the operation would never end if it started again after each.
-    let is_long_pause = awaited == Awaited::EndOfPause
-        && !ctx.server.clients.has_write_pause(WritePause::Migration);
-    let tier = ctx.keyspace.tier();
-    if is_long_pause && tier.is_some_and(|tier| tier.has_turn(ctx.conn)) {
-        let continuations = ctx.server.clients.continuations_mut();
-        continuations.drop_ended(ctx.conn, u64::MAX);
-    }
-
+    tiering::on_postponed(ctx, awaited);
     ctx.server.clients.postpone(ctx.conn, awaited);
     ctx.session().rewind_request();
     if let Some(client) = ctx.server.tracking.get_mut(ctx.conn) {

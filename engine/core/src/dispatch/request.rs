@@ -16,7 +16,7 @@ use crate::blocking::{classify_reply, note_reply_start};
 use crate::client::{Awaited, SessionFlags};
 use crate::ctx::Caller as _;
 use crate::pubsub::send_own_messages;
-use crate::tiering::{Values, await_inputs};
+use crate::tiering::Values;
 use crate::timers::refresh_time;
 use crate::tracking::begin_tracked_request;
 use crate::transaction::queue_command;
@@ -180,9 +180,7 @@ impl Dispatcher<'_> {
     /// Postpones a request whose values are cold, or refuses it if they cannot be read. `None` if it can run now.
     #[inline]
     fn wait_for_values(&mut self, command: CommandId, args: &Args<'_>) -> Option<Flow> {
-        if self.ctx.keyspace.tier()?.guards_inputs() && await_inputs(&mut self.ctx, command, args) {
-            return Some(postpone(&mut self.ctx, Awaited::Store));
-        }
+        self.ctx.keyspace.tier()?;
         match self
             .fetching
             .ask(&mut self.ctx, self.eviction, command, args)

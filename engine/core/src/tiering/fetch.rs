@@ -9,6 +9,7 @@
 
 use super::pages;
 use super::strings::check_joined_strings;
+use super::turns::await_inputs;
 use crate::client::Awaited;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{commands_of_exec, runs_queue};
@@ -87,6 +88,11 @@ impl Fetching {
         command: CommandId,
         args: &Args<'_>,
     ) -> Values {
+        let guards_inputs = ctx.keyspace.tier().is_some_and(|tier| tier.guards_inputs());
+        if guards_inputs && await_inputs(ctx, command, args) {
+            return Values::Awaited;
+        }
+
         let is_plain = !ctx.config.tiered.spill_all && !eviction.waits_for_store();
 
         // Most requests have one key, whose value is hot.

@@ -27,4 +27,4 @@ pub(crate) use info::{STATES, state};
 pub(crate) use read_ahead::{ReadAhead, is_store_behind, is_store_refusing};
 pub(crate) use stats::TieredRequests;
 pub(crate) use store::{StoreDriver, apply_config};
-pub(crate) use turns::await_inputs;
+pub(crate) use turns::on_postponed;
