@@ -81,17 +81,13 @@ impl OriginArgs {
 
     /// The producer of the entry, and its idempotent id. `fields`: the argument where the fields of the entry begin.
     pub(super) fn read<'a>(self, ctx: &Ctx<'_>, args: &Args<'a>, fields: usize) -> Origin<'a> {
-        let (id, former_id) = match self.id {
-            Some(at) => (Cow::Borrowed(args.get(at)), None),
-            None => {
-                let DerivedIds { id, former_id } = derived_ids(args.iter_from(fields));
-                (Cow::Owned(id.to_vec()), Some(former_id))
-            }
+        let id = match self.id {
+            Some(at) => Cow::Borrowed(args.get(at)),
+            None => Cow::Owned(derived_id(args.iter_from(fields)).to_vec()),
         };
         Origin {
             producer: args.get(self.producer),
             id,
-            former_id,
             retention: retention(ctx),
         }
     }
@@ -109,44 +105,31 @@ pub(super) fn is_addition(ctx: &Ctx<'_>, is_auto: bool) -> Result<bool, CmdError
     }
 }
 
-/// The idempotent id of an entry that was added with IDMPAUTO.
-struct DerivedIds {
-    /// The id as Redis 8.8 computes it.
-    id: [u8; 16],
-    /// The id that earlier versions of Dovetail computed.
-    former_id: [u8; 16],
-}
-
-/// Hashes the fields of an entry and their values. The order of the fields does not matter.
-fn derived_ids<'a>(mut argv: impl Iterator<Item = &'a [u8]>) -> DerivedIds {
+/// The id for IDMPAUTO, as Redis 8.8 computes it from the fields and their values. The order of the fields does not matter.
+fn derived_id<'a>(mut argv: impl Iterator<Item = &'a [u8]>) -> [u8; 16] {
     // The low and the high half are added separately, without a carry.
     let mut sums = [0_u64; 2];
     let mut xors = [0_u64; 2];
-    let mut former = 0_u128;
     let mut pair = Vec::new();
     while let (Some(name), Some(value)) = (argv.next(), argv.next()) {
         let len = (name.len() as u64).to_le_bytes();
-        let mut hash_of = |parts: [&[u8]; 3]| {
-            pair.clear();
-            parts.iter().for_each(|part| pair.extend_from_slice(part));
-            xxh3_128(&pair)
-        };
-        let hash = hash_of([name, &len, value]).to_le_bytes();
+        pair.clear();
+        for part in [name, &len, value] {
+            pair.extend_from_slice(part);
+        }
+
+        let hash = xxh3_128(&pair).to_le_bytes();
         for (index, half) in hash.as_chunks().0.iter().enumerate() {
             let half = u64::from_le_bytes(*half);
             sums[index] = sums[index].wrapping_add(half);
             xors[index] ^= half;
         }
-        former = former.wrapping_add(hash_of([&len, name, value]));
     }
 
     let low = sums[0] ^ xors[1].rotate_left(1);
     let high = sums[1] ^ xors[0].rotate_left(1);
     let id = u128::from(high) << 64 | u128::from(low);
-    DerivedIds {
-        id: id.to_le_bytes(),
-        former_id: former.to_be_bytes(),
-    }
+    id.to_le_bytes()
 }
 
 /// For how long a stream remembers idempotent ids, unless XCFGSET has set another time.
@@ -163,8 +146,6 @@ pub(super) fn retention(ctx: &Ctx<'_>) -> Retention {
 pub(super) struct Origin<'a> {
     pub(super) producer: &'a [u8],
     pub(super) id: Cow<'a, [u8]>,
-    /// For IDMPAUTO: the id under which a file or a primary of an earlier version has the entry.
-    former_id: Option<[u8; 16]>,
     retention: Retention,
 }
 
@@ -172,8 +153,7 @@ impl Origin<'_> {
     /// Returns the entry's id if the producer has sent the entry before, and then counts a duplicate.
     pub(super) fn find_duplicate(&self, stream: &mut Stream, now_ms: u64) -> Option<StreamId> {
         let producers = stream.producers()?;
-        let find = |id: &[u8]| producers.find(self.producer, id, now_ms);
-        let found = find(&self.id).or_else(|| find(&self.former_id?))?;
+        let found = producers.find(self.producer, &self.id, now_ms)?;
         stream.producers_mut(self.retention).duplicates += 1;
         Some(found)
     }
@@ -326,7 +306,7 @@ mod tests {
     use super::*;
 
     fn id_of(argv: &[&str]) -> [u8; 16] {
-        derived_ids(argv.iter().map(|arg| arg.as_bytes())).id
+        derived_id(argv.iter().map(|arg| arg.as_bytes()))
     }
 
     /// The ids are from payloads of Redis 8.8.0.
