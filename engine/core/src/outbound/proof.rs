@@ -141,7 +141,7 @@ impl Proof {
             Value::Bulk(response) if is_right(response) && self.reader.is_empty() => Ok(()),
             // Do not quote this error: it repeats the arguments.
             Value::Error(line) if line.starts_with(b"ERR unknown command") => Err(
-                "it lacks NODEAUTH; if it is a node of Redis, Valkey or an older Dovetail, add its address to cluster-trusted-networks"
+                "it lacks NODEAUTH; if it is a node of Redis or Valkey, add its address to cluster-trusted-networks"
                     .to_owned(),
             ),
             Value::Error(line) => Err(line.escape_ascii().to_string()),

@@ -85,8 +85,6 @@ pub(super) struct PromiseFile {
     says_durable: bool,
     /// This process ends, and its shutdown has synced the AOF.
     is_stopped: bool,
-    /// The file was written by a version that did not require checksums.
-    pub(super) predates_checksums: bool,
     /// Why the last write has failed, and when the next may be tried.
     failure: Option<(String, Micros)>,
 }
@@ -138,7 +136,6 @@ impl PromiseFile {
             was_damaged,
             says_durable: stored.is_some_and(|stored| stored.is_durable),
             is_stopped: false,
-            predates_checksums: text.as_ref().is_some_and(|text| !text.contains(CHECKSUM)),
             failure: None,
         };
         (file, state)
@@ -289,12 +286,9 @@ fn with_checksum(text: &str) -> String {
     text.replacen('\n', &format!("{CHECKSUM}{sum:016x}\n"), 1)
 }
 
-/// Removes the checksum from `text`. `None` if it is wrong. A file of an older version has none.
+/// Removes the checksum from `text`. `None` if it is wrong or missing.
 fn without_checksum(text: &str) -> Option<String> {
-    let Some((head, rest)) = text.split_once(CHECKSUM) else {
-        return Some(text.to_owned());
-    };
-
+    let (head, rest) = text.split_once(CHECKSUM)?;
     let (_, tail) = rest.split_once('\n')?;
     let plain = format!("{head}\n{tail}");
     (with_checksum(&plain) == text).then_some(plain)
@@ -303,6 +297,12 @@ fn without_checksum(text: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_without_a_checksum_is_damaged() {
+        let plain = "id 5e0c promise 3@a41f shard 77b2 durable true lease-ms 0\n";
+        assert_eq!(without_checksum(plain), None);
+    }
 
     #[test]
     fn no_flipped_bit_changes_the_promise() {

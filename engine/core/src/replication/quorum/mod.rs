@@ -260,7 +260,7 @@ struct MarkedState {
 fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
     let now = server.now.monotonic;
     let (file, stored) = PromiseFile::open(server, has_aof);
-    let had_checksums = marker.is_some() && !file.predates_checksums;
+    let had_checksums = marker.is_some();
 
     // A snapshot may be older than the AOF that the file speaks of, and that AOF may have lost its end.
     let synced = SyncedFile::new(server);

@@ -48,7 +48,7 @@ pub(super) fn turn_on(server: &mut ServerState, had_checksums: bool) {
         server.host.log(log_event::QUORUM_CHANGED, &line);
     }
 
-    // An AOF from another mode or an older version may lack checksums, so the server rewrites it.
+    // An AOF from another mode may lack checksums, so the server rewrites it.
     let has_older_data = !had_checksums && !server.keyspace.iter().all(Db::is_empty);
     if has_older_data && server.persistence.keeps_aof() {
         server.persistence.schedule_rewrite();
