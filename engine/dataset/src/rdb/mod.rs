@@ -48,9 +48,7 @@ pub const VALKEY_VERSIONS: RangeInclusive<u16> = 80..=81;
 
 /// A checkpoint begins with these bytes, so that no other program takes it for a snapshot and ignores its cold keys. The digit is
 /// the version of `docs/formats/checkpoint.md`.
-const CHECKPOINT_MAGIC: &[u8; 9] = b"DOVETAIL2";
-/// The versions of checkpoints that this server reads. Version 2 has only added record tags and a field.
-const CHECKPOINT_VERSIONS: RangeInclusive<u8> = b'1'..=CHECKPOINT_MAGIC[8];
+const CHECKPOINT_MAGIC: &[u8; 9] = b"DOVETAIL3";
 /// The format of the hot values in a checkpoint: the one that loses least.
 const CHECKPOINT_FORMAT: Format = Format::Redis812;
 

@@ -34,8 +34,6 @@ use dovetail_seam::value_type::{
 
 /// The version of the directories and of the pages of the built-in types.
 const VERSION: u8 = 1;
-/// The version of a directory that has deltas.
-const VERSION_WITH_DELTAS: u8 = 2;
 /// The kinds of items in the list of pages: a page of one value, a page that other values may have too, and elements without a page.
 const STORED: u8 = 0;
 const SHARED: u8 = 1;
@@ -51,7 +49,6 @@ struct Packer<'o> {
     own: Vec<u8>,
     /// Whether the store will take all elements that have no page.
     can_be_loaded: bool,
-    has_deltas: bool,
 }
 
 impl DirectoryWriter for Packer<'_> {
@@ -61,7 +58,6 @@ impl DirectoryWriter for Packer<'_> {
             is_shared: page.is_shared(),
         };
         if let Some(base) = page.base() {
-            self.has_deltas = true;
             self.out.push(DELTA);
             push(self.out, page.bytes() as u64);
             let base = StoredItem {
@@ -148,25 +144,18 @@ pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> Packed {
         out,
         own,
         can_be_loaded: true,
-        has_deltas: false,
     };
     let index = large_zset(entry).and_then(|zset| zset.begin_directory(&mut packer));
     let is_saved = index.is_some()
         || (value.pageable()).is_some_and(|pageable| pageable.save_directory(&mut packer));
     let Packer {
-        own,
-        can_be_loaded,
-        has_deltas,
-        ..
+        own, can_be_loaded, ..
     } = packer;
     if !(is_saved && can_be_loaded) {
         out.truncate(start);
         return Packed::Nothing;
     }
 
-    if has_deltas {
-        out[start] = VERSION_WITH_DELTAS;
-    }
     let list_bytes = (out.len() - list_start) as u64;
     out[list_start - size_of::<u64>()..list_start].copy_from_slice(&list_bytes.to_le_bytes());
     out.extend_from_slice(&own);
@@ -242,7 +231,7 @@ impl<'b> PagedKey<'b> {
     /// version.
     fn unpack(mut bytes: &'b [u8]) -> Option<Self> {
         let bytes = &mut bytes;
-        let [VERSION | VERSION_WITH_DELTAS, first] = take(bytes)? else {
+        let [VERSION, first] = take(bytes)? else {
             return None;
         };
         let expire_time = match first & HAS_TTL {

@@ -11,7 +11,7 @@ use crate::rdb::module::read_block;
 use crate::rdb::values::{
     DecodeContext, Dialect, PartialValue, Progress, begin_value, read_string, stream::producers,
 };
-use crate::rdb::{CHECKPOINT_FORMAT, CHECKPOINT_MAGIC, CHECKPOINT_VERSIONS};
+use crate::rdb::{CHECKPOINT_FORMAT, CHECKPOINT_MAGIC};
 use crate::rdb::{PRODUCERS_FIELD, opcodes, value_types};
 use crate::value::restore::{BuiltBody, BuiltValue, InvalidValue};
 use crate::value::stream::Producers;
@@ -163,8 +163,9 @@ impl Decoder {
             if !self.accepts_checkpoint {
                 return Err(RdbErrorKind::Checkpoint);
             }
-            if !CHECKPOINT_VERSIONS.contains(&magic[8]) {
-                return Err(RdbErrorKind::Unsupported("a checkpoint of a later version"));
+            if magic != *CHECKPOINT_MAGIC {
+                let what = "the format of this checkpoint; save an RDB snapshot with the version that wrote it";
+                return Err(RdbErrorKind::Unsupported(what));
             }
             return Ok(());
         }

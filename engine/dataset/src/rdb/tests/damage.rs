@@ -8,14 +8,14 @@ use dovetail_base::rng::Rng;
 use dovetail_test_depth::{by_depth, is_long};
 
 #[test]
-fn a_checkpoint_is_read_unless_its_version_is_later() {
+fn a_checkpoint_of_another_version_is_refused() {
     let is_read = |magic| {
         let file = file_by_hand(magic, &[]);
         let mut reader = Reader::new(file.as_slice(), super::options()).accepting_checkpoint();
         reader.next().is_ok()
     };
-    let magics = [b"DOVETAIL1", b"DOVETAIL2", b"DOVETAIL3"];
-    assert_eq!(magics.map(is_read), [true, true, false]);
+    let magics = [b"DOVETAIL2", b"DOVETAIL3", b"DOVETAIL4"];
+    assert_eq!(magics.map(is_read), [false, true, false]);
 }
 
 /// A snapshot with every type in every encoding that the reader supports.

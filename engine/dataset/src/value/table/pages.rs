@@ -2,8 +2,7 @@
 //!
 //! Shape: the *position* of an element is its hash with the bits reversed, which is the order of a scan. The table has the elements
 //! that are in memory, and keeps as many buckets as all elements would need. So the elements of a page are in a few buckets.
-//! Format of a page: each field and its value, with their lengths as varints. They are sorted by position, except in pages of
-//! earlier versions.
+//! Format of a page: each field and its value, with their lengths as varints. They are sorted by position.
 //! Invariants: 1. the ranges do not overlap. 2. The table has no element of a cold range, and exactly the elements of the page of
 //! any other range. 3. Positions outside of all ranges are in memory.
 

@@ -428,7 +428,7 @@ fn keys_that_share_a_delta_share_its_base() {
     let copy = old.value().duplicate();
     let packed = old.packed();
     drop(copy);
-    assert_eq!(packed[0], VERSION_WITH_DELTAS);
+    assert_eq!(packed[0], VERSION);
 
     let mut new = old.restarted();
     assert_eq!(new.load(&packed), Ok(1));
@@ -478,10 +478,10 @@ fn a_delta_has_a_fixed_format_and_must_fit_its_base() {
 }
 
 #[test]
-fn a_page_of_an_earlier_version_is_rewritten_in_full() {
+fn a_page_whose_positions_do_not_ascend_is_rewritten_in_full() {
     let mut process = Process::with_value(TAG_HASH, 8);
     process.page_out(1);
-    // Such a page is not sorted.
+    // This stands for two elements with the same hash, which a test cannot find.
     for page in process.values.borrow_mut().values_mut() {
         let element_bytes = page.len() / 8;
         page.rotate_left(element_bytes);

@@ -1,7 +1,7 @@
 //! Tracks the changes of the pages of a hash or a set, so that they can be stored as deltas.
 //!
-//! The elements of a page are sorted by position, so the offset of an element follows from the elements in memory. A page that
-//! is not sorted, or in which two elements have the same position, has no draft.
+//! The elements of a page are sorted by position, so the offset of an element follows from the elements in memory. A page in
+//! which two elements have the same position has no draft.
 
 use super::Table;
 use dovetail_base::varint::text_len;
