@@ -28,8 +28,7 @@ pub(crate) struct Machine {
     pub(crate) huge_pages: String,
     /// The load average of the last minute when the measurement began.
     pub(crate) load_average: f64,
-    /// The version of Dovetail. Empty in old records.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
+    /// The version of Dovetail.
     pub(crate) version: String,
     /// The commit from which this program was built, with `-dirty` if its sources were changed.
     pub(crate) commit: Option<String>,
@@ -107,9 +106,8 @@ impl Machine {
     /// Names the code that measured, such as "Dovetail 0.1.0, commit 6f7ca6a9b1c2-dirty".
     pub(crate) fn source(&self) -> String {
         let name = format!("Dovetail {}", self.version);
-        let name = name.trim_end();
         let Some(commit) = &self.commit else {
-            return name.to_owned();
+            return name;
         };
         let (id, marker) = commit.split_at(commit.find('-').unwrap_or(commit.len()));
         format!("{name}, commit {id:.12}{marker}")

@@ -31,7 +31,6 @@ const MANY_TRACES: usize = 30;
 pub(crate) struct Record {
     pub(crate) machine: Machine,
     /// When each run in this record began, in nanoseconds since 1970. A run must not count twice.
-    #[serde(default)]
     pub(crate) runs: Vec<u64>,
     pub(crate) systems: Vec<SystemVersion>,
     /// The sections of the report, including those that were skipped for lack of time.
@@ -554,11 +553,10 @@ mod tests {
         all.join_run(run("key\nx\ny\nx\n")).unwrap();
         assert_eq!(all.sections[0].traces.len(), 1);
 
-        // Only the checksum shows another order. Older results are compared by their statistics.
+        // Only the checksum shows another order.
         let reordered = run("a\na\nb\n");
-        let mut older = run("a\nb\nc\n");
-        older.sections[0].traces[0].checksum = None;
-        for other in [reordered, older] {
+        let more_keys = run("a\nb\nc\n");
+        for other in [reordered, more_keys] {
             let error = all.clone().join_run(other).unwrap_err().to_string();
             assert!(error.starts_with("the trace t differs"), "{error}");
         }

@@ -23,7 +23,6 @@ pub(crate) struct SystemVersion {
     /// The product and version according to INFO.
     pub(crate) version: String,
     /// A checksum of the program; empty if it is unknown.
-    #[serde(default)]
     pub(crate) build: String,
     /// Whether the server has logged that it was built without optimizations.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -234,7 +234,7 @@ impl Builder {
             bytes: tally.has_sizes.then_some(tally.bytes),
             operations,
             read_as,
-            checksum: Some(tally.checksum),
+            checksum: tally.checksum,
             sample: self.sample,
         };
         Ok(Trace {

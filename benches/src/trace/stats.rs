@@ -25,9 +25,8 @@ pub(crate) struct TraceStats {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) read_as: String,
     /// A checksum of the requests in their order. It does not depend on the format, nor on the names of keys if all are
-    /// numbered in memory. Older results have none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) checksum: Option<u64>,
+    /// numbered in memory.
+    pub(crate) checksum: u64,
     /// If only a share of the keys was kept, the other statistics describe that sample.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) sample: Option<Sample>,
@@ -46,8 +45,7 @@ impl TraceStats {
                 stats.operations,
             )
         };
-        let checksums = self.checksum.zip(other.checksum);
-        counts(self) == counts(other) && checksums.is_none_or(|(one, other)| one == other)
+        counts(self) == counts(other) && self.checksum == other.checksum
     }
 
     /// A sentence that lets the user check how a file was read. `None` for a whole trace that is not from a file.
@@ -84,7 +82,6 @@ pub(crate) struct Operations {
     /// The reads that are the first request for their key.
     pub(crate) cold_reads: u64,
     /// The reads that tell the TTL of their key.
-    #[serde(default)]
     pub(crate) reads_with_ttl: u64,
     pub(crate) writes: u64,
     pub(crate) writes_with_ttl: u64,

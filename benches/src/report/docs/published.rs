@@ -108,6 +108,7 @@ mod tests {
             ..Section::default()
         };
         let mut run = Record::default();
+        "0.1.0".clone_into(&mut run.machine.version);
         run.machine.commit = Some("abc".to_owned());
         run.sections = sections.iter().map(section).collect();
         run
@@ -121,8 +122,8 @@ mod tests {
             format!("{names:?} {}", record.machine.source())
         });
         let expected = [
-            r#"["memory"] Dovetail, commit abc"#,
-            r#"["spec"] Dovetail, commit abc"#,
+            r#"["memory"] Dovetail 0.1.0, commit abc"#,
+            r#"["spec"] Dovetail 0.1.0, commit abc"#,
         ];
         assert_eq!(Vec::from_iter(described), expected);
     }
