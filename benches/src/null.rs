@@ -13,7 +13,7 @@ use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_resp::{HeaderError, ReplyBuf, split_header};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{Action, Machine, Outbox};
-use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
+use dovetail_seam::poller::{Close, Event, SystemError};
 
 use crate::plugins;
 
@@ -154,12 +154,8 @@ impl Machine for NullResponder {
         }
     }
 
-    fn wait_options(&mut self, _now: Now) -> WaitOptions {
-        WaitOptions {
-            timeout: None,
-            min_events: 0,
-            max_delay: Micros(0),
-        }
+    fn wait_timeout(&mut self, _now: Now) -> Option<Micros> {
+        None
     }
 
     fn is_finished(&self) -> bool {

@@ -34,7 +34,7 @@ use dovetail_seam::host::{
     Output, ProcessHost, ProcessStats, ProgressReporter, StopSignal, TlsCertificates,
 };
 use dovetail_seam::log_event::{self, LogEvent, LogField, LogLevel};
-use dovetail_seam::poller::Poller as _;
+use dovetail_seam::poller::Switchable as _;
 use std::alloc::Layout;
 use std::cell::RefCell;
 use std::net::SocketAddr;

@@ -9,7 +9,7 @@ use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::{HostError, LoopHost};
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
-use dovetail_seam::poller::{Event, SystemError, WaitOptions};
+use dovetail_seam::poller::{Event, SystemError};
 use dovetail_tests::process::free_port;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -166,8 +166,8 @@ impl Machine for TaskMachine {
         self.bus.drain_replies(send);
     }
 
-    fn wait_options(&mut self, now: Now) -> WaitOptions {
-        self.bus.wait_options(now)
+    fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
+        self.bus.wait_timeout(now)
     }
 
     fn is_finished(&self) -> bool {

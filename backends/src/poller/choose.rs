@@ -112,7 +112,7 @@ mod tests {
         PollerEntry {
             name,
             probe,
-            runs: [[|_, _, _, _, _, _| Ok(LoopEnd::Finished); 2]; 2],
+            runs: [[|_, _, _, _, _| Ok(LoopEnd::Finished); 2]; 2],
         }
     }
 

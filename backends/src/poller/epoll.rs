@@ -48,19 +48,15 @@ impl ReadySource for Source {
 mod tests {
     use super::super::threads::SystemPoller as _;
     use super::*;
-    use dovetail_seam::poller::{Poller as _, WaitOptions};
+    use dovetail_seam::poller::{Poller as _, Switchable as _};
 
     #[test]
-    fn signal_on_the_eventfd_ends_a_wait_that_collects_events() {
+    fn signal_on_the_eventfd_ends_a_wait() {
         let (ended, has_ended) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             let mut poller = Epoll::open(1).unwrap();
             poller.sockets().waker().nudge();
-            ended.send(poller.wait(WaitOptions {
-                timeout: None,
-                min_events: 50,
-                max_delay: Micros(100),
-            }))
+            ended.send(poller.wait(None))
         });
         let patience = std::time::Duration::from_secs(120);
         assert_eq!(has_ended.recv_timeout(patience), Ok(Ok(())));

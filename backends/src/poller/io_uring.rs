@@ -23,7 +23,7 @@ use crate::sys::{process, socket};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    CallCounts, Close, Endpoint, Event, Poller, Reading, SocketOptions, SystemError, WaitOptions,
+    Close, Event, Poller, PollerStats, Reading, SocketOptions, Switchable, SystemError, Target,
     Wake,
 };
 use listeners::listener_token;
@@ -175,8 +175,8 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
     }
 
     /// Submits the queued requests, waits, and collects completions.
-    fn submit_and_wait(&mut self, wait: WaitOptions) -> Result<(), SystemError> {
-        self.ring.wait(wait)?;
+    fn submit_and_wait(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
+        self.ring.wait(timeout)?;
         self.ring.reap(&mut self.done, &mut self.sent)?;
         self.batch += 1;
         let mut sent = std::mem::take(&mut self.sent);
@@ -313,9 +313,8 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
     }
 }
 
-impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
+impl<const MINIMAL: bool> Switchable for Uring<MINIMAL> {
     const NAME: &'static str = "io_uring";
-    type ListenSocket = ListenSocket;
     type Sockets = Sockets;
 
     fn open(_expected: usize) -> Result<Self, SystemError> {
@@ -375,7 +374,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
                 break;
             }
             let timeout = Some(Micros::from_millis(10));
-            result = self.submit_and_wait(WaitOptions::until_first_event(timeout));
+            result = self.submit_and_wait(timeout);
         }
 
         // Batch numbers start at 1 in each ring, so 0 means "no send in any batch".
@@ -384,6 +383,10 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
         }
         self.sockets
     }
+}
+
+impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
+    type ListenSocket = ListenSocket;
 
     fn listen(&mut self, listener: ListenerId, socket: ListenSocket) -> Result<(), SystemError> {
         let at = self.sockets.add_listener(listener, socket);
@@ -405,15 +408,15 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
         self.sockets.set_options(options);
     }
 
-    fn connect(&mut self, peer: &Endpoint) -> Result<ConnId, SystemError> {
-        let fd = socket::connect(peer, self.sockets.options.source)?;
+    fn connect(&mut self, target: Target<'_>) -> Result<ConnId, SystemError> {
+        let fd = socket::connect(target.plain_peer()?, self.sockets.options.source)?;
         self.ring.count_call();
         let id = self.sockets.add_connecting(fd);
         self.resume(id);
         Ok(id)
     }
 
-    fn wait(&mut self, options: WaitOptions) -> Result<(), SystemError> {
+    fn wait(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
         // Return the receive buffer that the last `Received` event has borrowed.
         self.give_back();
         self.resume_listeners();
@@ -429,7 +432,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
 
         if !self.closing.is_empty() {
             // First submit the replies of this iteration, then end their connections.
-            self.submit_and_wait(WaitOptions::AT_ONCE)?;
+            self.submit_and_wait(Some(Micros(0)))?;
             self.finish_closing();
         }
 
@@ -440,19 +443,18 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
             || !self.after_batch.is_empty()
             || !self.sockets.pending.is_empty();
         if has_work {
-            let timeout = WaitOptions::AT_ONCE.timeout;
-            return self.submit_and_wait(WaitOptions { timeout, ..options });
+            return self.submit_and_wait(Some(Micros(0)));
         }
 
-        let mut timeout = self.accept_pause.limit(options.timeout);
+        let mut timeout = self.accept_pause.limit(timeout);
         if timeout.is_none() && self.ring.spare_buffers() > IDLE_BUFFERS_MAX {
             // An I/O thread sleeps without a timeout, and would keep the buffers of its last burst for ever.
             timeout = Some(IDLE_AFTER);
         }
-        self.submit_and_wait(WaitOptions { timeout, ..options })?;
+        self.submit_and_wait(timeout)?;
 
         // A poller has no clock. But a sleep that ends without an event shows that the server has time to spare.
-        if self.done.is_empty() && timeout != WaitOptions::AT_ONCE.timeout {
+        if self.done.is_empty() && timeout != Some(Micros(0)) {
             self.ring.free_unused_buffers();
         }
         Ok(())
@@ -556,16 +558,12 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
         }
     }
 
-    fn connections(&self) -> usize {
-        self.sockets.len()
-    }
-
     fn waker(&self) -> Arc<dyn Wake> {
         self.sockets.waker()
     }
 
-    fn calls(&self) -> CallCounts {
-        self.ring.calls()
+    fn stats(&self) -> PollerStats<'_> {
+        self.ring.calls().into()
     }
 }
 

@@ -2,10 +2,9 @@
 //!
 //! Each row of [`POLLERS`] points to a compiled copy of the event loop ([`run_event_loop`]), and to further copies
 //! with layers for encryption ([`tls::Tls`]) and threads ([`threads::Threads`]). Those copies run only if the
-//! configuration needs them. `epoll`, `poll` and `select` share their copies, through `any_source`.
+//! configuration needs them.
 //! In the comments of these modules, "the engine" means any `Machine` that the event loop runs, Sentinel too.
 
-mod any_source;
 pub mod choose;
 pub mod epoll;
 #[cfg_attr(portable, path = "no_io_uring.rs")]
@@ -22,12 +21,10 @@ pub use choose::{AUTO, choose};
 pub use sockets::Sockets;
 
 use crate::sys::Fd;
-use any_source::AnySource;
 use dovetail_seam::event_loop::{LoopEnd, run_event_loop};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{LoopCounters, Machine};
-use dovetail_seam::poller::{Poller, SystemError};
-use readiness::{Readiness, ReadySource};
+use dovetail_seam::poller::{Switchable, SystemError};
 use threads::{SystemPoller, Threads};
 
 /// The poller `P` with the TLS layer.
@@ -47,12 +44,11 @@ pub type Standard = poll::Poll;
 /// The name of the [`Standard`] poller: `epoll`, or `poll` in a portable build.
 pub const STANDARD: &str = Standard::NAME;
 
-/// A listening socket, as [`Poller::listen`] takes it.
+/// A listening socket, as [`Poller::listen`](dovetail_seam::poller::Poller::listen) takes it.
 pub type ListenSocket = Fd;
 
 /// Runs the event loop on one poller; see [`run_event_loop`].
 type Run = fn(
-    &'static str,
     Sockets,
     LoopCounters,
     usize,
@@ -87,23 +83,14 @@ impl PollerEntry {
             ],
         }
     }
-
-    /// Builds the entry for one of the sources in [`AnySource`].
-    const fn of_source<S: ReadySource>() -> Self {
-        Self {
-            name: S::NAME,
-            probe: || Readiness::<AnySource>::open_as(S::NAME, 1).map(drop),
-            ..Self::of::<Readiness<AnySource>>()
-        }
-    }
 }
 
 /// All pollers, in the order in which `auto` tries them. In a portable build, the first two cannot be opened.
 pub static POLLERS: &[PollerEntry] = &[
     PollerEntry::of::<io_uring::IoUring>(),
-    PollerEntry::of_source::<epoll::Source>(),
-    PollerEntry::of_source::<poll::Source>(),
-    PollerEntry::of_source::<select::Source>(),
+    PollerEntry::of::<epoll::Epoll>(),
+    PollerEntry::of::<poll::Poll>(),
+    PollerEntry::of::<select::Select>(),
 ];
 
 /// Runs `machine` (the engine or Sentinel) until it finishes, and switches to another of `pollers` when it asks for that.
@@ -130,7 +117,7 @@ pub fn run_machine(
         // Each poller has four copies of the loop: with or without I/O threads, and TLS.
         let run = entry.runs[usize::from(sockets.options.io_threads > 1)][usize::from(encrypts)];
 
-        (sockets, counters) = match run(entry.name, sockets, counters, expected, machine, host)? {
+        (sockets, counters) = match run(sockets, counters, expected, machine, host)? {
             LoopEnd::Finished => return Ok(()),
             LoopEnd::Switch {
                 to,

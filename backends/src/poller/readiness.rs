@@ -18,12 +18,12 @@ use super::sockets::{
 };
 use super::threads::SystemPoller;
 use crate::sys::ready::{Interest, Ready};
-use crate::sys::{Fd, clock, is_interrupted, process, socket, would_block};
+use crate::sys::{Fd, is_interrupted, process, socket, would_block};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    CallCounts, Close, Endpoint, Event, Poller, Reading, SocketOptions, SystemError, WaitOptions,
-    Wake,
+    CallCounts, Close, Event, Poller, PollerStats, Reading, SocketOptions, Switchable, SystemError,
+    Target, Wake,
 };
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
@@ -37,41 +37,7 @@ const WAKER_TOKEN: u64 = u64::MAX;
 
 /// Reports which descriptors are ready: epoll, poll or select.
 ///
-/// ```
-/// use dovetail_backends::poller::readiness::{Readiness, ReadySource};
-/// use dovetail_backends::poller::{PollerEntry, epoll};
-/// use dovetail_backends::sys::ready::{Interest, Ready};
-/// use dovetail_base::Micros;
-/// use dovetail_seam::poller::SystemError;
-/// use std::os::fd::BorrowedFd;
-///
-/// /// Calls epoll in a busy loop.
-/// struct Spinning(epoll::Source);
-///
-/// impl ReadySource for Spinning {
-///     const NAME: &'static str = "spinning";
-///
-///     fn open(expected: usize) -> Result<Self, SystemError> {
-///         epoll::Source::open(expected).map(Self)
-///     }
-///
-///     fn change(&mut self, fd: BorrowedFd<'_>, token: u64, was: Interest, wanted: Interest) -> Result<(), SystemError> {
-///         self.0.change(fd, token, was, wanted)
-///     }
-///
-///     fn wait(&mut self, _: Option<Micros>, ready: &mut Vec<Ready>) -> Result<(), SystemError> {
-///         self.0.wait(Some(Micros(0)), ready)
-///     }
-/// }
-///
-/// /// The row for `Backends::with_poller`.
-/// const SPINNING: PollerEntry = PollerEntry::of::<Readiness<Spinning>>();
-///
-/// let mut ready = Vec::new();
-/// Spinning::open(1)?.wait(None, &mut ready)?;
-/// assert!(ready.is_empty());
-/// # Ok::<(), SystemError>(())
-/// ```
+/// The documentation of [`Poller`] has a complete example.
 pub trait ReadySource: Sized {
     /// The name of the poller.
     const NAME: &'static str;
@@ -80,13 +46,6 @@ pub trait ReadySource: Sized {
     /// # Errors
     /// When the kernel does not support it.
     fn open(expected: usize) -> Result<Self, SystemError>;
-    /// Like [`Self::open`]. A type that contains several sources opens the one that is called `name`.
-    ///
-    /// # Errors
-    /// Those of [`Self::open`].
-    fn open_as(_name: &str, expected: usize) -> Result<Self, SystemError> {
-        Self::open(expected)
-    }
     /// Changes the events that `fd` is watched for from `was` to `wanted`; the two always differ. `Interest::NONE`
     /// means that the descriptor is not registered.
     ///
@@ -296,30 +255,6 @@ impl<S: ReadySource> Readiness<S> {
         }
     }
 
-    /// Polls, sleeps briefly, and polls again, because these system calls cannot wait for several
-    /// events. Returns whether it has found any, so that the wait is over.
-    #[inline]
-    fn collect_batch(
-        &mut self,
-        options: WaitOptions,
-        timeout: Option<Micros>,
-    ) -> Result<bool, SystemError> {
-        self.wait_for_ready(Some(Micros(0)))?;
-        if self.ready.len() >= options.min_events as usize {
-            return Ok(true);
-        }
-
-        // The kernel reports a signal on the waker's eventfd only once, so the second poll would miss
-        // it. Remember that the first has found something: such a signal must end this wait.
-        let had_events = !self.ready.is_empty();
-        clock::sleep_for(
-            timeout.map_or(options.max_delay, |timeout| timeout.min(options.max_delay)),
-        );
-        self.ready.clear();
-        self.wait_for_ready(Some(Micros(0)))?;
-        Ok(had_events || !self.ready.is_empty())
-    }
-
     /// Acts on a ready socket: finishes its connect, or sends queued replies and receives once.
     fn process_ready(&mut self, ready: Ready) -> Processed {
         let id = ConnId::from_bits(ready.token);
@@ -369,20 +304,12 @@ impl<S: ReadySource> Readiness<S> {
     }
 
     /// Computes the timeout of the next wait. It is 0 if events are pending, and ends when paused listeners are due.
-    fn timeout(&self, options: WaitOptions) -> Option<Micros> {
+    fn timeout(&self, timeout: Option<Micros>) -> Option<Micros> {
         let is_woken = self.is_waker_unread && self.sockets.waker.is_woken();
         if !self.sockets.pending.is_empty() || is_woken {
             return Some(Micros(0));
         }
-        self.accept_pause.limit(options.timeout)
-    }
-
-    fn wait_for_ready(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
-        self.calls.syscalls += 1;
-        match self.source.wait(timeout, &mut self.ready) {
-            Err(fault) if !is_interrupted(fault) => Err(fault),
-            _ => Ok(()),
-        }
+        self.accept_pause.limit(timeout)
     }
 
     /// Replaces a descriptor whose number is too high for select(2) by a duplicate with a lower number.
@@ -461,21 +388,16 @@ fn send_first(
     Ok(())
 }
 
-impl<S: ReadySource> Poller for Readiness<S> {
+impl<S: ReadySource> Switchable for Readiness<S> {
     const NAME: &'static str = S::NAME;
-    type ListenSocket = ListenSocket;
     type Sockets = Sockets;
 
     fn open(expected: usize) -> Result<Self, SystemError> {
-        Self::open_as(S::NAME, expected)
-    }
-
-    fn open_as(name: &'static str, expected: usize) -> Result<Self, SystemError> {
         // Make short sleeps precise: the default timer slack is 50 us.
         process::set_timer_slack(1);
         Ok(Self {
             sockets: Sockets::new()?,
-            source: S::open_as(name, expected)?,
+            source: S::open(expected)?,
             is_waker_armed: false,
             is_waker_unread: false,
             ready: Vec::new(),
@@ -511,6 +433,10 @@ impl<S: ReadySource> Poller for Readiness<S> {
         }
         self.sockets
     }
+}
+
+impl<S: ReadySource> Poller for Readiness<S> {
+    type ListenSocket = ListenSocket;
 
     fn listen(&mut self, listener: ListenerId, socket: ListenSocket) -> Result<(), SystemError> {
         let at = self.sockets.add_listener(listener, socket);
@@ -535,8 +461,8 @@ impl<S: ReadySource> Poller for Readiness<S> {
         self.sockets.set_options(options);
     }
 
-    fn connect(&mut self, peer: &Endpoint) -> Result<ConnId, SystemError> {
-        let fd = socket::connect(peer, self.sockets.options.source)?;
+    fn connect(&mut self, target: Target<'_>) -> Result<ConnId, SystemError> {
+        let fd = socket::connect(target.plain_peer()?, self.sockets.options.source)?;
         self.source.admit(fd.as_fd())?;
         self.calls.syscalls += 2;
         let id = self.sockets.add_connecting(fd);
@@ -544,7 +470,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
         Ok(id)
     }
 
-    fn wait(&mut self, options: WaitOptions) -> Result<(), SystemError> {
+    fn wait(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
         self.finish_closing();
         self.resume_listeners();
         self.arm_waker()?;
@@ -553,14 +479,11 @@ impl<S: ReadySource> Poller for Readiness<S> {
         self.full_receives = 0;
         self.accepts_left = None;
 
-        let timeout = self.timeout(options);
-        let wants_batch = WaitOptions { timeout, ..options }.waits_for_batch();
-        if wants_batch && self.collect_batch(options, timeout)? {
-            return Ok(());
+        self.calls.syscalls += 1;
+        match self.source.wait(self.timeout(timeout), &mut self.ready) {
+            Err(fault) if !is_interrupted(fault) => Err(fault),
+            _ => Ok(()),
         }
-
-        // Compute the timeout again: a wake may have come meanwhile, and the kernel reports it only once.
-        self.wait_for_ready(self.timeout(options))
     }
 
     fn next(&mut self) -> Option<Event<'_>> {
@@ -678,16 +601,12 @@ impl<S: ReadySource> Poller for Readiness<S> {
         }
     }
 
-    fn connections(&self) -> usize {
-        self.sockets.len()
-    }
-
     fn waker(&self) -> Arc<dyn Wake> {
         self.sockets.waker()
     }
 
-    fn calls(&self) -> CallCounts {
-        self.calls
+    fn stats(&self) -> PollerStats<'_> {
+        self.calls.into()
     }
 }
 

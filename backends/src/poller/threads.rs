@@ -29,8 +29,8 @@ use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_memory::prefetch;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    CallCounts, Close, Endpoint, Event, Poller, Reading, SocketOptions, SystemError, ThreadLoad,
-    WaitOptions, Wake,
+    CallCounts, Close, Event, Layers, Poller, PollerStats, Reading, SocketOptions, Switchable,
+    SystemError, Target, ThreadLoad, Wake,
 };
 use exchange::Sleeper;
 use io_thread::{DIRECT_BYTES, Delivery, IoThread, MailboxCheck, served};
@@ -56,17 +56,17 @@ const OWN_PAUSE: Micros = Micros(100);
 ///
 /// ```
 /// use dovetail_backends::poller::{poll::Poll, threads::SystemPoller};
-/// use dovetail_seam::poller::{Event, Poller, WaitOptions, Wake};
+/// use dovetail_seam::poller::{Event, Poller, Switchable, Wake};
 ///
 /// let mut poller = Poll::open(1)?;
 /// // The waker belongs to the sockets, so it stays valid when they move to another poller.
 /// let waker = poller.sockets().waker();
 /// std::thread::spawn(move || waker.wake());
-/// poller.wait(WaitOptions::until_first_event(None))?;
+/// poller.wait(None)?;
 /// assert!(matches!(poller.next(), Some(Event::Woken)));
 /// # Ok::<(), dovetail_seam::poller::SystemError>(())
 /// ```
-pub trait SystemPoller: Poller<ListenSocket = ListenSocket, Sockets = Sockets> {
+pub trait SystemPoller: Switchable<ListenSocket = ListenSocket, Sockets = Sockets> {
     /// The sockets of this poller.
     fn sockets(&mut self) -> &mut Sockets;
     /// Starts serving a connection that the caller has just added to this poller's table.
@@ -84,8 +84,6 @@ pub struct Threads<P> {
     own: P,
     /// When the event loop next polls its own sockets. It skips them for a while when I/O threads keep it busy.
     own_due: Micros,
-    /// The name under which `own` and the pollers of the I/O threads are opened.
-    name: &'static str,
     expected: usize,
     options: SocketOptions,
     pool: IoThreadPool,
@@ -120,15 +118,16 @@ enum NextEvent {
 
 impl<P: SystemPoller> Threads<P> {
     /// How many connections the event loop serves itself.
-    fn own_connections(&self) -> usize {
-        let all = self.own.connections();
+    fn own_connections(&mut self) -> usize {
+        let all = self.own.sockets().len();
         all.saturating_sub(self.pool.connections())
     }
 
     /// Assigns a client that `own` has just accepted to an I/O thread, or keeps it on the event loop. `session` is
     /// given if the TLS handshake of the client is still to come.
     fn place(&mut self, id: ConnId, session: Option<Box<Session>>) {
-        if self.pool.may_keep(self.own_connections()) {
+        let own_connections = self.own_connections();
+        if self.pool.may_keep(own_connections) {
             if let (Some(session), Some(tls)) = (session, self.own.encryption()) {
                 tls.put(id, session);
             }
@@ -143,7 +142,7 @@ impl<P: SystemPoller> Threads<P> {
     fn give_handshakes_away(&mut self) {
         while let Some((id, session)) = self.own.encryption().and_then(TlsState::next_for_others) {
             self.place(id, Some(session));
-            if self.own.connections() > self.options.connections_max {
+            if self.own.sockets().len() > self.options.connections_max {
                 self.pool.make_room();
             }
         }
@@ -159,26 +158,25 @@ impl<P: SystemPoller> Threads<P> {
     fn try_start_threads(&mut self) -> Result<bool, SystemError> {
         let count = self.io_threads_max();
         let setup = Setup {
-            poller: self.name,
-            expected: self.own.connections().max(self.expected) / count + 1,
+            expected: self.own.sockets().len().max(self.expected) / count + 1,
             serve: worker::serve::<P>,
         };
         let tls = self.own.encryption();
         let pool = IoThreadPool::start(count, setup, tls.as_deref(), &self.event_loop);
-        let (Ok(pool), Ok(own)) = (pool, P::open_as(self.name, self.expected)) else {
+        let (Ok(pool), Ok(own)) = (pool, P::open(self.expected)) else {
             return Ok(false);
         };
         self.pool = pool;
         process::set_patient(true);
         let mut sockets = self.replace_own(own);
-        self.pool.take_over(&mut sockets, P::ENCRYPTS);
+        self.pool.take_over(&mut sockets, P::LAYERS.tls);
         self.own.adopt(sockets)?;
         Ok(true)
     }
 
     /// Ends the I/O threads, and takes their connections back. Returns false if that is impossible now.
     fn try_end_threads(&mut self) -> Result<bool, SystemError> {
-        let Ok(own) = P::open_as(self.name, self.expected) else {
+        let Ok(own) = P::open(self.expected) else {
             return Ok(false);
         };
         process::set_patient(false);
@@ -191,7 +189,7 @@ impl<P: SystemPoller> Threads<P> {
 
     fn replace_own(&mut self, own: P) -> Sockets {
         let past = std::mem::replace(&mut self.own, own);
-        self.past_calls = past.calls().after(self.past_calls);
+        self.past_calls = past.stats().calls.after(self.past_calls);
         past.release()
     }
 
@@ -289,24 +287,20 @@ impl<P: SystemPoller> Threads<P> {
     }
 }
 
-impl<P: SystemPoller> Poller for Threads<P> {
+impl<P: SystemPoller> Switchable for Threads<P> {
     const NAME: &'static str = P::NAME;
-    const ENCRYPTS: bool = P::ENCRYPTS;
-    const HAS_THREADS: bool = true;
-    type ListenSocket = ListenSocket;
+    const LAYERS: Layers = Layers {
+        threads: true,
+        ..P::LAYERS
+    };
     type Sockets = Sockets;
 
     fn open(expected: usize) -> Result<Self, SystemError> {
-        Self::open_as(P::NAME, expected)
-    }
-
-    fn open_as(name: &'static str, expected: usize) -> Result<Self, SystemError> {
-        let mut own = P::open_as(name, expected)?;
+        let mut own = P::open(expected)?;
         let waker = own.sockets().waker();
         Ok(Self {
             own,
             own_due: Micros(0),
-            name,
             expected,
             options: SocketOptions::default(),
             pool: IoThreadPool::default(),
@@ -336,6 +330,10 @@ impl<P: SystemPoller> Poller for Threads<P> {
         sockets.failure = returned.put_into(&mut sockets).err();
         sockets
     }
+}
+
+impl<P: SystemPoller> Poller for Threads<P> {
+    type ListenSocket = ListenSocket;
 
     fn listen(&mut self, listener: ListenerId, socket: ListenSocket) -> Result<(), SystemError> {
         self.own.listen(listener, socket)
@@ -350,25 +348,21 @@ impl<P: SystemPoller> Poller for Threads<P> {
         self.own.set_options(options);
     }
 
-    fn connect(&mut self, peer: &Endpoint) -> Result<ConnId, SystemError> {
-        self.own.connect(peer)
+    fn connect(&mut self, target: Target<'_>) -> Result<ConnId, SystemError> {
+        self.own.connect(target)
     }
 
-    fn connect_tls(&mut self, peer: &Endpoint, host: &str) -> Result<ConnId, SystemError> {
-        self.own.connect_tls(peer, host)
-    }
-
-    fn wait(&mut self, options: WaitOptions) -> Result<(), SystemError> {
+    fn wait(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
         let now = clock::monotonic();
         if self.options.busy_poll > Micros(0) {
-            self.spin_time.begin_wait(now, options, self.received_bytes);
+            self.spin_time.begin_wait(now, timeout, self.received_bytes);
         }
         if self.balance.is_due(now) {
             self.rebalance(now)?;
         }
 
         if self.pool.io_threads.is_empty() {
-            self.own.wait(options)?;
+            self.own.wait(timeout)?;
             self.waited = self.waited.plus(clock::monotonic().minus(now));
             return Ok(());
         }
@@ -381,8 +375,8 @@ impl<P: SystemPoller> Poller for Threads<P> {
             self.event_loop.0.begin_sleep();
             let has_completions = self.pool.take_completions(MailboxCheck::Locked)?;
             if !has_completions {
-                let timeout = Some(options.timeout.unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT));
-                self.own.wait(WaitOptions::until_first_event(timeout))?;
+                let timeout = Some(timeout.unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT));
+                self.own.wait(timeout)?;
             }
             self.event_loop.0.end_sleep();
             if !has_completions {
@@ -396,7 +390,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
             return Ok(());
         }
         self.own_due = now.plus(OWN_PAUSE);
-        self.own.wait(WaitOptions::AT_ONCE)
+        self.own.wait(Some(Micros(0)))
     }
 
     fn next(&mut self) -> Option<Event<'_>> {
@@ -510,22 +504,17 @@ impl<P: SystemPoller> Poller for Threads<P> {
         }
     }
 
-    fn connections(&self) -> usize {
-        self.own.connections()
-    }
-
     fn waker(&self) -> Arc<dyn Wake> {
         self.own.waker()
     }
 
-    fn calls(&self) -> CallCounts {
-        let own = self.own.calls().after(self.past_calls);
+    fn stats(&self) -> PollerStats<'_> {
+        let own = self.own.stats().calls.after(self.past_calls);
         let mut calls = self.pool.calls_after(own);
         calls.io_threads = u32::try_from(self.pool.io_threads.len()).unwrap_or(u32::MAX);
-        calls
-    }
-
-    fn thread_loads(&self) -> &[ThreadLoad] {
-        &self.loads
+        PollerStats {
+            calls,
+            threads: &self.loads,
+        }
     }
 }

@@ -18,8 +18,8 @@ use crate::tls::{Credentials, TlsHost, reason};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    CallCounts, Close, Endpoint, Event, Poller, Reading, SocketOptions, SystemError, WaitOptions,
-    Wake,
+    Close, Event, Layers, Poller, PollerStats, Reading, SocketOptions, Switchable, SystemError,
+    Target, Wake,
 };
 use session::Phase;
 pub use session::Session;
@@ -49,7 +49,7 @@ impl<P> std::fmt::Debug for Tls<P> {
     }
 }
 
-impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
+impl<P: SystemPoller> Tls<P> {
     /// Encrypts and sends the queued replies of a connection, until the kernel takes no more.
     fn transmit(&mut self, id: ConnId) {
         let Some(session) = self.state.sessions.get_mut(id) else {
@@ -164,7 +164,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
                 certificate_users: _,
             } => {
                 let step = self.state.on_accepted(conn, listener, socket_info);
-                if self.below.connections() > self.state.connections_max {
+                if self.below.sockets().len() > self.state.connections_max {
                     self.state.make_room();
                 }
                 step
@@ -187,19 +187,17 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
     }
 }
 
-impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P> {
+impl<P: SystemPoller> Switchable for Tls<P> {
     const NAME: &'static str = P::NAME;
-    const ENCRYPTS: bool = true;
-    type ListenSocket = ListenSocket;
+    const LAYERS: Layers = Layers {
+        tls: true,
+        ..P::LAYERS
+    };
     type Sockets = Sockets;
 
     fn open(expected: usize) -> Result<Self, SystemError> {
-        Self::open_as(P::NAME, expected)
-    }
-
-    fn open_as(name: &'static str, expected: usize) -> Result<Self, SystemError> {
         Ok(Self {
-            below: P::open_as(name, expected)?,
+            below: P::open(expected)?,
             state: Box::new(TlsState::new(Arc::new(TlsOff))),
             plain: Vec::new(),
             gathered: Vec::new(),
@@ -220,6 +218,10 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
         sockets.tls = Some(self.state);
         sockets
     }
+}
+
+impl<P: SystemPoller> Poller for Tls<P> {
+    type ListenSocket = ListenSocket;
 
     fn listen(&mut self, listener: ListenerId, socket: ListenSocket) -> Result<(), SystemError> {
         self.below.listen(listener, socket)
@@ -235,18 +237,18 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
         self.below.set_options(options);
     }
 
-    fn connect(&mut self, peer: &Endpoint) -> Result<ConnId, SystemError> {
-        self.below.connect(peer)
-    }
-
-    fn connect_tls(&mut self, peer: &Endpoint, host: &str) -> Result<ConnId, SystemError> {
+    fn connect(&mut self, target: Target<'_>) -> Result<ConnId, SystemError> {
+        let peer = target.peer;
+        let Some(host) = target.tls_host else {
+            return self.below.connect(target);
+        };
         let codec = self.state.client_codec(peer, host)?;
-        let conn = self.below.connect(peer)?;
+        let conn = self.below.connect(Target::plain(peer))?;
         self.state.add_requested(conn, codec, peer);
         Ok(conn)
     }
 
-    fn wait(&mut self, options: WaitOptions) -> Result<(), SystemError> {
+    fn wait(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
         // These are the connections whose last output the wrapped poller has tried to send by now.
         for conn in self.state.take_tried() {
             // If bytes are still unsent, do nothing: the wrapped poller reports `Drained` when they are sent.
@@ -257,7 +259,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
             }
         }
 
-        let timeout = self.state.begin_iteration(options.timeout, &mut self.plain);
+        let timeout = self.state.begin_iteration(timeout, &mut self.plain);
         for conn in std::mem::take(&mut self.state.to_flush) {
             self.flush(conn);
         }
@@ -268,7 +270,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
 
         let has_work = timeout == Some(Micros(0)) || !self.state.to_flush.is_empty();
         let timeout = if has_work { Some(Micros(0)) } else { timeout };
-        self.below.wait(WaitOptions { timeout, ..options })
+        self.below.wait(timeout)
     }
 
     fn next(&mut self) -> Option<Event<'_>> {
@@ -369,16 +371,12 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
         self.below.close(id, Close::Now);
     }
 
-    fn connections(&self) -> usize {
-        self.below.connections()
-    }
-
     fn waker(&self) -> Arc<dyn Wake> {
         self.below.waker()
     }
 
-    fn calls(&self) -> CallCounts {
-        self.below.calls()
+    fn stats(&self) -> PollerStats<'_> {
+        self.below.stats()
     }
 }
 

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Error, Result, bail, ensure};
 use dovetail_backends::poller::Standard;
 use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{self, Event, Poller as _, WaitOptions};
+use dovetail_seam::poller::{self, Event, Poller as _, Switchable as _};
 use dovetail_testkit::value::write_request;
 use rustls::ClientConnection;
 
@@ -79,7 +79,8 @@ impl Connections {
         for first in (0..total).step_by(MAX_CONNECTING) {
             for index in first..total.min(first + MAX_CONNECTING) {
                 let node = &endpoint.nodes[index % nodes];
-                let conn = opened.poller.connect(&poller::Endpoint::Ip(node.addr))?;
+                let peer = poller::Endpoint::Ip(node.addr);
+                let conn = opened.poller.connect(poller::Target::plain(&peer))?;
                 let slots = opened.socket_by_slot.len().max(conn.index() + 1);
                 opened.socket_by_slot.resize(slots, usize::MAX);
                 opened.socket_by_slot[conn.index()] = index;
@@ -198,11 +199,7 @@ impl Connections {
         if let Some(error) = self.failure.take() {
             return Err(error);
         }
-        Ok(self.poller.wait(WaitOptions {
-            timeout: Some(timeout),
-            min_events: 0,
-            max_delay: Micros(0),
-        })?)
+        Ok(self.poller.wait(Some(timeout))?)
     }
 
     /// Takes the next event of the last wait, and adds the replies in it to `counts`. `None` if no event is left.

@@ -1,6 +1,6 @@
 //! The errors for refused values, lines of configuration files, and CONFIG SET, with the texts of Redis.
 
-use super::suggest::did_you_mean;
+use super::suggest::suggestion_for;
 use std::fmt;
 
 /// Why the server refuses a value of a directive. `Display` prints the reason without the directive.
@@ -143,7 +143,7 @@ impl fmt::Display for SetError {
                     "Unknown option or number of arguments for CONFIG SET - '{}'",
                     String::from_utf8_lossy(name)
                 )?;
-                match did_you_mean(name) {
+                match suggestion_for(name) {
                     Some(suggestion) => write!(f, ". {suggestion}"),
                     None => f.write_str(" (CONFIG INFO * describes all directives)"),
                 }

@@ -86,7 +86,7 @@ pub use rewrite::rewrite_users;
 pub use setting::{
     CommandMemory, Kind, MemoryOrPercent, OrAuto, Secret, Setting, Source, SourceAddress, Text,
 };
-pub use suggest::did_you_mean;
+pub use suggest::suggestion_for;
 
 /// The version of Redis that written files and payloads name as their origin. Clients, scripts and operators
 /// see the value of the directive `redis-version` instead.

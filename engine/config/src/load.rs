@@ -4,7 +4,7 @@ use super::directive::{Directive, Visibility};
 use super::error::ConfigError;
 use super::modules::directive_of_argument;
 use super::setting::{Kind, Source};
-use super::suggest::did_you_mean;
+use super::suggest::suggestion_for;
 use super::{Config, Declarations, find, text};
 use crate::error::BusPortError;
 use dovetail_base::glob;
@@ -193,7 +193,7 @@ fn advice(line: &[u8], reason: &ConfigError) -> Option<String> {
         }
         let shown = text::first_words(&String::from_utf8_lossy(arg), 1);
         let unknown = format!("There is no directive '{shown}'.");
-        return Some(match did_you_mean(arg) {
+        return Some(match suggestion_for(arg) {
             Some(suggestion) => format!("{unknown} {suggestion}"),
             None => format!("{unknown} Remove the line, or correct the name."),
         });

@@ -6,10 +6,15 @@ use dovetail_base::nearest::nearest;
 /// A shorter word is a part of too many names to say anything.
 const PART_BYTES_MIN: usize = 3;
 const SUGGESTIONS_MAX: usize = 3;
+const NO_BATCHES: &str = "The server does not wait for batches. Let clients pipeline their requests, or use 'busy-poll-us' to save wakeups.";
 
-/// The question "Did you mean ...?" for the unknown directive `name`, or `None` if no directive resembles it.
+/// What to use instead of the unknown directive `name`, as a sentence. `None` if nothing resembles it.
 #[must_use]
-pub fn did_you_mean(name: &[u8]) -> Option<String> {
+pub fn suggestion_for(name: &[u8]) -> Option<String> {
+    if name.to_ascii_lowercase().starts_with(b"io-batch-") {
+        return Some(NO_BATCHES.to_owned());
+    }
+
     let names = match nearest(name, settable_names()) {
         Some(corrected) => vec![corrected],
         None => names_containing(name),

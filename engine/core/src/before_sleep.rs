@@ -308,7 +308,6 @@ impl Engine {
         if server.scripts.busy.is_none() {
             server.keyspace.set_now(server.now);
             server.stats.count_iteration(out);
-            self.requests.count_iteration(server.now.monotonic);
         }
 
         // Background jobs share a time budget for each iteration.

@@ -95,7 +95,7 @@ use dovetail_seam::host::{Host, ProcessInfo};
 use dovetail_seam::index::IndexType;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::persistence::{PersistenceEntry, SharedDisk};
-use dovetail_seam::poller::{Event, SystemError, WaitOptions};
+use dovetail_seam::poller::{Event, SystemError};
 use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink};
 use expire::Expiry;
 use migrate::Migrator;
@@ -107,8 +107,6 @@ use std::rc::Rc;
 const NEVER: Micros = Micros::NEVER;
 /// A deadline that has passed: the event loop does not sleep.
 const AT_ONCE: Micros = Micros(0);
-/// Under `appendfsync always`, an iteration asks the poller for this many events, if they are ready.
-const GROUP_COMMIT_EVENTS: u32 = 512;
 
 /// Everything that [`Engine::new`] needs.
 pub struct EngineOptions {
@@ -378,7 +376,7 @@ impl Machine for Engine {
 
     /// Ends the statistics of an iteration, and tells the poller how long it may sleep: until the next
     /// hook is due, or not at all if a script or a shutdown is ready to continue.
-    fn wait_options(&mut self, now: Now) -> WaitOptions {
+    fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
         let server = &mut self.server;
         if server.stats.iterations() > 0 && server.scripts.busy.is_none() {
             server
@@ -399,18 +397,7 @@ impl Machine for Engine {
         // If the next iteration begins much later than this, the process must have been frozen.
         self.replicator
             .expect_wakeup_at(&self.server, now.monotonic.plus(sleep));
-
-        // After the first event, the poller may wait up to `max_delay` to collect `min_events`.
-        let (mut min_events, max_delay) = self.requests.batch_options(&self.server.config);
-        if max_delay == Micros(0) && self.server.persistence.progress().delays_reads {
-            // An iteration with a write starts an fsync. Take all requests that have arrived, so that they share it.
-            min_events = GROUP_COMMIT_EVENTS;
-        }
-        WaitOptions {
-            timeout: Some(sleep),
-            min_events,
-            max_delay,
-        }
+        Some(sleep)
     }
 
     fn is_finished(&self) -> bool {

@@ -6,7 +6,6 @@
 //! other threads are served as usual. A *spin* is a series of polls that find nothing. It ends with an event (a hit), or
 //! when the time is up (a miss).
 
-use super::poller::WaitOptions;
 use dovetail_base::Micros;
 
 /// The benefit and the cost of busy polling.
@@ -54,15 +53,15 @@ impl BusyPoll {
         self.poll_began.is_some() && events == self.events
     }
 
-    /// Returns the options for the wait that begins `now`: those that the machine has `wanted`, or those of a poll.
+    /// Returns the timeout of the wait that begins `now`: the one that the machine has `wanted`, or zero for a poll.
     /// `events` is the loop's total so far. Adds the outcome of the previous wait to `counts`.
     pub(crate) fn next_wait(
         &mut self,
-        wanted: WaitOptions,
+        wanted: Option<Micros>,
         now: Micros,
         events: u64,
         counts: &mut BusyPollCounts,
-    ) -> WaitOptions {
+    ) -> Option<Micros> {
         let poll_began = self.poll_began.take();
         if events != self.events {
             self.events = events;
@@ -81,11 +80,10 @@ impl BusyPoll {
         }
 
         // If the machine has work of its own, the loop would not sleep anyway, and polling costs nothing.
-        let timeout = WaitOptions::AT_ONCE.timeout;
-        if wanted.timeout != timeout {
+        if wanted != Some(Micros(0)) {
             self.poll_began = Some(now);
         }
-        WaitOptions { timeout, ..wanted }
+        Some(Micros(0))
     }
 }
 
@@ -93,16 +91,16 @@ impl BusyPoll {
 mod tests {
     use super::*;
 
-    const SLEEP: WaitOptions = WaitOptions::until_first_event(Some(Micros(100_000)));
-    const POLL: WaitOptions = WaitOptions::AT_ONCE;
+    const SLEEP: Option<Micros> = Some(Micros(100_000));
+    const POLL: Option<Micros> = Some(Micros(0));
 
-    /// Runs waits with a window of 50 us. Each has its time, the events so far, the machine's options and the expected ones.
-    fn run(waits: &[(u64, u64, WaitOptions, WaitOptions)]) -> (u64, u64, Micros) {
+    /// Runs waits with a window of 50 us. Each has its time, the events so far, the machine's timeout and the expected one.
+    fn run(waits: &[(u64, u64, Option<Micros>, Option<Micros>)]) -> (u64, u64, Micros) {
         let mut busy_poll = BusyPoll::new(Micros(50));
         let mut counts = BusyPollCounts::default();
         for &(now, events, wanted, expected) in waits {
-            let options = busy_poll.next_wait(wanted, Micros(now), events, &mut counts);
-            assert_eq!(options, expected, "at {now} us");
+            let timeout = busy_poll.next_wait(wanted, Micros(now), events, &mut counts);
+            assert_eq!(timeout, expected, "at {now} us");
         }
         (counts.hits, counts.misses, counts.spent)
     }

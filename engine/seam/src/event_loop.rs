@@ -5,7 +5,7 @@
 use super::busy_poll::BusyPoll;
 use super::host::LoopHost;
 use super::machine::{Action, LoopCounters, Machine, Outbox};
-use super::poller::{Event, Poller, SystemError};
+use super::poller::{Event, Layers, Poller, Switchable, SystemError, Target};
 use dovetail_base::Now;
 
 /// Why an event loop has ended.
@@ -44,14 +44,13 @@ pub enum IterationOutcome {
     Switch(&'static str),
 }
 
-/// Runs `machine` over the poller `P`, opened under `name`, until the machine is finished or asks for another poller.
+/// Runs `machine` over the poller `P` until the machine is finished or asks for another poller.
 /// The caller, `backends::poller::run_machine`, then starts the next loop. `sockets` and `counters` are those of the
 /// previous loop.
 ///
 /// # Errors
 /// When the poller cannot adopt a socket, or can no longer wait.
-pub fn run_event_loop<P: Poller>(
-    name: &'static str,
+pub fn run_event_loop<P: Switchable>(
     sockets: P::Sockets,
     counters: LoopCounters,
     expected: usize,
@@ -59,7 +58,7 @@ pub fn run_event_loop<P: Poller>(
     host: &mut dyn LoopHost<P::ListenSocket>,
 ) -> Result<LoopEnd<P::Sockets>, SystemError> {
     // `expected` is roughly how many connections the poller should have room for.
-    let mut poller = match P::open_as(name, expected) {
+    let mut poller = match P::open(expected) {
         Ok(poller) => poller,
         Err(error) => {
             return Ok(LoopEnd::OpenFailed {
@@ -71,7 +70,7 @@ pub fn run_event_loop<P: Poller>(
     };
     poller.adopt(sockets)?;
 
-    let mut event_loop = EventLoop::begin(counters, machine, host, name);
+    let mut event_loop = EventLoop::begin(counters, machine, host, P::NAME, P::LAYERS);
     loop {
         match event_loop.tick(&mut poller, machine, host)? {
             IterationOutcome::Again => {}
@@ -98,15 +97,17 @@ pub struct EventLoop {
     out: Outbox,
     counters: LoopCounters,
     poller_name: &'static str,
+    layers: Layers,
 }
 
 impl EventLoop {
-    /// Starts the machine on the poller called `name`.
+    /// Starts the machine on the poller called `name`, which has `layers`.
     pub fn begin<ListenSocket>(
         counters: LoopCounters,
         machine: &mut dyn Machine,
         host: &mut dyn LoopHost<ListenSocket>,
         name: &'static str,
+        layers: Layers,
     ) -> Self {
         let mut out = Outbox::default();
         machine.start(host.now(), name, &mut out);
@@ -116,6 +117,7 @@ impl EventLoop {
             out,
             counters,
             poller_name: name,
+            layers,
         }
     }
 
@@ -133,24 +135,24 @@ impl EventLoop {
         let counters = &mut self.counters;
         apply_actions(poller, machine, out);
         if std::mem::take(&mut out.listeners_changed) {
-            let lacks_encryption = !P::ENCRYPTS && host.needs_encryption();
-            if lacks_encryption || P::HAS_THREADS != out.wants_threads {
+            let lacks_encryption = !self.layers.tls && host.needs_encryption();
+            if lacks_encryption || self.layers.threads != out.wants_threads {
                 // Restart the same poller, to add TLS or to add or remove I/O threads. The next loop takes the new
                 // listeners.
                 return Ok(IterationOutcome::Switch(self.poller_name));
             }
-            take_listeners(poller, host);
+            take_listeners(poller, self.layers, host);
         }
 
         let before = host.now();
-        let mut options = machine.wait_options(before);
+        let mut timeout = machine.wait_timeout(before);
         if out.busy_poll.is_enabled() {
             let counts = &mut counters.busy_poll;
             let busy_poll = &mut out.busy_poll;
-            options = busy_poll.next_wait(options, before.monotonic, counters.events, counts);
+            timeout = busy_poll.next_wait(timeout, before.monotonic, counters.events, counts);
             out.counters.busy_poll = *counts;
         }
-        poller.wait(options)?;
+        poller.wait(timeout)?;
         let now = host.now();
         debug_assert!(
             now.monotonic >= before.monotonic,
@@ -159,15 +161,16 @@ impl EventLoop {
 
         counters.waits += 1;
         out.counters.waits = counters.waits;
-        let calls = poller.calls().after(counters.calls);
+        let stats = poller.stats();
+        let calls = stats.calls.after(counters.calls);
         debug_assert!(
             calls.syscalls >= out.counters.calls.syscalls,
             "the number of system calls never falls"
         );
         out.counters.calls = calls;
-        if P::HAS_THREADS {
+        if !stats.threads.is_empty() {
             out.thread_loads.clear();
-            out.thread_loads.extend_from_slice(poller.thread_loads());
+            out.thread_loads.extend_from_slice(stats.threads);
         }
 
         dispatch_events(poller, machine, out, counters, now);
@@ -204,16 +207,20 @@ impl EventLoop {
     /// listeners are left for the next loop.
     pub fn end<P: Poller>(mut self, poller: &mut P, machine: &mut dyn Machine) -> LoopCounters {
         apply_actions(poller, machine, &mut self.out);
-        self.counters.calls = poller.calls().after(self.counters.calls);
+        self.counters.calls = poller.stats().calls.after(self.counters.calls);
         self.counters
     }
 }
 
 /// Gives the new listeners of the host to the poller.
-fn take_listeners<P: Poller>(poller: &mut P, host: &mut dyn LoopHost<P::ListenSocket>) {
+fn take_listeners<P: Poller>(
+    poller: &mut P,
+    layers: Layers,
+    host: &mut dyn LoopHost<P::ListenSocket>,
+) {
     for (listener, socket) in host.take_new_listeners() {
         assert!(
-            P::ENCRYPTS || !listener.purpose.uses_tls(),
+            layers.tls || !listener.purpose.uses_tls(),
             "clients would send their passwords without encryption"
         );
         if let Err(error) = poller.listen(listener, socket) {
@@ -272,10 +279,10 @@ fn apply_actions<P: Poller>(poller: &mut P, machine: &mut dyn Machine, out: &mut
                 peer,
                 tls_host,
             } => {
-                let started = match &tls_host {
-                    None => poller.connect(&peer),
-                    Some(host) => poller.connect_tls(&peer, host),
-                };
+                let started = poller.connect(Target {
+                    peer: &peer,
+                    tls_host: tls_host.as_deref(),
+                });
                 machine.on_connect_started(ticket, started);
             }
             Action::Pause(conn, reading) => poller.pause(conn, reading),
@@ -284,7 +291,7 @@ fn apply_actions<P: Poller>(poller: &mut P, machine: &mut dyn Machine, out: &mut
                 poller.set_options(options);
                 out.busy_poll = BusyPoll::new(options.busy_poll);
                 out.wants_threads = options.io_threads > 1;
-                out.listeners_changed |= P::HAS_THREADS != out.wants_threads;
+                out.listeners_changed = true;
             }
             Action::Unlisten(listener) => poller.unlisten(listener),
         }

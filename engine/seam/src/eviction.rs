@@ -1,22 +1,84 @@
-//! The seam for eviction policies (`maxmemory-policy`): which key to evict when memory is full.
-//!
-//! A policy only chooses keys. `keyspace::evict` checks the memory limit, removes the keys, and tells
-//! clients, AOF and replicas. Each database has its own instance of a policy.
-//! Among the databases with the same policy, the candidate with the highest rank is evicted.
-//!
-//! A policy identifies keys by [`Locator`]. For each key it can keep a mark: sixteen bits beside the table
-//! of keys. A read or write of a key (a hit) updates clock and mark directly, as [`Touch`] says. It calls
-//! the policy only under [`Touch::Call`]. With `volatile-` policies, the engine shows the policy only keys with an
-//! expire time.
-//!
-//! A policy may refuse to admit a new key ([`EvictionPolicy::admit`]). The write still succeeds: the key is stored,
-//! and is the next victim. So a refusal is an ordinary eviction for clients, AOF and replicas.
+//! The seam for eviction policies (`maxmemory-policy`): which key to evict when memory is full. Start with [`EvictionPolicy`].
 
 mod parameters;
 
 pub use self::parameters::{PARAMETERS_MAX, Parameter, ParameterError, ParameterValues};
 use dovetail_config::BackendName;
 pub use dovetail_memory::{Locator, RadixQueue};
+
+/// Chooses the key to evict when memory is full.
+///
+/// # Contract
+/// A policy only chooses. The engine checks the memory limit, removes the keys, and tells clients, the AOF and replicas.
+/// Each database has its own instance, and the [`Victim`] with the highest rank among them is evicted. With `volatile-`,
+/// the policy sees only keys that have an expire time. It is `Send` because a background thread frees large policies.
+///
+/// 1. *Victims.* [`pick`](Self::pick) names an existing key, and returns [`Pick::Nothing`] only if there is none.
+/// 2. *Bounded work.* A call subtracts its work from `steps`, and stops when they are used up. The next call continues,
+///    so the budget does not change which keys are evicted.
+/// 3. *Stale keys.* A policy identifies keys by [`Locator`]. A key may vanish without notice, and two may share one.
+/// 4. *Bounded memory.* [`memory`](Self::memory) reports all that the policy holds, which stays proportional to the
+///    number of keys. The engine also stores sixteen bits for it with each key: the *mark*.
+/// 5. *No unused hooks.* A read or write (a *hit*) updates the key's clock and mark as [`Touch`] says. The engine tells
+///    the policy about single keys only if its [`PolicyEntry`] asks for that.
+/// 6. *Admission.* A write succeeds even if [`admit`](Self::admit) refuses its key. That key is the next victim, so
+///    clients, the AOF and replicas see an ordinary eviction.
+///
+/// # A complete backend
+/// This is `eviction/example.rs`:
+///
+#[doc = concat!("```\n", include_str!("eviction/example.rs"), "# fn main() {}\n```")]
+///
+/// `dovetail_conformance::eviction_policy!(largest: LARGEST);` tests it against the contract. Pass `LARGEST` to
+/// `Backends::with_eviction_policy`, and `maxmemory-policy allkeys-largest` selects it. `cargo x lab FOLDER` creates a
+/// crate that has both lines. For a policy with a queue, read `backends/src/eviction/sieve.rs`.
+pub trait EvictionPolicy: Send {
+    /// Chooses the next key to evict, with about `steps` operations at most.
+    fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick;
+
+    /// The memory that the policy uses.
+    fn memory(&self) -> PolicyMemory;
+
+    /// Tells the policy about a key that was inserted or has got its first expire time. Returns the key's initial mark.
+    /// The call may be delayed when many keys are new, and may come twice for a key. A new policy gets this call for
+    /// all existing keys. Called only if [`PolicyEntry::enters`] is set.
+    fn enter(&mut self, resident: Candidate) -> u16 {
+        resident.mark
+    }
+
+    /// Takes back a victim that the engine keeps: a client has used it since it was picked (`was_used`), or its value
+    /// cannot be spilled now. It never left, so this is no ghost hit. Other keys must get their turn before it is
+    /// picked again and again. Returns the key's mark. Called only if [`PolicyEntry::enters`] is set.
+    fn restore(&mut self, victim: Candidate, _was_used: bool) -> u16 {
+        self.enter(victim)
+    }
+
+    /// Decides whether a new key may displace another one. Called before [`Self::enter`] while memory is full, and only
+    /// if [`PolicyEntry::admits`] is set. A refused key does not enter, and is evicted before all others. It enters
+    /// after all if a client uses it before that, or if so many refused keys wait that memory cannot be full.
+    fn admit(&mut self, _new: Candidate, _keys: &mut dyn Candidates) -> bool {
+        true
+    }
+
+    /// Tells the policy of a read or write of a key, while the command runs. The policy must ignore keys that it does
+    /// not track. Hits that precede [`Self::enter`] are repeated after it, as one. Called only under [`Touch::Call`].
+    fn hit(&mut self, _key: Locator) {}
+
+    /// Tells the policy that a key has left without being picked: it was deleted, has expired, or may no longer be
+    /// evicted. The policy must ignore keys that it does not track. Called only if [`PolicyEntry::removes`] is set.
+    fn remove(&mut self, _key: Locator) {}
+
+    /// Tells the policy how many bytes its keys may take, in the units of [`Candidate::bytes`]. Called before the first
+    /// key enters, and whenever the capacity changes.
+    ///
+    /// A simulation knows the capacity exactly. A server estimates it from `maxmemory` and from the memory that
+    /// everything else uses, so [`Self::pick`] must find a victim even if the keys take less.
+    fn set_capacity(&mut self, _bytes: u64) {}
+
+    /// Drops some of the policy's data about removed keys, so that its memory stays proportional to the number of
+    /// keys in the database. Called after new keys were added, and periodically.
+    fn tidy(&mut self, _keys: &mut dyn Candidates, _steps: &mut u32) {}
+}
 
 /// The value of `maxmemory-policy` that selects no policy.
 pub const NO_EVICTION: &str = "noeviction";
@@ -113,7 +175,7 @@ pub trait Candidates {
     fn prefetch_next(&self, _soon: Locator, _later: Locator) {}
     /// Stores sixteen bits of the policy's own data with a key, if the key exists.
     fn set_mark(&mut self, key: Locator, mark: u16);
-    /// A random key, nearly uniformly distributed.
+    /// A random key, nearly uniformly distributed. In a sparse table, it may return `None` although there are keys.
     fn sample(&mut self) -> Option<Candidate>;
     /// Calls `visit` for about `count` keys that are neighbours in the table. Positions there are random, so
     /// these keys are as good as single samples, and cheaper.
@@ -167,82 +229,6 @@ impl PolicyMemory {
     pub fn sum(self) -> usize {
         self.residents + self.ghosts + self.sketch
     }
-}
-
-/// Chooses the keys to evict. It is `Send` because a background thread frees large policies.
-///
-/// A policy that evicts the largest of some sampled keys, and its row for the registry:
-///
-/// ```
-/// use dovetail_seam::eviction::{
-///     Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, Touch, Victim, maxmemory_policies,
-/// };
-///
-/// struct Largest {
-///     samples: u32,
-/// }
-///
-/// impl EvictionPolicy for Largest {
-///     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
-///         *steps = steps.saturating_sub(self.samples);
-///         let largest = (0..self.samples).filter_map(|_| keys.sample()).max_by_key(|found| found.bytes);
-///         largest.map_or(Pick::Nothing, |found| Pick::Victim(Victim { key: found.key, rank: found.bytes.into() }))
-///     }
-///     fn memory(&self) -> PolicyMemory {
-///         PolicyMemory::default()
-///     }
-/// }
-///
-/// const LARGEST: PolicyEntry =
-///     PolicyEntry::new("largest", |settings| Box::new(Largest { samples: settings.samples })).weighs();
-/// assert_eq!(maxmemory_policies(&[LARGEST]), ["volatile-largest", "allkeys-largest", "noeviction"]);
-/// ```
-pub trait EvictionPolicy: Send {
-    /// Tells the policy about a key that was inserted or has got its first expire time. Returns the key's initial mark.
-    /// The call may be delayed when many keys are new, and may come twice for a key. A new policy gets this call for
-    /// all existing keys. Called only if [`PolicyEntry::enters`] is set.
-    fn enter(&mut self, resident: Candidate) -> u16 {
-        resident.mark
-    }
-
-    /// Takes back a victim that the engine keeps: a client has used it since it was picked (`was_used`), or its value
-    /// cannot be spilled now. It never left, so this is no ghost hit. Other keys must get their turn before it is
-    /// picked again and again. Returns the key's mark. Called only if [`PolicyEntry::enters`] is set.
-    fn restore(&mut self, victim: Candidate, _was_used: bool) -> u16 {
-        self.enter(victim)
-    }
-
-    /// Decides whether a new key may displace another one. Called before [`Self::enter`] while memory is full, and only
-    /// if [`PolicyEntry::admits`] is set. A refused key does not enter, and is evicted before all others. It enters
-    /// after all if a client uses it before that, or if so many refused keys wait that memory cannot be full.
-    fn admit(&mut self, _new: Candidate, _keys: &mut dyn Candidates) -> bool {
-        true
-    }
-
-    /// Tells the policy of a read or write of a key, while the command runs. The policy must ignore keys that it does
-    /// not track. Hits that precede [`Self::enter`] are repeated after it, as one. Called only under [`Touch::Call`].
-    fn hit(&mut self, _key: Locator) {}
-
-    /// Tells the policy that a key has left without being picked: it was deleted, has expired, or may no longer be
-    /// evicted. The policy must ignore keys that it does not track. Called only if [`PolicyEntry::removes`] is set.
-    fn remove(&mut self, _key: Locator) {}
-
-    /// Tells the policy how many bytes its keys may take, in the units of [`Candidate::bytes`]. Called before the first
-    /// key enters, and whenever the capacity changes.
-    ///
-    /// A simulation knows the capacity exactly. A server estimates it from `maxmemory` and from the memory that
-    /// everything else uses, so [`Self::pick`] must find a victim even if the keys take less.
-    fn set_capacity(&mut self, _bytes: u64) {}
-
-    /// Chooses the next key to evict, with about `steps` operations at most.
-    fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick;
-
-    /// Drops some of the policy's data about removed keys, so that its memory stays proportional to the number of
-    /// keys in the database. Called after new keys were added, and periodically.
-    fn tidy(&mut self, _keys: &mut dyn Candidates, _steps: &mut u32) {}
-
-    /// The memory that the policy uses.
-    fn memory(&self) -> PolicyMemory;
 }
 
 /// The configuration of a policy.

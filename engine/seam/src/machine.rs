@@ -6,9 +6,8 @@
 use super::busy_poll::{BusyPoll, BusyPollCounts};
 use super::poller::{
     CallCounts, Close, Endpoint, Event, Reading, SocketOptions, SystemError, ThreadLoad,
-    WaitOptions,
 };
-use dovetail_base::{ConnId, ListenerId, Now};
+use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_resp::ReplyBuf;
 
 /// Identifies an outgoing connection before it has a [`ConnId`]. The machine chooses the number.
@@ -85,10 +84,10 @@ pub struct LoopCounters {
 /// An echo server:
 ///
 /// ```
-/// use dovetail_base::{ConnId, Now};
+/// use dovetail_base::{ConnId, Micros, Now};
 /// use dovetail_resp::ReplyBuf;
 /// use dovetail_seam::machine::{Machine, Outbox};
-/// use dovetail_seam::poller::{Event, WaitOptions};
+/// use dovetail_seam::poller::Event;
 /// use std::collections::BTreeMap;
 ///
 /// #[derive(Default)]
@@ -107,8 +106,8 @@ pub struct LoopCounters {
 ///             send(conn, &mut reply);
 ///         }
 ///     }
-///     fn wait_options(&mut self, _: Now) -> WaitOptions {
-///         WaitOptions::until_first_event(None)
+///     fn wait_timeout(&mut self, _: Now) -> Option<Micros> {
+///         None
 ///     }
 ///     fn is_finished(&self) -> bool {
 ///         false
@@ -142,8 +141,8 @@ pub trait Machine {
     /// Gives every finished reply to `send`, which takes the whole buffer and returns how many bytes of
     /// this connection are still unsent.
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize);
-    /// Returns the timeout and options for the next wait. Call it again after every event: each can change them.
-    fn wait_options(&mut self, now: Now) -> WaitOptions;
+    /// How long the next wait may last; `None` sets no limit. Call it again after every event, which can change it.
+    fn wait_timeout(&mut self, now: Now) -> Option<Micros>;
     /// Whether the program has ended. The loop returns after it has sent the replies of this iteration.
     fn is_finished(&self) -> bool;
     /// Asserts what must be true between two iterations. Tests call it after each iteration. The event loop does

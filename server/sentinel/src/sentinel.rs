@@ -9,14 +9,14 @@ use crate::engine_host::{EngineHost, SharedMonitor};
 use crate::host::SentinelHost;
 use crate::monitor::Monitor;
 use crate::state::{Network, SentinelState};
-use dovetail_base::{ConnId, Now};
+use dovetail_base::{ConnId, Micros, Now};
 use dovetail_command::table::{CommandTable, RenameError};
 use dovetail_config::Config as ServerConfig;
 use dovetail_core::{Engine, EngineOptions, Publication, StartError, Topic};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::ProcessInfo;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
-use dovetail_seam::poller::{Event, SystemError, WaitOptions};
+use dovetail_seam::poller::{Event, SystemError};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -150,13 +150,10 @@ impl Machine for Sentinel {
         self.engine.drain_replies(send);
     }
 
-    fn wait_options(&mut self, now: Now) -> WaitOptions {
-        let options = self.engine.wait_options(now);
+    fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
+        let timeout = self.engine.wait_timeout(now);
         let tick = self.monitor.borrow().next_tick_at.minus(now.monotonic);
-        WaitOptions {
-            timeout: Some(options.timeout.map_or(tick, |timeout| timeout.min(tick))),
-            ..options
-        }
+        Some(timeout.map_or(tick, |timeout| timeout.min(tick)))
     }
 
     fn is_finished(&self) -> bool {

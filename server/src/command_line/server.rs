@@ -103,7 +103,7 @@ pub(crate) fn help_on(name: &str, backends: &Backends) -> Result<String> {
     }
 
     let Some((_, row)) = dovetail_config::find(name.as_bytes()) else {
-        let suggestion = dovetail_config::did_you_mean(name.as_bytes());
+        let suggestion = dovetail_config::suggestion_for(name.as_bytes());
         let advice = suggestion
             .as_deref()
             .unwrap_or("docs/config.md lists them all.");

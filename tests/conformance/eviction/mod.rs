@@ -8,7 +8,7 @@ mod traces;
 
 #[cfg(test)]
 mod built_in {
-    use super::{cases, each};
+    use super::{cases, each, example};
     use dovetail_backends::eviction::POLICIES;
     use dovetail_seam::eviction::{PolicyEntry, Touch};
     use dovetail_tests::setup::cases_by_depth;
@@ -18,6 +18,7 @@ mod built_in {
     }
 
     crate::eviction_policy!(@table every_policy: POLICIES =>);
+    crate::eviction_policy!(documented_example: example::LARGEST);
 
     #[cfg(feature = "slow-tests")]
     crate::eviction_policy!(@cases POLICIES =>
@@ -80,6 +81,9 @@ mod built_in {
         }
     }
 }
+#[cfg(test)]
+#[path = "../../../engine/seam/src/eviction/example.rs"]
+mod example;
 #[cfg(test)]
 mod keyspace;
 #[cfg(test)]

@@ -4,8 +4,7 @@ use crate::pollers::environment::{Environment, KernelSockets, Peer as _};
 use crate::pollers::fixture::Fixture;
 use dovetail_backends::poller::epoll::Epoll;
 use dovetail_backends::poller::io_uring::{IoUring, MinimalUring};
-use dovetail_base::Micros;
-use dovetail_seam::poller::{Event, Poller as _, WaitOptions};
+use dovetail_seam::poller::{Event, Poller as _};
 
 /// More than the 20 requests that io_uring completes in one system call.
 const CLIENTS: usize = 50;
@@ -14,12 +13,6 @@ fn one_wait_finds_the_input_of_all_clients<S: Environment>() {
     let (mut fixture, at) = Fixture::<S>::new();
     let mut peers: Vec<_> = (0..CLIENTS).map(|_| fixture.client(&at).0).collect();
     fixture.run_idle_iterations();
-    // Without a timeout, a poller that waited for all these events would hang.
-    let options = WaitOptions {
-        timeout: None,
-        min_events: 512,
-        max_delay: Micros(0),
-    };
 
     // A busy kernel can deliver bytes after the write has returned, so one round with a single wait is enough.
     fixture.repeat_until("one wait finds all input", |fixture| {
@@ -29,7 +22,7 @@ fn one_wait_finds_the_input_of_all_clients<S: Environment>() {
         let mut waits = 0;
         let mut received = 0;
         while received < CLIENTS {
-            fixture.poller.wait(options).unwrap();
+            fixture.poller.wait(None).unwrap();
             waits += 1;
             while let Some(event) = fixture.poller.next() {
                 received += usize::from(matches!(event, Event::Received { .. }));

@@ -2,6 +2,7 @@
 
 use super::encrypted::TlsSockets;
 use super::environment::{SimulatedSockets, ThreadedSockets};
+use super::example::SimplePoll;
 use dovetail_backends::poller::Standard;
 use dovetail_backends::poller::epoll::Epoll;
 use dovetail_backends::poller::poll::Poll;
@@ -13,6 +14,7 @@ crate::poller! {
     epoll: Epoll;
     poll: Poll;
     select: Select;
+    documented_example: SimplePoll;
     plain_clients_beside_tls: Tls<Standard>;
 }
 

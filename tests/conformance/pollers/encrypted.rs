@@ -11,7 +11,7 @@ use dovetail_backends::sys::socket;
 use dovetail_backends::tls::{Credentials, Peer as TlsEnd, TlsHost};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_config::{Text, Tls as Settings};
-use dovetail_seam::poller::{Endpoint, SocketOptions, SystemError, WaitOptions};
+use dovetail_seam::poller::{Endpoint, SocketOptions, SystemError, Target};
 use dovetail_tests::certificates::Certificates;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
@@ -77,7 +77,7 @@ impl TlsHost for TestHost {
 
 /// Opens an encrypting poller.
 fn open<P: SocketPoller>(host: &Arc<TestHost>) -> P {
-    assert!(P::ENCRYPTS);
+    assert!(P::LAYERS.tls);
     let mut poller = P::open(16).unwrap();
     let sockets = Sockets::new().unwrap();
     let sockets = sockets.with_tls(Arc::<TestHost>::clone(host));
@@ -106,7 +106,7 @@ impl<P: SocketPoller, const THREADS: u32> Environment for TlsSockets<P, THREADS>
     }
 
     fn configure(poller: &mut P) {
-        if P::HAS_THREADS {
+        if P::LAYERS.threads {
             poller.set_options(with_threads(THREADS));
         }
     }
@@ -130,7 +130,10 @@ impl<P: SocketPoller, const THREADS: u32> Environment for TlsSockets<P, THREADS>
     }
 
     fn connect_from(poller: &mut P, to: &Endpoint) -> Result<ConnId, SystemError> {
-        poller.connect_tls(to, "localhost")
+        poller.connect(Target {
+            peer: to,
+            tls_host: Some("localhost"),
+        })
     }
 }
 
@@ -302,11 +305,7 @@ fn an_unfinished_handshake_is_cut<P: SocketPoller>(
     client.set_nonblocking(true).unwrap();
     let others = (1..connections).map(|_| TcpStream::connect(address).unwrap());
     let _others: Vec<TcpStream> = others.collect();
-    let options = WaitOptions {
-        timeout: Some(Micros::from_secs(1)),
-        min_events: 0,
-        max_delay: Micros(0),
-    };
+    let options = Some(Micros::from_secs(1));
     let is_open = |client: &mut TcpStream| {
         let got = client.read(&mut [0; 100]);
         matches!(got, Err(error) if error.kind() == ErrorKind::WouldBlock)

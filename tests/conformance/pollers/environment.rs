@@ -3,7 +3,7 @@
 use dovetail_backends::poller::{ListenSocket, Sockets};
 use dovetail_backends::sys::socket;
 use dovetail_base::{ConnId, ListenerId};
-use dovetail_seam::poller::{Endpoint, Poller, SocketOptions, SystemError};
+use dovetail_seam::poller::{Endpoint, Poller, SocketOptions, Switchable, SystemError, Target};
 use dovetail_tests::sim::{SimNetwork, SimPeer, SimPoller};
 use std::io::{ErrorKind, Read, Write};
 use std::marker::PhantomData;
@@ -80,7 +80,7 @@ pub trait Environment {
     fn connect(&mut self, to: &Endpoint) -> Option<Self::Peer>;
     /// Lets the poller connect to one of its own listeners.
     fn connect_from(poller: &mut Self::P, to: &Endpoint) -> Result<ConnId, SystemError> {
-        poller.connect(to)
+        poller.connect(Target::plain(to))
     }
 }
 
@@ -93,8 +93,8 @@ pub trait Environment {
 /// fn fits_the_suite<P: SocketPoller>() {}
 /// fits_the_suite::<Epoll>();
 /// ```
-pub trait SocketPoller: Poller<ListenSocket = ListenSocket, Sockets = Sockets> {}
-impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> SocketPoller for P {}
+pub trait SocketPoller: Switchable<ListenSocket = ListenSocket, Sockets = Sockets> {}
+impl<P: Switchable<ListenSocket = ListenSocket, Sockets = Sockets>> SocketPoller for P {}
 
 /// Real sockets with one of the pollers.
 #[derive(Debug)]
@@ -149,7 +149,7 @@ impl<P: SocketPoller, const THREADS: u32> Environment for ThreadedSockets<P, THR
     }
 
     fn configure(poller: &mut P) {
-        assert!(P::HAS_THREADS);
+        assert!(P::LAYERS.threads);
         poller.set_options(with_threads(THREADS));
     }
 

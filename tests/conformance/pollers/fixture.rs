@@ -3,9 +3,7 @@
 use crate::pollers::environment::{Environment, Peer, ReadResult};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{
-    Close, Endpoint, Event, Poller, Reading, SocketInfo, SystemError, WaitOptions,
-};
+use dovetail_seam::poller::{Close, Endpoint, Event, Poller, Reading, SocketInfo, SystemError};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -65,8 +63,6 @@ pub(crate) struct Fixture<S: Environment> {
     pub(crate) refusals: Vec<SystemError>,
     /// Whether to leave connections open whose peer has closed the sending direction.
     pub(crate) lingers: bool,
-    /// The number of events to wait for.
-    pub(crate) gather: u32,
     /// The number of listeners so far.
     pub(crate) listeners: u32,
 }
@@ -91,7 +87,6 @@ impl<S: Environment> Fixture<S> {
             woken: 0,
             refusals: Vec::new(),
             lingers: false,
-            gather: 0,
             listeners: 0,
         }
     }
@@ -121,13 +116,7 @@ impl<S: Environment> Fixture<S> {
     /// One iteration: waits a moment and handles all events. `each` gets received bytes and filled values, and may
     /// use the poller at once.
     pub(crate) fn tick(&mut self, each: &mut dyn FnMut(&mut S::P, ConnId, Arrived<'_>)) {
-        let sleep = Some(Micros::from_millis(1));
-        let max_wait = WaitOptions {
-            timeout: sleep,
-            min_events: self.gather,
-            max_delay: Micros(200),
-        };
-        self.poller.wait(max_wait).unwrap();
+        self.poller.wait(Some(Micros::from_millis(1))).unwrap();
         let mut received = Vec::new();
         while let Some(event) = self.poller.next() {
             let conn = note(&mut self.connections, &mut self.order, event, &mut received);

@@ -13,6 +13,9 @@ mod built_in;
 #[cfg(test)]
 mod encrypted;
 #[cfg(test)]
+#[path = "../../../engine/seam/src/poller/example.rs"]
+mod example;
+#[cfg(test)]
 mod isolated;
 #[cfg(test)]
 mod switching;
@@ -37,7 +40,6 @@ macro_rules! poller {
                 streams::replies_with_shared_values_are_sent_completely,
                 streams::replies_of_many_small_pieces_are_sent_completely,
                 streams::an_empty_reply_sends_nothing,
-                streams::waiting_for_more_events_does_not_block_a_single_client,
                 closing::close_now_ends_an_idle_connection_at_once,
                 closing::close_now_drops_unsent_output,
                 closing::graceful_close_sends_unsent_output_first,

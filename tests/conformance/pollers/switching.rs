@@ -13,17 +13,17 @@ use dovetail_backends::poller::select::Select;
 use dovetail_backends::poller::threads::Threads;
 use dovetail_backends::poller::tls::Tls;
 use dovetail_base::{ConnId, Micros};
-use dovetail_seam::poller::{Close, Endpoint, Poller as _, Reading, WaitOptions, Wake};
+use dovetail_seam::poller::{Close, Endpoint, Poller as _, Reading, Switchable as _, Wake};
 use dovetail_tests::setup::by_depth;
 use std::sync::Arc;
 
 /// An environment whose sockets can move to the poller of another one.
-pub(crate) trait Switchable: Environment<P: SocketPoller> {}
-impl<S: Environment<P: SocketPoller>> Switchable for S {}
+pub(crate) trait MovableSockets: Environment<P: SocketPoller> {}
+impl<S: Environment<P: SocketPoller>> MovableSockets for S {}
 
-impl<A: Switchable> Fixture<A> {
+impl<A: MovableSockets> Fixture<A> {
     /// Moves all sockets to another poller.
-    fn switch<B: Switchable>(self) -> Fixture<B> {
+    fn switch<B: MovableSockets>(self) -> Fixture<B> {
         let mut poller = B::P::open(16).unwrap();
         poller.adopt(self.poller.release()).unwrap();
         B::configure(&mut poller);
@@ -35,7 +35,6 @@ impl<A: Switchable> Fixture<A> {
             woken: self.woken,
             refusals: self.refusals,
             lingers: self.lingers,
-            gather: self.gather,
             listeners: self.listeners,
         }
     }
@@ -68,7 +67,7 @@ struct Peers<P> {
 type Client<P> = (P, ConnId);
 
 /// Creates a connection in every state. The last changes happen after the last iteration of the old poller.
-fn prepare<S: Switchable>() -> (Fixture<S>, Peers<S::Peer>) {
+fn prepare<S: MovableSockets>() -> (Fixture<S>, Peers<S::Peer>) {
     let (mut fixture, at) = Fixture::<S>::new();
     let mut next = || fixture.client(&at);
     let idle = next();
@@ -134,7 +133,7 @@ fn prepare<S: Switchable>() -> (Fixture<S>, Peers<S::Peer>) {
 }
 
 /// Checks that all connections continue as if there had been no switch.
-fn check_after_switch<S: Switchable>(fixture: &mut Fixture<S>, peers: &mut Peers<S::Peer>) {
+fn check_after_switch<S: MovableSockets>(fixture: &mut Fixture<S>, peers: &mut Peers<S::Peer>) {
     let woken = fixture.woken;
     fixture.until("the wake is seen", |fixture| fixture.woken > woken);
     fixture.until_received(peers.talking.1, b"while switching");
@@ -184,7 +183,10 @@ fn check_after_switch<S: Switchable>(fixture: &mut Fixture<S>, peers: &mut Peers
     fixture.until_received(conn, b"hello");
 }
 
-fn check_values_after_switch<S: Switchable>(fixture: &mut Fixture<S>, peers: &mut Peers<S::Peer>) {
+fn check_values_after_switch<S: MovableSockets>(
+    fixture: &mut Fixture<S>,
+    peers: &mut Peers<S::Peer>,
+) {
     let Peers {
         small,
         large,
@@ -214,8 +216,8 @@ fn check_values_after_switch<S: Switchable>(fixture: &mut Fixture<S>, peers: &mu
 /// Switches connections in every state from `A` to `B`.
 fn connections_in_every_state_survive_a_switch<A, B>()
 where
-    A: Switchable,
-    B: Switchable<Peer = A::Peer>,
+    A: MovableSockets,
+    B: MovableSockets<Peer = A::Peer>,
 {
     let (fixture, mut peers) = prepare::<A>();
     check_after_switch(&mut fixture.switch::<B>(), &mut peers);
@@ -224,8 +226,8 @@ where
 /// Switches pollers again and again while clients send and receive.
 fn repeated_switches_lose_no_bytes<A, B>()
 where
-    A: Switchable,
-    B: Switchable<Peer = A::Peer>,
+    A: MovableSockets,
+    B: MovableSockets<Peer = A::Peer>,
 {
     let (mut fixture, at) = Fixture::<A>::new();
     let mut clients: Vec<_> = (0..4).map(|_| fixture.client(&at)).collect();
@@ -248,7 +250,7 @@ where
     );
 }
 
-fn step<S: Switchable>(
+fn step<S: MovableSockets>(
     fixture: &mut Fixture<S>,
     clients: &mut [Client<S::Peer>],
     written: &[u8],
@@ -265,8 +267,8 @@ fn step<S: Switchable>(
 /// Switches pollers while clients send values of any length, also between the wait for events and the first of them.
 fn values_keep_their_order<A, B>()
 where
-    A: Switchable,
-    B: Switchable<Peer = A::Peer>,
+    A: MovableSockets,
+    B: MovableSockets<Peer = A::Peer>,
 {
     for seed in 0..by_depth(1, A::SOAK_SEEDS.min(B::SOAK_SEEDS)) {
         let (mut fixture, at) = Fixture::<A>::new();
@@ -281,23 +283,19 @@ where
     }
 }
 
-fn speak_and_read<S: Switchable>(fixture: &mut Fixture<S>, traffic: &mut Traffic<S::Peer>) {
+fn speak_and_read<S: MovableSockets>(fixture: &mut Fixture<S>, traffic: &mut Traffic<S::Peer>) {
     for _ in 0..4 {
         traffic.speak();
         traffic.pause_some(fixture);
         traffic.tick(fixture);
     }
     traffic.speak();
-    let max_wait = WaitOptions {
-        timeout: Some(Micros::from_millis(1)),
-        min_events: 0,
-        max_delay: Micros(0),
-    };
+    let max_wait = Some(Micros::from_millis(1));
     fixture.poller.wait(max_wait).unwrap();
 }
 
 /// A connection attempt that fails after the switch must give exactly one error.
-fn refused<A: Switchable, B: Switchable>() {
+fn refused<A: MovableSockets, B: MovableSockets>() {
     let (listen_socket, at) = crate::pollers::environment::tcp_listen_socket("127.0.0.1:0");
     drop(listen_socket);
     let mut fixture = Fixture::<A>::bare();
@@ -370,13 +368,13 @@ pairs! {
 
 mod threads {
     use super::{
-        Epoll, Fallbacks, IoUring, KernelSockets, Poll, Select, Switchable, ThreadedSockets,
+        Epoll, Fallbacks, IoUring, KernelSockets, MovableSockets, Poll, Select, ThreadedSockets,
         Threads, connections_in_every_state_survive_a_switch, refused,
         repeated_switches_lose_no_bytes, values_keep_their_order,
     };
     use crate::pollers::environment::SocketPeer;
 
-    fn switch<A: Switchable<Peer = SocketPeer>, B: Switchable<Peer = SocketPeer>>() {
+    fn switch<A: MovableSockets<Peer = SocketPeer>, B: MovableSockets<Peer = SocketPeer>>() {
         connections_in_every_state_survive_a_switch::<A, B>();
         repeated_switches_lose_no_bytes::<A, B>();
         values_keep_their_order::<A, B>();
@@ -430,7 +428,7 @@ pairs! {
 mod simulated {
     use crate::pollers::environment::{Environment, SimulatedSockets};
     use crate::pollers::fixture::Fixture;
-    use dovetail_seam::poller::Poller;
+    use dovetail_seam::poller::Switchable as _;
 
     #[test]
     fn the_simulated_poller_can_be_replaced_by_itself() {
@@ -446,7 +444,6 @@ mod simulated {
             woken,
             refusals,
             lingers,
-            gather,
             listeners,
         } = fixture;
         let sockets = poller.release();
@@ -460,7 +457,6 @@ mod simulated {
             woken,
             refusals,
             lingers,
-            gather,
             listeners,
         };
         fixture.until_received(conn, b"while switching");

@@ -10,7 +10,7 @@ use dovetail_base::{ConnId, Endpoint, Micros, Now};
 use dovetail_history::{Operation, Outcome, Reply};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
-use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
+use dovetail_seam::poller::{Close, Event, SystemError};
 use dovetail_tests::Value;
 use dovetail_tests::sim::cluster::{Program, StartInfo};
 use dovetail_tests::value::request;
@@ -284,12 +284,8 @@ impl Machine for Running {
         }
     }
 
-    fn wait_options(&mut self, now: Now) -> WaitOptions {
-        WaitOptions {
-            timeout: Some(self.due.minus(now.monotonic)),
-            min_events: 0,
-            max_delay: Micros(0),
-        }
+    fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
+        Some(self.due.minus(now.monotonic))
     }
 
     fn is_finished(&self) -> bool {

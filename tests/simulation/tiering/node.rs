@@ -429,7 +429,7 @@ impl Node {
         } else if self.iterations.is_multiple_of(period) {
             self.engine.check_without_data();
         }
-        let sleep = self.engine.wait_options(now).timeout;
+        let sleep = self.engine.wait_timeout(now);
         self.due = sleep.map_or(Micros::NEVER, |sleep| self.now.plus(sleep));
         self.call(|_, _| {});
     }

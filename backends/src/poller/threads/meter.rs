@@ -1,7 +1,6 @@
 //! Measures the CPU utilization of a thread.
 
 use dovetail_base::Micros;
-use dovetail_seam::poller::WaitOptions;
 
 /// How often the threads are measured.
 const INTERVAL: Micros = Micros::from_secs(1);
@@ -43,13 +42,13 @@ pub(super) struct SpinTime {
 
 impl SpinTime {
     /// Notes that a wait begins, after a total of `received` bytes of input.
-    pub(super) fn begin_wait(&mut self, now: Micros, options: WaitOptions, received: u64) {
+    pub(super) fn begin_wait(&mut self, now: Micros, timeout: Option<Micros>, received: u64) {
         if let Some(began) = self.poll_began
             && received == self.received
         {
             self.total = self.total.plus(now.minus(began));
         }
-        self.poll_began = (options.timeout == Some(Micros(0))).then_some(now);
+        self.poll_began = (timeout == Some(Micros(0))).then_some(now);
         self.received = received;
     }
 
@@ -64,11 +63,11 @@ mod tests {
 
     #[test]
     fn only_polls_without_input_count_as_spinning() {
-        let sleep = WaitOptions::until_first_event(None);
+        let sleep = None;
         let mut spin_time = SpinTime::default();
         spin_time.begin_wait(Micros(0), sleep, 0);
-        spin_time.begin_wait(Micros(100), WaitOptions::AT_ONCE, 0);
-        spin_time.begin_wait(Micros(107), WaitOptions::AT_ONCE, 0);
+        spin_time.begin_wait(Micros(100), Some(Micros(0)), 0);
+        spin_time.begin_wait(Micros(107), Some(Micros(0)), 0);
         spin_time.begin_wait(Micros(150), sleep, 14);
         assert_eq!(spin_time.total(), Micros(7));
     }

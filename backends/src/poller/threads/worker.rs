@@ -16,9 +16,9 @@ use crate::poller::tls::{Session, TlsState};
 use crate::sys::alloc::Account;
 use crate::sys::eventfd::Waker;
 use crate::sys::{process, system_error};
-use dovetail_base::ConnId;
+use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{Event, Reading, SystemError, WaitOptions};
+use dovetail_seam::poller::{Event, Reading, SystemError};
 use std::sync::{Arc, OnceLock};
 use std::thread::{Builder, JoinHandle};
 
@@ -79,8 +79,6 @@ type Serve = fn(Setup, Option<Box<TlsState>>, Arc<Queues>) -> Result<Returned, S
 /// Says which poller an I/O thread opens.
 #[derive(Clone, Copy)]
 pub(super) struct Setup {
-    /// The name of the poller.
-    pub(super) poller: &'static str,
     /// The expected number of connections.
     pub(super) expected: usize,
     pub(super) serve: Serve,
@@ -142,7 +140,7 @@ pub(super) fn serve<P: SystemPoller>(
 }
 
 fn open<P: SystemPoller>(setup: Setup, tls: Option<Box<TlsState>>) -> Result<P, SystemError> {
-    let mut poller = P::open_as(setup.poller, setup.expected)?;
+    let mut poller = P::open(setup.expected)?;
     if tls.is_some() {
         let mut sockets = Sockets::new()?;
         sockets.tls = tls;
@@ -193,13 +191,13 @@ impl<P: SystemPoller> Worker<P> {
             }
 
             if is_busy {
-                self.poller.wait(WaitOptions::AT_ONCE)?;
+                self.poller.wait(Some(Micros(0)))?;
             } else {
                 // Announce the sleep before the last look, so that a later request wakes this thread.
                 self.queues.thread.begin_sleep();
                 let has_requests = self.queues.requests.take_surely(&mut self.requests);
                 if !has_requests {
-                    self.poller.wait(WaitOptions::until_first_event(None))?;
+                    self.poller.wait(None)?;
                 }
                 self.queues.thread.end_sleep();
                 if has_requests {
@@ -308,7 +306,7 @@ impl<P: SystemPoller> Worker<P> {
     /// Gives the batch to the event loop. Waits while the event loop has too much unread input.
     fn deliver(&mut self) {
         while !self.completions.is_empty() && self.ending.is_none() {
-            self.completions.calls = self.poller.calls();
+            self.completions.calls = self.poller.stats().calls;
             let Self {
                 queues,
                 completions,

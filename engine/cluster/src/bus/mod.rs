@@ -40,7 +40,7 @@ use dovetail_config::Config;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
-use dovetail_seam::poller::{Event, SystemError, WaitOptions};
+use dovetail_seam::poller::{Event, SystemError};
 use std::rc::Rc;
 
 /// The arguments for creating the cluster bus of this node.
@@ -467,12 +467,8 @@ impl Machine for ClusterBus {
         }
     }
 
-    fn wait_options(&mut self, now: Now) -> WaitOptions {
-        WaitOptions {
-            timeout: Some(self.next_tick().minus(now.monotonic)),
-            min_events: 0,
-            max_delay: Micros(0),
-        }
+    fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
+        Some(self.next_tick().minus(now.monotonic))
     }
 
     fn is_finished(&self) -> bool {

@@ -37,21 +37,9 @@ group! {
 
         /// After each event, the event loop polls for this many microseconds before it sleeps. A request that
         /// arrives in that time is answered sooner, but polling uses a whole CPU core while it lasts. Enable it
-        /// only if the server has a core to itself. While the loop polls, it does not wait for batches
-        /// (`io-batch-connections`). 0 (the default) disables busy polling.
+        /// only if the server has a core to itself. 0 (the default) disables busy polling.
         busy_poll_us: u32 = 0,
         "busy-poll-us", int(0, 100_000), Mutable(SocketOptions), Live;
-
-        /// When at least this many connections are active, the event loop waits briefly for more requests and
-        /// serves them as one batch. 0 (the default) disables batching. The benefit depends on your clients
-        /// and hardware, so measure it.
-        io_batch_connections: u32 = 0,
-        "io-batch-connections", int(0, 1_000_000), Mutable, Live;
-
-        /// How long the event loop waits for a batch to fill, in microseconds. The wait ends early once half
-        /// of the active connections have sent data. 0 disables the wait.
-        io_batch_grace_us: u32 = 15,
-        "io-batch-grace-us", int(0, 1000), Mutable, Live;
 
         /// Addresses to listen on. `*` means every IPv4 address, and `::*` every IPv6 address. A leading `-`
         /// lets the server start even if that address is not available. If `bind` is not set, the server

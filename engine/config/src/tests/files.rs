@@ -389,6 +389,8 @@ fn a_refused_line_comes_with_what_to_change() {
         ),
         ("THREADS 4", "Did you mean 'io-threads'"),
         ("memory 1gb", "Did you mean 'maxmemory'"),
+        ("io-batch-connections 8", "pipeline their requests"),
+        ("io-batch-grace-us 15", "'busy-poll-us'"),
         ("io 4", "Remove the line, or correct the name."),
         ("frobnicate 1", "Remove the line, or correct the name."),
         ("timeout", "'timeout' takes: integer 0 to 2^31-1"),

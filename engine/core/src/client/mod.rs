@@ -7,7 +7,6 @@
 //! - An idle connection owns no buffer.
 
 mod accept;
-mod activity;
 mod adopt;
 mod batch;
 mod check;

@@ -3,7 +3,6 @@
 //! Shape: the requests are parsed in the poller's buffer, without a copy. An incomplete request at the end is copied into the
 //! connection and continued with the next bytes. So is all input of a client that waits.
 
-use super::activity::Activity;
 use super::batch::{Frame, LargeArg, RunEnd, frame_batch, prefetch_keys, run_batch};
 use super::cross_client_batch::CrossClientBatch;
 use super::input::Partial;
@@ -18,7 +17,6 @@ use crate::stats::{Counter, Job, begin_fetched_requests, begin_late_requests, en
 use crate::tiering::Fetching;
 use bytes::Bytes;
 use dovetail_base::{ConnId, Micros};
-use dovetail_config::Config;
 use dovetail_resp::{Parser, ProtocolError, ReplyBuf, Stop};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
@@ -78,7 +76,6 @@ pub(crate) struct Requests {
     parser: Parser,
     /// Small requests of several connections, which run together later in this iteration.
     cross_client_batch: CrossClientBatch,
-    activity: Activity,
     /// The earliest time for the next warning that a client speaks TLS to a plain-text port.
     next_tls_warning: Micros,
 }
@@ -108,7 +105,6 @@ impl Requests {
         let session = &mut conn.session;
         session.last_active = now.monotonic;
         session.bytes_in += bytes.len() as u64;
-        self.activity.note_activity(&mut session.last_iteration);
 
         // A connection that sends no requests is either closing, and its input is dropped, or it is
         // a peer in a slot migration, which handles the input itself.
@@ -164,16 +160,6 @@ impl Requests {
     #[inline]
     pub(crate) fn run_cross_client_batch(&mut self, server: &mut ServerState) {
         self.cross_client_batch.run_all(server);
-    }
-
-    /// Counts an iteration of the event loop, for [`Self::batch_options`].
-    pub(crate) fn count_iteration(&mut self, now: Micros) {
-        self.activity.end_iteration(now);
-    }
-
-    /// How many events the event loop should collect after the first one, and how long it may wait for them.
-    pub(crate) fn batch_options(&self, config: &Config) -> (u32, Micros) {
-        self.activity.batch_options(config)
     }
 
     /// Asserts that no request of this iteration is left for the next one.

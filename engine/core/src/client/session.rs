@@ -256,8 +256,6 @@ pub(crate) struct Session {
     pub(super) bytes_out: u64,
     /// Number of commands run.
     pub(super) commands: u64,
-    /// The last iteration in which the client sent something. Used to count active connections.
-    pub(super) last_iteration: u64,
     /// The state of MULTI and WATCH.
     pub(super) transaction: Transaction,
     /// The offset in `dovetail_command::propagation` at which the client's last write ends.
@@ -302,7 +300,6 @@ impl Session {
             bytes_out: 0,
             commands: 0,
             cold_waits: (0, 0),
-            last_iteration: 0,
             last_write_offset: 0,
             transaction: Transaction::default(),
             blocked_args_bytes: 0,

@@ -15,7 +15,7 @@ use dovetail_resp::ReplyBuf;
 use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::Host;
 use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
-use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
+use dovetail_seam::poller::{Close, Event, SystemError};
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -323,12 +323,12 @@ impl Machine for TestEngine {
         }
     }
 
-    fn wait_options(&mut self, real: Now) -> WaitOptions {
+    fn wait_timeout(&mut self, real: Now) -> Option<Micros> {
         let Ok(engine) = &mut self.engine else {
-            return WaitOptions::until_first_event(Some(Micros(0)));
+            return Some(Micros(0));
         };
         let now = read_clock(&mut engine.server, real);
-        let mut options = engine.wait_options(now);
+        let mut timeout = engine.wait_timeout(now);
 
         let clients = &mut engine.server.clients;
         if let (Phase::Serving, Some(caller)) = (self.phase, testing(clients).reset_caller) {
@@ -345,8 +345,8 @@ impl Machine for TestEngine {
             Phase::Serving => timer.min(delay),
             Phase::Replacing(_) | Phase::Starting(_) => Micros(0),
         };
-        options.timeout = options.timeout.map(|timeout| timeout.min(sleep));
-        options
+        timeout = timeout.map(|timeout| timeout.min(sleep));
+        timeout
     }
 
     fn is_finished(&self) -> bool {

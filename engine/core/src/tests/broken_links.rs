@@ -112,7 +112,7 @@ fn a_replica_that_reads_fast_gets_the_backlog_without_delay() {
     let replica = rig.connect();
     rig.run(replica, &[&format!("PSYNC {id} {}", begin + 1)]);
     let mut iterations = 0;
-    while rig.engine.wait_options(rig.now()).timeout == Some(Micros(0)) {
+    while rig.engine.wait_timeout(rig.now()) == Some(Micros(0)) {
         iterations += 1;
         assert!(iterations < 100, "it comes to an end");
         rig.end_iteration();

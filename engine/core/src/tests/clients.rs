@@ -2,7 +2,6 @@
 
 use super::{Rig, parts_with, wire};
 use crate::stats::Counter;
-use dovetail_seam::machine::Machine as _;
 use dovetail_seam::poller::{Close, Event};
 
 #[test]
@@ -379,25 +378,6 @@ fn client_no_touch_applies_only_to_that_client() {
     let two = rig.connect();
     rig.run(two, &["SELECT 1", "GET k"]);
     assert_eq!(rig.run(two, &["OBJECT IDLETIME k"]), ":0\r\n");
-}
-
-#[test]
-fn active_connections_are_counted_once_per_period() {
-    let mut rig = Rig::with(parts_with(&[(b"io-batch-connections", b"2")]));
-    let all: Vec<usize> = (0..6).map(|_| rig.connect()).collect();
-    for round in 0..50 {
-        for peer in &all {
-            rig.send(*peer, b"PING\r\nPING\r\n");
-        }
-        rig.advance_ms(3);
-        if round == 30 {
-            rig.engine.server.stats.reset(dovetail_base::Micros(0));
-        }
-        if round > 0 {
-            let now = rig.now();
-            assert_eq!(rig.engine.wait_options(now).min_events, 3, "round {round}");
-        }
-    }
 }
 
 #[test]

@@ -32,7 +32,7 @@ impl Rig {
     }
 
     pub(super) fn must_continue(&mut self) -> bool {
-        self.engine.wait_options(self.now()).timeout == Some(Micros(0))
+        self.engine.wait_timeout(self.now()) == Some(Micros(0))
     }
 
     /// Runs iterations until the engine may sleep. Returns their number, and the most keys that were removed in

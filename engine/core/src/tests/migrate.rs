@@ -364,11 +364,11 @@ fn serializing_time_does_not_count_for_the_timeout() {
     rig.connected(other, Ok(()));
     rig.end_iteration();
     assert!(rig.received(other).contains("RESTORE"));
-    assert_eq!(rig.engine.wait_options(rig.now()).timeout, Some(Micros(0)));
+    assert_eq!(rig.engine.wait_timeout(rig.now()), Some(Micros(0)));
     // Serializing took a second, longer than the timeout.
     rig.advance_ms(1000);
     assert_eq!(rig.received(one), WAITS);
-    assert_ne!(rig.engine.wait_options(rig.now()).timeout, Some(Micros(0)));
+    assert_ne!(rig.engine.wait_timeout(rig.now()), Some(Micros(0)));
     rig.advance_ms(99);
     assert_eq!(rig.answer(other, "+OK\r\n+OK\r\n", one), "+OK\r\n");
 }
@@ -396,7 +396,7 @@ fn a_large_value_is_sent_in_pieces_as_the_target_reads() {
     let other = begin(&mut rig, one, "MIGRATE h 1 '' 0 100 KEYS a b");
     let first = rig.received(other).len();
     assert!((200_000..400_000).contains(&first), "{first}");
-    assert_eq!(rig.engine.wait_options(rig.now()).timeout, Some(Micros(0)));
+    assert_eq!(rig.engine.wait_timeout(rig.now()), Some(Micros(0)));
     // The target reads nothing for a while.
     rig.peers[other].unread_bytes = Some(0);
     rig.end_iteration();
@@ -404,7 +404,7 @@ fn a_large_value_is_sent_in_pieces_as_the_target_reads() {
     assert!((200_000..400_000).contains(&taken), "{taken}");
     rig.advance_ms(50);
     assert_eq!(rig.peers[other].unread_bytes, Some(taken));
-    assert_ne!(rig.engine.wait_options(rig.now()).timeout, Some(Micros(0)));
+    assert_ne!(rig.engine.wait_timeout(rig.now()), Some(Micros(0)));
     rig.peers[other].unread_bytes = None;
     rig.event(Event::Drained {
         conn: rig.peers[other].id,

@@ -28,7 +28,7 @@ fn a_paused_replica_reconnects_only_after_it_has_executed_what_it_has_received()
     assert_eq!(info(&mut rig, client, "slave_repl_offset"), "0");
     assert_eq!(info(&mut rig, client, "slave_read_repl_offset"), "27");
     assert_eq!(rig.peers.len(), peers);
-    assert_ne!(rig.engine.wait_options(rig.now()).timeout, Some(Micros(0)));
+    assert_ne!(rig.engine.wait_timeout(rig.now()), Some(Micros(0)));
     rig.advance_ms(3000);
     assert_eq!(rig.run(client, &["EXISTS a"]), ":1\r\n");
     let (_, asked) = greet(&mut rig);

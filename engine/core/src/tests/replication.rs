@@ -375,7 +375,7 @@ fn a_waiting_shutdown_can_be_aborted_or_forced() {
 /// Lets the event loop sleep for `more` milliseconds longer than it asked for.
 fn oversleep(rig: &mut Rig, more: u64) {
     let now = rig.now();
-    let sleep = rig.engine.wait_options(now).timeout.unwrap();
+    let sleep = rig.engine.wait_timeout(now).unwrap();
     rig.millis += sleep.as_millis() + more;
 }
 
@@ -553,7 +553,7 @@ fn a_slow_script_is_not_mistaken_for_a_suspended_process() {
     // Much longer than `stall-guard-ms`, in iterations that follow each other quickly.
     for _ in 0..10 {
         let now = rig.now();
-        rig.engine.wait_options(now);
+        rig.engine.wait_timeout(now);
         rig.advance_ms(500);
     }
     let other = rig.connect();

@@ -9,7 +9,7 @@ impl Rig {
     /// Ends the iteration as the event loop does, before it waits for the next events.
     fn finish_iteration(&mut self) {
         self.end_iteration();
-        self.engine.wait_options(self.now());
+        self.engine.wait_timeout(self.now());
     }
 
     /// The last argument of each command in the log of slow replies, and what its client has waited for, in milliseconds:

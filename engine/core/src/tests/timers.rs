@@ -23,7 +23,7 @@ impl Rig {
     /// Lets the iteration that has just ended have taken `millis`.
     fn prolong_iteration(&mut self, millis: u64) {
         self.millis += millis;
-        self.engine.wait_options(self.now());
+        self.engine.wait_timeout(self.now());
     }
 }
 

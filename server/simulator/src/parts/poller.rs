@@ -5,11 +5,11 @@
 //! happen, the caller advances the clock.
 
 use super::net::{Side, SimListenSocket, SimNetwork, Transfer};
-use dovetail_base::{ConnId, ListenerId};
+use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    CallCounts, Close, Endpoint, Event, Poller, Reading, SocketInfo, SocketOptions, SystemError,
-    WaitOptions, Wake,
+    CallCounts, Close, Endpoint, Event, Poller, PollerStats, Reading, SocketInfo, Switchable,
+    SystemError, Target, Wake,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -485,9 +485,8 @@ impl SimPoller {
     }
 }
 
-impl Poller for SimPoller {
+impl Switchable for SimPoller {
     const NAME: &'static str = "simulated";
-    type ListenSocket = SimListenSocket;
     type Sockets = SimSockets;
 
     fn open(_expected: usize) -> Result<Self, SystemError> {
@@ -514,6 +513,10 @@ impl Poller for SimPoller {
     fn release(self) -> SimSockets {
         self.sockets
     }
+}
+
+impl Poller for SimPoller {
+    type ListenSocket = SimListenSocket;
 
     fn listen(
         &mut self,
@@ -536,18 +539,19 @@ impl Poller for SimPoller {
         }
     }
 
-    fn set_options(&mut self, _options: SocketOptions) {}
-
-    fn connect(&mut self, peer: &Endpoint) -> Result<ConnId, SystemError> {
+    fn connect(&mut self, target: Target<'_>) -> Result<ConnId, SystemError> {
         let net = &self.sockets.net;
-        let line = net.state.borrow_mut().connect(net.machine, peer);
+        let line = net
+            .state
+            .borrow_mut()
+            .connect(net.machine, target.plain_peer()?);
         let line = line.ok_or(REFUSED)?;
         Ok(self
             .sockets
             .insert(line, Side::Initiator, Phase::Connecting))
     }
 
-    fn wait(&mut self, _options: WaitOptions) -> Result<(), SystemError> {
+    fn wait(&mut self, _timeout: Option<Micros>) -> Result<(), SystemError> {
         self.calls.syscalls += 1;
         self.close_ended();
 
@@ -649,7 +653,7 @@ impl Poller for SimPoller {
         Arc::clone(&self.sockets.wake) as Arc<dyn Wake>
     }
 
-    fn calls(&self) -> CallCounts {
-        self.calls
+    fn stats(&self) -> PollerStats<'_> {
+        self.calls.into()
     }
 }

@@ -13,7 +13,7 @@ use dovetail_config::LogLevel;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::{Machine, Outbox};
-use dovetail_seam::poller::{Event, WaitOptions};
+use dovetail_seam::poller::Event;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -93,12 +93,8 @@ impl Machine for Idle {
 
     fn drain_replies(&mut self, _send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {}
 
-    fn wait_options(&mut self, _now: Now) -> WaitOptions {
-        WaitOptions {
-            timeout: Some(Micros(0)),
-            min_events: 0,
-            max_delay: Micros(0),
-        }
+    fn wait_timeout(&mut self, _now: Now) -> Option<Micros> {
+        Some(Micros(0))
     }
 
     fn is_finished(&self) -> bool {

@@ -2,13 +2,13 @@
 
 use super::{Report, Reporter};
 use crate::parts::{CrashKind, Program, SimDisk, StartInfo};
-use dovetail_base::{ConnId, Endpoint, Now};
+use dovetail_base::{ConnId, Endpoint, Micros, Now};
 use dovetail_config::LogLevel;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::{HostError, Lookup, ProcessInfo, ProcessStats, StopSignal};
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
-use dovetail_seam::poller::{Event, SystemError, WaitOptions};
+use dovetail_seam::poller::{Event, SystemError};
 use dovetail_sentinel::{Config, ScriptEnd, Sentinel, SentinelHost, SentinelOptions};
 use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr};
@@ -119,8 +119,8 @@ impl Machine for Running {
         }
     }
 
-    fn wait_options(&mut self, now: Now) -> WaitOptions {
-        self.sentinel.wait_options(now)
+    fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
+        self.sentinel.wait_timeout(now)
     }
 
     fn is_finished(&self) -> bool {

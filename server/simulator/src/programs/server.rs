@@ -17,7 +17,7 @@ use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::{BusyNotice, HostError, ProcessInfo};
 use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
-use dovetail_seam::poller::{Event, SystemError, WaitOptions};
+use dovetail_seam::poller::{Event, SystemError};
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -213,7 +213,7 @@ impl Program for ServerProgram {
         if let Some(process) = &self.process {
             process.tick();
         }
-        // `Server::wait_options` asks for the next step. It also knows the jobs that this iteration starts.
+        // `Server::wait_timeout` asks for the next step. It also knows the jobs that this iteration starts.
         false
     }
 
@@ -286,18 +286,18 @@ impl Machine for Server {
         }
     }
 
-    fn wait_options(&mut self, now: Now) -> WaitOptions {
-        let mut options = self.engine.wait_options(now);
+    fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
+        let mut timeout = self.engine.wait_timeout(now);
         if !self.engine.is_busy() {
             self.has_slow_script = false;
         }
 
         if self.has_slow_script {
-            options.timeout = Some(SLOW_SCRIPT_PAUSE);
+            timeout = Some(SLOW_SCRIPT_PAUSE);
         } else if self.disk.is_busy() || self.process.has_child() {
-            options.timeout = Some(options.timeout.unwrap_or(DISK_STEP).min(DISK_STEP));
+            timeout = Some(timeout.unwrap_or(DISK_STEP).min(DISK_STEP));
         }
-        options
+        timeout
     }
 
     fn is_finished(&self) -> bool {

@@ -18,7 +18,6 @@ const UNSUPPORTED: &[&str] = &[
     "max-new-*",
     "poller",
     "busy-poll-us",
-    "io-batch-*",
     // It also chooses the files that it reads or writes itself.
     "dir",
     "include",

@@ -2,8 +2,7 @@
 
 use crate::pollers::environment::Environment;
 use crate::pollers::fixture::Fixture;
-use dovetail_base::Micros;
-use dovetail_seam::poller::{Close, Poller, WaitOptions};
+use dovetail_seam::poller::{Close, Poller};
 
 pub fn a_closed_listener_refuses_new_clients_and_keeps_existing_ones<S: Environment>() {
     let (mut fixture, at) = Fixture::<S>::new();
@@ -96,11 +95,7 @@ pub fn several_wakes_are_merged_and_a_later_wake_gives_a_new_event<S: Environmen
         assert!(before <= 3 * 4000, "wakes are merged");
         // A wake ends a wait without a timeout.
         waker.wake();
-        let max_wait = WaitOptions {
-            timeout: None,
-            min_events: 0,
-            max_delay: Micros(0),
-        };
+        let max_wait = None;
         fixture.poller.wait(max_wait).unwrap();
         fixture.until("the wake is seen", |fixture| fixture.woken > before);
     }

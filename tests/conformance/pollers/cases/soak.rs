@@ -76,7 +76,6 @@ fn traffic<S: Environment>(seed: u64) {
                 act(&mut fixture, &mut rng, &mut clients, &text);
             }
         }
-        fixture.gather = u32::try_from(rng.below(3)).unwrap() * 8;
         fixture.echo();
     }
     for client in &mut clients {

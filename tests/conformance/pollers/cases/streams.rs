@@ -174,13 +174,3 @@ pub fn an_empty_reply_sends_nothing<S: Environment>() {
     fixture.send(conn, b"x");
     assert_eq!(fixture.peer_receives(&mut peer, 1), b"x");
 }
-
-pub fn waiting_for_more_events_does_not_block_a_single_client<S: Environment>() {
-    let (mut fixture, at) = Fixture::<S>::new();
-    let (mut peer, _) = fixture.client(&at);
-    fixture.gather = 50;
-    for _ in 0..20 {
-        fixture.peer_sends(&mut peer, b"ping");
-        assert_eq!(echo_until(&mut fixture, &mut peer, 4), b"ping");
-    }
-}

@@ -17,7 +17,7 @@ use dovetail_seam::host::HostError;
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::log_event::LogLevel;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
-use dovetail_seam::poller::{Event, SystemError, WaitOptions};
+use dovetail_seam::poller::{Event, SystemError};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -213,14 +213,11 @@ impl Process {
     }
 
     /// The disk must get its steps, although nothing else may happen on the machine.
-    pub(super) fn limit_sleep(&self, options: WaitOptions) -> WaitOptions {
+    pub(super) fn limit_sleep(&self, timeout: Option<Micros>) -> Option<Micros> {
         let is_writing = self.running_save.is_some() || self.replacement.is_some();
         let is_busy = is_writing || self.finished_save.is_some() || self.has_failed_to_replace;
-        let timeout = options
-            .timeout
-            .filter(|timeout| !is_busy || *timeout < SAVE_STEP);
-        let timeout = timeout.or(is_busy.then_some(SAVE_STEP));
-        WaitOptions { timeout, ..options }
+        let timeout = timeout.filter(|timeout| !is_busy || *timeout < SAVE_STEP);
+        timeout.or(is_busy.then_some(SAVE_STEP))
     }
 
     fn save_steps(&mut self) -> u64 {
@@ -491,9 +488,9 @@ impl Machine for WatchedBus {
             .drain_replies(&mut |conn, output| process.send(conn, output, send));
     }
 
-    fn wait_options(&mut self, now: Now) -> WaitOptions {
-        let options = self.bus.borrow_mut().wait_options(now);
-        self.process.borrow().limit_sleep(options)
+    fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
+        let timeout = self.bus.borrow_mut().wait_timeout(now);
+        self.process.borrow().limit_sleep(timeout)
     }
 
     fn is_finished(&self) -> bool {

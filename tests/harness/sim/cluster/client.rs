@@ -7,7 +7,7 @@ use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Endpoint, Micros, Now};
 use dovetail_resp::{ReplyBuf, Value, ValueReader};
 use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
-use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
+use dovetail_seam::poller::{Close, Event, SystemError};
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -341,17 +341,13 @@ impl Machine for ClientMachine {
         }
     }
 
-    fn wait_options(&mut self, now: Now) -> WaitOptions {
+    fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
         let sleep = if self.is_lost {
             Micros(0)
         } else {
             self.due.minus(now.monotonic)
         };
-        WaitOptions {
-            timeout: Some(sleep),
-            min_events: 0,
-            max_delay: Micros(0),
-        }
+        Some(sleep)
     }
 
     fn is_finished(&self) -> bool {

@@ -3,13 +3,13 @@
 use super::promises::{SavedState, SentinelHistory};
 use super::{CrashKind, Program, StartInfo};
 use crate::sim::SimDisk;
-use dovetail_base::{ConnId, Endpoint, Now};
+use dovetail_base::{ConnId, Endpoint, Micros, Now};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::error::ErrorKind;
 use dovetail_seam::host::{HostError, Lookup, ProcessInfo, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogLevel};
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
-use dovetail_seam::poller::{Event, SystemError, WaitOptions};
+use dovetail_seam::poller::{Event, SystemError};
 use dovetail_sentinel::{Config, ScriptEnd, Sentinel, SentinelHost, SentinelOptions};
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
@@ -230,8 +230,8 @@ impl Machine for WatchedSentinel {
         });
     }
 
-    fn wait_options(&mut self, now: Now) -> WaitOptions {
-        self.sentinel.wait_options(now)
+    fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
+        self.sentinel.wait_timeout(now)
     }
 
     fn is_finished(&self) -> bool {

@@ -14,7 +14,7 @@ use dovetail_resp::ReplyBuf;
 use dovetail_seam::cold::ColdStore;
 use dovetail_seam::host::{BusyNotice, ProcessInfo};
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
-use dovetail_seam::poller::{Event, SystemError, WaitOptions};
+use dovetail_seam::poller::{Event, SystemError};
 use dovetail_seam::replication::AckPolicyEntry;
 use dovetail_simulator::parts::parse_config;
 use std::cell::RefCell;
@@ -275,9 +275,9 @@ impl Machine for WatchedNode {
         });
     }
 
-    fn wait_options(&mut self, now: Now) -> WaitOptions {
-        let options = self.engine.wait_options(now);
-        self.process.borrow().limit_sleep(options)
+    fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
+        let timeout = self.engine.wait_timeout(now);
+        self.process.borrow().limit_sleep(timeout)
     }
 
     fn is_finished(&self) -> bool {

@@ -19,7 +19,7 @@ pub(crate) use probe::features;
 use crate::sys::{last_error, system_error, timespec};
 use dovetail_base::Micros;
 use dovetail_resp::{ReplyBuf, SpareBuffers};
-use dovetail_seam::poller::{CallCounts, SystemError, WaitOptions};
+use dovetail_seam::poller::{CallCounts, SystemError};
 use in_flight::{Header, InFlight, KernelMemory, TrySend};
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::CancelBuilder;
@@ -33,8 +33,8 @@ use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 const SUBMISSIONS: u32 = 512;
 /// Entries of the completion queue. The kernel keeps completions that do not fit.
 const COMPLETIONS: u32 = 16 * 1024;
-/// The upper limit for `min_completions` in a wait: half of the completion queue.
-const WANT_MAX: u32 = COMPLETIONS / 2;
+/// A wait stops collecting ready requests when it has this many completions. The next wait gets the others.
+const BATCH: usize = 1024;
 /// The maximum number of bytes of one send or receive.
 const TRANSFER_MAX: usize = 1 << 30;
 /// Reply buffers larger than this are freed instead of reused.
@@ -59,8 +59,6 @@ pub(crate) struct Features {
     pub(crate) is_multishot: bool,
     /// Try-sends: non-blocking sends that complete only if they could not send everything.
     pub(crate) has_try_sends: bool,
-    /// A wait can have a minimum time, during which it collects several completions (6.12).
-    pub(crate) has_min_wait: bool,
     /// Deferred task work: the kernel processes completions only during a wait (6.1).
     pub(crate) is_deferred: bool,
 }
@@ -71,7 +69,6 @@ impl Features {
         is_incremental: true,
         is_multishot: true,
         has_try_sends: true,
-        has_min_wait: true,
         is_deferred: true,
     };
 
@@ -80,7 +77,6 @@ impl Features {
         is_incremental: false,
         is_multishot: false,
         has_try_sends: false,
-        has_min_wait: false,
         is_deferred: false,
     };
 }
@@ -171,7 +167,6 @@ impl Ring {
             return Err(SystemError::new("io_uring_setup", libc::ENOSYS));
         }
 
-        let has_min_wait = wanted.has_min_wait && parameters.is_feature_min_timeout();
         let pool = match Self::open_pool(&ring, wanted.is_incremental) {
             Err(_) if wanted.is_incremental => Self::open_pool(&ring, false)?,
             opened => opened?,
@@ -183,7 +178,6 @@ impl Ring {
             in_flight: ManuallyDrop::new(InFlight::new(pool)),
             features: Features {
                 is_incremental,
-                has_min_wait,
                 is_deferred,
                 ..wanted
             },
@@ -462,42 +456,27 @@ impl Ring {
 
     /// Submits the queued requests without waiting.
     fn submit(&mut self) -> Result<(), SystemError> {
-        self.enter(0, Micros(0), Some(Micros(0)))
+        self.enter(0, Some(Micros(0)))
     }
 
-    /// Submits the queued requests and waits. Each completion counts as an event.
+    /// Submits the queued requests, waits for the first completion, and collects the others that are ready.
     ///
     /// # Errors
     /// When the ring is broken; a wait that ends early is no error.
-    pub(crate) fn wait(&mut self, wait: WaitOptions) -> Result<(), SystemError> {
-        let wanted = wait.min_events.min(WANT_MAX);
-        if !wait.waits_for_batch() {
-            let min_completions = u32::from(wait.timeout != Some(Micros(0)));
-            self.enter(min_completions, Micros(0), wait.timeout)?;
-            return self.collect_ready(wanted);
-        }
-        if self.features.has_min_wait {
-            return self.enter(wanted, wait.max_delay, wait.timeout);
-        }
-
-        let max_delay = wait
-            .timeout
-            .map_or(wait.max_delay, |timeout| timeout.min(wait.max_delay));
-        self.enter(wanted, Micros(0), Some(max_delay))?;
-        if !self.ring.completion().is_empty() {
-            return Ok(());
-        }
-        self.enter(1, Micros(0), wait.timeout)
+    pub(crate) fn wait(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
+        let min_completions = u32::from(timeout != Some(Micros(0)));
+        self.enter(min_completions, timeout)?;
+        self.collect_ready()
     }
 
-    /// Makes the kernel complete the requests that are ready, until there are `wanted` completions. Never sleeps.
+    /// Makes the kernel complete the requests that are ready, until there are [`BATCH`] completions. Never sleeps.
     ///
     /// With deferred task work, a recent kernel completes only one request after a sleep, and 20 in each further call,
     /// however many are ready. A flag in shared memory shows whether any remain.
-    fn collect_ready(&mut self, wanted: u32) -> Result<(), SystemError> {
+    fn collect_ready(&mut self) -> Result<(), SystemError> {
         // Task work need not produce a completion, so the number of calls has a limit too.
-        for _ in 1..wanted {
-            let has_enough = self.ring.completion().len() >= wanted as usize;
+        for _ in 1..BATCH {
+            let has_enough = self.ring.completion().len() >= BATCH;
             if has_enough || !self.ring.submission().taskrun() {
                 break;
             }
@@ -507,23 +486,13 @@ impl Ring {
     }
 
     /// Calls io_uring_enter(2): submits the queued entries, and waits for `min_completions` or `timeout`.
-    /// `max_delay` limits the wait for more than one completion.
-    fn enter(
-        &mut self,
-        min_completions: u32,
-        max_delay: Micros,
-        timeout: Option<Micros>,
-    ) -> Result<(), SystemError> {
+    fn enter(&mut self, min_completions: u32, timeout: Option<Micros>) -> Result<(), SystemError> {
         self.calls.syscalls += 1;
         let timeout = timeout.map(timespec);
         let argument = WaitArgument {
             mask: 0,
             mask_bytes: 0,
-            min_wait_usec: if min_completions > 1 {
-                u32::try_from(max_delay.0).unwrap_or(u32::MAX)
-            } else {
-                0
-            },
+            min_wait_usec: 0,
             timeout: timeout
                 .as_ref()
                 .map_or(0, |timeout| std::ptr::from_ref(timeout).addr() as u64),
@@ -603,7 +572,7 @@ impl Ring {
         let mut done = VecDeque::new();
         let mut sent = Vec::new();
         for _ in 0..ROUNDS {
-            self.enter(1, Micros(0), Some(Micros::from_millis(10)))?;
+            self.enter(1, Some(Micros::from_millis(10)))?;
             self.reap(&mut done, &mut sent)?;
             if self.in_flight.requests_in_flight == 0 {
                 return Ok(());

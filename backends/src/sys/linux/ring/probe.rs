@@ -4,7 +4,7 @@ use super::{Completion, Features, FinishedSend, Outcome, Ring, Shots};
 use crate::sys::Fd;
 use dovetail_base::Micros;
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{SystemError, WaitOptions};
+use dovetail_seam::poller::SystemError;
 use std::collections::VecDeque;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
@@ -14,7 +14,7 @@ use std::sync::OnceLock;
 const LARGE: usize = 8 << 20;
 
 /// A wait for a completion that should come at once.
-const SOON: WaitOptions = WaitOptions::until_first_event(Some(Micros::from_millis(100)));
+const SOON: Option<Micros> = Some(Micros::from_millis(100));
 
 /// The features of this kernel. The first call tries them, later calls return the same answer.
 ///
@@ -49,12 +49,12 @@ fn pair() -> Result<(Fd, Fd), SystemError> {
 /// Submits the queued requests, waits, and returns the completions.
 fn tick(
     ring: &mut Ring,
-    wait: WaitOptions,
+    timeout: Option<Micros>,
 ) -> Result<(VecDeque<Completion>, Vec<FinishedSend>), SystemError> {
     let mut done = VecDeque::new();
     let mut sent = Vec::new();
     ring.check()?;
-    ring.wait(wait)?;
+    ring.wait(timeout)?;
     ring.reap(&mut done, &mut sent)?;
     Ok((done, sent))
 }
@@ -80,14 +80,14 @@ fn has_try_sends(ring: &mut Ring, near: &Fd, far: &Fd) -> Result<bool, SystemErr
     let mut reply = ReplyBuf::new();
     reply.tail().extend_from_slice(b"whole");
     ring.try_send(near.as_fd(), 2, &mut reply);
-    let is_silent = tick(ring, WaitOptions::AT_ONCE)?.1.is_empty();
+    let is_silent = tick(ring, Some(Micros(0)))?.1.is_empty();
     let mut arrived = [0; 8];
     let arrived = crate::sys::socket::recv(far.as_fd(), &mut arrived).is_ok_and(|got| got == 5);
     let mut sends = |token| {
         reply.clear(0);
         reply.tail().resize(LARGE, b'x');
         ring.try_send(near.as_fd(), token, &mut reply);
-        let (_, mut unfinished) = tick(ring, WaitOptions::AT_ONCE)?;
+        let (_, mut unfinished) = tick(ring, Some(Micros(0)))?;
         Ok(unfinished.pop().map(|send| send.sent))
     };
     let is_short = sends(3)?.is_some_and(|sent| sent > 0 && sent < LARGE);
@@ -120,7 +120,7 @@ mod tests {
                 let (done, _) = tick(&mut ring, SOON).unwrap();
                 assert_eq!(done.len(), 1);
                 assert!(done[0].has_more, "the request stays active");
-                assert!(tick(&mut ring, WaitOptions::AT_ONCE).unwrap().0.is_empty());
+                assert!(tick(&mut ring, Some(Micros(0))).unwrap().0.is_empty());
             }
         }
     }
@@ -131,7 +131,7 @@ mod tests {
         let mut ring = features().and_then(Ring::open).unwrap();
         let listener = crate::sys::socket::listen_tcp(([127, 0, 0, 1], 0).into(), 1).unwrap();
         ring.accept(listener.as_fd(), 1);
-        tick(&mut ring, WaitOptions::AT_ONCE).unwrap();
+        tick(&mut ring, Some(Micros(0))).unwrap();
         ring.cancel_accept(1);
         let ended = (0..100).find_map(|_| tick(&mut ring, SOON).unwrap().0.pop_front());
         assert_eq!(
@@ -147,7 +147,7 @@ mod tests {
         let (near, _far) = pair().unwrap();
         ring.receive(near.as_fd(), 1, Shots::Multi);
         ring.fill(near.as_fd(), 2, Vec::with_capacity(100), 100);
-        tick(&mut ring, WaitOptions::AT_ONCE).unwrap();
+        tick(&mut ring, Some(Micros(0))).unwrap();
         assert_eq!(ring.requests_in_flight(), 2);
     }
 }

@@ -8,7 +8,7 @@ use dovetail_base::{ListenerId, Micros, Now};
 use dovetail_seam::event_loop::{EventLoop, IterationOutcome};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{LoopCounters, Machine};
-use dovetail_seam::poller::{Poller, SystemError};
+use dovetail_seam::poller::{Switchable as _, SystemError};
 
 /// How often a program asserts its invariants. It also asserts all of them when it ends.
 #[derive(Clone, Copy, Debug)]
@@ -247,6 +247,7 @@ impl Node {
             &mut *machine,
             &mut host,
             SimPoller::NAME,
+            SimPoller::LAYERS,
         );
 
         self.running = Some(RunningProgram {
@@ -307,7 +308,7 @@ impl Node {
         }
 
         running.host.reading = present;
-        let mut sleep = running.machine.wait_options(present).timeout;
+        let mut sleep = running.machine.wait_timeout(present);
         if is_busy {
             sleep = Some(sleep.map_or(TICK, |sleep| sleep.min(TICK)));
         }
