@@ -227,11 +227,12 @@ impl PersistenceState {
         let options = context.snapshot_options();
         self.report_format(context, options.format);
         let mut reporter = BlockingReporter(context.host);
-        let disk = self.disk();
-        let disk = &mut *disk.borrow_mut();
         let keyspace = &mut *context.keyspace;
         let functions = context.functions;
-        let written = write_file(disk, &save, keyspace, functions, &options, &mut reporter);
+        let written = {
+            let disk = &mut *self.disk.borrow_mut();
+            write_file(disk, &save, keyspace, functions, &options, &mut reporter)
+        };
 
         if let Err(error) = written {
             self.store.abort_save(context.now, save);
