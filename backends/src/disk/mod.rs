@@ -11,9 +11,12 @@ mod worker;
 
 pub use worker::DiskWaker;
 
+use crate::persistence::JobSave;
 use crate::sys::{file, process, retry_interrupted, system_error};
 use dovetail_seam::disk::{Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, Open, Sync};
+use dovetail_seam::persistence::Save;
 use dovetail_seam::poller::SystemError;
+use dovetail_seam::save_file::{BackgroundSave, Packer};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -194,6 +197,14 @@ impl Disk for SystemDisk {
 
     fn start_job(&mut self, job: DiskJob) {
         self.job_worker.submit(Job::Other(job));
+    }
+
+    fn write_in_background(
+        &self,
+        save: &Save,
+        packer: Box<dyn Packer>,
+    ) -> DiskResult<Box<dyn BackgroundSave>> {
+        Ok(Box::new(JobSave::new(self, save, packer)))
     }
 
     fn finish_jobs(&mut self) {

@@ -3,7 +3,6 @@
 //! Shape: either the event loop or a job of the disk has the [`FileWriter`]. A job gets a part of the data, and returns
 //! the writer with the result.
 
-use super::files::Files;
 use super::jobs::Jobs;
 use dovetail_seam::disk::{Disk, DiskResult};
 use dovetail_seam::persistence::Save;
@@ -56,9 +55,9 @@ impl FileWriter {
     }
 }
 
-/// A save whose file is written by background jobs on a background I/O thread.
+/// A save whose file is written by jobs of a disk: an implementation of [`Disk::write_in_background`].
 #[derive(Debug)]
-pub(super) struct JobSave {
+pub struct JobSave {
     jobs: Jobs<(Box<FileWriter>, DiskResult<()>)>,
     /// The file's writer. `None` while a running job owns it.
     writer: Option<Box<FileWriter>>,
@@ -69,18 +68,19 @@ pub(super) struct JobSave {
 
 impl JobSave {
     /// Creates the writer. The file does not exist until the first write.
-    pub(super) fn new(files: &Files, save: &Save, packer: Box<dyn Packer>) -> Self {
+    #[must_use]
+    pub fn new(disk: &dyn Disk, save: &Save, packer: Box<dyn Packer>) -> Self {
         let is_cancelled = Arc::new(AtomicBool::new(false));
         let memory = packer.memory_for(&RawData::default());
         let writer = FileWriter {
-            disk: files.new_handle(),
+            disk: disk.new_handle(),
             save: save.clone(),
             file: None,
             packer,
             is_cancelled: Arc::clone(&is_cancelled),
         };
         Self {
-            jobs: Jobs::new(files.new_handle()),
+            jobs: Jobs::new(disk.new_handle()),
             writer: Some(Box::new(writer)),
             is_cancelled,
             memory,

@@ -19,6 +19,8 @@ mod folder;
 mod jobs;
 mod rdb;
 
+pub use background_save::JobSave;
+
 use dovetail_aof::ManifestEntry;
 use dovetail_seam::disk::Disk;
 use dovetail_seam::persistence::{
@@ -30,19 +32,20 @@ use std::path::Path;
 
 /// All persistence modes.
 pub static PERSISTENCE_MODES: &[PersistenceEntry] = &[
-    PersistenceEntry::new(rdb::NAME, |disk, settings| {
+    PersistenceEntry::new("rdb", |disk, settings| {
         let files = Files::new(disk.borrow().new_handle());
         Box::new(rdb::Rdb::new(files, settings))
     }),
-    PersistenceEntry::new(aof::name(Format::Commands), |disk, settings| {
+    PersistenceEntry::new("aof", |disk, settings| {
         open_aof(&disk, settings, Format::Commands)
     }),
-    PersistenceEntry::new(aof::name(Format::Rdb), |disk, settings| {
+    PersistenceEntry::new("hybrid", |disk, settings| {
         open_aof(&disk, settings, Format::Rdb)
     }),
-    PersistenceEntry::new(aof::name(Format::Checkpoint), |disk, settings| {
+    PersistenceEntry::new("checkpoint", |disk, settings| {
         open_aof(&disk, settings, Format::Checkpoint)
-    }),
+    })
+    .with_checkpoints(),
 ];
 
 /// The files that a starting server loads for the `manifest` at this path. Nothing on the disk is changed.

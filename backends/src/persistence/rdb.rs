@@ -2,20 +2,15 @@
 //!
 //! It chooses the names of the files. The engine writes the snapshots (`persistence::write_dataset`).
 
-use super::background_save::JobSave;
 use super::files::{self, Files};
 use super::folder::{Folder, KeptIncrement};
 use dovetail_base::Now;
 use dovetail_seam::persistence::{
-    AofStart, FileRole, Format, PersistResult, Persistence, Progress, Save, SaveKind, Settings,
-    StoredFile, StoredFiles, unfinished_stem,
+    FileRole, Format, PersistResult, Persistence, Save, SaveKind, Settings, StoredFile,
+    StoredFiles, unfinished_stem,
 };
-use dovetail_seam::save_file::{BackgroundSave, Packer};
 use std::path::PathBuf;
 use std::task::Poll;
-
-/// The name of this mode.
-pub(super) const NAME: &str = "rdb";
 
 /// Looks for the snapshot file (`dbfilename` in `dir`). `None` if it does not exist.
 pub(super) fn find(files: &Files, settings: &Settings) -> PersistResult<Option<StoredFile>> {
@@ -121,14 +116,6 @@ impl Rdb {
 }
 
 impl Persistence for Rdb {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
-    fn keeps_aof(&self) -> bool {
-        false
-    }
-
     fn apply(&mut self, settings: &Settings) {
         let kept_history = self.settings.keeps_history;
         self.settings = settings.clone();
@@ -168,38 +155,12 @@ impl Persistence for Rdb {
         Ok(StoredFiles { files, notes })
     }
 
-    fn truncate_file(&mut self, part: &StoredFile, len: u64) -> PersistResult<()> {
-        Ok(self.files.cut(&part.path, len)?)
-    }
-
-    fn begin(&mut self, _: u64, start: AofStart, _: &[u8]) -> PersistResult<()> {
-        // Do not remove leftovers while the server runs: a child of this process may be writing a snapshot.
-        if start != AofStart::Live {
-            remove_leftovers(&self.files, &self.settings);
-        }
-        Ok(())
-    }
-
-    fn append(&mut self, _now: Now, _records: &[u8], _end: u64) {}
-
-    fn advance(&mut self, _now: Now) -> Progress {
-        Progress::without_aof()
-    }
-
     fn begin_save(&mut self, _now: Now, purpose: SaveKind) -> PersistResult<Save> {
         match purpose {
             SaveKind::Snapshot => Ok(begin_save(&self.files, &self.settings)),
             // BGREWRITEAOF without an AOF: write a base file for a later start with `appendonly yes`.
             SaveKind::Base => Ok(self.folder().base_save(&self.settings)),
         }
-    }
-
-    fn write_in_background(
-        &mut self,
-        save: &Save,
-        packer: Box<dyn Packer>,
-    ) -> PersistResult<Box<dyn BackgroundSave>> {
-        Ok(Box::new(JobSave::new(&self.files, save, packer)))
     }
 
     fn finish_save(&mut self, _now: Now, save: Save) -> Poll<PersistResult<()>> {
@@ -213,7 +174,7 @@ impl Persistence for Rdb {
         remove_aborted(&self.files, &save);
     }
 
-    fn close(&mut self, _now: Now) -> PersistResult<()> {
-        Ok(())
+    fn remove_leftovers(&mut self) {
+        remove_leftovers(&self.files, &self.settings);
     }
 }

@@ -3,8 +3,9 @@
 use dovetail_bench::base::{Micros, Now};
 use dovetail_bench::seam::disk::{DiskResult, FileId, Open, Sync};
 use dovetail_bench::seam::persistence::{
-    AofFailure, AofStart, FileRole, Format, Fsync, PersistError, PersistResult, Persistence,
-    PersistenceEntry, Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
+    AofFailure, AofStart, AppendLog, FileRole, Format, Fsync, PersistError, PersistResult,
+    Persistence, PersistenceEntry, Progress, Save, SaveKind, Settings, SharedDisk, StoredFile,
+    StoredFiles,
 };
 use std::task::Poll;
 
@@ -16,7 +17,7 @@ const SECOND: u64 = 1_000_000;
 pub(crate) const ENTRY: PersistenceEntry = PersistenceEntry::new(NAME, open);
 
 /// The simplest AOF: one file, which a rewrite replaces by a snapshot and the later changes. Unlike
-/// Dovetail's own, it blocks clients during each sync, saves only by a fork, and does not recover from a disk error.
+/// Dovetail's own, it blocks clients during each sync, and does not recover from a disk error.
 #[derive(Debug)]
 struct OneFile {
     disk: SharedDisk,
@@ -99,15 +100,6 @@ impl OneFile {
 }
 
 impl Persistence for OneFile {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
-    /// Returns true: this example has an AOF, so the engine passes all writes to `append`.
-    fn keeps_aof(&self) -> bool {
-        true
-    }
-
     fn apply(&mut self, settings: &Settings) {
         self.settings.fsync = settings.fsync;
     }
@@ -127,6 +119,50 @@ impl Persistence for OneFile {
         })
     }
 
+    /// Names the file for `BGSAVE` or `BGREWRITEAOF`, which the engine then writes.
+    fn begin_save(&mut self, _now: Now, purpose: SaveKind) -> PersistResult<Save> {
+        let name = match purpose {
+            SaveKind::Snapshot => &self.settings.snapshot,
+            SaveKind::Base => "one-file.base",
+        };
+        let Settings { dir, pid, .. } = &self.settings;
+        let temporary = dir.join(format!("temp-{pid}-{name}"));
+
+        // Create the file now, so that the client gets the error if that is not possible.
+        let mut disk = self.disk.borrow_mut();
+        let file = disk.open(&temporary, Open::Create)?;
+        disk.close(file);
+
+        if purpose == SaveKind::Base {
+            self.since_base = Some(Vec::new());
+        }
+        Ok(Save {
+            purpose,
+            format: Format::Rdb,
+            temporary,
+            target: dir.join(name),
+            sync_bytes: None,
+        })
+    }
+
+    fn finish_save(&mut self, _now: Now, save: Save) -> Poll<PersistResult<()>> {
+        Poll::Ready(match save.purpose {
+            SaveKind::Snapshot => Ok(()),
+            SaveKind::Base => self.replace_log(&save).map_err(PersistError::Disk),
+        })
+    }
+
+    fn abort_save(&mut self, _now: Now, save: Save) {
+        self.since_base = None;
+        self.disk.borrow_mut().start_removal(&save.temporary);
+    }
+
+    fn log(&mut self) -> Option<&mut dyn AppendLog> {
+        Some(self)
+    }
+}
+
+impl AppendLog for OneFile {
     /// Truncates the file to `len` bytes. A crash can leave an incomplete record at its end.
     fn truncate_file(&mut self, _part: &StoredFile, len: u64) -> PersistResult<()> {
         let file = self.file()?;
@@ -137,6 +173,7 @@ impl Persistence for OneFile {
     /// Starts the log: it stores all changes from `offset` on.
     fn begin(&mut self, offset: u64, start: AofStart, _empty: &[u8]) -> PersistResult<()> {
         self.written = offset;
+        self.progress.durable_offset = offset;
         // If the dataset was not loaded from the file, the log is incomplete without a snapshot.
         self.progress.needs_base = start == AofStart::Live;
         Ok(self.sync()?)
@@ -180,37 +217,6 @@ impl Persistence for OneFile {
             self.written
         };
         self.progress.clone()
-    }
-
-    /// Names the file for `BGSAVE` or `BGREWRITEAOF`, which the engine then writes.
-    fn begin_save(&mut self, _now: Now, purpose: SaveKind) -> PersistResult<Save> {
-        let name = match purpose {
-            SaveKind::Snapshot => &self.settings.snapshot,
-            SaveKind::Base => {
-                self.since_base = Some(Vec::new());
-                "one-file.base"
-            }
-        };
-        let Settings { dir, pid, .. } = &self.settings;
-        Ok(Save {
-            purpose,
-            format: Format::Rdb,
-            temporary: dir.join(format!("temp-{pid}-{name}")),
-            target: dir.join(name),
-            sync_bytes: None,
-        })
-    }
-
-    fn finish_save(&mut self, _now: Now, save: Save) -> Poll<PersistResult<()>> {
-        Poll::Ready(match save.purpose {
-            SaveKind::Snapshot => Ok(()),
-            SaveKind::Base => self.replace_log(&save).map_err(PersistError::Disk),
-        })
-    }
-
-    fn abort_save(&mut self, _now: Now, save: Save) {
-        self.since_base = None;
-        self.disk.borrow_mut().start_removal(&save.temporary);
     }
 
     /// Writes and syncs everything before the process ends.

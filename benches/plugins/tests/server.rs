@@ -224,6 +224,30 @@ fn a_restart_finds_the_log_that_config_set_has_chosen() {
 }
 
 #[test]
+fn an_added_backend_saves_without_a_fork() {
+    let folder = folder("slices");
+    let mut server = Server::start(&folder, "--snapshot-method slices");
+    assert_eq!(server.call("INCR n"), "1");
+    server.set("persistence-backend one-file");
+    server.await_backend("one-file");
+    assert_eq!(server.info("total_forks"), "0");
+    drop(server);
+
+    let mut server = Server::start(&folder, "--persistence-backend one-file");
+    assert_eq!(server.call("INCR n"), "2");
+}
+
+#[test]
+fn an_added_backend_may_use_the_disk_after_a_failed_save() {
+    let folder = folder("failed-save");
+    let mut server = Server::start(&folder, "--persistence-backend one-file");
+    fs::create_dir(folder.join("dump.rdb")).unwrap();
+
+    assert_ne!(server.call("SAVE"), "OK");
+    assert_eq!(server.call("PING"), "PONG");
+}
+
+#[test]
 fn a_kill_during_a_switch_loses_no_write() {
     for restart_with in ["one-file", "hybrid"] {
         let folder = folder(&format!("killed-{restart_with}"));
@@ -246,7 +270,9 @@ fn a_switch_that_fails_or_is_taken_back_leaves_the_old_log_complete() {
     let folder = folder("back");
     let mut server = Server::start(&folder, "--appendonly yes --snapshot-method slices");
     assert_eq!(server.call("INCR n"), "1");
-    // The example cannot save in slices.
+    // A directory is in the place of the new base file.
+    let base = format!("temp-{}-one-file.base", server.process.id());
+    fs::create_dir(folder.join(base)).unwrap();
     let error = server.call("CONFIG SET persistence-backend one-file");
     assert!(
         error.contains("Unable to switch to the persistence backend one-file"),

@@ -15,7 +15,9 @@
 //! 5. *No policy.* A disk does not retry or log. It reports a short write as such.
 
 use super::error::{ErrorKind, SeamError};
+use super::persistence::Save;
 use super::poller::SystemError;
+use super::save_file::{BackgroundSave, Packer};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -184,6 +186,21 @@ pub trait Disk: fmt::Debug {
     fn start_job(&mut self, job: DiskJob);
     /// Waits until all started jobs have ended.
     fn finish_jobs(&mut self);
+    /// Prepares to write the file of `save` on a background thread, for a save without a fork. `packer` compresses the data and
+    /// adds the checksum. `JobSave` in `dovetail-backends` does this for any disk.
+    ///
+    /// # Errors
+    /// The default always fails.
+    fn write_in_background(
+        &self,
+        save: &Save,
+        _packer: Box<dyn Packer>,
+    ) -> DiskResult<Box<dyn BackgroundSave>> {
+        Err(DiskError {
+            path: save.temporary.clone(),
+            cause: SystemError::unsupported("this disk cannot write in the background"),
+        })
+    }
     /// Renames `from` to `to` atomically, and replaces an existing file of that name.
     ///
     /// # Errors

@@ -5,7 +5,7 @@
 //! | trait | what it hides | backends |
 //! | --- | --- | --- |
 //! | [`poller::Poller`] | how to wait for sockets | select, poll, epoll, io_uring, simulated |
-//! | [`persistence::Persistence`] | how the dataset is stored | rdb, aof, hybrid, checkpoint; none |
+//! | [`persistence::Persistence`] | how the dataset is stored | rdb, aof, hybrid, checkpoint |
 //! | [`eviction::EvictionPolicy`] | which key to evict when memory is full | random, ttl, lru, lfu, sieve and others |
 //! | [`replication::ReplicationLink`] | how changes travel, other than directly to a replica | Kafka, NATS JetStream |
 //!

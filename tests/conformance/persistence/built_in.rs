@@ -1,7 +1,7 @@
 //! The persistence backends of Dovetail: the suite for all backends, and the cases that know their files.
 
 use super::fixture::Fixture;
-use super::{SimulatedFolder, SystemFolder};
+use super::{SimulatedFolder, SystemFolder, example};
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_seam::persistence::PersistenceEntry;
 
@@ -13,6 +13,7 @@ fn row(name: &str) -> PersistenceEntry {
 }
 
 crate::persistence! {
+    documented: example::ENTRY => snapshots;
     rdb: row("rdb") => snapshots;
     aof: row("aof") => snapshots, log;
     hybrid: row("hybrid") => snapshots, log;
@@ -42,10 +43,10 @@ macro_rules! conforms {
                 layout::a_base_written_without_a_log_can_be_used_as_a_log,
                 layout::an_aborted_snapshot_leaves_the_previous_one,
                 layout::unfinished_snapshots_of_dead_processes_are_removed,
-                layout::each_entry_has_the_name_of_its_backend,
-                layout::a_truncated_file_stays_truncated,
+                layout::each_backend_offers_its_abilities,
             );
             conforms!(@cases logs(), $test_folder:
+                layout::a_truncated_file_stays_truncated,
                 layout::the_longest_sync_that_replies_waited_for_is_reported_once,
                 layout::a_new_base_replaces_the_older_files,
                 layout::an_aborted_base_leaves_all_increments,

@@ -11,8 +11,8 @@ pub(super) fn a_snapshot_is_found_again<P: TestFolder>(fixture: &mut Fixture<P>)
     fixture.save(SaveKind::Snapshot);
     let path = fixture.path(SNAPSHOT);
     assert_eq!(fixture.contents(&path), whole(Format::Rdb, 7));
-    fixture.backend.close(fixture.now).unwrap();
-    if fixture.backend.keeps_aof() {
+    fixture.close().unwrap();
+    if fixture.backend.log().is_some() {
         return;
     }
     fixture.reopen();
@@ -24,6 +24,23 @@ pub(super) fn a_snapshot_is_found_again<P: TestFolder>(fixture: &mut Fixture<P>)
         len: whole(Format::Rdb, 7).len() as u64,
     };
     assert_eq!(stored.files, [expected]);
+}
+
+pub(super) fn an_aborted_snapshot_changes_no_file<P: TestFolder>(fixture: &mut Fixture<P>) {
+    fixture.start(Integrity::Whole).unwrap();
+    fixture.number = 7;
+    fixture.save(SaveKind::Snapshot);
+
+    let save = fixture.begin_save(SaveKind::Snapshot).unwrap();
+    let folder = save.temporary.parent().unwrap().to_owned();
+    let mut others = fixture.names(&folder);
+    others.retain(|name| !save.temporary.ends_with(name));
+    fixture.put_file(&save.temporary, b"half");
+    fixture.abort_save(save);
+
+    assert_eq!(fixture.names(&folder), others);
+    let snapshot = fixture.contents(&fixture.path(SNAPSHOT));
+    assert_eq!(snapshot, whole(Format::Rdb, 7));
 }
 
 pub(super) fn appended_records_are_read_back_in_order<P: TestFolder>(fixture: &mut Fixture<P>) {
@@ -111,14 +128,14 @@ pub(super) fn closing_makes_everything_durable<P: TestFolder>(fixture: &mut Fixt
         fixture.apply(|settings| settings.fsync = fsync);
         fixture.restart();
         fixture.append(3);
-        fixture.backend.close(fixture.now).unwrap();
+        fixture.close().unwrap();
         let number = fixture.number;
         if fsync == Fsync::No {
             assert_eq!(fixture.reached(), (number, number));
         }
         // If the shutdown is cancelled, the process must be able to continue.
         fixture.append(1);
-        fixture.backend.close(fixture.now).unwrap();
+        fixture.close().unwrap();
         assert_eq!(fixture.look().number, number + 1);
     }
 }

@@ -71,7 +71,7 @@ impl CrashTest {
         if matches!(before, InitialState::Log | InitialState::LiveBesideLog) {
             fixture.start(Integrity::Whole).unwrap();
             fixture.append(1);
-            fixture.backend.close(fixture.now).unwrap();
+            fixture.close().unwrap();
             self.kept = fixture.number;
         }
         self.is_live = matches!(before, InitialState::Live | InitialState::LiveBesideLog);
@@ -134,7 +134,7 @@ impl CrashTest {
         }
         self.fixture.append(1);
         if !self.is_live {
-            self.fixture.backend.close(self.fixture.now)?;
+            self.fixture.close()?;
         }
         Ok(())
     }
@@ -220,7 +220,7 @@ fn crash_twice(entry: PersistenceEntry, before: InitialState, last: u64, seed: u
 
     test.begin().unwrap();
     test.fixture.append(3);
-    test.fixture.backend.close(test.fixture.now).unwrap();
+    test.fixture.close().unwrap();
     let number = test.fixture.number;
     test.crash(Crash::Power, Integrity::Whole);
     assert_eq!(test.kept, number);

@@ -176,10 +176,7 @@ fn a_failed_sync_requests_a_new_base() {
             fixture.number
         };
         assert_eq!(released, expected);
-        assert!(
-            fixture.backend.close(fixture.now).is_err(),
-            "something may be lost"
-        );
+        assert!(fixture.close().is_err(), "something may be lost");
 
         let save = fixture.begin_save(SaveKind::Base).unwrap();
         let number = fixture.number;
@@ -373,7 +370,7 @@ fn changes_between_aborted_rewrites_reach_the_right_files() {
         fixture.append(1);
         fixture.write_save(&save, number).unwrap();
         fixture.finish_save(save).unwrap();
-        fixture.backend.close(fixture.now).unwrap();
+        fixture.close().unwrap();
         assert_eq!(fixture.manifest().lines().count(), 2);
         assert_eq!(fixture.restart(), number + 1);
     });
@@ -659,11 +656,7 @@ fn starting_a_log_can_be_repeated_after_a_failure() {
         fixture.backend.find_files().unwrap();
         fixture.sim().fail_nth(call, nth, libc::EIO);
         let begin = AofStart::Loaded(AofEnd::default());
-        let begun = fixture.backend.begin(
-            0,
-            begin,
-            &dovetail_dataset::rdb::empty_snapshot(fixture.now),
-        );
+        let begun = fixture.begin_log(begin);
         let was_hit = !fixture.sim().clear_faults();
         assert!(was_hit || begun.is_ok());
         fixture.reopen();

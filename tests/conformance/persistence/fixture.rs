@@ -7,8 +7,8 @@ use dovetail_base::{Micros, Now};
 use dovetail_dataset::rdb::{Compression, WriteChecksum, WriteOptions, Writer, empty_snapshot};
 use dovetail_seam::disk::{Disk, DiskResult, Open, Sync};
 use dovetail_seam::persistence::{
-    AofEnd, AofStart, FileRole, Format, Fsync, PersistResult, Persistence, PersistenceEntry,
-    Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
+    AofEnd, AofStart, AppendLog, FileRole, Format, Fsync, PersistResult, Persistence,
+    PersistenceEntry, Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
 };
 use dovetail_tests::sim::SimDisk;
 use std::path::{Path, PathBuf};
@@ -141,15 +141,11 @@ impl<P: TestFolder> Fixture<P> {
         let stored = self.backend.find_files()?;
         let found = self.read(&stored.files, integrity);
         if let (Some(last), Some(cut)) = (stored.files.last(), found.cut) {
-            self.backend.truncate_file(last, cut)?;
+            self.log().truncate_file(last, cut)?;
         }
         self.begin_feed(found.number);
-        self.backend.begin(
-            FEED_BEGIN,
-            AofStart::Loaded(found.end),
-            &empty_snapshot(self.now),
-        )?;
-        self.has_begun = self.backend.keeps_aof();
+        self.begin_log(AofStart::Loaded(found.end))?;
+        self.backend.remove_leftovers();
         Ok(stored)
     }
 
@@ -164,11 +160,28 @@ impl<P: TestFolder> Fixture<P> {
     /// Begins to log with a dataset that is only in memory.
     pub(super) fn start_live(&mut self, number: u64) -> PersistResult<()> {
         self.begin_feed(number);
-        let begun = self
-            .backend
-            .begin(FEED_BEGIN, AofStart::Live, &empty_snapshot(self.now));
-        self.has_begun = begun.is_ok() && self.backend.keeps_aof();
+        self.begin_log(AofStart::Live)
+    }
+
+    /// Begins the log, if the backend has one.
+    pub(super) fn begin_log(&mut self, start: AofStart) -> PersistResult<()> {
+        let Some(log) = self.backend.log() else {
+            return Ok(());
+        };
+        let begun = log.begin(FEED_BEGIN, start, &empty_snapshot(self.now));
+        self.has_begun = begun.is_ok();
         begun
+    }
+
+    pub(super) fn log(&mut self) -> &mut dyn AppendLog {
+        self.backend
+            .log()
+            .expect("this case needs a backend whose `Persistence::log` returns its log")
+    }
+
+    /// Closes the log, if the backend has one.
+    pub(super) fn close(&mut self) -> PersistResult<()> {
+        self.backend.log().map_or(Ok(()), |log| log.close(self.now))
     }
 
     /// Starts a new process; returns the loaded number.
@@ -195,7 +208,9 @@ impl<P: TestFolder> Fixture<P> {
             end += (records.len() - from) as u64;
             self.ends.push(end);
         }
-        self.backend.append(self.now, &records, end);
+        if let Some(log) = self.backend.log() {
+            log.append(self.now, &records, end);
+        }
         self.finish_jobs();
     }
 
@@ -209,21 +224,21 @@ impl<P: TestFolder> Fixture<P> {
 
     /// Asks the backend for its progress and checks the invariants.
     pub(super) fn advance(&mut self) -> Progress {
-        let progress = self.backend.advance(self.now);
-        if self.backend.keeps_aof() {
-            let end = *self.ends.last().unwrap();
-            assert!(
-                progress.released >= self.released,
-                "released never decreases"
-            );
-            assert!(
-                progress.durable_offset >= self.durable,
-                "durable never decreases"
-            );
-            assert!(progress.released <= end && progress.durable_offset <= end);
-            self.released = progress.released;
-            self.durable = progress.durable_offset;
-        }
+        let now = self.now;
+        let progress = self.log().advance(now);
+
+        let end = *self.ends.last().unwrap();
+        assert!(
+            progress.released >= self.released,
+            "released never decreases"
+        );
+        assert!(
+            progress.durable_offset >= self.durable,
+            "durable never decreases"
+        );
+        assert!(progress.released <= end && progress.durable_offset <= end);
+        self.released = progress.released;
+        self.durable = progress.durable_offset;
         progress
     }
 

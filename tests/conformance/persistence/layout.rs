@@ -5,24 +5,18 @@ use super::built_in::logs;
 use super::fixture::{FOLDER, Fixture, Integrity, LOG, PID, SNAPSHOT};
 use dovetail_base::Micros;
 use dovetail_seam::disk::Open;
-use dovetail_seam::persistence::{FileRole, Format, Fsync, SaveKind, StoredFile};
+use dovetail_seam::persistence::{FileRole, Fsync, SaveKind, StoredFile};
 
-pub(super) fn each_entry_has_the_name_of_its_backend<P: TestFolder>(fixture: &mut Fixture<P>) {
-    assert_eq!(fixture.backend.name(), fixture.entry.name);
-    assert_eq!(fixture.backend.keeps_aof(), fixture.entry.name != "rdb");
-    if !fixture.backend.keeps_aof() {
-        fixture.start(Integrity::Whole).unwrap();
-        let progress = fixture.advance();
-        assert_eq!(
-            (progress.released, progress.durable_offset),
-            (u64::MAX, u64::MAX)
-        );
-        return;
+pub(super) fn each_backend_offers_its_abilities<P: TestFolder>(fixture: &mut Fixture<P>) {
+    let name = fixture.entry.name;
+    assert_eq!(fixture.entry.writes_checkpoints, name == "checkpoint");
+    assert_eq!(fixture.backend.log().is_some(), name != "rdb");
+
+    fixture.start(Integrity::Whole).unwrap();
+    if let Some(log) = fixture.backend.log() {
+        assert!(log.backlog().is_some());
+        assert!(log.backups().is_some());
     }
-    fixture.apply(|settings| settings.base_format = Format::Commands);
-    assert_eq!(fixture.backend.name(), "aof");
-    fixture.apply(|settings| settings.base_format = Format::Rdb);
-    assert_eq!(fixture.backend.name(), "hybrid");
 }
 
 /// A backend without a log can write one, which is used once the log is switched on.
@@ -33,7 +27,7 @@ pub(super) fn a_base_written_without_a_log_can_be_used_as_a_log<P: TestFolder>(
     fixture.append(4);
     for seq in 1..4 {
         fixture.save(SaveKind::Base);
-        if fixture.backend.keeps_aof() {
+        if fixture.backend.log().is_some() {
             return;
         }
         let base = fixture.base(seq);
@@ -114,13 +108,13 @@ pub(super) fn a_truncated_file_stays_truncated<P: TestFolder>(fixture: &mut Fixt
         role: FileRole::Increment,
         len: 6,
     };
-    fixture.backend.truncate_file(&part, 2).unwrap();
+    fixture.log().truncate_file(&part, 2).unwrap();
     assert_eq!(fixture.contents(&path), b"ab");
     let missing = StoredFile {
         path: fixture.path("b"),
         ..part
     };
-    assert!(fixture.backend.truncate_file(&missing, 0).is_err());
+    assert!(fixture.log().truncate_file(&missing, 0).is_err());
 }
 
 pub(super) fn the_longest_sync_that_replies_waited_for_is_reported_once<P: TestFolder>(
@@ -223,8 +217,8 @@ pub(super) fn sizes_are_those_of_the_files<P: TestFolder>(fixture: &mut Fixture<
     fixture.write_save(&save, 3).unwrap();
     fixture.finish_save(save).unwrap();
     // After a checkpoint, all that follows it counts as growth.
-    let backend = (fixture.entry.open)(fixture.disk.clone(), &fixture.settings);
-    check(fixture, backend.writes_checkpoints());
+    let is_checkpoint = fixture.entry.writes_checkpoints;
+    check(fixture, is_checkpoint);
     fixture.append(1);
     check(fixture, true);
     // Otherwise a server that restarts often would never rewrite its AOF.

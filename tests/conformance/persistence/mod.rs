@@ -11,6 +11,9 @@ mod fixture;
 #[cfg(test)]
 mod built_in;
 #[cfg(test)]
+#[path = "../../../engine/seam/src/persistence/example.rs"]
+mod example;
+#[cfg(test)]
 mod faults;
 #[cfg(test)]
 mod layout;
@@ -121,6 +124,7 @@ macro_rules! on_both_disks {
 
 on_both_disks! {
     a_snapshot_is_found_again,
+    an_aborted_snapshot_changes_no_file,
     appended_records_are_read_back_in_order,
     all_records_survive_a_restart,
     everysec_syncs_once_a_second,
@@ -147,6 +151,7 @@ macro_rules! persistence {
     )* };
     (@snapshots $entry:expr) => { $crate::persistence!(@cases $entry =>
         a_snapshot_is_found_again,
+        an_aborted_snapshot_changes_no_file,
     ); };
     (@log $entry:expr) => { $crate::persistence!(@cases $entry =>
         appended_records_are_read_back_in_order,

@@ -275,11 +275,7 @@ pub(super) fn a_changed_file_is_refused<P: TestFolder>(fixture: &mut Fixture<P>)
             ..AofEnd::default()
         };
         let begin = dovetail_seam::persistence::AofStart::Loaded(end);
-        fixture.backend.begin(
-            0,
-            begin,
-            &dovetail_dataset::rdb::empty_snapshot(fixture.now),
-        )
+        fixture.begin_log(begin)
     };
     let path = fixture.log_path(&incr(5));
     assert_eq!(begin(fixture, len - 1), Err(PersistError::Changed(path)));
@@ -461,7 +457,7 @@ pub(super) fn a_log_switched_off_before_its_base_is_complete_changes_nothing<P: 
     assert_eq!((stored.files.len(), stored.notes.len()), (1, 2));
     fixture.start_live(5).unwrap();
     fixture.append(2);
-    fixture.backend.close(fixture.now).unwrap();
+    fixture.close().unwrap();
     assert_eq!(fixture.log_names(), [""; 0]);
     assert_eq!(fixture.restart(), 3);
 }

@@ -18,30 +18,16 @@ mod rewrite;
 mod syncs;
 mod writer;
 
-use super::background_save::JobSave;
 use super::files::Files;
 use super::folder::Folder;
 use super::rdb;
 use dovetail_base::Now;
-use dovetail_seam::backup::{BackupRequest, BackupSizes, LastBackup};
-use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::{
-    AofStart, BacklogFile, Format, PersistError, PersistResult, Persistence, Progress, Save,
-    SaveKind, Settings, StoredFile, StoredFiles,
+    AofStart, AppendLog, Backlog, HotBackup, PersistError, PersistResult, Persistence, Progress,
+    Save, SaveKind, Settings, StoredFile, StoredFiles,
 };
-use dovetail_seam::save_file::{BackgroundSave, Packer};
 use open_aof::OpenAof;
-use std::path::PathBuf;
 use std::task::Poll;
-
-/// The name of the persistence mode whose base files have this format.
-pub(super) const fn name(base_format: Format) -> &'static str {
-    match base_format {
-        Format::Commands => "aof",
-        Format::Rdb => "hybrid",
-        Format::Checkpoint => "checkpoint",
-    }
-}
 
 /// The persistence modes `aof`, `hybrid` and `checkpoint`: they write an AOF, and snapshots on request.
 #[derive(Debug)]
@@ -75,18 +61,6 @@ impl Log {
 }
 
 impl Persistence for Log {
-    fn name(&self) -> &'static str {
-        name(self.settings.base_format)
-    }
-
-    fn keeps_aof(&self) -> bool {
-        true
-    }
-
-    fn writes_checkpoints(&self) -> bool {
-        self.settings.base_format == Format::Checkpoint
-    }
-
     fn apply(&mut self, settings: &Settings) {
         self.settings = settings.clone();
         if let Some(open) = &mut self.open {
@@ -107,37 +81,6 @@ impl Persistence for Log {
         Ok(stored)
     }
 
-    fn truncate_file(&mut self, part: &StoredFile, len: u64) -> PersistResult<()> {
-        Ok(self.files.cut(&part.path, len)?)
-    }
-
-    fn begin(&mut self, offset: u64, start: AofStart, empty_snapshot: &[u8]) -> PersistResult<()> {
-        let loaded = self.loaded_files.take();
-        let opened = match start {
-            AofStart::Loaded(end) => {
-                let opened = self.opener().open_loaded(loaded, end, empty_snapshot)?;
-                rdb::remove_leftovers(&self.files, &self.settings);
-                opened.folder.remove_leftover_rewrites(self.settings.pid);
-                opened
-            }
-            // Leave temporary files alone: a child of this process may be writing a snapshot.
-            AofStart::Live => self.opener().start_live()?,
-        };
-        self.open = Some(OpenAof::new(opened, &self.settings, offset));
-        Ok(())
-    }
-
-    fn append(&mut self, now: Now, records: &[u8], end: u64) {
-        if let Some(open) = &mut self.open {
-            open.append(now, records, end);
-        }
-    }
-
-    fn advance(&mut self, now: Now) -> Progress {
-        let open = self.open.as_mut();
-        open.map_or_else(Progress::without_aof, |open| open.advance(now))
-    }
-
     fn begin_save(&mut self, now: Now, purpose: SaveKind) -> PersistResult<Save> {
         match (purpose, &mut self.open) {
             (SaveKind::Snapshot, _) => {
@@ -147,14 +90,6 @@ impl Persistence for Log {
             (SaveKind::Base, Some(open)) => open.begin_rewrite(now),
             (SaveKind::Base, None) => Err(PersistError::NoPersistence),
         }
-    }
-
-    fn write_in_background(
-        &mut self,
-        save: &Save,
-        packer: Box<dyn Packer>,
-    ) -> PersistResult<Box<dyn BackgroundSave>> {
-        Ok(Box::new(JobSave::new(&self.files, save, packer)))
     }
 
     fn finish_save(&mut self, now: Now, save: Save) -> Poll<PersistResult<()>> {
@@ -184,42 +119,61 @@ impl Persistence for Log {
         rdb::remove_aborted(&self.files, &save);
     }
 
+    fn remove_leftovers(&mut self) {
+        rdb::remove_leftovers(&self.files, &self.settings);
+    }
+
+    fn log(&mut self) -> Option<&mut dyn AppendLog> {
+        Some(self)
+    }
+}
+
+impl AppendLog for Log {
+    fn truncate_file(&mut self, part: &StoredFile, len: u64) -> PersistResult<()> {
+        Ok(self.files.cut(&part.path, len)?)
+    }
+
+    fn begin(&mut self, offset: u64, start: AofStart, empty_snapshot: &[u8]) -> PersistResult<()> {
+        let loaded = self.loaded_files.take();
+        let opened = match start {
+            AofStart::Loaded(end) => {
+                let opened = self.opener().open_loaded(loaded, end, empty_snapshot)?;
+                opened.folder.remove_leftover_rewrites(self.settings.pid);
+                opened
+            }
+            // Leave temporary files alone: a child of this process may be writing a snapshot.
+            AofStart::Live => self.opener().start_live()?,
+        };
+        self.open = Some(OpenAof::new(opened, &self.settings, offset));
+        Ok(())
+    }
+
+    fn append(&mut self, now: Now, records: &[u8], end: u64) {
+        if let Some(open) = &mut self.open {
+            open.append(now, records, end);
+        }
+    }
+
+    fn advance(&mut self, now: Now) -> Progress {
+        let open = self.open.as_mut();
+        open.map_or_else(Progress::without_aof, |open| open.advance(now))
+    }
+
+    fn close(&mut self, now: Now) -> PersistResult<()> {
+        self.open.as_mut().map_or(Ok(()), |open| open.close(now))
+    }
+
     fn note_running_save(&mut self) {
         if let Some(open) = &mut self.open {
             open.on_snapshot_begun();
         }
     }
 
-    fn begin_backup(&mut self, now: Now, request: BackupRequest) -> Result<(), SeamError> {
-        let open = self.open.as_mut().ok_or(PersistError::NoPersistence)?;
-        open.begin_backup(now, request)
+    fn backlog(&mut self) -> Option<&mut dyn Backlog> {
+        Some(self.open.as_mut()?)
     }
 
-    fn poll_backup(&mut self) -> Poll<Result<BackupSizes, SeamError>> {
-        let open = self.open.as_mut().ok_or(PersistError::NoPersistence)?;
-        open.poll_backup()
-    }
-
-    fn last_backup(&self) -> Option<LastBackup> {
-        self.open.as_ref()?.last_backup()
-    }
-
-    fn base_file(&self) -> Option<PathBuf> {
-        self.open.as_ref()?.base_file()
-    }
-
-    fn keep_backlog(&mut self, bytes: u64) {
-        if let Some(open) = &mut self.open {
-            open.keep_backlog(bytes);
-        }
-    }
-
-    fn backlog_files(&self) -> Poll<Vec<BacklogFile>> {
-        let open = self.open.as_ref();
-        open.map_or(Poll::Ready(Vec::new()), OpenAof::backlog_files)
-    }
-
-    fn close(&mut self, now: Now) -> PersistResult<()> {
-        self.open.as_mut().map_or(Ok(()), |open| open.close(now))
+    fn backups(&mut self) -> Option<&mut dyn HotBackup> {
+        Some(self.open.as_mut()?)
     }
 }

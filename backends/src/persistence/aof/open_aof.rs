@@ -17,11 +17,10 @@ use backup::Backup;
 use dovetail_base::{Micros, Now};
 use dovetail_seam::disk::{DiskError, Sync};
 use dovetail_seam::persistence::{
-    AofFailure, BacklogFile, Format, Fsync, PersistError, PersistResult, Progress, Save, Settings,
-    StoredFile,
+    AofFailure, Backlog, BacklogFile, Format, Fsync, PersistError, PersistResult, Progress, Save,
+    Settings, StoredFile,
 };
 use std::collections::VecDeque;
-use std::path::PathBuf;
 use std::task::Poll;
 
 /// If more bytes than this wait for the disk, the event loop waits too: clients that do not read replies could
@@ -155,30 +154,6 @@ impl OpenAof {
         if !self.folder_jobs.is_running() {
             self.start_folder_job();
         }
-    }
-
-    /// Sets how many bytes of replaced files are kept for replicas.
-    pub(super) fn keep_backlog(&mut self, bytes: u64) {
-        if self.backlog_bytes.replace(bytes) == Some(bytes) {
-            return;
-        }
-        // A running job may be about to keep a file.
-        self.is_backlog_trim_due = self.folder.has_backlog() || self.folder_jobs.is_running();
-        if self.is_backlog_trim_due {
-            self.work(self.now);
-        }
-    }
-
-    pub(super) fn base_file(&self) -> Option<PathBuf> {
-        let base = self.folder.manifest().base.as_ref()?;
-        Some(self.folder.at(&base.name))
-    }
-
-    pub(super) fn backlog_files(&self) -> Poll<Vec<BacklogFile>> {
-        if self.folder_jobs.is_running() {
-            return Poll::Pending;
-        }
-        Poll::Ready(self.folder.backlog_files())
     }
 
     pub(super) fn append(&mut self, now: Now, records: &[u8], end: u64) {
@@ -594,4 +569,24 @@ impl OpenAof {
 
 fn to_result(failure: Option<&DiskError>) -> PersistResult<()> {
     failure.map_or(Ok(()), |error| Err(error.clone().into()))
+}
+
+impl Backlog for OpenAof {
+    fn keep_backlog(&mut self, bytes: u64) {
+        if self.backlog_bytes.replace(bytes) == Some(bytes) {
+            return;
+        }
+        // A running job may be about to keep a file.
+        self.is_backlog_trim_due = self.folder.has_backlog() || self.folder_jobs.is_running();
+        if self.is_backlog_trim_due {
+            self.work(self.now);
+        }
+    }
+
+    fn backlog_files(&self) -> Poll<Vec<BacklogFile>> {
+        if self.folder_jobs.is_running() {
+            return Poll::Pending;
+        }
+        Poll::Ready(self.folder.backlog_files())
+    }
 }

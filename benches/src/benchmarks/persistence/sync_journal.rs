@@ -25,19 +25,19 @@ pub(super) const BACKEND: &str = "journaled";
 /// The name of the journal in the server's directory.
 const JOURNAL: &str = "syncs.journal";
 
-/// Adds [`BACKEND`], which is the backend `name` on a disk with a journal. The server must not get a CONFIG SET of a
-/// persistence directive: it would see that the two names differ, and switch backends.
+/// Adds [`BACKEND`], which is the backend `name` on a disk with a journal.
 pub(crate) fn add_to(backends: Backends, name: &str) -> Result<Backends> {
     static WRAPPED: OnceLock<&PersistenceEntry> = OnceLock::new();
     let found = backends.persistence().iter().find(|row| row.name == name);
     let found = found.with_context(|| format!("unknown persistence backend '{name}'"))?;
     WRAPPED.get_or_init(|| found);
-    Ok(
-        backends.with_persistence(PersistenceEntry::new(BACKEND, |disk, settings| {
-            let disk = JournaledDisk::new(disk.borrow().new_handle(), &settings.dir);
-            (WRAPPED.wait().open)(Rc::new(RefCell::new(disk)), settings)
-        }))?,
-    )
+
+    let mut entry = PersistenceEntry::new(BACKEND, |disk, settings| {
+        let disk = JournaledDisk::new(disk.borrow().new_handle(), &settings.dir);
+        (WRAPPED.wait().open)(Rc::new(RefCell::new(disk)), settings)
+    });
+    entry.writes_checkpoints = found.writes_checkpoints;
+    Ok(backends.with_persistence(entry)?)
 }
 
 /// Cuts each file that a dead server has written in `directory` to the length that was synced. Returns the number of

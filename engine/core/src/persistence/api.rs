@@ -17,12 +17,15 @@ impl PersistenceState {
         let is_failing = self.progress.failure.is_some()
             || self.rewrites.failure().is_some()
             || retries_snapshot;
-        self.store.keep_backlog(if is_failing { 0 } else { bytes });
+        let bytes = if is_failing { 0 } else { bytes };
+        self.store
+            .with_backlog(|backlog| backlog.keep_backlog(bytes));
     }
 
     /// The files from which a replica can resume, oldest first. `Pending` while they are being renamed.
     pub(crate) fn backlog_files(&self) -> Poll<Vec<BacklogFile>> {
-        self.store.backlog_files()
+        let files = self.store.with_backlog(|backlog| backlog.backlog_files());
+        files.unwrap_or(Poll::Ready(Vec::new()))
     }
 
     /// Whether the dataset is being loaded, so that there is none to serve.

@@ -6,14 +6,14 @@
 
 use super::checkpoint::StoredCheckpoint;
 use super::state::{PersistenceState, folder, settings};
+use super::store::{Store, name_of};
 use super::text_file::{read_text, replace_text};
 use dovetail_base::Now;
 use dovetail_config::{BackendName, Config};
-use dovetail_dataset::rdb;
 use dovetail_seam::disk::{Disk, DiskResult};
 use dovetail_seam::persistence::{
-    AofFailure, AofStart, Format, NULL, NullPersistence, PersistError, PersistResult, Persistence,
-    PersistenceEntry, Progress, Save, SharedDisk, StoredFiles,
+    AofFailure, AofStart, Format, PersistError, PersistResult, PersistenceEntry, Progress, Save,
+    SharedDisk, StoredFiles,
 };
 use std::path::PathBuf;
 
@@ -55,7 +55,7 @@ impl Selection {
 #[derive(Debug)]
 pub(super) struct Transition {
     /// The backend that the marker names. `None` if its AOF is incomplete, so that writing it is of no use.
-    pub(super) old: Option<Box<dyn Persistence>>,
+    pub(super) old: Option<Store>,
     /// The snapshot that `old` has seen begin. Only the new backend learns of its end.
     snapshot: Option<Save>,
     marker: Marker,
@@ -101,12 +101,12 @@ impl Marker {
 pub(super) fn selected(
     backends: &'static [PersistenceEntry],
     config: &Config,
-) -> &'static PersistenceEntry {
+) -> Option<&'static PersistenceEntry> {
     let this = &config.persistence;
     match this.backend.as_str() {
         BackendName::AUTO if this.appendonly => built_in_aof(backends, config),
-        BackendName::AUTO => find(backends, SNAPSHOTS_ONLY).unwrap_or(&NULL),
-        name => find(backends, name).expect("the directive takes only registered names"),
+        BackendName::AUTO => find(backends, SNAPSHOTS_ONLY),
+        name => Some(find(backends, name).expect("the directive takes only registered names")),
     }
 }
 
@@ -114,13 +114,13 @@ pub(super) fn selected(
 pub(super) fn built_in_aof(
     backends: &'static [PersistenceEntry],
     config: &Config,
-) -> &'static PersistenceEntry {
+) -> Option<&'static PersistenceEntry> {
     let name = if config.persistence.aof_use_rdb_preamble {
         LOG_ON_SNAPSHOT
     } else {
         LOG
     };
-    find(backends, name).unwrap_or(&NULL)
+    find(backends, name)
 }
 
 /// The format of the AOF's base file.
@@ -130,6 +130,25 @@ pub(super) fn base_format(config: &Config) -> Format {
         _ if config.persistence.aof_use_rdb_preamble => Format::Rdb,
         _ => Format::Commands,
     }
+}
+
+/// What the open backend of `entry` is once it has been told to write `base_format`. The built-in AOF backends share their
+/// files and differ only in that format, so they turn into each other without a switch.
+pub(super) fn entry_after(
+    backends: &'static [PersistenceEntry],
+    entry: &'static PersistenceEntry,
+    base_format: Format,
+) -> &'static PersistenceEntry {
+    if ![LOG, LOG_ON_SNAPSHOT, LOG_ON_CHECKPOINT].contains(&entry.name) {
+        return entry;
+    }
+
+    let name = match base_format {
+        Format::Commands => LOG,
+        Format::Rdb => LOG_ON_SNAPSHOT,
+        Format::Checkpoint => LOG_ON_CHECKPOINT,
+    };
+    find(backends, name).unwrap_or(entry)
 }
 
 fn find(backends: &'static [PersistenceEntry], name: &str) -> Option<&'static PersistenceEntry> {
@@ -151,11 +170,11 @@ pub(super) fn follow_backend(
     }
 
     let entry = selected(backends, config);
+    let backend = name_of(entry);
     // The backend is opened only to ask it, so the process ID does not matter: pass 0.
-    let keeps_aof = (entry.open)(disk.clone(), &settings(config, 0)).keeps_aof();
+    let keeps_aof = Store::open(entry, disk, &settings(config, 0)).keeps_aof();
     let follow = |directive: &'static str, value: &mut bool, implied: bool| {
         if *value != implied && is_given(directive) {
-            let backend = entry.name;
             let keyword = if implied { "yes" } else { "no" };
             let reason = format!(
                 "persistence-backend {backend} means {directive} {keyword}. Choose another backend, or auto"
@@ -168,8 +187,8 @@ pub(super) fn follow_backend(
 
     let directives = &mut config.persistence;
     follow("appendonly", &mut directives.appendonly, keeps_aof)?;
-    if [LOG, LOG_ON_SNAPSHOT].contains(&entry.name) {
-        let has_preamble = entry.name == LOG_ON_SNAPSHOT;
+    if [LOG, LOG_ON_SNAPSHOT].contains(&backend) {
+        let has_preamble = backend == LOG_ON_SNAPSHOT;
         follow(
             "aof-use-rdb-preamble",
             &mut directives.aof_use_rdb_preamble,
@@ -230,7 +249,7 @@ impl PersistenceState {
             ));
         };
 
-        self.store = (entry.open)(self.disk.clone(), &settings(config, self.pid));
+        self.store = Store::open(Some(entry), &self.disk, &settings(config, self.pid));
         // The built-in AOF backends share their files, and turn into each other by their settings.
         self.apply(config);
         if !self.needs_switch(config) {
@@ -240,7 +259,7 @@ impl PersistenceState {
         self.selection.backend = entry.name.into();
         Ok(Some(format!(
             "The newest data are in the persistence backend {name}: loading them, and then switching to {}",
-            selected(self.backends, config).name
+            name_of(selected(self.backends, config))
         )))
     }
 
@@ -248,7 +267,7 @@ impl PersistenceState {
     #[must_use]
     pub(super) fn needs_switch(&self, config: &Config) -> bool {
         config.persistence.appendonly != self.keeps_aof()
-            || selected(self.backends, config).name != self.name()
+            || name_of(selected(self.backends, config)) != self.name()
     }
 
     /// Notes that the backend which `config` selects is in use.
@@ -318,7 +337,7 @@ impl PersistenceState {
         }
 
         self.owed_snapshot = None;
-        let old = std::mem::replace(&mut self.store, Box::new(NullPersistence));
+        let old = std::mem::replace(&mut self.store, next);
         if had_aof && self.transition.is_none() {
             self.transition = Some(Transition {
                 old: keeps_old.then_some(old),
@@ -326,14 +345,14 @@ impl PersistenceState {
                 marker,
             });
         }
-        self.install(next, now, config);
+        self.on_store_replaced(now, config);
         Ok(lost)
     }
 
     /// If `config` selects the old backend of an unfinished switch, returns to that backend, which
     /// still has all changes. Returns whether it has done so.
     fn undo_switch(&mut self, now: Now, config: &Config) -> bool {
-        let wanted = selected(self.backends, config).name;
+        let wanted = name_of(selected(self.backends, config));
         let is_wanted = |transition: &mut Transition| {
             transition
                 .old
@@ -396,12 +415,7 @@ impl PersistenceState {
     }
 
     /// Opens the backend that `config` selects, whose files lack the present dataset.
-    fn begin_live(
-        &self,
-        now: Now,
-        offset: u64,
-        config: &Config,
-    ) -> PersistResult<Box<dyn Persistence>> {
+    fn begin_live(&self, now: Now, offset: u64, config: &Config) -> PersistResult<Store> {
         debug_assert!(
             self.load.is_none(),
             "the new log would begin without the rest of the dataset"
@@ -411,16 +425,22 @@ impl PersistenceState {
             "the new log would take over the base file of the old one"
         );
         let entry = selected(self.backends, config);
-        let mut next = (entry.open)(self.disk.clone(), &settings(config, self.pid));
-        next.begin(offset, AofStart::Live, &rdb::empty_snapshot(now))?;
+        let mut next = Store::open(entry, &self.disk, &settings(config, self.pid));
+        next.begin(now, offset, AofStart::Live)?;
         Ok(next)
     }
 
-    fn install(&mut self, mut next: Box<dyn Persistence>, now: Now, config: &Config) {
-        if self.running_file().is_some() {
-            next.note_running_save();
-        }
+    fn install(&mut self, next: Store, now: Now, config: &Config) {
         self.store = next;
+        self.on_store_replaced(now, config);
+    }
+
+    fn on_store_replaced(&mut self, now: Now, config: &Config) {
+        if self.running_file().is_some()
+            && let Some(log) = self.store.log()
+        {
+            log.note_running_save();
+        }
         self.update_progress(now);
         self.update_restriction(config);
     }
@@ -431,7 +451,7 @@ impl PersistenceState {
     }
 
     /// The backend that is being replaced, and still gets all changes.
-    pub(super) fn old_backend(&mut self) -> Option<&mut Box<dyn Persistence>> {
+    pub(super) fn old_backend(&mut self) -> Option<&mut Store> {
         self.transition.as_mut()?.old.as_mut()
     }
 

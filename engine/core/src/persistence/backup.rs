@@ -95,10 +95,17 @@ fn advance(server: &mut ServerState) -> Poll<Result<BackupSizes, SeamError>> {
     if server.persistence.is_backup_due() {
         begin(&mut server.ctx())?;
     }
-    match &server.persistence.backup {
-        Some(backup) if backup.has_begun => server.persistence.store.poll_backup(),
-        _ => Poll::Pending,
+
+    let PersistenceState { backup, store, .. } = &server.persistence;
+    if !backup.as_ref().is_some_and(|backup| backup.has_begun) {
+        return Poll::Pending;
     }
+    let Some(result) = store.with_backups(|backups| backups.poll_backup()) else {
+        return Poll::Ready(Err(SeamError::invalid(
+            "persistence was reconfigured during the backup. Remove the backup's directory and try again",
+        )));
+    };
+    result
 }
 
 fn begin(ctx: &mut ServerCtx<'_>) -> Result<(), SeamError> {
@@ -118,7 +125,15 @@ fn begin(ctx: &mut ServerCtx<'_>) -> Result<(), SeamError> {
         name: backup.name.clone(),
         cold,
     };
-    persistence.store.begin_backup(ctx.now, request)?;
+
+    let store = &persistence.store;
+    let Some(begun) = store.with_backups(|backups| backups.begin_backup(ctx.now, request)) else {
+        return Err(SeamError::unsupported(format!(
+            "persistence-backend {} makes no hot backups. Use BGSAVE",
+            store.name()
+        )));
+    };
+    begun?;
 
     // The AOF may continue in a new file, and each file begins with a SELECT.
     ctx.propagation.force_select();

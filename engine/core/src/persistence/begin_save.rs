@@ -269,7 +269,8 @@ impl PersistenceState {
         let (writer, file) = match save {
             Some(save) => {
                 let (writer, packer) = Writer::in_two_steps(options.encoding);
-                let file = self.store.write_in_background(save, Box::new(packer));
+                let disk = self.disk.borrow();
+                let file = disk.write_in_background(save, Box::new(packer));
                 (writer, Some(file?))
             }
             None => (Writer::new(Pieces::default(), options.encoding), None),

@@ -12,7 +12,7 @@ use super::backend;
 use super::load::source::FileSource;
 use super::save::SaveContext;
 use super::schedule::DueSave;
-use super::state::{PersistenceState, settings};
+use super::state::PersistenceState;
 use super::write_dataset::write_checkpoint;
 use dovetail_aof::names::BaseFormat;
 use dovetail_base::Now;
@@ -156,9 +156,10 @@ impl PersistenceState {
         config: &Config,
         store: &mut dyn ColdStore,
     ) -> Result<(), String> {
-        let entry = backend::selected(self.backends, config);
-        let wanted = (entry.open)(self.disk(), &settings(config, self.pid));
-        if wanted.writes_checkpoints() && store.checkpoints().is_none() {
+        if let Some(entry) = backend::selected(self.backends, config)
+            && entry.writes_checkpoints
+            && store.checkpoints().is_none()
+        {
             let why = no_checkpoints(config);
             return Err(format!(
                 "persistence-backend {} cannot be used: {why}",

@@ -173,7 +173,10 @@ fn log(view: &View<'_, '_>, out: &mut InfoFields) {
 
 /// Writes the time, the age and the size of the last complete hot backup.
 fn last_backup(view: &View<'_, '_>, out: &mut InfoFields) {
-    let last = view.ctx.server.persistence.store.last_backup();
+    let store = &view.ctx.server.persistence.store;
+    let last = store
+        .with_backups(|backups| backups.last_backup())
+        .flatten();
     let now = view.ctx.now.unix_secs();
 
     let time = gauge("hotbackup_last_time")

@@ -29,6 +29,7 @@ mod save;
 mod schedule;
 mod seed;
 mod state;
+mod store;
 mod text_file;
 mod write_dataset;
 

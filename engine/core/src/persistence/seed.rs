@@ -87,7 +87,8 @@ impl PersistenceState {
     /// When the backend or the store cannot name them.
     pub(crate) fn pin_checkpoint(&mut self, keyspace: &Keyspace) -> Result<Seed, SeamError> {
         let is_committed = self.checkpoint == StoredCheckpoint::Committed;
-        let base = self.store.base_file().filter(|_| is_committed);
+        let base = self.store.with_backups(|backups| backups.base_file());
+        let base = base.flatten().filter(|_| is_committed);
         let cold_files = keyspace
             .tier()
             .and_then(|tier| Some(tier.store().checkpoints()?.held_files()));

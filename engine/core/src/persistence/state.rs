@@ -10,6 +10,7 @@ use super::backup::PendingBackup;
 use super::checkpoint::StoredCheckpoint;
 use super::erasure::{ErasureStatus, RunningErasure};
 use super::replay_cost::ReplayCost;
+use super::store::Store;
 use super::text_file::with_file;
 use super::{Reload, aof_position, backend};
 use dovetail_base::ConnId;
@@ -28,8 +29,8 @@ use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::ChildProgress;
 use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::persistence::{
-    AofFailure, AofStart, FileRole, Fsync, PersistResult, Persistence, PersistenceEntry, Progress,
-    Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles, unfinished_stem,
+    AofFailure, AofStart, FileRole, Fsync, PersistResult, PersistenceEntry, Progress, Save,
+    SaveKind, Settings, SharedDisk, StoredFile, StoredFiles, unfinished_stem,
 };
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -178,7 +179,7 @@ pub(crate) struct PersistenceState {
     pub(super) backends: &'static [PersistenceEntry],
     pub(super) disk: SharedDisk,
     pub(super) pid: u32,
-    pub(super) store: Box<dyn Persistence>,
+    pub(super) store: Store,
     /// The directives that have selected `store`.
     pub(super) selection: Selection,
     pub(super) transition: Option<Transition>,
@@ -269,8 +270,11 @@ impl PersistenceState {
         let is_given = |directive: &str| wants_aof && directive == "appendonly";
         backend::follow_backend(backends, &disk, config, &is_given).map_err(|(_, why)| why)?;
 
-        let store =
-            (backend::selected(backends, config).open)(disk.clone(), &settings(config, pid));
+        let store = Store::open(
+            backend::selected(backends, config),
+            &disk,
+            &settings(config, pid),
+        );
         Ok(Self {
             backends,
             disk,
@@ -455,7 +459,7 @@ impl PersistenceState {
         self.saved_changes = changes;
     }
 
-    /// The stored files to load; see [`Persistence::find_files`].
+    /// The stored files to load.
     ///
     /// # Errors
     /// When the files are damaged or incomplete, or cannot be read.
@@ -471,8 +475,13 @@ impl PersistenceState {
         if self.keeps_aof() {
             return self.store.find_files();
         }
-        let row = backend::built_in_aof(self.backends, config);
-        (row.open)(self.disk.clone(), &settings(config, self.pid)).find_files()
+        self.open_built_in_aof(config).find_files()
+    }
+
+    /// The backend that owns the files of the AOF while `appendonly` is off.
+    fn open_built_in_aof(&self, config: &Config) -> Store {
+        let entry = backend::built_in_aof(self.backends, config);
+        Store::open(entry, &self.disk, &settings(config, self.pid))
     }
 
     /// The snapshot file, as the only file to load.
@@ -491,12 +500,23 @@ impl PersistenceState {
         Ok(vec![snapshot_file(path, len)])
     }
 
-    /// Truncates a damaged file to `len` bytes.
+    /// Truncates a damaged file of the AOF to `len` bytes. An engine that has no backend with a log leaves the file as it is.
     ///
     /// # Errors
     /// Those of the disk.
-    pub(crate) fn cut(&mut self, part: &StoredFile, len: u64) -> PersistResult<()> {
-        self.store.truncate_file(part, len)
+    pub(crate) fn cut(
+        &mut self,
+        part: &StoredFile,
+        len: u64,
+        config: &Config,
+    ) -> PersistResult<()> {
+        if let Some(log) = self.store.log() {
+            return log.truncate_file(part, len);
+        }
+        let mut owner = self.open_built_in_aof(config);
+        owner
+            .log()
+            .map_or(Ok(()), |log| log.truncate_file(part, len))
     }
 
     /// Starts persistence after loading. `offset` is the current offset of the propagated changes, and
@@ -515,7 +535,7 @@ impl PersistenceState {
             self.load.is_none(),
             "the log would begin before the dataset is complete"
         );
-        self.store.begin(offset, begin, &rdb::empty_snapshot(now))?;
+        self.store.begin(now, offset, begin)?;
         self.switch_scheduled |= std::mem::take(&mut self.switches_after_load);
         self.mark_saved(changes);
         self.snapshots.last_good_unix_secs = now.unix_secs();
@@ -594,9 +614,10 @@ impl PersistenceState {
     pub(crate) fn apply(&mut self, config: &Config) {
         self.selection.follow_preamble(config);
         let settings = settings(config, self.pid);
-        self.store.apply(&settings);
+        let backends = self.backends;
+        self.store.apply(backends, &settings);
         if let Some(old) = self.old_backend() {
-            old.apply(&settings);
+            old.apply(backends, &settings);
         }
         self.update_restriction(config);
     }

@@ -24,14 +24,13 @@ use dovetail_seam::host::{
 };
 use dovetail_seam::log_event::{CONDITION_BEGAN, LOAD_CARRIED, LogEvent, LogLevel, QUORUM_PROBLEM};
 use dovetail_seam::persistence::{
-    AofStart, FileRole, Format, PersistError, PersistResult, Persistence, PersistenceEntry,
-    Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
+    FileRole, Format, PersistError, PersistResult, Persistence, PersistenceEntry, Save, SaveKind,
+    Settings, SharedDisk, StoredFile, StoredFiles,
 };
 use dovetail_server::Backends;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::task::Poll;
 
 /// A path that never exists, by convention.
 const NO_DIRECTORY: &str = "/nonexistent/dovetail-check";
@@ -179,53 +178,31 @@ fn files_of(disk: &SharedDisk, settings: &Settings) -> PersistResult<Vec<StoredF
 /// when `appendonly` is off.
 const READ_ONLY: PersistenceEntry = PersistenceEntry::new("rdb", |disk, settings| {
     Box::new(ReadOnlyLog {
-        files: files_of(&disk, settings),
+        disk,
+        settings: settings.clone(),
         snapshot: PathBuf::from(&settings.snapshot),
     })
 });
 
-/// Loads an AOF without changing it, and saves the dataset elsewhere.
+/// Loads an AOF and saves the dataset elsewhere. It offers no `AppendLog`, so the engine cannot change the AOF.
 #[derive(Debug)]
 struct ReadOnlyLog {
-    files: PersistResult<Vec<StoredFile>>,
+    disk: SharedDisk,
+    settings: Settings,
+    /// Fixed at the start, so that no command in the AOF can choose a file to overwrite.
     snapshot: PathBuf,
 }
 
 impl Persistence for ReadOnlyLog {
-    fn name(&self) -> &'static str {
-        READ_ONLY.name
+    fn apply(&mut self, settings: &Settings) {
+        self.settings = settings.clone();
     }
-
-    fn keeps_aof(&self) -> bool {
-        false
-    }
-
-    fn apply(&mut self, _settings: &Settings) {}
 
     fn find_files(&mut self) -> PersistResult<StoredFiles> {
         Ok(StoredFiles {
-            files: self.files.clone()?,
+            files: files_of(&self.disk, &self.settings)?,
             notes: Vec::new(),
         })
-    }
-
-    fn truncate_file(&mut self, _part: &StoredFile, _len: u64) -> PersistResult<()> {
-        // Do not truncate the user's file. The engine has already skipped its incomplete end.
-        Ok(())
-    }
-
-    fn begin(&mut self, _: u64, _: AofStart, _: &[u8]) -> PersistResult<()> {
-        Ok(())
-    }
-
-    fn append(&mut self, _now: Now, _records: &[u8], _end: u64) {}
-
-    fn advance(&mut self, _now: Now) -> Progress {
-        Progress {
-            released: u64::MAX,
-            durable_offset: u64::MAX,
-            ..Progress::default()
-        }
     }
 
     fn begin_save(&mut self, _now: Now, purpose: SaveKind) -> PersistResult<Save> {
@@ -241,13 +218,7 @@ impl Persistence for ReadOnlyLog {
         })
     }
 
-    fn finish_save(&mut self, _now: Now, _save: Save) -> Poll<PersistResult<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn abort_save(&mut self, _now: Now, _save: Save) {}
-
-    fn close(&mut self, _now: Now) -> PersistResult<()> {
-        Ok(())
+    fn abort_save(&mut self, _now: Now, save: Save) {
+        self.disk.borrow_mut().start_removal(&save.temporary);
     }
 }

@@ -15,6 +15,8 @@ use dovetail_seam::backup::{
     BackupFile, BackupPart, BackupRequest, BackupSizes, Contents, LastBackup,
 };
 use dovetail_seam::error::SeamError;
+use dovetail_seam::persistence::HotBackup;
+use std::path::PathBuf;
 use std::task::Poll;
 
 /// An incremental file up to this length is copied. That is quicker than switching files, and keeps the manifest short.
@@ -37,13 +39,8 @@ pub(super) enum Backup {
     Ended(Result<BackupSizes, SeamError>),
 }
 
-impl OpenAof {
-    /// Begins a backup of all changes so far.
-    pub(in super::super) fn begin_backup(
-        &mut self,
-        now: Now,
-        request: BackupRequest,
-    ) -> Result<(), SeamError> {
+impl HotBackup for OpenAof {
+    fn begin_backup(&mut self, now: Now, request: BackupRequest) -> Result<(), SeamError> {
         self.expect_complete()?;
         let may_rotate = match self.rewrite {
             // Point-in-time recovery can only truncate the last file, so the history must stay in that one.
@@ -67,7 +64,7 @@ impl OpenAof {
         Ok(())
     }
 
-    pub(in super::super) fn poll_backup(&mut self) -> Poll<Result<BackupSizes, SeamError>> {
+    fn poll_backup(&mut self) -> Poll<Result<BackupSizes, SeamError>> {
         self.work(self.now);
         match std::mem::take(&mut self.backup) {
             Backup::Ended(result) => Poll::Ready(result),
@@ -81,6 +78,17 @@ impl OpenAof {
         }
     }
 
+    fn last_backup(&self) -> Option<LastBackup> {
+        self.folder.last_backup()
+    }
+
+    fn base_file(&self) -> Option<PathBuf> {
+        let base = self.folder.manifest().base.as_ref()?;
+        Some(self.folder.at(&base.name))
+    }
+}
+
+impl OpenAof {
     /// Gives up an unfinished backup. Its job ends soon, so the event loop can wait for it.
     pub(super) fn cancel_backup(&mut self) {
         match std::mem::take(&mut self.backup) {
@@ -93,10 +101,6 @@ impl OpenAof {
     /// Whether the running job on the directory is that of a backup that has not been cancelled.
     pub(super) const fn is_linking(&self) -> bool {
         matches!(self.backup, Backup::Linking(_))
-    }
-
-    pub(in super::super) const fn last_backup(&self) -> Option<LastBackup> {
-        self.folder.last_backup()
     }
 
     /// Starts the job of the waiting backup if its changes are written, or fails the backup. No rotation may be pending. Returns

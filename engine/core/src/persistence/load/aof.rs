@@ -162,7 +162,7 @@ fn end_aof(server: &mut ServerState, loading: &mut Loading, part: &mut AofPart) 
              byte {cut}, which drops {lost} bytes"
     );
     server.host.log(log_event::AOF_TRUNCATED, &line);
-    let done = server.persistence.cut(&file, cut);
+    let done = server.persistence.cut(&file, cut, &server.config);
     done.map_err(|error| error.to_string())?;
     let line = "AOF loaded anyway because aof-load-truncated is enabled";
     server.host.log(log_event::AOF_TRUNCATED, line);
@@ -206,7 +206,7 @@ fn drop_damaged_tail(
     }
 
     record_dropped_tail(server).map_err(|error| error.to_string())?;
-    let done = server.persistence.cut(&file, cut);
+    let done = server.persistence.cut(&file, cut, &server.config);
     done.map_err(|error| error.to_string())?;
     let line = format!(
         "!!! Warning: corrupt AOF file tail in {name}!!! {error}. It was truncated at byte {cut}, which drops {lost} bytes. \

@@ -15,9 +15,12 @@ pub use faults::Call;
 pub use image::TornWrite;
 
 use super::meter::Unmeasured;
+use dovetail_backends::persistence::JobSave;
 use dovetail_base::rng::Rng;
 use dovetail_seam::disk::{Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, Open, Sync};
+use dovetail_seam::persistence::Save;
 use dovetail_seam::poller::{SystemError, Wake};
+use dovetail_seam::save_file::{BackgroundSave, Packer};
 use faults::{CallOutcome, Faults};
 use image::{FileImage, SyncSnapshot, below};
 use names::{Names, Node};
@@ -752,6 +755,14 @@ impl Disk for SimDisk {
         state.jobs.push_back((starts_at, job));
         drop(state);
         self.run_jobs(When::Due);
+    }
+
+    fn write_in_background(
+        &self,
+        save: &Save,
+        packer: Box<dyn Packer>,
+    ) -> DiskResult<Box<dyn BackgroundSave>> {
+        Ok(Box::new(JobSave::new(self, save, packer)))
     }
 
     fn finish_jobs(&mut self) {

@@ -1,0 +1,111 @@
+//! The errors of persistence.
+
+use crate::disk::DiskError;
+use crate::error::{ErrorKind, SeamError};
+use std::fmt;
+use std::path::PathBuf;
+
+/// Why the dataset cannot be loaded or stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PersistError {
+    /// A call to the disk has failed.
+    Disk(DiskError),
+    /// The manifest at this path is invalid, for this reason.
+    Manifest(PathBuf, String),
+    /// The manifest names a file that does not exist, at this path.
+    Missing(PathBuf),
+    /// This directory has files of an AOF but no manifest. The string is the name of one file.
+    NoManifest(PathBuf, String),
+    /// The AOF file at this path is too short: the manifest says that it had this many bytes.
+    Truncated(PathBuf, u64),
+    /// The file at this path belongs to a hot backup, and lacks the length or the checksum that the manifest gives it.
+    DamagedBackup(PathBuf),
+    /// The file at this path has changed its length since it was loaded.
+    Changed(PathBuf),
+    /// The backend was asked for a base file, but has no AOF.
+    NoLog,
+    /// The engine runs without persistence.
+    NoPersistence,
+}
+
+impl PersistError {
+    /// The class of the error.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Disk(error) => error.kind(),
+            Self::Manifest(..)
+            | Self::Missing(_)
+            | Self::NoManifest(..)
+            | Self::Truncated(..)
+            | Self::DamagedBackup(_)
+            | Self::Changed(_) => ErrorKind::Damaged,
+            Self::NoLog | Self::NoPersistence => ErrorKind::Unsupported,
+        }
+    }
+}
+
+impl From<DiskError> for PersistError {
+    fn from(error: DiskError) -> Self {
+        Self::Disk(error)
+    }
+}
+
+impl fmt::Display for PersistError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Disk(error) => error.fmt(out),
+            Self::Manifest(path, reason) => {
+                write!(out, "the manifest {} is invalid: {reason}", path.display())
+            }
+            Self::Missing(path) => {
+                let name = path.file_name().unwrap_or_default().display();
+                let folder = path.parent().unwrap_or(path).display();
+                write!(
+                    out,
+                    "{name} is in the manifest, but not in {folder}: No such file or directory"
+                )
+            }
+            Self::NoManifest(folder, name) => write!(
+                out,
+                "{} has files of an append-only log ({name}) but no manifest; restore the manifest, \
+                 or move these files away to start with an empty log",
+                folder.display()
+            ),
+            Self::Truncated(path, bytes) => write!(
+                out,
+                "{} is truncated: it had {bytes} bytes, according to the manifest",
+                path.display()
+            ),
+            Self::DamagedBackup(path) => write!(
+                out,
+                "{} does not match its checksum in the manifest, so this hot backup is damaged. Restore another copy",
+                path.display()
+            ),
+            Self::Changed(path) => {
+                write!(out, "{} has changed since it was loaded", path.display())
+            }
+            Self::NoLog => out.write_str("this persistence backend has no AOF. Use BGSAVE"),
+            Self::NoPersistence => out.write_str("this server runs without persistence"),
+        }
+    }
+}
+
+impl std::error::Error for PersistError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Disk(error) => error.source(),
+            _ => None,
+        }
+    }
+}
+
+impl From<PersistError> for SeamError {
+    fn from(error: PersistError) -> Self {
+        Self::new(error.kind(), error.to_string()).with_source(error)
+    }
+}
+
+/// The result of a call to a persistence backend.
+pub type PersistResult<T> = Result<T, PersistError>;
