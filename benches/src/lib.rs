@@ -34,7 +34,7 @@ pub use dovetail_base as base;
 pub use dovetail_embedded_stores as embedded_stores;
 pub use dovetail_resp as resp;
 pub use dovetail_seam as seam;
-pub use dovetail_server::{BackendError, Backends, LinkEntry, OpenLink};
+pub use dovetail_server::{BackendError, Backends, LinkEntry};
 
 use args::{CommandLine, Task};
 

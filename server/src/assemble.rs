@@ -31,6 +31,9 @@ use dovetail_core::{Engine, EngineOptions, Reset, TestEngine};
 use dovetail_seam::disk::Disk as _;
 use dovetail_seam::host::{Host, ProcessInfo};
 use dovetail_seam::log_event::LogEvent;
+use dovetail_seam::replication::{LinkSettings, OpenLink};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -234,7 +237,7 @@ struct EngineParts {
 }
 
 impl EngineParts {
-    /// Opens the replication links, the change sink and the store for cold values, and collects all that an engine needs.
+    /// Opens the replication link, the change sink and the store for cold values, and collects all that an engine needs.
     fn options(
         &self,
         config: Config,
@@ -245,18 +248,7 @@ impl EngineParts {
         let Self {
             backends, waker, ..
         } = self;
-        let mut replication_links = replication_log::open(&config.replication, waker)?;
-        let link = &config.replication.replication_link;
-        if let Some(entry) = backends.links().iter().find(|entry| *link == entry.name) {
-            let failed = |why| {
-                Error::io(
-                    format!("Can't open the replication link {link}: {why}"),
-                    why,
-                )
-            };
-            replication_links.push((entry.open)(Arc::clone(waker)).map_err(failed)?);
-        }
-
+        let replication_link = self.open_link(&config)?;
         let change_sink = cdc::open(&config.cdc, backends.change_sinks(), waker)?;
         let descriptors = crate::process::descriptors_for_store(&config);
         let wake = Arc::<Waker>::clone(waker);
@@ -266,11 +258,36 @@ impl EngineParts {
             pages: Rc::<MappedPages>::clone(&self.pages),
             identity: self.identity.clone(),
             cold,
-            replication_links,
+            replication_link,
             change_sink,
             cluster,
             ..backends.engine_options(config, host, disk)?
         })
+    }
+
+    /// Opens the link that `replication-link` or `replication-log` names.
+    fn open_link(&self, config: &Config) -> Result<Option<OpenLink>> {
+        let name = &config.replication.replication_link;
+        let mut entries = self.backends.links().iter();
+        let Some(entry) = entries.find(|entry| *name == entry.name) else {
+            return replication_log::open(&config.replication, &self.waker);
+        };
+        anyhow::ensure!(
+            config.replication.replication_log.is_empty(),
+            "A server has one replication link: remove either replication-link or replication-log"
+        );
+
+        let settings = LinkSettings {
+            dir: OsStr::from_bytes(config.process.dir.as_bytes()).into(),
+            waker: Arc::<Waker>::clone(&self.waker),
+        };
+        let failed = |why| {
+            Error::io(
+                format!("Can't open the replication link {name}: {why}"),
+                why,
+            )
+        };
+        Ok(Some(entry.start(settings).map_err(failed)?))
     }
 
     /// Decides how the server answers TEST.RESET. That works only if all its state is in memory or in its private `folder`.

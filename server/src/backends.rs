@@ -24,7 +24,7 @@ use dovetail_seam::host::{Host, ProcessInfo};
 use dovetail_seam::index::IndexType;
 use dovetail_seam::persistence::{PersistenceEntry, backend_names};
 use dovetail_seam::poller::SystemError;
-use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink, replication_modes};
+use dovetail_seam::replication::{AckPolicyEntry, LinkEntry, replication_modes};
 use std::cell::RefCell;
 use std::fmt;
 use std::rc::Rc;
@@ -32,27 +32,6 @@ use std::sync::Arc;
 
 /// The most bytes of a backend's name.
 const NAME_BYTES_MAX: usize = 64;
-
-/// Opens a replication link. A thread of the link uses the waker to wake the event loop.
-pub type OpenLink = fn(Arc<Waker>) -> std::io::Result<Box<dyn ReplicationLink>>;
-
-/// A replication link that the directive `replication-link` can name.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct LinkEntry {
-    /// The value of the directive.
-    pub name: &'static str,
-    /// Opens the link when the server starts.
-    pub open: OpenLink,
-}
-
-impl LinkEntry {
-    /// The link that `replication-link NAME` selects.
-    #[must_use]
-    pub const fn new(name: &'static str, open: OpenLink) -> Self {
-        Self { name, open }
-    }
-}
 
 /// Opens a sink for change data capture. A thread of the sink uses the waker to wake the event loop.
 pub type OpenSink = fn(&Cdc, Arc<Waker>) -> std::io::Result<Box<dyn ChangeSink>>;
@@ -358,7 +337,7 @@ impl Backends {
             compressors: self.compressors,
             cold: None,
             ack_policies: self.ack_policies,
-            replication_links: Vec::new(),
+            replication_link: None,
             change_sink: None,
             cluster: None,
             clock_ns: clock::clock_ns,

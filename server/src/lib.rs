@@ -73,9 +73,10 @@ mod title;
 mod tls;
 mod watchdog;
 
-pub use backends::{BackendError, Backends, LinkEntry, OpenLink, OpenSink, SinkEntry};
+pub use backends::{BackendError, Backends, OpenSink, SinkEntry};
 pub use dovetail_backends::sys::alloc::Counting as CountingAllocator;
 pub use dovetail_seam::error::ErrorKind;
+pub use dovetail_seam::replication::LinkEntry;
 pub use error::Error;
 pub use in_process::Server;
 pub use startup::{UNOPTIMIZED_WARNING, main, main_with};

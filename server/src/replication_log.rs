@@ -3,7 +3,7 @@
 use anyhow::{Result, anyhow};
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_config::Replication;
-use dovetail_seam::replication::ReplicationLink;
+use dovetail_seam::replication::{OpenLink, ReplicationLink};
 use std::sync::Arc;
 
 /// The broker that an address names.
@@ -39,21 +39,21 @@ impl BrokerKind {
     }
 }
 
-/// Opens the replication links that the configuration asks for.
+/// Opens the link to the log, if the configuration names one.
 ///
 /// # Errors
 /// When the address is invalid, or this program was built without the client library for it.
-pub(crate) fn open(
-    config: &Replication,
-    waker: &Arc<Waker>,
-) -> Result<Vec<Box<dyn ReplicationLink>>> {
+pub(crate) fn open(config: &Replication, waker: &Arc<Waker>) -> Result<Option<OpenLink>> {
     if config.replication_log.is_empty() {
-        return Ok(Vec::new());
+        return Ok(None);
     }
     let addresses = String::from_utf8_lossy(config.replication_log.expose());
     let start = starter(BrokerKind::of(&addresses))?;
     let name = config.replication_log_name.to_text();
-    Ok(vec![start(&addresses, &name, Arc::clone(waker))?])
+    Ok(Some(OpenLink {
+        link: start(&addresses, &name, Arc::clone(waker))?,
+        confirms_primary: true,
+    }))
 }
 
 /// Starts a link, for the addresses and the name of a log.

@@ -3,6 +3,7 @@
 //! | trait | macro |
 //! | --- | --- |
 //! | `EvictionPolicy` | [`eviction_policy!`] |
+//! | `ReplicationLink` | [`replication_link!`] |
 //! | `AckPolicy` | [`ack_policy!`] |
 //! | `Persistence` | [`persistence!`](macro@persistence) |
 //! | `ColdStore` | [`cold_store!`] |
@@ -44,6 +45,8 @@ pub mod compressors;
 pub mod eviction;
 #[doc(hidden)]
 pub mod indexes;
+#[doc(hidden)]
+pub mod links;
 #[doc(hidden)]
 pub mod persistence;
 #[doc(hidden)]

@@ -152,7 +152,6 @@ impl JetStream {
 }
 
 impl Broker for JetStream {
-    const NAME: &'static str = "jetstream";
     type Address = Address;
     type Client = Connection;
     type Writer = Self;

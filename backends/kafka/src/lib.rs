@@ -60,7 +60,6 @@ impl Kafka {
 }
 
 impl Broker for Kafka {
-    const NAME: &'static str = "kafka";
     type Address = Address;
     type Client = Self;
     type Writer = KafkaWriter;

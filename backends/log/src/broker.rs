@@ -44,8 +44,6 @@ pub type Confirmation = LocalBoxFuture<'static, Result<u64>>;
 /// A method fails when the broker refuses, or does not answer in time. The caller tries again later.
 #[expect(clippy::missing_errors_doc, reason = "the same for all methods")]
 pub trait Broker: Clone + 'static {
-    /// The name of the replication link.
-    const NAME: &'static str;
     /// Where the log is.
     type Address: Send;
     /// The connection, which outlives failures of the broker.

@@ -3,7 +3,7 @@
 use crate::fencing::{Claim, FencingState};
 use crate::pipe::{EngineEnd, TaskEnd, pipe};
 use dovetail_seam::poller::Wake;
-use dovetail_seam::replication::{Epoch, LinkNotice, LinkRole, LinkStatus};
+use dovetail_seam::replication::{Epoch, LinkNotice, LinkRole, LinkStatus, LinkUpdate};
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -190,11 +190,6 @@ impl Control {
         self.waker.wake();
     }
 
-    /// Takes the next line that the thread of the log has queued for the server's log.
-    pub(crate) fn take_notice(&self) -> Option<LinkNotice> {
-        self.lock().notices.pop_front()
-    }
-
     /// Opens a connection to the engine.
     pub(crate) fn connect_to_engine(&self) -> TaskEnd {
         let (engine, task) = self.pipe();
@@ -203,9 +198,13 @@ impl Control {
         task
     }
 
-    /// Takes the next connection that the engine has not accepted yet.
-    pub(crate) fn accept(&self) -> Option<EngineEnd> {
-        self.lock().opened.pop_front()
+    /// Takes the next line for the server's log, or else the next connection that the engine has not accepted yet.
+    pub(crate) fn next_update(&self) -> Option<LinkUpdate> {
+        let mut reports = self.lock();
+        if let Some(notice) = reports.notices.pop_front() {
+            return Some(LinkUpdate::Notice(notice));
+        }
+        Some(LinkUpdate::Connected(Box::new(reports.opened.pop_front()?)))
     }
 
     /// Creates both ends of a connection that the engine opens.

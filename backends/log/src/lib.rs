@@ -43,9 +43,10 @@ pub use requests::Requests;
 
 use anyhow::{Context as _, Result};
 use control::Control;
+use dovetail_base::Micros;
 use dovetail_seam::poller::Wake;
 use dovetail_seam::replication::{
-    ChangeBatch, LinkConnection, LinkNotice, LinkRole, LinkStatus, ReplicationLink,
+    LinkConnection, LinkRole, LinkStatus, LinkUpdate, ReplicationLink, Upstream,
 };
 use pipe::TaskEnd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -55,7 +56,6 @@ use tokio::task::LocalSet;
 /// The replication link that carries changes between servers through a log.
 #[derive(Debug)]
 pub struct LogLink {
-    name: &'static str,
     control: Arc<Control>,
     followers: UnboundedSender<TaskEnd>,
 }
@@ -81,11 +81,7 @@ impl LogLink {
         let thread = thread.spawn(work);
         thread.context("cannot start the thread for replication-log")?;
 
-        Ok(Self {
-            name: B::NAME,
-            control,
-            followers,
-        })
+        Ok(Self { control, followers })
     }
 }
 
@@ -123,41 +119,29 @@ async fn serve_followers<B: Broker>(
 }
 
 impl ReplicationLink for LogLink {
-    fn name(&self) -> &'static str {
-        self.name
-    }
-
-    /// Always false: the log gets the changes over a connection, as a replica does, and not through `send`.
-    fn is_active(&self) -> bool {
-        false
-    }
-
-    fn send(&mut self, _changes: ChangeBatch<'_>) {}
-
     fn set_role(&mut self, role: LinkRole) {
         self.control.set_role(Some(role));
     }
 
-    fn confirms_primary(&self) -> bool {
-        true
+    fn next_update(&mut self, _now: Micros) -> Option<LinkUpdate> {
+        self.control.next_update()
     }
 
-    fn accept(&mut self) -> Option<Box<dyn LinkConnection>> {
-        Some(Box::new(self.control.accept()?))
+    fn status(&self) -> LinkStatus {
+        self.control.status()
     }
 
-    fn connect(&mut self) -> Option<Box<dyn LinkConnection>> {
+    fn upstream(&mut self) -> Option<&mut dyn Upstream> {
+        Some(self)
+    }
+}
+
+impl Upstream for LogLink {
+    fn connect(&mut self) -> Box<dyn LinkConnection> {
         let (engine, task) = self.control.pipe();
-        self.followers.send(task).ok()?;
-        Some(Box::new(engine))
-    }
-
-    fn status(&self) -> Option<LinkStatus> {
-        Some(self.control.status())
-    }
-
-    fn take_notice(&mut self) -> Option<LinkNotice> {
-        self.control.take_notice()
+        // If the thread has ended, this drops `task`, which closes the connection.
+        self.followers.send(task).ok();
+        Box::new(engine)
     }
 }
 

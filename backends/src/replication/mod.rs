@@ -1,6 +1,9 @@
-//! The table of acknowledgement policies: how many replicas must have a write before its reply.
+//! The table of acknowledgement policies, and a thread for replication links that block.
 
 mod ack_count;
+mod thread;
+
+pub use thread::on_thread;
 
 use ack_count::AckCount;
 use dovetail_seam::replication::{ASYNCHRONOUS, AckPolicyEntry};

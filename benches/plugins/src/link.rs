@@ -1,56 +1,69 @@
 //! A replication link: how changes travel to other programs.
 
-use dovetail_bench::backends::sys::eventfd::Waker;
-use dovetail_bench::seam::replication::{ChangeBatch, LinkNotice, ReplicationLink};
-use std::fs::File;
-use std::io::{self, Write as _};
+use dovetail_bench::backends::replication::on_thread;
+use dovetail_bench::seam::replication::{Feed, LinkEntry, LinkSettings, Piece, ReplicationLink};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{Sender, channel};
-use std::thread::{self, JoinHandle};
 
-/// The value of `replication-link`, and the name in `compare link=to-file`.
-pub(crate) const NAME: &str = "to-file";
+/// The name is the value of `replication-link`, and the one in `compare link=to-file`.
+pub(crate) const ENTRY: LinkEntry = LinkEntry::new("to-file", open);
+/// A snapshot and the commands after it, which another program can follow.
+pub(crate) const FILE: &str = "changes.aof";
+/// The name of that file until its snapshot is complete.
+const DRAFT: &str = "changes.tmp";
 
-/// Gives the changes to a thread, which writes them to a file that another program can follow. Changes wait in memory
-/// while the disk is slow.
-#[derive(Debug)]
+/// Starts a thread that writes the file. While the disk is slow or full, changes wait in the server's backlog.
+fn open(LinkSettings { dir, waker }: LinkSettings) -> io::Result<Box<dyn ReplicationLink>> {
+    let mut files = ToFile {
+        dir,
+        draft: None,
+        current: None,
+    };
+    let store = on_thread(Arc::clone(&waker), move |piece| files.store(piece))?;
+    Ok(Box::new(Feed::new(waker, store)))
+}
+
 struct ToFile {
-    changes: Sender<Vec<u8>>,
-    writer: Option<JoinHandle<io::Result<()>>>,
+    dir: PathBuf,
+    draft: Option<Output>,
+    current: Option<Output>,
 }
 
-/// Starts the thread that writes the file. The waker is unused: only a link that receives changes or
-/// acknowledgements must wake the server.
-pub(crate) fn open(_waker: Arc<Waker>) -> io::Result<Box<dyn ReplicationLink>> {
-    let mut file = File::create("changes.resp")?;
-    let (changes, waiting) = channel::<Vec<u8>>();
-    let write = move || waiting.iter().try_for_each(|bytes| file.write_all(&bytes));
-    let writer = Some(thread::Builder::new().spawn(write)?);
-    Ok(Box::new(ToFile { changes, writer }))
+impl ToFile {
+    fn store(&mut self, piece: &Piece) -> io::Result<()> {
+        match (piece, &mut self.draft, &mut self.current) {
+            (Piece::SnapshotStart, draft, _) => {
+                *draft = Some(Output::create(&self.dir.join(DRAFT))?)
+            }
+            (Piece::Snapshot(bytes), Some(draft), _) => draft.append(bytes)?,
+            (Piece::SnapshotEnd(_), draft, current) => {
+                fs::rename(self.dir.join(DRAFT), self.dir.join(FILE))?;
+                *current = draft.take();
+            }
+            (Piece::Changes { commands, .. }, _, Some(current)) => current.append(commands)?,
+            _ => unreachable!("a feed begins with a snapshot"),
+        }
+        Ok(())
+    }
 }
 
-impl ReplicationLink for ToFile {
-    fn name(&self) -> &'static str {
-        NAME
+struct Output {
+    file: File,
+    len: u64,
+}
+
+impl Output {
+    fn create(path: &Path) -> io::Result<Self> {
+        File::create(path).map(|file| Self { file, len: 0 })
     }
 
-    /// Returns true, so that the engine records all writes and passes them to `send`.
-    fn is_active(&self) -> bool {
-        true
-    }
-
-    /// Takes the changes at once, without waiting for the disk or the network.
-    fn send(&mut self, changes: ChangeBatch<'_>) {
-        // This fails only if the thread has ended, which `take_notice` reports.
-        self.changes.send(changes.bytes.to_vec()).ok();
-    }
-
-    fn take_notice(&mut self) -> Option<LinkNotice> {
-        let ended = self.writer.take_if(|writer| writer.is_finished())?;
-        let error = ended.join().ok()?.err()?;
-        Some(LinkNotice {
-            is_problem: true,
-            text: format!("The changes are no longer written: {error}"),
-        })
+    /// A piece that fails comes again, and then overwrites the part of it that was written.
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all_at(bytes, self.len)?;
+        self.len += bytes.len() as u64;
+        Ok(())
     }
 }

@@ -29,7 +29,7 @@ mod poller;
 
 use dovetail_bench::backends::poller::PollerEntry;
 use dovetail_bench::backends::poller::readiness::Readiness;
-use dovetail_bench::{BackendError, Backends, LinkEntry};
+use dovetail_bench::{BackendError, Backends};
 use std::process::ExitCode;
 
 fn main() -> Result<ExitCode, BackendError> {
@@ -38,7 +38,7 @@ fn main() -> Result<ExitCode, BackendError> {
         .with_poller(PollerEntry::of::<Readiness<poller::Spinning>>())?
         .with_persistence(persistence::ENTRY)?
         .with_ack_policy(ack::ENTRY)?
-        .with_link(LinkEntry::new(link::NAME, link::open))?
+        .with_link(link::ENTRY)?
         .with_cold_store(cold::STORE)?
         .with_compressor(compressor::ENTRY)?
         .with_index(&index::SIGNS)?;

@@ -31,7 +31,7 @@ fn compare(folder: &Path, params: &str, more: &[&str]) -> Result<String, String>
 }
 
 fn read(folder: &Path, name: &str) -> String {
-    fs::read_to_string(folder.join(name)).expect(name)
+    String::from_utf8_lossy(&fs::read(folder.join(name)).expect(name)).into_owned()
 }
 
 /// Checks that each system has a value, and that nothing has failed.
@@ -106,7 +106,7 @@ fn plugin_persistence_and_link_get_the_writes() {
     // The files are kept if the server works in this folder. Its own one is one level below.
     let record = compare(&folder, params, &["--dir", ".", "dir=.."]).unwrap();
     assert!(record.contains("\"remarks\":[]"), "{record}");
-    for name in ["one-file.log", "changes.resp"] {
+    for name in ["one-file.log", "changes.aof"] {
         assert!(read(&folder, name).contains("$3\r\nSET\r\n"), "{name}");
     }
 }

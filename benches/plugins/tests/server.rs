@@ -297,12 +297,24 @@ fn a_switch_that_fails_or_is_taken_back_leaves_the_old_log_complete() {
 fn directives_choose_a_link_and_a_cold_store_at_the_start() {
     let folder = folder("start");
     let options = "--replication-link to-file --tiered-store slots --tiered-policy two-choices";
-    let mut server = Server::start(&folder, &format!("{options} --maxmemory 1gb"));
+    let mut server = Server::start(
+        &folder,
+        &format!("{options} --maxmemory 1gb --repl-diskless-sync-delay 0"),
+    );
     assert_eq!(server.info("tiered_policy"), "two-choices");
     assert!(folder.join("tiered/values.slots").exists());
     assert_eq!(server.call("SET linked here"), "OK");
     wait_for("the change", || {
-        let changes = fs::read_to_string(folder.join("changes.resp")).ok()?;
-        changes.contains("linked").then_some(())
+        let changes = fs::read(folder.join("changes.aof")).ok()?;
+        String::from_utf8_lossy(&changes)
+            .contains("linked")
+            .then_some(())
     });
+}
+
+#[test]
+fn a_second_link_is_refused() {
+    let options = "--replication-link to-file --replication-log nats://127.0.0.1:1";
+    let why = refusal(&folder("two-links"), options);
+    assert!(why.contains("remove either replication-link or"), "{why}");
 }

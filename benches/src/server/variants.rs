@@ -214,8 +214,16 @@ impl Value {
             "persistence" => persistence_modes(),
             "link" => {
                 let names = plugins::backends().links().iter().map(|row| row.name);
-                let links =
-                    names.map(|name| Self::dovetail_only(name, &["--replication-link", name]));
+                let links = names.map(|name| {
+                    // A link gets no changes before its snapshot, so that must not wait.
+                    let options = [
+                        "--replication-link",
+                        name,
+                        "--repl-diskless-sync-delay",
+                        "0",
+                    ];
+                    Self::dovetail_only(name, &options)
+                });
                 [Self::dovetail_only(BackendName::NONE, &[])]
                     .into_iter()
                     .chain(links)

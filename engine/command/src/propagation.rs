@@ -16,7 +16,7 @@ use dovetail_aof::write;
 use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_resp::Args;
-use dovetail_seam::replication::{ChangeBatch, ChangeTargets};
+use dovetail_seam::replication::ChangeTargets;
 use std::borrow::Cow;
 use std::ops::Range;
 
@@ -64,6 +64,18 @@ impl RemovalCommand {
 struct AofEdit {
     range: Range<usize>,
     replacement: Vec<u8>,
+}
+
+/// The changes of an iteration.
+#[derive(Clone, Copy, Debug)]
+pub struct ChangeBatch<'a> {
+    /// Complete commands and complete transactions in the Redis protocol, in the order of execution. There is
+    /// a `SELECT` where the database changes. [`dovetail_aof::Reader`] reads them.
+    pub bytes: &'a [u8],
+    /// The offset after the last byte.
+    pub end_offset: u64,
+    /// The database that is selected at the end.
+    pub db: DbIndex,
 }
 
 /// Propagated changes that have not been flushed yet, in order.
@@ -226,7 +238,7 @@ impl Propagation {
         );
     }
 
-    /// The complete units, as replication links get them. `db` is the database that their stream has selected.
+    /// The complete units, as replicas get them. `db` is the database that their stream has selected.
     #[must_use]
     #[inline]
     pub fn complete_batch(&self, db: DbIndex) -> ChangeBatch<'_> {

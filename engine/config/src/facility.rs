@@ -100,7 +100,7 @@ impl Facility {
                 "This engine has no cluster bus. Remove this setting, or use `Server`."
             }
             Self::ReplicationLink => {
-                "This engine has no replication link. Set `replication_links` in its `EngineOptions`, or use `Server`."
+                "This engine has no replication link. Set `replication_link` in its `EngineOptions`, or use `Server`."
             }
             Self::ChangeSink => {
                 "This engine has no sink for change data capture. Set `change_sink` in its `EngineOptions`, or use `Server`."

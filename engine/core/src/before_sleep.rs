@@ -283,7 +283,7 @@ impl Engine {
     /// Ends an iteration after all its events were handled.
     pub(crate) fn before_sleep(&mut self, out: &Outbox) {
         // Replication links have no sockets in the poller, so their events are handled here.
-        if !self.server.replication.links().is_empty() {
+        if self.server.replication.has_link() {
             self.serve_links();
         }
         if self.server.replication.has_stream() {

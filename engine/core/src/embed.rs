@@ -65,7 +65,7 @@ impl EngineOptions {
             compressors: &[],
             cold: None,
             ack_policies: &[],
-            replication_links: Vec::new(),
+            replication_link: None,
             change_sink: None,
             cluster: None,
             clock_ns: || 0,
@@ -91,10 +91,7 @@ impl EngineOptions {
             (Facility::ColdStore, self.cold.is_some()),
             (Facility::ChangeSink, self.change_sink.is_some()),
             (Facility::ClusterBus, self.cluster.is_some()),
-            (
-                Facility::ReplicationLink,
-                !self.replication_links.is_empty(),
-            ),
+            (Facility::ReplicationLink, self.replication_link.is_some()),
         ];
         for (facility, is_present) in facilities {
             if !is_present {

@@ -96,7 +96,7 @@ use dovetail_seam::index::IndexType;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::persistence::{PersistenceEntry, SharedDisk};
 use dovetail_seam::poller::{Event, SystemError};
-use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink};
+use dovetail_seam::replication::{AckPolicyEntry, OpenLink};
 use expire::Expiry;
 use migrate::Migrator;
 use replication::Replicator;
@@ -142,8 +142,8 @@ pub struct EngineOptions {
     pub cold: Option<Box<dyn ColdStore>>,
     /// The acknowledgement policies that `replication-mode` can name, besides `async`.
     pub ack_policies: &'static [AckPolicyEntry],
-    /// The replication links: ways to send changes to other servers besides the stream to replicas.
-    pub replication_links: Vec<Box<dyn ReplicationLink>>,
+    /// The link that carries changes to another system. Direct replicas need none.
+    pub replication_link: Option<OpenLink>,
     /// Where change data capture publishes the changed keys. `None` turns it off.
     pub change_sink: Option<Box<dyn ChangeSink>>,
     /// The bus, if this server is a node of a cluster.
@@ -367,10 +367,10 @@ impl Machine for Engine {
             return;
         }
         self.http_clients.send_responses(server, send);
-        if server.replication.links().is_empty() {
-            send_all_replies(server, send)
-        } else {
+        if server.replication.has_link() {
             self.links.send_all_replies(server, send)
+        } else {
+            send_all_replies(server, send)
         }
     }
 

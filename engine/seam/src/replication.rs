@@ -1,114 +1,165 @@
-//! The seams of replication: how changes travel to other servers, and how many of these must acknowledge a
-//! write before the client gets its reply.
+//! The seams of replication: how changes leave this server, and how many replicas must acknowledge a write.
 //!
-//! At the end of an iteration the engine gives the new changes to every [`ReplicationLink`]. The first one is the
-//! stream that replicas follow by `PSYNC`; others are added through the parts of the engine.
-//!
-//! A link that must not miss a change needs more: a snapshot, and all changes since then. It gets them as a replica
-//! does, through a [`LinkConnection`]. Such a link can also bring changes from elsewhere: then the engine follows it
-//! as it follows a primary. A connection passes bytes through memory, in the protocol of `PSYNC`; so snapshots,
-//! offsets, the backlog and reconnecting work as they do between two servers.
-//!
-//! The engine passes the acknowledgements of replicas to the policy ([`AckPolicy::on_ack`],
-//! [`AckPolicy::on_replica_gone`]), and sends the replies to all writes before [`AckPolicy::released_offset`].
-//!
-//! Guarantees of a policy (the conformance suite tests them for each):
-//! 1. A write is released exactly when as many replicas have it as the name of the policy promises.
-//! 2. The released offset never falls, except when a replica disconnects.
-//! 3. A policy does not time out, send requests or log.
-//!
-//! Offsets are positions in the stream of changes, in bytes.
+//! Direct replicas need no [`ReplicationLink`]. They connect through the poller, as clients do.
 
-use dovetail_base::{ConnId, DbIndex};
+mod ack;
+mod feed;
+mod session;
+
+pub use ack::{ASYNCHRONOUS, AckPolicy, AckPolicyEntry, Asynchronous, replication_modes};
+pub use feed::{Feed, Piece, Position};
+
+use crate::poller::Wake;
+use dovetail_base::{DbIndex, Micros};
 use dovetail_resp::ReplyBuf;
-use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{fmt, io};
 
-/// The changes of an iteration.
-#[derive(Clone, Copy, Debug)]
-pub struct ChangeBatch<'a> {
-    /// Complete commands and complete transactions in the Redis protocol, in the order of execution. There is
-    /// a `SELECT` where the database changes. [`dovetail_aof::Reader`] reads them.
-    pub bytes: &'a [u8],
-    /// The offset after the last byte.
-    pub end_offset: u64,
-    /// The database that is selected at the end.
-    pub db: DbIndex,
-}
-
-/// A position in the replication stream between two changes: it is outside of commands and transactions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Boundary {
-    /// The number of bytes in the stream before this position.
-    pub offset: u64,
-    /// The database that is selected at this position of the stream.
-    pub db: DbIndex,
-}
-
-/// A transport that carries this server's changes to other servers.
+/// Carries this server's data to another system, such as Kafka: first a snapshot, and then every change.
 ///
-/// A link that feeds a change data capture in another thread:
+/// # Contract
 ///
-/// ```
-/// use dovetail_base::DbIndex;
-/// use dovetail_seam::replication::{ChangeBatch, ReplicationLink};
-/// use std::sync::mpsc::{Sender, channel};
+/// 1. A link is a replica inside the process. It opens a [`LinkConnection`] and speaks `PSYNC` on it.
+/// 2. It connects whenever its role is not [`LinkRole::Replica`], and again if the engine closes the connection.
+/// 3. It passes on each change once and in order. If the engine no longer has the next change, the link starts over
+///    from a snapshot and says so in a [`LinkNotice`].
+/// 4. It acknowledges only what it has stored, and a failure shows in its [`LinkStatus`].
+/// 5. Its methods run on the event loop, so they never wait for the network or for an fsync. It calls
+///    [`LinkSettings::waker`] when it has something for the engine.
 ///
-/// #[derive(Debug)]
-/// struct Feed(Sender<Vec<u8>>);
+/// Clients do not wait for a link, and it does not count as a replica for `WAIT`. A server has at most one link.
 ///
-/// impl ReplicationLink for Feed {
-///     fn name(&self) -> &'static str {
-///         "feed"
-///     }
-///     fn is_active(&self) -> bool {
-///         true
-///     }
-///     fn send(&mut self, changes: ChangeBatch<'_>) {
-///         // This channel never blocks. If the consumer is gone, the server goes on without it.
-///         self.0.send(changes.bytes.to_vec()).ok();
-///     }
+/// # A complete backend
+///
+/// [`Feed`] implements this trait and keeps rules 1 to 4 for you. You write a closure that stores each [`Piece`], as
+/// in `engine/seam/src/replication/example.rs`:
+///
+#[doc = concat!("```\n", include_str!("replication/example.rs"), "# fn main() {}\n```")]
+///
+/// If storing can block, wrap the closure in `dovetail_db::backends::replication::on_thread`, as
+/// `benches/plugins/src/link.rs` does. Implement the trait yourself if servers must also follow your link, or if it needs
+/// several pieces in flight. `backends/log` does both.
+///
+/// # Running and testing it
+///
+/// Depend on `dovetail-db`, which exports this crate as `dovetail_db::seam`, and register the entry:
+///
+/// ```text
+/// #[global_allocator]
+/// static ALLOCATOR: dovetail_db::CountingAllocator = dovetail_db::CountingAllocator;
+///
+/// fn main() -> Result<std::process::ExitCode, dovetail_db::BackendError> {
+///     let backends = dovetail_db::Backends::default().with_link(MIRROR)?;
+///     Ok(dovetail_db::main_with(std::env::args_os(), backends))
 /// }
+/// ```
 ///
-/// let (sender, consumer) = channel();
-/// let bytes = b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n";
-/// Feed(sender).send(ChangeBatch { bytes, end_offset: 20, db: DbIndex(0) });
-/// assert_eq!(consumer.try_recv(), Ok(bytes.to_vec()));
+/// Start it with `cargo run -- --replication-link mirror --repl-diskless-sync-delay 0`. Without the second option, the
+/// first snapshot waits some seconds for other replicas. `INFO replication` shows the link as `replication_log_*`.
+///
+/// For `cargo test`, add `dovetail-conformance` to your `dev-dependencies`. Its suite needs a function that reads back
+/// what the link has stored: the last snapshot, followed by the changes since then.
+///
+/// ```text
+/// #[cfg(test)]
+/// dovetail_conformance::replication_link!(suite: MIRROR => |dir| std::fs::read(dir.join("mirror.aof")));
 /// ```
 pub trait ReplicationLink: fmt::Debug {
-    /// The name of this link, for use in messages.
-    fn name(&self) -> &'static str;
-    /// Whether the link wants changes. If nothing wants them, the engine does not propagate them. Only the built-in
-    /// link for `PSYNC` may change its answer; an added link must not.
-    fn is_active(&self) -> bool;
-    /// Sends changes. The engine calls it after it has executed them, and before their clients get replies.
-    /// This call must not wait for the network.
-    fn send(&mut self, changes: ChangeBatch<'_>);
-    /// Tells the link this server's role, which decides what the link may ask for. Called when the dataset is
-    /// loaded, and after each change of the role.
-    fn set_role(&mut self, _role: LinkRole) {}
-    /// Whether the link stores changes that a restarted primary may lack. Such a server serves no data until the link
-    /// has asked for its changes, which says that they are current, or has offered the data that it has lost.
-    fn confirms_primary(&self) -> bool {
-        false
-    }
-    /// The next connection on which the link acts as a replica and asks for this server's changes. The link wakes
-    /// the event loop when there is one.
-    fn accept(&mut self) -> Option<Box<dyn LinkConnection>> {
+    /// Tells the link this server's role. Called when the dataset is loaded, and after each change of the role.
+    fn set_role(&mut self, role: LinkRole);
+
+    /// Takes the link's next connection or notice. The engine calls this in each iteration of the event loop until it
+    /// returns `None`, also while the server is idle. `now` is the monotonic time.
+    fn next_update(&mut self, now: Micros) -> Option<LinkUpdate>;
+
+    /// The state of the link, for INFO and for alerts.
+    fn status(&self) -> LinkStatus;
+
+    /// The ability to bring changes back from the other system, if the link has it.
+    fn upstream(&mut self) -> Option<&mut dyn Upstream> {
         None
     }
-    /// Opens a connection on which the link acts as this server's primary. `None` if the link cannot deliver
-    /// changes.
-    fn connect(&mut self) -> Option<Box<dyn LinkConnection>> {
-        None
+}
+
+/// A link that a server can follow as its primary, with `replicaof replication-log 0`.
+pub trait Upstream {
+    /// Opens a connection on which the link answers the handshake and the `PSYNC` of the engine. It reports a failure
+    /// with [`LinkEvent::Closed`], and the engine tries again later.
+    fn connect(&mut self) -> Box<dyn LinkConnection>;
+}
+
+/// What a link has for the engine.
+#[derive(Debug)]
+pub enum LinkUpdate {
+    /// A new connection, on which the link acts as a replica of this server.
+    Connected(Box<dyn LinkConnection>),
+    /// A message for the server's log.
+    Notice(LinkNotice),
+}
+
+/// An entry in the table of links.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct LinkEntry {
+    /// The value of `replication-link` that selects the link.
+    pub name: &'static str,
+    /// Opens the link when the server starts.
+    pub open: fn(LinkSettings) -> io::Result<Box<dyn ReplicationLink>>,
+    /// See [`Self::confirming_primary`].
+    pub confirms_primary: bool,
+}
+
+impl LinkEntry {
+    /// The link that `replication-link NAME` selects.
+    #[must_use]
+    pub const fn new(
+        name: &'static str,
+        open: fn(LinkSettings) -> io::Result<Box<dyn ReplicationLink>>,
+    ) -> Self {
+        Self {
+            name,
+            open,
+            confirms_primary: false,
+        }
     }
-    /// The state of the link, for INFO. `None` if there is nothing to report.
-    fn status(&self) -> Option<LinkStatus> {
-        None
+
+    /// Declares that the link can give a restarted primary the changes that it has lost, as its [`Upstream`]. Such a
+    /// server serves no data until the link has offered them, or has sent `PSYNC` because nothing is missing.
+    #[must_use]
+    pub const fn confirming_primary(mut self) -> Self {
+        self.confirms_primary = true;
+        self
     }
-    /// Takes the link's next message for the server's log.
-    fn take_notice(&mut self) -> Option<LinkNotice> {
-        None
+
+    /// Opens the link for an engine.
+    ///
+    /// # Errors
+    /// Those of [`Self::open`].
+    pub fn start(&self, settings: LinkSettings) -> io::Result<OpenLink> {
+        Ok(OpenLink {
+            link: (self.open)(settings)?,
+            confirms_primary: self.confirms_primary,
+        })
     }
+}
+
+/// What a link gets when it is opened.
+#[derive(Clone, Debug)]
+pub struct LinkSettings {
+    /// The server's folder for data: the directive `dir`.
+    pub dir: PathBuf,
+    /// Wakes the event loop, from any thread.
+    pub waker: Arc<dyn Wake>,
+}
+
+/// A link as an engine takes it.
+#[derive(Debug)]
+pub struct OpenLink {
+    /// The link itself.
+    pub link: Box<dyn ReplicationLink>,
+    /// See [`LinkEntry::confirming_primary`].
+    pub confirms_primary: bool,
 }
 
 /// The replication role that the engine reports to a link. It decides whether the link gets changes.
@@ -178,6 +229,9 @@ pub const LINK_HOST: &str = "replication-log";
 
 /// A connection between the engine and a link in the same process. Dropping it closes it.
 ///
+/// It passes the bytes that a replica and its primary would exchange over a socket. So the engine also closes it when
+/// the link is silent for `repl-timeout`, or falls behind by more than the `client-output-buffer-limit` of replicas.
+///
 /// A connection that asks for a full resync, as a new replica does, and keeps what it gets:
 ///
 /// ```
@@ -217,6 +271,15 @@ pub trait LinkConnection: fmt::Debug {
     fn unsent(&self) -> usize;
 }
 
+/// A position in the replication stream between two changes: it is outside of commands and transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Boundary {
+    /// The number of bytes in the stream before this position.
+    pub offset: u64,
+    /// The database that is selected at this position of the stream.
+    pub db: DbIndex,
+}
+
 /// An event of a connection with a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkEvent {
@@ -251,113 +314,6 @@ pub struct LinkNotice {
     pub is_problem: bool,
     /// The text of the message.
     pub text: String,
-}
-
-/// Decides which writes have enough acknowledgements.
-///
-/// Semi-synchronous replication, in which one replica must have each write:
-///
-/// ```
-/// use dovetail_base::ConnId;
-/// use dovetail_seam::replication::AckPolicy;
-/// use std::collections::BTreeMap;
-///
-/// #[derive(Debug, Default)]
-/// struct AnyReplica(BTreeMap<ConnId, u64>);
-///
-/// impl AckPolicy for AnyReplica {
-///     fn name(&self) -> &'static str {
-///         "any"
-///     }
-///     fn needs_acks(&self) -> bool {
-///         true
-///     }
-///     fn on_ack(&mut self, replica: ConnId, offset: u64) {
-///         self.0.insert(replica, offset);
-///     }
-///     fn on_replica_gone(&mut self, replica: ConnId) {
-///         self.0.remove(&replica);
-///     }
-///     fn released_offset(&self) -> u64 {
-///         self.0.values().copied().max().unwrap_or(0)
-///     }
-/// }
-///
-/// let mut policy = AnyReplica::default();
-/// policy.on_ack(ConnId::from_bits(1), 40);
-/// policy.on_ack(ConnId::from_bits(2), 90);
-/// assert_eq!(policy.released_offset(), 90);
-/// policy.on_replica_gone(ConnId::from_bits(2));
-/// assert_eq!(policy.released_offset(), 40);
-/// ```
-pub trait AckPolicy: fmt::Debug {
-    /// The value of `replication-mode` that selects this policy.
-    fn name(&self) -> &'static str;
-    /// Whether replies wait for replicas. If so, the engine asks replicas to acknowledge each write at once.
-    fn needs_acks(&self) -> bool;
-    /// The fewest replicas that have a write when it is released. If they are a majority together with the primary, the
-    /// engine makes the shard linearizable: only replicas in the same mode count then, and reads wait for them too.
-    /// Otherwise this tells a restarted primary how many replicas it must ask for writes that it has lost.
-    fn min_acks(&self) -> u32 {
-        self.needs_acks().into()
-    }
-    /// Notes that the replica has everything before `offset`. The offset never falls for one connection.
-    fn on_ack(&mut self, replica: ConnId, offset: u64);
-    /// Forgets a replica that has disconnected; its acknowledgements no longer count.
-    fn on_replica_gone(&mut self, replica: ConnId);
-    /// The client may get the replies to all writes before this offset.
-    fn released_offset(&self) -> u64;
-}
-
-/// An entry in the table of policies.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct AckPolicyEntry {
-    /// The value of the directive `replication-mode`.
-    pub name: &'static str,
-    /// Makes a policy for a dataset with this many copies, including the copy of the primary.
-    pub open: fn(copies: u32) -> Box<dyn AckPolicy>,
-}
-
-impl AckPolicyEntry {
-    /// The policy that `replication-mode NAME` selects.
-    #[must_use]
-    pub const fn new(name: &'static str, open: fn(copies: u32) -> Box<dyn AckPolicy>) -> Self {
-        Self { name, open }
-    }
-}
-
-/// The policy of asynchronous replication: replies never wait for replicas.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Asynchronous;
-
-/// The entry of [`Asynchronous`].
-pub const ASYNCHRONOUS: AckPolicyEntry = AckPolicyEntry::new("async", |_| Box::new(Asynchronous));
-
-/// The values of `replication-mode` that select one of `policies`. [`ASYNCHRONOUS`] is always available.
-#[must_use]
-pub fn replication_modes(policies: &[AckPolicyEntry]) -> Vec<String> {
-    let others = policies.iter().filter(|row| row.name != ASYNCHRONOUS.name);
-    let all = [&ASYNCHRONOUS].into_iter().chain(others);
-    all.map(|row| row.name.to_owned()).collect()
-}
-
-impl AckPolicy for Asynchronous {
-    fn name(&self) -> &'static str {
-        ASYNCHRONOUS.name
-    }
-
-    fn needs_acks(&self) -> bool {
-        false
-    }
-
-    fn on_ack(&mut self, _replica: ConnId, _offset: u64) {}
-
-    fn on_replica_gone(&mut self, _replica: ConnId) {}
-
-    fn released_offset(&self) -> u64 {
-        u64::MAX
-    }
 }
 
 /// Whether the AOF and the replicas get the changes of a script. The script chooses with `redis.set_repl`.

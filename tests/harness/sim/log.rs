@@ -5,9 +5,11 @@
 //! Not here: giving a primary back the changes that it has lost. A test must store only changes that are durable.
 
 use crate::value::request;
+use dovetail_base::Micros;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::replication::{
-    Boundary, ChangeBatch, LinkConnection, LinkEvent, LinkRole, ReplicationLink,
+    Boundary, LinkConnection, LinkEvent, LinkRole, LinkStatus, LinkUpdate, OpenLink,
+    ReplicationLink,
 };
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -45,12 +47,16 @@ struct Wire {
 impl SimLog {
     /// The link for a server that starts.
     #[must_use]
-    pub fn link(&self) -> Box<dyn ReplicationLink> {
-        Box::new(Link {
+    pub fn link(&self) -> OpenLink {
+        let link = Box::new(Link {
             log: self.clone(),
             role: LinkRole::Replica,
             wire: Weak::new(),
-        })
+        });
+        OpenLink {
+            link,
+            confirms_primary: true,
+        }
     }
 
     /// Lets no server connect from now on.
@@ -165,25 +171,19 @@ struct Link {
 }
 
 impl ReplicationLink for Link {
-    fn name(&self) -> &'static str {
-        "simulated"
-    }
-
-    fn is_active(&self) -> bool {
-        false
-    }
-
-    fn send(&mut self, _changes: ChangeBatch<'_>) {}
-
     fn set_role(&mut self, role: LinkRole) {
         self.role = role;
     }
 
-    fn confirms_primary(&self) -> bool {
-        true
+    fn status(&self) -> LinkStatus {
+        let is_connected = self.wire.strong_count() > 0;
+        LinkStatus {
+            state: if is_connected { "publishing" } else { "idle" },
+            ..LinkStatus::default()
+        }
     }
 
-    fn accept(&mut self) -> Option<Box<dyn LinkConnection>> {
+    fn next_update(&mut self, _now: Micros) -> Option<LinkUpdate> {
         let mut log = self.log.0.borrow_mut();
         if log.is_down || self.role == LinkRole::Replica || self.wire.strong_count() > 0 {
             return None;
@@ -201,7 +201,7 @@ impl ReplicationLink for Link {
         }));
         self.wire = Rc::downgrade(&wire);
         log.wires.push(Rc::downgrade(&wire));
-        Some(Box::new(Connection(wire)))
+        Some(LinkUpdate::Connected(Box::new(Connection(wire))))
     }
 }
 

@@ -2,21 +2,23 @@
 //!
 //! A primary appends its changes and does not wait for the log, as with `replication-log`. A server with
 //! `replicaof replication-log 0` gets an empty snapshot and then the whole log, so its offset is a position in the log.
-//! The log has no snapshots: the primary must start without data.
+//! The log has no snapshots: the primary must have no data until its link is publishing.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use dovetail_backends::sys::eventfd::Waker;
+use dovetail_backends::replication::on_thread;
+use dovetail_base::Micros;
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::Wake as _;
+use dovetail_seam::poller::Wake;
 use dovetail_seam::replication::{
-    Boundary, ChangeBatch, LinkConnection, LinkEvent, LinkNotice, LinkRole, ReplicationLink,
+    Boundary, Feed, LinkConnection, LinkEvent, LinkRole, LinkSettings, LinkStatus, LinkUpdate,
+    Piece, ReplicationLink, Upstream,
 };
 use dovetail_server::{Backends, LinkEntry};
 use dovetail_testkit::Value;
@@ -41,7 +43,12 @@ const READ_BYTES: usize = 64 * 1024;
 pub(super) fn system_with_link(system: &System, addr: SocketAddr) -> Result<System> {
     let program = std::env::current_exe().context("finding this program")?;
     let variable = format!("{ADDRESS}={addr}");
-    let mut system = system.with_options(["--replication-link", NAME]);
+    let mut system = system.with_options([
+        "--replication-link",
+        NAME,
+        "--repl-diskless-sync-delay",
+        "0",
+    ]);
     system.command = owned(&["env", &variable, &program.to_string_lossy(), "serve"]);
     Ok(system)
 }
@@ -54,17 +61,21 @@ pub(crate) fn add_if_asked(backends: Backends) -> Result<Backends> {
     Ok(backends.with_link(LinkEntry::new(NAME, open))?)
 }
 
-fn open(waker: Arc<Waker>) -> io::Result<Box<dyn ReplicationLink>> {
+fn open(LinkSettings { waker, .. }: LinkSettings) -> io::Result<Box<dyn ReplicationLink>> {
     let addr = std::env::var(ADDRESS).map_err(io::Error::other)?;
     let addr = addr.parse().map_err(io::Error::other)?;
-    let (records, waiting) = channel();
-    let producer = thread::Builder::new().spawn(move || produce(addr, &waiting))?;
+
+    let mut producer = Producer {
+        addr,
+        log: None,
+        has_begun: false,
+    };
+    let store = on_thread(Arc::clone(&waker), move |piece| producer.store(piece))?;
     Ok(Box::new(LogLink {
         addr,
+        feed: Feed::new(Arc::clone(&waker), store),
         waker,
-        is_replica: false,
-        records,
-        producer: Some(producer),
+        has_followed: false,
     }))
 }
 
@@ -75,65 +86,80 @@ fn connect_as(role: u8, addr: SocketAddr) -> io::Result<TcpStream> {
     Ok(log)
 }
 
-/// Appends the records to the log. It connects at the first one, so a replica never becomes a producer.
-fn produce(addr: SocketAddr, records: &Receiver<Vec<u8>>) -> io::Result<()> {
-    let Ok(first) = records.recv() else {
-        return Ok(());
-    };
-    let mut log = connect_as(APPEND, addr)?;
-    let mut all = std::iter::once(first).chain(records);
-    all.try_for_each(|record| log.write_all(&record))
+/// Appends the changes of the primary to the log.
+struct Producer {
+    addr: SocketAddr,
+    /// Opened at the first change, so a replica never becomes a producer.
+    log: Option<TcpStream>,
+    /// Whether the first snapshot, which is empty, has passed.
+    has_begun: bool,
+}
+
+impl Producer {
+    fn store(&mut self, piece: &Piece) -> io::Result<()> {
+        match piece {
+            Piece::SnapshotStart if self.has_begun => {
+                return Err(io::Error::other(
+                    "the log cannot start over from a snapshot",
+                ));
+            }
+            Piece::SnapshotEnd(_) => self.has_begun = true,
+            Piece::Changes { commands, .. } if !commands.is_empty() => {
+                let log = match &mut self.log {
+                    Some(log) => log,
+                    None => self.log.insert(connect_as(APPEND, self.addr)?),
+                };
+                log.write_all(&record(commands))?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
 }
 
 #[derive(Debug)]
 struct LogLink {
     addr: SocketAddr,
-    waker: Arc<Waker>,
-    is_replica: bool,
-    records: Sender<Vec<u8>>,
-    producer: Option<JoinHandle<io::Result<()>>>,
+    waker: Arc<dyn Wake>,
+    feed: Feed,
+    has_followed: bool,
 }
 
 impl ReplicationLink for LogLink {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
-    fn is_active(&self) -> bool {
-        true
-    }
-
-    fn send(&mut self, changes: ChangeBatch<'_>) {
-        if !self.is_replica && !changes.bytes.is_empty() {
-            // This fails only if the producer has ended, which `take_notice` reports.
-            self.records.send(record(changes.bytes)).ok();
+    fn set_role(&mut self, role: LinkRole) {
+        // The log has one producer in its life. A follower is promoted only to count the writes that it has.
+        if role == LinkRole::Replica || !self.has_followed {
+            self.feed.set_role(role);
         }
     }
 
-    fn set_role(&mut self, role: LinkRole) {
-        self.is_replica = role == LinkRole::Replica;
+    fn next_update(&mut self, now: Micros) -> Option<LinkUpdate> {
+        self.feed.next_update(now)
     }
 
-    fn connect(&mut self) -> Option<Box<dyn LinkConnection>> {
+    fn status(&self) -> LinkStatus {
+        self.feed.status()
+    }
+
+    fn upstream(&mut self) -> Option<&mut dyn Upstream> {
+        Some(self)
+    }
+}
+
+impl Upstream for LogLink {
+    fn connect(&mut self) -> Box<dyn LinkConnection> {
+        self.has_followed = true;
+
         let (sender, events) = channel();
         let consumer = Consumer {
             addr: self.addr,
             waker: Arc::clone(&self.waker),
             sender,
         };
-        Some(Box::new(Following {
+        Box::new(Following {
             consumer: Some(consumer),
             requests: Vec::new(),
             events,
-        }))
-    }
-
-    fn take_notice(&mut self) -> Option<LinkNotice> {
-        let ended = self.producer.take_if(|thread| thread.is_finished())?;
-        let error = ended.join().ok()?.err()?;
-        Some(LinkNotice {
-            is_problem: true,
-            text: format!("Changes no longer reach the log: {error}"),
         })
     }
 }
@@ -185,7 +211,7 @@ impl LinkConnection for Following {
 #[derive(Debug)]
 struct Consumer {
     addr: SocketAddr,
-    waker: Arc<Waker>,
+    waker: Arc<dyn Wake>,
     sender: Sender<LinkEvent>,
 }
 

@@ -114,6 +114,12 @@ impl Deployment {
         let downlink = Proxy::with_delay(log.port(), delay)?;
         let system = &link::system_with_link(trial.system, addr_of(&uplink))?;
         let mut group = Group::of_primary(Trial { system, ..trial })?;
+        let mut primary = group.primary.client()?;
+        wait_until(TIMEOUT, "the primary does not write to the log", || {
+            let info = primary.call(&["INFO", "replication"])?.text();
+            Ok(info.contains("replication_log_state:publishing"))
+        })?;
+
         let system = &link::system_with_link(trial.system, addr_of(&downlink))?;
         for _ in 0..replicas {
             let mut replica = group.start_replica(Trial { system, ..trial })?;

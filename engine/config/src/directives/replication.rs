@@ -247,7 +247,7 @@ group! {
         "replication-log-name", Kind::Checked { shape: "letters, digits, - and _", check: check_name },
         StartOnly, Live;
 
-        /// A replication link that receives all changes, in addition to the replicas and `replication-log`.
+        /// A replication link that receives a snapshot and all later changes. It cannot be combined with `replication-log`.
         /// Programs that embed the server can register such links.
         replication_link: BackendName = BackendName::NONE.into(),
         "replication-link", Kind::Backend(Selector::Link), StartOnly, Live;

@@ -391,8 +391,8 @@ fn cluster_incomplete(view: &CheckInput<'_, '_>) -> Option<String> {
 }
 
 fn replication_log(view: &CheckInput<'_, '_>) -> Option<String> {
-    let mut statuses = view.ctx.server.replication.link_statuses();
-    let status = statuses.find(|status| !status.problem.is_empty())?;
+    let status = view.ctx.server.replication.link_status();
+    let status = status.filter(|status| !status.problem.is_empty())?;
     Some(format!("The log between the servers: {}", status.problem))
 }
 

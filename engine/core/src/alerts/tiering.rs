@@ -131,7 +131,7 @@ pub(super) fn unsaved(view: &CheckInput<'_, '_>) -> Option<String> {
     let is_saved = config.persistence.appendonly || !config.persistence.save.0.is_empty();
     let is_copied = ctx.server.replication.is_replica()
         || ctx.server.replication.replicas().count() > 0
-        || !ctx.server.replication.links().is_empty();
+        || ctx.server.replication.has_link();
     let is_cache = !view.ctx.keyspace.protects_keys();
     let text = "A restart loses all data, also the cold values on disk: this server saves nothing and has no \
                 replica. Set appendonly yes or save points, or add a replica";

@@ -152,7 +152,7 @@ pub(crate) fn flush_propagation(ctx: &mut ServerCtx<'_>) {
 /// Switches the propagation of changes on if the append-only file, replicas or other servers need them, and
 /// otherwise off.
 pub(crate) fn update_recording(ctx: &mut ServerCtx<'_>) {
-    let is_wanted = ctx.server.persistence.keeps_aof() || ctx.server.replication.has_active_link();
+    let is_wanted = ctx.server.persistence.keeps_aof() || ctx.server.replication.needs_changes();
     ctx.propagation.set_recording(is_wanted);
     ctx.keyspace.records_removed = is_wanted || ctx.server.tracking.is_on();
 }
@@ -166,7 +166,7 @@ pub(crate) fn flush_units(
     now: Now,
 ) {
     let batch = propagation.complete_batch(replication.db());
-    let has_reader = persistence.keeps_aof() || replication.has_active_link();
+    let has_reader = persistence.keeps_aof() || replication.needs_changes();
     if batch.bytes.is_empty() || !has_reader {
         return;
     }
@@ -212,7 +212,7 @@ pub(crate) fn check(server: &ServerState) {
         );
     }
 
-    let has_reader = server.persistence.keeps_aof() || server.replication.has_active_link();
+    let has_reader = server.persistence.keeps_aof() || server.replication.needs_changes();
     assert!(
         !has_reader || (server.propagation.is_recording() && server.keyspace.records_removed),
         "changes are not recorded, but the log or replicas need them"

@@ -11,7 +11,7 @@ use super::trust::RestartCheck;
 use crate::ctx::ServerCtx;
 use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_config::{Apply, Changes, Config, SetError};
-use dovetail_seam::replication::ReplicationLink;
+use dovetail_seam::replication::OpenLink;
 
 impl Replication {
     /// The replication ID.
@@ -64,15 +64,15 @@ impl Replication {
         }
     }
 
-    /// The replication links besides the stream to replicas.
+    /// Whether this server has a replication link.
     #[inline]
-    pub(crate) fn links(&self) -> &[Box<dyn ReplicationLink>] {
-        &self.added_links
+    pub(crate) const fn has_link(&self) -> bool {
+        self.link.is_some()
     }
 
-    /// Adds links, which get all changes from now on.
-    pub(crate) fn add_links(&mut self, links: Vec<Box<dyn ReplicationLink>>) {
-        self.added_links.extend(links);
+    /// Sets the replication link, when the server starts.
+    pub(crate) fn set_link(&mut self, link: Option<OpenLink>) {
+        self.link = link;
     }
 
     /// The counts of resyncs, for INFO.
@@ -115,7 +115,7 @@ impl Replication {
 
     /// Whether a link stores changes that this server may lack after a restart.
     pub(super) fn has_confirming_link(&self) -> bool {
-        self.added_links.iter().any(|link| link.confirms_primary())
+        self.link.as_ref().is_some_and(|link| link.confirms_primary)
     }
 
     /// Asks the replicas for an acknowledgement (GETACK) at the end of this iteration.

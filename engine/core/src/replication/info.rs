@@ -94,7 +94,7 @@ fn backlog_fields(view: &View<'_, '_>, out: &mut InfoFields) {
 
 /// Writes the state of the link to the replication log, if there is one.
 fn replication_log_fields(replication: &Replication, out: &mut InfoFields) {
-    for status in replication.link_statuses() {
+    if let Some(status) = replication.link_status() {
         // A second connection may be taking a snapshot.
         let rows = replication.replicas.iter();
         let rows = rows.filter(|row| row.conn.is_link() && !row.wants_snapshot_only);

@@ -25,11 +25,10 @@ use super::stream::history::{Ancestors, History, ReplicationId};
 use super::trust::{ReplicationRestriction, RestartCheck};
 
 use dovetail_base::{ConnId, DbIndex, Micros};
+use dovetail_command::propagation::ChangeBatch;
 use dovetail_config::Config;
 use dovetail_quorum::Rule;
-use dovetail_seam::replication::{
-    ASYNCHRONOUS, AckPolicy, AckPolicyEntry, Boundary, ChangeBatch, ReplicationLink,
-};
+use dovetail_seam::replication::{ASYNCHRONOUS, AckPolicy, AckPolicyEntry, Boundary, OpenLink};
 
 /// The milliseconds that `stall-guard-ms auto` stands for when replies to writes wait for replicas.
 const STALL_GUARD_MS: u32 = 2000;
@@ -170,8 +169,8 @@ pub(crate) struct Replication {
     pub(super) aof_hold: Option<AofHold>,
     /// The earliest time for the next line in the server's log about a change that this replica has skipped.
     pub(super) next_skip_log: Micros,
-    /// Replication links other than the stream to replicas, such as a log shared between the servers.
-    pub(super) added_links: Vec<Box<dyn ReplicationLink>>,
+    /// The replication link, such as a log shared between the servers.
+    pub(super) link: Option<OpenLink>,
     /// While slots migrate to other nodes: the changes that `cluster::slot_migration` has not read yet.
     pub(super) slot_changes: Option<Vec<u8>>,
     ack_policies: &'static [AckPolicyEntry],
@@ -183,28 +182,6 @@ pub(crate) struct Replication {
     /// Add this to an offset of the propagated changes (`dovetail_command::propagation`) to get the offset in the replication
     /// stream. The sum may wrap around.
     log_to_stream_offset: u64,
-}
-
-/// The replication stream as a link: changes are appended to the backlog, from which each replica is served.
-impl ReplicationLink for Replication {
-    fn name(&self) -> &'static str {
-        "psync"
-    }
-
-    fn is_active(&self) -> bool {
-        self.streams()
-    }
-
-    fn send(&mut self, changes: ChangeBatch<'_>) {
-        self.backlog.append(changes.bytes);
-        self.last_change = Some(self.backlog.end());
-        self.db = changes.db;
-        debug_assert_eq!(
-            changes.end_offset.wrapping_add(self.log_to_stream_offset),
-            self.backlog.end(),
-            "replies would wait for another offset than the one that replicas acknowledge"
-        );
-    }
 }
 
 impl Replication {
@@ -250,7 +227,7 @@ impl Replication {
             overruns: Overruns::default(),
             aof_hold: None,
             next_skip_log: Micros(0),
-            added_links: Vec::new(),
+            link: None,
             slot_changes: None,
             ack_policies,
             ack_policy: (ASYNCHRONOUS.open)(1),
@@ -386,24 +363,25 @@ impl Replication {
     /// Whether other servers need this server's changes: replicas, a replication link, or the target of a slot migration.
     #[must_use]
     #[inline]
-    pub(crate) fn has_active_link(&self) -> bool {
-        self.is_active()
-            || self.slot_changes.is_some()
-            || self.added_links.iter().any(|link| link.is_active())
+    pub(crate) const fn needs_changes(&self) -> bool {
+        self.streams() || self.slot_changes.is_some()
     }
 
-    /// Passes the changes to the backlog for replicas, to the other active replication links, and to running slot migrations.
+    /// Passes the changes to the backlog, which serves the replicas and the link, and to running slot migrations.
     pub(crate) fn send_changes(&mut self, changes: ChangeBatch<'_>) {
-        if self.is_active() {
-            self.send(changes);
+        if self.streams() {
+            self.backlog.append(changes.bytes);
+            self.last_change = Some(self.backlog.end());
+            self.db = changes.db;
+            debug_assert_eq!(
+                changes.end_offset.wrapping_add(self.log_to_stream_offset),
+                self.backlog.end(),
+                "replies would wait for another offset than the one that replicas acknowledge"
+            );
         }
+
         if let Some(slot_changes) = &mut self.slot_changes {
             slot_changes.extend_from_slice(changes.bytes);
-        }
-        for link in &mut self.added_links {
-            if link.is_active() {
-                link.send(changes);
-            }
         }
     }
 

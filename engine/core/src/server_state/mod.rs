@@ -153,7 +153,7 @@ impl ServerState {
         let stats = Stats::new(commands.len());
         let id = ReplicationId::draw(&mut rng);
         let mut replication = Replication::new(id, options.ack_policies, &config);
-        replication.add_links(options.replication_links);
+        replication.set_link(options.replication_link);
 
         Ok(Self {
             now: keyspace.now(),

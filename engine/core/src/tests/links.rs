@@ -4,8 +4,8 @@ use super::replication::{HISTORY, answers, info, rig_with};
 use super::*;
 use dovetail_base::DbIndex;
 use dovetail_seam::replication::{
-    Boundary, ChangeBatch, LINK_HOST, LinkConnection, LinkEvent, LinkNotice, LinkRole, LinkStatus,
-    ReplicationLink,
+    Boundary, LINK_HOST, LinkConnection, LinkEvent, LinkRole, LinkStatus, LinkUpdate, OpenLink,
+    ReplicationLink, Upstream,
 };
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -59,38 +59,36 @@ impl Drop for Connection {
 #[derive(Debug)]
 struct FakeLink(Rc<RefCell<FakeLog>>);
 
+impl FakeLink {
+    fn open(log: &Rc<RefCell<FakeLog>>) -> OpenLink {
+        OpenLink {
+            link: Box::new(Self(Rc::clone(log))),
+            confirms_primary: true,
+        }
+    }
+}
+
+impl Upstream for FakeLink {
+    fn connect(&mut self) -> Box<dyn LinkConnection> {
+        let wire = Rc::default();
+        self.0.borrow_mut().followed = Some(Rc::clone(&wire));
+        Box::new(Connection(wire))
+    }
+}
+
 impl ReplicationLink for FakeLink {
-    fn name(&self) -> &'static str {
-        "fake"
-    }
-
-    fn is_active(&self) -> bool {
-        false
-    }
-
-    fn send(&mut self, _changes: ChangeBatch<'_>) {}
-
     fn set_role(&mut self, role: LinkRole) {
         self.0.borrow_mut().roles.push(role);
     }
 
-    fn confirms_primary(&self) -> bool {
-        true
+    fn next_update(&mut self, _now: Micros) -> Option<LinkUpdate> {
+        let connection = self.0.borrow_mut().opened.pop()?;
+        Some(LinkUpdate::Connected(Box::new(connection)))
     }
 
-    fn accept(&mut self) -> Option<Box<dyn LinkConnection>> {
-        Some(Box::new(self.0.borrow_mut().opened.pop()?))
-    }
-
-    fn connect(&mut self) -> Option<Box<dyn LinkConnection>> {
-        let wire = Rc::default();
-        self.0.borrow_mut().followed = Some(Rc::clone(&wire));
-        Some(Box::new(Connection(wire)))
-    }
-
-    fn status(&self) -> Option<LinkStatus> {
+    fn status(&self) -> LinkStatus {
         let is_refusing = self.0.borrow().is_refusing;
-        Some(LinkStatus {
+        LinkStatus {
             state: if is_refusing {
                 LinkStatus::REFUSED
             } else {
@@ -98,11 +96,11 @@ impl ReplicationLink for FakeLink {
             },
             sequence: 7,
             problem: String::new(),
-        })
+        }
     }
 
-    fn take_notice(&mut self) -> Option<LinkNotice> {
-        None
+    fn upstream(&mut self) -> Option<&mut dyn Upstream> {
+        Some(self)
     }
 }
 
@@ -110,8 +108,8 @@ impl ReplicationLink for FakeLink {
 fn rig_with_link() -> (Rig, usize, Rc<RefCell<FakeLog>>) {
     let (mut rig, client) = rig_with(&[(b"repl-diskless-sync-delay", b"0")]);
     let log = Rc::default();
-    let link = Box::new(FakeLink(Rc::clone(&log)));
-    rig.engine.server.replication.add_links(vec![link]);
+    let link = FakeLink::open(&log);
+    rig.engine.server.replication.set_link(Some(link));
     rig.end_iteration();
     (rig, client, log)
 }
@@ -120,7 +118,7 @@ fn rig_with_link() -> (Rig, usize, Rc<RefCell<FakeLog>>) {
 fn restarted_rig() -> (Rig, usize, Rc<RefCell<FakeLog>>) {
     let log = Rc::default();
     let mut options = parts_with(&[(b"repl-diskless-sync-delay", b"0")]);
-    options.replication_links = vec![Box::new(FakeLink(Rc::clone(&log)))];
+    options.replication_link = Some(FakeLink::open(&log));
 
     let mut rig = Rig::with(options);
     let client = rig.connect();

@@ -15,9 +15,10 @@ use dovetail_seam::cold::ColdStore;
 use dovetail_seam::host::{BusyNotice, ProcessInfo};
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError};
-use dovetail_seam::replication::AckPolicyEntry;
+use dovetail_seam::replication::{AckPolicyEntry, OpenLink};
 use dovetail_simulator::parts::parse_config;
 use std::cell::RefCell;
+use std::fmt;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::LazyLock;
@@ -41,6 +42,14 @@ static POLICIES: LazyLock<Vec<AckPolicyEntry>> = LazyLock::new(|| {
     [ACK_POLICIES, &[one_replica]].concat()
 });
 
+struct LinkOpener(Box<dyn Fn() -> OpenLink>);
+
+impl fmt::Debug for LinkOpener {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("LinkOpener")
+    }
+}
+
 /// A program that runs a server.
 #[derive(Debug)]
 pub struct ServerProgram {
@@ -50,7 +59,7 @@ pub struct ServerProgram {
     bus: Option<(Settings, Rc<RefCell<Process>>)>,
     /// The disk for cold values, if the server is tiered.
     cold: Option<SimBlocks>,
-    log: Option<SimLog>,
+    link: Option<LinkOpener>,
     dns: SimDns,
     lives: u32,
 }
@@ -75,7 +84,7 @@ impl ServerProgram {
             process: None,
             bus: None,
             cold: None,
-            log: None,
+            link: None,
             dns: SimDns::default(),
             lives: 0,
         }
@@ -99,8 +108,15 @@ impl ServerProgram {
     /// The same server with this replication log.
     #[must_use]
     pub fn with_log(self, log: &SimLog) -> Self {
+        let log = log.clone();
+        self.with_link(move || log.link())
+    }
+
+    /// The same server with a replication link. It calls `open` at each start.
+    #[must_use]
+    pub fn with_link(self, open: impl Fn() -> OpenLink + 'static) -> Self {
         Self {
-            log: Some(log.clone()),
+            link: Some(LinkOpener(Box::new(open))),
             ..self
         }
     }
@@ -166,7 +182,7 @@ impl Program for ServerProgram {
             disk: Rc::new(RefCell::new(self.disk.clone())),
             persistence: PERSISTENCE_MODES,
             ack_policies: &POLICIES,
-            replication_links: self.log.iter().map(SimLog::link).collect(),
+            replication_link: self.link.as_ref().map(|open| open.0()),
             change_sink,
             cluster: bus.map(Box::new),
             cold: self.cold.clone().map(store),

@@ -111,8 +111,12 @@ pub(in crate::replication) fn continue_restart_check(server: &mut ServerState) {
 
 /// Whether a restarted primary can stop waiting: enough replicas have reported their data, or the time is up.
 fn has_heard_replicas(server: &ServerState, check: &RestartCheck) -> bool {
-    let missing = witnesses(&server.replication, &server.config)
-        .saturating_sub(server.replication.replicas.iter().count());
+    let replication = &server.replication;
+    // A link that cannot give data back says nothing about what this server has lost.
+    let rows = replication.replicas.iter();
+    let heard = rows.filter(|row| !row.conn.is_link() || replication.has_confirming_link());
+
+    let missing = witnesses(replication, &server.config).saturating_sub(heard.count());
     check.has_heard_enough(server.now.monotonic, missing)
 }
 
@@ -120,11 +124,8 @@ fn has_heard_replicas(server: &ServerState, check: &RestartCheck) -> bool {
 fn listen_to_log(server: &mut ServerState) {
     let replication = &mut server.replication;
     let has_asked = replication.replicas.iter().any(|row| row.conn.is_link());
-    let mut reports = replication
-        .added_links
-        .iter()
-        .filter_map(|link| link.status());
-    let is_refused = reports.any(|status| status.state == LinkStatus::REFUSED);
+    let status = replication.link.as_ref().map(|open| open.link.status());
+    let is_refused = status.is_some_and(|status| status.state == LinkStatus::REFUSED);
     let Some(check) = &mut replication.restart_check else {
         return;
     };

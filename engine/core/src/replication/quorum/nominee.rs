@@ -217,7 +217,7 @@ fn may_give_up_data(server: &ServerState) -> bool {
 fn carry_out(server: &mut ServerState, action: CampaignAction) {
     let replication = &mut server.replication;
     // A log between the servers may have data that this server has lost: let it say so first.
-    let awaits_log = replication.restart_check.is_some() && !replication.added_links.is_empty();
+    let awaits_log = replication.restart_check.is_some() && replication.has_confirming_link();
     let Some(quorum) = replication.quorum.as_deref_mut() else {
         return;
     };

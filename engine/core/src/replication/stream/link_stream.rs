@@ -72,7 +72,7 @@ impl Replication {
     #[inline]
     pub(in crate::replication) fn withholds_much(&self) -> bool {
         let is_far = |end| self.backlog.end().saturating_sub(end) > WITHHELD_BYTES_MAX;
-        !self.added_links.is_empty() && self.marker_end().is_some_and(is_far)
+        self.has_link() && self.marker_end().is_some_and(is_far)
     }
 
     /// Asks for a marker, so that the links get the heartbeats before it.
@@ -86,18 +86,16 @@ impl Replication {
         }
     }
 
-    /// The state of each link that reports one. It includes the reason for a stall that only the engine knows.
-    pub(crate) fn link_statuses(&self) -> impl Iterator<Item = LinkStatus> {
-        let lacks_majority = self.is_linearizable() && !self.is_replica() && !self.has_majority();
-        let statuses = self.added_links.iter().filter_map(|link| link.status());
+    /// The state of the link, if there is one. It includes the reason for a stall that only the engine knows.
+    pub(crate) fn link_status(&self) -> Option<LinkStatus> {
+        let mut status = self.link.as_ref()?.link.status();
 
-        statuses.map(move |mut status| {
-            if lacks_majority && status.problem.is_empty() {
-                status.state = "waiting";
-                NO_MAJORITY.clone_into(&mut status.problem);
-            }
-            status
-        })
+        let lacks_majority = self.is_linearizable() && !self.is_replica() && !self.has_majority();
+        if lacks_majority && status.problem.is_empty() {
+            status.state = "waiting";
+            NO_MAJORITY.clone_into(&mut status.problem);
+        }
+        Some(status)
     }
 
     /// Begins a unit of changes that only move keys between the nodes of a cluster, so that the readers of a replication

@@ -1,4 +1,4 @@
-//! Connections between the engine and replication links in the same process.
+//! Connections between the engine and its replication link in the same process.
 //!
 //! Shape: such a connection has no socket. This module acts as its poller: it reports the events to the engine, and
 //! takes the engine's output and actions. So the code that serves a replica or follows a primary also works for a
@@ -14,7 +14,9 @@ use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::poller::{Close, Event, Reading};
-use dovetail_seam::replication::{Boundary, LINK_HOST, LinkConnection, LinkEvent, LinkRole};
+use dovetail_seam::replication::{
+    Boundary, LINK_HOST, LinkConnection, LinkEvent, LinkRole, LinkUpdate,
+};
 
 /// The maximum number of events of links per iteration. It limits how long clients wait for the end of the iteration.
 const EVENTS_PER_ITERATION: usize = 64;
@@ -38,7 +40,7 @@ pub(crate) struct Links {
     open: Vec<OpenConnection>,
     /// The number of connections opened so far; it gives each new one its id.
     count: u32,
-    /// The role of this server as last reported to the links. `None` before the dataset is loaded.
+    /// The role of this server as last reported to the link. `None` before the dataset is loaded.
     role: Option<LinkRole>,
     /// How many events were handled in this iteration.
     handled: usize,
@@ -64,12 +66,12 @@ impl Links {
         self.open.iter_mut().find(|open| open.id == id)
     }
 
-    /// Tells the links the role of this server. Returns false if they are not served yet, because the dataset is being loaded.
+    /// Tells the link the role of this server. Returns false if it is not served yet, because the dataset is being loaded.
     pub(crate) fn begin_iteration(&mut self, server: &mut ServerState) -> bool {
         if server.is_loading() && self.role.is_none() {
             return false;
         }
-        self.report_role_to_links(server);
+        self.report_role(server);
         self.handled = 0;
         true
     }
@@ -105,25 +107,31 @@ impl Links {
         closed
     }
 
-    /// Logs the notices of the links, and accepts the links that ask for the changes of this server.
+    /// Logs the notices of the link, and accepts the connections on which it asks for the changes of this server.
     pub(crate) fn accept_new(&mut self, server: &mut ServerState) {
-        for link in &mut server.replication.added_links {
-            while let Some(notice) = link.take_notice() {
-                let level = if notice.is_problem {
-                    LogLevel::Warning
-                } else {
-                    LogLevel::Notice
-                };
-                let event = log_event::REPLICATION_LOG.at(level);
-                server.host.log(event, &notice.text);
-            }
+        let Some(open) = &mut server.replication.link else {
+            return;
+        };
 
-            // A link needs no password, because it is a part of the process.
-            while let Some(connection) = link.accept() {
-                let id = self.add(connection);
-                let client_id = server.clients.take_client_id();
-                let conn = Conn::new(id, client_id, no_socket(LINK_HOST), server.now.monotonic);
-                server.clients.add_detached(Box::new(conn));
+        let now = server.now.monotonic;
+        while let Some(update) = open.link.next_update(now) {
+            match update {
+                LinkUpdate::Notice(notice) => {
+                    let level = if notice.is_problem {
+                        LogLevel::Warning
+                    } else {
+                        LogLevel::Notice
+                    };
+                    let event = log_event::REPLICATION_LOG.at(level);
+                    server.host.log(event, &notice.text);
+                }
+                // A link needs no password, because it is a part of the process.
+                LinkUpdate::Connected(connection) => {
+                    let id = self.add(connection);
+                    let client_id = server.clients.take_client_id();
+                    let conn = Conn::new(id, client_id, no_socket(LINK_HOST), now);
+                    server.clients.add_detached(Box::new(conn));
+                }
             }
         }
     }
@@ -200,15 +208,15 @@ impl Links {
         }
     }
 
-    /// Tells the links this server's role. A replica also closes their connections, so that it does not send changes
+    /// Tells the link this server's role. A replica also closes its connections, so that it does not send changes
     /// back to the log that they may have come from.
-    fn report_role_to_links(&mut self, server: &mut ServerState) {
+    fn report_role(&mut self, server: &mut ServerState) {
         let role = server.replication.link_role();
         if self.role.replace(role) == Some(role) {
             return;
         }
-        for link in &mut server.replication.added_links {
-            link.set_role(role);
+        if let Some(open) = &mut server.replication.link {
+            open.link.set_role(role);
         }
 
         let links = server
@@ -225,9 +233,8 @@ impl Links {
         &mut self,
         server: &mut ServerState,
     ) -> Option<(ConnectTicket, ConnId)> {
-        let mut links = server.replication.added_links.iter_mut();
-        let connection = links.find_map(|link| link.connect())?;
-        let id = self.add(connection);
+        let upstream = server.replication.link.as_mut()?.link.upstream()?;
+        let id = self.add(upstream.connect());
         Some((
             server.outbound.open_internal(Purpose::Primary.into(), id),
             id,

@@ -1,0 +1,194 @@
+//! What a `Feed` promises to a consumer that is slow, fails or resumes.
+
+use super::{NoWaker, Rig};
+use dovetail_aof::Reader;
+use dovetail_base::Micros;
+use dovetail_resp::ReplyBuf;
+use dovetail_seam::replication::{
+    Epoch, Feed, LinkConnection, LinkEvent, LinkRole, LinkSettings, LinkUpdate, OpenLink, Piece,
+    Position, ReplicationLink,
+};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::{fs, io};
+
+#[derive(Clone, Copy)]
+enum Health {
+    Good,
+    Stuck,
+    Failing,
+}
+
+/// A server whose consumer behaves as the test says.
+fn rig() -> (Rig, Rc<Cell<Health>>) {
+    let health = Rc::new(Cell::new(Health::Good));
+    let shared = Rc::clone(&health);
+    let open = move |LinkSettings { dir, waker }| {
+        let health = Rc::clone(&shared);
+        let mut copy = Vec::new();
+        let store = move |piece: &Piece| {
+            match (health.get(), piece) {
+                (Health::Stuck, _) => return Poll::Pending,
+                (Health::Failing, _) => return Poll::Ready(Err(io::Error::other("no space"))),
+                (_, Piece::SnapshotStart) => copy.clear(),
+                (_, Piece::Snapshot(bytes)) => copy.extend_from_slice(bytes),
+                (_, Piece::SnapshotEnd(_)) => {}
+                (_, Piece::Changes { commands, .. }) => {
+                    assert_whole(commands);
+                    copy.extend_from_slice(commands);
+                }
+            }
+            Poll::Ready(fs::write(dir.join("copy"), &copy))
+        };
+        OpenLink {
+            link: Box::new(Feed::new(waker, store)),
+            confirms_primary: false,
+        }
+    };
+    (Rig::new(open, |dir| fs::read(dir.join("copy"))), health)
+}
+
+fn assert_whole(commands: &[u8]) {
+    let mut reader = Reader::for_stream(0);
+    reader.push(commands);
+    while reader.next_item().unwrap().is_some() {}
+    assert_eq!(reader.cut_at(), commands.len() as u64);
+}
+
+#[test]
+fn a_failure_is_reported_once_and_loses_nothing() {
+    let (mut rig, health) = rig();
+    health.set(Health::Failing);
+    rig.write();
+    rig.write_much();
+    rig.cluster.run_for(Micros::from_secs(90));
+    assert!(rig.field("replication_log_problem").ends_with("no space"));
+    assert_ne!(rig.field("replication_log_behind_bytes"), "0");
+    let log = rig.cluster.event_log();
+    let warnings = log.matches("server: The replication link cannot store");
+    assert_eq!(warnings.count(), 1, "{log}");
+
+    health.set(Health::Good);
+    rig.assert_copied();
+    assert_eq!(rig.field("sync_full"), "1");
+}
+
+#[test]
+fn a_consumer_that_is_too_far_behind_gets_a_snapshot_and_a_warning() {
+    let (mut rig, health) = rig();
+    rig.run(&["CONFIG SET repl-backlog-size 16kb"]);
+    let limit = [
+        "CONFIG",
+        "SET",
+        "client-output-buffer-limit",
+        "replica 3mb 0 0",
+    ];
+    rig.cluster.ask(rig.server, &limit).unwrap();
+
+    health.set(Health::Stuck);
+    rig.write();
+    rig.write_much();
+    rig.write_much();
+    rig.await_field("replication_log_behind_bytes", "");
+    rig.write();
+
+    health.set(Health::Good);
+    rig.assert_copied();
+    assert!(
+        rig.cluster
+            .event_log()
+            .contains("starts over from a snapshot")
+    );
+}
+
+/// A feed for which the test plays the engine.
+struct Script {
+    feed: Feed,
+    connection: Box<dyn LinkConnection>,
+    pieces: Rc<RefCell<Vec<Piece>>>,
+}
+
+impl Script {
+    fn new(role: LinkRole, stored: Option<Position>) -> Self {
+        let pieces = Rc::new(RefCell::new(Vec::new()));
+        let shared = Rc::clone(&pieces);
+        let store = move |piece: &Piece| {
+            shared.borrow_mut().push(piece.clone());
+            Poll::Ready(Ok(()))
+        };
+
+        let mut feed = Feed::new(Arc::new(NoWaker), store).resuming(stored);
+        feed.set_role(role);
+        let Some(LinkUpdate::Connected(connection)) = feed.next_update(Micros(0)) else {
+            panic!("the feed does not connect");
+        };
+        Self {
+            feed,
+            connection,
+            pieces,
+        }
+    }
+
+    /// Sends `text` byte by byte, and returns the new pieces.
+    fn send(&mut self, text: &str) -> Vec<Piece> {
+        for byte in text.bytes() {
+            let mut output = ReplyBuf::new();
+            output.tail().push(byte);
+            self.connection.send(&output, None);
+            while self.feed.next_update(Micros(0)).is_some() {}
+        }
+        self.pieces.take()
+    }
+}
+
+fn position(id: &str, offset: u64) -> Position {
+    Position {
+        id: id.to_owned(),
+        offset,
+    }
+}
+
+#[test]
+fn a_stored_position_is_resumed_and_heartbeats_only_move_it() {
+    let mut script = Script::new(LinkRole::Primary, Some(position("old", 100)));
+    let request = script.connection.next_event();
+    assert!(
+        matches!(request, Some(LinkEvent::Received(bytes)) if bytes.ends_with(b"old\r\n$3\r\n101\r\n"))
+    );
+
+    let pieces = script.send("+OK\r\n+CONTINUE new\r\n*1\r\n$4\r\nPING\r\n");
+    assert_eq!(
+        pieces,
+        [Piece::Changes {
+            commands: "".into(),
+            end: position("new", 114)
+        }]
+    );
+}
+
+#[test]
+fn the_snapshot_of_a_leader_ends_when_a_majority_has_confirmed_it() {
+    let epoch = Epoch {
+        shard: 1,
+        number: 1,
+        primary: 1,
+    };
+    let mut script = Script::new(LinkRole::Leader(epoch), None);
+
+    let pieces = script.send("+OK\r\n\n+FULLRESYNC id 7\r\n$EOF:mark\r\nRmark");
+    assert_eq!(pieces, [Piece::SnapshotStart, Piece::Snapshot("R".into())]);
+    assert_eq!(script.send("*"), [Piece::SnapshotEnd(position("id", 7))]);
+}
+
+#[test]
+fn a_refusal_is_reported_and_the_feed_asks_again() {
+    let mut script = Script::new(LinkRole::Primary, None);
+    script.send("+OK\r\n-ERR not now\r\n");
+    assert!(script.feed.status().problem.ends_with("ERR not now"));
+    assert_eq!(script.connection.next_event(), Some(LinkEvent::Closed));
+
+    let update = script.feed.next_update(Micros::from_secs(1));
+    assert!(matches!(update, Some(LinkUpdate::Connected(_))));
+}
