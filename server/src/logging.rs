@@ -9,10 +9,11 @@ mod user_data;
 use crate::lock;
 use crate::syslog::Syslog;
 use dovetail_backends::sys::clock::{self, LocalTime};
-use dovetail_base::json::JsonText;
 use dovetail_config::text::on_one_line;
 use dovetail_config::{Config, LogFormat, LogTimestamp};
 use dovetail_seam::log_event::{self, LogEvent, LogField, LogLevel, LogValue};
+use serde_core::Serializer as _;
+use serde_json::json;
 use std::borrow::Cow;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Write as _};
@@ -322,22 +323,26 @@ fn logfmt_fields(fields: &[LogField<'_>]) -> String {
 }
 
 fn json_line(entry: &Entry<'_>, time: &str) -> String {
-    let mut json = JsonText::default();
-    json.open('{')
-        .field("pid", entry.pid)
-        .field("role", entry.role.name())
-        .field("timestamp", time)
-        .field("level", entry.event.level.name())
-        .field("event", entry.event.name)
-        .field("message", entry.text);
-    for (name, value) in entry.fields {
-        match value {
-            LogValue::Number(number) => json.field(name, number),
-            LogValue::Text(text) => json.field(name, text),
-        };
-    }
-    json.close('}');
-    json.finish() + "\n"
+    let common = [
+        ("pid", json!(entry.pid)),
+        ("role", json!(entry.role.name())),
+        ("timestamp", json!(time)),
+        ("level", json!(entry.event.level.name())),
+        ("event", json!(entry.event.name)),
+        ("message", json!(entry.text)),
+    ];
+    let own = entry.fields.iter().map(|(name, value)| match value {
+        LogValue::Number(number) => (*name, json!(number)),
+        LogValue::Text(text) => (*name, json!(text)),
+    });
+
+    // An object of `serde_json` would sort the fields, and people read these lines too.
+    let mut line = Vec::new();
+    serde_json::Serializer::new(&mut line)
+        .collect_map(common.into_iter().chain(own))
+        .expect("writing to memory cannot fail");
+    line.push(b'\n');
+    String::from_utf8(line).expect("JSON is UTF-8")
 }
 
 const fn level_symbol(level: LogLevel) -> char {

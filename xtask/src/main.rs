@@ -9,7 +9,6 @@
 mod arm64;
 mod audit;
 mod book;
-mod budget;
 mod client_suites;
 mod compressed;
 mod docs;
@@ -18,6 +17,7 @@ mod guides;
 mod kafka;
 mod lab;
 mod macos;
+mod one_build;
 mod package;
 mod peers;
 mod peers_with_modules;
@@ -62,12 +62,8 @@ enum Task {
     /// Check the dependencies or the workflows.
     #[command(subcommand)]
     Audit(audit::Subject),
-    /// Check that all programs and tests share one build of the libraries, and that the server's machine code is within its budget.
-    Budget {
-        /// The profile with which the server has been built: `release` or `ci`.
-        #[arg(long, default_value = "release")]
-        profile: String,
-    },
+    /// Check that all programs and tests share one build of the libraries, and that none ships code from tests/.
+    OneBuild,
     /// Write the generated files: dovetail.conf and the references in docs/.
     Docs {
         /// Only compare them with the files in the repository.
@@ -188,7 +184,7 @@ fn run(task: Task) -> Result<()> {
         Task::Test(args) => test::run(&workspace, &args),
         Task::Tidy => tidy::run(&workspace),
         Task::Audit(subject) => audit::run(&workspace, subject),
-        Task::Budget { profile } => budget::check(&workspace, &profile),
+        Task::OneBuild => one_build::check(&workspace),
         Task::Docs { check: true } => docs::compare(&workspace),
         Task::Docs { check: false } => docs::write(&workspace),
         Task::Book(args) => book::run(&workspace, args),

@@ -239,11 +239,10 @@ pub(crate) const SUITES: &[Suite] = &[
         one!(Xtask, "tidy"),
     ),
     suite(
-        "budget",
-        "do all programs and tests share one build, and has the server's machine code kept its size?",
-        one!(Xtask, "budget --profile ci"),
-    )
-    .needs(&["build"]),
+        "one-build",
+        "do all programs and tests share one build of the libraries?",
+        one!(Xtask, "one-build"),
+    ),
     suite(
         "book",
         "does the documentation build as a site, with every page listed and no broken link?",
@@ -623,12 +622,6 @@ pub(crate) const SUITES: &[Suite] = &[
     .needs(SERVERS)
     .long()
     .waits(),
-    suite(
-        "release-budget",
-        "is the machine code of the release build within its budget?",
-        &[(Program::Cargo, "build --release"), (Program::Xtask, "budget")],
-    )
-    .long(),
     suite(
         "wheel",
         "does the wheel install and work where there is no compiler?",

@@ -13,7 +13,6 @@ pub mod glob;
 mod grisu;
 pub mod hash_slot;
 pub mod ids;
-pub mod json;
 pub mod long_double;
 pub mod lzf;
 pub mod map;

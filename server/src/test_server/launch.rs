@@ -8,8 +8,8 @@ use crate::listeners::Reserved;
 use crate::lock;
 use anyhow::{Context as _, Result, ensure};
 use dovetail_base::ListenerPurpose;
-use dovetail_base::json::JsonText;
 use dovetail_config::{Config, Text};
+use serde_json::json;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -170,17 +170,16 @@ impl ReadyLine {
         let is_cluster = config.cluster.cluster_enabled;
         let cluster_port = config.bus_port().ok().filter(|_| is_cluster);
 
-        let mut json = JsonText::default();
-        json.open('{')
-            .field("url", format!("redis://{address}"))
-            .field("host", address.ip().to_string())
-            .field("port", address.port())
-            .field("cluster_port", cluster_port)
-            .field("pid", std::process::id())
-            .field("dir", &*config.process.dir.to_text())
-            .field("version", env!("CARGO_PKG_VERSION"))
-            .close('}');
-        Ok(Self(json.finish()))
+        let line = json!({
+            "url": format!("redis://{address}"),
+            "host": address.ip().to_string(),
+            "port": address.port(),
+            "cluster_port": cluster_port,
+            "pid": std::process::id(),
+            "dir": config.process.dir.to_text(),
+            "version": env!("CARGO_PKG_VERSION"),
+        });
+        Ok(Self(line.to_string()))
     }
 
     pub(crate) fn print(self) {

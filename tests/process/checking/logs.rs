@@ -37,10 +37,12 @@ fn a_log_of_a_real_server_is_counted_command_by_command() -> Result<(), ShortErr
     json.expect(
         0,
         &[
-            r#""role": "base", "form": "snapshot""#,
-            r#""role": "increment", "form": "log""#,
+            r#""form": "snapshot", "log": null"#,
+            r#""role": "base", "snapshot": {"#,
+            r#""form": "log", "log": {"#,
+            r#""role": "increment", "snapshot": null"#,
             r#""transactions": 1"#,
-            r#""name": "INCR", "count": 2"#,
+            r#""count": 2, "name": "INCR""#,
         ],
     )?;
     Ok(())

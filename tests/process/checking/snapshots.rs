@@ -119,13 +119,15 @@ fn json_output_contains_the_same_information() -> Result<(), ShortError> {
     answer.expect(
         0,
         &[
-            r#"{ "status": "intact", "checked": [ {"#,
+            r#"{ "checked": [ {"#,
+            r#"} ], "status": "intact" }"#,
             r#""verdict": "intact""#,
             r#""magic": "REDIS0010""#,
             r#""checksum": "right""#,
             r#""libraries": [ "mylib" ]"#,
-            r#""key": "bigzset", "key_bytes": 7, "db": 0, "type": "zset""#,
-            r#""elements": 600"#,
+            r#""key": "bigzset", "key_bytes": 7"#,
+            r#""type": "zset" } ], "checksum""#,
+            r#""db": 0, "elements": 600"#,
         ],
     )?;
     let bytes = fs::read(&path).context("the snapshot")?;
@@ -134,8 +136,9 @@ fn json_output_contains_the_same_information() -> Result<(), ShortError> {
     answer.expect(
         1,
         &[
-            r#"{ "status": "damaged""#,
-            r#""damage": { "offset": "#,
+            r#"} ], "status": "damaged" }"#,
+            r#""damage": { "encoding": "#,
+            r#""offset": "#,
             r#""reason": "the file is truncated""#,
         ],
     )?;

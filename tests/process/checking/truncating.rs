@@ -104,12 +104,19 @@ fn with_json_output_questions_go_to_standard_error() -> Result<(), ShortError> {
     answer.expect(1, &[r#""not_cut": "the answer was not yes""#])?;
     answer.expect(
         1,
-        &[r#""tail": { "ends": "record", "cut": 20, "bytes_cut": 27"#],
+        &[r#""tail": { "bytes_cut": 27, "cut": 20, "ends": "record""#],
     )?;
     let is_apart = answer.err.contains("Continue? [y/N]:") && !answer.out.contains("Continue?");
     assert!(is_apart, "{}", answer.shown());
     let answer = check_answering(&["--json", "--fix"], &path, "y\n")?;
-    answer.expect(0, &[r#""from": 47, "to": 20"#, r#""verdict": "intact""#])?;
+    answer.expect(
+        0,
+        &[
+            r#""cut": { "from": 47"#,
+            r#""to": 20 }"#,
+            r#""verdict": "intact""#,
+        ],
+    )?;
     Ok(())
 }
 

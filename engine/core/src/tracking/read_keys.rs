@@ -309,7 +309,7 @@ mod tests {
         }
         table.add(DB, &key(b"b"), 7, &|_| true);
         assert_eq!((table.len(), table.pairs()), (2, 4));
-        assert_eq!(table.take(DbIndex(0), &key(b"a"), None), []);
+        assert!(table.take(DbIndex(0), &key(b"a"), None).is_empty());
         assert_eq!(table.take(DB, &key(b"a"), Some(9)), [7, 1 << 20]);
         assert_eq!((table.len(), table.pairs()), (2, 2));
         assert_eq!(table.take(DB, &key(b"a"), Some(8)), [9]);
