@@ -190,19 +190,16 @@ fn allowed_cores(status: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::atomic::{AtomicU32, Ordering};
+    use tempfile::TempDir;
 
     /// A directory with files as the kernel has them.
-    struct Kernel(PathBuf);
+    struct Kernel(TempDir);
 
     impl Kernel {
         fn with(files: &[(&str, &str)]) -> Self {
-            static NEXT: AtomicU32 = AtomicU32::new(0);
-            let number = NEXT.fetch_add(1, Ordering::Relaxed);
-            let name = format!("dovetail-cgroups-{}-{number}", std::process::id());
-            let root = std::env::temp_dir().join(name);
+            let root = tempfile::tempdir().unwrap();
             for (path, text) in files {
-                let path = root.join(path);
+                let path = root.path().join(path);
                 fs::create_dir_all(path.parent().unwrap()).unwrap();
                 fs::write(path, text).unwrap();
             }
@@ -210,14 +207,8 @@ mod tests {
         }
 
         fn allowance(&self) -> (Option<u64>, Option<u64>) {
-            let read = Allowance::read(&self.0);
+            let read = Allowance::read(self.0.path());
             (read.memory_bytes, read.cpu_percent)
-        }
-    }
-
-    impl Drop for Kernel {
-        fn drop(&mut self) {
-            fs::remove_dir_all(&self.0).unwrap();
         }
     }
 
@@ -295,7 +286,7 @@ mod tests {
                 ("sys/fs/cgroup/memory.max", limit),
                 ("sys/fs/cgroup/memory.stat", "anon 700\nfile 200\n"),
             ]);
-            free_below(&kernel.0)
+            free_below(kernel.0.path())
         };
         assert_eq!([free("max\n"), free("1000\n")], [Some(2048), Some(300)]);
     }

@@ -276,8 +276,8 @@ mod tests {
 
     #[test]
     fn entries_are_paged_out_read_copied_and_saved() {
-        let folder = std::env::temp_dir().join(format!("dovetail-paged-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path();
         let mut config = Config::default();
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr();
         config.network.port = free.unwrap().port();
@@ -305,6 +305,5 @@ mod tests {
         );
 
         server.stop().unwrap();
-        std::fs::remove_dir_all(folder).unwrap();
     }
 }

@@ -350,40 +350,38 @@ pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_folder::Folder;
+    use tempfile::TempDir;
 
-    impl Folder {
-        fn write(&self, name: &str, text: &str) -> PathBuf {
-            let path = self.0.join(name);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(&path, text).unwrap();
-            path
-        }
+    fn write_in(folder: &TempDir, name: &str, text: &str) -> PathBuf {
+        let path = folder.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, text).unwrap();
+        path
+    }
 
-        fn sources(&self, name: &str, options: &[&str]) -> Sources {
-            let options = options
-                .iter()
-                .map(|word| word.as_bytes().to_vec())
-                .collect();
-            Sources {
-                file: Some(self.0.join(name)),
-                options,
-                ..Sources::default()
-            }
+    fn sources_in(folder: &TempDir, name: &str, options: &[&str]) -> Sources {
+        let options = options
+            .iter()
+            .map(|word| word.as_bytes().to_vec())
+            .collect();
+        Sources {
+            file: Some(folder.path().join(name)),
+            options,
+            ..Sources::default()
         }
     }
 
     #[test]
     fn wildcards_work_in_every_component_and_results_are_sorted() {
-        let folder = Folder::new();
+        let folder = tempfile::tempdir().unwrap();
         for name in [
             "b.conf", "a.conf", ".c.conf", "d.txt", "x/1.conf", "y/2.conf",
         ] {
-            folder.write(name, "");
+            write_in(&folder, name, "");
         }
         let names = |pattern: &str| -> Vec<String> {
-            let root = format!("{}/", folder.0.display());
-            let found = expand(&folder.0.join(pattern)).into_iter();
+            let root = format!("{}/", folder.path().display());
+            let found = expand(&folder.path().join(pattern)).into_iter();
             found
                 .map(|path| String::from_utf8(path).unwrap().replace(&root, ""))
                 .collect()
@@ -396,15 +394,16 @@ mod tests {
 
     #[test]
     fn options_override_includes_and_includes_override_earlier_lines() {
-        let folder = Folder::new();
-        let part = folder.write("parts/1.conf", "port 2\nhz 20\n");
+        let folder = tempfile::tempdir().unwrap();
+        let part = write_in(&folder, "parts/1.conf", "port 2\nhz 20\n");
         let pattern = part.with_file_name("*.conf");
-        folder.write(
+        write_in(
+            &folder,
             "main.conf",
             &format!("port 1\ninclude {}\n", pattern.display()),
         );
         let loaded = load(
-            &folder.sources("main.conf", &["--hz", "30"]),
+            &sources_in(&folder, "main.conf", &["--hz", "30"]),
             &Backends::default(),
         )
         .unwrap();
@@ -412,14 +411,14 @@ mod tests {
             (loaded.config.network.port, loaded.config.network.hz),
             (2, 30)
         );
-        assert_eq!(loaded.file, Some(folder.0.join("main.conf")));
+        assert_eq!(loaded.file, Some(folder.path().join("main.conf")));
     }
 
     #[test]
     fn error_shows_the_wrong_line_with_its_number_and_file() {
-        let folder = Folder::new();
-        folder.write("bad.conf", "port 1\nbogus x\n");
-        let error = load(&folder.sources("bad.conf", &[]), &Backends::default())
+        let folder = tempfile::tempdir().unwrap();
+        write_in(&folder, "bad.conf", "port 1\nbogus x\n");
+        let error = load(&sources_in(&folder, "bad.conf", &[]), &Backends::default())
             .unwrap_err()
             .to_string();
         assert!(
@@ -427,9 +426,9 @@ mod tests {
             "{error}"
         );
         assert!(error.ends_with("bad.conf)"), "{error}");
-        folder.write("good.conf", "port 1\n");
+        write_in(&folder, "good.conf", "port 1\n");
         let error = load(
-            &folder.sources("good.conf", &["--bogus"]),
+            &sources_in(&folder, "good.conf", &["--bogus"]),
             &Backends::default(),
         );
         let error = error.unwrap_err().to_string();
@@ -437,7 +436,7 @@ mod tests {
             error.ends_with("(on the command line or standard input)"),
             "{error}"
         );
-        let error = load(&folder.sources("none.conf", &[]), &Backends::default())
+        let error = load(&sources_in(&folder, "none.conf", &[]), &Backends::default())
             .unwrap_err()
             .to_string();
         assert!(
@@ -448,8 +447,8 @@ mod tests {
 
     #[test]
     fn rewritten_file_keeps_its_permissions_and_no_temporary_file_stays() {
-        let folder = Folder::new();
-        let path = folder.write("a.conf", "port 1\n");
+        let folder = tempfile::tempdir().unwrap();
+        let path = write_in(&folder, "a.conf", "port 1\n");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         rewrite(&path, &mut |old| [old, b"hz 7\n"].concat()).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "port 1\nhz 7\n");
@@ -457,25 +456,28 @@ mod tests {
             fs::metadata(&path).unwrap().permissions().mode() & 0o777,
             0o600
         );
-        assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 
     #[test]
     fn symbolic_link_stays_even_if_its_target_is_missing() {
-        let folder = Folder::new();
-        let link = folder.0.join("link");
+        let folder = tempfile::tempdir().unwrap();
+        let link = folder.path().join("link");
         std::os::unix::fs::symlink("target", &link).unwrap();
         for _ in 0..2 {
             rewrite(&link, &mut |old| [old, b"hz 7\n"].concat()).unwrap();
         }
         assert!(link.is_symlink());
-        assert_eq!(fs::read(folder.0.join("target")).unwrap(), b"hz 7\nhz 7\n");
+        assert_eq!(
+            fs::read(folder.path().join("target")).unwrap(),
+            b"hz 7\nhz 7\n"
+        );
     }
 
     #[test]
     fn file_that_cannot_be_replaced_is_written_in_place() {
-        let folder = Folder::new();
-        let path = folder.write("a.conf", "port 1\nhz 20\n");
+        let folder = tempfile::tempdir().unwrap();
+        let path = write_in(&folder, "a.conf", "port 1\nhz 20\n");
         let inode = || std::os::unix::fs::MetadataExt::ino(&fs::metadata(&path).unwrap());
         let before = inode();
         write_in_place(&path, b"port 1\nhz 20\n", b"port 2\n").unwrap();

@@ -66,8 +66,6 @@ mod sentinel;
 mod startup;
 mod supervisor;
 mod syslog;
-#[cfg(test)]
-mod test_folder;
 mod test_server;
 mod title;
 mod tls;

@@ -555,7 +555,8 @@ mod tests {
             Some(112)
         );
         assert_eq!(group_number("root:x:0:\n", "redis"), None);
-        let path = std::env::temp_dir().join(format!("dovetail-group-{}", std::process::id()));
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("socket");
         let mut config = config(0, &[]);
         config.network.unixsocket = Text::from(path.to_str().unwrap());
         // Every user may give a file to a group of its own.
@@ -649,7 +650,8 @@ mod tests {
 
     #[test]
     fn unix_socket_replaces_an_old_file_and_removes_its_own() {
-        let path = std::env::temp_dir().join(format!("dovetail-front-{}", std::process::id()));
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("socket");
         std::fs::write(&path, "stale").unwrap();
         let mut config = config(0, &[]);
         config.network.unixsocket = Text::from(path.to_str().unwrap());
@@ -661,7 +663,8 @@ mod tests {
 
     #[test]
     fn unix_socket_that_the_poller_refuses_is_removed_with_its_file() {
-        let path = std::env::temp_dir().join(format!("dovetail-refused-{}", std::process::id()));
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("socket");
         let mut config = config(0, &[]);
         config.network.unixsocket = Text::from(path.to_str().unwrap());
         let (mut listeners, _) = open(&config).unwrap();
@@ -673,7 +676,8 @@ mod tests {
 
     #[test]
     fn connections_are_refused_although_the_poller_still_has_the_sockets() {
-        let path = std::env::temp_dir().join(format!("dovetail-ending-{}", std::process::id()));
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("socket");
         let port = free_port();
         let mut config = config(port, &["127.0.0.1"]);
         config.network.unixsocket = Text::from(path.to_str().unwrap());

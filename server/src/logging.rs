@@ -448,7 +448,8 @@ mod tests {
 
     #[test]
     fn lines_of_another_thread_show_the_present_role_and_level() {
-        let path = std::env::temp_dir().join(format!("dovetail-log-{}", std::process::id()));
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("log");
         let mut config = Config::default();
         config.logging.logfile = path.to_string_lossy().as_ref().into();
         let log = Log::open(&config).unwrap();
@@ -459,7 +460,6 @@ mod tests {
         log.apply(&config);
         of_thread.line(log_event::READY, "second");
         let text = std::fs::read_to_string(&path).unwrap();
-        std::fs::remove_file(&path).unwrap();
         assert!(
             text.starts_with(&format!("{}:S ", std::process::id())),
             "{text}"

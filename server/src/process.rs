@@ -242,7 +242,8 @@ mod tests {
         let mut config = Config::default();
         let log = quiet(&mut config);
         assert!(PidFile::write(&config, &log).is_none());
-        let path = std::env::temp_dir().join(format!("dovetail-{}.pid", std::process::id()));
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("pid");
         config.process.pidfile = Text::from(path.to_str().unwrap());
         let file = PidFile::write(&config, &log).unwrap();
         let text = fs::read_to_string(&path).unwrap();

@@ -87,7 +87,8 @@ mod tests {
 
     #[test]
     fn lines_arrive_also_after_the_log_of_the_system_has_restarted() {
-        let path = std::env::temp_dir().join(format!("dovetail-syslog-{}", std::process::id()));
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("socket");
         let time = EXAMPLE_TIME;
         let syslog = Syslog::to(&path, "redis".to_owned(), SyslogFacility::Local0).unwrap();
         syslog.send(LogLevel::Notice, &time, "nobody is there yet");

@@ -512,22 +512,13 @@ fn a_flipped_bit_in_a_cold_file_is_reported_or_harmless(setup: &Setup) -> Result
     ensure_same(&expected, &contents(&mut restored.client()?)?)
 }
 
-/// Removes a directory when it is dropped.
-struct Removed(PathBuf);
-
-impl Drop for Removed {
-    fn drop(&mut self) {
-        let _ignored = fs::remove_dir_all(&self.0);
-    }
-}
-
 fn a_backup_can_be_on_another_file_system_than_the_aof_or_the_store(setup: &Setup) -> Result<()> {
     // Where there is no second file system, only the simulation covers the copies.
     let shared_memory = Some(PathBuf::from("/dev/shm")).filter(|path| path.is_dir());
     let parent = shared_memory.unwrap_or_else(std::env::temp_dir);
     for backups_are_beside_store in [true, false] {
-        let other = Removed(parent.join(format!("dovetail-backups-{}", std::process::id())));
-        let at = |name| other.0.join(name).display().to_string();
+        let other = tempfile::tempdir_in(&parent)?;
+        let at = |name| other.path().join("new").join(name).display().to_string();
         let mut launch = with_all_cold(setup).option("tiered-dir", &at("store"));
         if backups_are_beside_store {
             launch = launch.option("hotbackup-dir", &at("backups"));

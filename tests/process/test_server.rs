@@ -185,11 +185,15 @@ fn only_the_folders_of_dead_test_servers_are_removed(setup: &Setup) -> Result<()
         return Ok(());
     }
     let dir = TempDir::new()?;
-    let abandoned = create_old_folder(&dir, "000000000000dead")?;
-    let inherited = create_old_folder(&dir, "0000000000000001")?;
-    let mut kept = vec![create_old_folder(&dir, "notes")?, inherited.clone()];
+    let abandoned = create_old_folder(&dir, "00000000Dead.tmp")?;
+    let inherited = create_old_folder(&dir, "000000000001.tmp")?;
+    let mut kept = vec![
+        create_old_folder(&dir, "notes")?,
+        create_old_folder(&dir, "measurements")?,
+        inherited.clone(),
+    ];
     // Only root can give a folder away, and only root could remove it then.
-    let foreign = create_old_folder(&dir, "0000000000000002")?;
+    let foreign = create_old_folder(&dir, "000000000002.tmp")?;
     if std::os::unix::fs::chown(&foreign, Some(12345), None).is_ok() {
         kept.push(foreign);
     }

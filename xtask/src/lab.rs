@@ -101,16 +101,12 @@ fn link(workspace: &Workspace, folder: &Path) -> Result<()> {
 mod tests {
     use super::*;
     use crate::workspace::{cargo, output_of};
-    use std::path::PathBuf;
-
-    fn scratch_folder(name: &str) -> PathBuf {
-        std::env::temp_dir().join(format!("dovetail-lab-{name}-{}", std::process::id()))
-    }
 
     #[test]
     fn a_new_crate_reuses_what_the_checkout_has_built() {
         let workspace = Workspace::find().unwrap();
-        let folder = scratch_folder("new");
+        let parent = tempfile::tempdir().unwrap();
+        let folder = parent.path().join("lab");
         run(&workspace, &folder).unwrap();
 
         // The name of the file has Cargo's hash of the package, its features and its dependencies.
@@ -124,7 +120,6 @@ mod tests {
         build_in(&workspace.root);
         let in_lab = build_in(&folder);
         let tree = output_of(cargo().args(["tree", "--depth=1"]).current_dir(&folder));
-        fs::remove_dir_all(&folder).unwrap();
 
         assert_eq!(in_lab["fresh"], true, "{in_lab}");
         let tree = tree.unwrap();
@@ -134,7 +129,8 @@ mod tests {
     #[test]
     fn an_existing_folder_keeps_its_sources() {
         let workspace = Workspace::find().unwrap();
-        let folder = scratch_folder("existing");
+        let parent = tempfile::tempdir().unwrap();
+        let folder = parent.path().join("lab");
         let policy = folder.join("src/policy.rs");
         run(&workspace, &folder).unwrap();
         fs::write(&policy, "edited").unwrap();
@@ -145,7 +141,6 @@ mod tests {
         fs::write(folder.join("Cargo.toml"), "[package]").unwrap();
         let refusal = format!("{:#}", run(&workspace, &folder).unwrap_err());
         let source = fs::read_to_string(&policy).unwrap();
-        fs::remove_dir_all(&folder).unwrap();
 
         assert!(is_linked);
         assert!(refusal.contains("exists already"), "{refusal}");

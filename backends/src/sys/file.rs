@@ -206,7 +206,8 @@ mod tests {
 
     #[test]
     fn written_bytes_are_read_back_and_errors_name_the_system_call() {
-        let folder = std::env::temp_dir().join(format!("dovetail-file-{}", std::process::id()));
+        let parent = tempfile::tempdir().unwrap();
+        let folder = parent.path().join("new");
         make_folder(&folder).unwrap();
         assert_eq!(make_folder(&folder).unwrap_err().errno, libc::EEXIST);
         let first = folder.join("a");
@@ -231,6 +232,5 @@ mod tests {
         assert_eq!((fault.op, fault.errno), ("unlink", libc::ENOENT));
         let nul = Path::new("a\0b");
         assert_eq!(open(nul, Purpose::Read).unwrap_err().errno, libc::EINVAL);
-        fs::remove_dir(&folder).unwrap();
     }
 }

@@ -292,7 +292,8 @@ mod tests {
 
     #[test]
     fn unix_client_with_the_longest_path_is_accepted() {
-        let prefix = std::env::temp_dir().join(format!("dovetail-{}-", std::process::id()));
+        let folder = tempfile::tempdir().unwrap();
+        let prefix = folder.path().join("socket-");
         let prefix = prefix.to_str().unwrap();
         let longest = format!("{prefix:x<PATH_BYTES$}");
         let refusal = listen_unix(&longest, 0, 8).unwrap_err();
@@ -302,9 +303,6 @@ mod tests {
         let client = open(AddressFamily::UNIX).unwrap();
         net::bind(&client, &SocketAddrUnix::new(longest.as_str()).unwrap()).unwrap();
         net::connect(&client, &SocketAddrUnix::new(path).unwrap()).unwrap();
-        for name in [path, &longest] {
-            std::fs::remove_file(name).unwrap();
-        }
         let (fd, from) = accepted(&listener);
         assert_eq!(from, Endpoint::Unix(String::new()));
         assert_eq!(peer(fd.as_fd()), Ok(from));

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use dovetail_testkit::{Address, Client, Value, until};
+use tempfile::TempDir;
 
 /// An empty folder.
 fn folder(name: &str) -> PathBuf {
@@ -29,26 +30,30 @@ fn text_of(reply: &Value) -> String {
     }
 }
 
-/// The path of a socket must be short, so it is not in the folder.
-fn socket_of(folder: &Path) -> PathBuf {
-    let name = folder.file_name().unwrap_or_default().display();
-    std::env::temp_dir().join(format!("plugins-{}-{name}", std::process::id()))
+/// A path for a socket, with its temporary folder. A path in the target folder can be too long.
+fn socket_path() -> (TempDir, PathBuf) {
+    let folder = tempfile::tempdir().expect("the folder can be created");
+    let path = folder.path().join("socket");
+    (folder, path)
 }
 
-fn command(folder: &Path, options: &str) -> Command {
+fn command(folder: &Path, socket: &Path, options: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"));
     command
         .current_dir(folder)
         .args(["serve", "--port", "0", "--save", "", "--logfile", "log"])
         .arg("--unixsocket")
-        .arg(socket_of(folder))
+        .arg(socket)
         .args(options.split_whitespace());
     command
 }
 
 /// Why the server does not start with these options.
 fn refusal(folder: &Path, options: &str) -> String {
-    let output = command(folder, options).output().expect("the program runs");
+    let (_socket_folder, socket) = socket_path();
+    let output = command(folder, &socket, options)
+        .output()
+        .expect("the program runs");
     assert!(!output.status.success());
     let log = fs::read_to_string(folder.join("log")).unwrap_or_default();
     log + &String::from_utf8_lossy(&output.stderr)
@@ -58,13 +63,16 @@ fn refusal(folder: &Path, options: &str) -> String {
 struct Server {
     process: Child,
     socket: PathBuf,
+    _socket_folder: TempDir,
     client: Client,
 }
 
 impl Server {
     fn start(folder: &Path, options: &str) -> Self {
-        let mut process = command(folder, options).spawn().expect("the program runs");
-        let socket = socket_of(folder);
+        let (socket_folder, socket) = socket_path();
+        let mut process = command(folder, &socket, options)
+            .spawn()
+            .expect("the program runs");
         let client = wait_for("the socket", || {
             let ended = process.try_wait().expect("it is a child");
             assert!(ended.is_none(), "the server has ended: see {folder:?}");
@@ -74,6 +82,7 @@ impl Server {
         let mut server = Self {
             process,
             socket,
+            _socket_folder: socket_folder,
             client,
         };
         server.await_info("loading", "0");
@@ -121,7 +130,6 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.process.kill().ok();
         self.process.wait().ok();
-        fs::remove_file(&self.socket).ok();
     }
 }
 

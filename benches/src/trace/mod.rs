@@ -472,13 +472,6 @@ mod tests {
     use super::files::Folder;
     use super::*;
 
-    fn folder(name: &str) -> PathBuf {
-        let name = format!("dovetail-bench-{name}-{}", std::process::id());
-        let folder = std::env::temp_dir().join(name);
-        fs::create_dir_all(&folder).unwrap();
-        folder
-    }
-
     fn load(folder: &Path, name: &str) -> Result<Vec<Trace>> {
         let selection = TraceSelection {
             folder: Some(folder.to_owned()),
@@ -494,16 +487,16 @@ mod tests {
 
     #[test]
     fn file_replaces_the_built_in_trace_of_the_same_name() {
-        let folder = folder("own");
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path();
         let bytes = format::encode(&small());
         fs::write(folder.join("web12.dvt"), bytes).unwrap();
         fs::write(folder.join("README.md"), "words").unwrap();
-        let own = load(&folder, "web12").unwrap();
-        let unknown = load(&folder, "web13").unwrap_err();
+        let own = load(folder, "web12").unwrap();
+        let unknown = load(folder, "web13").unwrap_err();
         let path = folder.join("web12.dvt").display().to_string();
-        let by_path = load(&folder, &path).unwrap();
+        let by_path = load(folder, &path).unwrap();
         assert_eq!((by_path[0].name(), by_path.len()), (path.as_str(), 1));
-        fs::remove_dir_all(&folder).unwrap();
         assert_eq!(own[0].requests(), small().requests());
         assert_eq!(attribution(&own[0].stats), None);
         assert!(attribution(&Trace::named("web12", 10).unwrap().stats).is_some());
@@ -516,7 +509,8 @@ mod tests {
 
     #[test]
     fn compressed_trace_of_twitter_is_read_up_to_the_limit() {
-        let folder = folder("twitter");
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path();
         let text = "0,a,1,9,0,set,5
 1,a,1,9,0,get,0
 not read
@@ -528,7 +522,6 @@ not read
         let path = folder.join("cluster1.sort.zst");
         fs::write(&path, packed).unwrap();
         let [part, whole] = [2, 3].map(|limit| Trace::named(path.to_str().unwrap(), limit));
-        fs::remove_dir_all(&folder).unwrap();
         assert!(
             part.is_ok_and(|trace| trace.has_ttls()
                 && trace.has_times()
@@ -539,7 +532,8 @@ not read
 
     #[test]
     fn format_reads_files_of_any_name_and_is_checked_against_their_contents() {
-        let folder = folder("format");
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path();
         fs::write(folder.join("queries"), "a b\nc\na b\n").unwrap();
         fs::write(folder.join("own"), format::encode(&small())).unwrap();
         fs::write(folder.join("zeros.csv"), [0; 24]).unwrap();
@@ -573,7 +567,6 @@ not read
             (load("@/zeros.csv", ""), "is not text: pass format="),
             (load("cloudphysics", "csv"), "format= applies to files"),
         ];
-        fs::remove_dir_all(&folder).unwrap();
         for (result, part) in results {
             assert!(result.contains(part), "{result}");
         }
@@ -581,12 +574,12 @@ not read
 
     #[test]
     fn folder_tells_apart_formats_of_one_trace_and_names_unknown_files() {
-        let path = folder("mixed");
+        let temporary = tempfile::tempdir().unwrap();
+        let path = temporary.path();
         for file in ["a.csv", "a.txt", "b.lcs.zst", "c.dat", "README.txt"] {
             fs::write(path.join(file), "").unwrap();
         }
-        let folder = Folder::list(&path, None).unwrap();
-        fs::remove_dir_all(&path).unwrap();
+        let folder = Folder::list(path, None).unwrap();
         let names = Vec::from_iter(folder.traces.iter().map(|(name, _)| name));
         assert_eq!(names, ["a.csv", "a.txt", "b"]);
         assert_eq!(folder.unknown, ["c.dat"]);
@@ -594,7 +587,8 @@ not read
 
     #[test]
     fn file_in_which_no_key_repeats_is_refused() {
-        let folder = folder("unique");
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path();
         let lines = Vec::from_iter((0..200).map(|row| format!("{row},{},512\n", row % 7)));
         fs::write(
             folder.join("rows.csv"),
@@ -606,8 +600,7 @@ not read
             format!("row,key,size\n{}", lines.concat()),
         )
         .unwrap();
-        let [rows, keys] = ["rows", "keys"].map(|name| load(&folder, name));
-        fs::remove_dir_all(&folder).unwrap();
+        let [rows, keys] = ["rows", "keys"].map(|name| load(folder, name));
 
         assert_eq!(keys.unwrap()[0].distinct(), 7);
         let error = format!("{:#}", rows.unwrap_err());
@@ -622,15 +615,16 @@ not read
 
     #[test]
     fn error_names_the_damaged_file() {
-        let folder = folder("sick");
-        let empty = format!("{:#}", load(&folder, "web12").unwrap_err());
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path();
+        let empty = format!("{:#}", load(folder, "web12").unwrap_err());
         let bytes = format::encode(&small());
         fs::write(folder.join("torn.dvt"), &bytes[..60]).unwrap();
-        let torn = format!("{:#}", load(&folder, "torn").unwrap_err());
+        let torn = format!("{:#}", load(folder, "torn").unwrap_err());
         fs::create_dir(folder.join("dir.dvt.zst")).unwrap();
-        let unreadable = format!("{:#}", load(&folder, "dir").unwrap_err());
-        fs::remove_dir_all(&folder).unwrap();
-        let gone = format!("{:#}", load(&folder, "web12").unwrap_err());
+        let unreadable = format!("{:#}", load(folder, "dir").unwrap_err());
+        fs::remove_dir_all(folder).unwrap();
+        let gone = format!("{:#}", load(folder, "web12").unwrap_err());
         assert!(empty.contains("contains no trace"), "{empty}");
         assert!(
             torn.contains("torn.dvt: ends after 1 of 3 records"),

@@ -6,10 +6,10 @@
 //! The chunks can also be read backwards, which finds the next read of each key. Only Belady's algorithm needs that, so
 //! the positions of the next reads are appended to the file when they are first asked for.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{BufWriter, Write as _};
 use std::os::unix::fs::FileExt as _;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, Result};
 
@@ -159,15 +159,9 @@ fn decode_operation(record: &[u8]) -> Request {
     }
 }
 
+/// A file without a name. It disappears with the process, however that ends.
 pub(super) fn temporary_file() -> Result<File> {
-    static FILES: AtomicU32 = AtomicU32::new(0);
-    let number = FILES.fetch_add(1, Ordering::Relaxed);
-    let name = format!("dovetail-trace-{}-{number}", std::process::id());
-    let path = std::env::temp_dir().join(name);
-    let file = File::create_new(&path).context(NO_ROOM)?;
-    // Without a name, the file disappears with the process, however that ends.
-    fs::remove_file(&path)?;
-    Ok(file)
+    tempfile::tempfile().context(NO_ROOM)
 }
 
 /// A spool that is being written. It takes either accesses or operations, never both.

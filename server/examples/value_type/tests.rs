@@ -5,26 +5,23 @@ use dovetail_engine::config::{Config, DisklessLoad, SavePoints, SnapshotMethod, 
 use dovetail_server::{Backends, Server};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
+use tempfile::TempDir;
 
 /// The reply of STATS.GET after 1.5 and 4 were added.
 const TWO_NUMBERS: &str = "*6 $5 count :2 $3 sum $3 5.5 $3 max $1 4";
 
 /// A folder for the files of one server. Dropping the value removes it.
-struct Folder(PathBuf);
+struct Folder(TempDir);
 
 impl Folder {
-    fn new(name: &str) -> Self {
-        let name = format!("dovetail-value-type-{}-{name}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&path).unwrap();
-        Self(path)
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
     }
 
     /// Starts a server that keeps its snapshot and its log in this folder.
     fn start(&self, backends: Backends) -> Server {
-        let path = |name| Text::from(self.0.join(name).to_str().unwrap());
+        let path = |name| Text::from(self.0.path().join(name).to_str().unwrap());
         let mut config = Config::default();
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr();
         config.network.port = free.unwrap().port();
@@ -39,14 +36,8 @@ impl Folder {
     }
 
     fn await_log(&self, text: &str) {
-        let log = || std::fs::read_to_string(self.0.join("log")).unwrap();
+        let log = || std::fs::read_to_string(self.0.path().join("log")).unwrap();
         until(text, || log().contains(text));
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ignored = std::fs::remove_dir_all(&self.0);
     }
 }
 
@@ -78,7 +69,7 @@ fn follow(replica: &Server, primary: &Server) {
 
 #[test]
 fn values_survive_restarts_even_without_their_module() {
-    let folder = Folder::new("restarts");
+    let folder = Folder::new();
     let server = folder.start(backends());
     for command in ["STATS.ADD k 1.5", "STATS.ADD k 4", "SAVE"] {
         await_reply(&server, command, "+OK");
@@ -101,7 +92,7 @@ fn values_survive_restarts_even_without_their_module() {
 
 #[test]
 fn a_replica_gets_the_snapshot_and_then_the_changes() {
-    let folders = [Folder::new("primary"), Folder::new("replica")];
+    let folders = [Folder::new(), Folder::new()];
     let [primary, replica] = folders.each_ref().map(|folder| folder.start(backends()));
     await_reply(&primary, "STATS.ADD k 1.5", "+OK");
     follow(&replica, &primary);
@@ -113,7 +104,7 @@ fn a_replica_gets_the_snapshot_and_then_the_changes() {
 
 #[test]
 fn both_operators_are_told_if_a_replica_lacks_the_module() {
-    let [own, plain] = [Folder::new("own"), Folder::new("plain")];
+    let [own, plain] = [Folder::new(), Folder::new()];
     let primary = own.start(backends());
     let replica = plain.start(Backends::default());
     await_reply(&primary, "STATS.ADD k 1.5", "+OK");

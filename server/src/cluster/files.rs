@@ -297,14 +297,12 @@ fn is_at(file: &File, path: &Path) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_folder::Folder;
+    use tempfile::TempDir;
 
-    impl Folder {
-        fn open(&self) -> (NodeFile, JournalFile) {
-            let file = NodeFile::open(&self.0.join("nodes.conf")).unwrap();
-            let journal = JournalFile::new(file.path());
-            (file, journal)
-        }
+    fn open_in(folder: &TempDir) -> (NodeFile, JournalFile) {
+        let file = NodeFile::open(&folder.path().join("nodes.conf")).unwrap();
+        let journal = JournalFile::new(file.path());
+        (file, journal)
     }
 
     /// `nodes.conf` of a node that has voted in `epoch`.
@@ -317,8 +315,8 @@ mod tests {
 
     #[test]
     fn file_stays_locked_while_it_is_replaced_again_and_again() {
-        let folder = Folder::new();
-        let (mut file, _) = folder.open();
+        let folder = tempfile::tempdir().unwrap();
+        let (mut file, _) = open_in(&folder);
         let (record, mut journal) = file.read().unwrap();
         assert_eq!(record, ClusterRecord::default());
         let path = file.path().to_owned();
@@ -341,17 +339,17 @@ mod tests {
         );
         drop(file);
         assert!(!is_locked());
-        let damaged = folder.open().0.read().unwrap_err();
+        let damaged = open_in(&folder).0.read().unwrap_err();
         let name = format!("{}: line 1 of the cluster", path.display());
         assert!(damaged.to_string().starts_with(&name), "{damaged}");
     }
 
     #[test]
     fn a_restart_reads_the_last_version_in_the_journal() {
-        let folder = Folder::new();
-        fs::write(folder.0.join("nodes.conf"), text(0)).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("nodes.conf"), text(0)).unwrap();
         for epoch in 1..6 {
-            let (file, mut on_disk) = folder.open();
+            let (file, mut on_disk) = open_in(&folder);
             let (record, mut journal) = file.read().unwrap();
             assert_eq!(record.last_vote_epoch, epoch - 1);
             // The second one needs a larger file.
@@ -361,15 +359,15 @@ mod tests {
                 .write(&journal.next(&(text(epoch) + &padding)))
                 .unwrap();
         }
-        fs::write(folder.0.join("nodes.conf"), text(8)).unwrap();
-        let (record, _) = folder.open().0.read().unwrap();
+        fs::write(folder.path().join("nodes.conf"), text(8)).unwrap();
+        let (record, _) = open_in(&folder).0.read().unwrap();
         assert_eq!(record.last_vote_epoch, 8, "an edited file counts");
     }
 
     #[test]
     fn without_a_journal_the_file_itself_is_replaced() {
-        let folder = Folder::new();
-        let (file, _) = folder.open();
+        let folder = tempfile::tempdir().unwrap();
+        let (file, _) = open_in(&folder);
         let (_, mut journal) = file.read().unwrap();
         let path = file.path().to_owned();
         let files = Files::new(file);
@@ -387,21 +385,21 @@ mod tests {
         assert_eq!(done.present, None);
         assert_eq!(fs::read_to_string(&path).unwrap(), text(1));
         drop(files);
-        let (record, _) = folder.open().0.read().unwrap();
+        let (record, _) = open_in(&folder).0.read().unwrap();
         assert_eq!(record.last_vote_epoch, 2);
     }
 
     #[test]
     fn a_journal_that_was_removed_is_made_again() {
-        let folder = Folder::new();
-        let (file, mut on_disk) = folder.open();
+        let folder = tempfile::tempdir().unwrap();
+        let (file, mut on_disk) = open_in(&folder);
         let (_, mut journal) = file.read().unwrap();
         on_disk.write(&journal.next("one")).unwrap();
         let path = journal_path(file.path());
         fs::remove_file(&path).unwrap();
         on_disk.write(&journal.next("two")).unwrap();
         assert!(path.is_file());
-        fs::remove_dir_all(&folder.0).unwrap();
+        fs::remove_dir_all(folder.path()).unwrap();
         let version = journal.next("three");
         assert!(on_disk.write(&version).is_err() && on_disk.close(&version).is_err());
     }

@@ -2,17 +2,18 @@
 //!
 //! A killed server cannot remove its folder. Each server therefore locks its own, and removes those that nobody has locked.
 
-use dovetail_backends::sys::entropy;
 use std::ffi::OsStr;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const PREFIX: &str = "dovetail-test-server-";
-/// The number of random hexadecimal digits behind the prefix.
-const NAME_DIGITS: usize = 16;
+/// The number of random letters and digits behind the prefix.
+const RANDOM_CHARS: usize = 12;
+/// Without it, a word that somebody has chosen could pass for the random part.
+const SUFFIX: &str = ".tmp";
 /// A younger folder may belong to a server that is about to lock it.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 /// How often the removal is tried. It fails if another thread creates a file at the same moment.
@@ -26,11 +27,16 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    pub(super) fn create() -> anyhow::Result<Self> {
-        let name = format!("{PREFIX}{:0NAME_DIGITS$x}", entropy::seed()?);
-        let path = fs::canonicalize(std::env::temp_dir())?.join(name);
-        DirBuilder::new().mode(0o700).create(&path)?;
+    pub(super) fn create() -> io::Result<Self> {
+        let folder = tempfile::Builder::new()
+            .prefix(PREFIX)
+            .rand_bytes(RANDOM_CHARS)
+            .suffix(SUFFIX)
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(fs::canonicalize(std::env::temp_dir())?)?;
 
+        // `TempDir` would try the removal only once.
+        let path = folder.keep();
         let lock = protect(&path);
         Ok(Self { path, _lock: lock })
     }
@@ -95,9 +101,9 @@ pub(super) fn remove_abandoned(own: &Path) {
 /// Whether [`Folder::create`] could have chosen this name. A name that only begins with the prefix is somebody's own.
 fn has_private_name(path: &Path) -> bool {
     let name = path.file_name().and_then(OsStr::to_str);
-    let digits = name.and_then(|name| name.strip_prefix(PREFIX));
-    digits.is_some_and(|digits| {
-        digits.len() == NAME_DIGITS && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+    let random = name.and_then(|name| name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX));
+    random.is_some_and(|random| {
+        random.len() == RANDOM_CHARS && random.bytes().all(|byte| byte.is_ascii_alphanumeric())
     })
 }
 

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, LazyLock, Mutex};
 use std::time::{Duration, Instant};
+use tempfile::TempDir;
 
 pub(super) const KB: usize = 1 << 10;
 pub(super) const MB: usize = 1 << 20;
@@ -72,18 +73,20 @@ impl WakeFlag {
 
 /// A path for the folder of a store. Neither it nor its parent exists at first, and both are removed at the end.
 #[derive(Debug)]
-pub(super) struct Folder(PathBuf);
+pub(super) struct Folder {
+    path: PathBuf,
+    _root: TempDir,
+}
 
 impl Folder {
     pub(super) fn new() -> Self {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        let number = COUNT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("dovetail-cold-{}-{number}", std::process::id());
-        Self(std::env::temp_dir().join(name).join("tiered"))
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("parent/tiered");
+        Self { path, _root: root }
     }
 
     pub(super) fn path(&self) -> &Path {
-        &self.0
+        &self.path
     }
 
     /// Opens a store in this folder, and does not start it.
@@ -96,7 +99,7 @@ impl Folder {
         backend: ColdStoreEntry,
         wake: Arc<WakeFlag>,
     ) -> ColdResult<Box<dyn ColdStore>> {
-        let folder = self.0.clone();
+        let folder = self.path.clone();
         (backend.open)(ColdSettings {
             folder,
             wake,
@@ -105,7 +108,7 @@ impl Folder {
     }
 
     pub(super) fn files(&self) -> Vec<PathBuf> {
-        let entries = fs::read_dir(&self.0).into_iter().flatten();
+        let entries = fs::read_dir(&self.path).into_iter().flatten();
         entries.map(|entry| entry.unwrap().path()).collect()
     }
 
@@ -119,19 +122,12 @@ impl Folder {
     /// Copies the files as they are now, which is what a killed process leaves behind.
     pub(super) fn copy(&self) -> Self {
         let copy = Self::new();
-        fs::create_dir_all(&copy.0).unwrap();
+        fs::create_dir_all(&copy.path).unwrap();
         for file in self.files() {
-            let copied = fs::copy(&file, copy.0.join(file.file_name().unwrap()));
+            let copied = fs::copy(&file, copy.path.join(file.file_name().unwrap()));
             assert!(copied.is_ok() || !file.exists(), "{copied:?}");
         }
         copy
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        // Ignore errors: files that stay in a temporary folder do no harm.
-        drop(self.0.parent().map(fs::remove_dir_all));
     }
 }
 

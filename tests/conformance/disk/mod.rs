@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use tempfile::TempDir;
 
 /// The longest time for a background job of a real disk.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,19 +42,16 @@ trait TestFolder {
 /// A real folder.
 struct SystemFolder {
     disk: SystemDisk,
-    folder: PathBuf,
+    folder: TempDir,
 }
 
 impl TestFolder for SystemFolder {
     type Backend = SystemDisk;
 
-    fn new(name: &str) -> Self {
-        let name = format!("dovetail-disk-{}-{name}", std::process::id());
-        let folder = std::env::temp_dir().join(name);
-        std::fs::create_dir(&folder).unwrap();
+    fn new(_name: &str) -> Self {
         Self {
             disk: SystemDisk::new(),
-            folder,
+            folder: tempfile::tempdir().unwrap(),
         }
     }
 
@@ -62,7 +60,7 @@ impl TestFolder for SystemFolder {
     }
 
     fn folder(&self) -> &Path {
-        &self.folder
+        self.folder.path()
     }
 
     fn set_wake(&mut self, wake: Arc<dyn Wake>) {
@@ -75,13 +73,6 @@ impl TestFolder for SystemFolder {
 
     fn reopen(&mut self) {
         self.disk = SystemDisk::new();
-    }
-}
-
-impl Drop for SystemFolder {
-    fn drop(&mut self) {
-        // Ignore errors: files that stay in a temporary folder do no harm.
-        drop(std::fs::remove_dir_all(&self.folder));
     }
 }
 

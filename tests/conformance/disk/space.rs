@@ -2,8 +2,9 @@
 
 use dovetail_backends::disk::SystemDisk;
 use dovetail_seam::disk::{Disk, Open, Sync};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
+use tempfile::TempDir;
 
 /// The size of the small file system: a few pages.
 const SMALL_BYTES: usize = 64 * 1024;
@@ -21,16 +22,15 @@ fn a_full_device_gives_enospc() {
 }
 
 /// A mounted file system. It is unmounted when this value is dropped.
-struct Mounted(PathBuf);
+struct Mounted(TempDir);
 
 impl Mounted {
     fn new() -> Self {
-        let folder = std::env::temp_dir().join(format!("dovetail-small-{}", std::process::id()));
-        std::fs::create_dir(&folder).unwrap();
+        let folder = tempfile::tempdir().unwrap();
         let size = format!("size={SMALL_BYTES}");
         let done = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &size, "tmpfs"])
-            .arg(&folder)
+            .arg(folder.path())
             .output();
         let mounted = Self(folder);
         let done = done.unwrap();
@@ -41,8 +41,7 @@ impl Mounted {
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        drop(Command::new("umount").arg("-l").arg(&self.0).status());
-        drop(std::fs::remove_dir(&self.0));
+        drop(Command::new("umount").arg("-l").arg(self.0.path()).status());
     }
 }
 
@@ -51,7 +50,9 @@ impl Drop for Mounted {
 fn with_root_a_full_file_system_accepts_what_fits_and_recovers() {
     let mounted = Mounted::new();
     let mut disk = SystemDisk::new();
-    let file = disk.open(&mounted.0.join("a"), Open::Create).unwrap();
+    let file = disk
+        .open(&mounted.0.path().join("a"), Open::Create)
+        .unwrap();
     let bytes = vec![7; 2 * SMALL_BYTES];
     let mut taken = 0;
     let error = loop {

@@ -25,8 +25,9 @@ use dovetail_seam::persistence::{PersistenceEntry, SharedDisk};
 use dovetail_tests::sim::SimDisk;
 use fixture::Fixture;
 use std::cell::RefCell;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
+use tempfile::TempDir;
 
 /// A folder on some disk.
 trait TestFolder {
@@ -43,20 +44,17 @@ trait TestFolder {
 }
 
 /// A real folder.
-struct SystemFolder(PathBuf);
+struct SystemFolder(TempDir);
 
 impl TestFolder for SystemFolder {
     const HAS_THREADS: bool = true;
 
-    fn new(name: &str) -> Self {
-        let name = format!("dovetail-persistence-{}-{name}", std::process::id());
-        let folder = std::env::temp_dir().join(name);
-        std::fs::create_dir(&folder).unwrap();
-        Self(folder)
+    fn new(_name: &str) -> Self {
+        Self(tempfile::tempdir().unwrap())
     }
 
     fn folder(&self) -> &Path {
-        &self.0
+        self.0.path()
     }
 
     fn disk(&mut self) -> SharedDisk {
@@ -69,13 +67,6 @@ impl TestFolder for SystemFolder {
 
     fn contents(&self, path: &Path) -> Vec<u8> {
         std::fs::read(path).unwrap()
-    }
-}
-
-impl Drop for SystemFolder {
-    fn drop(&mut self) {
-        // Ignore errors: files that stay in a temporary folder do no harm.
-        drop(std::fs::remove_dir_all(&self.0));
     }
 }
 

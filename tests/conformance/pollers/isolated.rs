@@ -206,7 +206,8 @@ fn a_forked_child_does_not_keep_connections_open<P: SocketPoller>() {
 }
 
 fn unix_and_ipv6_clients_are_served<P: SocketPoller>() {
-    let path = std::env::temp_dir().join(format!("dovetail-{}.sock", std::process::id()));
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("socket");
     let path = path.to_str().unwrap();
     let mut fixture = Fixture::<KernelSockets<P>>::bare();
     let listen_socket = socket::listen_unix(path, 0o700, 511).unwrap();
@@ -245,5 +246,4 @@ fn unix_and_ipv6_clients_are_served<P: SocketPoller>() {
             fixture.connections[&out].connected == Some(Ok(()))
         });
     }
-    std::fs::remove_file(path).unwrap();
 }

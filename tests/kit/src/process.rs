@@ -4,13 +4,12 @@
 use std::collections::VecDeque;
 use std::env;
 use std::fs::{self, File, OpenOptions};
-use std::io::{ErrorKind, Write};
+use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
@@ -23,9 +22,7 @@ use crate::value::Value;
 
 /// A temporary folder. It is removed when this value is dropped, unless the test has failed.
 #[derive(Debug)]
-pub struct TempDir {
-    path: PathBuf,
-}
+pub struct TempDir(tempfile::TempDir);
 
 impl TempDir {
     /// Creates a new temporary folder.
@@ -41,32 +38,21 @@ impl TempDir {
     /// # Errors
     /// When it cannot be created, or `parent` does not exist.
     pub fn new_in(parent: &Path) -> Result<Self> {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let parent = std::path::absolute(parent)?;
-        loop {
-            let number = NEXT.fetch_add(1, Ordering::Relaxed);
-            let path = parent.join(format!("dovetail-tmp-{}-{number}", std::process::id()));
-            match fs::create_dir(&path) {
-                Ok(()) => return Ok(Self { path }),
-                // A failed test with the same process id has left it behind.
-                Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                Err(error) => return Err(error).context(format!("making {}", path.display())),
-            }
-        }
+        let folder =
+            tempfile::TempDir::with_prefix_in("dovetail-tmp-", std::path::absolute(parent)?);
+        folder.map(Self).context("making a temporary folder")
     }
 
     /// Its path.
     #[must_use]
     pub fn path(&self) -> &Path {
-        &self.path
+        self.0.path()
     }
 }
 
 impl Drop for TempDir {
     fn drop(&mut self) {
-        if !std::thread::panicking() {
-            fs::remove_dir_all(&self.path).unwrap_or_default();
-        }
+        self.0.disable_cleanup(std::thread::panicking());
     }
 }
 

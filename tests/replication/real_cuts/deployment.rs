@@ -193,8 +193,10 @@ impl<'a> Deployment<'a> {
 
     /// Copies the logs to a folder that stays. Returns a sentence that names it.
     pub(super) fn keep_logs(&self) -> String {
-        let folder = std::env::temp_dir().join(format!("dovetail-cuts-{}", std::process::id()));
-        fs::create_dir_all(&folder).ok();
+        let folder = match tempfile::TempDir::with_prefix("dovetail-cuts-") {
+            Ok(folder) => folder.keep(),
+            Err(error) => return format!("the logs of the hosts cannot be kept: {error}"),
+        };
         for (host, process) in self.processes.iter().enumerate() {
             fs::copy(process.log_path(), folder.join(format!("host-{host}.log"))).ok();
         }

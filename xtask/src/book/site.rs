@@ -248,38 +248,33 @@ fn folder_page(root: &Path, folder: &Path) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::path::Path;
-    use std::{env, fs, process};
 
     use super::{Result, Site};
 
     /// Collects the site of a repository that has only these files.
-    fn site_of(test: &str, files: &[(&str, &str)]) -> Result<Site> {
-        let root = env::temp_dir().join(format!("dovetail-book-{test}-{}", process::id()));
+    fn site_of(files: &[(&str, &str)]) -> Result<Site> {
+        let root = tempfile::tempdir().unwrap();
         for (path, text) in files {
-            let path = root.join(path);
+            let path = root.path().join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
-        let site = Site::collect(&root);
-        fs::remove_dir_all(root).unwrap();
-        site
+        Site::collect(root.path())
     }
 
     #[test]
     fn links_lead_to_the_places_of_their_targets() {
         let notes = "[a](../README.md#top) [b](notes.html) [c](https://example.org) [d](gone.md)";
-        let site = site_of(
-            "links",
-            &[
-                ("docs/SUMMARY.md", "- [Notes](notes.md)\n"),
-                ("docs/notes.md", notes),
-                ("docs/notes.html", r#"<a href="../src/lib.rs#L7">"#),
-                ("docs/chart.svg", "<svg/>"),
-                ("README.md", r#"<img src="docs/chart.svg"> [e](src)"#),
-                ("src/lib.rs", "fn f() {}\n"),
-            ],
-        )
+        let site = site_of(&[
+            ("docs/SUMMARY.md", "- [Notes](notes.md)\n"),
+            ("docs/notes.md", notes),
+            ("docs/notes.html", r#"<a href="../src/lib.rs#L7">"#),
+            ("docs/chart.svg", "<svg/>"),
+            ("README.md", r#"<img src="docs/chart.svg"> [e](src)"#),
+            ("src/lib.rs", "fn f() {}\n"),
+        ])
         .unwrap();
         let file = |place: &str| str::from_utf8(&site.files[Path::new(place)]).unwrap();
 
@@ -305,14 +300,11 @@ mod tests {
 
     #[test]
     fn a_page_that_the_summary_omits_is_an_error() {
-        let site = site_of(
-            "omitted",
-            &[
-                ("docs/SUMMARY.md", "- [One](one.md)\n"),
-                ("docs/one.md", "[two](more/two.md)"),
-                ("docs/more/two.md", ""),
-            ],
-        );
+        let site = site_of(&[
+            ("docs/SUMMARY.md", "- [One](one.md)\n"),
+            ("docs/one.md", "[two](more/two.md)"),
+            ("docs/more/two.md", ""),
+        ]);
         let error = site.err().unwrap().to_string();
         assert_eq!(error, "add docs/more/two.md to docs/SUMMARY.md");
     }

@@ -11,13 +11,13 @@ use std::env;
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::{self, Stdio};
+use std::process::Stdio;
 
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::redis;
 use crate::setup::{self, start_afresh};
-use crate::workspace::{Workspace, apt_install, output_of, program, remove_folder};
+use crate::workspace::{Workspace, apt_install, output_of, program};
 use results::{ResultFormat, Results};
 use sources::Source;
 
@@ -151,13 +151,12 @@ fn test(workspace: &Workspace, client: &Client, server: &Path) -> Result<()> {
     let expected = results::expected_failures(&list)?;
 
     // The tests create Unix sockets here. A path in the target folder can be too long for them.
-    let scratch = env::temp_dir().join(format!("dovetail-client-suite-{}", process::id()));
+    let scratch = tempfile::TempDir::with_prefix("dovetail-client-suite-")?;
     let logs = workspace.target.join("x/client-suites").join(client.name);
-    let output = prepare(workspace, client, server, &scratch)
-        .and_then(|()| run_script(workspace, client, &scratch, &logs));
-    remove_folder(&scratch)?;
+    prepare(workspace, client, server, scratch.path())?;
+    let output = run_script(workspace, client, scratch.path(), &logs)?;
 
-    let results = Results::parse(&output?, &client.format)?;
+    let results = Results::parse(&output, &client.format)?;
     let problems = results.problems(&expected, client.tests_min);
     println!("test result: {}: {results}", client.name);
     ensure!(
@@ -180,7 +179,6 @@ fn prepare(workspace: &Workspace, client: &Client, server: &Path, scratch: &Path
 
     let installed = setup::folder(workspace);
     let bin = scratch.join("bin");
-    start_afresh(scratch)?;
     fs::create_dir(&bin)?;
     symlink(server, bin.join("redis-server"))?;
     let cli = installed.join("redis88/bin/redis-cli");

@@ -76,14 +76,14 @@ pub struct Completion {
 /// use dovetail_seam::cold::ColdSettings;
 /// use std::sync::Arc;
 ///
-/// let folder = std::env::temp_dir().join(format!("dovetail-block-io-{}", std::process::id()));
-/// let settings = ColdSettings { folder: folder.clone(), wake: Arc::new(Waker::new()?), descriptors: 100 };
+/// let parent = tempfile::tempdir()?;
+/// let folder = parent.path().join("tiered");
+/// let settings = ColdSettings { folder, wake: Arc::new(Waker::new()?), descriptors: 100 };
 /// let mut io = SystemIo::new(settings, ReadsBy::Threads)?;
 /// assert!(io.open()?.is_empty());
 /// io.start(Request { token: 7, file: FileId(0), operation: Operation::Create });
 /// let completion = io.wait();
 /// assert_eq!((completion.request.token, completion.result), (7, Ok(())));
-/// # std::fs::remove_dir_all(folder)?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub trait BlockIo: fmt::Debug {

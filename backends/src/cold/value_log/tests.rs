@@ -346,7 +346,8 @@ fn many_reads_are_spread_over_iterations_so_that_other_requests_do_not_wait_long
 
 #[test]
 fn ended_read_makes_the_eventfd_of_the_loop_readable() {
-    let folder = std::env::temp_dir().join(format!("dovetail-log-{}", std::process::id()));
+    let parent = tempfile::tempdir().unwrap();
+    let folder = parent.path().join("tiered");
     let waker = Arc::new(Waker::new().unwrap());
     let settings = ColdSettings {
         folder: folder.clone(),

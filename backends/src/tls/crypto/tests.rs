@@ -137,11 +137,10 @@ fn a_certificate_names_its_user_in_the_first_common_name_or_in_uris() {
 
 #[test]
 fn changed_files_are_noticed() {
-    let folder = std::env::temp_dir().join(format!("dovetail-tls-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let copy = |from: &str, to: &str| -> PathBuf {
-        std::fs::copy(format!("{FOLDER}{from}"), folder.join(to)).unwrap();
-        folder.join(to)
+        std::fs::copy(format!("{FOLDER}{from}"), folder.path().join(to)).unwrap();
+        folder.path().join(to)
     };
     let path = |path: PathBuf| Text::from(path.to_str().unwrap());
     let mut tls = server("rsa.crt", "rsa-pkcs1.key");
@@ -150,7 +149,6 @@ fn changed_files_are_noticed() {
     assert!(!credentials.has_changed_files());
     copy("ec.crt", "own.crt");
     assert!(credentials.has_changed_files());
-    std::fs::remove_dir_all(&folder).unwrap();
 }
 
 /// Both ends of a connection. The server's certificate is also the only trusted one.

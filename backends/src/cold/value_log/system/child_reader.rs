@@ -111,12 +111,12 @@ mod tests {
     #[test]
     #[ignore = "needs io_uring"]
     fn reads_end_with_an_error_when_the_ring_breaks() {
-        let path = std::env::temp_dir().join(format!("dovetail-ring-{}", std::process::id()));
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("values");
         let files = [(
             FileId(0),
             Arc::new(DirectFile::create(&path, crate::sys::direct::IoMode::Direct).unwrap()),
         )];
-        std::fs::remove_file(&path).unwrap();
         let mut reader = ChildReader::new(files.into()).unwrap();
         let no_ring = std::fs::File::open("/dev/null").unwrap();
         let ring = reader.ring.redirect_for_test(no_ring);
