@@ -1,9 +1,10 @@
 //! The poller over io_uring(7): multishot requests, and one system call per iteration.
 //!
-//! Shape: each connection has a multishot receive into a small shared pool of buffers, and each listener a
-//! multishot accept. Replies are submitted together with the next wait, as try-sends: they complete only if
-//! the kernel could not send everything at once. The rest is then sent by a normal request.
-//! Invariants: the kernel has at most one send of a connection. A connection never has a receive into the pool
+//! Shape: each connection has a multishot receive into a small shared pool of buffers, and each listener an
+//! accept request. Replies are submitted together with the next wait, as try-sends: they complete only if the kernel
+//! could not send everything at once. The rest is sent as with epoll, whenever the ring reports room in the socket.
+//! The kernel reads ahead, so input beyond a connection's share is buffered; see `receiving`.
+//! Invariants: nothing is sent on a connection while its try-send is queued. A connection never has a receive into the pool
 //! and one into the engine's buffer at the same time. The `Closed` event of a connection waits until the ring
 //! has no request for it: otherwise a request could hit a new client with the same descriptor number.
 //! Cost: one system call per iteration, none per message, and two requests per large value.
@@ -20,11 +21,12 @@ use super::sockets::{
 use super::threads::SystemPoller;
 use crate::sys::ring::{Completion, Features, FinishedSend, Lease, Outcome, Ring, features};
 use crate::sys::{process, socket};
+use bytes::BytesMut;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    Close, Event, Poller, PollerStats, Reading, SocketOptions, Switchable, SystemError, Target,
-    Wake,
+    Close, Event, Poller, PollerStats, Reading, Share, SocketOptions, Switchable, SystemError,
+    Target, Wake,
 };
 use listeners::listener_token;
 use std::collections::VecDeque;
@@ -41,8 +43,8 @@ const IDLE_AFTER: Micros = Micros::from_millis(20);
 const DIRECT_BYTES: usize = 8 * 1024;
 /// The token that identifies completions of the waker's eventfd.
 const WAKER_TOKEN: u64 = NO_CONN_SLOT as u64;
-/// Marks the token of an `io_uring` request that waits until an outgoing connection is established.
-const CONNECT_FLAG: u64 = 1 << 60;
+/// Marks the token of an `io_uring` request that waits until a socket is writable.
+const WRITABLE_FLAG: u64 = 1 << 60;
 
 /// The `io_uring` poller, using all features that the kernel has.
 pub type IoUring = Uring<false>;
@@ -55,11 +57,14 @@ pub struct Uring<const MINIMAL: bool> {
     ring: Ring,
     sockets: Sockets,
     done: VecDeque<Completion>,
+    /// How many entries of `done` belong to the current round, which may take several iterations. Receives restart only
+    /// between rounds, or the first connections would get the free buffers again and again.
+    round_left: usize,
     sent: Vec<FinishedSend>,
     /// The range of the receive pool that the engine is reading: the last event borrows it.
     lease: Option<Lease>,
     /// Holds a connection's buffered input while the engine reads it through the last event.
-    kept: Vec<u8>,
+    kept: BytesMut,
     /// Number of the current batch: the requests between two waits. Starts at 1.
     batch: u64,
     /// Connections to close gracefully, after the replies of this iteration were submitted.
@@ -90,20 +95,39 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         }
     }
 
-    /// Sends the next waiting reply, unless a send is under way.
-    fn send_next(&mut self, id: ConnId) {
+    /// Asks the ring to report when the socket is writable, if the connection waits for that.
+    fn watch_writable(&mut self, id: ConnId) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
             return;
         };
-        let is_free = conn.requests.sending == 0 && conn.requests.batch != self.batch;
-        let is_written = matches!(conn.phase, Phase::Open | Phase::EndOfInput | Phase::Closing);
-        if !is_written || !is_free || self.is_releasing {
+        let waits = conn.phase == Phase::Connecting || conn.unsent() > 0;
+        if waits && !conn.requests.awaits_writable && !self.is_releasing {
+            conn.requests.awaits_writable = true;
+            self.ring
+                .watch_writable(conn.fd.as_fd(), id.to_bits() | WRITABLE_FLAG);
+        }
+    }
+
+    /// Sends queued replies, unless the socket is known to be full.
+    fn flush(&mut self, id: ConnId) {
+        let Some(conn) = self.sockets.table.get_mut(id) else {
+            return;
+        };
+        if conn.requests.awaits_writable || self.is_releasing {
             return;
         }
-        if let Some((reply, sent)) = conn.output.pop() {
-            conn.requests.sending = reply.len() - sent;
-            self.ring.send(conn.fd.as_fd(), id.to_bits(), reply, sent);
+        debug_assert_ne!(
+            conn.requests.batch, self.batch,
+            "the queued try-send must come first"
+        );
+
+        match conn.send_queued(self.ring.calls_mut()) {
+            Err(fault) => return self.fail(id, fault),
+            Ok(None) => {}
+            Ok(Some(_)) if conn.can_finish_closing() => return self.end_connection(id),
+            Ok(Some(progress)) => self.sockets.report(progress),
         }
+        self.watch_writable(id);
     }
 
     /// Ends a connection at once: shuts down its socket and cancels its requests.
@@ -118,12 +142,12 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         conn.requests.was_connecting = conn.end();
         self.ring.count_call();
         socket::shut_down(&conn.fd);
-        let is_connecting = conn.requests.is_connecting;
-        let has_memory = conn.requests.is_filling || conn.requests.sending > 0;
+        let awaits_writable = conn.requests.awaits_writable;
+        let has_memory = conn.requests.is_filling;
 
         self.stop_receiving(id);
-        if is_connecting {
-            self.ring.cancel(id.to_bits() | CONNECT_FLAG);
+        if awaits_writable {
+            self.ring.cancel(id.to_bits() | WRITABLE_FLAG);
         }
         if has_memory {
             self.ring.cancel_held(id.to_bits());
@@ -146,11 +170,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         if requests.batch == batch {
             // A non-blocking send in this batch still uses the descriptor: check again after the batch.
             self.after_batch.push(id);
-        } else if !requests.is_receiving
-            && !requests.is_filling
-            && !requests.is_connecting
-            && requests.sending == 0
-        {
+        } else if !requests.is_receiving && !requests.is_filling && !requests.awaits_writable {
             conn.requests.is_end_reported = true;
             let event = conn.last_event(conn.requests.was_connecting);
             self.sockets.report(event);
@@ -186,76 +206,59 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         self.sent = sent;
         for id in std::mem::take(&mut self.after_batch) {
             self.report_end_when_released(id);
-            self.send_next(id);
+            self.flush(id);
         }
+
+        // Output does not wait behind input, which may take several iterations: a replica would fall behind.
+        let mut done = std::mem::take(&mut self.done);
+        done.retain(|completion| {
+            let is_writable = completion.token & WRITABLE_FLAG != 0;
+            if is_writable {
+                self.on_writable(ConnId::from_bits(completion.token & !WRITABLE_FLAG));
+            }
+            !is_writable
+        });
+        self.done = done;
         Ok(())
     }
 
-    /// Processes the completion of a send. A non-blocking send (try-send) completes only if it has left bytes
-    /// unsent.
+    /// Processes a try-send that has left bytes unsent.
     fn on_sent(&mut self, finished: FinishedSend) {
         let id = ConnId::from_bits(finished.token);
-        let Some(conn) = self.sockets.table.get_mut(id) else {
-            self.ring.recycle(finished.reply);
-            return;
+        let conn = self.sockets.table.get_mut(id);
+        let Some(conn) = conn.filter(|conn| conn.phase != Phase::Ended) else {
+            return self.ring.recycle(finished.reply);
         };
 
-        if !finished.was_try_send {
-            conn.requests.sending = 0;
-        }
-        if conn.phase == Phase::Ended {
-            self.ring.recycle(finished.reply);
-            self.report_end_when_released(id);
-            return;
-        }
-
         match finished.errno {
-            None | Some(libc::EAGAIN | libc::EINTR | libc::ECANCELED) => {}
+            None | Some(libc::EAGAIN | libc::EINTR | libc::ECANCELED) => {
+                conn.output.push_front(finished.reply, finished.sent)
+            }
             Some(errno) => {
                 self.ring.recycle(finished.reply);
-                let fault = SystemError { op: "send", errno };
-                // If the peer has gone, drop the output but keep the connection until its last
-                // input is read.
-                if conn.outlives(fault) {
-                    self.sockets.report(Event::Drained { conn: id });
-                } else {
-                    self.fail(id, fault);
+                if let Err(fault) = conn.on_send_failed(SystemError::new("send", errno)) {
+                    return self.fail(id, fault);
                 }
-                return;
             }
         }
 
-        if finished.sent == finished.reply.len() {
-            self.ring.recycle(finished.reply);
-        } else {
-            conn.output.push_front(finished.reply, finished.sent);
-        }
-
-        let unsent = conn.unsent();
-        if unsent > 0 {
-            if finished.was_try_send {
-                self.sockets.report(Event::Stalled { conn: id, unsent });
-            }
-            self.send_next(id);
-        } else if conn.phase == Phase::Closing {
-            self.end_connection(id);
-        } else {
-            self.sockets.report(Event::Drained { conn: id });
-        }
+        let progress = match conn.unsent() {
+            0 => Event::Drained { conn: id },
+            unsent => Event::Stalled { conn: id, unsent },
+        };
+        self.sockets.report(progress);
+        self.watch_writable(id);
     }
 
     /// Processes a completion of any request but a send.
     fn on_completion(&mut self, done: Completion) -> Processed {
-        let name = ConnId::from_bits(done.token & !CONNECT_FLAG);
+        let name = ConnId::from_bits(done.token);
         match done.outcome {
             _ if name.slot == NO_CONN_SLOT && done.token == WAKER_TOKEN => {
                 return self.on_waker(&done);
             }
             outcome if name.slot == NO_CONN_SLOT => {
-                self.on_accept(name.generation - 1, outcome, done.has_more);
-            }
-            Outcome::Result(result) if done.token & CONNECT_FLAG != 0 => {
-                self.on_connect(name, result);
+                self.on_accept(name.generation - 1, outcome);
             }
             Outcome::Bytes(lease) => return self.on_bytes(name, lease, done.has_more),
             Outcome::Result(result) => self.on_receive_end(name, result),
@@ -279,29 +282,27 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         }
     }
 
-    /// Processes the end of the wait for an outgoing connection, and starts to use it if it is established.
-    fn on_connect(&mut self, id: ConnId, result: i32) {
+    /// Processes the end of the wait for a writable socket: finishes its connect, and sends queued replies.
+    fn on_writable(&mut self, id: ConnId) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
             return;
         };
-        conn.requests.is_connecting = false;
-        if conn.phase == Phase::Ended {
-            self.report_end_when_released(id);
-            return;
-        }
+        conn.requests.awaits_writable = false;
 
-        if result < 0 {
-            // The request was cancelled for a switch of pollers. The new poller waits for the connect again.
-            return;
+        match conn.phase {
+            Phase::Ended => return self.report_end_when_released(id),
+            // The request may have been cancelled for a switch of pollers. The new poller waits again.
+            _ if self.is_releasing => return,
+            Phase::Connecting => {
+                self.ring.count_call();
+                if let Err(fault) = self.sockets.finish_connect(id) {
+                    return self.fail(id, fault);
+                }
+                self.receive(id);
+            }
+            Phase::Open | Phase::EndOfInput | Phase::Closing => {}
         }
-
-        self.ring.count_call();
-        if let Err(fault) = self.sockets.finish_connect(id) {
-            self.fail(id, fault);
-            return;
-        }
-        self.receive(id);
-        self.send_next(id);
+        self.flush(id);
     }
 
     fn arm_waker(&mut self) {
@@ -331,9 +332,10 @@ impl<const MINIMAL: bool> Switchable for Uring<MINIMAL> {
             ring: Ring::open(wanted)?,
             sockets: Sockets::new()?,
             done: VecDeque::new(),
+            round_left: 0,
             sent: Vec::new(),
             lease: None,
-            kept: Vec::new(),
+            kept: BytesMut::new(),
             batch: 1,
             closing: Vec::new(),
             to_receive: Vec::new(),
@@ -421,13 +423,10 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
         self.give_back();
         self.resume_listeners();
         self.arm_waker();
-        // Restart first the receives that have found no free buffer in the pool.
-        let starved = std::mem::take(&mut self.starved);
-        for id in starved
-            .into_iter()
-            .chain(std::mem::take(&mut self.to_receive))
-        {
-            self.receive(id);
+        self.kept = BytesMut::new();
+        let begins_round = self.sockets.begin_iteration(self.round_left > 0);
+        if begins_round {
+            self.restart_receives();
         }
 
         if !self.closing.is_empty() {
@@ -442,19 +441,19 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
         let has_work = !self.done.is_empty()
             || !self.after_batch.is_empty()
             || !self.sockets.pending.is_empty();
-        if has_work {
-            return self.submit_and_wait(Some(Micros(0)));
-        }
-
+        let timeout = if has_work { Some(Micros(0)) } else { timeout };
         let mut timeout = self.accept_pause.limit(timeout);
         if timeout.is_none() && self.ring.spare_buffers() > IDLE_BUFFERS_MAX {
             // An I/O thread sleeps without a timeout, and would keep the buffers of its last burst for ever.
             timeout = Some(IDLE_AFTER);
         }
         self.submit_and_wait(timeout)?;
+        if begins_round {
+            self.round_left = self.done.len();
+        }
 
         // A poller has no clock. But a sleep that ends without an event shows that the server has time to spare.
-        if self.done.is_empty() && timeout != Some(Micros(0)) {
+        if self.done.is_empty() && self.sockets.pending.is_empty() && timeout != Some(Micros(0)) {
             self.ring.free_unused_buffers();
         }
         Ok(())
@@ -474,7 +473,13 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
                 None => {}
             }
 
-            let done = self.done.pop_front()?;
+            // Input that does not fit into this iteration stays in the pool, which saves a copy.
+            let iteration = &self.sockets.iteration;
+            let done = self.done.pop_front_if(|done| match &done.outcome {
+                Outcome::Bytes(lease) => iteration.has_room(lease.len()),
+                _ => !iteration.is_full(),
+            })?;
+            self.round_left = self.round_left.saturating_sub(1);
             match self.on_completion(done) {
                 Processed::Nothing => {}
                 Processed::Woken => return Some(Event::Woken),
@@ -508,8 +513,10 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
                 } else if self.ring.try_send(conn.fd.as_fd(), id.to_bits(), reply) {
                     conn.requests.batch = self.batch;
                 } else {
-                    conn.output.push(reply, 0);
-                    self.send_next(id);
+                    match conn.send_first(reply, self.ring.calls_mut()) {
+                        Ok(()) => self.watch_writable(id),
+                        Err(fault) => self.fail(id, fault),
+                    }
                 }
             }
             _ => conn.output.push(reply, 0),
@@ -540,6 +547,10 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
             Reading::Off => self.stop_receiving(id),
             Reading::On => self.resume_receiving(id),
         }
+    }
+
+    fn set_share(&mut self, id: ConnId, share: Share) {
+        self.sockets.set_share(id, share);
     }
 
     fn close(&mut self, id: ConnId, how: Close) {
@@ -577,15 +588,10 @@ impl<const MINIMAL: bool> SystemPoller for Uring<MINIMAL> {
             return;
         };
         match conn.phase {
-            Phase::Connecting => {
-                conn.requests.is_connecting = true;
-                let token = id.to_bits() | CONNECT_FLAG;
-                self.ring.watch_writable(conn.fd.as_fd(), token);
-            }
             Phase::Open => self.resume_receiving(id),
             Phase::Closing => self.closing.push(id),
-            Phase::EndOfInput | Phase::Ended => {}
+            Phase::Connecting | Phase::EndOfInput | Phase::Ended => {}
         }
-        self.send_next(id);
+        self.watch_writable(id);
     }
 }

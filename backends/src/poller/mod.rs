@@ -9,10 +9,11 @@ pub mod choose;
 pub mod epoll;
 #[cfg_attr(portable, path = "no_io_uring.rs")]
 pub mod io_uring;
+mod iteration;
+mod output;
 pub mod poll;
 pub mod readiness;
 pub mod select;
-mod send_failure;
 pub mod sockets;
 pub mod threads;
 pub mod tls;

@@ -13,25 +13,25 @@ mod listeners;
 
 use super::ListenSocket;
 use super::sockets::{
-    AcceptPause, Conn, NO_CONN_SLOT, Next, Output, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVE_BYTES,
+    AcceptPause, Conn, NO_CONN_SLOT, Next, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVE_BYTES,
     SMALL_RECEIVES, Sockets,
 };
 use super::threads::SystemPoller;
 use crate::sys::ready::{Interest, Ready};
 use crate::sys::{Fd, is_interrupted, process, socket, would_block};
+use bytes::BytesMut;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    CallCounts, Close, Event, Poller, PollerStats, Reading, SocketOptions, Switchable, SystemError,
-    Target, Wake,
+    CallCounts, Close, Event, Poller, PollerStats, Reading, Share, SocketOptions, Switchable,
+    SystemError, Target, Wake,
 };
+use std::collections::BTreeSet;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
 /// Size of the shared receive buffer.
-const RECEIVE_BUFFER_BYTES: usize = 32 * 1024;
-/// How many times in one iteration a connection may fill the receive buffer before the next connection is served.
-const FULL_RECEIVES_MAX: u32 = 4;
+const RECEIVE_BUFFER_BYTES: usize = 64 * 1024;
 /// The token under which the waker's eventfd is registered.
 const WAKER_TOKEN: u64 = u64::MAX;
 
@@ -93,8 +93,10 @@ pub struct Readiness<S> {
     ready: Vec<Ready>,
     /// Index of the next entry of `ready` to process.
     at: usize,
-    /// How many times the current connection has filled the receive buffer.
-    full_receives: u32,
+    /// Set if the other entries of `ready` wait for the next iteration.
+    is_over: bool,
+    /// How many sockets are watched for writing.
+    writers: usize,
     /// How many more clients the current listener may accept in this iteration.
     accepts_left: Option<u32>,
     /// Connections to close gracefully, after the replies of this iteration were sent.
@@ -102,14 +104,21 @@ pub struct Readiness<S> {
     accept_pause: AcceptPause,
     receive_buffer: Box<[u8]>,
     /// Holds a connection's buffered input while the engine reads it through the last event.
-    kept: Vec<u8>,
+    kept: BytesMut,
     calls: CallCounts,
 }
 
 /// The result of processing one ready connection.
 enum Processed {
     Nothing,
-    Bytes(ConnId, usize),
+    /// The receive buffer has `len` bytes. With `has_more`, the socket has given all that it was asked for.
+    Bytes {
+        conn: ConnId,
+        len: usize,
+        has_more: bool,
+    },
+    /// A further part of a large value has arrived.
+    Part(ConnId),
     /// The large value that the engine waits for is complete.
     Value(ConnId, Vec<u8>),
 }
@@ -130,7 +139,11 @@ impl<S: ReadySource> Readiness<S> {
             .source
             .change(conn.fd.as_fd(), id.to_bits(), conn.registered, wanted)
         {
-            Ok(()) => conn.registered = wanted,
+            Ok(()) => {
+                self.writers += usize::from(wanted.write);
+                self.writers -= usize::from(conn.registered.write);
+                conn.registered = wanted;
+            }
             Err(fault) => {
                 conn.fault.get_or_insert(fault);
                 self.end_connection(id);
@@ -151,6 +164,7 @@ impl<S: ReadySource> Readiness<S> {
         // Unregister explicitly: closing alone would leave the socket registered while a child process
         // holds it too.
         let was = std::mem::replace(&mut conn.registered, Interest::NONE);
+        self.writers -= usize::from(was.write);
         if was != Interest::NONE {
             self.calls.syscalls += 1;
             // An error means that the socket was not registered.
@@ -179,17 +193,11 @@ impl<S: ReadySource> Readiness<S> {
         let Some(conn) = self.sockets.table.get_mut(id) else {
             return;
         };
-        let waited = conn.output.unsent > 0;
-        if let Err(fault) = send_output(conn, &mut self.calls)
-            && !conn.outlives(fault)
-        {
-            return self.fail(id, fault);
-        }
-        if conn.output.unsent == 0 && waited {
-            if conn.phase == Phase::Closing {
-                return self.end_connection(id);
-            }
-            self.sockets.report(Event::Drained { conn: id });
+        match conn.send_queued(&mut self.calls) {
+            Err(fault) => return self.fail(id, fault),
+            Ok(None) => {}
+            Ok(Some(_)) if conn.can_finish_closing() => return self.end_connection(id),
+            Ok(Some(progress)) => self.sockets.report(progress),
         }
         self.update_interest(id);
     }
@@ -199,25 +207,29 @@ impl<S: ReadySource> Readiness<S> {
         let Some(conn) = self.sockets.table.get_mut(id) else {
             return Processed::Nothing;
         };
-        if conn.phase != Phase::Open || conn.reading == Reading::Off {
+        if conn.phase != Phase::Open || conn.reading == Reading::Off || conn.has_kept() {
+            return Processed::Nothing;
+        }
+
+        let iteration = &mut self.sockets.iteration;
+        let wanted = match &conn.fill {
+            Some(fill) => fill.next_step(),
+            // Another large value may follow the last one. Receive little, because the bytes that
+            // arrive before the engine provides its buffer must be copied.
+            None if conn.small_receives > 0 && conn.allowance.used(iteration) == 0 => {
+                conn.small_receives -= 1;
+                SMALL_RECEIVE_BYTES
+            }
+            None => conn.allowance.left(iteration).min(RECEIVE_BUFFER_BYTES),
+        };
+        if wanted == 0 {
             return Processed::Nothing;
         }
 
         self.calls.syscalls += 1;
-        let fd = conn.fd.as_fd();
         let received = match &mut conn.fill {
-            // The rest of a large value goes straight into the engine's buffer.
-            Some(fill) => {
-                let missing = fill.missing();
-                socket::recv_behind(fd, &mut fill.buffer, missing)
-            }
-            // Another large value may follow the last one. Receive little, because the bytes that
-            // arrive before the engine provides its buffer must be copied.
-            None if conn.small_receives > 0 && self.full_receives == 0 => {
-                conn.small_receives -= 1;
-                socket::recv(fd, &mut self.receive_buffer[..SMALL_RECEIVE_BYTES])
-            }
-            None => socket::recv(fd, &mut self.receive_buffer),
+            Some(fill) => socket::recv_behind(conn.fd.as_fd(), &mut fill.buffer, wanted),
+            None => socket::recv(conn.fd.as_fd(), &mut self.receive_buffer[..wanted]),
         };
 
         match received {
@@ -228,31 +240,26 @@ impl<S: ReadySource> Readiness<S> {
                 // A socket at the end of its stream stays readable, so stop watching it.
                 self.update_interest(id);
             }
-            Ok(len) if conn.fill.is_none() => return Processed::Bytes(id, len),
-            Ok(_) => {
-                if let Some(fill) = conn.fill.take_if(|fill| fill.missing() == 0) {
-                    return Processed::Value(id, fill.buffer);
-                }
+            Ok(len) => {
+                let Some(fill) = &conn.fill else {
+                    conn.allowance.spend(iteration, len);
+                    iteration.add(len);
+                    return Processed::Bytes {
+                        conn: id,
+                        len,
+                        has_more: len == wanted,
+                    };
+                };
+                iteration.add(fill.cost(len));
+                return match conn.fill.take_if(|fill| fill.missing() == 0) {
+                    Some(fill) => Processed::Value(id, fill.buffer),
+                    None => Processed::Part(id),
+                };
             }
             Err(fault) if would_block(fault) || is_interrupted(fault) => {}
             Err(fault) => self.fail(id, fault),
         }
         Processed::Nothing
-    }
-
-    /// Moves on to the next ready connection, unless this one has filled the receive buffer and probably has more
-    /// input.
-    fn advance(&mut self, processed: &Processed) {
-        let is_full = match processed {
-            Processed::Bytes(_, len) => [RECEIVE_BUFFER_BYTES, SMALL_RECEIVE_BYTES].contains(len),
-            Processed::Nothing | Processed::Value(..) => false,
-        };
-        if is_full && self.full_receives + 1 < FULL_RECEIVES_MAX {
-            self.full_receives += 1;
-        } else {
-            self.full_receives = 0;
-            self.at += 1;
-        }
     }
 
     /// Acts on a ready socket: finishes its connect, or sends queued replies and receives once.
@@ -312,6 +319,44 @@ impl<S: ReadySource> Readiness<S> {
         self.accept_pause.limit(timeout)
     }
 
+    fn wait_for_ready(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
+        self.calls.syscalls += 1;
+        match self.source.wait(timeout, &mut self.ready) {
+            Err(fault) if !is_interrupted(fault) => Err(fault),
+            _ => Ok(()),
+        }
+    }
+
+    /// Prepares an iteration for the ready sockets that the last one has left. Output does not wait for them, or a replica
+    /// would fall behind. Other sockets that have become readable queue up behind them.
+    #[cold]
+    fn continue_round(&mut self) -> Result<(), SystemError> {
+        if self.writers == 0 {
+            return Ok(());
+        }
+        let mut queue = std::mem::take(&mut self.ready);
+        queue.iter_mut().for_each(|ready| ready.can.write = false);
+        let queued: BTreeSet<u64> = queue.iter().map(|ready| ready.token).collect();
+        self.wait_for_ready(Some(Micros(0)))?;
+
+        for Ready { token, can } in std::mem::take(&mut self.ready) {
+            if can.write {
+                self.ready.push(Ready {
+                    token,
+                    can: Interest::WRITE,
+                });
+            }
+            if can.read && !queued.contains(&token) {
+                queue.push(Ready {
+                    token,
+                    can: Interest::READ,
+                });
+            }
+        }
+        self.ready.append(&mut queue);
+        Ok(())
+    }
+
     /// Replaces a descriptor whose number is too high for select(2) by a duplicate with a lower number.
     fn lower_descriptor(source: &S, fd: &mut Fd) -> Result<(), SystemError> {
         if source.admit(fd.as_fd()).is_err() {
@@ -343,51 +388,6 @@ fn wanted(conn: &Conn) -> Interest {
     Interest { read, write }
 }
 
-/// Sends waiting replies until the kernel takes no more.
-fn send_output(conn: &mut Conn, calls: &mut CallCounts) -> Result<(), SystemError> {
-    while conn.output.unsent > 0 {
-        let mut pieces = Output::empty_pieces();
-        let used = conn.output.pieces(&mut pieces);
-        let offered: usize = pieces[..used].iter().map(|piece| piece.len()).sum();
-        calls.syscalls += 1;
-        match socket::send_vectored(conn.fd.as_fd(), &pieces[..used]) {
-            Ok(sent) => {
-                conn.output.advance(sent);
-                if sent < offered {
-                    return Ok(());
-                }
-            }
-            Err(fault) if is_interrupted(fault) => {}
-            Err(fault) if would_block(fault) => return Ok(()),
-            Err(fault) => return Err(fault),
-        }
-    }
-    Ok(())
-}
-
-/// Sends a reply on a connection that has no queued replies. Bytes that the kernel does not take are queued.
-fn send_first(
-    conn: &mut Conn,
-    reply: &mut ReplyBuf,
-    calls: &mut CallCounts,
-) -> Result<(), SystemError> {
-    let Some(bytes) = reply.as_contiguous() else {
-        conn.output.push(reply, 0);
-        return send_output(conn, calls);
-    };
-
-    calls.syscalls += 1;
-    match socket::send(conn.fd.as_fd(), bytes) {
-        Ok(sent) => conn.output.push(reply, sent),
-        Err(fault) if would_block(fault) || is_interrupted(fault) => conn.output.push(reply, 0),
-        Err(fault) => {
-            reply.clear(REPLY_KEPT_BYTES);
-            return Err(fault);
-        }
-    }
-    Ok(())
-}
-
 impl<S: ReadySource> Switchable for Readiness<S> {
     const NAME: &'static str = S::NAME;
     type Sockets = Sockets;
@@ -402,12 +402,13 @@ impl<S: ReadySource> Switchable for Readiness<S> {
             is_waker_unread: false,
             ready: Vec::new(),
             at: 0,
-            full_receives: 0,
+            is_over: false,
+            writers: 0,
             accepts_left: None,
             closing: Vec::new(),
             accept_pause: AcceptPause::default(),
             receive_buffer: vec![0; RECEIVE_BUFFER_BYTES].into_boxed_slice(),
-            kept: Vec::new(),
+            kept: BytesMut::new(),
             calls: CallCounts::default(),
         })
     }
@@ -474,15 +475,17 @@ impl<S: ReadySource> Poller for Readiness<S> {
         self.finish_closing();
         self.resume_listeners();
         self.arm_waker()?;
-        self.ready.clear();
+        self.sockets.begin_iteration(self.at < self.ready.len());
+        self.kept = BytesMut::new();
+        self.ready.drain(..self.at);
         self.at = 0;
-        self.full_receives = 0;
         self.accepts_left = None;
+        self.is_over = false;
 
-        self.calls.syscalls += 1;
-        match self.source.wait(self.timeout(timeout), &mut self.ready) {
-            Err(fault) if !is_interrupted(fault) => Err(fault),
-            _ => Ok(()),
+        if self.ready.is_empty() {
+            self.wait_for_ready(self.timeout(timeout))
+        } else {
+            self.continue_round()
         }
     }
 
@@ -497,7 +500,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
                 None => {}
             }
 
-            let Some(&ready) = self.ready.get(self.at) else {
+            let Some(&ready) = self.ready.get(self.at).filter(|_| !self.is_over) else {
                 // An edge-triggered eventfd is never read: the waker's flag shows a wake.
                 let is_woken = self.is_waker_unread && self.sockets.waker.take();
                 return is_woken.then_some(Event::Woken);
@@ -527,10 +530,17 @@ impl<S: ReadySource> Poller for Readiness<S> {
             }
 
             let processed = self.process_ready(ready);
-            self.advance(&processed);
+            if matches!(processed, Processed::Bytes { has_more: true, .. }) {
+                // Stay with this connection until it has used its share. It has been sent its output already.
+                self.ready[self.at].can.write = false;
+            } else {
+                self.at += 1;
+                self.is_over = self.sockets.iteration.is_full();
+            }
             match processed {
                 Processed::Nothing => {}
-                Processed::Bytes(id, len) => break (id, len),
+                Processed::Bytes { conn, len, .. } => break (conn, len),
+                Processed::Part(conn) => return Some(Event::Filling { conn }),
                 Processed::Value(conn, buffer) => return Some(Event::Filled { conn, buffer }),
             }
         };
@@ -552,14 +562,10 @@ impl<S: ReadySource> Poller for Readiness<S> {
             Phase::Open | Phase::EndOfInput | Phase::Closing
                 if conn.output.unsent == 0 && !reply.is_empty() =>
             {
-                match send_first(conn, reply, &mut self.calls) {
+                match conn.send_first(reply, &mut self.calls) {
                     Ok(()) if conn.output.unsent > 0 => self.update_interest(id),
                     Ok(()) => {}
-                    Err(fault) => {
-                        if !conn.outlives(fault) {
-                            self.fail(id, fault);
-                        }
-                    }
+                    Err(fault) => self.fail(id, fault),
                 }
             }
             _ => conn.output.push(reply, 0),
@@ -584,6 +590,10 @@ impl<S: ReadySource> Poller for Readiness<S> {
             conn.reading = reading;
             self.resume_receiving(id);
         }
+    }
+
+    fn set_share(&mut self, id: ConnId, share: Share) {
+        self.sockets.set_share(id, share);
     }
 
     fn close(&mut self, id: ConnId, how: Close) {

@@ -5,16 +5,19 @@
 //! after its `Closed` event was delivered. The next connection in the slot has another generation. `unsent` is the
 //! number of unsent bytes in `output`.
 
+use super::iteration::{Allowance, Iteration};
+use super::output::Output;
 use super::tls::TlsState;
 use crate::sys::eventfd::Waker;
 use crate::sys::ready::Interest;
 use crate::sys::{Fd, clock, socket};
 use crate::tls::TlsHost;
+use bytes::{Buf as _, BytesMut};
 use dovetail_base::{ConnId, ListenerId, Micros};
-use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{Endpoint, Event, Reading, SocketInfo, SocketOptions, SystemError};
+use dovetail_seam::poller::{
+    Endpoint, Event, ITERATION_BYTES, Reading, Share, SocketInfo, SocketOptions, SystemError,
+};
 use std::collections::VecDeque;
-use std::io::IoSlice;
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::Arc;
 
@@ -24,13 +27,6 @@ const ACCEPT_PAUSE: Micros = Micros::from_millis(100);
 pub(super) const NO_CONN_SLOT: u32 = u32::MAX;
 /// Reply buffers larger than this are freed instead of reused.
 pub(super) const REPLY_KEPT_BYTES: usize = 64 * 1024;
-/// Replies that wait to be sent are merged into one buffer up to this size.
-const MERGED_BYTES: usize = 16 * 1024;
-/// The most buffered input that one event delivers. A multishot receive can take megabytes from a socket before a pause
-/// reaches the kernel. Delivered in one piece, they would overflow the query buffer before the engine could pause again.
-const KEPT_PIECE_BYTES: usize = 64 * 1024;
-/// The maximum number of buffers in one vectored send.
-const PIECES: usize = 64;
 
 /// All sockets and their state. When the server switches pollers, this moves to the new one.
 #[derive(Debug)]
@@ -38,6 +34,11 @@ pub struct Sockets {
     pub(super) table: Table,
     pub(super) listeners: Vec<OpenListener>,
     pub(super) pending: VecDeque<Pending>,
+    pub(super) iteration: Iteration,
+    /// Connections whose buffered input exceeds their share. They wait for the next round.
+    deferred: Vec<ConnId>,
+    /// Connections whose buffered input has not had its turn in this round, because the iteration was full.
+    cut_off: Vec<ConnId>,
     pub(super) options: SocketOptions,
     pub(super) waker: Arc<Waker>,
     /// The state of the encrypted connections. It is stored here while no TLS layer owns it.
@@ -58,6 +59,9 @@ impl Sockets {
             table: Table::default(),
             listeners: Vec::new(),
             pending: VecDeque::new(),
+            iteration: Iteration::default(),
+            deferred: Vec::new(),
+            cut_off: Vec::new(),
             options: SocketOptions::default(),
             waker: Arc::new(Waker::new()?),
             tls: None,
@@ -135,7 +139,10 @@ impl Sockets {
         } else {
             Reading::On
         };
-        let conn = self.table.insert(Conn::new(fd, Phase::Open, reading));
+        let share = Share::of(listener.purpose);
+        let conn = self
+            .table
+            .insert(Conn::new(fd, Phase::Open, reading, share));
         (
             conn,
             Event::Accepted {
@@ -173,7 +180,7 @@ impl Sockets {
     pub(super) fn add_connecting(&mut self, fd: Fd) -> ConnId {
         self.configure(&fd);
         self.table
-            .insert(Conn::new(fd, Phase::Connecting, Reading::On))
+            .insert(Conn::new(fd, Phase::Connecting, Reading::On, Share::Server))
     }
 
     /// Checks an outbound connection whose socket has become writable. Reports `Connected` if it is established.
@@ -253,11 +260,69 @@ impl Sockets {
             match self.pending.pop_front()? {
                 Pending::Event(event) => return Some(Next::Event(self.deliver(event))),
                 Pending::Resume(id) => {
-                    if let Some(kept) = self.table.get_mut(id).and_then(Conn::take_kept) {
+                    if let Some(kept) = self.take_kept(id) {
                         return Some(Next::Input(id, kept));
                     }
                 }
             }
+        }
+    }
+
+    /// Takes the next part of a connection's buffered input, if the engine wants it now: first a complete large value,
+    /// then the bytes after it. All buffered input goes through this function, so its order does not depend on the order
+    /// of pending events.
+    fn take_kept(&mut self, id: ConnId) -> Option<Kept> {
+        let conn = self.table.get_open(id)?;
+        if conn.reading == Reading::Off || !conn.has_kept() {
+            return None;
+        }
+        if let Some(fill) = conn.fill.take() {
+            return Some(Kept::Value(fill.buffer));
+        }
+
+        let left = conn.allowance.left(&self.iteration);
+        if left == 0 {
+            self.deferred.push(id);
+            return None;
+        }
+        if self.iteration.is_full() {
+            self.cut_off.push(id);
+            return None;
+        }
+
+        let bytes = if left < conn.undelivered.len() {
+            conn.undelivered.split_to(left)
+        } else {
+            std::mem::take(&mut conn.undelivered)
+        };
+        conn.allowance.spend(&self.iteration, bytes.len());
+        self.iteration.add(bytes.len());
+        Some(Kept::Bytes(bytes))
+    }
+
+    /// Renews the shares of all connections, and schedules the buffered input whose turn has come. `has_unserved` says
+    /// whether the poller has ready connections left from the last iteration. Returns whether a new round begins.
+    #[inline]
+    pub(super) fn begin_iteration(&mut self, has_unserved: bool) -> bool {
+        self.iteration.advance();
+        let begins_round = !has_unserved && self.cut_off.is_empty();
+
+        let due = if begins_round {
+            &mut self.deferred
+        } else {
+            &mut self.cut_off
+        };
+        if !due.is_empty() {
+            due.sort_unstable();
+            due.dedup();
+            self.pending.extend(due.drain(..).map(Pending::Resume));
+        }
+        begins_round
+    }
+
+    pub(super) fn set_share(&mut self, id: ConnId, share: Share) {
+        if let Some(conn) = self.table.get_mut(id) {
+            conn.allowance.share = share;
         }
     }
 
@@ -350,6 +415,7 @@ pub(super) const fn conn_of(event: &Event<'_>) -> Option<ConnId> {
         Event::Accepted { conn, .. }
         | Event::Connected { conn, .. }
         | Event::Received { conn, .. }
+        | Event::Filling { conn }
         | Event::Filled { conn, .. }
         | Event::EndOfInput { conn }
         | Event::Stalled { conn, .. }
@@ -378,6 +444,7 @@ pub(super) fn detach(event: Event<'_>) -> Result<Event<'static>, (ConnId, &mut [
         },
         Event::AcceptFailed { listener, error } => Event::AcceptFailed { listener, error },
         Event::Connected { conn, result } => Event::Connected { conn, result },
+        Event::Filling { conn } => Event::Filling { conn },
         Event::Filled { conn, buffer } => Event::Filled { conn, buffer },
         Event::EndOfInput { conn } => Event::EndOfInput { conn },
         Event::Stalled { conn, unsent } => Event::Stalled { conn, unsent },
@@ -416,19 +483,39 @@ pub(super) struct Fill {
 }
 
 impl Fill {
-    /// Moves the bytes of the value that have arrived already into `buffer`, and reserves room for the rest.
-    pub(super) fn new(buffer: Vec<u8>, wanted: usize, undelivered: &mut Vec<u8>) -> Self {
+    /// Reserves room for the rest of the value.
+    pub(super) fn new(buffer: Vec<u8>, wanted: usize) -> Self {
         let mut fill = Self { buffer, wanted };
         fill.buffer.reserve_exact(fill.missing());
-        fill.take_from(undelivered);
         fill
+    }
+
+    /// Copies the first of `bytes` that belong to the value, and returns their number.
+    pub(super) fn take(&mut self, bytes: &[u8]) -> usize {
+        let taken = self.missing().min(bytes.len());
+        self.buffer.extend_from_slice(&bytes[..taken]);
+        taken
     }
 
     /// Moves bytes of the value from the front of `undelivered` into the buffer.
     pub(super) fn take_from(&mut self, undelivered: &mut Vec<u8>) {
-        let took = self.missing().min(undelivered.len());
-        self.buffer.extend_from_slice(&undelivered[..took]);
-        undelivered.drain(..took);
+        let taken = self.take(undelivered);
+        undelivered.drain(..taken);
+    }
+
+    /// The most bytes that the next receive may add.
+    pub(super) fn next_step(&self) -> usize {
+        self.missing().min(ITERATION_BYTES)
+    }
+
+    /// How much of its iteration a step of `received` bytes has used. The last step counts the whole value, which the
+    /// engine then stores and propagates.
+    pub(super) fn cost(&self, received: usize) -> usize {
+        if self.missing() == 0 {
+            self.wanted
+        } else {
+            received
+        }
     }
 
     /// Bytes that have not arrived yet.
@@ -444,11 +531,12 @@ pub(super) struct Conn {
     pub(super) fd: Fd,
     pub(super) phase: Phase,
     pub(super) reading: Reading,
+    pub(super) allowance: Allowance,
     /// The events (read, write) that the socket is watched for. Only epoll, poll and select use this.
     pub(super) registered: Interest,
     pub(super) output: Output,
-    /// Input that was received but not yet delivered to the engine, for example just before a switch of pollers.
-    pub(super) undelivered: Vec<u8>,
+    /// Input that was received but not yet delivered to the engine, because of its share, a pause or a switch of pollers.
+    pub(super) undelivered: BytesMut,
     pub(super) fill: Option<Box<Fill>>,
     /// How many more receives use a small buffer. It is set after a large value, because another one may follow.
     /// All bytes of a value that are received before the engine provides its buffer must be copied.
@@ -471,9 +559,8 @@ pub(super) struct RingRequests {
     pub(super) is_filling: bool,
     /// The last receive went into the engine's buffer.
     pub(super) has_filled: bool,
-    pub(super) is_connecting: bool,
-    /// Bytes of the reply that is being sent; 0 if no send is under way.
-    pub(super) sending: usize,
+    /// A request waits until the socket is writable: until it is connected, or has room for queued replies.
+    pub(super) awaits_writable: bool,
     /// The number of the last submission batch that had a non-blocking send (try-send) for this connection.
     pub(super) batch: u64,
     /// Set if the connection ended while connecting. Its last event is then `Connected`, not `Closed`.
@@ -487,12 +574,12 @@ pub(super) struct RingRequests {
 pub(super) enum Kept {
     /// The complete large value that the engine waits for.
     Value(Vec<u8>),
-    Bytes(Vec<u8>),
+    Bytes(BytesMut),
 }
 
 impl Kept {
     /// Turns this input into an event. The bytes move into `lent`, from which the event borrows them.
-    pub(super) fn into_event(self, conn: ConnId, lent: &mut Vec<u8>) -> Event<'_> {
+    pub(super) fn into_event(self, conn: ConnId, lent: &mut BytesMut) -> Event<'_> {
         match self {
             Self::Value(buffer) => Event::Filled { conn, buffer },
             Self::Bytes(bytes) => {
@@ -505,15 +592,16 @@ impl Kept {
 
 impl Conn {
     /// A connection without input or output. It gets its id from [`Table::insert`].
-    fn new(fd: Fd, phase: Phase, reading: Reading) -> Self {
+    fn new(fd: Fd, phase: Phase, reading: Reading, share: Share) -> Self {
         Self {
             id: ConnId::from_bits(0),
             fd,
             phase,
             reading,
+            allowance: Allowance::new(share),
             registered: Interest::NONE,
             output: Output::default(),
-            undelivered: Vec::new(),
+            undelivered: BytesMut::new(),
             fill: None,
             small_receives: 0,
             is_at_end: false,
@@ -524,7 +612,7 @@ impl Conn {
 
     /// The number of reply bytes that the kernel has not accepted yet.
     pub(super) const fn unsent(&self) -> usize {
-        self.output.unsent + self.requests.sending
+        self.output.unsent
     }
 
     /// Whether the engine closes the connection gracefully, and all replies are sent.
@@ -537,27 +625,16 @@ impl Conn {
         !self.undelivered.is_empty() || self.fill.as_ref().is_some_and(|fill| fill.missing() == 0)
     }
 
-    /// Takes the next part of the buffered input, if the engine wants it now: first a complete large value, then the
-    /// bytes after it. All buffered input goes through this function, so its order does not depend on the order of
-    /// pending events.
-    fn take_kept(&mut self) -> Option<Kept> {
-        if self.phase != Phase::Open || self.reading == Reading::Off || !self.has_kept() {
-            return None;
-        }
-        Some(match self.fill.take() {
-            Some(fill) => Kept::Value(fill.buffer),
-            None if self.undelivered.len() > KEPT_PIECE_BYTES => {
-                Kept::Bytes(self.undelivered.drain(..KEPT_PIECE_BYTES).collect())
-            }
-            None => Kept::Bytes(std::mem::take(&mut self.undelivered)),
-        })
-    }
-
     /// Begins to receive a large value into `buffer`. Returns how many bytes have not arrived yet.
     pub(super) fn begin_fill(&mut self, buffer: Vec<u8>, wanted: usize) -> usize {
         assert!(self.fill.is_none(), "one value at a time is filled");
-        let fill = Fill::new(buffer, wanted, &mut self.undelivered);
-        self.fill.insert(Box::new(fill)).missing()
+        let fill = self.fill.insert(Box::new(Fill::new(buffer, wanted)));
+        let taken = fill.take(&self.undelivered);
+        self.undelivered.advance(taken);
+        if self.undelivered.is_empty() {
+            self.undelivered = BytesMut::new();
+        }
+        fill.missing()
     }
 
     /// Notes the error that ends the connection. If one side has ended the connection already, errors are expected and
@@ -572,7 +649,7 @@ impl Conn {
     pub(super) fn begin_closing(&mut self) {
         self.phase = Phase::Closing;
         self.fill = None;
-        self.undelivered = Vec::new();
+        self.undelivered = BytesMut::new();
     }
 
     /// Drops all input and output. Returns whether the connection was not established yet.
@@ -597,103 +674,6 @@ impl Conn {
         } else {
             Event::Closed { conn, result }
         }
-    }
-}
-
-/// Replies that wait to be sent, in order.
-#[derive(Debug, Default)]
-pub(super) struct Output {
-    queue: VecDeque<ReplyBuf>,
-    /// How many bytes of the first reply have been sent already.
-    sent: usize,
-    /// Unsent bytes of all replies.
-    pub(super) unsent: usize,
-}
-
-impl Output {
-    /// Queues `reply`, of which `sent` bytes were sent already.
-    pub(super) fn push(&mut self, reply: &mut ReplyBuf, sent: usize) {
-        let len = reply.len();
-        assert!(sent <= len, "no more bytes can be sent than there were");
-        if len == sent {
-            reply.clear(REPLY_KEPT_BYTES);
-            return;
-        }
-
-        self.unsent += len - sent;
-        match self.queue.back_mut() {
-            Some(last) if last.len() + len <= MERGED_BYTES => {
-                assert_eq!(sent, 0, "only the first reply can be partly sent");
-                last.append(reply);
-            }
-            Some(_) => self.queue.push_back(std::mem::take(reply)),
-            None => {
-                self.sent = sent;
-                self.queue.push_back(std::mem::take(reply));
-            }
-        }
-    }
-
-    /// Fills `out` with the next buffers to send, and returns how many there are.
-    pub(super) fn pieces<'a>(&'a self, out: &mut [IoSlice<'a>; PIECES]) -> usize {
-        let mut used = 0;
-        let mut skip = self.sent;
-        for reply in &self.queue {
-            used += reply.slices(skip, &mut out[used..]);
-            skip = 0;
-            if used == PIECES {
-                break;
-            }
-        }
-        used
-    }
-
-    /// Removes the next `len` bytes, which were sent.
-    pub(super) fn advance(&mut self, len: usize) {
-        assert!(
-            len <= self.unsent,
-            "no more bytes can be sent than there were"
-        );
-        self.unsent -= len;
-        self.sent += len;
-        while let Some(first) = self.queue.front() {
-            if self.sent < first.len() {
-                return;
-            }
-            self.sent -= first.len();
-            self.queue.pop_front();
-        }
-        assert_eq!(self.sent, 0, "an empty queue has no partly sent reply");
-    }
-
-    /// Removes the first reply, and returns it with the number of its sent bytes.
-    #[cfg_attr(portable, expect(dead_code, reason = "only io_uring needs it"))]
-    pub(super) fn pop(&mut self) -> Option<(ReplyBuf, usize)> {
-        let first = self.queue.pop_front()?;
-        let sent = std::mem::take(&mut self.sent);
-        self.unsent -= first.len() - sent;
-        Some((first, sent))
-    }
-
-    /// Puts a reply back at the front. `sent` of its bytes were sent already.
-    #[cfg_attr(portable, expect(dead_code, reason = "only io_uring needs it"))]
-    pub(super) fn push_front(&mut self, reply: ReplyBuf, sent: usize) {
-        assert_eq!(self.sent, 0, "only the first reply can be partly sent");
-        if sent < reply.len() {
-            self.unsent += reply.len() - sent;
-            self.sent = sent;
-            self.queue.push_front(reply);
-        }
-    }
-
-    /// Drops all replies.
-    pub(super) fn clear(&mut self) {
-        *self = Self::default();
-    }
-
-    /// Returns an array of empty slices, for [`Self::pieces`] to fill.
-    pub(super) fn empty_pieces<'a>() -> [IoSlice<'a>; PIECES] {
-        [IoSlice::new(&[]); PIECES]
     }
 }
 

@@ -29,8 +29,8 @@ use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_memory::prefetch;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    CallCounts, Close, Event, Layers, Poller, PollerStats, Reading, SocketOptions, Switchable,
-    SystemError, Target, ThreadLoad, Wake,
+    CallCounts, Close, Event, Layers, Poller, PollerStats, Reading, Share, SocketOptions,
+    Switchable, SystemError, Target, ThreadLoad, Wake,
 };
 use exchange::Sleeper;
 use io_thread::{DIRECT_BYTES, Delivery, IoThread, MailboxCheck, served};
@@ -470,7 +470,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
         }
 
         assert!(place.fill.is_none(), "one value at a time is filled");
-        let fill = Fill::new(buffer, wanted, &mut Vec::new());
+        let fill = Fill::new(buffer, wanted);
         if fill.missing() > 0 {
             if fill.missing() >= DIRECT_BYTES {
                 // Ask the thread to pause, so that it can get the buffer and receive into it.
@@ -490,6 +490,15 @@ impl<P: SystemPoller> Poller for Threads<P> {
                 self.pool.io_threads[place.io_thread].request(IoRequest::Pause(id, reading))
             }
             None => self.own.pause(id, reading),
+        }
+    }
+
+    fn set_share(&mut self, id: ConnId, share: Share) {
+        match served(&mut self.pool.placements, id) {
+            Some(place) => {
+                self.pool.io_threads[place.io_thread].request(IoRequest::SetShare(id, share))
+            }
+            None => self.own.set_share(id, share),
         }
     }
 

@@ -12,14 +12,15 @@ mod session;
 mod state;
 
 use super::ListenSocket;
-use super::sockets::{Fill, Output, Pending, REPLY_KEPT_BYTES, Sockets};
+use super::output::Output;
+use super::sockets::{Fill, Pending, REPLY_KEPT_BYTES, Sockets};
 use super::threads::SystemPoller;
 use crate::tls::{Credentials, TlsHost, reason};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    Close, Event, Layers, Poller, PollerStats, Reading, SocketOptions, Switchable, SystemError,
-    Target, Wake,
+    Close, Event, Layers, Poller, PollerStats, Reading, Share, SocketOptions, Switchable,
+    SystemError, Target, Wake,
 };
 use session::Phase;
 pub use session::Session;
@@ -50,28 +51,27 @@ impl<P> std::fmt::Debug for Tls<P> {
 }
 
 impl<P: SystemPoller> Tls<P> {
-    /// Encrypts and sends the queued replies of a connection, until the kernel takes no more.
+    /// Encrypts and sends this iteration's share of a connection's queued replies, or as much as the kernel takes.
     fn transmit(&mut self, id: ConnId) {
         let Some(session) = self.state.sessions.get_mut(id) else {
             return;
         };
-        if !matches!(session.phase, Phase::Open | Phase::Closing) {
+        if !matches!(session.phase, Phase::Open | Phase::Closing) || self.below.unsent(id) > 0 {
             return;
         }
 
         let Session { output, codec, .. } = session;
-        while output.unsent > 0 && self.below.unsent(id) == 0 {
+        let mut left = output.take_share();
+        while left > 0 && self.below.unsent(id) == 0 {
             // Take one chunk of plain text. Several pieces are copied together, so that they share a record.
             let mut pieces = Output::empty_pieces();
-            let used = output.pieces(&mut pieces);
+            let used = output.pieces(left.min(CHUNK_BYTES), &mut pieces);
             let bytes: &[u8] = match &pieces[..used] {
-                [only] => &only[..only.len().min(CHUNK_BYTES)],
+                [only] => only,
                 several => {
                     self.gathered.clear();
                     for piece in several {
-                        let room = CHUNK_BYTES - self.gathered.len();
-                        self.gathered
-                            .extend_from_slice(&piece[..piece.len().min(room)]);
+                        self.gathered.extend_from_slice(piece);
                     }
                     &self.gathered
                 }
@@ -80,11 +80,17 @@ impl<P: SystemPoller> Tls<P> {
             let len = bytes.len();
             let encrypted = codec.send(bytes, self.records.tail());
             output.advance(len);
+            left -= len;
             self.below.send(id, &mut self.records);
             if let Err(error) = encrypted {
                 self.state.fail(id, reason(&error));
                 return;
             }
+        }
+
+        if output.unsent > 0 && self.below.unsent(id) == 0 {
+            // The wrapped poller has nothing to report, so this layer must come back by itself.
+            self.state.transmitted.push(id);
         }
     }
 
@@ -125,7 +131,10 @@ impl<P: SystemPoller> Tls<P> {
         self.transmit(conn);
         // Check the result after the next wait: some pollers do not try to send before then.
         self.state.transmitted.push(conn);
-        TlsOutput::Again
+        if self.unsent(conn) == 0 {
+            return TlsOutput::Again;
+        }
+        self.state.on_stalled(conn, self.below.unsent(conn))
     }
 
     /// Closes the connection or reports `Drained`, as needed, after the kernel has taken all its output.
@@ -176,6 +185,7 @@ impl<P: SystemPoller> Tls<P> {
             Event::Stalled { conn, unsent } => self.state.on_stalled(conn, unsent),
             Event::Drained { conn } => self.on_drained(conn),
             Event::Closed { conn, result } => self.state.on_closed(conn, result),
+            Event::Filling { conn } => TlsOutput::Event(Event::Filling { conn }),
             Event::Filled { conn, buffer } => TlsOutput::Event(Event::Filled { conn, buffer }),
             Event::AcceptFailed { listener, error } => {
                 // The accept may have failed for lack of descriptors: drop a client that is still in its handshake.
@@ -252,8 +262,9 @@ impl<P: SystemPoller> Poller for Tls<P> {
         // These are the connections whose last output the wrapped poller has tried to send by now.
         for conn in self.state.take_tried() {
             // If bytes are still unsent, do nothing: the wrapped poller reports `Drained` when they are sent.
-            if self.unsent(conn) == 0
-                && let TlsOutput::Event(event) = self.finish_output(conn)
+            if self.below.unsent(conn) == 0
+                && self.state.sessions.get(conn).is_some()
+                && let TlsOutput::Event(event) = self.on_drained(conn)
             {
                 self.state.report(event);
             }
@@ -268,7 +279,7 @@ impl<P: SystemPoller> Poller for Tls<P> {
             self.below.close(*conn, Close::Now);
         }
 
-        let has_work = timeout == Some(Micros(0)) || !self.state.to_flush.is_empty();
+        let has_work = !self.state.to_flush.is_empty() || !self.state.transmitted.is_empty();
         let timeout = if has_work { Some(Micros(0)) } else { timeout };
         self.below.wait(timeout)
     }
@@ -338,7 +349,8 @@ impl<P: SystemPoller> Poller for Tls<P> {
             return;
         }
         assert!(session.fill.is_none(), "one value at a time is filled");
-        let fill = Fill::new(buffer, wanted, &mut session.undelivered);
+        let mut fill = Fill::new(buffer, wanted);
+        fill.take_from(&mut session.undelivered);
         session.fill = Some(Box::new(fill));
         self.state.resume_later(id);
     }
@@ -349,6 +361,10 @@ impl<P: SystemPoller> Poller for Tls<P> {
             self.state.resume_later(id);
         }
         self.below.pause(id, reading);
+    }
+
+    fn set_share(&mut self, id: ConnId, share: Share) {
+        self.below.set_share(id, share);
     }
 
     fn close(&mut self, id: ConnId, how: Close) {

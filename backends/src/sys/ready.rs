@@ -22,6 +22,11 @@ impl Interest {
         read: true,
         write: false,
     };
+    /// Writing only.
+    pub const WRITE: Self = Self {
+        read: false,
+        write: true,
+    };
 
     /// Selects among the flags for reading, for writing and for neither.
     pub(super) fn flags<F: Copy + BitOr<Output = F>>(self, read: F, write: F, none: F) -> F {

@@ -2,7 +2,8 @@
 
 use crate::Engine;
 use crate::client::{
-    Origin, SessionFlags, on_accept_failed, on_drained, on_end_of_input, on_stalled, remove_client,
+    Origin, SessionFlags, on_accept_failed, on_drained, on_end_of_input, on_filling, on_stalled,
+    remove_client,
 };
 use crate::cluster::is_for_bus;
 use crate::outbound::{ConnectionEvent, Purpose, outbound_event};
@@ -63,6 +64,7 @@ impl Engine {
         // Collected requests arrived before this event, so they run first.
         self.requests.run_cross_client_batch(server);
         match event {
+            Event::Filling { conn } => return on_filling(&mut server.clients, server.now, conn),
             Event::Filled { conn, buffer } => return self.requests.on_filled(server, conn, buffer),
             Event::Accepted {
                 conn,

@@ -290,8 +290,14 @@ impl ReplyBuf {
     /// Puts everything after the first `skip` bytes into `out`, as slices for a vectored write. Returns how
     /// many slices were filled.
     pub fn slices<'a>(&'a self, skip: usize, out: &mut [IoSlice<'a>]) -> usize {
-        debug_assert!(skip <= self.len(), "no more is sent than there is");
-        let mut skip = skip;
+        self.slices_of(skip..self.len(), out)
+    }
+
+    /// Like [`Self::slices`], for the bytes in `range`.
+    pub fn slices_of<'a>(&'a self, range: Range<usize>, out: &mut [IoSlice<'a>]) -> usize {
+        debug_assert!(range.start <= self.len(), "no more is sent than there is");
+        let mut skip = range.start;
+        let mut left = range.len();
         let mut used = 0;
         self.for_each_slice(&mut |slice| {
             if skip >= slice.len() {
@@ -301,10 +307,12 @@ impl ReplyBuf {
             let Some(slot) = out.get_mut(used) else {
                 return false;
             };
-            *slot = IoSlice::new(&slice[skip..]);
+            let len = left.min(slice.len() - skip);
+            *slot = IoSlice::new(&slice[skip..][..len]);
             skip = 0;
+            left -= len;
             used += 1;
-            true
+            left > 0
         });
         used
     }

@@ -286,6 +286,7 @@ fn apply_actions<P: Poller>(poller: &mut P, machine: &mut dyn Machine, out: &mut
                 machine.on_connect_started(ticket, started);
             }
             Action::Pause(conn, reading) => poller.pause(conn, reading),
+            Action::SetShare(conn, share) => poller.set_share(conn, share),
             Action::Close(conn, how) => poller.close(conn, how),
             Action::Options(options) => {
                 poller.set_options(options);

@@ -5,7 +5,7 @@
 
 use super::busy_poll::{BusyPoll, BusyPollCounts};
 use super::poller::{
-    CallCounts, Close, Endpoint, Event, Reading, SocketOptions, SystemError, ThreadLoad,
+    CallCounts, Close, Endpoint, Event, Reading, Share, SocketOptions, SystemError, ThreadLoad,
 };
 use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_resp::ReplyBuf;
@@ -37,6 +37,8 @@ pub enum Action {
     },
     /// See [`super::poller::Poller::pause`].
     Pause(ConnId, Reading),
+    /// See [`super::poller::Poller::set_share`].
+    SetShare(ConnId, Share),
     /// See [`super::poller::Poller::close`].
     Close(ConnId, Close),
     /// See [`super::poller::Poller::set_options`].

@@ -3,6 +3,7 @@
 mod error;
 mod event;
 mod options;
+mod shares;
 mod stats;
 mod switch;
 mod wake;
@@ -11,6 +12,7 @@ pub use dovetail_base::Endpoint;
 pub use error::SystemError;
 pub use event::{CertificateUsers, Event, SocketInfo};
 pub use options::{Close, PAUSE_OVERSHOOT_BYTES_MAX, Reading, SocketOptions, Target};
+pub use shares::{CATCH_UP_BYTES, ITERATION_BYTES, Share};
 pub use stats::{CallCounts, PollerStats, ThreadLoad};
 pub use switch::{Layers, Switchable};
 pub use wake::Wake;
@@ -31,7 +33,7 @@ use std::sync::Arc;
 /// 2. *Streams.* An accepted or connected socket delivers its input without further requests, until `pause` or
 ///    `Closed`. An idle connection has no buffer.
 /// 3. *Order.* The bytes of one connection arrive and leave in order. Between connections there is no order.
-/// 4. *Backpressure.* A machine that pauses a connection at a `Received` gets at most [`PAUSE_OVERSHOOT_BYTES_MAX`] from
+/// 4. *Backpressure.* A machine that pauses a client at a `Received` gets at most [`PAUSE_OVERSHOOT_BYTES_MAX`] from
 ///    it, including that event, until it resumes. This holds however much the poller has read ahead.
 /// 5. *End.* Every connection that was `Accepted` or `Connected` gets exactly one `Closed`, as its last event. Its slot
 ///    is then free for a connection with a new generation. A peer that half-closes the connection causes one
@@ -41,7 +43,14 @@ use std::sync::Arc;
 ///    that the loop does not spin.
 /// 7. *Input outlives its peer.* If a send fails because the peer has gone, the input that the kernel has is still
 ///    delivered, and output is dropped meanwhile. So a paused connection may end only after it is read again.
-/// 8. *No policy.* A poller does not parse, time out or log.
+/// 8. *Fairness.* In one iteration, a connection delivers at most its [`Share`] of input, and a listener accepts at most
+///    [`SocketOptions::accepts_per_iteration`] connections. Ready connections are served in turn, until
+///    [`ITERATION_BYTES`] end the iteration. A [layer](Layers) may add one client's share that it has buffered.
+/// 9. *Catching up.* In one iteration, a connection is sent what that iteration has queued and up to
+///    [`CATCH_UP_BYTES`] more, as far as the kernel takes them.
+/// 10. *Progress.* `Filling` and `Stalled` report each step of a long transfer, so that the machine judges timeouts and
+///     buffer limits by current figures.
+/// 11. *No policy of its own.* A poller has no other quotas, and does not parse, time out or log.
 ///
 /// # A complete backend
 /// Most kernel interfaces only report which sockets are ready. `Readiness` makes a poller of such a source, by doing
@@ -102,6 +111,9 @@ pub trait Poller {
 
     /// Stops or resumes reading.
     fn pause(&mut self, conn: ConnId, reading: Reading);
+
+    /// Changes the share of a connection, because its peer has turned out to be another server.
+    fn set_share(&mut self, conn: ConnId, share: Share);
 
     /// Closes the connection; [`Event::Closed`] follows when the kernel no longer uses the socket. A graceful close
     /// also sends replies that are passed to `send` later in the same iteration. A second call with `Now` cuts it short.

@@ -60,8 +60,10 @@ pub trait Peer {
 pub trait Environment {
     /// How many times random traffic is sent, each time with another seed.
     const SOAK_SEEDS: u64 = 3;
+    /// Whether the poller transfers all that it may. The simulated one picks random lengths and connections instead.
+    const IS_EAGER: bool = true;
     /// The poller.
-    type P: Poller;
+    type P: Switchable;
     /// The other side of connections.
     type Peer: Peer;
     /// A new environment.
@@ -255,6 +257,7 @@ pub(crate) struct SimulatedSockets {
 }
 
 impl Environment for SimulatedSockets {
+    const IS_EAGER: bool = false;
     type P = SimPoller;
     type Peer = SimPeer;
 

@@ -17,6 +17,10 @@ pub(crate) struct ConnectionRecord {
     pub(crate) received: Vec<u8>,
     /// The values that were received into given buffers.
     pub(crate) filled: Vec<Vec<u8>>,
+    /// How many times a part of a large value was reported.
+    pub(crate) parts: u32,
+    /// The unsent bytes according to the last `Stalled`.
+    pub(crate) stalled: Option<usize>,
     /// How many times its output has drained.
     pub(crate) drained: u32,
     /// Whether its peer has closed the sending direction.
@@ -387,6 +391,7 @@ fn note(
             return RecordedEvent::Other;
         }
         Event::Received { conn, .. }
+        | Event::Filling { conn }
         | Event::Filled { conn, .. }
         | Event::EndOfInput { conn }
         | Event::Stalled { conn, .. }
@@ -438,7 +443,11 @@ fn note_known(
             known.filled.push(buffer);
             return RecordedEvent::Filled(conn);
         }
-        Event::Stalled { unsent, .. } => assert!(unsent > 0, "something is left"),
+        Event::Filling { .. } => known.parts += 1,
+        Event::Stalled { unsent, .. } => {
+            assert!(unsent > 0, "something is left");
+            known.stalled = Some(unsent);
+        }
         Event::Drained { .. } => known.drained += 1,
         Event::Closed { result, .. } => known.closed = Some(result),
         _ => unreachable!("the others were dealt with above"),

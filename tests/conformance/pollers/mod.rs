@@ -77,6 +77,13 @@ macro_rules! poller {
                 listeners::a_refused_outgoing_connection_gives_an_error,
                 listeners::a_cancelled_connection_attempt_gives_one_event,
                 listeners::several_wakes_are_merged_and_a_later_wake_gives_a_new_event,
+                scheduling::a_client_delivers_one_share_in_an_iteration,
+                scheduling::a_server_has_a_larger_share,
+                scheduling::more_clients_than_an_iteration_holds_are_served_in_turn,
+                scheduling::a_listener_accepts_one_share_in_an_iteration,
+                scheduling::a_reader_catches_up_while_replies_and_input_keep_coming,
+                scheduling::a_long_reply_is_sent_in_shares_and_reports_its_progress,
+                scheduling::a_large_value_reports_its_progress,
                 frames::values_of_any_length_keep_their_order,
                 soak::random_traffic_is_echoed_exactly,
             );

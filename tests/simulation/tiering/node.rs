@@ -222,7 +222,7 @@ impl Node {
                 Action::Close(conn, _) => self.close(conn),
                 Action::Pause(conn, Reading::Off) => self.paused.extend([conn]),
                 Action::Pause(conn, Reading::On) => self.paused.retain(|it| *it != conn),
-                Action::Options(_) | Action::Unlisten(_) => {}
+                Action::SetShare(..) | Action::Options(_) | Action::Unlisten(_) => {}
                 Action::Fill { .. } => panic!("the clients send no large words"),
             }
         }

@@ -17,9 +17,8 @@ pub(super) fn listener_token(listener: ListenerId) -> u64 {
 }
 
 impl<const MINIMAL: bool> Uring<MINIMAL> {
-    /// Processes a completion of a listener: a new client, or a failure. `has_more` says that the
-    /// accept request is multishot and stays active; otherwise the listener needs a new one.
-    pub(super) fn on_accept(&mut self, number: u32, outcome: Outcome, has_more: bool) {
+    /// Processes a completion of a listener: a new client, or a failure.
+    pub(super) fn on_accept(&mut self, number: u32, outcome: Outcome) {
         let Some((index, listener)) = self.sockets.find_listener(number) else {
             // The listener was closed meanwhile: drop the client.
             return;
@@ -28,7 +27,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         match outcome {
             Outcome::Accepted(fd) => {
                 self.add_accepted(listener, fd);
-                if !has_more && !self.is_releasing {
+                if !self.is_releasing {
                     self.accept_waiting(index, listener);
                     self.arm_listener(index);
                 }
@@ -42,7 +41,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
                     let failed = &mut self.sockets.listeners[index];
                     let event = self.accept_pause.begin(failed, fault);
                     self.sockets.report(event);
-                } else if !has_more {
+                } else {
                     // This client disconnected before it was accepted.
                     self.arm_listener(index);
                 }
@@ -51,8 +50,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         }
     }
 
-    /// Accepts the other waiting clients. Needed without multishot accept, where one completion brings only one
-    /// client.
+    /// Accepts further waiting clients, up to the listener's share of this iteration.
     fn accept_waiting(&mut self, at: usize, listener: ListenerId) {
         for _ in 1..self.sockets.options.accepts_per_iteration {
             self.ring.count_call();

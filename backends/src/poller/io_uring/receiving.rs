@@ -1,15 +1,15 @@
 //! Receives bytes of connections through the ring.
+//!
+//! A multishot receive takes all that a socket has. If that exceeds a client's share, the rest is buffered, and the client
+//! gets single receives of one share until it has calmed down. So a flood stays in the kernel, and is copied only once.
 
 use super::{DIRECT_BYTES, Processed, Uring};
-use crate::poller::sockets::{Phase, SMALL_RECEIVE_BYTES};
-use crate::sys::is_over;
+use crate::poller::sockets::{Phase, SMALL_RECEIVE_BYTES, SMALL_RECEIVES};
 use crate::sys::ring::{Filled, Lease, Shots};
+use crate::sys::{is_interrupted, is_over, socket, would_block};
 use dovetail_base::ConnId;
-use dovetail_seam::poller::{Reading, SystemError};
+use dovetail_seam::poller::{Event, Reading, Share, SystemError};
 use std::os::fd::AsFd;
-
-/// A client that is limited to one receive buffer per iteration gets this many bytes, and stays limited while it fills them.
-const FLOOD_BYTES: usize = 16 * 1024;
 
 impl<const MINIMAL: bool> Uring<MINIMAL> {
     /// Starts the next receive request of a connection, unless one is active.
@@ -29,19 +29,17 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             Some(fill) if fill.missing() >= DIRECT_BYTES => {
                 conn.requests.is_filling = true;
                 conn.requests.has_filled = true;
+                let step = fill.next_step();
                 let buffer = std::mem::take(&mut fill.buffer);
-                let missing = fill.missing();
-                self.ring
-                    .fill(conn.fd.as_fd(), id.to_bits(), buffer, missing);
+                self.ring.fill(conn.fd.as_fd(), id.to_bits(), buffer, step);
             }
             _ => {
                 conn.requests.is_receiving = true;
                 let shots = if std::mem::take(&mut conn.requests.has_filled) {
                     // Another large value is likely to follow, and what this receive brings of it must be copied.
                     Shots::Single(SMALL_RECEIVE_BYTES)
-                } else if conn.small_receives > 0 {
-                    // This client is limited to one receive per iteration.
-                    Shots::Single(FLOOD_BYTES)
+                } else if conn.small_receives > 0 && conn.allowance.share == Share::Client {
+                    Shots::Single(Share::Client.bytes())
                 } else {
                     Shots::Multi
                 };
@@ -69,33 +67,71 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             self.to_receive.push(id);
         }
 
-        let Some(conn) = self.sockets.table.get_mut(id) else {
+        let Some(conn) = self.sockets.table.get_open(id) else {
             self.ring.give_back(lease);
             return Processed::Nothing;
         };
-        // A client that is limited to one receive per iteration stays limited while it fills them.
-        if conn.small_receives > 0 && lease.len() >= FLOOD_BYTES {
-            conn.small_receives = u8::MAX;
-        }
-        if conn.phase != Phase::Open {
-            self.ring.give_back(lease);
-            return Processed::Nothing;
+        if lease.len() >= Share::Client.bytes() {
+            conn.small_receives = SMALL_RECEIVES;
         }
 
-        let is_wanted = conn.reading == Reading::On && conn.fill.is_none();
-        if is_wanted && !conn.has_kept() && !self.is_releasing {
+        let iteration = &mut self.sockets.iteration;
+        let is_wanted = conn.reading == Reading::On
+            && conn.fill.is_none()
+            && !conn.has_kept()
+            && !self.is_releasing;
+        if is_wanted && lease.len() <= conn.allowance.left(iteration) {
+            conn.allowance.spend(iteration, lease.len());
+            iteration.add(lease.len());
+            if !has_more
+                && conn.allowance.share == Share::Server
+                && lease.len() >= Share::Client.bytes()
+            {
+                self.receive_rest_of_share(id);
+            }
             return Processed::Bytes(id, lease);
         }
 
-        // Buffer a copy: the bytes are part of a large value, or earlier input still waits, or reading is
-        // paused, or this poller is handing its sockets to another one (`is_releasing`).
-        conn.undelivered.extend_from_slice(self.ring.bytes(&lease));
+        self.keep(id, &lease);
         self.ring.give_back(lease);
-        if let Some(fill) = &mut conn.fill {
-            fill.take_from(&mut conn.undelivered);
+        Processed::Nothing
+    }
+
+    /// Buffers what else a server may deliver in this iteration. Without multishot, the ring brings only one buffer.
+    #[cold]
+    fn receive_rest_of_share(&mut self, id: ConnId) {
+        let Some(conn) = self.sockets.table.get_mut(id) else {
+            return;
+        };
+        let mut rest = Vec::with_capacity(Share::Server.bytes());
+        self.ring.count_call();
+        match socket::recv_behind(conn.fd.as_fd(), &mut rest, Share::Server.bytes()) {
+            Ok(_) => conn.undelivered.extend_from_slice(&rest),
+            Err(fault) if would_block(fault) || is_interrupted(fault) => {}
+            // The next receive finds the end of the stream, and reports this error.
+            Err(fault) => conn.note_fault(fault),
         }
         self.sockets.report_kept(id);
-        Processed::Nothing
+    }
+
+    /// Copies received bytes that the engine cannot take now: into the large value that it waits for, and the rest into the
+    /// connection's buffer.
+    fn keep(&mut self, id: ConnId, lease: &Lease) {
+        let Some(conn) = self.sockets.table.get_mut(id) else {
+            return;
+        };
+        let bytes = self.ring.bytes(lease);
+        let taken = conn.fill.as_mut().map_or(0, |fill| fill.take(bytes));
+        if taken < bytes.len() {
+            conn.undelivered.extend_from_slice(&bytes[taken..]);
+            conn.small_receives = SMALL_RECEIVES;
+            self.stop_receiving(id);
+        }
+
+        self.sockets.iteration.add(taken);
+        if !self.sockets.report_kept(id) {
+            self.sockets.report(Event::Filling { conn: id });
+        }
     }
 
     /// Handles the final completion of a receive into the buffer pool. Returns whether a new receive must be
@@ -117,7 +153,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
     pub(super) fn on_receive_end(&mut self, id: ConnId, result: i32) {
         let is_needed = self.after_receiving(id);
         if is_needed && -result == libc::ENOBUFS {
-            self.share_pool(id);
+            self.on_pool_empty(id);
         } else if is_needed {
             self.to_receive.push(id);
         }
@@ -140,13 +176,22 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         }
     }
 
-    /// Limits a connection to one receive buffer per iteration for a while. Called when the buffer pool was empty: this
-    /// client may be flooding, and its multishot receive would take all buffers again.
-    fn share_pool(&mut self, id: ConnId) {
+    /// Lets a connection come first in the next round. It gets single receives, because it may be the one that floods.
+    fn on_pool_empty(&mut self, id: ConnId) {
         if let Some(conn) = self.sockets.table.get_mut(id) {
-            conn.small_receives = u8::MAX;
+            conn.small_receives = SMALL_RECEIVES;
         }
         self.starved.push(id);
+    }
+
+    /// Starts new receive requests for the connections whose last one has ended.
+    pub(super) fn restart_receives(&mut self) {
+        let mut due = std::mem::take(&mut self.starved);
+        due.append(&mut self.to_receive);
+        for id in due.drain(..) {
+            self.receive(id);
+        }
+        self.starved = due;
     }
 
     /// Processes the end of the peer's stream. The end is reported after all buffered input of the connection.
@@ -181,7 +226,10 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         match filled.errno {
             None if filled.got == 0 => self.on_end_of_input(id),
             None | Some(libc::ECANCELED | libc::EAGAIN | libc::EINTR) => {
-                self.sockets.report_kept(id);
+                self.sockets.iteration.add(fill.cost(filled.got));
+                if !self.sockets.report_kept(id) && filled.got > 0 {
+                    self.sockets.report(Event::Filling { conn: id });
+                }
                 self.to_receive.push(id);
             }
             Some(errno) => self.fail(id, SystemError { op: "recv", errno }),

@@ -5,7 +5,7 @@ use crate::poller::sockets::{Conn, Fill, REPLY_KEPT_BYTES};
 use crate::poller::tls::Session;
 use dovetail_base::ConnId;
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{CallCounts, Close, Event, Reading};
+use dovetail_seam::poller::{CallCounts, Close, Event, Reading, Share};
 
 /// The most capacity that a batch's byte buffer keeps when it is emptied for reuse.
 const KEPT_BYTES: usize = 256 * 1024;
@@ -28,6 +28,7 @@ pub(super) enum IoRequest {
     Hold(ConnId),
     /// Resume receiving after [`IoCompletion::Held`]. If a large value follows, receive it into this buffer.
     GoOn(ConnId, Option<Box<Fill>>),
+    SetShare(ConnId, Share),
     Close(ConnId, Close),
     /// Disconnect a client that has not finished its TLS handshake, to make room for new clients.
     MakeRoom,
@@ -130,6 +131,8 @@ pub(super) struct Completions {
     pub(super) list: Vec<IoCompletion>,
     /// All received bytes, one after the other.
     pub(super) received: Vec<u8>,
+    /// The bytes of the complete large values in `list`.
+    pub(super) filled: usize,
     /// The system calls of the thread so far.
     pub(super) calls: CallCounts,
     /// Set in the last batch of an I/O thread, which has ended.
@@ -144,6 +147,9 @@ impl Completions {
     }
 
     pub(super) fn add_event(&mut self, event: Event<'static>) {
+        if let Event::Filled { buffer, .. } = &event {
+            self.filled += buffer.len();
+        }
         self.list.push(IoCompletion::Event(Box::new(event)));
     }
 
@@ -160,6 +166,7 @@ impl Completions {
     /// Empties the batch, and keeps its memory.
     pub(super) fn clear(&mut self) {
         self.list.clear();
+        self.filled = 0;
         self.received.clear();
         self.received.shrink_to(KEPT_BYTES);
     }
@@ -173,11 +180,12 @@ impl Batch for Completions {
     fn append(&mut self, later: &mut Self) {
         self.list.append(&mut later.list);
         self.received.append(&mut later.received);
+        self.filled += std::mem::take(&mut later.filled);
         self.calls = later.calls;
         self.is_last |= later.is_last;
     }
 
     fn bytes(&self) -> usize {
-        self.received.len()
+        self.received.len() + self.filled
     }
 }

@@ -130,6 +130,7 @@ impl ConnIds {
             // In an I/O thread, `Accepted` means that a client has completed its TLS handshake.
             Event::Accepted { conn, .. }
             | Event::Received { conn, .. }
+            | Event::Filling { conn }
             | Event::Filled { conn, .. }
             | Event::EndOfInput { conn }
             | Event::Stalled { conn, .. }

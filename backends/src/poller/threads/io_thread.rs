@@ -169,7 +169,7 @@ impl IoThread {
         if has_some && !self.completions.is_last {
             self.calls = self.completions.calls;
         }
-        if self.completions.received.len() >= WAITING_BYTES_MAX {
+        if self.completions.bytes() >= WAITING_BYTES_MAX {
             // The I/O thread may be asleep because too much of its input was unread: wake it.
             self.wake();
         }
@@ -280,7 +280,9 @@ impl IoThread {
             self.completions.list[self.at] = IoCompletion::Received(conn, rest);
         }
 
-        let fill = place.fill.take_if(|fill| fill.missing() == 0)?;
+        let Some(fill) = place.fill.take_if(|fill| fill.missing() == 0) else {
+            return Some(Delivery::Event(Event::Filling { conn }));
+        };
         let buffer = fill.buffer;
         Some(Delivery::Event(Event::Filled { conn, buffer }))
     }
@@ -305,7 +307,7 @@ impl IoThread {
         // A connection is unknown to the engine until its TLS handshake is complete.
         match &event {
             Event::Accepted { .. } => place.is_unknown = false,
-            Event::Filled { .. } if place.has_input_ended => return None,
+            Event::Filling { .. } | Event::Filled { .. } if place.has_input_ended => return None,
             Event::EndOfInput { .. } => {
                 place.fill = None;
                 if std::mem::replace(&mut place.has_input_ended, true) {

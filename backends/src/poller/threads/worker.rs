@@ -18,14 +18,13 @@ use crate::sys::eventfd::Waker;
 use crate::sys::{process, system_error};
 use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{Event, Reading, SystemError};
+use dovetail_seam::poller::{Event, Reading, Share, SystemError};
 use std::sync::{Arc, OnceLock};
 use std::thread::{Builder, JoinHandle};
 
-/// A batch is handed to the event loop at the latest when it has this many bytes.
-const BATCH_BYTES: usize = 64 * 1024;
-/// The thread receives no more while the event loop has this many unread bytes.
-pub(super) const WAITING_BYTES_MAX: usize = 128 * 1024;
+/// The thread adds no further batch while the event loop has this many unread bytes. A batch is one iteration of the
+/// thread's poller, so the event loop gets at most one share more than that.
+pub(super) const WAITING_BYTES_MAX: usize = Share::Client.bytes();
 
 /// The queues between the event loop and one thread, and whether either of them sleeps.
 #[derive(Debug)]
@@ -268,6 +267,11 @@ impl<P: SystemPoller> Worker<P> {
                         go_on(poller, ids, id, fill);
                     }
                 }
+                IoRequest::SetShare(machine_id, share) => {
+                    if let Some(id) = ids.poller_id(machine_id) {
+                        poller.set_share(id, share);
+                    }
+                }
                 IoRequest::Close(machine_id, how) => {
                     if let Some(id) = ids.poller_id(machine_id) {
                         poller.close(id, how);
@@ -294,9 +298,6 @@ impl<P: SystemPoller> Worker<P> {
             has_events = true;
             if let Some(id) = add_completion(event, &mut self.ids, &mut self.completions) {
                 hold(&mut self.poller, &mut self.ids, &mut self.completions, id);
-            }
-            if self.completions.received.len() >= BATCH_BYTES {
-                self.deliver();
             }
         }
         self.deliver();

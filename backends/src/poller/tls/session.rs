@@ -1,6 +1,7 @@
 //! The state of one encrypted connection.
 
-use crate::poller::sockets::{Fill, Output};
+use crate::poller::output::Output;
+use crate::poller::sockets::Fill;
 use crate::tls::{Codec, Peer};
 use dovetail_base::{ConnId, ListenerId};
 use dovetail_seam::poller::{Reading, SocketInfo, SystemError};

@@ -331,6 +331,10 @@ impl TlsState {
             && session.undelivered.is_empty()
         {
             fill.take_from(plain);
+            if fill.missing() > 0 {
+                self.pending
+                    .push_back(Pending::Event(Event::Filling { conn }));
+            }
         }
         session.undelivered.append(plain);
         self.pending.push_back(Pending::Resume(conn));
@@ -461,7 +465,9 @@ impl TlsState {
     /// Returns the connections whose last output the wrapped poller has tried to send by now. Called before each
     /// wait.
     pub(super) fn take_tried(&mut self) -> Vec<ConnId> {
-        let transmitted = std::mem::take(&mut self.transmitted);
+        let mut transmitted = std::mem::take(&mut self.transmitted);
+        transmitted.sort_unstable();
+        transmitted.dedup();
         std::mem::replace(&mut self.tried, transmitted)
     }
 

@@ -26,10 +26,21 @@ const UNAUTHENTICATED_OUTPUT_BYTES: u64 = 1024;
 pub(crate) fn on_stalled(server: &mut ServerState, id: ConnId, unsent: usize) {
     debug_assert!(unsent > 0, "all output of {id:?} was sent");
     if let Some(conn) = server.clients.get_mut(id) {
+        if unsent < conn.unsent {
+            // A client that reads a long reply is not idle.
+            conn.session.last_active = server.now.monotonic;
+        }
         conn.unsent = unsent;
     }
     server.clients.update_memory(id);
     check_output_limit(server, id);
+}
+
+/// Notes that a further part of a large argument has arrived, so its client is not idle.
+pub(crate) fn on_filling(clients: &mut Clients, now: Now, id: ConnId) {
+    if let Some(conn) = clients.get_mut(id) {
+        conn.session.last_active = now.monotonic;
+    }
 }
 
 /// Notes that the poller has sent the remaining output of a connection.

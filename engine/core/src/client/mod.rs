@@ -41,7 +41,9 @@ pub(crate) use close::{close_marked_connections, kill_client, on_end_of_input, r
 pub(crate) use connection::{Conn, no_socket};
 pub(crate) use discovery_port::check_discovery_command;
 pub(crate) use eviction::{has_clients_to_close, limit_clients};
-pub(crate) use limits::{check_output_limit, on_cron, on_drained, on_stalled, restart_idle_times};
+pub(crate) use limits::{
+    check_output_limit, on_cron, on_drained, on_filling, on_stalled, restart_idle_times,
+};
 pub(crate) use output::Outputs;
 pub(crate) use pause::{HeldSlots, PauseScope, WritePause, pause_writes, resume_writes};
 pub(crate) use postponed::Awaited;

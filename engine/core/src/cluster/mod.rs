@@ -318,6 +318,7 @@ pub(crate) fn is_for_bus(server: &ServerState, event: &Event<'_>) -> bool {
             listener.purpose.is_for_nodes()
         }
         Event::Received { conn, .. }
+        | Event::Filling { conn }
         | Event::Filled { conn, .. }
         | Event::EndOfInput { conn }
         | Event::Stalled { conn, .. }

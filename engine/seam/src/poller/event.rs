@@ -59,6 +59,11 @@ pub enum Event<'a> {
         /// At least one byte.
         bytes: &'a mut [u8],
     },
+    /// More bytes have arrived in the buffer that was passed to `Poller::fill`, which is not full yet.
+    Filling {
+        /// The connection that sent the bytes.
+        conn: ConnId,
+    },
     /// The buffer that was passed to `Poller::fill` is full.
     Filled {
         /// The connection that sent the bytes.
@@ -72,7 +77,7 @@ pub enum Event<'a> {
         /// The connection.
         conn: ConnId,
     },
-    /// The kernel has sent only a part of a reply. The poller learned this too late to include the rest in `unsent`.
+    /// The kernel has taken only a part of the output. This event comes again whenever it takes more, until `Drained`.
     Stalled {
         /// The connection.
         conn: ConnId,

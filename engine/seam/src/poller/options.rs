@@ -4,7 +4,7 @@ use super::SystemError;
 use dovetail_base::{Endpoint, Micros};
 use std::net::IpAddr;
 
-/// The most input that a connection delivers from the event at which the machine pauses it. It leaves the machine a
+/// The most input that a client delivers from the event at which the machine pauses it. It leaves the machine a
 /// quarter of the smallest `client-query-buffer-limit` for the input that it already holds.
 pub const PAUSE_OVERSHOOT_BYTES_MAX: usize = 768 * 1024;
 
@@ -65,7 +65,7 @@ pub enum Reading {
 pub struct SocketOptions {
     /// Idle time before the first TCP keep-alive probe, in seconds; 0 disables the probes.
     pub keepalive_secs: u32,
-    /// How many connections each listener accepts in one iteration, if the poller can limit it.
+    /// How many connections each listener accepts in one iteration.
     pub accepts_per_iteration: u32,
     /// How many TLS handshakes the poller begins in one iteration. Each one costs much more time than a request.
     pub handshakes_per_iteration: u32,

@@ -8,8 +8,8 @@ use super::net::{Side, SimListenSocket, SimNetwork, Transfer};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    CallCounts, Close, Endpoint, Event, Poller, PollerStats, Reading, SocketInfo, Switchable,
-    SystemError, Target, Wake,
+    CallCounts, Close, Endpoint, Event, ITERATION_BYTES, Poller, PollerStats, Reading, Share,
+    SocketInfo, Switchable, SystemError, Target, Wake,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -50,6 +50,7 @@ struct SimConn {
     side: Side,
     phase: Phase,
     reading: Reading,
+    share: Share,
     output: VecDeque<u8>,
     fill: Option<(Vec<u8>, usize)>,
     fault: Option<SystemError>,
@@ -98,7 +99,7 @@ impl SimSockets {
         }
     }
 
-    fn insert(&mut self, line: usize, side: Side, phase: Phase) -> ConnId {
+    fn insert(&mut self, line: usize, side: Side, phase: Phase, share: Share) -> ConnId {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot::default());
             u32::try_from(self.slots.len() - 1).expect("a simulation has few connections")
@@ -113,6 +114,7 @@ impl SimSockets {
             side,
             phase,
             reading: Reading::On,
+            share,
             output: VecDeque::new(),
             fill: None,
             fault: None,
@@ -337,7 +339,10 @@ impl SimPoller {
     fn accept(&mut self, listener: ListenerId, listen_socket: usize) {
         let line = self.sockets.net.state.borrow_mut().accept(listen_socket);
         let Some(line) = line else { return };
-        let conn = self.sockets.insert(line, Side::Acceptor, Phase::Open);
+        let share = Share::of(listener.purpose);
+        let conn = self
+            .sockets
+            .insert(line, Side::Acceptor, Phase::Open, share);
 
         let port = u16::try_from(20_000 + line % 40_000).expect("below 60,000");
         let (local, ip) = self
@@ -407,14 +412,13 @@ impl SimPoller {
         let Some(conn) = self.sockets.get(id) else {
             return;
         };
-        match (conn.phase, conn.output.is_empty()) {
-            (Phase::Ending, true) => self.close_now(id),
-            (Phase::Open | Phase::Finished, true) => self
-                .sockets
-                .pending_events
-                .push_back(Event::Drained { conn: id }),
-            _ => {}
-        }
+        let progress = match (conn.phase, conn.output.len()) {
+            (Phase::Connecting | Phase::Gone, _) => return,
+            (Phase::Ending, 0) => return self.close_now(id),
+            (_, 0) => Event::Drained { conn: id },
+            (_, unsent) => Event::Stalled { conn: id, unsent },
+        };
+        self.sockets.pending_events.push_back(progress);
     }
 
     /// Receives a random part of the available bytes; returns whether the scratch buffer holds some.
@@ -433,11 +437,12 @@ impl SimPoller {
             .fill
             .as_ref()
             .map(|(buffer, wanted)| wanted - buffer.len());
+        let share = missing.map_or(conn.share.bytes(), |missing| missing.min(ITERATION_BYTES));
         self.scratch.clear();
         let moved = {
             let mut state = self.sockets.net.state.borrow_mut();
             let available = state.readable(line, side).unwrap_or(0);
-            let len = state.length(available).min(missing.unwrap_or(usize::MAX));
+            let len = state.length(available).min(share);
             state.read(line, side, len, &mut self.scratch)
         };
 
@@ -463,6 +468,11 @@ impl SimPoller {
         buffer.extend_from_slice(&self.scratch);
         if buffer.len() < wanted {
             conn.fill = Some((buffer, wanted));
+            if !self.scratch.is_empty() {
+                self.sockets
+                    .pending_events
+                    .push_back(Event::Filling { conn: id });
+            }
         } else {
             self.sockets
                 .pending_events
@@ -548,7 +558,7 @@ impl Poller for SimPoller {
         let line = line.ok_or(REFUSED)?;
         Ok(self
             .sockets
-            .insert(line, Side::Initiator, Phase::Connecting))
+            .insert(line, Side::Initiator, Phase::Connecting, Share::Server))
     }
 
     fn wait(&mut self, _timeout: Option<Micros>) -> Result<(), SystemError> {
@@ -635,6 +645,12 @@ impl Poller for SimPoller {
         if let Some(conn) = self.sockets.get_mut(id) {
             conn.reading = reading;
             self.sockets.candidates.insert(id.slot);
+        }
+    }
+
+    fn set_share(&mut self, id: ConnId, share: Share) {
+        if let Some(conn) = self.sockets.get_mut(id) {
+            conn.share = share;
         }
     }
 

@@ -4,5 +4,6 @@ pub mod closing;
 pub mod frames;
 pub mod listeners;
 pub mod reading;
+pub mod scheduling;
 pub mod soak;
 pub mod streams;

@@ -51,8 +51,7 @@ pub fn a_burst_arrives_in_order<S: Environment>() {
 }
 
 pub fn a_client_that_sends_without_a_pause_keeps_no_other_waiting<S: Environment>() {
-    /// Some pollers take 2 MiB in one iteration. The other client gets its turn long before so many bytes, even if another thread
-    /// serves it.
+    /// The other client gets its turn long before so many bytes, even if another thread serves it.
     const TOO_LATE: usize = 512 << 20;
     let (mut fixture, at) = Fixture::<S>::new();
     let (mut loud, loud_conn) = fixture.client(&at);

@@ -35,19 +35,17 @@ pub(crate) enum Outcome {
     Filled(Box<Filled>),
 }
 
-/// A completed send, which returns the reply to the caller. A try-send that has sent everything produces none.
+/// A try-send that could not send everything. It returns the reply to the caller.
 #[derive(Debug)]
 pub(crate) struct FinishedSend {
     /// The token of the request.
     pub(crate) token: u64,
     /// The reply.
     pub(crate) reply: ReplyBuf,
-    /// Bytes of the reply that were sent, by this and earlier sends.
+    /// Bytes of the reply that were sent.
     pub(crate) sent: usize,
     /// The error number, if the send failed.
     pub(crate) errno: Option<i32>,
-    /// Whether this was a try-send: a non-blocking send that completes only if it could not send everything.
-    pub(crate) was_try_send: bool,
 }
 
 /// A receive into the caller's buffer that has ended.
@@ -73,10 +71,10 @@ impl Header {
         &raw const self.message
     }
 
-    /// Builds the header that sends `reply` from byte `sent` on. Also returns how many bytes the header covers.
-    pub(super) fn new(reply: &ReplyBuf, sent: usize) -> (Box<Self>, usize) {
+    /// Builds the header that sends `reply`. Also returns how many bytes the header covers.
+    pub(super) fn new(reply: &ReplyBuf) -> (Box<Self>, usize) {
         let mut slices = [IoSlice::new(&[]); PIECES];
-        let used = reply.slices(sent, &mut slices);
+        let used = reply.slices(0, &mut slices);
         let described = slices[..used].iter().map(|slice| slice.len()).sum();
         let pieces = slices[..used]
             .iter()
@@ -106,25 +104,17 @@ pub(super) struct TrySend {
     pub(super) _header: Option<Box<Header>>,
 }
 
-/// The buffer of a send or receive request, kept alive until the kernel completes that request.
-pub(super) enum KernelMemory {
-    Send {
-        token: u64,
-        reply: ReplyBuf,
-        sent: usize,
-        _header: Option<Box<Header>>,
-    },
-    Fill {
-        token: u64,
-        buffer: Vec<u8>,
-    },
+/// The buffer of a large value, kept alive until the kernel completes the receive into it.
+pub(super) struct HeldFill {
+    pub(super) token: u64,
+    pub(super) buffer: Vec<u8>,
 }
 
 /// All memory that the kernel may read or write, and the number of requests that use it.
 pub(super) struct InFlight {
     pub(super) pool: Pool,
     pub(super) try_sends: Vec<TrySend>,
-    held: Vec<Option<KernelMemory>>,
+    held: Vec<Option<HeldFill>>,
     free: Vec<u32>,
     /// Number of requests whose last completion is still to come.
     pub(super) requests_in_flight: usize,
@@ -145,7 +135,7 @@ impl InFlight {
     }
 
     /// Keeps memory until its request completes; returns its index.
-    pub(super) fn hold(&mut self, held: KernelMemory) -> u32 {
+    pub(super) fn hold(&mut self, held: HeldFill) -> u32 {
         if let Some(at) = self.free.pop() {
             self.held[at as usize] = Some(held);
             return at;
@@ -156,12 +146,8 @@ impl InFlight {
 
     /// The indexes of the memory that requests with this token use.
     pub(super) fn held_for(&self, token: u64) -> Vec<u32> {
-        let has_token = |at: &u32| match &self.held[*at as usize] {
-            Some(KernelMemory::Send { token: of, .. } | KernelMemory::Fill { token: of, .. }) => {
-                *of == token
-            }
-            None => false,
-        };
+        let has_token =
+            |at: &u32| matches!(&self.held[*at as usize], Some(held) if held.token == token);
         (0..).take(self.held.len()).filter(has_token).collect()
     }
 
@@ -190,7 +176,7 @@ impl InFlight {
             self.requests_in_flight -= 1;
         }
         if data & HELD != 0 {
-            return self.complete_owning_request(data & !HELD, result, sent);
+            return Some(self.complete_fill(data & !HELD, result));
         }
 
         let outcome = match cqueue::buffer_select(entry.flags()) {
@@ -230,55 +216,28 @@ impl InFlight {
             reply,
             sent,
             errno,
-            was_try_send: true,
         }
     }
 
-    /// Processes the completion of a request that has held memory, and frees its `slot`. A send goes to
-    /// `done`; a fill, which is a receive directly into the buffer of a large value, is returned.
-    fn complete_owning_request(
-        &mut self,
-        slot: u64,
-        result: i32,
-        done: &mut Vec<FinishedSend>,
-    ) -> Option<Completion> {
+    /// Processes the completion of a receive into the buffer of a large value, and frees its `slot`.
+    fn complete_fill(&mut self, slot: u64, result: i32) -> Completion {
         let place = u32::try_from(slot).expect("places are counted with 32 bits");
-        let memory = self.held[place as usize].take();
-        let memory = memory.expect("a request that holds memory completes once");
+        let held = self.held[place as usize].take();
+        let HeldFill { token, mut buffer } =
+            held.expect("a request that holds memory completes once");
         self.free.push(place);
-        let (transferred, errno) = split_result(result);
 
-        match memory {
-            KernelMemory::Send {
-                token, reply, sent, ..
-            } => {
-                done.push(FinishedSend {
-                    token,
-                    reply,
-                    sent: sent + transferred,
-                    errno,
-                    was_try_send: false,
-                });
-                None
-            }
-            KernelMemory::Fill { token, mut buffer } => {
-                assert!(
-                    transferred <= buffer.capacity() - buffer.len(),
-                    "the kernel stays within"
-                );
-                // SAFETY: the kernel has written `transferred` bytes after the old length.
-                unsafe { buffer.set_len(buffer.len() + transferred) };
-                let outcome = Outcome::Filled(Box::new(Filled {
-                    buffer,
-                    got: transferred,
-                    errno,
-                }));
-                Some(Completion {
-                    token,
-                    has_more: false,
-                    outcome,
-                })
-            }
+        let (got, errno) = split_result(result);
+        assert!(
+            got <= buffer.capacity() - buffer.len(),
+            "the kernel stays within the buffer"
+        );
+        // SAFETY: the kernel has written `got` bytes after the old length.
+        unsafe { buffer.set_len(buffer.len() + got) };
+        Completion {
+            token,
+            has_more: false,
+            outcome: Outcome::Filled(Box::new(Filled { buffer, got, errno })),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A safe wrapper of io_uring(7), which owns the memory of all requests in flight.
 //!
 //! Shape: the submission queue and the completion queue; a pool of buffers to receive into; replies of the
-//! current batch; replies and buffers that the kernel uses for longer. Memory that the kernel may read or
+//! current batch; buffers that the kernel fills. Memory that the kernel may read or
 //! write is owned here until the completion of its request was read. That makes the functions safe.
 //! Invariants: `in_flight` counts the requests whose last completion is still to come. A try-send is finished
 //! once its batch was submitted and all completions were read.
@@ -20,7 +20,7 @@ use crate::sys::{last_error, system_error, timespec};
 use dovetail_base::Micros;
 use dovetail_resp::{ReplyBuf, SpareBuffers};
 use dovetail_seam::poller::{CallCounts, SystemError};
-use in_flight::{Header, InFlight, KernelMemory, TrySend};
+use in_flight::{Header, HeldFill, InFlight, TrySend};
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::CancelBuilder;
 use io_uring::{EnterFlags, IoUring, opcode, types};
@@ -235,6 +235,11 @@ impl Ring {
         self.calls
     }
 
+    /// The counters, for code that makes system calls without the ring.
+    pub(crate) fn calls_mut(&mut self) -> &mut CallCounts {
+        &mut self.calls
+    }
+
     /// Counts a system call that was made without the ring.
     pub(crate) fn count_call(&mut self) {
         self.calls.syscalls += 1;
@@ -280,18 +285,12 @@ impl Ring {
         self.record_failure(pushed);
     }
 
-    /// Accepts clients of a listener: all of them with multishot, otherwise one.
+    /// Accepts one client. A multishot request would accept all that wait, however many they are.
     pub(crate) fn accept(&mut self, listener: BorrowedFd<'_>, token: u64) {
         let fd = types::Fd(listener.as_raw_fd());
         let flags = libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
-        let entry = if self.features.is_multishot {
-            opcode::AcceptMulti::new(fd).flags(flags).build()
-        } else {
-            let none = std::ptr::null_mut();
-            opcode::Accept::new(fd, none, std::ptr::null_mut())
-                .flags(flags)
-                .build()
-        };
+        let accept = opcode::Accept::new(fd, std::ptr::null_mut(), std::ptr::null_mut());
+        let entry = accept.flags(flags).build();
         self.start_request(&entry.user_data(ACCEPT | token));
     }
 
@@ -310,7 +309,7 @@ impl Ring {
         self.start_request(&entry.user_data(token));
     }
 
-    /// Completes once when `socket` is writable, which means that its connection attempt has ended.
+    /// Completes once when `socket` is writable: its connection attempt has ended, or it has room to send.
     pub(crate) fn watch_writable(&mut self, socket: BorrowedFd<'_>, token: u64) {
         let fd = types::Fd(socket.as_raw_fd());
         let events = libc::POLLOUT.cast_unsigned();
@@ -385,8 +384,7 @@ impl Ring {
         if !self.features.has_try_sends || reply.len() > TRANSFER_MAX {
             return false;
         }
-        let flags = libc::MSG_WAITALL | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-        let (entry, header, described) = send_request(socket, reply, 0, flags);
+        let (entry, header, described) = send_request(socket, reply);
         if described != reply.len() {
             return false;
         }
@@ -404,27 +402,7 @@ impl Ring {
         true
     }
 
-    /// Sends `reply` from byte `sent` on, however long that takes, and completes as a [`FinishedSend`].
-    /// Allowed once per socket at a time.
-    pub(crate) fn send(
-        &mut self,
-        socket: BorrowedFd<'_>,
-        token: u64,
-        reply: ReplyBuf,
-        sent: usize,
-    ) {
-        let flags = libc::MSG_WAITALL | libc::MSG_NOSIGNAL;
-        let (entry, header, _) = send_request(socket, &reply, sent, flags);
-        let at = self.in_flight.hold(KernelMemory::Send {
-            token,
-            reply,
-            sent,
-            _header: header,
-        });
-        self.start_request(&entry.user_data(HELD | u64::from(at)));
-    }
-
-    /// Receives `most` bytes and appends them to `buffer`, fewer only if the stream ends. Completes as
+    /// Receives up to `most` bytes and appends them to `buffer`. Completes as
     /// [`Outcome::Filled`].
     ///
     /// # Panics
@@ -442,12 +420,12 @@ impl Ring {
         let len = u32::try_from(len).expect("a bounded length fits");
         let at = spare.as_mut_ptr().cast();
         let recv = opcode::Recv::new(types::Fd(socket.as_raw_fd()), at, len);
-        let entry = recv.flags(libc::MSG_WAITALL).build();
-        let at = self.in_flight.hold(KernelMemory::Fill { token, buffer });
+        let entry = recv.build();
+        let at = self.in_flight.hold(HeldFill { token, buffer });
         self.start_request(&entry.user_data(HELD | u64::from(at)));
     }
 
-    /// Cancels the requests with this token that `send` and `fill` have started.
+    /// Cancels the requests with this token that `fill` has started.
     pub(crate) fn cancel_held(&mut self, token: u64) {
         for at in self.in_flight.held_for(token) {
             self.cancel(HELD | u64::from(at));
@@ -595,25 +573,20 @@ impl Drop for Ring {
     }
 }
 
-/// Builds the request that sends `reply` from byte `sent` on. Returns it with the message header that it
+/// Builds the request that tries to send `reply`. Returns it with the message header that it
 /// points to, if it needs one, and the number of bytes that it covers.
-fn send_request(
-    socket: BorrowedFd<'_>,
-    reply: &ReplyBuf,
-    sent: usize,
-    flags: libc::c_int,
-) -> (Entry, Option<Box<Header>>, usize) {
+fn send_request(socket: BorrowedFd<'_>, reply: &ReplyBuf) -> (Entry, Option<Box<Header>>, usize) {
     let fd = types::Fd(socket.as_raw_fd());
+    let flags = libc::MSG_WAITALL | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
     if let Some(bytes) = reply.as_contiguous() {
-        let rest = &bytes[sent..];
-        let len = u32::try_from(rest.len().min(TRANSFER_MAX)).expect("a bounded length fits");
-        let entry = opcode::Send::new(fd, rest.as_ptr(), len)
+        let len = u32::try_from(bytes.len().min(TRANSFER_MAX)).expect("a bounded length fits");
+        let entry = opcode::Send::new(fd, bytes.as_ptr(), len)
             .flags(flags)
             .build();
         return (entry, None, len as usize);
     }
 
-    let (header, described) = Header::new(reply, sent);
+    let (header, described) = Header::new(reply);
     let flags = flags.cast_unsigned();
     let entry = opcode::SendMsg::new(fd, header.message())
         .flags(flags)

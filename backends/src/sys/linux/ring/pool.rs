@@ -7,7 +7,7 @@
 //! has used it up and no lease is left.
 
 use crate::sys::{last_error, memory};
-use dovetail_seam::poller::SystemError;
+use dovetail_seam::poller::{Share, SystemError};
 use io_uring::types::BufRingEntry;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -62,7 +62,8 @@ impl Pool {
         let (count, buffer_bytes) = if is_incremental {
             (32, 64 * 1024)
         } else {
-            (1024, 4 * 1024)
+            // One receive must be able to bring a whole share. Small messages touch only the first page.
+            (512, Share::Client.bytes())
         };
 
         let bytes = header_bytes(count) + usize::from(count) * buffer_bytes;

@@ -14,6 +14,8 @@ use dovetail_cluster::{ClusterView, NodeId, SlotSet};
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Outcome, refuse};
 use dovetail_resp::{Args, Reply};
+use dovetail_seam::machine::Action;
+use dovetail_seam::poller::Share;
 use std::rc::Rc;
 
 const OUT_OF_RANGE: CmdError = CmdError::fixed("ERR Invalid or out of range slot");
@@ -334,6 +336,11 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let flags = SessionFlags::SLOT_PEER | SessionFlags::NO_EVICT;
     ctx.session().set_flags(flags);
     ctx.server.clients.update_memory(conn);
+    // The source sends the writes of all its clients.
+    ctx.server
+        .out
+        .actions
+        .push(Action::SetShare(conn, Share::Server));
     ctx.reply.simple(ESTABLISHED);
     Ok(())
 }

@@ -14,9 +14,8 @@ use dovetail_aof::write::command;
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::host::Host;
 use dovetail_seam::log_event;
+use dovetail_seam::poller::CATCH_UP_BYTES;
 
-/// A replica gets more changes only while it has fewer unsent bytes than this, and at most this many at a time.
-const WINDOW_BYTES: usize = 1 << 20;
 /// Asks every replica for an acknowledgement.
 const GETACK: [&[u8]; 3] = [b"REPLCONF", b"GETACK", b"*"];
 
@@ -29,6 +28,8 @@ pub(in crate::replication) struct Sender {
     needs_ping: bool,
     /// Replicas were asked to acknowledge the changes up to this offset, because replies wait for them.
     acks_requested_up_to: u64,
+    /// The end of the stream after the last iteration.
+    last_end: u64,
     /// Some replica has got the maximum bytes of changes for one iteration, and more are ready.
     pub(in crate::replication) has_more_to_send: bool,
 }
@@ -58,6 +59,7 @@ impl Sender {
     #[inline]
     pub(in crate::replication) fn send_changes(&mut self, server: &mut ServerState) {
         self.has_more_to_send = false;
+        let last_end = std::mem::replace(&mut self.last_end, server.replication.backlog.end());
         // A round is a request for acknowledgements, with which a majority of a linearizable shard
         // confirms the replies of this primary.
         let is_round = needs_round(server);
@@ -72,6 +74,9 @@ impl Sender {
         }
 
         let end = server.replication.backlog.end();
+        // A replica gets more than the stream has grown, or it could never catch up.
+        let growth = usize::try_from(end.saturating_sub(last_end)).unwrap_or(usize::MAX);
+        let window = growth.saturating_add(CATCH_UP_BYTES);
         let lacking: Vec<_> = server
             .replication
             .replicas
@@ -88,15 +93,15 @@ impl Sender {
                 released_to_replicas(server)
             };
             if sent_offset < end {
-                self.send_to_replica(server, id, sent_offset, end);
+                self.send_to_replica(server, id, sent_offset, end, window);
             }
         }
 
         update_unsent_bytes(&mut server.replication, &mut server.clients);
     }
 
-    /// Sends the replica `id` the next part of the stream from `sent_before` up to `end`, unless its
-    /// connection is closing or has too much unsent output.
+    /// Sends the replica `id` at most `window` bytes of the stream from `sent_before` up to `end`, unless its
+    /// connection is closing or has that much unsent output.
     #[inline]
     fn send_to_replica(
         &mut self,
@@ -104,10 +109,9 @@ impl Sender {
         id: ConnId,
         sent_before: u64,
         end: u64,
+        window: usize,
     ) {
-        if !server.has_output_room(id, WINDOW_BYTES)
-            || server.clients.conn_to_write_to(id).is_none()
-        {
+        if !server.has_output_room(id, window) || server.clients.conn_to_write_to(id).is_none() {
             return;
         }
         server.provide_output_buffer(id);
@@ -117,9 +121,9 @@ impl Sender {
 
         let backlog = &server.replication.backlog;
         let sent_now = if end == backlog.end() {
-            backlog.read(sent_before, WINDOW_BYTES, conn.output_mut())
+            backlog.read(sent_before, window, conn.output_mut())
         } else {
-            let until = end.min(sent_before + WINDOW_BYTES as u64);
+            let until = end.min(sent_before + window as u64);
             backlog.copy(sent_before..until, conn.output_mut().tail());
             until
         };
@@ -266,7 +270,7 @@ pub(in crate::replication) fn check_replicas(server: &mut ServerState) {
             }
             // Some replicas send nothing while they receive a snapshot: they are alive if they read it.
             Stage::ReceivingSnapshot(_) | Stage::ReceivingFile(_) | Stage::ReceivingSeed(_)
-                if is_silent && !server.has_output_room(row.conn, WINDOW_BYTES) =>
+                if is_silent && !server.has_output_room(row.conn, CATCH_UP_BYTES) =>
             {
                 let line = format!("Disconnecting timedout replica (full sync): {replica}");
                 drop_replica(&mut *server.host, &mut server.clients, row.conn, &line);
