@@ -7,13 +7,13 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Context as _, Result};
-use dovetail_backends::poller::{ListenSocket, Sockets, run_machine};
+use dovetail_backends::poller::{ListenSocket, Sockets, choose, run_machine};
 use dovetail_backends::sys;
 use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_resp::{HeaderError, ReplyBuf, split_header};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{Action, Machine, Outbox};
-use dovetail_seam::poller::{Close, Event, SystemError};
+use dovetail_seam::poller::{Close, Event, OpenOptions, SystemError};
 
 use crate::plugins;
 
@@ -35,7 +35,7 @@ const EXPECTED: usize = 64;
 
 /// Serves on `port` of 127.0.0.1 until the process is killed.
 pub(crate) fn serve(poller: &str, port: u16) -> Result<()> {
-    let entry = plugins::poller(poller)?;
+    let poller = choose(plugins::backends().pollers(), poller)?;
     let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let listener = sys::socket::listen_tcp(addr, BACKLOG).with_context(|| format!("on {addr}"))?;
     let mut host = ListenHost {
@@ -44,9 +44,9 @@ pub(crate) fn serve(poller: &str, port: u16) -> Result<()> {
     let mut machine = NullResponder::default();
     run_machine(
         plugins::backends().pollers(),
-        entry,
+        &poller,
         Sockets::new()?,
-        EXPECTED,
+        OpenOptions::expecting(EXPECTED),
         &mut machine,
         &mut host,
     )?;

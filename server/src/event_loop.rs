@@ -15,7 +15,7 @@ use dovetail_config::Config;
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Machine;
-use dovetail_seam::poller::SystemError;
+use dovetail_seam::poller::{OpenOptions, RingFeatures, SystemError};
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -27,6 +27,7 @@ pub(crate) struct EventLoop {
     pub(crate) poller: Chosen,
     /// The pollers that CONFIG SET can switch to.
     pollers: &'static [PollerEntry],
+    ring: RingFeatures,
     pub(crate) sockets: Sockets,
     pub(crate) host: ServerLoopHost,
 }
@@ -47,6 +48,12 @@ impl EventLoop {
         Ok(Self {
             poller,
             pollers,
+            ring: RingFeatures {
+                is_incremental: config.network.io_uring_incremental_buffers,
+                is_multishot: config.network.io_uring_multishot,
+                has_try_sends: config.network.io_uring_try_sends,
+                is_deferred: config.network.io_uring_defer_taskrun,
+            },
             sockets: Sockets::new()?.with_tls(Arc::<ServerTls>::clone(&tls)),
             host: ServerLoopHost {
                 heartbeat: Heartbeat::default(),
@@ -72,12 +79,15 @@ impl EventLoop {
     /// Runs `machine` until it stops, and then removes the file of the unix socket. The poller reserves memory for
     /// `expected` connections. Fails if the poller fails, or if the sockets are lost in a switch to another poller.
     pub(crate) fn run(mut self, machine: &mut dyn Machine, expected: usize) -> Result<()> {
-        let first = self.poller.entry;
+        let options = OpenOptions {
+            expected,
+            ring: self.ring,
+        };
         let ended = run_machine(
             self.pollers,
-            first,
+            &self.poller,
             self.sockets,
-            expected,
+            options,
             machine,
             &mut self.host,
         );
@@ -112,6 +122,11 @@ impl LoopHost<ListenSocket> for ServerLoopHost {
 
     fn on_finished(&mut self) {
         self.listeners.borrow().refuse_connections();
+    }
+
+    fn on_open_failed(&mut self, name: &str, error: SystemError, fallback: &str) {
+        let line = format!("Can't open the poller {name}: {error}. Using {fallback} instead");
+        self.log.line(log_event::POLLER_FAILED, &line);
     }
 
     fn on_listen_failed(&mut self, listener: ListenerId, fault: SystemError) {

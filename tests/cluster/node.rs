@@ -1,7 +1,7 @@
 //! A Dovetail node on real sockets: the cluster bus without a server for clients beside it.
 
 use anyhow::{Context, Result};
-use dovetail_backends::poller::{ListenSocket, POLLERS, Sockets, run_machine};
+use dovetail_backends::poller::{ListenSocket, POLLERS, Sockets, choose, run_machine};
 use dovetail_backends::sys::{clock, socket};
 use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_cluster::{BusOptions, ClusterBus, ClusterHost, ClusterRecord, NodeAddress, Settings};
@@ -9,7 +9,7 @@ use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::{HostError, LoopHost};
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
-use dovetail_seam::poller::{Event, SystemError};
+use dovetail_seam::poller::{Event, OpenOptions, SystemError};
 use dovetail_tests::process::free_port;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -58,10 +58,17 @@ impl DovetailNode {
             let mut host = ListenHost {
                 listeners: vec![(ListenerId::clients(0), listener)],
             };
-            let epoll = POLLERS.iter().find(|row| row.name == "epoll");
-            let epoll = epoll.expect("there is epoll");
+            let epoll = choose(POLLERS, "epoll").expect("there is epoll");
             let sockets = Sockets::new().expect("there are descriptors");
-            run_machine(POLLERS, epoll, sockets, 16, &mut machine, &mut host).expect("epoll works");
+            run_machine(
+                POLLERS,
+                &epoll,
+                sockets,
+                OpenOptions::expecting(16),
+                &mut machine,
+                &mut host,
+            )
+            .expect("epoll works");
         });
         Ok(Self {
             tasks: Some(tasks),

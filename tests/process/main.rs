@@ -13,6 +13,7 @@ mod directives;
 mod drop_in;
 mod encrypted;
 mod evicting;
+mod fairness;
 mod files;
 mod half_closed;
 mod health;

@@ -25,7 +25,7 @@ use dovetail_engine::{Engine, options};
 use dovetail_seam::event_loop::{LoopEnd, run_event_loop};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::LoopCounters;
-use dovetail_seam::poller::{Endpoint, SystemError};
+use dovetail_seam::poller::{Endpoint, OpenOptions, SystemError};
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::{SimListenSocket, SimNetwork, SimPeer, SimPoller, SimSockets};
 
@@ -140,8 +140,14 @@ fn run(seed: u64, scripts: &[(Vec<u8>, Vec<u8>)]) -> Vec<Vec<u8>> {
     let mut engine = Engine::new(parts).expect("the default configuration is valid");
     let sockets = SimSockets::over(&host.net);
     let counters = LoopCounters::default();
-    let ended = run_event_loop::<SimPoller>(sockets, counters, 16, &mut engine, &mut host)
-        .expect("nothing fails");
+    let ended = run_event_loop::<SimPoller>(
+        sockets,
+        counters,
+        OpenOptions::expecting(16),
+        &mut engine,
+        &mut host,
+    )
+    .expect("nothing fails");
     assert!(matches!(ended, LoopEnd::Finished));
     host.clients
         .into_iter()

@@ -26,6 +26,8 @@ fn describe(pollers: &[Unavailable]) -> String {
 pub struct Chosen {
     /// The poller's row.
     pub entry: &'static PollerEntry,
+    /// With [`AUTO`]: the pollers to try if this one cannot be opened after all, for lack of locked memory for example.
+    pub fallbacks: &'static [PollerEntry],
     /// With [`AUTO`]: the preferred pollers that were skipped. `None` if the poller was
     /// chosen by its name.
     pub unavailable: Option<Vec<Unavailable>>,
@@ -82,10 +84,18 @@ impl std::error::Error for PollerError {}
 pub fn choose(rows: &'static [PollerEntry], name: &str) -> Result<Chosen, PollerError> {
     let is_auto = name == AUTO;
     let mut skipped = Vec::new();
-    for entry in rows.iter().filter(|entry| is_auto || entry.name == name) {
+    for (at, entry) in rows.iter().enumerate() {
+        if !is_auto && entry.name != name {
+            continue;
+        }
         let Err(cause) = (entry.probe)() else {
             let unavailable = is_auto.then_some(skipped);
-            return Ok(Chosen { entry, unavailable });
+            let fallbacks = if is_auto { &rows[at + 1..] } else { &[] };
+            return Ok(Chosen {
+                entry,
+                fallbacks,
+                unavailable,
+            });
         };
         skipped.push(Unavailable {
             name: entry.name,

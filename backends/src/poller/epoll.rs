@@ -48,13 +48,13 @@ impl ReadySource for Source {
 mod tests {
     use super::super::threads::SystemPoller as _;
     use super::*;
-    use dovetail_seam::poller::{Poller as _, Switchable as _};
+    use dovetail_seam::poller::{OpenOptions, Poller as _, Switchable as _};
 
     #[test]
     fn signal_on_the_eventfd_ends_a_wait() {
         let (ended, has_ended) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
-            let mut poller = Epoll::open(1).unwrap();
+            let mut poller = Epoll::open(OpenOptions::expecting(1)).unwrap();
             poller.sockets().waker().nudge();
             ended.send(poller.wait(None))
         });

@@ -19,14 +19,14 @@ use super::sockets::{
     AcceptPause, Conn, NO_CONN_SLOT, Next, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVES, Sockets,
 };
 use super::threads::SystemPoller;
-use crate::sys::ring::{Completion, Features, FinishedSend, Lease, Outcome, Ring, features};
+use crate::sys::ring::{Completion, FinishedSend, Lease, Outcome, Ring, features};
 use crate::sys::{process, socket};
 use bytes::BytesMut;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    Close, Event, Poller, PollerStats, Reading, Share, SocketOptions, Switchable, SystemError,
-    Target, Wake,
+    Close, Event, OpenOptions, Poller, PollerStats, Reading, RingFeatures, Share, SocketOptions,
+    Switchable, SystemError, Target, Wake,
 };
 use listeners::listener_token;
 use std::collections::VecDeque;
@@ -318,15 +318,15 @@ impl<const MINIMAL: bool> Switchable for Uring<MINIMAL> {
     const NAME: &'static str = "io_uring";
     type Sockets = Sockets;
 
-    fn open(_expected: usize) -> Result<Self, SystemError> {
+    fn open(options: OpenOptions) -> Result<Self, SystemError> {
         // Let the kernel fire this thread's timers at most 1 nanosecond late.
         process::set_timer_slack(1);
         let supported = features()?;
         // Tests set `MINIMAL` to run the fallbacks for old kernels.
         let wanted = if MINIMAL {
-            Features::MINIMUM
+            RingFeatures::MINIMUM
         } else {
-            supported
+            supported.and(options.ring)
         };
         Ok(Self {
             ring: Ring::open(wanted)?,

@@ -18,14 +18,14 @@ pub mod sockets;
 pub mod threads;
 pub mod tls;
 
-pub use choose::{AUTO, choose};
+pub use choose::{AUTO, Chosen, choose};
 pub use sockets::Sockets;
 
 use crate::sys::Fd;
 use dovetail_seam::event_loop::{LoopEnd, run_event_loop};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{LoopCounters, Machine};
-use dovetail_seam::poller::{Switchable, SystemError};
+use dovetail_seam::poller::{OpenOptions, Switchable, SystemError};
 use threads::{SystemPoller, Threads};
 
 /// The poller `P` with the TLS layer.
@@ -52,7 +52,7 @@ pub type ListenSocket = Fd;
 type Run = fn(
     Sockets,
     LoopCounters,
-    usize,
+    OpenOptions,
     &mut dyn Machine,
     &mut dyn LoopHost<ListenSocket>,
 ) -> Result<LoopEnd<Sockets>, SystemError>;
@@ -74,7 +74,7 @@ impl PollerEntry {
     pub const fn of<P: SystemPoller>() -> Self {
         Self {
             name: P::NAME,
-            probe: || P::open(1).map(drop),
+            probe: || P::open(OpenOptions::expecting(1)).map(drop),
             runs: [
                 [run_event_loop::<P>, run_event_loop::<Encrypted<P>>],
                 [
@@ -97,28 +97,27 @@ pub static POLLERS: &[PollerEntry] = &[
 /// Runs `machine` (the engine or Sentinel) until it finishes, and switches to another of `pollers` when it asks for that.
 ///
 /// `sockets` contains the waker with which threads and signals end a wait: [`Sockets::new`].
-/// If the new poller cannot be opened, the loop continues on the old one. A poller reserves
-/// memory for `expected` connections.
+/// If a poller cannot be opened, the loop continues on the previous one, or on the next fallback of `first`.
 ///
 /// # Errors
-/// When the first poller cannot be opened, or a poller's wait fails.
+/// When no poller can be opened, or a poller's wait fails.
 pub fn run_machine(
     pollers: &'static [PollerEntry],
-    first: &'static PollerEntry,
+    first: &Chosen,
     mut sockets: Sockets,
-    expected: usize,
+    options: OpenOptions,
     machine: &mut dyn Machine,
     host: &mut dyn LoopHost<ListenSocket>,
 ) -> Result<(), SystemError> {
-    let mut entry = first;
-    let mut previous = None;
+    let mut entry = first.entry;
+    let mut fallbacks = first.fallbacks.iter();
     let mut counters = LoopCounters::default();
     loop {
         let encrypts = host.needs_encryption() || sockets.are_encrypted();
         // Each poller has four copies of the loop: with or without I/O threads, and TLS.
         let run = entry.runs[usize::from(sockets.options.io_threads > 1)][usize::from(encrypts)];
 
-        (sockets, counters) = match run(sockets, counters, expected, machine, host)? {
+        (sockets, counters) = match run(sockets, counters, options, machine, host)? {
             LoopEnd::Finished => return Ok(()),
             LoopEnd::Switch {
                 to,
@@ -128,7 +127,7 @@ pub fn run_machine(
                 if let Some(error) = sockets.failure {
                     return Err(error);
                 }
-                previous = Some(entry);
+                fallbacks = std::slice::from_ref(entry).iter();
                 entry = pollers.iter().find(|row| row.name == to).unwrap_or(entry);
                 (sockets, counters)
             }
@@ -137,7 +136,9 @@ pub fn run_machine(
                 counters,
                 error,
             } => {
-                entry = previous.take().ok_or(error)?;
+                let fallback = fallbacks.next().ok_or(error)?;
+                host.on_open_failed(entry.name, error, fallback.name);
+                entry = fallback;
                 (sockets, counters)
             }
         };

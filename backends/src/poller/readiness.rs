@@ -23,8 +23,8 @@ use bytes::BytesMut;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    CallCounts, Close, Event, Poller, PollerStats, Reading, Share, SocketOptions, Switchable,
-    SystemError, Target, Wake,
+    CallCounts, Close, Event, OpenOptions, Poller, PollerStats, Reading, Share, SocketOptions,
+    Switchable, SystemError, Target, Wake,
 };
 use std::collections::BTreeSet;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -392,12 +392,12 @@ impl<S: ReadySource> Switchable for Readiness<S> {
     const NAME: &'static str = S::NAME;
     type Sockets = Sockets;
 
-    fn open(expected: usize) -> Result<Self, SystemError> {
+    fn open(options: OpenOptions) -> Result<Self, SystemError> {
         // Make short sleeps precise: the default timer slack is 50 us.
         process::set_timer_slack(1);
         Ok(Self {
             sockets: Sockets::new()?,
-            source: S::open(expected)?,
+            source: S::open(options.expected)?,
             is_waker_armed: false,
             is_waker_unread: false,
             ready: Vec::new(),

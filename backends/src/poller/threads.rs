@@ -29,8 +29,8 @@ use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_memory::prefetch;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    CallCounts, Close, Event, Layers, Poller, PollerStats, Reading, Share, SocketOptions,
-    Switchable, SystemError, Target, ThreadLoad, Wake,
+    CallCounts, Close, Event, Layers, OpenOptions, Poller, PollerStats, Reading, Share,
+    SocketOptions, Switchable, SystemError, Target, ThreadLoad, Wake,
 };
 use exchange::Sleeper;
 use io_thread::{DIRECT_BYTES, Delivery, IoThread, MailboxCheck, served};
@@ -56,9 +56,9 @@ const OWN_PAUSE: Micros = Micros(100);
 ///
 /// ```
 /// use dovetail_backends::poller::{poll::Poll, threads::SystemPoller};
-/// use dovetail_seam::poller::{Event, Poller, Switchable, Wake};
+/// use dovetail_seam::poller::{Event, OpenOptions, Poller, Switchable, Wake};
 ///
-/// let mut poller = Poll::open(1)?;
+/// let mut poller = Poll::open(OpenOptions::expecting(1))?;
 /// // The waker belongs to the sockets, so it stays valid when they move to another poller.
 /// let waker = poller.sockets().waker();
 /// std::thread::spawn(move || waker.wake());
@@ -84,7 +84,7 @@ pub struct Threads<P> {
     own: P,
     /// When the event loop next polls its own sockets. It skips them for a while when I/O threads keep it busy.
     own_due: Micros,
-    expected: usize,
+    open_options: OpenOptions,
     options: SocketOptions,
     pool: IoThreadPool,
     /// The event loop's sleep flag and waker, with which the I/O threads wake it.
@@ -157,13 +157,17 @@ impl<P: SystemPoller> Threads<P> {
     /// started.
     fn try_start_threads(&mut self) -> Result<bool, SystemError> {
         let count = self.io_threads_max();
+        let connections = self.own.sockets().len().max(self.open_options.expected);
         let setup = Setup {
-            expected: self.own.sockets().len().max(self.expected) / count + 1,
+            options: OpenOptions {
+                expected: connections / count + 1,
+                ..self.open_options
+            },
             serve: worker::serve::<P>,
         };
         let tls = self.own.encryption();
         let pool = IoThreadPool::start(count, setup, tls.as_deref(), &self.event_loop);
-        let (Ok(pool), Ok(own)) = (pool, P::open(self.expected)) else {
+        let (Ok(pool), Ok(own)) = (pool, P::open(self.open_options)) else {
             return Ok(false);
         };
         self.pool = pool;
@@ -176,7 +180,7 @@ impl<P: SystemPoller> Threads<P> {
 
     /// Ends the I/O threads, and takes their connections back. Returns false if that is impossible now.
     fn try_end_threads(&mut self) -> Result<bool, SystemError> {
-        let Ok(own) = P::open(self.expected) else {
+        let Ok(own) = P::open(self.open_options) else {
             return Ok(false);
         };
         process::set_patient(false);
@@ -295,13 +299,13 @@ impl<P: SystemPoller> Switchable for Threads<P> {
     };
     type Sockets = Sockets;
 
-    fn open(expected: usize) -> Result<Self, SystemError> {
-        let mut own = P::open(expected)?;
+    fn open(options: OpenOptions) -> Result<Self, SystemError> {
+        let mut own = P::open(options)?;
         let waker = own.sockets().waker();
         Ok(Self {
             own,
             own_due: Micros(0),
-            expected,
+            open_options: options,
             options: SocketOptions::default(),
             pool: IoThreadPool::default(),
             event_loop: Arc::new((Sleeper::default(), waker)),

@@ -19,8 +19,8 @@ use crate::tls::{Credentials, TlsHost, reason};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    Close, Event, Layers, Poller, PollerStats, Reading, Share, SocketOptions, Switchable,
-    SystemError, Target, Wake,
+    Close, Event, Layers, OpenOptions, Poller, PollerStats, Reading, Share, SocketOptions,
+    Switchable, SystemError, Target, Wake,
 };
 use session::Phase;
 pub use session::Session;
@@ -205,9 +205,9 @@ impl<P: SystemPoller> Switchable for Tls<P> {
     };
     type Sockets = Sockets;
 
-    fn open(expected: usize) -> Result<Self, SystemError> {
+    fn open(options: OpenOptions) -> Result<Self, SystemError> {
         Ok(Self {
-            below: P::open(expected)?,
+            below: P::open(options)?,
             state: Box::new(TlsState::new(Arc::new(TlsOff))),
             plain: Vec::new(),
             gathered: Vec::new(),

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Error, Result, bail, ensure};
 use dovetail_backends::poller::Standard;
 use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{self, Event, Poller as _, Switchable as _};
+use dovetail_seam::poller::{self, Event, OpenOptions, Poller as _, Switchable as _};
 use dovetail_testkit::value::write_request;
 use rustls::ClientConnection;
 
@@ -69,7 +69,7 @@ impl Connections {
         let nodes = endpoint.nodes.len();
         let total = count * nodes;
         let mut opened = Self {
-            poller: Standard::open(total)?,
+            poller: Standard::open(OpenOptions::expecting(total))?,
             sockets: Vec::with_capacity(total),
             socket_by_slot: Vec::new(),
             cluster: None,

@@ -57,6 +57,7 @@ impl Facility {
                 "tls-*",
                 "poller",
                 "busy-poll-us",
+                "io-uring-*",
                 "io-threads",
                 "replicaof",
                 "quorum-members",

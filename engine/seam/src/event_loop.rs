@@ -5,7 +5,7 @@
 use super::busy_poll::BusyPoll;
 use super::host::LoopHost;
 use super::machine::{Action, LoopCounters, Machine, Outbox};
-use super::poller::{Event, Layers, Poller, Switchable, SystemError, Target};
+use super::poller::{Event, Layers, OpenOptions, Poller, Switchable, SystemError, Target};
 use dovetail_base::Now;
 
 /// Why an event loop has ended.
@@ -53,12 +53,11 @@ pub enum IterationOutcome {
 pub fn run_event_loop<P: Switchable>(
     sockets: P::Sockets,
     counters: LoopCounters,
-    expected: usize,
+    options: OpenOptions,
     machine: &mut dyn Machine,
     host: &mut dyn LoopHost<P::ListenSocket>,
 ) -> Result<LoopEnd<P::Sockets>, SystemError> {
-    // `expected` is roughly how many connections the poller should have room for.
-    let mut poller = match P::open(expected) {
+    let mut poller = match P::open(options) {
         Ok(poller) => poller,
         Err(error) => {
             return Ok(LoopEnd::OpenFailed {

@@ -107,6 +107,7 @@ log_events! {
     OPEN_FILES_RAISED Notice "open-files-raised" "The open file limit was raised to accommodate `maxclients`.";
     OPEN_FILES_LIMITED Warning "open-files-limited" "The open file limit is too low for `maxclients`.";
     POLLER_CHOSEN Notice "poller-chosen" "Reports which I/O multiplexing backend is in use.";
+    POLLER_FAILED Warning "poller-failed" "A poller could not be opened, so the server uses another one.";
     POLLER_LIMIT Warning "poller-limit" "The poller supports fewer clients than `maxclients`.";
     TOO_MANY_THREADS Warning "too-many-threads" "`io-threads` allows more threads than there are CPUs.";
     LISTEN_FAILED Warning "listen-failed" "The server cannot listen on an address.";

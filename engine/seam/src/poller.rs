@@ -14,7 +14,7 @@ pub use event::{CertificateUsers, Event, SocketInfo};
 pub use options::{Close, PAUSE_OVERSHOOT_BYTES_MAX, Reading, SocketOptions, Target};
 pub use shares::{CATCH_UP_BYTES, ITERATION_BYTES, Share};
 pub use stats::{CallCounts, PollerStats, ThreadLoad};
-pub use switch::{Layers, Switchable};
+pub use switch::{Layers, OpenOptions, RingFeatures, Switchable};
 pub use wake::Wake;
 
 use dovetail_base::{ConnId, ListenerId, Micros};

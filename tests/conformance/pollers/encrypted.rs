@@ -11,7 +11,7 @@ use dovetail_backends::sys::socket;
 use dovetail_backends::tls::{Credentials, Peer as TlsEnd, TlsHost};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_config::{Text, Tls as Settings};
-use dovetail_seam::poller::{Endpoint, SocketOptions, SystemError, Target};
+use dovetail_seam::poller::{Endpoint, OpenOptions, SocketOptions, SystemError, Target};
 use dovetail_tests::certificates::Certificates;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
@@ -78,7 +78,7 @@ impl TlsHost for TestHost {
 /// Opens an encrypting poller.
 fn open<P: SocketPoller>(host: &Arc<TestHost>) -> P {
     assert!(P::LAYERS.tls);
-    let mut poller = P::open(16).unwrap();
+    let mut poller = P::open(OpenOptions::expecting(16)).unwrap();
     let sockets = Sockets::new().unwrap();
     let sockets = sockets.with_tls(Arc::<TestHost>::clone(host));
     poller.adopt(sockets).unwrap();

@@ -3,7 +3,9 @@
 use dovetail_backends::poller::{ListenSocket, Sockets};
 use dovetail_backends::sys::socket;
 use dovetail_base::{ConnId, ListenerId};
-use dovetail_seam::poller::{Endpoint, Poller, SocketOptions, Switchable, SystemError, Target};
+use dovetail_seam::poller::{
+    Endpoint, OpenOptions, Poller, SocketOptions, Switchable, SystemError, Target,
+};
 use dovetail_tests::sim::{SimNetwork, SimPeer, SimPoller};
 use std::io::{ErrorKind, Read, Write};
 use std::marker::PhantomData;
@@ -111,7 +113,7 @@ impl<P: SocketPoller> Environment for KernelSockets<P> {
     }
 
     fn open(&mut self) -> P {
-        P::open(16).unwrap()
+        P::open(OpenOptions::expecting(16)).unwrap()
     }
 
     fn listen(&mut self) -> (ListenSocket, Endpoint) {
@@ -145,7 +147,7 @@ impl<P: SocketPoller, const THREADS: u32> Environment for ThreadedSockets<P, THR
     }
 
     fn open(&mut self) -> P {
-        let mut poller = P::open(16).unwrap();
+        let mut poller = P::open(OpenOptions::expecting(16)).unwrap();
         Self::configure(&mut poller);
         poller
     }

@@ -13,7 +13,9 @@ use dovetail_backends::poller::select::Select;
 use dovetail_backends::poller::threads::Threads;
 use dovetail_backends::poller::tls::Tls;
 use dovetail_base::{ConnId, Micros};
-use dovetail_seam::poller::{Close, Endpoint, Poller as _, Reading, Switchable as _, Wake};
+use dovetail_seam::poller::{
+    Close, Endpoint, OpenOptions, Poller as _, Reading, Switchable as _, Wake,
+};
 use dovetail_tests::setup::by_depth;
 use std::sync::Arc;
 
@@ -24,7 +26,7 @@ impl<S: Environment<P: SocketPoller>> MovableSockets for S {}
 impl<A: MovableSockets> Fixture<A> {
     /// Moves all sockets to another poller.
     fn switch<B: MovableSockets>(self) -> Fixture<B> {
-        let mut poller = B::P::open(16).unwrap();
+        let mut poller = B::P::open(OpenOptions::expecting(16)).unwrap();
         poller.adopt(self.poller.release()).unwrap();
         B::configure(&mut poller);
         Fixture {

@@ -18,7 +18,7 @@ use crate::sys::eventfd::Waker;
 use crate::sys::{process, system_error};
 use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{Event, Reading, Share, SystemError};
+use dovetail_seam::poller::{Event, OpenOptions, Reading, Share, SystemError};
 use std::sync::{Arc, OnceLock};
 use std::thread::{Builder, JoinHandle};
 
@@ -78,8 +78,7 @@ type Serve = fn(Setup, Option<Box<TlsState>>, Arc<Queues>) -> Result<Returned, S
 /// Says which poller an I/O thread opens.
 #[derive(Clone, Copy)]
 pub(super) struct Setup {
-    /// The expected number of connections.
-    pub(super) expected: usize,
+    pub(super) options: OpenOptions,
     pub(super) serve: Serve,
 }
 
@@ -139,7 +138,7 @@ pub(super) fn serve<P: SystemPoller>(
 }
 
 fn open<P: SystemPoller>(setup: Setup, tls: Option<Box<TlsState>>) -> Result<P, SystemError> {
-    let mut poller = P::open(setup.expected)?;
+    let mut poller = P::open(setup.options)?;
     if tls.is_some() {
         let mut sockets = Sockets::new()?;
         sockets.tls = tls;

@@ -113,6 +113,14 @@ pub(crate) fn may_change_priority() -> bool {
 }
 
 fn survives_change_of_priority() -> bool {
+    survives(|| {
+        let _ignored = process::setpriority_process(None, 1);
+        change_patience(true);
+    })
+}
+
+/// Whether this process can make `calls` without being killed by a system call filter. If it has a filter, a child tries them.
+pub(super) fn survives(calls: impl FnOnce()) -> bool {
     if matches!(
         thread::secure_computing_mode(),
         Ok(thread::SecureComputingMode::Disabled)
@@ -124,8 +132,7 @@ fn survives_change_of_priority() -> bool {
         Ok(Forked::Child) => {
             // A core dump of the killed child would look like a crash of the server.
             let _ignored = process::set_dumpable_behavior(DumpableBehavior::NotDumpable);
-            let _ignored = process::setpriority_process(None, 1);
-            change_patience(true);
+            calls();
             exit_now(0)
         }
         Err(_) => false,

@@ -41,6 +41,26 @@ group! {
         busy_poll_us: u32 = 0,
         "busy-poll-us", int(0, 100_000), Mutable(SocketOptions), Live;
 
+        /// Lets one receive request of the `io_uring` poller serve many messages (Linux 6.0). With `no`, each
+        /// message needs a new request. Turn it off only to measure what it is worth.
+        io_uring_multishot: bool = true,
+        "io-uring-multishot", Kind::Bool, StartOnly, Live;
+
+        /// Lets the `io_uring` poller submit all replies together with its next wait. With `no`, each reply
+        /// takes a system call, as with `epoll`. Turn it off only to measure what it is worth.
+        io_uring_try_sends: bool = true,
+        "io-uring-try-sends", Kind::Bool, StartOnly, Live;
+
+        /// Lets several messages share one receive buffer of the `io_uring` poller (Linux 6.12). With `no`, each
+        /// message takes a buffer of its own. Turn it off only to measure what it is worth.
+        io_uring_incremental_buffers: bool = true,
+        "io-uring-incremental-buffers", Kind::Bool, StartOnly, Live;
+
+        /// Lets the kernel complete requests of the `io_uring` poller only while the server waits (Linux 6.1). With
+        /// `no`, it does so at the end of any system call. Turn it off only to measure what it is worth.
+        io_uring_defer_taskrun: bool = true,
+        "io-uring-defer-taskrun", Kind::Bool, StartOnly, Live;
+
         /// Addresses to listen on. `*` means every IPv4 address, and `::*` every IPv6 address. A leading `-`
         /// lets the server start even if that address is not available. If `bind` is not set, the server
         /// accepts only local clients. However, if you set `requirepass`, define users or set

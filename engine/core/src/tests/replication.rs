@@ -113,6 +113,18 @@ fn the_patterns_on_a_replica_have_a_budget_for_each_message_of_its_primary() {
 }
 
 #[test]
+fn a_replica_gets_all_that_an_iteration_has_written() {
+    let (mut rig, client) = rig_with(&[]);
+    let replica = attach_replica(&mut rig, 7001);
+    let request = wire(&[b"SET", b"page", &vec![b'x'; 100_000]]);
+    for _ in 0..50 {
+        rig.send(client, &request);
+    }
+    rig.end_iteration();
+    assert!(rig.received(replica).len() >= 50 * request.len());
+}
+
+#[test]
 fn failover_waits_for_the_replica_and_then_refuses_writes() {
     let (mut rig, client) = rig_with(&[]);
     let replica = attach_replica(&mut rig, 7001);

@@ -217,6 +217,34 @@ fn a_replica_does_not_take_its_own_output_for_a_sign_of_its_primary() {
     assert!(rig.is_closed(primary));
 }
 
+#[test]
+fn a_client_is_not_idle_while_a_long_transfer_advances() {
+    let (mut rig, reader) = rig_with(&[(b"timeout", b"3")]);
+    let writer = rig.connect();
+    let (download, upload) = (rig.peers[reader].id, rig.peers[writer].id);
+    for unsent in (1..10).rev() {
+        rig.event(Event::Stalled {
+            conn: download,
+            unsent,
+        });
+        rig.event(Event::Filling { conn: upload });
+        rig.advance_ms(1_000);
+    }
+    assert!(!rig.is_closed(reader) && !rig.is_closed(writer));
+
+    // More output that waits is no progress.
+    for unsent in 2..8 {
+        if !rig.is_closed(reader) {
+            rig.event(Event::Stalled {
+                conn: download,
+                unsent,
+            });
+        }
+        rig.advance_ms(1_000);
+    }
+    assert!(rig.is_closed(reader) && rig.is_closed(writer));
+}
+
 thread_local! {
     /// The microseconds since the first iteration began, which only [`RunningHost`] and [`stopwatch`] know.
     static ELAPSED_US: Cell<u64> = const { Cell::new(0) };

@@ -127,6 +127,8 @@ pub trait LoopHost<ListenSocket> {
     /// Called when the machine is finished, before the loop closes all connections. The host must refuse new
     /// connections from now on: a client that has lost its connection must not find the listener still open.
     fn on_finished(&mut self) {}
+    /// Called when the poller `name` could not be opened, and the loop continues with `fallback`.
+    fn on_open_failed(&mut self, _name: &str, _error: SystemError, _fallback: &str) {}
     /// Called when the poller could not take this listener.
     fn on_listen_failed(&mut self, listener: ListenerId, error: SystemError);
 }

@@ -11,10 +11,10 @@ use super::{Poller, SystemError};
 ///
 /// ```
 /// use dovetail_backends::poller::{poll::Poll, select::Select};
-/// use dovetail_seam::poller::Switchable;
+/// use dovetail_seam::poller::{OpenOptions, Switchable};
 ///
-/// let old = Select::open(16)?;
-/// let mut new = Poll::open(16)?;
+/// let old = Select::open(OpenOptions::expecting(16))?;
+/// let mut new = Poll::open(OpenOptions::expecting(16))?;
 /// new.adopt(old.release())?;
 /// # Ok::<(), dovetail_seam::poller::SystemError>(())
 /// ```
@@ -26,11 +26,11 @@ pub trait Switchable: Poller + Sized {
     /// All sockets, with their unread and unsent bytes.
     type Sockets;
 
-    /// Opens a poller without connections, with room for about `expected` of them.
+    /// Opens a poller without connections.
     ///
     /// # Errors
     /// When the kernel does not support the poller, or refuses its resources.
-    fn open(expected: usize) -> Result<Self, SystemError>;
+    fn open(options: OpenOptions) -> Result<Self, SystemError>;
 
     /// Takes over all sockets of another poller, with every `pause`, `fill` and `close` that is not finished.
     ///
@@ -40,6 +40,68 @@ pub trait Switchable: Poller + Sized {
 
     /// Cancels all requests in the kernel and returns all sockets.
     fn release(self) -> Self::Sockets;
+}
+
+/// The settings that are fixed when a poller is opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OpenOptions {
+    /// The poller reserves room for about this many connections.
+    pub expected: usize,
+    /// The features that `io_uring` may use, if the kernel has them.
+    pub ring: RingFeatures,
+}
+
+impl OpenOptions {
+    /// All features, and room for about `expected` connections.
+    #[must_use]
+    pub const fn expecting(expected: usize) -> Self {
+        Self {
+            expected,
+            ring: RingFeatures::ALL,
+        }
+    }
+}
+
+/// The optional features of `io_uring`, with the version of Linux that has added each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RingFeatures {
+    /// Incremental buffers: several messages share one (6.12).
+    pub is_incremental: bool,
+    /// Multishot receive: one request serves many messages (6.0).
+    pub is_multishot: bool,
+    /// Try-sends: non-blocking sends that complete only if they could not send everything.
+    pub has_try_sends: bool,
+    /// Deferred task work: the kernel processes completions only during a wait (6.1).
+    pub is_deferred: bool,
+}
+
+impl RingFeatures {
+    /// All features.
+    pub const ALL: Self = Self {
+        is_incremental: true,
+        is_multishot: true,
+        has_try_sends: true,
+        is_deferred: true,
+    };
+
+    /// No optional feature.
+    pub const MINIMUM: Self = Self {
+        is_incremental: false,
+        is_multishot: false,
+        has_try_sends: false,
+        is_deferred: false,
+    };
+
+    /// The features that are in both sets.
+    #[must_use]
+    pub const fn and(self, other: Self) -> Self {
+        Self {
+            is_incremental: self.is_incremental && other.is_incremental,
+            is_multishot: self.is_multishot && other.is_multishot,
+            has_try_sends: self.has_try_sends && other.has_try_sends,
+            is_deferred: self.is_deferred && other.is_deferred,
+        }
+    }
 }
 
 /// The wrappers around a poller. Each is a poller itself, and is present only if the configuration needs it.

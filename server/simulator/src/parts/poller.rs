@@ -8,8 +8,8 @@ use super::net::{Side, SimListenSocket, SimNetwork, Transfer};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
-    CallCounts, Close, Endpoint, Event, ITERATION_BYTES, Poller, PollerStats, Reading, Share,
-    SocketInfo, Switchable, SystemError, Target, Wake,
+    CallCounts, Close, Endpoint, Event, ITERATION_BYTES, OpenOptions, Poller, PollerStats, Reading,
+    Share, SocketInfo, Switchable, SystemError, Target, Wake,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -499,7 +499,7 @@ impl Switchable for SimPoller {
     const NAME: &'static str = "simulated";
     type Sockets = SimSockets;
 
-    fn open(_expected: usize) -> Result<Self, SystemError> {
+    fn open(_options: OpenOptions) -> Result<Self, SystemError> {
         Ok(Self::over(&SimNetwork::new(0)))
     }
 

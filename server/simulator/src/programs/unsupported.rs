@@ -18,6 +18,7 @@ const UNSUPPORTED: &[&str] = &[
     "max-new-*",
     "poller",
     "busy-poll-us",
+    "io-uring-*",
     // It also chooses the files that it reads or writes itself.
     "dir",
     "include",

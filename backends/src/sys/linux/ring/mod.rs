@@ -19,7 +19,7 @@ pub(crate) use probe::features;
 use crate::sys::{last_error, system_error, timespec};
 use dovetail_base::Micros;
 use dovetail_resp::{ReplyBuf, SpareBuffers};
-use dovetail_seam::poller::{CallCounts, SystemError};
+use dovetail_seam::poller::{CallCounts, RingFeatures, SystemError};
 use in_flight::{Header, HeldFill, InFlight, TrySend};
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::CancelBuilder;
@@ -50,37 +50,6 @@ const ACCEPT: u64 = 1 << 61;
 /// The user data of cancellations; their results are ignored.
 const CANCELLATION: u64 = TRY_SEND - 1;
 
-/// Features of the kernel, found out by trying them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Features {
-    /// Incremental buffers: several messages share one (6.12).
-    pub(crate) is_incremental: bool,
-    /// Multishot receive: one request serves many messages (6.0).
-    pub(crate) is_multishot: bool,
-    /// Try-sends: non-blocking sends that complete only if they could not send everything.
-    pub(crate) has_try_sends: bool,
-    /// Deferred task work: the kernel processes completions only during a wait (6.1).
-    pub(crate) is_deferred: bool,
-}
-
-impl Features {
-    /// All features.
-    pub(crate) const ALL: Self = Self {
-        is_incremental: true,
-        is_multishot: true,
-        has_try_sends: true,
-        is_deferred: true,
-    };
-
-    /// No optional feature.
-    pub(crate) const MINIMUM: Self = Self {
-        is_incremental: false,
-        is_multishot: false,
-        has_try_sends: false,
-        is_deferred: false,
-    };
-}
-
 /// Selects a single-shot or a multishot request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shots {
@@ -94,7 +63,7 @@ pub(crate) enum Shots {
 pub(crate) struct Ring {
     ring: ManuallyDrop<IoUring>,
     in_flight: ManuallyDrop<InFlight>,
-    features: Features,
+    features: RingFeatures,
     /// The index under which this thread has registered the ring, if the kernel supports that.
     registered: Option<RawFd>,
     /// Flags of every wait.
@@ -160,7 +129,7 @@ impl Ring {
     ///
     /// # Errors
     /// When the kernel has no io_uring, forbids it, or does not support provided buffer rings.
-    pub(crate) fn open(wanted: Features) -> Result<Self, SystemError> {
+    pub(crate) fn open(wanted: RingFeatures) -> Result<Self, SystemError> {
         let (ring, is_deferred) = set_up(wanted.is_deferred)?;
         let parameters = ring.params();
         if !parameters.is_feature_nodrop() || !parameters.is_feature_ext_arg() {
@@ -176,7 +145,7 @@ impl Ring {
         let mut this = Self {
             ring: ManuallyDrop::new(ring),
             in_flight: ManuallyDrop::new(InFlight::new(pool)),
-            features: Features {
+            features: RingFeatures {
                 is_incremental,
                 is_deferred,
                 ..wanted

@@ -1,10 +1,11 @@
 //! Finds out which `io_uring` features the kernel has, by trying them on a pair of sockets.
 
-use super::{Completion, Features, FinishedSend, Outcome, Ring, Shots};
+use super::{Completion, FinishedSend, Outcome, Ring, Shots};
 use crate::sys::Fd;
+use crate::sys::linux::process::survives;
 use dovetail_base::Micros;
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::SystemError;
+use dovetail_seam::poller::{RingFeatures, SystemError};
 use std::collections::VecDeque;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
@@ -16,25 +17,44 @@ const LARGE: usize = 8 << 20;
 /// A wait for a completion that should come at once.
 const SOON: Option<Micros> = Some(Micros::from_millis(100));
 
+const FORBIDDEN: SystemError =
+    SystemError::unsupported("a system call filter (seccomp) would kill the server for using it");
+
 /// The features of this kernel. The first call tries them, later calls return the same answer.
 ///
 /// # Errors
 /// When `io_uring` cannot be used at all.
-pub(crate) fn features() -> Result<Features, SystemError> {
-    static FOUND: OnceLock<Result<Features, SystemError>> = OnceLock::new();
+pub(crate) fn features() -> Result<RingFeatures, SystemError> {
+    static FOUND: OnceLock<Result<RingFeatures, SystemError>> = OnceLock::new();
     *FOUND.get_or_init(find)
 }
 
-fn find() -> Result<Features, SystemError> {
-    let mut ring = Ring::open(Features::ALL)?;
+fn find() -> Result<RingFeatures, SystemError> {
+    if !survives(call_each_system_call) {
+        return Err(FORBIDDEN);
+    }
+
+    let mut ring = Ring::open(RingFeatures::ALL)?;
     let (near, far) = pair()?;
     let is_multishot = has_multishot(&mut ring, &near, &far)?;
     let has_try_sends = has_try_sends(&mut ring, &near, &far)?;
-    Ok(Features {
+    Ok(RingFeatures {
         is_multishot,
         has_try_sends,
         ..ring.features
     })
+}
+
+/// Makes the system calls of `io_uring` with invalid arguments. A forked child runs this, so it must not allocate.
+fn call_each_system_call() {
+    for call in [
+        libc::SYS_io_uring_setup,
+        libc::SYS_io_uring_register,
+        libc::SYS_io_uring_enter,
+    ] {
+        // SAFETY: -1 is neither a size nor a descriptor, and all pointers are null, so each call fails without an effect.
+        unsafe { libc::syscall(call, -1_isize, 0_usize, 0_usize, 0_usize, 0_usize, 0_usize) };
+    }
 }
 
 fn pair() -> Result<(Fd, Fd), SystemError> {
@@ -99,6 +119,19 @@ fn has_try_sends(ring: &mut Ring, near: &Fd, far: &Fd) -> Result<bool, SystemErr
 mod tests {
     use super::*;
     use crate::sys::eventfd::Waker;
+    use crate::sys::linux::filter::kill_at;
+    use crate::sys::process::{Exit, Forked, exit_now, fork, wait_for};
+
+    #[test]
+    fn filter_that_kills_at_io_uring_is_found_without_dying() {
+        for deadly in [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter] {
+            let Forked::Parent(pid) = fork().unwrap() else {
+                kill_at(deadly);
+                exit_now(i32::from(find() != Err(FORBIDDEN)))
+            };
+            assert_eq!(wait_for(pid), Ok(Exit::Code(0)));
+        }
+    }
 
     #[test]
     #[ignore = "needs io_uring"]
@@ -111,7 +144,7 @@ mod tests {
     #[ignore = "needs io_uring"]
     fn each_write_to_a_watched_descriptor_is_reported_once_although_nobody_reads_it() {
         let found = features().unwrap();
-        for features in [found, Features::MINIMUM] {
+        for features in [found, RingFeatures::MINIMUM] {
             let mut ring = Ring::open(features).unwrap();
             let waker = Waker::new().unwrap();
             ring.watch_readable(waker.as_fd(), 1);
@@ -143,7 +176,7 @@ mod tests {
     #[test]
     #[ignore = "needs io_uring"]
     fn ring_can_be_dropped_with_requests_in_flight() {
-        let mut ring = Ring::open(Features::ALL).unwrap();
+        let mut ring = Ring::open(RingFeatures::ALL).unwrap();
         let (near, _far) = pair().unwrap();
         ring.receive(near.as_fd(), 1, Shots::Multi);
         ring.fill(near.as_fd(), 2, Vec::with_capacity(100), 100);
