@@ -15,9 +15,7 @@ mod listeners;
 mod receiving;
 
 use super::ListenSocket;
-use super::sockets::{
-    AcceptPause, Conn, NO_CONN_SLOT, Next, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVES, Sockets,
-};
+use super::sockets::{AcceptPause, Conn, NO_CONN_SLOT, Next, Phase, REPLY_KEPT_BYTES, Sockets};
 use super::threads::SystemPoller;
 use crate::sys::ring::{Completion, FinishedSend, Lease, Outcome, Ring, features};
 use crate::sys::{process, socket};
@@ -258,7 +256,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
                 return self.on_waker(&done);
             }
             outcome if name.slot == NO_CONN_SLOT => {
-                self.on_accept(name.generation - 1, outcome);
+                self.on_accept(name.generation - 1, outcome, done.has_more);
             }
             Outcome::Bytes(lease) => return self.on_bytes(name, lease, done.has_more),
             Outcome::Result(result) => self.on_receive_end(name, result),
@@ -528,11 +526,10 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
     }
 
     fn fill(&mut self, id: ConnId, buffer: Vec<u8>, wanted: usize) {
-        let Some(conn) = self.sockets.table.get_open(id) else {
+        let Some(missing) = self.sockets.begin_fill(id, buffer, wanted) else {
             return;
         };
-        if conn.begin_fill(buffer, wanted) >= DIRECT_BYTES {
-            conn.small_receives = SMALL_RECEIVES;
+        if missing >= DIRECT_BYTES {
             self.stop_receiving(id);
         }
         self.resume_receiving(id);

@@ -13,8 +13,7 @@ mod listeners;
 
 use super::ListenSocket;
 use super::sockets::{
-    AcceptPause, Conn, NO_CONN_SLOT, Next, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVE_BYTES,
-    SMALL_RECEIVES, Sockets,
+    AcceptPause, Conn, NO_CONN_SLOT, Next, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVE_BYTES, Sockets,
 };
 use super::threads::SystemPoller;
 use crate::sys::ready::{Interest, Ready};
@@ -578,9 +577,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
     }
 
     fn fill(&mut self, id: ConnId, buffer: Vec<u8>, wanted: usize) {
-        if let Some(conn) = self.sockets.table.get_open(id) {
-            conn.begin_fill(buffer, wanted);
-            conn.small_receives = SMALL_RECEIVES;
+        if self.sockets.begin_fill(id, buffer, wanted).is_some() {
             self.resume_receiving(id);
         }
     }

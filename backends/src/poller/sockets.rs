@@ -320,6 +320,35 @@ impl Sockets {
         begins_round
     }
 
+    /// Begins to receive a large value into `buffer`, starting with the buffered input. Returns how many bytes have not
+    /// arrived yet, or `None` if the connection delivers no more input.
+    pub(super) fn begin_fill(
+        &mut self,
+        id: ConnId,
+        buffer: Vec<u8>,
+        wanted: usize,
+    ) -> Option<usize> {
+        let conn = self.table.get_open(id)?;
+        assert!(conn.fill.is_none(), "one value at a time is filled");
+        conn.small_receives = SMALL_RECEIVES;
+
+        let fill = conn.fill.insert(Box::new(Fill::new(buffer, wanted)));
+        let taken = fill.take(&conn.undelivered);
+        conn.undelivered.advance(taken);
+        if conn.undelivered.is_empty() {
+            conn.undelivered = BytesMut::new();
+        }
+
+        let missing = fill.missing();
+        if taken > 0 {
+            self.iteration.add(fill.cost(taken));
+            if missing > 0 {
+                self.report(Event::Filling { conn: id });
+            }
+        }
+        Some(missing)
+    }
+
     pub(super) fn set_share(&mut self, id: ConnId, share: Share) {
         if let Some(conn) = self.table.get_mut(id) {
             conn.allowance.share = share;
@@ -623,18 +652,6 @@ impl Conn {
     /// Whether there is buffered input that the engine must get before the connection receives more.
     pub(super) fn has_kept(&self) -> bool {
         !self.undelivered.is_empty() || self.fill.as_ref().is_some_and(|fill| fill.missing() == 0)
-    }
-
-    /// Begins to receive a large value into `buffer`. Returns how many bytes have not arrived yet.
-    pub(super) fn begin_fill(&mut self, buffer: Vec<u8>, wanted: usize) -> usize {
-        assert!(self.fill.is_none(), "one value at a time is filled");
-        let fill = self.fill.insert(Box::new(Fill::new(buffer, wanted)));
-        let taken = fill.take(&self.undelivered);
-        self.undelivered.advance(taken);
-        if self.undelivered.is_empty() {
-            self.undelivered = BytesMut::new();
-        }
-        fill.missing()
     }
 
     /// Notes the error that ends the connection. If one side has ended the connection already, errors are expected and

@@ -350,8 +350,12 @@ impl<P: SystemPoller> Poller for Tls<P> {
         }
         assert!(session.fill.is_none(), "one value at a time is filled");
         let mut fill = Fill::new(buffer, wanted);
+        let has_part = (1..fill.missing()).contains(&session.undelivered.len());
         fill.take_from(&mut session.undelivered);
         session.fill = Some(Box::new(fill));
+        if has_part {
+            self.state.report(Event::Filling { conn: id });
+        }
         self.state.resume_later(id);
     }
 

@@ -1,7 +1,7 @@
 //! Accepts clients on the listeners of the ring.
 
 use super::{NO_CONN_SLOT, Uring};
-use crate::sys::ring::Outcome;
+use crate::sys::ring::{Completion, Outcome};
 use crate::sys::{Fd, is_out_of_resources, socket};
 use dovetail_base::{ConnId, ListenerId};
 use dovetail_seam::poller::SystemError;
@@ -17,8 +17,9 @@ pub(super) fn listener_token(listener: ListenerId) -> u64 {
 }
 
 impl<const MINIMAL: bool> Uring<MINIMAL> {
-    /// Processes a completion of a listener: a new client, or a failure.
-    pub(super) fn on_accept(&mut self, number: u32, outcome: Outcome) {
+    /// Processes a completion of a listener: a new client, or a failure. Unless it `has_more`, the listener needs a
+    /// new request.
+    pub(super) fn on_accept(&mut self, number: u32, outcome: Outcome, has_more: bool) {
         let Some((index, listener)) = self.sockets.find_listener(number) else {
             // The listener was closed meanwhile: drop the client.
             return;
@@ -27,7 +28,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         match outcome {
             Outcome::Accepted(fd) => {
                 self.add_accepted(listener, fd);
-                if !self.is_releasing {
+                if !has_more && !self.is_releasing {
                     self.accept_waiting(index, listener);
                     self.arm_listener(index);
                 }
@@ -50,15 +51,22 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         }
     }
 
-    /// Accepts further waiting clients, up to the listener's share of this iteration.
+    /// Accepts further waiting clients, up to the listener's share of this iteration. They become the next completions, so
+    /// that each enters the table just before its event, as with the other pollers.
     fn accept_waiting(&mut self, at: usize, listener: ListenerId) {
-        for _ in 1..self.sockets.options.accepts_per_iteration {
+        let share = self.sockets.options.accepts_per_iteration as usize;
+        for position in 0..share.saturating_sub(1) {
             self.ring.count_call();
-            match socket::accept(self.sockets.listeners[at].fd.as_fd()) {
-                Ok((fd, _)) => self.add_accepted(listener, fd),
-                // Ignore the error: if it persists, the next accept request of the ring reports it.
-                Err(_) => return,
-            }
+            // Ignore an error: if it persists, the next accept request of the ring reports it.
+            let Ok((fd, _)) = socket::accept(self.sockets.listeners[at].fd.as_fd()) else {
+                return;
+            };
+            let accepted = Completion {
+                token: listener_token(listener),
+                has_more: true,
+                outcome: Outcome::Accepted(fd),
+            };
+            self.done.insert(position, accepted);
         }
     }
 

@@ -124,6 +124,8 @@ pub fn more_clients_than_an_iteration_holds_are_served_in_turn<S: Environment>()
 pub fn a_listener_accepts_one_share_in_an_iteration<S: Environment>() {
     let share = SocketOptions::default().accepts_per_iteration as usize;
     let (mut fixture, at) = Fixture::<S>::new();
+    // I/O threads start in the first wait, which also brings the last event of the poller that they replace.
+    fixture.run_idle_iterations();
     let peers: Vec<_> = (0..3 * share)
         .map(|_| fixture.environment.connect(&at).unwrap())
         .collect();
