@@ -421,13 +421,14 @@ impl Ring {
     /// With deferred task work, a recent kernel completes only one request after a sleep, and 20 in each further call,
     /// however many are ready. A flag in shared memory shows whether any remain.
     fn collect_ready(&mut self) -> Result<(), SystemError> {
-        // Task work need not produce a completion, so the number of calls has a limit too.
-        for _ in 1..BATCH {
-            let has_enough = self.ring.completion().len() >= BATCH;
-            if has_enough || !self.ring.submission().taskrun() {
+        let mut collected = self.ring.completion().len();
+        while collected < BATCH && self.ring.submission().taskrun() {
+            self.submit()?;
+            let before = std::mem::replace(&mut collected, self.ring.completion().len());
+            // The flag can stay set although the kernel has nothing to complete.
+            if collected == before {
                 break;
             }
-            self.submit()?;
         }
         Ok(())
     }
