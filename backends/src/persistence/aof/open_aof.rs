@@ -336,8 +336,7 @@ impl OpenAof {
 
     fn poll_sync(&mut self) {
         let path = &self.writer.increment().path;
-        self.syncs
-            .poll(self.now.monotonic, &self.files, path, self.writer.written());
+        self.syncs.poll(self.now.monotonic, &self.files, path);
     }
 
     /// The time of the next fsync. `None` while a switch to a new incremental file is pending, because that switch

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 const SYNC_EVERY: Micros = Micros::from_secs(1);
 /// Under `appendfsync always` there is a pause between two syncs: a quarter of the time that the last
 /// one took, 200 us at most. Clients that just got their replies send new writes meanwhile, and the
-/// next fsync covers them all. The pause ends once they have written as much again, so a lone writer does not wait.
+/// next fsync covers them all.
 const ALWAYS_PAUSE_DIVISOR: u64 = 4;
 const ALWAYS_PAUSE_MAX: Micros = Micros(200);
 
@@ -48,8 +48,6 @@ pub(super) struct Syncs {
     next_everysec: Micros,
     /// The earliest start of the next fsync under `appendfsync always`.
     next_always: Micros,
-    /// The offset at which the clients of the last fsync have presumably all written again.
-    expected: u64,
     /// The duration of the slowest sync since the last call of [`Self::take_slowest`].
     slowest: Micros,
 }
@@ -92,7 +90,6 @@ impl Syncs {
             return None;
         }
         match fsync {
-            Fsync::Always if written >= self.expected => Some(Micros(0)),
             Fsync::Always => Some(self.next_always),
             Fsync::EverySec => Some(self.next_everysec),
             Fsync::No => None,
@@ -111,8 +108,8 @@ impl Syncs {
         });
     }
 
-    /// Takes the result of the running fsync, if it has ended. The current file is at `path`, and ends at the offset `written`.
-    pub(super) fn poll(&mut self, now: Micros, files: &Files, path: &Path, written: u64) {
+    /// Takes the result of the running fsync, if it has ended. `path` is the path of the current file.
+    pub(super) fn poll(&mut self, now: Micros, files: &Files, path: &Path) {
         while self.is_running()
             && let Some(end) = files.take_finished_sync()
         {
@@ -125,7 +122,6 @@ impl Syncs {
             self.slowest = self.slowest.max(duration);
             let pause = Micros(duration.0 / ALWAYS_PAUSE_DIVISOR).min(ALWAYS_PAUSE_MAX);
             self.next_always = now.plus(pause);
-            self.expected = written + sync.offset.saturating_sub(self.synced);
 
             match end.result {
                 Ok(()) => self.synced = self.synced.max(sync.offset),
