@@ -123,6 +123,26 @@ fn values_of(record: &str, label: &str) -> Vec<f64> {
 }
 
 #[test]
+fn cpu_time_of_requests_includes_the_snapshot_child() {
+    let params = "requests server=dovetail workload=set persistence=rdb snapshot=fork keys=500k clients=1 rtt=100 cores=free";
+    // On a busy machine, a short measurement can end before any child has run.
+    for seconds in [2, 8, 32, 128] {
+        let record = compare(&folder("child"), params, &[&format!("seconds={seconds}")]).unwrap();
+        let [all, main_thread, children] = [
+            "server CPU time per request, us",
+            "main thread CPU us",
+            "children CPU us",
+        ]
+        .map(|label| values_of(&record, label)[0]);
+        if children > main_thread {
+            assert!(all > children, "{record}");
+            return;
+        }
+    }
+    panic!("the snapshots never took more CPU time than ten requests per second");
+}
+
+#[test]
 fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
     let params = "fsync persistence-backend=aof,one-file appendfsync=no,always server=dovetail \
         keys=10 clients=1 seconds=0.01 rate=500 uptime=2";

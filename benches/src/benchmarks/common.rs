@@ -175,15 +175,7 @@ pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, us
     let generator_s = outcome.generator_cpu_ns as f64 / 1e9;
 
     row.latency_details("", outcome.latencies.percentiles());
-    // The kernel counts user and system time in ticks, so they only give the proportion.
-    let tick_cpu = usage.user + usage.system;
-    row.detail("user CPU us", cpu_us * usage.user / tick_cpu);
-    row.detail("system CPU us", cpu_us * usage.system / tick_cpu);
-    row.detail("main thread CPU us", 1e6 * usage.main_thread / requests);
-    row.detail(
-        "other threads CPU us",
-        1e6 * (usage.cpu - usage.main_thread).clamp(0.0, f64::MAX) / requests,
-    );
+    put_cpu_parts(row, usage, requests);
     row.detail("ops/wakeup", requests / usage.sleeps);
     row.detail("client CPU us", 1e6 * generator_s / requests);
 
@@ -193,6 +185,23 @@ pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, us
         row.note(GENERATOR_BOUND);
     }
     cpu_us
+}
+
+/// Adds the parts of the server's CPU time per request: by mode, and by who has used it.
+fn put_cpu_parts(row: &mut Row, usage: Usage, requests: f64) {
+    let us_each = |seconds: f64| 1e6 * seconds.clamp(0.0, f64::MAX) / requests;
+    if let Some(split) = usage.split() {
+        row.detail("user CPU us", us_each(split.user));
+        row.detail("system CPU us", us_each(split.system));
+        row.detail("user/system +/- us", us_each(split.margin));
+    } else if usage.user.is_finite() {
+        row.note("a round was too short to split user and system time");
+    }
+
+    let other_threads = usage.cpu - usage.main_thread - usage.children;
+    row.detail("main thread CPU us", us_each(usage.main_thread));
+    row.detail("other threads CPU us", us_each(other_threads));
+    row.detail("children CPU us", us_each(usage.children));
 }
 
 /// Whether the generator was saturated during a run of `seconds`, while the server may have had room for more.

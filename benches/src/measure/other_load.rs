@@ -1,7 +1,6 @@
 //! The CPU time that other programs use while a benchmark runs.
 //!
-//! It is the busy time of the whole machine, minus the time of this process and of the servers that it has started. The
-//! kernel adds a server's time to ours when the server has ended, so readings are taken between rounds.
+//! It is the busy time of the whole machine, minus the time of this process and of the servers that it has started.
 
 use std::fs;
 
@@ -26,7 +25,7 @@ impl CpuTimes {
         let own = Process::current().usage().ok();
         let own = own.filter(|own| !own.children.is_nan())?;
         let stat = fs::read_to_string("/proc/stat").ok()?;
-        Self::parse(&stat, own.user + own.system + own.children)
+        Self::parse(&stat, own.cpu)
     }
 
     fn parse(stat: &str, own_seconds: f64) -> Option<Self> {

@@ -1,8 +1,8 @@
 //! The CPU time, the memory and the written bytes of a process, read from `/proc`.
 //!
-//! `schedstat` has the CPU time of each thread in nanoseconds; it is exact while the thread sleeps.
-//! The split into user and system time, and the CPU time of ended children, come from `stat` in
-//! ticks of 10 ms.
+//! The CPU clock of a process covers all its threads, also those that have ended, and `schedstat` has the time of each
+//! thread. Both are exact while the threads sleep. The split into user and system time, and the CPU time of ended
+//! children, come from `stat` in ticks of 10 ms.
 //! Interrupts are not counted separately: without `CONFIG_IRQ_TIME_ACCOUNTING` the kernel charges
 //! the receive path of loopback to the sender. This is the same for every server.
 //!
@@ -23,6 +23,9 @@ use crate::load::Fields;
 /// The length of a clock tick in `/proc`, which has 100 ticks per second on every Linux.
 pub(super) const TICK_S: f64 = 0.01;
 
+/// With fewer ticks than this, the split into user and system time could be off by a third of the whole.
+const FEWEST_TICKS: f64 = 10.0;
+
 /// Fails in a build that cannot read `/proc`.
 fn require_proc() -> Result<()> {
     ensure!(
@@ -39,21 +42,44 @@ pub(crate) struct Process(pub(crate) u32);
 /// The resources that a process has used. Times are in seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Usage {
-    /// CPU time of the threads that exist now. The value is exact.
+    /// CPU time of all threads and child processes, whether they still run or have ended.
     pub(crate) cpu: f64,
     /// The part of `cpu` that the main thread has used.
     pub(crate) main_thread: f64,
-    /// CPU time in user mode, also of threads that have ended, in steps of 10 ms.
+    /// The part of `cpu` in user mode, as the kernel has sampled it. See [`Self::split`].
     pub(crate) user: f64,
-    /// CPU time in kernel mode, also of threads that have ended, in steps of 10 ms.
+    /// The part of `cpu` in kernel mode, as the kernel has sampled it.
     pub(crate) system: f64,
-    /// CPU time of the children that have ended and been waited for, in steps of 10 ms.
+    /// The part of `cpu` that child processes have used.
     pub(crate) children: f64,
     /// How often a thread went to sleep voluntarily.
     pub(crate) sleeps: f64,
 }
 
+/// An estimate of the CPU time in each mode, in seconds.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Split {
+    pub(crate) user: f64,
+    pub(crate) system: f64,
+    /// How far off both can be, with a confidence of about 95 %.
+    pub(crate) margin: f64,
+}
+
 impl Usage {
+    /// Splits the CPU time by mode. `None` if it is too short for that.
+    ///
+    /// Most kernels only sample the mode at each clock tick. The standard error of a share of n samples is at most
+    /// 0.5 / sqrt(n), and the margin is twice that.
+    pub(crate) fn split(self) -> Option<Split> {
+        let sampled = self.user + self.system;
+        let ticks = (sampled / TICK_S).round();
+        (ticks >= FEWEST_TICKS).then(|| Split {
+            user: self.cpu * self.user / sampled,
+            system: self.cpu * self.system / sampled,
+            margin: self.cpu / ticks.sqrt(),
+        })
+    }
+
     /// Returns the resources used between the `earlier` reading and this one. An unknown value (NaN) stays unknown.
     pub(crate) fn since(self, earlier: Self) -> Self {
         Self {
@@ -61,7 +87,8 @@ impl Usage {
             main_thread: self.main_thread - earlier.main_thread,
             user: self.user - earlier.user,
             system: self.system - earlier.system,
-            children: self.children - earlier.children,
+            // The time of a child is rounded down to ticks when it ends.
+            children: (self.children - earlier.children).clamp(0.0, f64::MAX),
             sleeps: (self.sleeps - earlier.sleeps).clamp(0.0, f64::MAX),
         }
     }
@@ -80,23 +107,14 @@ impl Process {
         Ok(Fields(text))
     }
 
-    /// The resources that the process has used since its start.
+    /// The resources that the process and its children have used since its start.
     pub(crate) fn usage(self) -> Result<Usage> {
         if IS_PORTABLE {
             return self.cpu_time_only();
         }
 
-        let [user, system, children_user, children_system] =
-            times_in(&self.fields_of("stat")?.0).context("stat has no times")?;
-        let mut usage = Usage {
-            user,
-            system,
-            children: children_user + children_system,
-            ..Usage::default()
-        };
-
+        let mut usage = self.times_with_children()?;
         for (id, times) in self.threads()? {
-            usage.cpu += times.run_ns as f64 / 1e9;
             if id == self.0 {
                 usage.main_thread = times.run_ns as f64 / 1e9;
             }
@@ -108,11 +126,47 @@ impl Process {
         Ok(usage)
     }
 
-    /// The usage with only the total CPU time. All other values are unknown.
+    /// The CPU times of the process and of all its descendants.
+    fn times_with_children(self) -> Result<Usage> {
+        loop {
+            let [user, system, ended_user, ended_system] = self.ticked_times()?;
+            let mut usage = Usage {
+                user: user + ended_user,
+                system: system + ended_system,
+                children: ended_user + ended_system,
+                ..Usage::default()
+            };
+
+            // On a kernel that does not list children, each counts only when it has ended.
+            for child in self.children().unwrap_or_default() {
+                let running = Self(child).times_with_children().unwrap_or_default();
+                usage.user += running.user;
+                usage.system += running.system;
+                usage.children += running.cpu;
+            }
+            usage.cpu = self.cpu_of_threads()? + usage.children;
+
+            // A child that has ended in between may be in neither sum.
+            if self.ticked_times()?.ends_with(&[ended_user, ended_system]) {
+                return Ok(usage);
+            }
+        }
+    }
+
+    /// The user and system time of the process, and then those of the children that it has waited for.
+    fn ticked_times(self) -> Result<[f64; 4]> {
+        times_in(&self.fields_of("stat")?.0).context("stat has no times")
+    }
+
+    fn cpu_of_threads(self) -> Result<f64> {
+        let micros = system::cpu_time_of(self.0).context("the process has ended")?;
+        Ok(micros.0 as f64 / 1e6)
+    }
+
+    /// The usage with only the CPU time of the process's own threads. All other values are unknown.
     fn cpu_time_only(self) -> Result<Usage> {
-        let cpu = system::cpu_time_of(self.0).context("the process has ended")?;
         Ok(Usage {
-            cpu: cpu.0 as f64 / 1e6,
+            cpu: self.cpu_of_threads()?,
             main_thread: f64::NAN,
             user: f64::NAN,
             system: f64::NAN,
@@ -284,9 +338,11 @@ pub(crate) fn timed<T>(work: impl FnOnce() -> T) -> (T, f64) {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
     use std::process::{Command, Stdio};
 
     use super::*;
+    use crate::load::wait_until;
 
     #[test]
     fn times_are_found_after_a_name_with_parentheses_and_spaces() {
@@ -302,6 +358,56 @@ mod tests {
         assert!(own.busiest_thread().is_ok());
         assert!(own.resident_bytes().unwrap() > 4096);
         assert!(own.fields_of("io").unwrap().integer("write_bytes").is_ok());
+    }
+
+    #[test]
+    fn child_counts_while_it_runs_and_after_it_has_ended() {
+        const BUSY_S: f64 = 0.1;
+        let timeout = Duration::from_secs(120);
+        // The shell only waits. Its child is busy until the shell reads a line, or the end of its input.
+        let script = "while :; do :; done & read line; kill $!; wait; read line";
+        let mut shell = Command::new("sh")
+            .args(["-c", script])
+            .stdin(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let process = Process(shell.id());
+
+        let is_counted = || Ok(process.usage()?.children >= BUSY_S);
+        wait_until(timeout, "the running child does not count", is_counted).unwrap();
+        assert!(process.usage().unwrap().cpu >= BUSY_S - 2.0 * TICK_S);
+
+        writeln!(shell.stdin.as_ref().unwrap()).unwrap();
+        let has_ended = || Ok(process.children()?.is_empty());
+        wait_until(timeout, "the child does not end", has_ended).unwrap();
+        assert!(process.usage().unwrap().cpu >= BUSY_S - 2.0 * TICK_S);
+        shell.wait().unwrap();
+    }
+
+    #[test]
+    fn thread_counts_after_it_has_ended() {
+        let spin = || while clock::thread_time().0 < 50_000 {};
+        let before = Process::current().cpu_of_threads().unwrap();
+        thread::spawn(spin).join().unwrap();
+        assert!(Process::current().usage().unwrap().cpu - before > 0.049);
+    }
+
+    #[test]
+    fn split_has_a_margin_and_needs_enough_ticks() {
+        let usage = |cpu: f64| Usage {
+            cpu,
+            user: 0.25 * cpu,
+            system: 0.75 * cpu,
+            ..Usage::default()
+        };
+        let expected = Split {
+            user: 1.0,
+            system: 3.0,
+            margin: 0.2,
+        };
+        assert_eq!(usage(4.0).split(), Some(expected));
+        assert_eq!(usage(0.04).split(), None);
+        assert_eq!(usage(f64::NAN).split(), None);
     }
 
     #[test]

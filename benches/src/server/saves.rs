@@ -27,8 +27,7 @@ pub(crate) fn save(client: &mut Client, command: &str) -> Result<Fields> {
     await_saves(client, saves.map(|saves| saves + 1))
 }
 
-/// Waits until no snapshot or rewrite is running, and returns `INFO persistence` at that time. The kernel reports
-/// the CPU time of a child only after it has ended.
+/// Waits until no snapshot or rewrite is running, and returns `INFO persistence` at that time.
 pub(crate) fn await_idle(client: &mut Client) -> Result<Fields> {
     await_saves(client, None)
 }

@@ -201,20 +201,24 @@ impl From<&Server> for Endpoint {
     }
 }
 
-/// The CPU times in `INFO cpu`.
+/// The CPU times in `INFO cpu`. A child counts there only when it has ended.
 fn usage_in(info: &Fields) -> Usage {
     let seconds = |name| {
         info.field(name)
             .and_then(|text| text.parse().ok())
             .unwrap_or(f64::NAN)
     };
-    let (user, system) = (seconds("used_cpu_user"), seconds("used_cpu_sys"));
+    // A server that never forks may lack these fields.
+    let children_user = seconds("used_cpu_user_children").max(0.0);
+    let children_system = seconds("used_cpu_sys_children").max(0.0);
+    let user = seconds("used_cpu_user") + children_user;
+    let system = seconds("used_cpu_sys") + children_system;
     Usage {
         cpu: user + system,
         main_thread: seconds("used_cpu_user_main_thread") + seconds("used_cpu_sys_main_thread"),
         user,
         system,
-        children: seconds("used_cpu_user_children") + seconds("used_cpu_sys_children"),
+        children: children_user + children_system,
         sleeps: f64::NAN,
     }
 }
@@ -222,6 +226,14 @@ fn usage_in(info: &Fields) -> Usage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn children_of_a_remote_server_count() {
+        let info =
+            "used_cpu_sys:1\nused_cpu_user:2\nused_cpu_sys_children:4\nused_cpu_user_children:8";
+        let usage = usage_in(&Fields(info.to_owned()));
+        assert_eq!((usage.cpu, usage.children), (15.0, 12.0));
+    }
 
     #[test]
     fn what_info_does_not_report_is_unknown_and_not_zero() {

@@ -15,8 +15,6 @@ use crate::server::{Server, await_idle};
 
 /// A server is idle if it uses less than this share of a core.
 const IDLE: f64 = 0.03;
-/// The most that the sum of user and system time is too high, in seconds, because each counts in ticks.
-const TICKS_ERROR: f64 = 0.02;
 /// How long background work may go on after a load.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(1200);
 /// The pause between two visits of all files.
@@ -24,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cost {
-    /// The CPU time of all threads and of ended children.
+    /// The CPU time of all threads and child processes.
     pub(super) cpu_us: f64,
     /// The bytes that the kernel has read from the disk.
     pub(super) read: f64,
@@ -44,10 +42,8 @@ impl Cost {
         let after = server.process.fields_of("io")?;
         let count = f64::from(count);
         let each = |name| anyhow::Ok((after.integer(name)? - before.integer(name)?) as f64 / count);
-        // `cpu` is exact, but lacks the threads that have ended.
-        let own = usage.cpu.max(usage.user + usage.system - TICKS_ERROR);
         Ok(Self {
-            cpu_us: 1e6 * (own + usage.children) / count,
+            cpu_us: 1e6 * usage.cpu / count,
             read: each("read_bytes")?,
             written: each("write_bytes")?,
         })

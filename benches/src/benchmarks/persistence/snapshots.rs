@@ -103,9 +103,7 @@ fn measure_snapshot(
     let extra = peak.finish()?.saturating_sub(base) as f64;
     writer.finish()?.ensure_accepted()?;
 
-    // Use user and system time, because the exact CPU time omits threads that have ended.
-    let own_cpu = |observed: &Observed| observed.usage.user + observed.usage.system;
-    let baseline_cpu = during.wall_s * own_cpu(&before) / before.wall_s;
+    let baseline_cpu = during.wall_s * before.usage.cpu / before.wall_s;
     let slowest_ms = during.latency_us.max / 1e3;
     row.lower_is_better(EXTRA_MB, extra / 1e6);
     row.lower_is_better(EXTRA_PERCENT, 100.0 * extra / base as f64);
@@ -114,7 +112,7 @@ fn measure_snapshot(
     // A server that has not forked reports 0.
     let fork_us = client.info("stats")?.integer("latest_fork_usec").ok();
     row.lower_is_better(FORK_TIME, fork_us.filter(|&us| us > 0).map(|us| us as f64));
-    let cpu = during.usage.children + (own_cpu(&during) - baseline_cpu).max(0.0);
+    let cpu = (during.usage.cpu - baseline_cpu).max(during.usage.children);
     let cpu = (before.wall_s >= CPU_BASELINE_S).then_some(cpu);
     row.lower_is_better("CPU time of a snapshot, s", cpu);
     row.detail("child CPU s", during.usage.children);

@@ -111,7 +111,7 @@ fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Group, Requests)> {
     row.lower_is_better("first full resync, s", seconds);
     for (role, usage) in [("primary", primary_usage), ("replica", replica_usage)] {
         let label = format!("CPU time of the {role} in the first full resync, s");
-        row.lower_is_better(&label, usage.cpu + usage.children);
+        row.lower_is_better(&label, usage.cpu);
     }
     Ok((group, common::sets(trial, keys, 1)?))
 }

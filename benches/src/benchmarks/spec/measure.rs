@@ -26,8 +26,6 @@ const STRETCH: f64 = 3.0;
 const PAUSE: Duration = Duration::from_millis(1);
 /// A server that is nearly idle for this long has finished its deferred work. It is longer than a tick of the scheduler.
 const SETTLING: Duration = Duration::from_millis(5);
-/// The most by which user and system time together, which come in ticks, can be too high, in seconds.
-const TICKS_ERROR: f64 = 0.02;
 const OVERWRITES_RDB: &str = "it would overwrite the RDB file of a remote server";
 
 /// Starts a server, and writes the dataset.
@@ -163,9 +161,7 @@ impl<'a> Runner<'a> {
             outcome
         })?;
 
-        // Only the ticks include threads and children that have ended.
-        let ticked = usage.user + usage.system + usage.children - TICKS_ERROR;
-        let mut cpu = usage.cpu.max(ticked);
+        let mut cpu = usage.cpu;
         if outcome.elapsed > 4 * SETTLING {
             cpu += self.deferred_cpu()?;
         }
