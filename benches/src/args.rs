@@ -76,7 +76,7 @@ pub(crate) enum Task {
     #[command(hide = true)]
     Null {
         /// The poller
-        #[arg(long, default_value = dovetail_backends::poller::STANDARD)]
+        #[arg(long, default_value = dovetail_backends::poller::AUTO)]
         poller: String,
         /// The port on 127.0.0.1
         #[arg(long)]

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::sync::OnceLock;
 
 use anyhow::{Result, anyhow, ensure};
-use dovetail_backends::poller::{PollerEntry, choose};
+use dovetail_backends::poller::{AUTO, PollerEntry, STANDARD, choose};
 use dovetail_server::Backends;
 
 use crate::benchmarks::eviction::reference::REFERENCES;
@@ -71,6 +71,11 @@ pub(crate) fn needs_server() -> bool {
 /// The poller of that name, or the best one for `auto`. Fails if the kernel does not support it.
 pub(crate) fn poller(name: &str) -> Result<&'static PollerEntry> {
     Ok(choose(backends().pollers(), name)?.entry)
+}
+
+/// The name of the poller that the server chooses on this machine.
+pub(crate) fn default_poller() -> &'static str {
+    poller(AUTO).map_or(STANDARD, |entry| entry.name)
 }
 
 /// Runs Dovetail's server with all backends until it is stopped. `journaled` names a persistence backend whose fsyncs

@@ -4,6 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use dovetail_bench::backends::poller::{AUTO, POLLERS, choose};
+
 /// An empty folder.
 fn folder(name: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR"))
@@ -34,9 +36,11 @@ fn read(folder: &Path, name: &str) -> String {
     String::from_utf8_lossy(&fs::read(folder.join(name)).expect(name)).into_owned()
 }
 
-/// Checks that each system has a value, and that nothing has failed.
+/// Checks that each system has a value, and that nothing has failed. `POLLER` stands for the server's default.
 fn assert_measured(record: &str, systems: &[&str]) {
+    let poller = choose(POLLERS, AUTO).expect("a poller works").entry.name;
     for system in systems {
+        let system = system.replace("POLLER", poller);
         assert!(
             record.contains(&format!("\"system\":\"{system}\"")),
             "{record}"
@@ -157,7 +161,7 @@ fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
 fn rewrite_shrinks_the_files_to_recover_from() {
     let params = "recovery persistence=rdb,aof,hybrid server=dovetail keys=1000 writes=4";
     let record = compare(&folder("recovery"), params, &[]).unwrap();
-    assert_measured(&record, &["dovetail-epoll rdb", "dovetail-epoll hybrid"]);
+    assert_measured(&record, &["dovetail-POLLER rdb", "dovetail-POLLER hybrid"]);
     let sizes = values_of(&record, "size of the files, MB");
     let [rdb, aof, _, _, aof_rewritten, hybrid_rewritten] = sizes[..] else {
         panic!("{record}");
@@ -184,20 +188,20 @@ fn requests_are_measured_with_replicas() {
 fn history_around_a_restart_is_recorded_and_checked() {
     let params = "consistency server=dovetail ack=async fault=kill seconds=0.2 down-after=60k";
     let record = compare(&folder("consistency"), params, &[]).unwrap();
-    assert_measured(&record, &["dovetail-epoll async"]);
+    assert_measured(&record, &["dovetail-POLLER async"]);
 }
 
 #[test]
 fn writes_reach_replicas_through_the_log() {
     let record = compare(&folder("log"), "ack=log rate=100 seconds=0.1", &[]).unwrap();
-    assert_measured(&record, &["dovetail-epoll log"]);
+    assert_measured(&record, &["dovetail-POLLER log"]);
 }
 
 #[test]
 fn plugin_server_is_measured_in_resyncs_and_with_locks() {
     let params = "resync lock server=dovetail keys=100 missed=1k pause=1 seconds=0.1";
     let record = compare(&folder("resync"), params, &[]).unwrap();
-    assert_measured(&record, &["dovetail-epoll", "dovetail-epoll script"]);
+    assert_measured(&record, &["dovetail-POLLER", "dovetail-POLLER script"]);
 }
 
 #[test]
@@ -215,7 +219,7 @@ fn each_kind_of_data_is_loaded_changed_and_recovered() {
     let params =
         "on-disk server=dovetail maxmemory=4M size=1M length=700 requests=100 quiet=0.01 --dir .";
     let record = compare(&folder("on-disk"), params, &[]).unwrap();
-    assert_measured(&record, &["dovetail-epoll hybrid"]);
+    assert_measured(&record, &["dovetail-POLLER hybrid"]);
     assert_eq!(
         values_of(&record, "first answer after kill -9, s").len(),
         11
@@ -235,7 +239,7 @@ fn plugin_index_is_drawn_beside_the_graph() {
 fn a_full_cache_is_turned_over_with_and_without_ttls() {
     let params = "turnover server=dovetail bytes=200 memory=300k turnovers=2";
     let record = compare(&folder("turnover"), params, &[]).unwrap();
-    assert_measured(&record, &["dovetail-epoll"]);
+    assert_measured(&record, &["dovetail-POLLER"]);
     assert_eq!(record.matches("\"fewest keys\"").count(), 2);
 }
 

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use dovetail_backends::poller::STANDARD;
 use serde::{Deserialize, Serialize};
 
 use super::peers;
@@ -159,7 +158,7 @@ impl Programs {
         let lab = std::env::current_exe().context("finding this program")?;
         let beside = lab.with_file_name("dovetail-server");
         let lab = lab.to_string_lossy();
-        let kind = || Kind::Dovetail(STANDARD.to_owned());
+        let kind = || Kind::Dovetail(plugins::default_poller().to_owned());
         let dovetail = |command: &[&str]| System::new("dovetail", kind(), command.iter().copied());
 
         let mut systems = Vec::new();
@@ -189,7 +188,7 @@ impl Programs {
             systems.push(peer);
         }
 
-        let null = Kind::Null(STANDARD.to_owned());
+        let null = Kind::Null(plugins::default_poller().to_owned());
         systems.push(System::new("null", null, [&lab, "null"]));
         Ok(systems)
     }

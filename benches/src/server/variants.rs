@@ -2,7 +2,6 @@
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use dovetail_backends::persistence::PERSISTENCE_MODES;
-use dovetail_backends::poller::STANDARD;
 use dovetail_config::{BackendName, Source, Visibility, all, find};
 
 use super::peers;
@@ -147,8 +146,10 @@ fn combine_asking(
 
 /// The variants of one system. If it is a peer, `supported` lists the directives that it has.
 fn variants_of(system: System, varied: &[(&str, Vec<Value>)], supported: &[String]) -> Vec<System> {
-    if varied.is_empty() {
-        let named = Value::new(STANDARD, Effect::Poller).applied_to(&system, supported);
+    if varied.is_empty()
+        && let Kind::Dovetail(poller) | Kind::Null(poller) = &system.kind
+    {
+        let named = Value::new(poller, Effect::Poller).applied_to(&system, supported);
         return vec![named.unwrap_or(system)];
     }
 

@@ -9,7 +9,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use dovetail_backends::poller::STANDARD;
 use dovetail_testkit::Value;
 use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
@@ -19,6 +18,7 @@ use super::dataset::{FOLDER, ensure_reply, of_maxmemory, value_reply, write_set}
 use super::reads::{HOT_FRACTION, WATCHED_KEYS, make_hot, start_hot_reader};
 use crate::load::{Client, Worker, key_name};
 use crate::measure::Latencies;
+use crate::plugins;
 use crate::record::{Plot, Row};
 use crate::report::print_text;
 use crate::round::Trial;
@@ -46,7 +46,7 @@ const CHARTS: [(&str, &str); 4] = [
 pub(super) fn run(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     // The null responder is a control: its stalls are those of the machine.
     let lab = std::env::current_exe()?;
-    let null = Kind::Null(STANDARD.to_owned());
+    let null = Kind::Null(plugins::default_poller().to_owned());
     let null = System::new("control", null, [&lab.to_string_lossy(), "null"]);
     let control = Server::start(
         &null,
