@@ -265,7 +265,7 @@ impl Job {
         self.servers().iter().any(|system| system.remote.is_none())
     }
 
-    fn has_dovetail(&self) -> bool {
+    pub(super) fn has_dovetail(&self) -> bool {
         let mut servers = self.servers().iter();
         servers.any(|system| matches!(system.kind, Kind::Dovetail(_)))
     }

@@ -4,6 +4,7 @@
 
 pub(crate) mod effect;
 mod lessons;
+mod limits;
 pub(crate) mod progress;
 pub(crate) mod suite;
 
@@ -179,6 +180,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
     effect::check(args, &jobs)?;
     print_text(&overview::about(&record).join("\n"));
     for (job, section) in jobs.iter().zip(&mut record.sections) {
+        section.limits = job.limits();
         section.transcripts = lessons::demonstrate(args, &job.invocation, &servers)?;
     }
 
@@ -424,6 +426,7 @@ impl Job {
         let section = &mut record.sections[section];
         section.seconds = begin.elapsed().as_secs_f64();
         round.results.runs = rounds;
+        round.results.settings = round.testbed.settings();
         section.add_measured(round.results);
 
         // The rounds that went well would be a biased sample.

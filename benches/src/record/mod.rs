@@ -3,6 +3,7 @@
 mod coverage;
 pub(crate) mod journal;
 pub(crate) mod row;
+mod settings;
 mod transcript;
 
 use std::collections::{HashMap, HashSet};
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::coverage::{Coverage, Shards};
 pub(crate) use self::row::{Curve, MetricKind, Plot, Row};
+pub(crate) use self::settings::Settings;
 pub(crate) use self::transcript::Transcript;
 use crate::benchmarks::eviction::{self, CACHE, CPU, CPU_OVER_RANDOM};
 use crate::measure::{DISTURBING_PERCENT, Machine};
@@ -60,6 +62,11 @@ pub(crate) struct Section {
     pub(crate) compared: Parameters,
     /// The command-line options of the run that choose the server programs, the CPU cores and the data directory.
     pub(crate) options: Vec<String>,
+    #[serde(skip_serializing_if = "Settings::is_empty")]
+    pub(crate) settings: Settings,
+    /// Sentences on what the measurement leaves out, although its command does not say so.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) limits: Vec<String>,
     /// The time of the last round, in seconds; 0 if there was none.
     pub(crate) seconds: f64,
     /// The number of rounds: how often the measurement was made.
@@ -225,7 +232,7 @@ impl Section {
         self.add_results(rounds);
     }
 
-    /// Adds the rows, load, traces and remarks of `other`. Rows are merged as in [`Self::add_row`].
+    /// Adds the rows, traces and conditions of `other`. Rows are merged as in [`Self::add_row`].
     fn add_results(&mut self, other: Self) {
         // A sweep has too many rows to search them one by one, and most have nothing to do with the traces of a shard.
         let traces: HashSet<&str> = other
@@ -254,6 +261,8 @@ impl Section {
         }
 
         self.other_load.extend(other.other_load);
+        self.settings.join(other.settings);
+        add_new(&mut self.limits, other.limits);
         add_new(&mut self.traces, other.traces);
         add_new(&mut self.remarks, other.remarks);
         add_new(&mut self.transcripts, other.transcripts);

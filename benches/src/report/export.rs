@@ -7,9 +7,11 @@ use anyhow::{Context as _, Result};
 use super::bars::{self, Titles};
 use super::blocks::{blocks, common_parameters};
 use super::chart::HALF;
-use super::lessons::{self, Experiment};
 use super::title::without_paths;
-use super::{Table, capital, pdf, sweeps, timeline, traces, write_bytes, write_text};
+use super::{
+    Table, capital, lessons, overview, pdf, sweeps, timeline, traces, write_bytes, write_text,
+};
+use crate::benchmarks::eviction;
 use crate::record::{Record, Section};
 
 /// The tallest plot in a figure that is one column wide, in pixels.
@@ -21,8 +23,8 @@ const MAX_ROWS: usize = 42;
 /// The file with the warning about an unoptimized build. CSV has no comments that could carry it.
 const WARNING_FILE: &str = "UNOPTIMIZED.txt";
 
-/// The stamp on each figure of an unoptimized build, in the units of the canvas.
-const STAMP: &str = r##"<text x="600" y="600" font-size="160" fill="#d00000" font-weight="bold">UNOPTIMIZED BUILD</text>"##;
+/// The place and style of a warning on a figure, in the units of the canvas.
+const STAMP_STYLE: &str = r##"x="600" y="600" font-size="160" fill="#d00000" font-weight="bold""##;
 
 /// Writes the files of all sections into an existing folder.
 pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
@@ -34,34 +36,75 @@ pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
         None => {}
     }
 
-    let experiments = lessons::experiments(record).unwrap_or_default();
-    for (name, svg) in experiments.iter().filter_map(Experiment::chart_file) {
-        write_file(&folder.join(name), &marked(svg, "svg", warning))?;
+    for experiment in lessons::experiments(record).unwrap_or_default() {
+        if let Some((name, svg)) = experiment.chart_file() {
+            let stamp = stamp_of(record, experiment.section, &name);
+            write_file(&folder.join(name), &stamped(svg, stamp))?;
+        }
     }
+
+    let mut taken = Vec::new();
     for section in &record.sections {
-        let mut taken = Vec::new();
-        for (title, ending, text) in files(section) {
+        for (title, ending, text) in files_with_conditions(record, section) {
             let mut name = file_name(&format!("{} {title}", section.name));
-            // Titles that differ only in punctuation give the same file name, so make it unique.
+            // Sections can have the same name, and titles can differ only in punctuation.
             while taken.contains(&(name.clone(), ending)) {
                 name.push('_');
             }
             taken.push((name.clone(), ending));
-            let text = marked(text, ending, warning);
             write_file(&folder.join(format!("{name}.{ending}")), &text)?;
         }
     }
     Ok(())
 }
 
-/// Adds the `warning` about the build to the text of a file: as a stamp on a figure, and as a comment in LaTeX.
-fn marked(mut text: String, ending: &str, warning: Option<&str>) -> String {
-    match (warning, ending) {
-        (Some(warning), "tex") => text.insert_str(0, &format!("% {warning}\n")),
-        (Some(_), "svg") if let Some(end) = text.rfind("</svg>") => text.insert_str(end, STAMP),
-        _ => {}
+/// The files of a section, with what the page says about its measurement: as comments in LaTeX, as a stamp on figures
+/// that cannot be trusted, and in a text file, because CSV has no comments.
+fn files_with_conditions(record: &Record, section: &Section) -> Vec<File> {
+    let mut lines = overview::about(record);
+    lines.push(overview::versions(record));
+    lines.extend(overview::remarks(section));
+    if section.runs == 0 {
+        lines.push("Not measured: this section did not fit into the time.".to_owned());
     }
-    text
+    let conditions = lines.join("\n");
+
+    let mut marked = Vec::new();
+    for (title, ending, text) in files(section) {
+        let text = match ending {
+            "tex" => format!("% {}\n{text}", conditions.replace('\n', "\n% ")),
+            "svg" => stamped(text, stamp_of(record, section, &title)),
+            _ => text,
+        };
+        marked.push((title, ending, text));
+    }
+
+    let Section {
+        title,
+        text,
+        command,
+        ..
+    } = section;
+    let about = format!("{title}\n\n{text}\n\n{command}\n\n{conditions}\n");
+    marked.push(("conditions".to_owned(), "txt", about));
+    marked
+}
+
+/// The warning that the figure with this title needs, if any.
+fn stamp_of(record: &Record, section: &Section, title: &str) -> Option<&'static str> {
+    if record.build_warning().is_some() {
+        return Some("UNOPTIMIZED BUILD");
+    }
+    // Other programs cannot change a simulated miss ratio.
+    let is_timed = !section.is_sweep() || title.starts_with(eviction::CPU);
+    (is_timed && section.load_warning().is_some()).then_some("DISTURBED RUN")
+}
+
+fn stamped(mut svg: String, stamp: Option<&str>) -> String {
+    if let Some((stamp, end)) = stamp.zip(svg.rfind("</svg>")) {
+        svg.insert_str(end, &format!("<text {STAMP_STYLE}>{stamp}</text>"));
+    }
+    svg
 }
 
 /// Writes a file. A figure in SVG also gets a PDF file of the same name.
@@ -80,8 +123,8 @@ type File = (String, &'static str, String);
 
 /// The files of a section: each table as CSV and LaTeX, and each picture as SVG.
 fn files(section: &Section) -> Vec<File> {
-    // The heading of the figures that have none of their own.
-    let heading = match without_paths(&common_parameters(section), [].iter()).given("trace") {
+    // A heading names the subject and the metric, so that no two figures have the same.
+    let subject = match without_paths(&common_parameters(section), [].iter()).given("trace") {
         Some(trace) => trace.to_owned(),
         None => capital(&section.title),
     };
@@ -113,15 +156,15 @@ fn files(section: &Section) -> Vec<File> {
         let rows = block.bars.iter().map(|group| group.bars.len() + 2).max();
         let groups_per_file = (MAX_ROWS / rows.unwrap_or(1)).max(1);
         for (groups, part) in block.bars.chunks(groups_per_file).zip(1..) {
-            let titles = Titles {
-                heading: &heading,
-                about: "",
-                axis: title,
-            };
             let name = if part == 1 {
                 title.clone()
             } else {
                 format!("{title} part {part}")
+            };
+            let titles = Titles {
+                heading: &format!("{subject}: {name}"),
+                about: "",
+                axis: title,
             };
             files.push((name, "svg", bars::figure(titles, groups, HALF).file()));
         }
@@ -138,11 +181,11 @@ fn files(section: &Section) -> Vec<File> {
 
         for mut chart in block.charts {
             let name = format!("{title} {}", chart.title);
-            if block.table.is_none() {
-                chart.title.clone_from(&block.caption);
-            } else if chart.title.is_empty() {
-                chart.title.clone_from(&heading);
-            }
+            chart.title = match chart.title.as_str() {
+                "" => format!("{subject}: {title}"),
+                own if own == title => block.caption.clone(),
+                own => format!("{own}: {title}"),
+            };
             chart.width = HALF;
             chart.height = chart.height.min(HEIGHT);
             files.push((name, "svg", chart.file()));
@@ -230,18 +273,35 @@ mod tests {
     }
 
     #[test]
-    fn figures_and_latex_of_an_unoptimized_build_are_marked() {
-        for (_, ending, text) in files_of(&["1"]) {
-            assert_eq!(marked(text.clone(), ending, None), text);
-            let with_warning = marked(text.clone(), ending, Some("slow"));
-            match ending {
-                "csv" => assert_eq!(with_warning, text),
-                "tex" => assert_eq!(with_warning, format!("% slow\n{text}")),
-                _ => {
-                    assert!(with_warning.contains(STAMP), "{with_warning}");
-                    pdf::from_svg(&with_warning).unwrap();
-                }
+    fn files_of_an_unoptimized_build_or_a_disturbed_run_are_marked() {
+        for (is_unoptimized, is_disturbed) in [(false, false), (true, false), (false, true)] {
+            let mut record = Record::default();
+            record.machine.is_unoptimized = is_unoptimized;
+            let section = Section {
+                rows: vec![row("w=get", "a", "us", &[1.0])],
+                other_load: vec![if is_disturbed { 90.0 } else { 0.0 }],
+                limits: vec!["A poller was skipped.".to_owned()],
+                ..Section::default()
+            };
+
+            let files = files_with_conditions(&record, &section);
+            let [_, (_, "tex", latex), (_, "svg", svg), (_, "txt", about)] = &files[..] else {
+                panic!("{files:?}");
+            };
+            for text in [latex, svg, about].map(|text| text.to_lowercase()) {
+                assert_eq!(text.contains("unoptimized"), is_unoptimized, "{text}");
+                assert_eq!(text.contains("disturbed"), is_disturbed, "{text}");
             }
+            assert!(latex.contains("\n% A poller was skipped.\n") && about.contains("skipped"));
+            pdf::from_svg(svg).unwrap();
+        }
+    }
+
+    #[test]
+    fn heading_of_a_figure_names_its_metric() {
+        for sizes in [&["1"][..], &["1%", "3%", "10%"]] {
+            let svg = files_of(sizes).remove(2).2;
+            assert!(svg.contains(": hits, %<"), "{svg}");
         }
     }
 

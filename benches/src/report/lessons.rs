@@ -46,7 +46,7 @@ const UNSAFE_IN_LINK: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'
 #[derive(Debug)]
 pub(super) struct Experiment<'a> {
     lesson: &'static Lesson,
-    section: &'a Section,
+    pub(super) section: &'a Section,
 }
 
 enum Picture {

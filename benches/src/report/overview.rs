@@ -46,7 +46,7 @@ pub(crate) fn about(record: &Record) -> Vec<String> {
     lines
 }
 
-fn versions(record: &Record) -> String {
+pub(super) fn versions(record: &Record) -> String {
     let systems = record.systems.iter();
     let builds = distinct(systems.map(|system| (&system.version, &system.build)));
     let describe = |(version, build): (&String, &String)| {
@@ -68,6 +68,7 @@ pub(super) fn remarks(section: &Section) -> Vec<String> {
     if !common.0.is_empty() {
         lines.push(format!("Fixed parameters: {common}."));
     }
+    lines.extend(section.settings.sentences());
     let traces = section.traces.iter();
     if section.is_large_sweep() {
         lines.extend(sweeps::readings(section));
@@ -96,15 +97,14 @@ fn miss_warning(section: &Section) -> Option<String> {
     })
 }
 
-/// Says which rows are missing or invalid, and why.
+/// Says what the measurement leaves out, and which rows are missing or invalid.
 pub(super) fn caveats(section: &Section) -> Vec<String> {
     let as_missing = |text: &String| format!("Not measured, or not comparable: {text}");
+    let limits = section.limits.iter().cloned();
     // A row of a sweep is invalid only if a replay has failed, which has its remark.
     if section.is_large_sweep() {
-        return sweeps::first_remarks(&section.remarks)
-            .iter()
-            .map(as_missing)
-            .collect();
+        let remarks = sweeps::first_remarks(&section.remarks);
+        return limits.chain(remarks.iter().map(as_missing)).collect();
     }
 
     let missing = section.remarks.iter().map(as_missing);
@@ -115,7 +115,7 @@ pub(super) fn caveats(section: &Section) -> Vec<String> {
             row.system, row.invalid?
         ))
     });
-    missing.chain(invalid).collect()
+    limits.chain(missing).chain(invalid).collect()
 }
 
 /// Adds the machine and the versions of the servers.

@@ -207,6 +207,12 @@ impl<'a> Summary<'a> {
             .iter()
             .filter(|remark| !remark.contains(": "));
         statements.extend(general.map(|remark| ("Remark", format!("{remark}."))));
+        let mut conditions = self.section.settings.sentences();
+        conditions.extend_from_slice(&self.section.limits);
+        conditions.extend(self.section.load_warning());
+        if !conditions.is_empty() {
+            statements.push(("Conditions", conditions.join(" ")));
+        }
         if let Some(row) = self.section.rows.first() {
             let fixed = row
                 .scenario

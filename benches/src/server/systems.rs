@@ -1,5 +1,6 @@
 //! Which systems are measured: Dovetail, the null responder, and other servers ("peers").
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
@@ -107,6 +108,38 @@ impl System {
     /// Whether the system is known to be a single process. Otherwise its CPU time may be the sum of several nodes.
     pub(crate) fn is_one_process(&self) -> bool {
         self.remote.is_none() && self.shards <= 1
+    }
+
+    /// The directives that the system is started with, each with its last value. Addresses, paths and secrets are left
+    /// out, because reports show the result.
+    pub(crate) fn directives(&self) -> BTreeMap<String, String> {
+        const PRIVATE: [&str; 10] = [
+            "port",
+            "bind",
+            "replicaof",
+            "url",
+            "dir",
+            "file",
+            "pass",
+            "auth",
+            "user",
+            "token",
+        ];
+        let args = match self.remote {
+            Some(_) => self.options.clone(),
+            None => self.command_on(0),
+        };
+
+        let mut directives = BTreeMap::new();
+        for words in args.chunk_by(|_, next| !next.starts_with("--")) {
+            if let Some(name) = words[0].strip_prefix("--")
+                && words.len() > 1
+                && !PRIVATE.iter().any(|ending| name.ends_with(ending))
+            {
+                directives.insert(name.to_owned(), words[1..].join(" "));
+            }
+        }
+        directives
     }
 
     /// The command that starts the system on `port`. If the command contains `{port}`, only that is replaced. Otherwise
@@ -222,6 +255,16 @@ mod tests {
                 expected
             );
         }
+    }
+
+    #[test]
+    fn directives_have_their_last_values_and_no_secrets() {
+        let peer = peers::parse("old=redis-server --requirepass secret").unwrap();
+        let directives = peer.with_options(["--save", "1 1"]).directives();
+        assert_eq!(
+            format!("{directives:?}"),
+            r#"{"appendonly": "no", "save": "1 1"}"#
+        );
     }
 
     #[test]

@@ -57,6 +57,7 @@ impl Target {
             version += &format!(", cluster of {} primaries", endpoint.nodes.len());
         }
         testbed.note_version(&system.name, &format!("{version}, remote"), None);
+        testbed.note_settings(system);
         Ok(Self {
             endpoint,
             servers: Vec::new(),

@@ -15,6 +15,7 @@ use super::process::Server;
 use super::programs::Pinning;
 use super::systems::System;
 use crate::measure::Process;
+use crate::record::Settings;
 
 /// A server and its version, for the JSON record.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -29,13 +30,14 @@ pub(crate) struct SystemVersion {
     pub(crate) is_unoptimized: bool,
 }
 
-/// Starts servers, and remembers their versions.
+/// Starts servers, and remembers their versions and settings.
 #[derive(Debug, Default)]
 pub(crate) struct Testbed {
     pub(crate) pinning: Pinning,
     /// The directory below which the servers have their data.
     parent: PathBuf,
     versions: RefCell<Vec<SystemVersion>>,
+    settings: RefCell<Settings>,
 }
 
 impl Testbed {
@@ -44,6 +46,7 @@ impl Testbed {
             pinning,
             parent,
             versions: RefCell::default(),
+            settings: RefCell::default(),
         }
     }
 
@@ -67,6 +70,7 @@ impl Testbed {
         let server = Server::start(system, directory, core)?;
         let version = server.client()?.product_version();
         self.note_version(&system.name, &version, Some(server.process));
+        self.note_settings(system);
         if server.is_unoptimized() {
             let mut versions = self.versions.borrow_mut();
             if let Some(noted) = versions.iter_mut().find(|noted| noted.name == system.name) {
@@ -88,6 +92,16 @@ impl Testbed {
                 is_unoptimized: false,
             });
         }
+    }
+
+    pub(super) fn note_settings(&self, system: &System) {
+        let mut settings = self.settings.borrow_mut();
+        settings.add(system.name.clone(), system.directives());
+    }
+
+    /// The settings of all systems that have run.
+    pub(crate) fn settings(&self) -> Settings {
+        self.settings.borrow().clone()
     }
 
     /// Returns the versions of all systems that have run, sorted by name.
