@@ -71,6 +71,7 @@ const CONDITIONS: &[(&str, &str, Only)] = &[
     ("cache miss-ratio", "keys", Only::With("trace", "zipf scan shift")),
     ("cache miss-ratio", "skew", Only::With("trace", "zipf scan")),
     ("cache miss-ratio", "format columns header", Only::Unless("trace", "web12 orm-busy cloudphysics zipf scan shift")),
+    ("miss-ratio", "bytes", Only::With("metadata", "charged")),
     ("on-disk", "length", Only::With("data", "hashes sorted-sets cold-hashes cold-sorted-sets")),
     ("resync", "rate bandwidth timeout", Only::Unless("missed", "0")),
     ("search", "seconds", Only::Unless("phase", "create scan add replace")),

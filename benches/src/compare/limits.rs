@@ -3,6 +3,7 @@
 use dovetail_backends::poller::{AUTO, PollerEntry, choose};
 
 use super::Job;
+use crate::benchmarks::eviction::{self, METADATA};
 use crate::benchmarks::persistence::snapshots;
 use crate::parameters::values_of;
 use crate::plugins;
@@ -10,6 +11,8 @@ use crate::plugins;
 const PARTIAL_CYCLES: &str = "persistence=rdb starts a snapshot one second after the last. The AOF is never rewritten \
     by itself unless the settings say so, and until then hybrid does the same work as aof-everysec. To compare them \
     over whole cycles, run `dovetail-bench durability`.";
+const FREE_METADATA: &str = "The metadata of a policy does not count towards the cache size, although it does in a \
+    server. To compare at equal memory, add metadata=charged.";
 
 impl Job {
     pub(super) fn limits(&self) -> Vec<String> {
@@ -25,6 +28,11 @@ impl Job {
             && benchmark != snapshots::BENCHMARK.name
         {
             limits.push(PARTIAL_CYCLES.to_owned());
+        }
+        if benchmark == eviction::BENCHMARK.name
+            && values_of(&self.invocation.params, METADATA.name).is_empty()
+        {
+            limits.push(FREE_METADATA.to_owned());
         }
         limits
     }

@@ -11,6 +11,7 @@ mod key_map;
 #[cfg(test)]
 mod libcachesim;
 pub(super) mod loaded;
+mod metadata;
 pub(crate) mod reference;
 pub(crate) mod replay;
 mod results;
@@ -27,6 +28,8 @@ use std::sync::LazyLock;
 use anyhow::{Context as _, Result, ensure};
 use dovetail_seam::eviction::{Scope, maxmemory_policies};
 
+use self::metadata::CHARGED;
+pub(crate) use self::metadata::METADATA;
 use self::reference::REFERENCES;
 use self::replay::{Outcome, Policy, Settings};
 pub(crate) use self::results::SKIPPED;
@@ -130,6 +133,8 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
             "cache size: of the working set (10%), in objects, ignoring their sizes (1000), or in bytes (64mb)",
         )
         .checked_by(CacheSize::normalized),
+        METADATA,
+        metadata::BYTES,
         WARM_UP,
         Parameter::integer(
             "rate",
@@ -358,7 +363,13 @@ fn is_worth_repeating(setup: &Setup, variant: &Variant) -> Result<bool> {
 fn replay_of(setup: &Setup, variant: &Variant, seed: u64) -> Result<(Policy, Outcome)> {
     let policy = Policy::named(&variant.policy)?;
     let settings = settings_of(setup, variant);
-    let outcome = policy.replay(&setup.trace, setup.capacity, &settings, seed)?;
+    let replay = |capacity| policy.replay(&setup.trace, capacity, &settings, seed);
+    let outcome = if setup.scenario.text_of(METADATA.name) == CHARGED {
+        let unit_bytes = metadata::unit_bytes(&setup.scenario, &setup.trace);
+        metadata::replay_charged(policy, setup.capacity, unit_bytes, replay)?
+    } else {
+        replay(setup.capacity)?
+    };
     ensure!(
         outcome.reads > 0,
         "no read follows the warm-up: choose a shorter one"
@@ -384,6 +395,12 @@ fn row_of(
 
     if variant.policy == "belady" && (trace.has_sizes() || trace.has_ttls()) {
         row.note("no bound: objects have sizes or TTLs");
+    }
+    if setup.scenario.text_of(METADATA.name) == CHARGED {
+        row.detail("cached keys", outcome.cached_keys as f64);
+        if matches!(policy, Policy::Reference(_)) {
+            row.note("not charged: only the simulator has this policy");
+        }
     }
     if setup.ignores_sizes {
         row.note("sizes are ignored: each object counts as 1");
@@ -430,7 +447,7 @@ fn put_counts(row: &mut Row, trace: &Trace, capacity: u64, outcome: &Outcome) {
 
 /// Adds the memory and the steps of a policy of the server, and notes on keys that it could not evict.
 fn put_cost(row: &mut Row, trace: &Trace, policy: Policy, outcome: &Outcome) {
-    let (Policy::Served(entry, scope), Some(cost)) = (policy, outcome.cost) else {
+    let (Policy::Served(_, scope), Some(cost)) = (policy, outcome.cost) else {
         return;
     };
     if scope == Scope::Volatile && !trace.has_ttls() {
@@ -440,9 +457,8 @@ fn put_cost(row: &mut Row, trace: &Trace, policy: Policy, outcome: &Outcome) {
         row.note("keys that are read before their first write get no TTL, and cannot be evicted");
     }
 
-    let has_marks = entry.marks();
-    let per_key =
-        |bytes: u64| bytes as f64 / outcome.cached_keys as f64 + if has_marks { 2.0 } else { 0.0 };
+    let marks = metadata::mark_bytes(policy, outcome);
+    let per_key = |bytes: u64| (bytes + marks) as f64 / outcome.cached_keys as f64;
     row.lower_is_better(MEMORY, per_key(cost.bytes));
     row.detail("peak B/key", per_key(cost.bytes_peak));
     row.highest("p99.9 steps", cost.steps_p999 as f64);
