@@ -89,6 +89,7 @@ const CONDITIONS: &[(&str, &str, Only)] = &[
     ("turnover", "maxmemory", Only::Never),
     ("fsync recovery consistency", "appendonly", Only::Never),
     ("fsync recovery", "aof-use-rdb-preamble auto-aof-rewrite-percentage", Only::Never),
+    ("snapshots", "save", Only::Without("persistence")),
     ("recovery", "appendfsync", Only::Never),
     ("consistency", "replica-announce-port", Only::Never),
     ("resync write-loss consistency failover", "repl-diskless-sync-delay", Only::Never),

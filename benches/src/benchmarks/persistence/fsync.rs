@@ -1,9 +1,11 @@
 //! The values of `appendfsync`: what each costs, and which acknowledged writes a power failure takes.
 
+use std::thread;
+
 use anyhow::{Result, ensure};
 
-use super::power_failure::PowerFailure;
 pub(crate) use super::power_failure::{LOST, LOST_MS};
+use super::power_failure::{PowerFailure, part_of_second};
 use crate::benchmarks::common::{
     self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, fill_strings,
 };
@@ -12,6 +14,7 @@ use crate::measure::COUNTER;
 use crate::parameters::{Parameter, Role, values_of};
 use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
+use crate::server::variants::aof_options;
 use crate::server::{Kind, Server};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
@@ -65,7 +68,7 @@ fn round(round: &mut Round) -> Result<()> {
 
     // The load is light, so all servers run at the same time, and each fails after the same uptime.
     let mut begin = |trial: Trial<'_>, _| match trial.system.kind {
-        Kind::Dovetail(_) => PowerFailure::begin(trial, &mode_of(trial)).map(Some),
+        Kind::Dovetail(_) => begin_power_failure(trial).map(Some),
         _ => Ok(None),
     };
     round.measure_prepared(
@@ -75,6 +78,15 @@ fn round(round: &mut Round) -> Result<()> {
             None => Ok(()),
         },
     )
+}
+
+fn begin_power_failure(trial: Trial<'_>) -> Result<PowerFailure> {
+    let system = trial.system.with_options(aof_options(&mode_of(trial)));
+    let uptime = trial.scenario.duration_of("uptime") + part_of_second(trial.seed);
+    PowerFailure::begin(trial, system, 0, move |_| {
+        thread::sleep(uptime);
+        Ok(())
+    })
 }
 
 fn mode_of(trial: Trial<'_>) -> String {

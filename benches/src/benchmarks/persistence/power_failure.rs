@@ -15,8 +15,7 @@ use crate::benchmarks::common::megabytes;
 use crate::load::{Client, ReplyCounts, Request, SET, Worker, key_name};
 use crate::record::Row;
 use crate::round::Trial;
-use crate::server::System;
-use crate::server::variants::aof_options;
+use crate::server::{Server, System};
 
 pub(crate) const LOST: &str = "acknowledged writes lost in an emulated power failure";
 pub(crate) const LOST_MS: &str = "age of the oldest lost write in an emulated power failure, ms";
@@ -39,12 +38,16 @@ pub(super) struct PowerFailure {
 }
 
 impl PowerFailure {
-    /// Starts the server that is built into this program, the writes, and the timer for the failure. `mode` is a
-    /// persistence mode of [`aof_options`].
-    pub(super) fn begin(trial: Trial<'_>, mode: &str) -> Result<Self> {
+    /// Starts the server that is built into this program with the options of `system`, and with `old_keys` keys. Then
+    /// starts the writes. `uptime` runs on another thread, and the power fails when it returns.
+    pub(super) fn begin(
+        trial: Trial<'_>,
+        mut system: System,
+        old_keys: u32,
+        uptime: impl FnOnce(&Server) -> Result<()> + Send + 'static,
+    ) -> Result<Self> {
         let scenario = trial.scenario;
         let program = std::env::current_exe()?.to_string_lossy().into_owned();
-        let mut system = trial.system.with_options(aof_options(mode));
         system.name += " (power failure)";
         system.command = vec![program, "serve".to_owned()];
         let mut journaled = system.with_options(["--persistence-backend", sync_journal::BACKEND]);
@@ -52,15 +55,17 @@ impl PowerFailure {
         journaled.command.push(journal);
         let server = trial.testbed.start_empty(&journaled)?;
 
-        let request = Request::parse(SET, scenario.usize_of("bytes"))?;
+        let bytes = scenario.usize_of("bytes");
+        server
+            .client()?
+            .repeat_command(old_keys, "SET old:__key__ __data__", bytes)?;
+        let request = Request::parse(SET, bytes)?;
         let writer = write_at_rate(server.addr, request, scenario.u32_of("rate"))?;
 
-        let uptime = scenario.duration_of("uptime") + part_of_second(trial.seed);
         let killer = Worker::start(move |_| {
-            thread::sleep(uptime);
             let mut server = server;
             // A server that has died earlier would show too little loss.
-            server.watched(|_| Ok(()))?;
+            server.watched(uptime)?;
             Ok((Instant::now(), server.crash()))
         });
         Ok(Self {
@@ -93,19 +98,20 @@ impl PowerFailure {
 
 /// The persistence backend that the options of `system` select.
 fn backend_of(system: &System) -> String {
-    let args = system.command_on(0);
-    let given = args
-        .windows(2)
-        .rfind(|pair| pair[0] == "--persistence-backend");
-    let name = given
-        .map(|pair| pair[1].as_str())
-        .filter(|&name| name != "auto");
-    name.unwrap_or("aof").to_owned()
+    let directives = system.directives();
+    let value_of = |name: &str| directives.get(name).map(String::as_str);
+    let name = match value_of("persistence-backend") {
+        Some(name) if name != "auto" => name,
+        _ if value_of("appendonly") != Some("yes") => "rdb",
+        _ if value_of("aof-use-rdb-preamble") == Some("no") => "aof",
+        _ => "hybrid",
+    };
+    name.to_owned()
 }
 
 /// A time below one second. Consecutive seeds spread evenly over the second (multiples of the golden ratio), so that
 /// a few rounds already meet all phases of `appendfsync everysec`.
-fn part_of_second(seed: u64) -> Duration {
+pub(super) fn part_of_second(seed: u64) -> Duration {
     let fraction = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
     Duration::from_nanos((fraction * 1_000_000_000) >> 32)
 }

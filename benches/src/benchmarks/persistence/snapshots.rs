@@ -1,7 +1,8 @@
-//! The cost of a snapshot: CPU time, copy-on-write memory, and the latency that fork adds.
+//! The cost of snapshots and AOF rewrites: CPU time, copy-on-write memory, pauses and bytes written.
 //!
-//! Every server is started and filled, and makes a snapshot under steady SETs over all keys. The SETs are also
-//! measured without a snapshot, so that their own cost can be subtracted.
+//! Every server is started and filled, and goes through one cycle under steady SETs over all keys: a quiet period, and
+//! then a save. The quiet period is also the baseline for the cost of the save alone. If kinds of persistence are
+//! compared, a crash follows, which shows what each gives in return.
 
 use std::sync::atomic::Ordering;
 use std::thread;
@@ -9,20 +10,22 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
+use super::power_failure::{LOST, PowerFailure, part_of_second};
 use crate::benchmarks::common::{BYTES, CORES, KEYS, RATE, fill_strings, megabytes, sets};
-use crate::load::{Client, KEY_BYTES, OpenLoop, Pace, Requests, Worker};
+use crate::load::{Client, Fields, KEY_BYTES, OpenLoop, Pace, ReplyCounts, Requests, Worker};
 use crate::measure::{Percentiles, Process, Usage};
-use crate::parameters::Parameter;
+use crate::parameters::{Parameter, Scenario, values_of};
 use crate::record::Row;
-use crate::round::{Benchmark, Trial};
-use crate::server::{Server, save};
+use crate::round::{Benchmark, Round, Trial};
+use crate::server::{Kind, Server, await_idle, save};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "snapshots",
-    title: "Snapshots under writes: fork and copy-on-write",
-    text: "Each server runs BGSAVE while clients write to random keys. The latency is that of a client that sends a GET \
-        every 0.5 ms. The CPU time is that of the server and its child processes, minus that of the same writes \
-        without a snapshot.",
+    title: "Snapshots and AOF rewrites under writes",
+    text: "Clients write to random keys during a whole cycle: a quiet period, and then BGSAVE, or BGREWRITEAOF if the \
+        server has an AOF. The latency is that of a client that sends a GET every 0.5 ms. CPU times include all threads \
+        and child processes; that of a snapshot is what it adds to the quiet period's. If kinds of persistence are \
+        compared, the server is also killed and restarted, and Dovetail goes through an emulated power failure.",
     params: &[
         Parameter::integer("size", "", "dataset size in bytes, keys included")
             .within(1.0, 1e13)
@@ -33,14 +36,14 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         Parameter::text(
             "seconds",
             "1",
-            "duration of the warm-up, and of the baseline without a snapshot",
+            "duration of the warm-up, and of the quiet period before a snapshot",
         )
         .within(0.001, 1e3),
         CORES.with_default("free"),
     ],
     has_servers: true,
     rounds: 5,
-    measure: |round| round.measure_on_new_servers(measure),
+    measure: round,
 };
 
 pub(crate) const EXTRA_MB: &str = "peak memory overhead, MB";
@@ -48,9 +51,28 @@ pub(crate) const EXTRA_PERCENT: &str = "peak memory overhead, % of RSS";
 pub(crate) const FORK_TIME: &str = "fork time (latest_fork_usec), us";
 pub(crate) const WRITTEN: &str = "SETs during the snapshot";
 pub(crate) const DURATION: &str = "snapshot duration, s";
+const CYCLE_CPU: &str = "CPU time per SET over a cycle, us";
+const CYCLE_PAUSE: &str = "longest pause in a cycle, ms";
+const CYCLE_BYTES: &str = "bytes written per SET over a cycle";
+pub(crate) const RESTART: &str = "time to restart, s";
 
-/// The CPU time of a snapshot is reported only with a baseline of at least this many seconds, because the kernel
-/// counts it in ticks of 10 ms.
+/// The metrics that the report shows side by side, each with a short heading.
+pub(crate) const TRADE_OFFS: [(&str, &str); 6] = [
+    (CYCLE_CPU, "CPU us/SET"),
+    (CYCLE_PAUSE, "longest pause ms"),
+    (EXTRA_MB, "extra MB"),
+    (CYCLE_BYTES, "disk B/SET"),
+    (RESTART, "restart s"),
+    (LOST, "writes lost"),
+];
+
+const SNAPSHOT: &str = "BGSAVE";
+const REWRITE: &str = "BGREWRITEAOF";
+/// The field of INFO that counts writes. A snapshot resets it, and a rewrite does not.
+const CHANGES: &str = "rdb_changes_since_last_save";
+
+/// The CPU time of a snapshot is reported only with a baseline of at least this many seconds, because a shorter
+/// one varies too much.
 const CPU_BASELINE_S: f64 = 0.5;
 
 /// A row is invalid if the server has executed less than this share of the offered SETs during the snapshot.
@@ -65,8 +87,72 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// reading that of a large child would occupy a core.
 const PAUSE_TIMES: u32 = 4;
 
-fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let scenario = trial.scenario;
+fn round(round: &mut Round) -> Result<()> {
+    let kinds = values_of(&round.params, "persistence");
+    if kinds.is_empty() {
+        return round.measure_on_new_servers(measure_first_cycle);
+    }
+    ensure!(
+        kinds.iter().all(|kind| kind != "none"),
+        "persistence=none never saves, so it has no cycle: measure it with the benchmark requests"
+    );
+
+    // Only the benchmark starts saves, so that all kinds have the same schedule.
+    for system in &mut round.systems {
+        *system = system.with_options(["--save", ""]);
+    }
+    round.measure_each(measure_with_crashes)
+}
+
+fn measure_first_cycle(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
+    let mut load = Load::start(trial, server)?;
+    load.measure_cycle(row)?;
+    load.finish()
+}
+
+/// Measures a cycle from the end of one save to the end of the next, then a restart, and then a power failure.
+fn measure_with_crashes(trial: Trial<'_>, row: &mut Row) -> Result<()> {
+    let Trial {
+        system,
+        scenario,
+        testbed,
+        ..
+    } = trial;
+    let keys = keys_of(scenario)?;
+
+    let mut server = trial.start_server(&[])?;
+    let (command, cycle) = server.watched(|server| {
+        let mut load = Load::start(trial, server)?;
+        let command = load.save_command;
+        save(&mut load.client, command)?;
+        let cycle = load.measure_cycle(row)?;
+        // On average, a crash finds the writes of half a cycle in the AOF.
+        thread::sleep(cycle / 2);
+        load.finish()?;
+        Ok((command, cycle))
+    })?;
+
+    let restarted = testbed.start_in(system, server.crash(), testbed.pinning.server)?;
+    restarted.client()?.ensure_keys(keys)?;
+    row.lower_is_better(RESTART, restarted.ready_after.as_secs_f64());
+    drop(restarted);
+
+    if system.kind == Kind::Peer || scenario.u32_of("rate") == 0 {
+        row.note("no power failure: it needs Dovetail, and writes");
+        return Ok(());
+    }
+    let since_save = cycle.mul_f64(part_of_second(trial.seed).as_secs_f64());
+    let failure = PowerFailure::begin(trial, system.clone(), keys, move |server| {
+        let mut client = server.client()?;
+        await_idle(&mut client)?;
+        save(&mut client, command)?;
+        thread::sleep(since_save);
+        Ok(())
+    })?;
+    failure.finish(trial, row)
+}
+
+fn keys_of(scenario: &Scenario) -> Result<u32> {
     let keys = match scenario.given("size") {
         None => scenario.u32_of("keys"),
         Some(_) => {
@@ -76,64 +162,142 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         }
     };
     ensure!(keys > 0, "the size is smaller than one key");
-    let mut client = fill_strings(trial, server, keys)?;
-    measure_snapshot(trial, server, &mut client, keys, row)
+    Ok(keys)
 }
 
-/// Measures a snapshot during steady writes.
-fn measure_snapshot(
-    trial: Trial<'_>,
-    server: &Server,
-    client: &mut Client,
+/// A filled server that takes steady writes.
+struct Load<'a> {
+    trial: Trial<'a>,
+    server: &'a Server,
+    client: Client,
     keys: u32,
-    row: &mut Row,
-) -> Result<()> {
-    let rate = trial.scenario.u32_of("rate");
-    let span = trial.scenario.duration_of("seconds");
-    let writer = OpenLoop::of_one_writer(rate).send_to(server.addr, sets(trial, keys, 1)?)?;
-    thread::sleep(span);
-    let ((), before) = observe(trial, server, keys, || {
-        thread::sleep(span);
-        Ok(())
-    })?;
+    writer: Worker<ReplyCounts>,
+    save_command: &'static str,
+    /// The least memory that the server had before a save. What an earlier save has left behind is overhead, too.
+    base_bytes: u64,
+}
 
-    let base = server.process.bytes_with_children()?;
-    let peak = watch_peak(server.process);
-    let (info, during) = observe(trial, server, keys, || save(client, "BGSAVE"))?;
-    let extra = peak.finish()?.saturating_sub(base) as f64;
-    writer.finish()?.ensure_accepted()?;
+impl<'a> Load<'a> {
+    /// Fills the server, starts the writes, and lets them warm up.
+    fn start(trial: Trial<'a>, server: &'a Server) -> Result<Self> {
+        let keys = keys_of(trial.scenario)?;
+        let mut client = fill_strings(trial, server, keys)?;
+        let has_aof = await_idle(&mut client)?.field("aof_enabled") == Some("1");
 
-    let baseline_cpu = during.wall_s * before.usage.cpu / before.wall_s;
-    let slowest_ms = during.latency_us.max / 1e3;
-    row.lower_is_better(EXTRA_MB, extra / 1e6);
-    row.lower_is_better(EXTRA_PERCENT, 100.0 * extra / base as f64);
-    row.lower_is_better("max GET latency during a snapshot, ms", slowest_ms);
-
-    // A server that has not forked reports 0.
-    let fork_us = client.info("stats")?.integer("latest_fork_usec").ok();
-    row.lower_is_better(FORK_TIME, fork_us.filter(|&us| us > 0).map(|us| us as f64));
-    let cpu = (during.usage.cpu - baseline_cpu).max(during.usage.children);
-    let cpu = (before.wall_s >= CPU_BASELINE_S).then_some(cpu);
-    row.lower_is_better("CPU time of a snapshot, s", cpu);
-    row.detail("child CPU s", during.usage.children);
-    row.detail(DURATION, during.wall_s);
-
-    // These are the changes that the snapshot lacks.
-    let written = info.integer("rdb_changes_since_last_save")? as f64;
-    row.detail(WRITTEN, written);
-    if written < (LEAST_OF_RATE * f64::from(rate) * during.wall_s).floor() {
-        row.invalidate(
-            "the server executed less than half of the offered SETs during the snapshot",
-        );
+        let rate = trial.scenario.u32_of("rate");
+        let writer = OpenLoop::of_one_writer(rate).send_to(server.addr, sets(trial, keys, 1)?)?;
+        thread::sleep(trial.scenario.duration_of("seconds"));
+        Ok(Self {
+            trial,
+            server,
+            client,
+            keys,
+            writer,
+            save_command: if has_aof { REWRITE } else { SNAPSHOT },
+            base_bytes: server.process.bytes_with_children()?,
+        })
     }
 
-    row.detail("p99.9 ms", during.latency_us.p999 / 1e3);
-    row.detail("baseline max ms", before.latency_us.max / 1e3);
-    row.detail("baseline RSS MB", megabytes(base));
-    row.detail("file MB", megabytes(server.data_bytes()));
-    let copied = info.integer("rdb_last_cow_size").ok();
-    row.detail("rdb_last_cow_size MB", copied.map(megabytes));
-    Ok(())
+    /// Measures a quiet period and the save after it. Returns how long both took.
+    fn measure_cycle(&mut self, row: &mut Row) -> Result<Duration> {
+        let Self {
+            trial,
+            server,
+            keys,
+            save_command,
+            ..
+        } = *self;
+        let client = &mut self.client;
+        let disk_bytes = || server.process.fields_of("io")?.integer("write_bytes");
+
+        let bytes_at_start = disk_bytes()?;
+        let changes_at_start = client.info("persistence")?.integer(CHANGES)?;
+        let (changes_at_save, quiet) = observe(trial, server, keys, || {
+            thread::sleep(trial.scenario.duration_of("seconds"));
+            client.info("persistence")?.integer(CHANGES)
+        })?;
+
+        // The server may have released the buffers of the fill by now.
+        self.base_bytes = self.base_bytes.min(server.process.bytes_with_children()?);
+        let peak = watch_peak(server.process);
+        let (info, saving) = observe(trial, server, keys, || save(client, save_command))?;
+        let bytes = disk_bytes()?.saturating_sub(bytes_at_start);
+        let extra = peak.finish()?.saturating_sub(self.base_bytes) as f64;
+
+        let sets_while_saving = match save_command {
+            REWRITE => info.integer(CHANGES)?.saturating_sub(changes_at_save),
+            _ => info.integer(CHANGES)?,
+        };
+        let sets = (changes_at_save.saturating_sub(changes_at_start) + sets_while_saving) as f64;
+        let offered = trial.scenario.number_of("rate") * saving.wall_s;
+        row.detail(WRITTEN, sets_while_saving as f64);
+        if (sets_while_saving as f64) < (LEAST_OF_RATE * offered).floor() {
+            row.invalidate(
+                "the server executed less than half of the offered SETs during the snapshot",
+            );
+        }
+
+        row.lower_is_better(EXTRA_MB, extra / 1e6);
+        row.lower_is_better(EXTRA_PERCENT, 100.0 * extra / self.base_bytes as f64);
+        self.put_save(row, &quiet, &saving, &info)?;
+
+        row.lower_is_better(CYCLE_CPU, 1e6 * (quiet.usage.cpu + saving.usage.cpu) / sets);
+        row.lower_is_better(
+            CYCLE_PAUSE,
+            quiet.latency_us.max.max(saving.latency_us.max) / 1e3,
+        );
+        if bytes > 0 {
+            row.lower_is_better(CYCLE_BYTES, bytes as f64 / sets);
+        } else {
+            row.note(
+                "the kernel counts no written bytes in this directory: choose a disk with --dir",
+            );
+        }
+        row.detail("SETs in the cycle", sets);
+        Ok(Duration::from_secs_f64(quiet.wall_s + saving.wall_s))
+    }
+
+    /// Adds the cost of the save alone. `info` is from its end.
+    fn put_save(
+        &mut self,
+        row: &mut Row,
+        quiet: &Observed,
+        saving: &Observed,
+        info: &Fields,
+    ) -> Result<()> {
+        row.lower_is_better(
+            "max GET latency during a snapshot, ms",
+            saving.latency_us.max / 1e3,
+        );
+        // A server that has not forked reports 0.
+        let fork_us = self.client.info("stats")?.integer("latest_fork_usec").ok();
+        row.lower_is_better(FORK_TIME, fork_us.filter(|&us| us > 0).map(|us| us as f64));
+
+        let baseline_cpu = saving.wall_s * quiet.usage.cpu / quiet.wall_s;
+        let cpu = (saving.usage.cpu - baseline_cpu).max(saving.usage.children);
+        let cpu = (quiet.wall_s >= CPU_BASELINE_S).then_some(cpu);
+        row.lower_is_better("CPU time of a snapshot, s", cpu);
+        row.detail("child CPU s", saving.usage.children);
+        row.detail(DURATION, saving.wall_s);
+
+        row.detail("p99.9 ms", saving.latency_us.p999 / 1e3);
+        row.detail("baseline max ms", quiet.latency_us.max / 1e3);
+        row.detail("baseline RSS MB", megabytes(self.base_bytes));
+        row.detail("file MB", megabytes(self.server.data_bytes()));
+        let copied = match self.save_command {
+            REWRITE => "aof_last_cow_size",
+            _ => "rdb_last_cow_size",
+        };
+        row.detail(
+            &format!("{copied} MB"),
+            info.integer(copied).ok().map(megabytes),
+        );
+        Ok(())
+    }
+
+    fn finish(self) -> Result<()> {
+        self.writer.finish()?.ensure_accepted()
+    }
 }
 
 /// The resource use and the latencies of a server during one period.

@@ -3,6 +3,7 @@
 //! A killed process loses nothing that it has written, because the page cache survives. A power failure can take all
 //! that was not synced. To emulate one, the persistence backend gets a [`Disk`] that passes on every call, and appends
 //! `INODE LENGTH` to a journal before it reports a successful sync. Changes of file names are not rolled back.
+//! Snapshots are written through another disk, and are synced before they get their names, so they stay whole.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use anyhow::{Context as _, Result};
 use dovetail_seam::disk::{Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, Open, Sync};
@@ -43,8 +44,11 @@ pub(crate) fn add_to(backends: Backends, name: &str) -> Result<Backends> {
 /// Cuts each file that a dead server has written in `directory` to the length that was synced. Returns the number of
 /// discarded bytes.
 pub(super) fn discard_unsynced(directory: &Path) -> Result<u64> {
-    let journal = fs::read_to_string(directory.join(JOURNAL));
-    let journal = journal.context("reading the journal of fsyncs")?;
+    let journal = match fs::read_to_string(directory.join(JOURNAL)) {
+        // The backend has written only snapshots.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
+        journal => journal.context("reading the journal of fsyncs")?,
+    };
     // The server may have died in the middle of the last line. It has not learned of that sync then.
     let complete = journal.rsplit_once('\n').unwrap_or_default().0;
     let mut synced = BTreeMap::new();
@@ -97,6 +101,15 @@ impl JournaledDisk {
     }
 }
 
+/// Keeps the file at `path` open for good. Otherwise a later snapshot could get its inode, and be cut to its length.
+/// Returns whether the inode is new.
+fn reserve_inode(path: &Path, inode: u64) -> DiskResult<bool> {
+    static RESERVED: Mutex<BTreeMap<u64, File>> = Mutex::new(BTreeMap::new());
+    let file = File::open(path).map_err(|error| disk_error("open", path, &error))?;
+    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    Ok(reserved.insert(inode, file).is_none())
+}
+
 fn disk_error(op: &'static str, path: &Path, error: &io::Error) -> DiskError {
     let errno = error.raw_os_error().unwrap_or(libc::EIO);
     DiskError {
@@ -110,8 +123,10 @@ impl Disk for JournaledDisk {
         let file = self.disk.open(path, how)?;
         let metadata = fs::metadata(path).map_err(|error| disk_error("stat", path, &error))?;
         self.inodes.insert(file, metadata.ino());
-        if matches!(how, Open::Create | Open::CreateNew) {
-            self.record(file, 0)?;
+        // A file that exists before it is first opened here is a finished snapshot, to which a backend may append.
+        let is_new = reserve_inode(path, metadata.ino())?;
+        if is_new || matches!(how, Open::Create | Open::CreateNew) {
+            self.record(file, metadata.len())?;
         }
         Ok(file)
     }
