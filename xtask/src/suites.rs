@@ -524,6 +524,15 @@ pub(crate) const SUITES: &[Suite] = &[
     )
     .long(),
     suite(
+        "accounting",
+        "do the benchmarks report the CPU time and the written bytes that the kernel charges?",
+        one!(
+            Cargo,
+            "test --profile ci --package dovetail-bench --test accounting -- --test-threads=1 --nocapture"
+        ),
+    )
+    .long(),
+    suite(
         "index-libraries",
         "does the lab measure the indexes of hnsw_rs and USearch?",
         one!(
