@@ -239,13 +239,23 @@ impl Round {
     }
 
     /// For each system, whether it must be prepared right before its measurement. Remote systems may be variants of one
-    /// server, which can hold the data and the directives of only one.
+    /// server, which can hold the data and the directives of only one. A server with a `save` rule would take snapshots
+    /// on the core of the one that is being measured.
     fn must_run_alone(&self) -> Vec<bool> {
-        let are_remote = self.systems.iter().map(|system| system.remote.is_some());
-        let remotes = are_remote.clone().filter(|&is_remote| is_remote).count();
-        are_remote
-            .map(|is_remote| is_remote && remotes > 1)
-            .collect()
+        let is_remote = |system: &System| system.remote.is_some();
+        let remotes = self
+            .systems
+            .iter()
+            .filter(|system| is_remote(system))
+            .count();
+        let is_alone = |system: &System| {
+            let has_save_rule = system
+                .directives()
+                .get("save")
+                .is_some_and(|rule| !rule.is_empty());
+            has_save_rule || (is_remote(system) && remotes > 1)
+        };
+        self.systems.iter().map(is_alone).collect()
     }
 
     /// Sorts the rows by scenario, and then by system in the order in which the user gave them.
@@ -367,6 +377,13 @@ mod tests {
             "a clients=2 bytes=9 Some(2.0)",
         ];
         assert_eq!(rows.collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn server_that_saves_by_itself_runs_only_while_it_is_measured() {
+        let mut round = round("clients=1");
+        round.systems[1] = round.systems[1].with_options(["--save", "1 1"]);
+        assert_eq!(round.must_run_alone(), [false, true]);
     }
 
     #[test]
