@@ -19,6 +19,7 @@ pub struct Source(sys::epoll::Epoll);
 
 impl ReadySource for Source {
     const NAME: &'static str = "epoll";
+    const CALLS_PER_CHANGE: u64 = 1;
 
     fn open(_expected: usize) -> Result<Self, SystemError> {
         sys::epoll::Epoll::new(BATCH).map(Self)

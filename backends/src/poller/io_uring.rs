@@ -138,7 +138,8 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         }
 
         conn.requests.was_connecting = conn.end();
-        self.ring.count_call();
+        // The second call is the `close` that follows when the connection is dropped.
+        self.ring.calls_mut().syscalls += 2;
         socket::shut_down(&conn.fd);
         let awaits_writable = conn.requests.awaits_writable;
         let has_memory = conn.requests.is_filling;

@@ -40,6 +40,9 @@ const WAKER_TOKEN: u64 = u64::MAX;
 pub trait ReadySource: Sized {
     /// The name of the poller.
     const NAME: &'static str;
+
+    /// How many system calls [`Self::change`] makes, for the statistics: none, unless the kernel keeps the list.
+    const CALLS_PER_CHANGE: u64 = 0;
     /// Opens a source with room for about `expected` descriptors.
     ///
     /// # Errors
@@ -133,7 +136,7 @@ impl<S: ReadySource> Readiness<S> {
             return;
         }
 
-        self.calls.syscalls += 1;
+        self.calls.syscalls += S::CALLS_PER_CHANGE;
         match self
             .source
             .change(conn.fd.as_fd(), id.to_bits(), conn.registered, wanted)
@@ -165,14 +168,15 @@ impl<S: ReadySource> Readiness<S> {
         let was = std::mem::replace(&mut conn.registered, Interest::NONE);
         self.writers -= usize::from(was.write);
         if was != Interest::NONE {
-            self.calls.syscalls += 1;
+            self.calls.syscalls += S::CALLS_PER_CHANGE;
             // An error means that the socket was not registered.
             let _ = self
                 .source
                 .change(conn.fd.as_fd(), id.to_bits(), was, Interest::NONE);
         }
 
-        self.calls.syscalls += 1;
+        // The second call is the `close` that follows when the connection is dropped.
+        self.calls.syscalls += 2;
         socket::shut_down(&conn.fd);
         let event = conn.last_event(was_connecting);
         self.sockets.report(event);

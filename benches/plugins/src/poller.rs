@@ -12,6 +12,7 @@ pub(crate) struct Spinning(epoll::Source);
 
 impl ReadySource for Spinning {
     const NAME: &'static str = "spinning";
+    const CALLS_PER_CHANGE: u64 = epoll::Source::CALLS_PER_CHANGE;
 
     fn open(expected: usize) -> Result<Self, SystemError> {
         epoll::Source::open(expected).map(Self)

@@ -25,12 +25,12 @@ fn listener_token(listener: ListenerId) -> u64 {
 }
 
 /// Stops watching a listener that is registered. That cannot fail.
-pub(super) fn unregister(
-    source: &mut impl ReadySource,
+pub(super) fn unregister<S: ReadySource>(
+    source: &mut S,
     listener: &OpenListener,
     calls: &mut CallCounts,
 ) {
-    calls.syscalls += 1;
+    calls.syscalls += S::CALLS_PER_CHANGE;
     let fd = listener.fd.as_fd();
     let token = listener_token(listener.id);
     let _ = source.change(fd, token, Interest::READ, Interest::NONE);
@@ -91,7 +91,7 @@ impl<S: ReadySource> Readiness<S> {
     pub(super) fn arm_listener(&mut self, at: usize) -> Result<(), SystemError> {
         let listen_socket = &mut self.sockets.listeners[at];
         Self::lower_descriptor(&self.source, &mut listen_socket.fd)?;
-        self.calls.syscalls += 1;
+        self.calls.syscalls += S::CALLS_PER_CHANGE;
         let fd = listen_socket.fd.as_fd();
         let token = listener_token(listen_socket.id);
         self.source
