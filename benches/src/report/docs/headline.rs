@@ -6,7 +6,6 @@
 use anyhow::{Context as _, Result};
 use plotters::style::text_anchor::HPos;
 
-use super::highlights::COLUMNS;
 use crate::parameters::Scenario;
 use crate::record::Section;
 use crate::report::axis::{Axis, Ruler, decades};
@@ -16,6 +15,13 @@ use crate::report::canvas::{
 use crate::report::chart::{micros, plain};
 use crate::report::comparison::{Comparison, comparison_by};
 use crate::report::look::{self, Look};
+
+/// The name of each line, and how the name of its system begins. Of Dovetail's variants, the first one is shown.
+const SERVERS: [(&str, &str); 3] = [
+    ("Dovetail", "dovetail"),
+    ("Redis 8.8", "redis-8.8"),
+    ("Valkey 9.1", "valkey-9.1"),
+];
 
 /// The metric of the section `latency` that the chart shows.
 pub(super) const METRIC: &str = "p50 latency, us";
@@ -110,7 +116,7 @@ pub(super) fn file(section: &Section) -> Result<String> {
     let line = |(name, prefix): &(&str, &str)| {
         Line::of(&comparison, prefix).with_context(|| format!("{name} has no latencies"))
     };
-    let lines = COLUMNS.iter().map(line).collect::<Result<Vec<_>>>()?;
+    let lines = SERVERS.iter().map(line).collect::<Result<Vec<_>>>()?;
 
     let scenario = &section.rows[0].scenario;
     let command = scenario.text_of("workload").to_uppercase();
@@ -182,7 +188,7 @@ mod tests {
         let published = Published::read(root, "latency").unwrap().unwrap();
         let svg = file(published.section()).unwrap();
         roxmltree::Document::parse(&svg).unwrap();
-        for (name, _) in COLUMNS {
+        for (name, _) in SERVERS {
             assert_eq!(svg.matches(&format!(">{name}")).count(), 1, "{name}");
         }
         assert!(

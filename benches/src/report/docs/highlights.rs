@@ -9,8 +9,9 @@ use crate::benchmarks::{real_work, requests};
 use crate::measure::is_noise;
 use crate::notes::Results;
 use crate::record::{Row, Section, distinct};
-use crate::report::comparison::{Line, Score, comparison_by};
+use crate::report::comparison::{Comparison, Line, Score, comparison_by};
 use crate::report::{Table, number, thousands};
+use crate::server::Kind;
 
 /// One row of the table. Its metric must be one for which lower is better.
 struct Highlight {
@@ -39,14 +40,23 @@ const HIGHLIGHTS: &[Highlight] = &[
     Highlight { title: "100-byte string (memory per key, bytes)", section: "memory", selector: "shape=str100", metric: RSS },
 ];
 
-/// The heading of each column, and how the name of its system begins. Of Dovetail's variants, the first one is shown.
-pub(super) const COLUMNS: [(&str, &str); 3] = [
-    ("Dovetail", "dovetail"),
-    ("Redis 8.8", "redis-8.8"),
-    ("Valkey 9.1", "valkey-9.1"),
+/// The system that a column shows.
+#[derive(Clone, Copy)]
+enum Column {
+    /// Dovetail with this poller.
+    Dovetail(&'static str),
+    /// The peer whose name begins like this.
+    Peer(&'static str),
+}
+
+const COLUMNS: [(&str, Column); 4] = [
+    ("Dovetail, `io_uring`", Column::Dovetail("io_uring")),
+    ("Dovetail, `epoll`", Column::Dovetail("epoll")),
+    ("Redis 8.8", Column::Peer("redis-8.8")),
+    ("Valkey 9.1", Column::Peer("valkey-9.1")),
 ];
 
-/// The table in Markdown. The lowest value of a row is bold if it differs significantly from both others.
+/// The table in Markdown. A poller that a section has not measured gets a dash.
 pub(super) fn table(report: &[Published]) -> Result<String> {
     let mut header = vec![""];
     header.extend(COLUMNS.map(|(heading, _)| heading));
@@ -59,6 +69,10 @@ pub(super) fn table(report: &[Published]) -> Result<String> {
         let rate = thousands(&rate.to_string());
         let mut cells = vec![highlight.title.replace("{rate}", &rate)];
         for score in &scores {
+            let Some(score) = score else {
+                cells.push("-".to_owned());
+                continue;
+            };
             let median = thousands(&number(score.stats.median));
             if is_winner(score, &scores) {
                 cells.push(format!("**{median}**"));
@@ -88,28 +102,54 @@ fn shown(report: &[Published]) -> impl Iterator<Item = (&'static Highlight, &Pub
 }
 
 /// The offered load of a highlight's scenario, or 0 in a closed loop, and the score of each column.
-fn measurement(section: &Section, highlight: &Highlight) -> Option<(u32, Vec<Score>)> {
+fn measurement(section: &Section, highlight: &Highlight) -> Option<(u32, Vec<Option<Score>>)> {
     let rows = Results(&section.rows).selected(highlight.selector);
     let rows: Vec<Row> = rows.cloned().collect();
     let comparison = comparison_by(&rows, highlight.metric)?;
 
     let mut lines = comparison.lines.iter().rev();
-    lines.find_map(|line| Some((line.scenario.u32_of("rate"), exact_scores(line)?)))
+    lines.find_map(|line| {
+        Some((
+            line.scenario.u32_of("rate"),
+            exact_scores(&comparison, line)?,
+        ))
+    })
 }
 
-/// The score of each column; `None` if one is missing or invalid, or is only a bound.
-fn exact_scores(line: &Line) -> Option<Vec<Score>> {
-    let score_of = |&(_, prefix): &(&str, &str)| {
-        let mut scores = line.scores.iter();
-        let score = scores.find(|score| score.system.starts_with(prefix))?;
-        let is_exact = !score.is_invalid && score.limit().is_none();
-        is_exact.then(|| score.clone())
+/// The score of each column that the section has measured; `None` if one is missing or invalid, or is only a bound.
+fn exact_scores(comparison: &Comparison, line: &Line) -> Option<Vec<Option<Score>>> {
+    let mut scores = Vec::new();
+    for (_, column) in COLUMNS {
+        let is_shown = |score: &&Score| match (column, &score.kind) {
+            // The memory of a key does not depend on the poller, so it is measured with only one.
+            (Column::Dovetail(poller), Kind::Dovetail(own)) => {
+                own == poller || comparison.label == RSS
+            }
+            (Column::Peer(prefix), Kind::Peer) => score.system.starts_with(prefix),
+            _ => false,
+        };
+        if matches!(column, Column::Dovetail(_))
+            && !comparison.all_scores().any(|score| is_shown(&score))
+        {
+            scores.push(None);
+            continue;
+        }
+
+        let score = line.scores.iter().find(is_shown)?;
+        if score.is_invalid || score.limit().is_some() {
+            return None;
+        }
+        scores.push(Some(score.clone()));
+    }
+    Some(scores)
+}
+
+/// Whether a score is significantly lower than those of the other servers. Dovetail does not compete with itself.
+fn is_winner(score: &Score, all: &[Option<Score>]) -> bool {
+    let is_rival = |other: &&Score| {
+        other.system != score.system && (score.kind == Kind::Peer || other.kind == Kind::Peer)
     };
-    COLUMNS.iter().map(score_of).collect()
-}
-
-fn is_winner(score: &Score, all: &[Score]) -> bool {
-    let mut others = all.iter().filter(|other| other.system != score.system);
+    let mut others = all.iter().flatten().filter(is_rival);
     others.all(|other| {
         score.stats.median < other.stats.median && !is_noise(&score.values, &other.values)
     })
@@ -129,6 +169,14 @@ mod tests {
             let mut sections = sections.iter();
             let section = sections.find(|section| section.section_name() == highlight.section);
             let params = &section.expect(highlight.title).params;
+            if highlight.metric != RSS {
+                assert_eq!(
+                    values_of(params, "poller"),
+                    ["io_uring", "epoll"],
+                    "{}",
+                    highlight.title
+                );
+            }
             for word in highlight.selector.split(' ') {
                 let (param, value) = word.split_once('=').unwrap();
                 let is_measured = values_of(params, param).iter().any(|known| known == value);
