@@ -16,8 +16,14 @@ pub(super) static LESSON: Lesson = Lesson {
     title: "Replication: catching up after a disconnect",
     question: "A replica loses its connection for a moment. How does it catch up, and can that fail?",
     explanation: &[
+        "A single server has three limits: its data must fit into one machine's memory, it can answer only so many \
+         requests, and when it fails, nobody is served. Copies on other servers can answer reads, and take over after \
+         a failure. To hold more data or take more writes, you must split the keys among servers, as Redis Cluster \
+         does.",
         "A **replica** is a second server that keeps a copy of the data. The main server, the **primary**, streams \
-         every write to it. The primary also keeps the most recent writes in a buffer of fixed size, the **backlog**.",
+         every write to it. To make a server a replica, send it `REPLICAOF host port` with the address of the \
+         primary. It then replaces its own data with the primary's. The primary also keeps the most recent writes in \
+         a buffer of fixed size, the **backlog**.",
         "When a replica reconnects, it says how far it got. If the backlog still holds everything after that point, \
          the primary sends just those writes: a **partial resync**. Otherwise it must send a snapshot of all the data: \
          a **full resync**.",

@@ -18,9 +18,10 @@ pub(super) static LESSON: Lesson = Lesson {
         "Suppose that an application caches 50,000 pages at noon, each with a **time to live** (TTL) of one hour. At \
          one o'clock, they all expire at once. The server must find and delete them to get its memory back. The one \
          thread that runs commands also does this work, so every client waits meanwhile.",
-        "The classic way to find expired keys is **sampling**. Ten times a second, the server checks 20 random keys \
-         that have a TTL, and deletes the expired ones. If more than a quarter of them had expired, there are \
-         probably many more, so it checks another 20. It keeps going for up to 25 ms.",
+        "Redis finds expired keys by **sampling**. Ten times a second, the server checks 20 keys that have a TTL, and \
+         deletes the expired ones. If more than a tenth of them had expired, there are probably many more, so it \
+         checks another 20. It keeps going for up to 25 ms. Before version 6, Redis chose the keys at random, and the \
+         threshold was a quarter. Dovetail's sampling, which the diagram shows, follows that classic rule.",
         "There are two ways to shorten the wait. The application can add a random amount, called **jitter**, to each \
          TTL, so that keys written together do not expire together. Or the server can keep the keys **ordered** by \
          expiry time. It then knows which keys are due, and deletes a few at a time, serving clients in between. \
@@ -44,10 +45,11 @@ pub(super) static LESSON: Lesson = Lesson {
         "**Ordered expiry** returns to the clients after about 0.2 ms of work, so it needs no jitter. If its row \
          still has a spike of several milliseconds, compare that with the server's CPU time on the right. The server \
          was not running for most of that wait, probably because the machine was busy with something else.",
-        "**Redis** gains less from jitter, because its samples are not random. It walks through its table of TTLs in \
-         order, and continues where it has stopped. The keys ahead are those that it has not checked for the longest \
-         time, so one sample after the other has enough expired keys, and it clears much of the pile in one burst. In \
-         return, fewer expired keys stay in memory (\"max stale keys\" in the tables).",
+        "**Redis** gains less from jitter, because it goes on down to a tenth, and its samples are not random. It \
+         walks through its table of TTLs in order, and continues where it has stopped. The keys ahead are those that \
+         it has not checked for the longest time, so one sample after the other has enough expired keys, and it \
+         clears much of the pile in one burst. In return, fewer expired keys stay in memory (\"max stale keys\" in \
+         the tables).",
     ],
     demonstrations: &[&expiry::LAZY],
     exercise: Exercise {

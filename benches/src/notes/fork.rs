@@ -36,9 +36,7 @@ pub(super) static LESSON: Lesson = Lesson {
          writes, but the cost hardly grows with the write rate.",
         "Dovetail's fork needs less memory under writes than that of Redis or Valkey, for two reasons. Its child \
          releases the pages that it has already saved, so later writes to them copy nothing. It also finishes sooner, \
-         so fewer writes arrive meanwhile (see the tables). Without writes it needs a little more, because a \
-         client also reads during the experiment. Each read updates the key's access time, which copies the page. \
-         Redis skips that update while a child runs.",
+         so fewer writes arrive meanwhile (see the tables). Without writes, a fork costs all three servers little.",
     ],
     demonstrations: &[],
     exercise: Exercise {

@@ -16,7 +16,8 @@ pub(super) static LESSON: Lesson = Lesson {
     question: "The server has replied OK, and then the power fails. Is the write still there?",
     explanation: &[
         "A snapshot misses everything that was written after it. So Redis can also append every write command to a \
-         log, the **append-only file** (AOF), and replay it after a restart.",
+         log, the **append-only file** (AOF), and replay it after a restart. The AOF is off by default, in Redis and \
+         in Dovetail: until you set `appendonly yes`, a crash loses every write since the last snapshot.",
         "But writing to a file only puts the data into the kernel's **page cache**, which is in memory. The data is \
          safe once the system call `fsync` has forced it to the disk, and that is slow. The setting `appendfsync` \
          chooses when to call it: before each reply (`always`), once a second (`everysec`), or never, which leaves the \
@@ -33,7 +34,7 @@ pub(super) static LESSON: Lesson = Lesson {
     why: &[
         "You might expect `no` to be clearly faster than `everysec`. It is not, because `everysec` calls `fsync` on a \
          background thread, and no client waits for it. It limits the loss to about a second at almost no cost, which \
-         is why it is the default.",
+         is why it is the default once the AOF is on.",
         "With `always`, every client waits for the disk. It is still much faster than one `fsync` per write would \
          be, because all writes that arrive together share one call. This is called **group commit**. The gap \
          depends heavily on the disk.",

@@ -32,6 +32,10 @@ pub(super) static LESSON: Lesson = Lesson {
          long pipelines. Pipelining only helps when the requests do not depend on each other's replies.",
         "A pipeline is not a **transaction**, a group of commands that the server runs as one step. Commands of \
          other clients can run in the middle of a pipeline.",
+        "For a transaction, send `MULTI`, the commands, and `EXEC`. Unlike in a SQL database, there is no \
+         **rollback**. If one command fails while it runs, such as `INCR` on a value that is not a number, the \
+         commands before and after it still take effect. Only an error that the server sees before `EXEC`, such as an \
+         unknown command, cancels them all.",
     ],
     demonstrations: &[],
     exercise: Exercise {

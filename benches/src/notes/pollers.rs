@@ -18,6 +18,10 @@ pub(super) static LESSON: Lesson = Lesson {
          question. With `select` and `poll`, the server passes the whole list of connections on every call, and the \
          kernel checks each one. With `epoll` and `io_uring`, the server registers each connection once, and the \
          kernel reports only those that are ready.",
+        "The server's end of a connection is a **socket**. Normally, reading from a socket waits until data arrives, \
+         and writing waits until there is room, so one slow client would stop all others. The server therefore makes \
+         its sockets **non-blocking**: such a call does what it can and returns at once. The server keeps the \
+         unfinished request or reply, and continues when the socket is ready again.",
     ],
     diagram: include_str!("../../../docs/figures/lesson-pollers.svg"),
     listing: None,
@@ -33,6 +37,11 @@ pub(super) static LESSON: Lesson = Lesson {
          `select` ends early because its list is a bitmap with room for only 1,024 of them.",
         "Redis and Valkey use `epoll` on Linux. The newer `io_uring` gains little here: it saves system calls by \
          submitting many operations together, and a single client gives it nothing to batch.",
+        "Files cannot be multiplexed like sockets. A file has no sender to wait for, so `select` and `poll` always \
+         report it as ready, and `epoll` refuses it. Reading or writing it can still wait for the disk. That is why \
+         Redis leaves slow disk work to a child process or a background thread, as the next two lessons show. \
+         `io_uring` does accept files, because it reports finished operations instead of readiness.",
+        "To compare the four under other loads, and with a thread per connection, run `dovetail-bench pollers`.",
     ],
     demonstrations: &[],
     exercise: Exercise {
