@@ -75,7 +75,7 @@ pub(crate) enum Task {
     /// Run the null responder, which parses and answers requests but stores nothing
     #[command(hide = true)]
     Null {
-        /// The poller
+        /// The poller, or `threads` for a thread per connection
         #[arg(long, default_value = dovetail_backends::poller::AUTO)]
         poller: String,
         /// The port on 127.0.0.1

@@ -10,6 +10,7 @@ mod latency;
 mod memory;
 mod on_disk;
 pub(crate) mod persistence;
+pub(crate) mod pollers;
 pub(crate) mod real_work;
 pub(crate) mod replication;
 pub(crate) mod requests;
@@ -26,6 +27,7 @@ use crate::round::Benchmark;
 /// The benchmarks that users see.
 pub(crate) static CATALOG: &[Listed] = &[
     Listed::Single(&requests::BENCHMARK),
+    Listed::Single(&pollers::BENCHMARK),
     Listed::Single(&real_work::BENCHMARK),
     Listed::Single(&latency::BENCHMARK),
     Listed::Single(&spec::BENCHMARK),

@@ -253,7 +253,7 @@ fn delayed(endpoint: &Endpoint, one_way: Duration) -> Result<(Endpoint, Vec<Prox
 }
 
 /// Opens connections, and waits until the server has accepted them all.
-fn idle_connections(node: &Endpoint, count: u32) -> Result<Vec<Client>> {
+pub(super) fn idle_connections(node: &Endpoint, count: u32) -> Result<Vec<Client>> {
     let mut clients: Vec<Client> = Vec::new();
     // With poll, each wake-up costs time for every connection. So PINGs go out in waves that fit into the listen backlog.
     for wave in Vec::from_iter(0..count).chunks(100) {
@@ -264,7 +264,7 @@ fn idle_connections(node: &Endpoint, count: u32) -> Result<Vec<Client>> {
 
         // A connection that the server has refused may fail here already. Its reply says why.
         for client in &mut clients[first..] {
-            drop(client.send_requests(b"PING\r\n"));
+            drop(client.send_requests(b"*1\r\n$4\r\nPING\r\n"));
         }
 
         for (number, client) in wave.iter().zip(&mut clients[first..]) {

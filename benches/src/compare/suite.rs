@@ -23,6 +23,7 @@ pub(crate) const DURABILITY: &str = "durability";
 /// of a benchmark gives it default parameters that choose servers.
 #[rustfmt::skip]
 pub(crate) const SUITES: &[(&str, &[&str])] = &[
+    ("pollers", &["pollers server=dovetail poller=all"]),
     ("wire", &["requests workload=ping,get,set,mixed80:20 pipeline=1,16,64 seconds=1 poller=all null=yes syscalls=yes"]),
     ("expiry", &["expiry expiry-cycle=ordered,sampled"]),
     (DURABILITY, &["snapshots persistence=rdb,aof-everysec,hybrid,aof-always rate=20k seconds=2"]),

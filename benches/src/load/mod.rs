@@ -31,7 +31,7 @@ pub(crate) use self::open_loop::OpenLoop;
 pub(crate) use self::paced::{Pace, Samples};
 
 pub(crate) use self::replies::ReplyCounts;
-pub(crate) use self::request::{Request, Requests, value};
+pub(crate) use self::request::{MixOrder, Request, Requests, value};
 pub(crate) use self::schedule::{Arrivals, OpenOutcome, Schedule};
 pub(crate) use self::worker::{Worker, wait_until};
 pub(crate) use self::workload::{CHANNEL, SUBSCRIBERS, Times, Traffic, Workload};

@@ -66,7 +66,7 @@ pub(crate) fn text(forecast: &Forecast, chart: Option<&Path>) -> String {
     text + &command.map_or(String::new(), |command| format!("\n\n    {command}"))
 }
 
-fn wrapped(paragraph: &str) -> String {
+pub(super) fn wrapped(paragraph: &str) -> String {
     let mut lines = vec![String::new()];
     for word in paragraph.split(' ') {
         match lines.last_mut() {

@@ -132,7 +132,7 @@ impl Comparison {
 
     /// Sorts the results for one scenario, the best first. Leaves out invalid rows, null responders and reference
     /// policies. Empty for a detail, if a system has too few rounds, and if a value is only a lower bound.
-    fn ranking<'a>(&self, line: &'a Line) -> Vec<&'a Score> {
+    pub(super) fn ranking<'a>(&self, line: &'a Line) -> Vec<&'a Score> {
         let competes = |score: &&Score| !score.kind.is_null() && !score.is_invalid;
         let mut ranked = Vec::from_iter(line.scores.iter().filter(competes));
         let proves_nothing =

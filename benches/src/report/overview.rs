@@ -3,6 +3,7 @@
 use super::blocks::{Block, blocks, common_parameters, shortened};
 use super::comparison::comparisons;
 use super::page::Page;
+use super::pollers::Findings;
 use super::spec::Summary;
 use super::{INVALID, Table, lessons, number, sweeps};
 use crate::compare::effect;
@@ -144,8 +145,12 @@ fn tables(record: &Record) -> String {
             text += &summary.text();
             continue;
         }
-        for Block { title, table, .. } in blocks(section) {
-            text.extend(table.map(|table| format!("\n\n{title}{}", table.print())));
+        if let Some(findings) = Findings::of(section) {
+            text += &format!("\n\n{}", findings.text());
+        } else {
+            for Block { title, table, .. } in blocks(section) {
+                text.extend(table.map(|table| format!("\n\n{title}{}", table.print())));
+            }
         }
         text += &format!("\n\n{}", remarks(section).join("\n"));
     }
@@ -227,6 +232,9 @@ fn add_section(page: &mut Page, section: &Section) {
 
     for line in remarks(section) {
         page.text(&line);
+    }
+    if let Some(findings) = Findings::of(section) {
+        findings.add_to(page);
     }
     // Comparisons that have only one small chart are shown side by side.
     let is_small = |block: &Block| block.charts.len() == 1 && block.exact.is_some();

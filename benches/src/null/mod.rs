@@ -4,6 +4,8 @@
 //! command table, a dictionary, expiry or memory accounting. The responder remembers only the
 //! length of the last value of a SET, so that its GET replies are as long as the server's.
 
+mod threads;
+
 use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Context as _, Result};
@@ -15,6 +17,7 @@ use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{Action, Machine, Outbox};
 use dovetail_seam::poller::{Close, Event, OpenOptions, SystemError};
 
+pub(crate) use self::threads::THREADS;
 use crate::plugins;
 
 /// Limits of a request: the number of arguments, and the bytes of one argument.
@@ -35,6 +38,10 @@ const EXPECTED: usize = 64;
 
 /// Serves on `port` of 127.0.0.1 until the process is killed.
 pub(crate) fn serve(poller: &str, port: u16) -> Result<()> {
+    if poller == THREADS {
+        return threads::serve(port);
+    }
+
     let poller = choose(plugins::backends().pollers(), poller)?;
     let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let listener = sys::socket::listen_tcp(addr, BACKLOG).with_context(|| format!("on {addr}"))?;

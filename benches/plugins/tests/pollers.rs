@@ -1,0 +1,24 @@
+//! The benchmark `pollers` runs each load on a real server and on the reference, and gets their counters.
+
+use std::fs;
+use std::process::Command;
+
+use dovetail_testkit::process::TempDir;
+
+#[test]
+fn every_load_is_measured_with_its_counters() {
+    let folder = TempDir::new().unwrap();
+    let args = "pollers poller=select seconds=0.2 cores=free --rounds 1 --json record.json";
+    let output = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"))
+        .current_dir(folder.path())
+        .args(args.split(' '))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+
+    // The reference has no fan-out.
+    let record = fs::read_to_string(folder.path().join("record.json")).unwrap();
+    assert_eq!(record.matches("requests per wakeup").count(), 7 + 6);
+    assert!(record.contains("\"remarks\":[]"), "{record}");
+    assert!(!record.contains("nil replies"), "{record}");
+}
