@@ -2,7 +2,8 @@
 //!
 //! The group must record the id of each entry before the reply begins, and the ids are in the pages. So the request reads the
 //! pages twice. First it collects their ids in slices, and changes nothing. Then it runs in one step like any XREADGROUP, and
-//! streams its reply. Entries that have become cold between these steps are read while all clients wait.
+//! streams its reply. The first step repeats for the entries that have become cold during it. After a few such passes, the
+//! rest is read while all clients wait.
 
 use super::super::peek;
 use super::super::request::ReadRequest;
@@ -19,6 +20,9 @@ use dovetail_dataset::value::stream::{
 };
 use dovetail_resp::Args;
 use dovetail_seam::cold::ColdResult;
+
+/// Limits the passes of the first step, so that writers cannot keep a request from ending.
+const PASSES_MAX: u32 = 3;
 
 /// The entries of one stream that a request asks for.
 enum Target {
@@ -74,6 +78,7 @@ struct IdSearch {
     unread: Vec<(usize, FrozenEntries)>,
     known: KnownIds,
     slices: Slices,
+    passes: u32,
 }
 
 /// The first step. Returns `None` if the request needs no cold entries.
@@ -99,36 +104,42 @@ pub(super) fn collect_ids(
     };
     paged::page_out_keys(ctx, args, request.keys.clone(), &is_wanted)?;
 
+    // The entries in cold pages whose ids are not known, or `None` if the request needs no cold entries.
+    let find_unread = |ctx: &Ctx<'_>, known: &KnownIds| {
+        let mut is_cold = false;
+        let mut unread = Vec::new();
+        for key_index in request.keys.clone() {
+            let key = ctx.key(args.get(key_index));
+            if let Some(Value::Stream(stream)) = paged::value_of(ctx, &key)
+                && let Some(target) = target_of(key_index, stream)
+                && target.is_cold(stream)
+            {
+                is_cold = true;
+                let entries = match target {
+                    // These entries do not become pending.
+                    Target::New(_) if reader.without_ack => continue,
+                    Target::New(new) => stream.freeze(new),
+                    Target::Pending(ids, _) => stream.freeze_nodes_of(&ids),
+                };
+                unread.extend(entries.unknown(known).map(|entries| (key_index, entries)));
+            }
+        }
+        is_cold.then_some(unread)
+    };
+
     let mut search = match (resume::<IdSearch>(ctx), ctx.keyspace.tier()) {
         (Some(search), _) => search,
         (None, None) => return Ok(None),
         (None, Some(tier)) => {
-            let mut is_cold = false;
-            let mut unread = Vec::new();
-            for key_index in request.keys.clone() {
-                let key = ctx.key(args.get(key_index));
-                if let Some(Value::Stream(stream)) = paged::value_of(ctx, &key)
-                    && let Some(target) = target_of(key_index, stream)
-                    && target.is_cold(stream)
-                {
-                    is_cold = true;
-                    match target {
-                        // These entries do not become pending.
-                        Target::New(_) if reader.without_ack => {}
-                        Target::New(new) => unread.push((key_index, stream.freeze(new))),
-                        Target::Pending(ids, _) => {
-                            unread.push((key_index, stream.freeze_nodes_of(&ids)));
-                        }
-                    }
-                }
-            }
-            if !is_cold {
+            let known = KnownIds::default();
+            let Some(unread) = find_unread(ctx, &known) else {
                 return Ok(None);
-            }
+            };
             IdSearch {
                 unread,
-                known: KnownIds::default(),
+                known,
                 slices: Slices::new(tier),
+                passes: 1,
             }
         }
     };
@@ -145,6 +156,10 @@ pub(super) fn collect_ids(
         }
         if entries.left() == 0 {
             search.unread.pop();
+        }
+        if search.unread.is_empty() && search.passes < PASSES_MAX {
+            search.passes += 1;
+            search.unread = find_unread(ctx, &search.known).unwrap_or_default();
         }
     }
     Ok(Some(search.known))

@@ -246,6 +246,17 @@ impl FrozenEntries {
         self.hot_bytes + self.nodes.capacity() * size_of::<FrozenNode>()
     }
 
+    /// Only the entries in cold pages that are not `known`, if there are any.
+    #[must_use]
+    pub fn unknown(mut self, known: &KnownIds) -> Option<Self> {
+        let is_unknown = |page: &Page| !known.by_page.contains_key(&page.handle());
+        self.nodes
+            .retain(|frozen| frozen.page.as_ref().is_some_and(is_unknown));
+        self.len = self.nodes.iter().map(|frozen| frozen.wanted.len()).sum();
+        self.hot_bytes = self.nodes.iter().map(|frozen| frozen.node.memory()).sum();
+        (self.len > 0).then_some(self)
+    }
+
     /// Visits the entries of the next node, and drops it. If the slice ends first, returns the reason for the pause.
     ///
     /// # Errors
