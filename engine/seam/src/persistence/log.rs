@@ -22,7 +22,8 @@ use std::fmt;
 ///    `EverySec`, the first records are synced at once and later ones a second after the last sync, which
 ///    [`Progress::next_deadline`] announces. With `No`, the log is synced only for a rewrite and by `close`.
 /// 4. *Rewrites.* The file of a [`SaveKind::Base`] has all changes from before its `begin_save`. Records keep coming while the
-///    engine writes it. `finish_save` replaces the older files by that base file and these later records.
+///    engine writes it. `finish_save` replaces the older files by that base file and these later records. They begin with a
+///    `SELECT` where they need one, so `begin_save` may start a new file.
 /// 5. *No gap.* After each single call to the disk, the stored files give a dataset with at least all released changes.
 /// 6. *Live start.* After [`AofStart::Live`], the log sets [`Progress::needs_base`], and the engine starts a rewrite. Until that is
 ///    finished, the stored files stay as they are, and records are released although they are not durable.

@@ -95,7 +95,8 @@ impl Feed {
     }
 
     /// Begins after `stored` instead, if the server still can. This is for a consumer that stores each position atomically
-    /// with its piece, and has found one from before a restart.
+    /// with its piece, and has found one from before a restart. A consumer that interprets the commands must also store the
+    /// selected database, because the feed does not repeat the last `SELECT`.
     #[must_use]
     pub fn resuming(self, stored: Option<Position>) -> Self {
         Self { stored, ..self }
