@@ -7,6 +7,7 @@ use dovetail_bench::seam::persistence::{
     Persistence, PersistenceEntry, Progress, Save, SaveKind, Settings, SharedDisk, StoredFile,
     StoredFiles,
 };
+use std::path::PathBuf;
 use std::task::Poll;
 
 /// The value of `persistence-backend`. `compare` takes it with a value of `appendfsync` as a suffix: `one-file-always`.
@@ -22,6 +23,8 @@ pub(crate) const ENTRY: PersistenceEntry = PersistenceEntry::new(NAME, open);
 struct OneFile {
     disk: SharedDisk,
     settings: Settings,
+    /// The directory of the log. Only snapshots follow `CONFIG SET dir`.
+    dir: PathBuf,
     file: Option<FileId>,
     /// The offset after the last record in the file.
     written: u64,
@@ -36,6 +39,7 @@ fn open(disk: SharedDisk, settings: &Settings) -> Box<dyn Persistence> {
     Box::new(OneFile {
         disk,
         settings: settings.clone(),
+        dir: settings.dir.clone(),
         file: None,
         written: 0,
         since_base: None,
@@ -50,16 +54,14 @@ impl OneFile {
             return Ok(file);
         }
         let mut disk = self.disk.borrow_mut();
-        let exists = disk
-            .file_names(&self.settings.dir)?
-            .contains(&FILE.to_owned());
+        let exists = disk.file_names(&self.dir)?.contains(&FILE.to_owned());
         let how = if exists {
             Open::Append
         } else {
             Open::CreateNew
         };
-        let file = disk.open(&self.settings.dir.join(FILE), how)?;
-        disk.sync_folder(&self.settings.dir)?;
+        let file = disk.open(&self.dir.join(FILE), how)?;
+        disk.sync_folder(&self.dir)?;
         Ok(*self.file.insert(file))
     }
 
@@ -79,11 +81,11 @@ impl OneFile {
         let synced = written.and_then(|()| disk.sync(file, Sync::Data));
         disk.close(file);
         synced?;
-        disk.rename(&save.target, &self.settings.dir.join(FILE))?;
+        disk.rename(&save.target, &self.dir.join(FILE))?;
         if let Some(replaced) = self.file.take() {
             disk.close(replaced);
         }
-        disk.sync_folder(&self.settings.dir)?;
+        disk.sync_folder(&self.dir)?;
         self.progress.needs_base = false;
         self.progress.durable_offset = self.written;
         Ok(())
@@ -101,14 +103,14 @@ impl OneFile {
 
 impl Persistence for OneFile {
     fn apply(&mut self, settings: &Settings) {
-        self.settings.fsync = settings.fsync;
+        self.settings = settings.clone();
     }
 
     /// The files that the engine must load at the start, in their order.
     fn find_files(&mut self) -> PersistResult<StoredFiles> {
         let file = self.file()?;
         let log = StoredFile {
-            path: self.settings.dir.join(FILE),
+            path: self.dir.join(FILE),
             name: FILE.to_owned(),
             role: FileRole::Base,
             len: self.disk.borrow_mut().len(file)?,
@@ -121,11 +123,11 @@ impl Persistence for OneFile {
 
     /// Names the file for `BGSAVE` or `BGREWRITEAOF`, which the engine then writes.
     fn begin_save(&mut self, _now: Now, purpose: SaveKind) -> PersistResult<Save> {
-        let name = match purpose {
-            SaveKind::Snapshot => &self.settings.snapshot,
-            SaveKind::Base => "one-file.base",
+        let (dir, name) = match purpose {
+            SaveKind::Snapshot => (&self.settings.dir, self.settings.snapshot.as_str()),
+            SaveKind::Base => (&self.dir, "one-file.base"),
         };
-        let Settings { dir, pid, .. } = &self.settings;
+        let pid = self.settings.pid;
         let temporary = dir.join(format!("temp-{pid}-{name}"));
 
         // Create the file now, so that the client gets the error if that is not possible.
@@ -221,6 +223,9 @@ impl AppendLog for OneFile {
 
     /// Writes and syncs everything before the process ends.
     fn close(&mut self, _now: Now) -> PersistResult<()> {
+        if let Some(failure) = &self.progress.failure {
+            return Err(failure.error().clone().into());
+        }
         Ok(self.sync()?)
     }
 }
