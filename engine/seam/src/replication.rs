@@ -37,21 +37,21 @@ use std::{fmt, io};
 ///
 #[doc = concat!("```\n", include_str!("replication/example.rs"), "# fn main() {}\n```")]
 ///
-/// If storing can block, wrap the closure in `dovetail_db::backends::replication::on_thread`, as
+/// If storing can block, wrap the closure in `dovetail_backends::replication::on_thread`, as
 /// `benches/plugins/src/link.rs` does. Implement the trait yourself if servers must also follow your link, or if it needs
 /// several pieces in flight. `backends/log` does both.
 ///
 /// # Running and testing it
 ///
-/// Depend on `dovetail-db`, which exports this crate as `dovetail_db::seam`, and register the entry:
+/// Depend on `dovetail-seam` and `dovetail-server`, and register the entry:
 ///
 /// ```text
 /// #[global_allocator]
-/// static ALLOCATOR: dovetail_db::CountingAllocator = dovetail_db::CountingAllocator;
+/// static ALLOCATOR: dovetail_server::CountingAllocator = dovetail_server::CountingAllocator;
 ///
-/// fn main() -> Result<std::process::ExitCode, dovetail_db::BackendError> {
-///     let backends = dovetail_db::Backends::default().with_link(MIRROR)?;
-///     Ok(dovetail_db::main_with(std::env::args_os(), backends))
+/// fn main() -> Result<std::process::ExitCode, dovetail_server::BackendError> {
+///     let backends = dovetail_server::Backends::default().with_link(MIRROR)?;
+///     Ok(dovetail_server::main_with(std::env::args_os(), backends))
 /// }
 /// ```
 ///

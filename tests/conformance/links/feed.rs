@@ -92,6 +92,7 @@ fn a_consumer_that_is_too_far_behind_gets_a_snapshot_and_a_warning() {
     rig.write_much();
     rig.write_much();
     rig.await_field("replication_log_behind_bytes", "");
+    rig.await_field("replication_log_state", "waiting");
     rig.write();
 
     health.set(Health::Good);

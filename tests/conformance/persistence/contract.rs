@@ -26,6 +26,17 @@ pub(super) fn a_snapshot_is_found_again<P: TestFolder>(fixture: &mut Fixture<P>)
     assert_eq!(stored.files, [expected]);
 }
 
+pub(super) fn a_snapshot_follows_a_changed_name<P: TestFolder>(fixture: &mut Fixture<P>) {
+    fixture.start(Integrity::Whole).unwrap();
+    fixture.apply(|settings| "other.rdb".clone_into(&mut settings.snapshot));
+    fixture.number = 7;
+    fixture.save(SaveKind::Snapshot);
+    assert_eq!(
+        fixture.contents(&fixture.path("other.rdb")),
+        whole(Format::Rdb, 7)
+    );
+}
+
 pub(super) fn an_aborted_snapshot_changes_no_file<P: TestFolder>(fixture: &mut Fixture<P>) {
     fixture.start(Integrity::Whole).unwrap();
     fixture.number = 7;

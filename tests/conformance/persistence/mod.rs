@@ -115,6 +115,7 @@ macro_rules! on_both_disks {
 
 on_both_disks! {
     a_snapshot_is_found_again,
+    a_snapshot_follows_a_changed_name,
     an_aborted_snapshot_changes_no_file,
     appended_records_are_read_back_in_order,
     all_records_survive_a_restart,
@@ -142,6 +143,7 @@ macro_rules! persistence {
     )* };
     (@snapshots $entry:expr) => { $crate::persistence!(@cases $entry =>
         a_snapshot_is_found_again,
+        a_snapshot_follows_a_changed_name,
         an_aborted_snapshot_changes_no_file,
     ); };
     (@log $entry:expr) => { $crate::persistence!(@cases $entry =>

@@ -15,6 +15,7 @@ use std::{fmt, io};
 
 /// The pause after a failure, and between two connections.
 const RETRY: Micros = Micros::from_secs(1);
+const DROPPED: &str = "The replication link was disconnected, and gets no changes until it has stored the earlier ones";
 
 /// What a [`Feed`] asks its consumer to store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -204,8 +205,11 @@ impl ReplicationLink for Feed {
     }
 
     fn status(&self) -> LinkStatus {
+        let is_dropped =
+            self.offered.is_some() && self.session.as_ref().is_some_and(Session::is_closed);
+        let problem = self.problem.as_deref().or(is_dropped.then_some(DROPPED));
         let state = match &self.session {
-            _ if self.problem.is_some() => "waiting",
+            _ if problem.is_some() => "waiting",
             Some(session) if session.is_streaming() => "publishing",
             None if self.role == LinkRole::Replica => "idle",
             _ => "syncing",
@@ -213,7 +217,7 @@ impl ReplicationLink for Feed {
         LinkStatus {
             state,
             sequence: self.stored_pieces,
-            problem: self.problem.clone().unwrap_or_default(),
+            problem: problem.unwrap_or_default().to_owned(),
         }
     }
 }

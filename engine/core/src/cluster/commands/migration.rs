@@ -348,6 +348,10 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// The error for a CLUSTER SYNCSLOTS subcommand (`step`) from a connection that is not part of a slot migration.
 fn outside_of_job(step: &[u8]) -> CmdError {
     let step = step.to_ascii_uppercase();
+    if is(&step, "SYNC") || is(&step, "RDBCHANNEL") {
+        return NO_MIGRATION_WITH_REDIS;
+    }
+
     let steps = [
         "ACK",
         "SNAPSHOT-EOF",
