@@ -97,6 +97,9 @@ pub struct Readiness<S> {
     at: usize,
     /// Set if the other entries of `ready` wait for the next iteration.
     is_over: bool,
+    /// The servers that have used their whole share in this iteration. They get another in the next one, however many
+    /// clients wait, or a replica could not keep up with its primary.
+    busy_servers: Vec<Ready>,
     /// How many sockets are watched for writing.
     writers: usize,
     /// How many more clients the current listener may accept in this iteration.
@@ -246,7 +249,14 @@ impl<S: ReadySource> Readiness<S> {
             Ok(len) => {
                 let Some(fill) = &conn.fill else {
                     conn.allowance.spend(iteration, len);
-                    iteration.add(len);
+                    match conn.allowance.share {
+                        Share::Client => iteration.add(len),
+                        Share::Server if conn.allowance.left(iteration) > 0 => {}
+                        Share::Server => self.busy_servers.push(Ready {
+                            token: id.to_bits(),
+                            can: Interest::READ,
+                        }),
+                    }
                     return Processed::Bytes {
                         conn: id,
                         len,
@@ -334,6 +344,7 @@ impl<S: ReadySource> Readiness<S> {
     /// would fall behind. Other sockets that have become readable queue up behind them.
     #[cold]
     fn continue_round(&mut self) -> Result<(), SystemError> {
+        self.ready.splice(..0, self.busy_servers.drain(..));
         if self.writers == 0 {
             return Ok(());
         }
@@ -406,6 +417,7 @@ impl<S: ReadySource> Switchable for Readiness<S> {
             ready: Vec::new(),
             at: 0,
             is_over: false,
+            busy_servers: Vec::new(),
             writers: 0,
             accepts_left: None,
             closing: Vec::new(),
@@ -486,6 +498,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
         self.is_over = false;
 
         if self.ready.is_empty() {
+            self.busy_servers.clear();
             self.wait_for_ready(self.timeout(timeout))
         } else {
             self.continue_round()
