@@ -95,6 +95,8 @@ pub struct Readiness<S> {
     ready: Vec<Ready>,
     /// Index of the next entry of `ready` to process.
     at: usize,
+    /// How many entries at the end of `ready` belong to the next round.
+    next_round: usize,
     /// Set if the other entries of `ready` wait for the next iteration.
     is_over: bool,
     /// The servers that have used their whole share in this iteration. They get another in the next one, however many
@@ -361,6 +363,7 @@ impl<S: ReadySource> Readiness<S> {
                 });
             }
             if can.read && !queued.contains(&token) {
+                self.next_round += 1;
                 queue.push(Ready {
                     token,
                     can: Interest::READ,
@@ -416,6 +419,7 @@ impl<S: ReadySource> Switchable for Readiness<S> {
             is_waker_unread: false,
             ready: Vec::new(),
             at: 0,
+            next_round: 0,
             is_over: false,
             busy_servers: Vec::new(),
             writers: 0,
@@ -490,7 +494,10 @@ impl<S: ReadySource> Poller for Readiness<S> {
         self.finish_closing();
         self.resume_listeners();
         self.arm_waker()?;
-        self.sockets.begin_iteration(self.at < self.ready.len());
+        let has_unserved = self.at + self.next_round < self.ready.len();
+        if self.sockets.begin_iteration(has_unserved) {
+            self.next_round = 0;
+        }
         self.kept = BytesMut::new();
         self.ready.drain(..self.at);
         self.at = 0;

@@ -427,6 +427,33 @@ pairs! {
     encrypted_from_threads_to_threads: Threads<Tls<IoUring>> => Threads<Tls<Poll>>;
 }
 
+/// While output waits, epoll keeps adding ready clients to its queue. Its rounds must end all the same.
+#[test]
+#[ignore = "needs io_uring"]
+fn buffered_input_gets_its_turn_beside_a_flood_and_a_stalled_reader() {
+    let (mut fixture, at) = Fixture::<KernelSockets<IoUring>>::new();
+    let mut flooders: Vec<_> = (0..100).map(|_| fixture.client(&at)).collect();
+    let (_reader, stalled) = fixture.client(&at);
+    fixture.fill_output(stalled);
+
+    // The ring reads ahead, so the connection moves with several shares in its buffer.
+    let (mut peer, conn) = fixture.client(&at);
+    let burst = pattern(1, 60 << 10);
+    fixture.peer_sends(&mut peer, &burst);
+    fixture.until("the first share arrives", |fixture| {
+        !fixture.received(conn).is_empty()
+    });
+    let mut fixture = fixture.switch::<KernelSockets<Epoll>>();
+
+    fixture.until("the rest arrives", |fixture| {
+        for (flooder, id) in &mut flooders {
+            flooder.write(&burst[..32 << 10]);
+            fixture.connections.get_mut(id).unwrap().received.clear();
+        }
+        fixture.received(conn) == burst
+    });
+}
+
 mod simulated {
     use crate::pollers::environment::{Environment, SimulatedSockets};
     use crate::pollers::fixture::Fixture;
