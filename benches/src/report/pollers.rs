@@ -13,7 +13,7 @@ use crate::measure::{MIN_ROUNDS, Usage, is_noise};
 use crate::record::{Row, Section, distinct};
 use crate::server::Kind;
 
-/// A counter explains a difference only if it differs by this factor.
+/// Two counters, or two worst cases, count as different from this factor on.
 const NOTABLE: f64 = 1.2;
 /// From about this many connections per request, checking them costs as much as the request. Lesson 1 measures it.
 const LONG_SCAN: f64 = 100.0;
@@ -117,17 +117,31 @@ impl Findings {
         (table.rows.len() > 1).then_some(table)
     }
 
-    /// Names the systems that lead under the most loads.
+    /// The cost of `system` relative to the best, under the load that suits it least.
+    fn worst_case(&self, system: &str) -> f64 {
+        let costs = self.ranked().map(|finding| {
+            let row = finding.rows.iter().find(|row| row.system == system);
+            row.and_then(|row| finding.times_the_best(row))
+                .unwrap_or(f64::INFINITY)
+        });
+        costs.fold(1.0, f64::max)
+    }
+
+    /// Names the systems with about the best worst case. A count of wins would hide one large loss.
     fn conclusion(&self) -> String {
-        let leads = |system: &&str| self.ranked().filter(|one| one.is_led_by(system)).count();
         let mut systems = self.systems();
-        let most = systems.iter().map(leads).max().unwrap_or(0);
-        systems.retain(|system| leads(system) == most);
+        let worst_case = |system: &&str| self.worst_case(system);
+        let lowest = systems.iter().map(worst_case).fold(f64::INFINITY, f64::min);
+        if lowest.is_infinite() {
+            return "No advice for a mix: no system has a result for every load.".to_owned();
+        }
+
+        systems.retain(|system| worst_case(system) <= NOTABLE * lowest);
+        let highest = systems.iter().map(worst_case).fold(1.0, f64::max);
         format!(
-            "For a mix of these loads, use {}: among the best in {most} of {}. To resolve smaller differences, add \
-             --rounds 15.",
-            systems.join(" or "),
-            self.ranked().count()
+            "For a mix of these loads, use {}: at most {highest:.2} times the best under each. To resolve smaller \
+             differences, add --rounds 15.",
+            systems.join(" or ")
         )
     }
 }
@@ -349,7 +363,7 @@ mod tests {
             (
                 "busy",
                 ("io_uring", 40.0, 1.0),
-                "use epoll: among the best in 1 of 1",
+                "use epoll: at most 1.00 times the best",
             ),
             ("busy", ("io_uring", 19.5, 1.0), "Use any"),
             ("busy", ("io_uring", 19.5, 1.0), "io_uring saves up to 2.00"),
