@@ -575,6 +575,7 @@ pub(super) struct Conn {
     /// The error that ended the connection, if there was one.
     pub(super) fault: Option<SystemError>,
     /// The requests of this connection in the ring (`io_uring` only).
+    #[cfg_attr(portable, expect(dead_code, reason = "only io_uring needs it"))]
     pub(super) requests: RingRequests,
 }
 
