@@ -34,7 +34,7 @@ pub(super) static LESSON: Lesson = Lesson {
         "With `slices`, the server writes the snapshot itself, a little at a time between requests. Before it changes \
          a key that it has not saved yet, it saves the old value. That takes a few megabytes of buffers even without \
          writes, but the cost hardly grows with the write rate.",
-        "Dovetail's fork needs less memory under writes than that of Redis or Valkey, for two reasons. Its child \
+        "Under writes, a fork takes less memory on Dovetail than on Redis or Valkey, for two reasons. Its child \
          releases the pages that it has already saved, so later writes to them copy nothing. It also finishes sooner, \
          so fewer writes arrive meanwhile (see the tables). Without writes, a fork costs all three servers little.",
     ],
