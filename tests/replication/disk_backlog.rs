@@ -313,10 +313,13 @@ fn rewrites_do_not_wait_for_a_replica_forever(setup: &Setup) -> Result<()> {
     })?;
     await_no_child(&mut client)?;
 
+    // The replaced file stays in the backlog until newer writes fill it, and the rewrite may have begun after the last one.
+    write(&primary)?;
+    await_kept_files(&primary, 0)?;
+
     replica.signal("CONT")?;
     ensure_same_digests(&[&primary, &replica])?;
-    ensure!(field(&mut client, "sync_full")? == "2");
-    Ok(())
+    ensure_full_resyncs(&primary, "2")
 }
 
 fn another_full_resync_does_not_let_rewrites_wait_longer(setup: &Setup) -> Result<()> {
