@@ -229,6 +229,8 @@ pub struct Reader {
     cut: u64,
     /// The checksum in the last checksum line before the offset `cut`.
     last_checksum: u64,
+    /// The bytes from this offset on stay in the buffer after they were parsed.
+    retained_from: Option<u64>,
 }
 
 impl Reader {
@@ -252,6 +254,7 @@ impl Reader {
             multi: None,
             cut: at,
             last_checksum: 0,
+            retained_from: None,
         }
     }
 
@@ -273,7 +276,7 @@ impl Reader {
 
     /// Frees the buffer if all of it was parsed, and it is much larger than `needed` bytes.
     pub fn trim(&mut self, needed: usize) {
-        let is_drained = self.stage == Stage::Record && self.start == self.filled;
+        let is_drained = self.stage == Stage::Record && self.first_needed() == self.filled;
         if !is_drained || self.buf.len() <= needed.saturating_mul(2).max(BUFFER_BYTES) {
             return;
         }
@@ -285,6 +288,34 @@ impl Reader {
         self.buf = Vec::new();
         self.spans = Vec::new();
         self.large = Vec::new();
+    }
+
+    /// Keeps the bytes from `offset` on, also after they were parsed, and releases those before it.
+    ///
+    /// # Panics
+    /// When `offset` was released before, or is not parsed yet.
+    pub fn retain_from(&mut self, offset: u64) {
+        let parsed = self.offset();
+        let available = self.retained_from.unwrap_or(parsed)..=parsed;
+        assert!(
+            available.contains(&offset),
+            "offset {offset} is not in {available:?}"
+        );
+        self.retained_from = Some(offset);
+    }
+
+    /// The bytes that [`Self::retain_from`] keeps, followed by those that are not parsed yet.
+    #[must_use]
+    pub fn retained(&self) -> &[u8] {
+        &self.buf[self.first_needed()..self.filled]
+    }
+
+    /// The position of the first byte that must stay in the buffer.
+    fn first_needed(&self) -> usize {
+        match self.retained_from {
+            Some(offset) => usize::try_from(offset - self.base).unwrap_or(self.start),
+            None => self.start,
+        }
     }
 
     /// Raises the limit for arguments to `bytes`. The reader must accept every argument that `proto-max-bulk-len`
@@ -307,7 +338,9 @@ impl Reader {
     /// Returns the free part of the buffer, into which the caller reads the next bytes of the file. It is never
     /// empty.
     pub fn room(&mut self) -> &mut [u8] {
-        if self.buf.len() - self.filled < ROOM_BYTES {
+        // Returning to the front while little has to move keeps a stream within the CPU's cache.
+        let is_mostly_parsed = self.first_needed() > self.filled - self.filled / 8;
+        if is_mostly_parsed || self.buf.len() - self.filled < ROOM_BYTES {
             self.make_room();
         }
         debug_assert!(
@@ -317,7 +350,7 @@ impl Reader {
         &mut self.buf[self.filled..]
     }
 
-    /// Moves the incomplete record to the front of the buffer, and makes sure that more bytes fit behind it.
+    /// Moves the bytes that are still needed to the front of the buffer, and makes sure that more fit behind them.
     fn make_room(&mut self) {
         debug_assert!(
             self.start <= self.at && self.at <= self.filled,
@@ -327,11 +360,12 @@ impl Reader {
             self.filled
         );
 
-        self.buf.copy_within(self.start..self.filled, 0);
-        self.base += self.start as u64;
-        self.filled -= self.start;
-        self.at -= self.start;
-        self.start = 0;
+        let dropped = self.first_needed();
+        self.buf.copy_within(dropped..self.filled, 0);
+        self.base += dropped as u64;
+        self.filled -= dropped;
+        self.at -= dropped;
+        self.start -= dropped;
 
         // A large record has ended: give its memory back.
         if self.buf.len() > 8 * BUFFER_BYTES && self.filled < ROOM_BYTES {

@@ -8,7 +8,7 @@ use dovetail_resp::OwnedArgs;
 /// The incoming replication stream.
 #[derive(Debug)]
 pub(crate) struct Stream {
-    /// Parses the commands. Its offsets are those of the replication stream.
+    /// Parses the commands, and retains their bytes until they are in the backlog. Its offsets are those of the replication stream.
     pub(in crate::replication) reader: Reader,
     /// An unfinished transaction: the offset of its MULTI, and the commands so far.
     pub(in crate::replication) queue: Option<(u64, Vec<OwnedArgs>)>,
@@ -20,8 +20,6 @@ pub(crate) struct Stream {
     pub(in crate::replication) is_paused: bool,
     /// The next change waits for the store for cold values.
     pub(in crate::replication) waits_for_store: bool,
-    /// Received bytes that are not in the backlog yet.
-    pending: Vec<u8>,
     has_news: bool,
     /// The memory of the stream that [`Self::lend`] has returned.
     lent_memory: usize,
@@ -30,7 +28,8 @@ pub(crate) struct Stream {
 impl Stream {
     /// A stream that continues at the offset of `reader`.
     #[must_use]
-    pub(crate) fn new(reader: Reader) -> Self {
+    pub(crate) fn new(mut reader: Reader) -> Self {
+        reader.retain_from(reader.offset());
         Self {
             reader,
             queue: None,
@@ -38,7 +37,6 @@ impl Stream {
             ack_requested_at: None,
             is_paused: false,
             waits_for_store: false,
-            pending: Vec::new(),
             has_news: false,
             lent_memory: 0,
         }
@@ -52,24 +50,19 @@ impl Stream {
         stream
     }
 
-    /// The bytes of memory in the buffers.
+    /// The bytes of memory in the buffer.
     #[must_use]
     pub(crate) fn memory(&self) -> usize {
-        self.reader.memory() + self.pending.capacity() + self.lent_memory
+        self.reader.memory() + self.lent_memory
     }
 
-    /// Frees the room that large changes have needed, but keeps `needed` bytes in each buffer.
+    /// Frees the room that large changes have needed, but keeps `needed` bytes.
     pub(in crate::replication) fn trim(&mut self, needed: usize) {
-        // Otherwise a large change is arriving, and the buffers would grow again.
-        if self.pending.is_empty() {
-            self.pending.shrink_to(needed);
-            self.reader.trim(needed);
-        }
+        self.reader.trim(needed);
     }
 
     /// Adds received bytes.
     pub(crate) fn take(&mut self, bytes: &[u8]) {
-        self.pending.extend_from_slice(bytes);
         self.has_news |= !bytes.is_empty();
         self.reader.push(bytes);
     }
@@ -77,7 +70,7 @@ impl Stream {
     /// Number of received bytes that are not in the backlog yet.
     #[must_use]
     pub(in crate::replication) fn pending_bytes(&self) -> usize {
-        self.pending.len()
+        self.reader.retained().len()
     }
 
     /// Whether there is work to do: bytes have arrived since the last [`Self::pass_on`], or a change is postponed.
@@ -88,8 +81,8 @@ impl Stream {
 
     /// Whether complete changes may have been received that are not executed yet.
     #[must_use]
-    pub(in crate::replication) const fn has_unexecuted(&self) -> bool {
-        self.has_news() || (self.waits_for_store && !self.pending.is_empty())
+    pub(in crate::replication) fn has_unexecuted(&self) -> bool {
+        self.has_news() || (self.waits_for_store && self.pending_bytes() > 0)
     }
 
     /// Moves the executed bytes, those before offset `until`, to `backlog`. The backlog must end where the pending
@@ -97,23 +90,9 @@ impl Stream {
     pub(crate) fn pass_on(&mut self, until: u64, backlog: &mut Backlog) {
         self.has_news = false;
         let executed = until.saturating_sub(backlog.end());
-        debug_assert!(
-            executed <= self.pending.len() as u64,
-            "{executed} bytes were executed, but only {} were received: offsets would differ from the \
-             primary's",
-            self.pending.len()
-        );
-
         let len = usize::try_from(executed).unwrap_or(usize::MAX);
-        let len = len.min(self.pending.len());
-        backlog.append(&self.pending[..len]);
-        self.pending.drain(..len);
-        debug_assert!(
-            until <= backlog.end(),
-            "changes up to offset {until} were executed, but this server's replicas get only those up \
-             to {}",
-            backlog.end()
-        );
+        backlog.append(&self.reader.retained()[..len]);
+        self.reader.retain_from(until);
     }
 
     /// The primary's command that waits for a long computation, such as a large BITOP: its offset and its arguments.
