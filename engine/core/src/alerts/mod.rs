@@ -393,7 +393,7 @@ fn cluster_incomplete(view: &CheckInput<'_, '_>) -> Option<String> {
 fn replication_log(view: &CheckInput<'_, '_>) -> Option<String> {
     let status = view.ctx.server.replication.link_status();
     let status = status.filter(|status| !status.problem.is_empty())?;
-    Some(format!("The log between the servers: {}", status.problem))
+    Some(format!("Replication link: {}", status.problem))
 }
 
 fn replica_stopped(view: &CheckInput<'_, '_>) -> Option<String> {

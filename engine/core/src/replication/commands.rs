@@ -21,6 +21,7 @@ use dovetail_command::{CmdError, Flags, Group, Outcome, refuse};
 use dovetail_config::Text;
 use dovetail_resp::{Args, split_args};
 use dovetail_seam::log_event::{self, LogLevel};
+use dovetail_seam::replication::LINK_HOST;
 
 /// The row of a command of this family. Its cost is O(1) unless `Spec::cost` sets another.
 const fn row(
@@ -121,6 +122,14 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
     let number = parse_u64(port).and_then(|port| u16::try_from(port).ok());
     let port = number.ok_or("ERR Invalid master port")?;
+    if host == LINK_HOST.as_bytes() {
+        let link = ctx.server.replication.link.as_mut();
+        if link.and_then(|open| open.link.upstream()).is_none() {
+            return refuse(
+                "ERR This server has no replication link that it can follow. See the directive replication-log.",
+            );
+        }
+    }
 
     // A nominee (a primary that awaits its majority) follows a replica only to copy its data. For
     // it, the same address is a real change of role.

@@ -256,6 +256,14 @@ fn a_link_that_closes_is_forgotten_and_one_that_the_engine_closes_learns_it() {
 }
 
 #[test]
+fn a_server_without_a_link_refuses_to_follow_one() {
+    let (mut rig, client) = rig_with(&[]);
+    let reply = rig.run(client, &[&format!("REPLICAOF {LINK_HOST} 0")]);
+    assert!(reply.starts_with("-ERR This server has no"), "{reply}");
+    assert_eq!(info(&mut rig, client, "role"), "master");
+}
+
+#[test]
 fn a_server_follows_a_link_like_a_primary() {
     let (mut rig, client, log) = rig_with_link();
     let line = format!("REPLICAOF {LINK_HOST} 0");
