@@ -106,6 +106,35 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_transaction_larger_than_the_buffer_reaches_the_backlog_unchanged() {
+        use dovetail_aof::write::command;
+        let mut wire = Vec::new();
+        for round in 0..3 {
+            command(&mut wire, [b"MULTI"]);
+            for number in 0..30 {
+                command(
+                    &mut wire,
+                    [&b"SET"[..], b"key", &vec![round + number; 50_000]],
+                );
+            }
+            command(&mut wire, [b"EXEC"]);
+        }
+
+        let mut backlog = Backlog::new(0);
+        let mut stream = Stream::new(Reader::for_stream(0));
+        for chunk in wire.chunks(70_000) {
+            stream.take(chunk);
+            while stream.reader.next_item().unwrap().is_some() {}
+            stream.pass_on(stream.reader.cut_at(), &mut backlog);
+            stream.trim(0);
+        }
+        let mut passed_on = Vec::new();
+        backlog.copy(0..backlog.end(), &mut passed_on);
+        assert!(passed_on == wire);
+        assert_eq!(stream.pending_bytes(), 0);
+    }
+
+    #[test]
     fn only_complete_commands_and_transactions_reach_the_backlog() {
         let wire = b"*1\r\n$4\r\nPING\r\n*1\r\n$5\r\nMULTI\r\n*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nEXEC\r\n*1\r\n";
         let mut backlog = Backlog::new(100);
