@@ -10,7 +10,7 @@ fn a_long_pipeline_is_spread_over_many_iterations(setup: &Setup) -> Result<()> {
     const PER_ITERATION_MAX: usize = 2_000;
     let server = setup.start()?;
     let mut client = server.client()?;
-    let pipeline = b"*2\r\n$4\r\nINCR\r\n$7\r\ncounter\r\n".repeat(COMMANDS);
+    let pipeline = b"*2\r\n$4\r\nINCR\r\n$19\r\nvisits:2027-01-01:7\r\n".repeat(COMMANDS);
 
     let before: usize = field(&mut client, "eventloop_cycles")?.parse()?;
     client.send_raw(&pipeline)?;

@@ -7,7 +7,7 @@
 //! Invariants: nothing is sent on a connection while its try-send is queued. A connection never has a receive into the pool
 //! and one into the engine's buffer at the same time. The `Closed` event of a connection waits until the ring
 //! has no request for it: otherwise a request could hit a new client with the same descriptor number.
-//! Cost: one system call per iteration, none per message, and two requests per large value.
+//! Cost: one system call per iteration, none per message, and one more per large value.
 //! If the process is killed, the kernel ends the requests of the ring before it closes the listeners. That takes some
 //! milliseconds, in which the kernel still accepts connections. The connections of existing clients close later.
 
@@ -533,6 +533,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
         if missing >= DIRECT_BYTES {
             self.stop_receiving(id);
         }
+        self.receive_rest_of_value(id);
         self.resume_receiving(id);
     }
 

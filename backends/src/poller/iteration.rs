@@ -55,7 +55,7 @@ impl Allowance {
     }
 
     /// The bytes that the connection has delivered in this iteration.
-    pub(super) const fn used(&self, now: &Iteration) -> usize {
+    const fn used(&self, now: &Iteration) -> usize {
         if self.iteration == now.number {
             self.used
         } else {
@@ -70,6 +70,11 @@ impl Allowance {
 
     pub(super) const fn spend(&mut self, now: &Iteration, bytes: usize) {
         self.used = self.used(now) + bytes;
+        self.iteration = now.number;
+    }
+
+    pub(super) const fn refund(&mut self, now: &Iteration, bytes: usize) {
+        self.used = self.used(now).saturating_sub(bytes);
         self.iteration = now.number;
     }
 }

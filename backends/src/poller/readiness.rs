@@ -222,11 +222,8 @@ impl<S: ReadySource> Readiness<S> {
         let iteration = &mut self.sockets.iteration;
         let wanted = match &conn.fill {
             Some(fill) => fill.next_step(),
-            // Another large value may follow the last one. Receive little, because the bytes that
-            // arrive before the engine provides its buffer must be copied.
-            None if conn.small_receives > 0 && conn.allowance.used(iteration) == 0 => {
-                conn.small_receives -= 1;
-                SMALL_RECEIVE_BYTES
+            None if std::mem::take(&mut conn.expects_large_value) => {
+                conn.allowance.left(iteration).min(SMALL_RECEIVE_BYTES)
             }
             None => conn.allowance.left(iteration).min(RECEIVE_BUFFER_BYTES),
         };

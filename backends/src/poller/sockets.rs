@@ -330,7 +330,9 @@ impl Sockets {
     ) -> Option<usize> {
         let conn = self.table.get_open(id)?;
         assert!(conn.fill.is_none(), "one value at a time is filled");
-        conn.small_receives = SMALL_RECEIVES;
+        // The start of the value has arrived among the requests, but is not executed.
+        conn.allowance.refund(&self.iteration, buffer.len());
+        conn.expects_large_value = wanted >= Share::Client.bytes();
 
         let fill = conn.fill.insert(Box::new(Fill::new(buffer, wanted)));
         let taken = fill.take(&conn.undelivered);
@@ -499,10 +501,10 @@ pub(super) enum Phase {
     Ended,
 }
 
-/// The size of the first receive from a client that has recently sent large values. It is small, to limit copying.
+/// The size of the first receive after a value that has exceeded a share. It is small, to limit copying.
 pub(super) const SMALL_RECEIVE_BYTES: usize = 4 * 1024;
-/// How many receives use a small buffer after a client has sent a large value.
-pub(super) const SMALL_RECEIVES: u8 = 16;
+/// For how many receives a client that has sent a flood or a large value is expected to send more.
+pub(super) const BUSY_RECEIVES: u8 = 16;
 
 /// A large value that is received directly into the engine's buffer.
 #[derive(Debug)]
@@ -567,9 +569,9 @@ pub(super) struct Conn {
     /// Input that was received but not yet delivered to the engine, because of its share, a pause or a switch of pollers.
     pub(super) undelivered: BytesMut,
     pub(super) fill: Option<Box<Fill>>,
-    /// How many more receives use a small buffer. It is set after a large value, because another one may follow.
-    /// All bytes of a value that are received before the engine provides its buffer must be copied.
-    pub(super) small_receives: u8,
+    /// The last value was too large for one receive, and another may follow. The next receive is small, because the bytes
+    /// that arrive before the engine provides its buffer must be copied.
+    pub(super) expects_large_value: bool,
     /// The peer has ended its stream. The engine is told so after it has got `undelivered`.
     pub(super) is_at_end: bool,
     /// The error that ended the connection, if there was one.
@@ -587,8 +589,8 @@ pub(super) struct RingRequests {
     /// A cancellation of the receive request was submitted.
     pub(super) is_cancelling: bool,
     pub(super) is_filling: bool,
-    /// The last receive went into the engine's buffer.
-    pub(super) has_filled: bool,
+    /// How many more receives are not multishot, because the client has lately sent more than its share.
+    pub(super) single_receives: u8,
     /// A request waits until the socket is writable: until it is connected, or has room for queued replies.
     pub(super) awaits_writable: bool,
     /// The number of the last submission batch that had a non-blocking send (try-send) for this connection.
@@ -633,7 +635,7 @@ impl Conn {
             output: Output::default(),
             undelivered: BytesMut::new(),
             fill: None,
-            small_receives: 0,
+            expects_large_value: false,
             is_at_end: false,
             fault: None,
             requests: RingRequests::default(),

@@ -1,7 +1,7 @@
 //! The arguments of a request: slices of the received bytes, which are copied only when a command stores
 //! them.
 //!
-//! Each argument has a span, its position in the received bytes. Arguments of 32 KiB and more that were received with
+//! Each argument has a span, its position in the received bytes. Arguments of 16 KiB and more that were received with
 //! `fill` have their own buffers, and can be stored without a copy.
 
 use bytes::Bytes;

@@ -14,7 +14,7 @@ use std::ops::Range;
 /// The longest inline request, and the longest line with a count or length, in bytes.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 /// Arguments of at least this length are received into their own buffer.
-pub const LARGE_ARG_BYTES: usize = 32 * 1024;
+pub const LARGE_ARG_BYTES: usize = 16 * 1024;
 /// The largest number of arguments in a request of a client that has not authenticated.
 const UNAUTHENTICATED_ARGS_MAX: i64 = 10;
 /// The longest argument of a client that has not authenticated, in bytes.

@@ -4,7 +4,7 @@
 //! gets single receives of one share until it has calmed down. So a flood stays in the kernel, and is copied only once.
 
 use super::{DIRECT_BYTES, Processed, Uring};
-use crate::poller::sockets::{Phase, SMALL_RECEIVE_BYTES, SMALL_RECEIVES};
+use crate::poller::sockets::{BUSY_RECEIVES, Phase, SMALL_RECEIVE_BYTES};
 use crate::sys::ring::{Filled, Lease, Shots};
 use crate::sys::{is_interrupted, is_over, socket, would_block};
 use dovetail_base::ConnId;
@@ -28,22 +28,21 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             // The rest of a large value goes straight into the engine's buffer, without a copy.
             Some(fill) if fill.missing() >= DIRECT_BYTES => {
                 conn.requests.is_filling = true;
-                conn.requests.has_filled = true;
                 let step = fill.next_step();
                 let buffer = std::mem::take(&mut fill.buffer);
                 self.ring.fill(conn.fd.as_fd(), id.to_bits(), buffer, step);
             }
             _ => {
                 conn.requests.is_receiving = true;
-                let shots = if std::mem::take(&mut conn.requests.has_filled) {
-                    // Another large value is likely to follow, and what this receive brings of it must be copied.
+                let shots = if std::mem::take(&mut conn.expects_large_value) {
                     Shots::Single(SMALL_RECEIVE_BYTES)
-                } else if conn.small_receives > 0 && conn.allowance.share == Share::Client {
+                } else if conn.requests.single_receives > 0 && conn.allowance.share == Share::Client
+                {
                     Shots::Single(Share::Client.bytes())
                 } else {
                     Shots::Multi
                 };
-                conn.small_receives = conn.small_receives.saturating_sub(1);
+                conn.requests.single_receives = conn.requests.single_receives.saturating_sub(1);
                 self.ring.receive(conn.fd.as_fd(), id.to_bits(), shots);
             }
         }
@@ -72,7 +71,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             return Processed::Nothing;
         };
         if lease.len() >= Share::Client.bytes() {
-            conn.small_receives = SMALL_RECEIVES;
+            conn.requests.single_receives = BUSY_RECEIVES;
         }
 
         let iteration = &mut self.sockets.iteration;
@@ -114,6 +113,37 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         self.sockets.report_kept(id);
     }
 
+    /// Receives what the socket has of a large value that has just begun. It has usually arrived with its request, and the
+    /// ring would bring it only in the next iteration.
+    pub(super) fn receive_rest_of_value(&mut self, id: ConnId) {
+        let Some(conn) = self.sockets.table.get_open(id) else {
+            return;
+        };
+        conn.requests.single_receives = BUSY_RECEIVES;
+        let may_receive = conn.reading == Reading::On
+            && !conn.requests.is_receiving
+            && !conn.has_kept()
+            && !self.sockets.iteration.is_full();
+        let Some(fill) = conn.fill.as_mut().filter(|_| may_receive) else {
+            return;
+        };
+
+        let step = fill.next_step();
+        self.ring.count_call();
+        match socket::recv_behind(conn.fd.as_fd(), &mut fill.buffer, step) {
+            // The next receive finds the end of the stream again, and reports it with its error.
+            Ok(0) => {}
+            Err(fault) if would_block(fault) || is_interrupted(fault) => {}
+            Err(fault) => conn.note_fault(fault),
+            Ok(len) => {
+                self.sockets.iteration.add(fill.cost(len));
+                if fill.missing() > 0 {
+                    self.sockets.report(Event::Filling { conn: id });
+                }
+            }
+        }
+    }
+
     /// Copies received bytes that the engine cannot take now: into the large value that it waits for, and the rest into the
     /// connection's buffer.
     fn keep(&mut self, id: ConnId, lease: &Lease) {
@@ -124,7 +154,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         let taken = conn.fill.as_mut().map_or(0, |fill| fill.take(bytes));
         if taken < bytes.len() {
             conn.undelivered.extend_from_slice(&bytes[taken..]);
-            conn.small_receives = SMALL_RECEIVES;
+            conn.requests.single_receives = BUSY_RECEIVES;
             self.stop_receiving(id);
         }
 
@@ -179,7 +209,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
     /// Lets a connection come first in the next round. It gets single receives, because it may be the one that floods.
     fn on_pool_empty(&mut self, id: ConnId) {
         if let Some(conn) = self.sockets.table.get_mut(id) {
-            conn.small_receives = SMALL_RECEIVES;
+            conn.requests.single_receives = BUSY_RECEIVES;
         }
         self.starved.push(id);
     }

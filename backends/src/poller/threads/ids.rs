@@ -1,6 +1,6 @@
 //! The connections of an I/O thread: their ids in the engine and in the poller, and whether input is paused.
 
-use crate::poller::sockets::{SMALL_RECEIVE_BYTES, SMALL_RECEIVES};
+use crate::poller::sockets::{BUSY_RECEIVES, SMALL_RECEIVE_BYTES};
 use dovetail_base::ConnId;
 use dovetail_seam::poller::{Event, Reading};
 
@@ -90,7 +90,7 @@ impl ConnIds {
 
     /// Expects large values from a connection for some time.
     pub(super) fn expect_large(&mut self, id: ConnId) {
-        self.served[id.index()].large_soon = SMALL_RECEIVES;
+        self.served[id.index()].large_soon = BUSY_RECEIVES;
     }
 
     /// Marks the input of a connection as held (paused). Returns the engine's id, or `None` if the input was held

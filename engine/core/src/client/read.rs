@@ -372,6 +372,8 @@ impl Requests {
         // The buffer ends with CRLF, which is no part of the argument.
         let mut arg = buffer;
         arg.truncate(len);
+        // Those two bytes would cost a value of 16 KiB or 1 MiB a whole size class of the allocator.
+        arg.shrink_to_fit();
         partial.parser.supply(Bytes::from(arg));
         self.run_partial(server, id, *partial);
     }

@@ -14,7 +14,8 @@ pub const ITERATION_BYTES: usize = 512 * 1024;
 pub const CATCH_UP_BYTES: usize = 2 * ITERATION_BYTES;
 
 /// How much input a connection may deliver as `Received` in one iteration. A large value is only copied, not executed,
-/// so [`fill`](super::Poller::fill) may advance it by [`ITERATION_BYTES`] in addition.
+/// so [`fill`](super::Poller::fill) may advance it by [`ITERATION_BYTES`] in addition, and the start of
+/// the value that `fill` is given no longer counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Share {
     /// The share of a client: a few hundred small requests.
@@ -38,7 +39,7 @@ impl Share {
     #[must_use]
     pub const fn bytes(self) -> usize {
         match self {
-            Self::Client => 16 * 1024,
+            Self::Client => 24 * 1024,
             Self::Server => ITERATION_BYTES,
         }
     }
