@@ -466,7 +466,10 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
                 Some(Next::Event(event)) => return Some(event),
                 // Input that was buffered earlier, for example while reading was paused.
                 Some(Next::Input(conn, kept)) => {
-                    self.resume_receiving(conn);
+                    // Which receive comes next depends on whether this input ends in a large value.
+                    if !self.sockets.report_kept_or_end(conn) {
+                        self.to_receive.push(conn);
+                    }
                     return Some(kept.into_event(conn, &mut self.kept));
                 }
                 None => {}

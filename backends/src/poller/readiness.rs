@@ -13,7 +13,8 @@ mod listeners;
 
 use super::ListenSocket;
 use super::sockets::{
-    AcceptPause, Conn, NO_CONN_SLOT, Next, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVE_BYTES, Sockets,
+    AcceptPause, Conn, NO_CONN_SLOT, Next, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVE_BYTES, Socket,
+    Sockets,
 };
 use super::threads::SystemPoller;
 use crate::sys::ready::{Interest, Ready};
@@ -124,10 +125,8 @@ enum Processed {
         len: usize,
         has_more: bool,
     },
-    /// A further part of a large value has arrived.
-    Part(ConnId),
-    /// The large value that the engine waits for is complete.
-    Value(ConnId, Vec<u8>),
+    /// A large value is complete, and more input follows it.
+    MoreAfterValue,
 }
 
 impl<S: ReadySource> Readiness<S> {
@@ -219,59 +218,66 @@ impl<S: ReadySource> Readiness<S> {
             return Processed::Nothing;
         }
 
+        if conn.fill.is_some() {
+            return self.receive_value(id);
+        }
+
         let iteration = &mut self.sockets.iteration;
-        let wanted = match &conn.fill {
-            Some(fill) => fill.next_step(),
-            None if std::mem::take(&mut conn.expects_large_value) => {
-                conn.allowance.left(iteration).min(SMALL_RECEIVE_BYTES)
-            }
-            None => conn.allowance.left(iteration).min(RECEIVE_BUFFER_BYTES),
-        };
+        let mut wanted = conn.allowance.left(iteration).min(RECEIVE_BUFFER_BYTES);
         if wanted == 0 {
             return Processed::Nothing;
         }
+        if std::mem::take(&mut conn.expects_large_value) {
+            wanted = wanted.min(SMALL_RECEIVE_BYTES);
+        }
 
         self.calls.syscalls += 1;
-        let received = match &mut conn.fill {
-            Some(fill) => socket::recv_behind(conn.fd.as_fd(), &mut fill.buffer, wanted),
-            None => socket::recv(conn.fd.as_fd(), &mut self.receive_buffer[..wanted]),
-        };
-
-        match received {
-            // A send has failed earlier, and the connection was kept only to read its last input.
-            Ok(0) if conn.fault.is_some() => self.end_connection(id),
-            Ok(0) => {
-                self.sockets.report_end_of_input(id);
-                // A socket at the end of its stream stays readable, so stop watching it.
-                self.update_interest(id);
-            }
+        match socket::recv(conn.fd.as_fd(), &mut self.receive_buffer[..wanted]) {
+            Ok(0) => self.on_end_of_input(id),
             Ok(len) => {
-                let Some(fill) = &conn.fill else {
-                    conn.allowance.spend(iteration, len);
-                    match conn.allowance.share {
-                        Share::Client => iteration.add(len),
-                        Share::Server if conn.allowance.left(iteration) > 0 => {}
-                        Share::Server => self.busy_servers.push(Ready {
-                            token: id.to_bits(),
-                            can: Interest::READ,
-                        }),
-                    }
-                    return Processed::Bytes {
-                        conn: id,
-                        len,
-                        has_more: len == wanted,
-                    };
-                };
-                iteration.add(fill.cost(len));
-                return match conn.fill.take_if(|fill| fill.missing() == 0) {
-                    Some(fill) => Processed::Value(id, fill.buffer),
-                    None => Processed::Part(id),
+                conn.allowance.spend(iteration, len);
+                match conn.allowance.share {
+                    Share::Client => iteration.add(len),
+                    Share::Server if conn.allowance.left(iteration) > 0 => {}
+                    Share::Server => self.busy_servers.push(Ready {
+                        token: id.to_bits(),
+                        can: Interest::READ,
+                    }),
+                }
+                return Processed::Bytes {
+                    conn: id,
+                    len,
+                    has_more: len == wanted,
                 };
             }
             Err(fault) if would_block(fault) || is_interrupted(fault) => {}
             Err(fault) => self.fail(id, fault),
         }
         Processed::Nothing
+    }
+
+    /// Receives the next part of a large value.
+    fn receive_value(&mut self, id: ConnId) -> Processed {
+        self.calls.syscalls += 1;
+        match self.sockets.receive_value(id) {
+            Ok(Socket::HasMore) => return Processed::MoreAfterValue,
+            Ok(Socket::Served) => {}
+            Ok(Socket::AtEnd) => self.on_end_of_input(id),
+            Err(fault) if would_block(fault) || is_interrupted(fault) => {}
+            Err(fault) => self.fail(id, fault),
+        }
+        Processed::Nothing
+    }
+
+    fn on_end_of_input(&mut self, id: ConnId) {
+        let conn = self.sockets.table.get(id);
+        if conn.is_some_and(|conn| conn.fault.is_some()) {
+            // A send has failed earlier, and the connection was kept only to read its last input.
+            return self.end_connection(id);
+        }
+        self.sockets.report_end_of_input(id);
+        // A socket at the end of its stream stays readable, so stop watching it.
+        self.update_interest(id);
     }
 
     /// Acts on a ready socket: finishes its connect, or sends queued replies and receives once.
@@ -390,10 +396,7 @@ impl<S: ReadySource> Readiness<S> {
 
 /// The events (read, write) that a connection must be watched for in its current state.
 fn wanted(conn: &Conn) -> Interest {
-    let read = conn.phase == Phase::Open
-        && conn.reading == Reading::On
-        && !conn.is_at_end
-        && !conn.has_kept();
+    let read = conn.phase == Phase::Open && conn.reading == Reading::On && !conn.is_at_end;
     let write = match conn.phase {
         Phase::Connecting => true,
         Phase::Open | Phase::EndOfInput | Phase::Closing => conn.output.unsent > 0,
@@ -550,18 +553,18 @@ impl<S: ReadySource> Poller for Readiness<S> {
             }
 
             let processed = self.process_ready(ready);
-            if matches!(processed, Processed::Bytes { has_more: true, .. }) {
+            if matches!(
+                processed,
+                Processed::Bytes { has_more: true, .. } | Processed::MoreAfterValue
+            ) {
                 // Stay with this connection until it has used its share. It has been sent its output already.
                 self.ready[self.at].can.write = false;
             } else {
                 self.at += 1;
                 self.is_over = self.sockets.iteration.is_full();
             }
-            match processed {
-                Processed::Nothing => {}
-                Processed::Bytes { conn, len, .. } => break (conn, len),
-                Processed::Part(conn) => return Some(Event::Filling { conn }),
-                Processed::Value(conn, buffer) => return Some(Event::Filled { conn, buffer }),
+            if let Processed::Bytes { conn, len, .. } = processed {
+                break (conn, len);
             }
         };
 

@@ -15,7 +15,8 @@ use crate::tls::TlsHost;
 use bytes::{Buf as _, BytesMut};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_seam::poller::{
-    Endpoint, Event, ITERATION_BYTES, Reading, Share, SocketInfo, SocketOptions, SystemError,
+    AFTER_VALUE_BYTES, Endpoint, Event, ITERATION_BYTES, Reading, Share, SocketInfo, SocketOptions,
+    SystemError,
 };
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, AsRawFd};
@@ -351,6 +352,45 @@ impl Sockets {
         Some(missing)
     }
 
+    /// Receives once into the connection's large value, if it has one, and reports the progress.
+    ///
+    /// # Errors
+    /// Those of `recv`, including that the socket is empty.
+    pub(super) fn receive_value(&mut self, id: ConnId) -> Result<Socket, SystemError> {
+        let Some(Conn {
+            fd,
+            fill: Some(fill),
+            undelivered,
+            ..
+        }) = self.table.get_mut(id)
+        else {
+            return Ok(Socket::Served);
+        };
+        let room = fill.buffer.capacity() - fill.buffer.len();
+        let asked = (fill.missing() + AFTER_VALUE_BYTES)
+            .min(room)
+            .min(ITERATION_BYTES);
+        let len = socket::recv_behind(fd.as_fd(), &mut fill.buffer, asked)?;
+        if len == 0 {
+            return Ok(Socket::AtEnd);
+        }
+
+        self.iteration.add(fill.cost(len));
+        if fill.missing() > 0 {
+            self.report(Event::Filling { conn: id });
+            return Ok(Socket::Served);
+        }
+        undelivered.extend_from_slice(&fill.buffer[fill.wanted..]);
+        fill.buffer.truncate(fill.wanted);
+        self.report_kept(id);
+
+        if len == asked && !self.iteration.is_full() {
+            Ok(Socket::HasMore)
+        } else {
+            Ok(Socket::Served)
+        }
+    }
+
     pub(super) fn set_share(&mut self, id: ConnId, share: Share) {
         if let Some(conn) = self.table.get_mut(id) {
             conn.allowance.share = share;
@@ -506,6 +546,16 @@ pub(super) const SMALL_RECEIVE_BYTES: usize = 4 * 1024;
 /// For how many receives a client that has sent a flood or a large value is expected to send more.
 pub(super) const BUSY_RECEIVES: u8 = 16;
 
+/// The state of a socket after [`Sockets::receive_value`].
+pub(super) enum Socket {
+    /// It has had its turn in this iteration.
+    Served,
+    /// Another receive in this iteration is likely to bring more.
+    HasMore,
+    /// The peer has ended its stream.
+    AtEnd,
+}
+
 /// A large value that is received directly into the engine's buffer.
 #[derive(Debug)]
 pub(super) struct Fill {
@@ -532,11 +582,6 @@ impl Fill {
     pub(super) fn take_from(&mut self, undelivered: &mut Vec<u8>) {
         let taken = self.take(undelivered);
         undelivered.drain(..taken);
-    }
-
-    /// The most bytes that the next receive may add.
-    pub(super) fn next_step(&self) -> usize {
-        self.missing().min(ITERATION_BYTES)
     }
 
     /// How much of its iteration a step of `received` bytes has used. The last step counts the whole value, which the

@@ -12,7 +12,7 @@ pub use dovetail_base::Endpoint;
 pub use error::SystemError;
 pub use event::{CertificateUsers, Event, SocketInfo};
 pub use options::{Close, PAUSE_OVERSHOOT_BYTES_MAX, Reading, SocketOptions, Target};
-pub use shares::{CATCH_UP_BYTES, ITERATION_BYTES, Share};
+pub use shares::{AFTER_VALUE_BYTES, CATCH_UP_BYTES, ITERATION_BYTES, Share};
 pub use stats::{CallCounts, PollerStats, ThreadLoad};
 pub use switch::{Layers, OpenOptions, RingFeatures, Switchable};
 pub use wake::Wake;

@@ -8,7 +8,7 @@ use crate::poller::sockets::{BUSY_RECEIVES, Phase, SMALL_RECEIVE_BYTES};
 use crate::sys::ring::{Filled, Lease, Shots};
 use crate::sys::{is_interrupted, is_over, socket, would_block};
 use dovetail_base::ConnId;
-use dovetail_seam::poller::{Event, Reading, Share, SystemError};
+use dovetail_seam::poller::{Event, ITERATION_BYTES, Reading, Share, SystemError};
 use std::os::fd::AsFd;
 
 impl<const MINIMAL: bool> Uring<MINIMAL> {
@@ -28,7 +28,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             // The rest of a large value goes straight into the engine's buffer, without a copy.
             Some(fill) if fill.missing() >= DIRECT_BYTES => {
                 conn.requests.is_filling = true;
-                let step = fill.next_step();
+                let step = fill.missing().min(ITERATION_BYTES);
                 let buffer = std::mem::take(&mut fill.buffer);
                 self.ring.fill(conn.fd.as_fd(), id.to_bits(), buffer, step);
             }
@@ -124,23 +124,18 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             && !conn.requests.is_receiving
             && !conn.has_kept()
             && !self.sockets.iteration.is_full();
-        let Some(fill) = conn.fill.as_mut().filter(|_| may_receive) else {
+        if !may_receive {
             return;
-        };
+        }
 
-        let step = fill.next_step();
         self.ring.count_call();
-        match socket::recv_behind(conn.fd.as_fd(), &mut fill.buffer, step) {
-            // The next receive finds the end of the stream again, and reports it with its error.
-            Ok(0) => {}
-            Err(fault) if would_block(fault) || is_interrupted(fault) => {}
-            Err(fault) => conn.note_fault(fault),
-            Ok(len) => {
-                self.sockets.iteration.add(fill.cost(len));
-                if fill.missing() > 0 {
-                    self.sockets.report(Event::Filling { conn: id });
-                }
-            }
+        // The next receive finds the end of the stream, and reports it with this error.
+        if let Err(fault) = self.sockets.receive_value(id)
+            && !would_block(fault)
+            && !is_interrupted(fault)
+            && let Some(conn) = self.sockets.table.get_mut(id)
+        {
+            conn.note_fault(fault);
         }
     }
 

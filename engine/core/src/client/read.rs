@@ -20,6 +20,7 @@ use dovetail_base::{ConnId, Micros};
 use dovetail_resp::{Parser, ProtocolError, ReplyBuf, Stop};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
+use dovetail_seam::poller::AFTER_VALUE_BYTES;
 
 /// No further slice of a yielded request begins in an iteration after this many nanoseconds.
 const UNFINISHED_NANOS: u64 = 200_000;
@@ -372,7 +373,7 @@ impl Requests {
         // The buffer ends with CRLF, which is no part of the argument.
         let mut arg = buffer;
         arg.truncate(len);
-        // Those two bytes would cost a value of 16 KiB or 1 MiB a whole size class of the allocator.
+        // The spare capacity would cost a value of 16 KiB or 1 MiB a whole size class of the allocator.
         arg.shrink_to_fit();
         partial.parser.supply(Bytes::from(arg));
         self.run_partial(server, id, *partial);
@@ -591,7 +592,10 @@ fn receive_large_arg(
     // The client chooses the length, so the allocation may fail.
     let wanted = len + CRLF_BYTES;
     let mut buffer = Vec::new();
-    if buffer.try_reserve_exact(wanted).is_err() {
+    if buffer
+        .try_reserve_exact(wanted + AFTER_VALUE_BYTES)
+        .is_err()
+    {
         server.log_and_close(
             id,
             log_event::CLIENT_DROPPED,

@@ -13,6 +13,10 @@ pub const ITERATION_BYTES: usize = 512 * 1024;
 /// keeps up also catches up.
 pub const CATCH_UP_BYTES: usize = 2 * ITERATION_BYTES;
 
+/// A buffer for [`fill`](super::Poller::fill) should have this much spare capacity. One receive can then bring the end of
+/// the value and what follows it, such as a TTL, an `EXEC` or the start of the next request.
+pub const AFTER_VALUE_BYTES: usize = 256;
+
 /// How much input a connection may deliver as `Received` in one iteration. A large value is only copied, not executed,
 /// so [`fill`](super::Poller::fill) may advance it by [`ITERATION_BYTES`] in addition, and the start of
 /// the value that `fill` is given no longer counts.

@@ -44,7 +44,10 @@ impl Reader {
             } else if len > LARGE {
                 self.read.extend_from_slice(head);
                 self.is_filling = true;
-                poller.fill(conn, value.to_vec(), len);
+                // Spare capacity lets the poller read beyond the value.
+                let mut buffer = Vec::with_capacity(len + len % 500);
+                buffer.extend_from_slice(value);
+                poller.fill(conn, buffer, len);
                 self.rest.clear();
             } else {
                 break;

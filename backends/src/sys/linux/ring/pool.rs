@@ -71,6 +71,11 @@ impl Pool {
         // Forked children do not need this memory, and sharing it would cost page faults here.
         // SAFETY: the range has just been mapped.
         unsafe { libc::madvise(base.as_ptr().cast(), bytes, libc::MADV_DONTFORK) };
+        if is_incremental {
+            // The kernel walks through the whole pool, so the first 2 MiB of requests would each wait for page faults.
+            // SAFETY: as above.
+            unsafe { libc::madvise(base.as_ptr().cast(), bytes, libc::MADV_POPULATE_WRITE) };
+        }
 
         let buffers = vec![Buffer::default(); usize::from(count)];
         let mut pool = Self {
