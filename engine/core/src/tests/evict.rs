@@ -547,7 +547,8 @@ fn equal_keys_are_evicted_evenly_from_all_databases() {
         assert!(matches!(keyspace.evict(&mut 64), Evicted::Key(_)));
     }
     for index in [0, 3] {
-        assert_eq!(keyspace.db(DbIndex(index)).len(), 50);
+        let left = keyspace.db(DbIndex(index)).len();
+        assert!((40..=60).contains(&left), "{left} keys are left");
     }
 }
 

@@ -127,6 +127,23 @@ impl Ranking {
     }
 }
 
+/// Chooses among databases whose candidates are equally good, in proportion to their keys. If they took turns, writes to a
+/// large database would soon empty a small one.
+#[derive(Default)]
+struct Lottery {
+    /// The evictable keys of the databases so far.
+    keys: u64,
+}
+
+impl Lottery {
+    /// Adds `db`, and returns whether it replaces the winner so far.
+    fn enter(&mut self, db: &Db, among: Among) -> bool {
+        let own = count_among(db.store(), among);
+        self.keys += own;
+        own == self.keys || db.access().bits() % self.keys < own
+    }
+}
+
 pub(super) fn among(scope: Scope) -> Among {
     match scope {
         Scope::AllKeys => Among::All,
@@ -397,17 +414,24 @@ impl Eviction {
     fn find_idle(&self, choice: Choice, dbs: &mut [Db], steps: &mut u32) -> Option<(DbIndex, u64)> {
         let ranking = Ranking::of(choice.entry);
         let mut best = None;
+        let mut lottery = Lottery::default();
         for db in dbs {
             let has_keys = count_among(db.store(), among(choice.scope)) > 0;
             if !has_keys || *self.configured.get(db.index) != Some(choice) {
                 continue;
             }
 
+            if ranking == Ranking::Random {
+                if !lottery.enter(db, among(choice.scope)) {
+                    continue;
+                }
+                best = None;
+            }
+
             let access = self.common.access.tracker(db.touch);
-            // The highest rank is evicted. `bits` is a random number, and `!` makes the earliest expire
-            // time the highest rank.
+            // The highest rank is evicted. `!` makes the earliest expire time the highest rank.
             let rank_of = |entry: &Entry<'_>| match ranking {
-                Ranking::Random => access.bits(),
+                Ranking::Random => 0,
                 Ranking::Ttl => !entry.expire_time().unwrap_or(u64::MAX),
                 Ranking::Recency => access.rank_by_recency(entry),
                 Ranking::Frequency => access.rank_by_frequency(entry),
@@ -470,6 +494,7 @@ impl Eviction {
         steps: &mut u32,
     ) -> Result<(DbIndex, Victim), Evicted> {
         let mut best: Option<(DbIndex, Victim)> = None;
+        let mut tied = Lottery::default();
         let mut is_out_of_steps = false;
         let mut first = None;
         for index in databases_from(self.next_evict_db, dbs.len()) {
@@ -479,14 +504,19 @@ impl Eviction {
             }
             first.get_or_insert(index);
             match db.candidate(steps) {
-                Pick::Victim(victim) if best.is_none_or(|(_, best)| victim.rank > best.rank) => {
-                    best = Some((db.index, victim));
+                Pick::Victim(victim) if best.is_none_or(|(_, best)| victim.rank >= best.rank) => {
+                    if best.is_some_and(|(_, best)| victim.rank > best.rank) {
+                        tied = Lottery::default();
+                    }
+                    if tied.enter(db, db.policy().map_or(Among::All, Policy::among)) {
+                        best = Some((db.index, victim));
+                    }
                 }
                 Pick::OutOfSteps => is_out_of_steps = true,
                 _ => {}
             }
         }
-        // Rotate the database that is tried first: it gets most of the steps, and it wins ties between candidates.
+        // Rotate the database that is tried first, because it gets most of the steps.
         self.next_evict_db = first.map_or(0, |first| (first + 1) % dbs.len());
 
         match best {
