@@ -229,6 +229,39 @@ fn access(keyspace: &mut Keyspace, nth: u64, capacity: usize) -> bool {
 }
 
 #[test]
+fn recently_used_keys_survive_a_change_of_policy() {
+    let has_queues = |policy: &Policy| policy.entry.enters && policy.scope == Scope::AllKeys;
+    for policy in all().filter(has_queues) {
+        let mut keyspace = keyspace_with("lru");
+        let hot_keys =
+            |keyspace: &mut Keyspace| (0..100).filter(|&nth| hit(keyspace, in_first(nth))).count();
+        (0..1000).for_each(|nth| put(&mut keyspace, in_first(nth)));
+        tick(&mut keyspace, 5000);
+        assert_eq!(hot_keys(&mut keyspace), 100);
+
+        tick(&mut keyspace, 10_000);
+        keyspace.set_policy(Some(policy));
+        assert_eq!(evict(&mut keyspace, 750), 750);
+        let left = hot_keys(&mut keyspace);
+        assert!(left >= 95, "{} keeps {left}", policy.entry.name);
+        assert_drains(&mut keyspace, policy);
+    }
+}
+
+#[test]
+fn databases_with_equal_candidates_lose_keys_in_proportion_to_their_sizes() {
+    for name in ["random", "sieve"] {
+        let mut keyspace = keyspace_with(name);
+        (0..1800).for_each(|nth| put(&mut keyspace, in_first(nth)));
+        (0..200).for_each(|nth| put(&mut keyspace, 5 * nth));
+
+        assert_eq!(evict(&mut keyspace, 500), 500);
+        let left = keyspace.db(DbIndex(1)).len();
+        assert!((125..175).contains(&left), "{name} keeps {left}");
+    }
+}
+
+#[test]
 fn arc_and_lirs_have_the_hits_of_the_textbook_in_the_keyspace_too() {
     let trace = skewed(5000, 1);
     // Without a `maxmemory`, LIRS learns the size of the cache at the first eviction.

@@ -18,7 +18,7 @@ pub(super) const SECS_PER_HOUR: u64 = 3600;
 /// The access clock of a key that has been idle for longer than this is converted from seconds to hours.
 pub(super) const RECENT_SECS: u64 = 4 * SECS_PER_HOUR;
 /// Access times are fixed-point numbers of seconds, with this many bits for the fraction.
-const FRACTION_BITS: u32 = 16;
+pub(super) const FRACTION_BITS: u32 = 16;
 /// The initial LFU counter, as in Redis: it protects a new key from immediate eviction.
 const FREQUENCY_INITIAL: u16 = 5;
 const COUNTER_MASK: u16 = 0xff;

@@ -1,6 +1,6 @@
 //! The eviction policy of one database: tells the policy which keys come and go, asks it for the next victim, and removes that key.
 
-use super::access::DbAccess;
+use super::access::{DbAccess, FRACTION_BITS};
 use super::capacity::Capacity;
 use super::cold::may_spill;
 use super::evict::Policy;
@@ -30,6 +30,11 @@ const RUNS_MAX: u32 = 3;
 /// If more refused keys than this wait for their eviction, memory is no longer full.
 const REFUSED_MAX: usize = 4 * NEW_KEYS_AT_ONCE;
 
+/// The number of keys in one run of samples of [`idlest_inherited`].
+const INHERITED_SAMPLES: u32 = 16;
+/// If this many runs find no inherited key, only a few percent of the keys are such, and the policy takes over.
+const INHERITED_RUNS: u32 = 8;
+
 /// The eviction policy of one database, with its state.
 pub(super) struct Evictor {
     /// In a cell, because a read reports its hit through a shared reference.
@@ -43,6 +48,9 @@ pub(super) struct Evictor {
     next_samples: [Cell<u64>; 2],
     /// Set after a change of eviction policy, until all existing keys are registered with the new policy.
     has_unregistered_keys: bool,
+    /// The second in which the policy began, while many keys have not been used since. These *inherited* keys enter in the
+    /// order of the table, so only their access clocks tell the hot ones from the cold ones.
+    inherited_before: Option<u64>,
     /// The new keys that the policy has not admitted, as they were then. They are the next victims.
     refused: VecDeque<Candidate>,
     /// Set if the last victim that was offered is the first refused key. `candidate` then waits for its turn.
@@ -117,6 +125,11 @@ impl Evictor {
             }
         });
         self.has_unregistered_keys = !is_done;
+
+        // A policy that samples keys, or orders them by their clocks, now has all that there is to know.
+        if is_done && (!self.enters || self.opened_as.entry.touch == Touch::FineClock) {
+            self.inherited_before = None;
+        }
     }
 
     /// Asks the policy to admit a new key. The key then enters, or waits for its eviction.
@@ -360,6 +373,26 @@ fn unused_victim(
     None
 }
 
+/// The least recently used of some random `keys`, if its last use was before the second `before`.
+#[cold]
+fn idlest_inherited(keys: &mut EvictableKeys<'_>, before: u64, steps: &mut u32) -> Option<Victim> {
+    (0..INHERITED_RUNS).find_map(|_| {
+        let mut idlest = None;
+        let mut oldest = before << FRACTION_BITS;
+        keys.sample_run(
+            INHERITED_SAMPLES,
+            &mut |Candidate { key, clock, .. }| {
+                if clock < oldest {
+                    oldest = clock;
+                    idlest = Some(Victim { key, rank: !clock });
+                }
+            },
+        );
+        *steps = steps.saturating_sub(INHERITED_SAMPLES);
+        idlest
+    })
+}
+
 /// Picks a random one of `keys`, without asking the policy.
 fn pick_at_random(keys: &mut EvictableKeys<'_>) -> Pick {
     match keys.sample() {
@@ -445,6 +478,7 @@ impl Db {
 
         // An empty store has no keys to register: its records get their eviction data when they are created.
         let has_unregistered_keys = self.store().segments() > 0;
+        let inherited_before = (!self.is_empty()).then(|| self.common.access.now_secs());
         let evictor = policy.map(|policy| Evictor {
             policy: RefCell::new((policy.entry.open)(policy.settings)),
             opened_as: policy,
@@ -452,6 +486,8 @@ impl Db {
             candidate: None,
             next_samples: [1, 2].map(|n| Cell::new(policy.settings.seed ^ n)),
             has_unregistered_keys,
+            // A value that is spilled too early comes back with its next use.
+            inherited_before: inherited_before.filter(|_| !policy.spills),
             refused: VecDeque::new(),
             offers_refused: false,
             is_full: false,
@@ -627,6 +663,12 @@ impl Db {
             let previous = &mut evictor.candidate;
             if let Some(victim) = unused_victim(previous, chooser, &mut keys, evictor.enters) {
                 return Pick::Victim(victim);
+            }
+            if let Some(before) = evictor.inherited_before {
+                match idlest_inherited(&mut keys, before, steps) {
+                    Some(victim) => return Pick::Victim(victim),
+                    None => evictor.inherited_before = None,
+                }
             }
             // A new policy can choose only when it knows all keys.
             if evictor.has_unregistered_keys {
