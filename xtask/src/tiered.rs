@@ -59,6 +59,7 @@ const LEFT_OUT: &[(&str, &str, &str)] = &[
         "evicting::",
         "these tests expect values to fill the memory, and their keys to be evicted",
     ),
+    ("process", "memory::buffers::", MEASURES_MEMORY),
     ("process", "memory::idle::", MEASURES_MEMORY),
     ("process", "memory::limits::", MEASURES_MEMORY),
     ("search", "a_scan_waits_while_memory_is_full", FILLS_MEMORY),

@@ -65,6 +65,8 @@ struct Peer {
     received: Vec<u8>,
     /// If set, the peer reads nothing, and this many bytes wait for it.
     unread_bytes: Option<usize>,
+    /// The buffers of those bytes, which a poller keeps.
+    unread: Vec<ReplyBuf>,
     closed: Option<Close>,
 }
 
@@ -122,6 +124,7 @@ impl Rig {
             filling: None,
             received: Vec::new(),
             unread_bytes: None,
+            unread: Vec::new(),
             closed: None,
         });
         id
@@ -219,6 +222,11 @@ impl Rig {
     /// Ends the iteration. Then the connections are gone that the engine has closed.
     fn end_iteration(&mut self) {
         let before: Vec<bool> = self.peers.iter().map(|p| p.closed.is_some()).collect();
+        for peer in &mut self.peers {
+            if peer.closed.is_some() || peer.unread_bytes.unwrap_or(0) == 0 {
+                peer.unread.clear();
+            }
+        }
         self.engine.end_iteration(self.now(), &mut self.out);
         let peers = &mut self.peers;
         self.engine
@@ -229,7 +237,10 @@ impl Rig {
                     "nothing is sent to a closed connection"
                 );
                 match &mut peer.unread_bytes {
-                    Some(waiting) => *waiting += reply.len(),
+                    Some(waiting) => {
+                        *waiting += reply.len();
+                        peer.unread.push(std::mem::take(reply));
+                    }
                     None => peer.received.extend(reply.to_vec()),
                 }
                 reply.clear(usize::MAX);

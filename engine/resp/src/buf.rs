@@ -7,9 +7,11 @@
 //! *cut*: it drops all further output, and its connection must be closed. So a command can write a reply of any
 //! length without using up memory.
 
+use crate::meter::{Charge, Loan, OutputMemory, allocated_bytes};
 use bytes::Bytes;
 use std::io::IoSlice;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The unsent replies of one connection, in order.
 #[derive(Debug)]
@@ -19,12 +21,16 @@ pub struct ReplyBuf {
     spliced: usize,
     /// The size limit in bytes; 0 once the output has exceeded the limit, after which all output is dropped.
     most: usize,
+    /// Set while a meter counts this buffer.
+    charge: Option<Box<Charge>>,
 }
 
 #[derive(Debug)]
 struct Splice {
     at: usize,
     piece: Bytes,
+    /// Set once a meter counts the piece.
+    loan: Option<Arc<Loan>>,
 }
 
 impl Default for ReplyBuf {
@@ -42,6 +48,7 @@ impl ReplyBuf {
             splices: Vec::new(),
             spliced: 0,
             most: usize::MAX,
+            charge: None,
         }
     }
 
@@ -98,8 +105,8 @@ impl ReplyBuf {
             self.most = 0;
             return false;
         }
-        // Double the capacity, as any vector does, but stay within the limit.
-        let capacity = needed.max(2 * self.bytes.capacity()).min(self.most);
+        // Double the capacity, as any vector does, and fill the allocator's block, but stay within the limit.
+        let capacity = allocated_bytes(needed.max(2 * self.bytes.capacity())).min(self.most);
         self.bytes.reserve_exact(capacity - self.bytes.len());
         true
     }
@@ -173,6 +180,7 @@ impl ReplyBuf {
             self.splices.push(Splice {
                 at: self.bytes.len(),
                 piece,
+                loan: None,
             });
         }
     }
@@ -210,19 +218,41 @@ impl ReplyBuf {
         self.splices
             .extend(other.splices.drain(..).map(|splice| Splice {
                 at: splice.at + base,
-                piece: splice.piece,
+                ..splice
             }));
+
+        if let Some(charge) = other.charge.take().or_else(|| self.charge.take()) {
+            self.set_charge(charge);
+        }
+    }
+
+    /// Lets `charge` count this buffer at its present size, in place of any earlier charge.
+    pub(crate) fn set_charge(&mut self, mut charge: Box<Charge>) {
+        charge.set(OutputMemory {
+            own: allocated_bytes(self.capacity()) + self.splices.capacity() * size_of::<Splice>(),
+            shared: self.spliced,
+        });
+        self.charge = Some(charge);
+    }
+
+    /// Gives a loan to each shared piece that has none.
+    pub(crate) fn add_loans(&mut self, mut loan_of: impl FnMut(&Bytes) -> Arc<Loan>) {
+        for Splice { piece, loan, .. } in &mut self.splices {
+            loan.get_or_insert_with(|| loan_of(piece));
+        }
     }
 
     /// Appends all of `other`, and leaves it unchanged.
     pub fn append_copy(&mut self, other: &Self) {
         self.check_end();
         let base = self.bytes.len();
+        self.reserve(other.bytes.len());
         self.bytes.extend_from_slice(&other.bytes);
         self.spliced += other.spliced;
         self.splices.extend(other.splices.iter().map(|s| Splice {
             at: s.at + base,
             piece: s.piece.clone(),
+            loan: s.loan.clone(),
         }));
     }
 
@@ -236,6 +266,7 @@ impl ReplyBuf {
         }
         self.splices.clear();
         self.spliced = 0;
+        self.charge = None;
     }
 
     /// Removes everything that was appended after `mark`, to take a reply back.
@@ -265,6 +296,7 @@ impl ReplyBuf {
             splices,
             spliced,
             most: self.most,
+            charge: None,
         };
         self.check_end();
         rest

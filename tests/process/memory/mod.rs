@@ -1,5 +1,6 @@
 //! Tests that memory comes back after a burst, and that all that a client can allocate counts against a limit.
 
+mod buffers;
 mod idle;
 mod limits;
 

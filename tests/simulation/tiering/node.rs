@@ -79,6 +79,8 @@ struct FullSocket {
     /// The bytes that the kernel takes.
     capacity: usize,
     given: usize,
+    /// The replies that did not fit completely, which a poller keeps.
+    kept: Vec<ReplyBuf>,
 }
 
 impl FullSocket {
@@ -278,6 +280,7 @@ impl Node {
     pub(super) fn close(&mut self, conn: ConnId) {
         if let Some(bytes) = self.received.remove(&conn) {
             self.last_closed = Some((conn, bytes));
+            self.meter.measure(|| drop(self.full_sockets.remove(&conn)));
             let result = Ok(());
             self.event(Event::Closed { conn, result });
         }
@@ -320,14 +323,20 @@ impl Node {
 
     /// Lets the socket of `conn` take only `capacity` more bytes.
     pub(super) fn stop_reading(&mut self, conn: ConnId, capacity: usize) {
-        self.full_sockets
-            .insert(conn, FullSocket { capacity, given: 0 });
+        self.full_sockets.insert(
+            conn,
+            FullSocket {
+                capacity,
+                given: 0,
+                kept: Vec::new(),
+            },
+        );
     }
 
     /// Ends [`Self::stop_reading`].
     pub(super) fn resume_reading(&mut self, conn: ConnId) {
         let unsent = self.unsent(conn);
-        self.full_sockets.remove(&conn);
+        self.meter.measure(|| drop(self.full_sockets.remove(&conn)));
         if self.closing.contains(&conn) {
             self.close(conn);
         } else if unsent > 0 {
@@ -412,6 +421,9 @@ impl Node {
                     }
                     let unsent = self.full_sockets.get_mut(&conn).map_or(0, |socket| {
                         socket.given += reply.len();
+                        if socket.unsent() > 0 {
+                            socket.kept.push(std::mem::take(reply));
+                        }
                         socket.unsent()
                     });
                     reply.clear(0);

@@ -199,7 +199,10 @@ fn getrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let text = text_of(entry)?;
         let part = part_between(start, end, text.as_bytes().len());
         match text {
-            StringRef::Shared(bytes) => reply.bulk_shared(&bytes.slice(part)),
+            // A shared part keeps the whole string in memory until it is sent, but counts only with its own length.
+            StringRef::Shared(bytes) if part.len() > bytes.len() / 2 => {
+                reply.bulk_shared(&bytes.slice(part));
+            }
             _ => reply.bulk(&text.as_bytes()[part]),
         }
         Ok(())

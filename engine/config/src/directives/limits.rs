@@ -48,10 +48,10 @@ group! {
         /// Maximum total memory for client buffers, in bytes or as a percentage of maxmemory; 0 means no
         /// limit. Above it, the server disconnects the clients with the largest buffers first. These buffers
         /// do not count toward maxmemory, so `auto` limits them to keep the system from killing the server.
-        /// It always allows half of the memory above maxmemory (or a quarter of all memory without
-        /// maxmemory), and more while the dataset is small. Typical clients need less: 50 clients that each
-        /// read 10 MB at a time used 200 MB. Large values that clients are reading do not count, because they
-        /// are shared with the dataset.
+        /// It allows half of the memory above maxmemory (or a quarter of all memory without maxmemory): more
+        /// while the dataset is small, and down to half as much while other buffers are large. Typical
+        /// clients need less: 50 clients that each read 10 MB at a time used 200 MB. With `auto`, a large
+        /// value or message counts once, however many clients are reading it.
         maxmemory_clients: MemoryOrPercent = MemoryOrPercent::Auto(0),
         "maxmemory-clients", Kind::MemoryOrPercent, Mutable, Live;
 

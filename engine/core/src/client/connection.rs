@@ -10,7 +10,7 @@ use super::session::{Session, SessionFlags};
 use super::streamed_reply::Streaming;
 
 use dovetail_base::{ConnId, Endpoint, Micros};
-use dovetail_resp::ReplyBuf;
+use dovetail_resp::{OutputAccount, OutputMemory, ReplyBuf};
 use dovetail_seam::poller::SocketInfo;
 
 /// Output shorter than this is checked against `client-output-buffer-limit` only if it cannot be sent at once.
@@ -37,8 +37,10 @@ pub(crate) struct Conn {
     pub(super) output: ReplyBuf,
     /// The settings and statistics of the client.
     pub(super) session: Session,
-    /// The part of `unsent` that may be shared with the dataset.
-    pub(super) unsent_shared: usize,
+    /// Counts the buffers that the poller keeps for this connection.
+    pub(super) account: OutputAccount,
+    /// What `account` showed when the poller last reported `unsent` bytes.
+    pub(super) queued: OutputMemory,
     /// Since when the output has exceeded the soft limit of `client-output-buffer-limit`; `NEVER` if it does not.
     pub(super) over_soft_limit_since: Micros,
     /// The memory of this connection as it is currently included in `MemoryTotals`.
@@ -58,7 +60,8 @@ impl Conn {
             output: ReplyBuf::new(),
             delayed: DelayedReplies::default(),
             unsent: 0,
-            unsent_shared: 0,
+            account: OutputAccount::default(),
+            queued: OutputMemory::default(),
             over_soft_limit_since: Micros::NEVER,
             has_replies: false,
             closing: false,

@@ -102,6 +102,9 @@ fn evict_clients(server: &mut ServerState) {
         log_eviction(server, id);
         server.stats.add(Counter::EvictedClients, 1);
         server.clients.close_now(id);
+
+        // The shared pieces of this client no longer lower the limit.
+        server.outputs.limit.bytes = present_limit(server).max(server.outputs.limit.bytes);
         if !is_exceeded(server) {
             return;
         }
@@ -139,14 +142,18 @@ fn present_limit(server: &mut ServerState) -> usize {
     }
     let mut limit = bytes.max(LIMIT_MIN);
     if is_limit_automatic(&server.config) {
-        // While the dataset is small, clients may also use the memory that is meant for the dataset.
-        let most = match maxmemory {
-            0 => bytes.saturating_mul(3),
-            _ => maxmemory.saturating_add(bytes),
+        // While the dataset is small, clients may also use the memory that is meant for the dataset. While other buffers
+        // are large, such as that of a slow replica, clients give up to half of their share to them.
+        let (least, most) = match maxmemory {
+            0 => (limit, bytes.saturating_mul(3)),
+            _ => (limit / 2, maxmemory.saturating_add(bytes)),
         };
+        // Shared pieces belong to no single client, so they lower the limit for all.
+        let least = least.saturating_sub(server.clients.evictable_pieces() as u64);
+
         let clients = server.clients.memory_beyond_data() as u64;
         let others = server.host.used_memory().saturating_sub(clients);
-        limit = limit.max(most.saturating_sub(others));
+        limit = least.max(most.saturating_sub(others));
     }
     usize::try_from(limit).unwrap_or(usize::MAX)
 }

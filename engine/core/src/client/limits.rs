@@ -31,6 +31,7 @@ pub(crate) fn on_stalled(server: &mut ServerState, id: ConnId, unsent: usize) {
             conn.session.last_active = server.now.monotonic;
         }
         conn.unsent = unsent;
+        conn.queued = conn.account.memory();
     }
     server.clients.update_memory(id);
     check_output_limit(server, id);

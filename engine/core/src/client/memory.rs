@@ -1,13 +1,16 @@
 //! Memory of client connections: totals that are updated when a connection's buffers change.
 //!
 //! Shape: each connection stores its last measured [`ClientMemory`], and the totals are the sums of these. Replies
-//! of the current iteration and empty buffers kept for reuse are counted separately.
+//! of the current iteration and empty buffers kept for reuse are counted separately. Output that the poller keeps, and
+//! pieces that connections share, are counted by an [`OutputMeter`], because only it learns when they are freed.
 //! Cost: an update is O(1). Connections are sorted by their memory only when some must be closed.
 
 use super::connection::Conn;
 use super::session::SessionFlags;
+use super::streamed_reply::Streaming;
 use super::table::Clients;
 use dovetail_base::ConnId;
+use dovetail_resp::{OutputMemory, OutputMeter, ReplyBuf};
 use std::cmp::Reverse;
 
 /// Connections with any of these flags are not closed because of `maxmemory-clients`. Replicas have a limit
@@ -20,8 +23,10 @@ pub(super) const EXEMPT: SessionFlags =
 pub(crate) struct ClientMemory {
     /// Bytes of its buffers and state, without the replies of the current iteration.
     pub(super) kept: usize,
-    /// The part of `kept` that may be shared with the dataset.
+    /// The part of `kept` that may be shared with the dataset, the backlog or other connections.
     pub(super) shared: usize,
+    /// The part of `kept` that the meter or the backlog counts too. It includes `shared`.
+    metered: usize,
     /// The part of `kept` that counts towards `maxmemory`, like data: subscriptions, and commands queued by MULTI.
     pub(super) as_data: usize,
     /// Whether the connection will be closed at the end of the iteration.
@@ -31,8 +36,7 @@ pub(crate) struct ClientMemory {
 }
 
 impl ClientMemory {
-    /// The bytes of this connection that count towards `maxmemory-clients auto`: all but the values that it shares
-    /// with the dataset. 0 if the connection is exempt from eviction.
+    /// The bytes that only this connection has. 0 if it is exempt from eviction.
     fn beyond_data(&self) -> usize {
         if self.evictable {
             self.kept.saturating_sub(self.shared)
@@ -45,8 +49,16 @@ impl ClientMemory {
 /// Totals of all connections.
 #[derive(Debug, Default)]
 pub(super) struct MemoryTotals {
+    /// Counts the output of clients.
+    output: OutputMeter,
+    /// Counts the output of outbound connections and of the cluster bus.
+    pub(super) server_output: OutputMeter,
     kept: usize,
-    shared: usize,
+    metered: usize,
+    /// The shared bytes of the connections that `maxmemory-clients` may close.
+    evictable_shared: usize,
+    /// The shared bytes of the connections that are being closed.
+    closing_shared: usize,
     as_data: usize,
     /// The part of `kept` that belongs to connections that are being closed. `maxmemory-clients` does not
     /// count it.
@@ -62,11 +74,13 @@ pub(super) struct MemoryTotals {
 impl MemoryTotals {
     fn add(&mut self, memory: ClientMemory) {
         debug_assert!(
-            memory.shared + memory.as_data <= memory.kept,
+            memory.metered + memory.as_data <= memory.kept,
             "parts of a connection's memory are larger than the whole: {memory:?}"
         );
         self.kept += memory.kept;
-        self.shared += memory.shared;
+        self.metered += memory.metered;
+        self.evictable_shared += if memory.evictable { memory.shared } else { 0 };
+        self.closing_shared += if memory.closing { memory.shared } else { 0 };
         self.as_data += memory.as_data;
         self.closing += if memory.closing { memory.kept } else { 0 };
         self.beyond_data += memory.beyond_data();
@@ -78,10 +92,18 @@ impl MemoryTotals {
             "the memory of a connection is subtracted twice"
         );
         self.kept -= memory.kept;
-        self.shared -= memory.shared;
+        self.metered -= memory.metered;
+        self.evictable_shared -= if memory.evictable { memory.shared } else { 0 };
+        self.closing_shared -= if memory.closing { memory.shared } else { 0 };
         self.as_data -= memory.as_data;
         self.closing -= if memory.closing { memory.kept } else { 0 };
         self.beyond_data -= memory.beyond_data();
+    }
+
+    /// Frees the memory that a burst of large replies has left in the meters.
+    pub(super) fn trim(&mut self) {
+        self.output.trim();
+        self.server_output.trim();
     }
 
     /// Counts a new connection.
@@ -102,17 +124,24 @@ impl MemoryTotals {
     }
 }
 
+/// Like `Clients::get_mut`, but leaves the totals free to be borrowed.
+fn find_mut<'a>(
+    rows: &'a mut [Option<Box<Conn>>],
+    detached: &'a mut [Box<Conn>],
+    id: ConnId,
+) -> Option<&'a mut Conn> {
+    let row = rows.get_mut(id.index()).and_then(Option::as_mut);
+    let mut conns = row.into_iter().chain(detached);
+    conns.find(|conn| conn.id == id).map(Box::as_mut)
+}
+
 impl Clients {
     /// Updates the totals after a change of the connection's buffers or state: incomplete requests, delayed
     /// or unsent replies, a transaction, subscriptions, watched keys, arguments of a blocking command, or
     /// flags that protect it from being closed.
     pub(crate) fn update_memory(&mut self, id: ConnId) {
-        let conn = match self.rows.get_mut(id.index()) {
-            Some(Some(conn)) if conn.id == id => conn,
-            _ => match self.detached.iter_mut().find(|conn| conn.id == id) {
-                Some(conn) => conn,
-                None => return,
-            },
+        let Some(conn) = find_mut(&mut self.rows, &mut self.detached, id) else {
+            return;
         };
         let memory = conn.measure_memory();
         if memory != conn.counted_memory {
@@ -135,17 +164,54 @@ impl Clients {
         self.totals.replies
     }
 
-    /// The client memory that does not count towards `maxmemory`: buffers, in use or kept for reuse. Excludes parts
-    /// shared with the dataset, subscriptions and queued transactions, because a client could add any amount of them.
+    /// The client memory that does not count towards `maxmemory`: buffers, in use or kept for reuse, and the values and
+    /// messages that are being sent. Excludes subscriptions and queued transactions, which count as data.
     #[must_use]
     #[inline]
     pub(crate) fn transient_memory(&self) -> usize {
         let totals = &self.totals;
-        totals.kept.saturating_sub(totals.shared + totals.as_data) + totals.replies + totals.spare
+        let unmetered = totals.kept.saturating_sub(totals.metered + totals.as_data);
+        unmetered + totals.output.memory().sum() + totals.replies + totals.spare
     }
 
-    /// The bytes in the unsent output of a connection that [`Self::transient_memory`] leaves out, because they are
-    /// shared.
+    /// The memory of the unsent output of outbound connections and of the cluster bus.
+    #[must_use]
+    #[inline]
+    pub(crate) fn server_output_memory(&self) -> usize {
+        self.totals.server_output.memory().sum()
+    }
+
+    /// Counts the shared pieces of `output`, which is meant for `id`, as client memory until they are sent.
+    #[inline]
+    pub(crate) fn lend_pieces(&mut self, id: ConnId, output: &mut ReplyBuf) {
+        // A replica gets blocks of the backlog, which counts them itself.
+        if output.spliced() > 0 && !self.has_flag(id, SessionFlags::REPLICA) {
+            self.totals.output.lend(output);
+        }
+    }
+
+    /// Counts `output` for the connection `id`, which must exist, until the poller frees it. Returns the connection.
+    #[cold]
+    pub(super) fn charge_output(&mut self, id: ConnId, output: &mut ReplyBuf) -> &mut Conn {
+        self.lend_pieces(id, output);
+
+        let conn = find_mut(&mut self.rows, &mut self.detached, id).expect("the connection exists");
+        self.totals.output.charge(output, &mut conn.account);
+        conn
+    }
+
+    /// About how many bytes of shared pieces would stop counting if all evictable connections were closed. Pieces of
+    /// connections that are being closed are taken for freed, or further clients would be closed because of them.
+    #[must_use]
+    #[inline]
+    pub(super) fn evictable_pieces(&self) -> usize {
+        let totals = &self.totals;
+        let lent = totals.output.memory().shared;
+        lent.saturating_sub(totals.closing_shared)
+            .min(totals.evictable_shared)
+    }
+
+    /// The bytes of the shared pieces in the unsent output of a connection.
     #[must_use]
     pub(crate) fn shared_memory_of(&self, id: ConnId) -> usize {
         self.get(id).map_or(0, |conn| conn.counted_memory.shared)
@@ -207,15 +273,16 @@ impl Clients {
     }
 
     /// The connections that `maxmemory-clients` may close, largest first; among equals, oldest first. With
-    /// `beyond_data`, memory that is shared with the dataset is left out.
+    /// `beyond_data`, the shared pieces of a connection count with no more than those of all connections take.
     #[must_use]
     pub(crate) fn heaviest(&self, beyond_data: bool) -> Vec<ConnId> {
+        let pieces = self.evictable_pieces();
         let evictable = self.all().filter(|conn| conn.counted_memory.evictable);
         let mut sorted: Vec<_> = evictable
             .map(|conn| {
                 let memory = conn.counted_memory;
                 let bytes = if beyond_data {
-                    memory.beyond_data()
+                    memory.beyond_data() + memory.shared.min(pieces)
                 } else {
                     memory.kept
                 };
@@ -233,7 +300,7 @@ impl Clients {
     /// When a total is wrong.
     pub(super) fn check_memory(&self, spare_bytes: usize) {
         let mut kept = 0;
-        let mut shared = 0;
+        let mut metered = 0;
         let mut as_data = 0;
         let mut closing = 0;
         let mut beyond_data = 0;
@@ -245,7 +312,7 @@ impl Clients {
                 conn.id
             );
             kept += conn.counted_memory.kept;
-            shared += conn.counted_memory.shared;
+            metered += conn.counted_memory.metered;
             as_data += conn.counted_memory.as_data;
             beyond_data += conn.counted_memory.beyond_data();
             if conn.counted_memory.closing {
@@ -254,8 +321,8 @@ impl Clients {
         }
 
         let totals = &self.totals;
-        let sums = (totals.kept, totals.shared, totals.as_data, totals.closing);
-        assert_eq!(sums, (kept, shared, as_data, closing), "the totals");
+        let sums = (totals.kept, totals.metered, totals.as_data, totals.closing);
+        assert_eq!(sums, (kept, metered, as_data, closing), "the totals");
         assert_eq!(totals.beyond_data, beyond_data, "what maxmemory lacks");
         assert_eq!(totals.spare, spare_bytes, "the size of the spare buffers");
     }
@@ -271,14 +338,22 @@ impl Conn {
         let multi = session.transaction().multi();
         let queue_bytes = multi.map_or(0, |multi| multi.memory());
 
+        let queued = match self.unsent {
+            0 => OutputMemory::default(),
+            _ => self.queued,
+        };
+        let shared =
+            queued.shared + self.delayed.spliced() + streaming.map_or(0, Streaming::spliced);
+
         ClientMemory {
             kept: size_of::<Self>()
                 + self.input.memory()
                 + delayed
-                + self.unsent
-                + streaming.map_or(0, |streaming| streaming.memory(self.unsent))
+                + self.unsent.max(queued.sum())
+                + streaming.map_or(0, Streaming::memory)
                 + session.memory(),
-            shared: self.delayed.spliced() + self.unsent_shared.min(self.unsent),
+            shared,
+            metered: queued.own + shared,
             as_data: queue_bytes + session.subscriptions().memory(),
             closing,
             evictable: !closing && !session.flags.intersects(EXEMPT),

@@ -135,6 +135,8 @@ impl ServerState {
             self.keep_spare_buffer(output);
             return;
         }
+
+        self.clients.lend_pieces(id, &mut output);
         if let Some(conn) = self.clients.conn_to_write_to(id) {
             // Messages may have been written to the connection while its buffer was taken: they follow the replies.
             let before = conn.output.capacity();

@@ -10,7 +10,7 @@ use crate::server_state::ServerState;
 use crate::stats::{Counter, Gauge, RequestTimes};
 use dovetail_base::{ConnId, Micros};
 use dovetail_quorum::Rule;
-use dovetail_resp::ReplyBuf;
+use dovetail_resp::{OutputAccount, ReplyBuf};
 use dovetail_seam::machine::Machine as _;
 
 /// The error for a write that too few replicas have acknowledged.
@@ -276,10 +276,7 @@ pub(crate) fn send_all_replies(
 ) {
     // `None` if no reply of this iteration can be delayed.
     let round = prepare_delays(server);
-    server.outbound.send_output(send);
-    if let Some(bus) = &mut server.cluster {
-        bus.drain_replies(send);
-    }
+    send_to_servers(server, send);
 
     if !server.outputs.delayed.is_empty() {
         send_delayed_replies(server, send);
@@ -294,6 +291,24 @@ pub(crate) fn send_all_replies(
     );
     server.clients.with_replies = ids;
     server.clients.forget_replies();
+}
+
+/// Gives the output of outbound connections and of the cluster bus to the poller.
+#[inline]
+fn send_to_servers(server: &mut ServerState, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
+    let meter = &mut server.clients.totals.server_output;
+    // Each of these features limits its own output, so nobody reads the account.
+    let mut account = OutputAccount::default();
+    let mut send_metered = |id, output: &mut ReplyBuf| {
+        meter.lend(output);
+        meter.charge(output, &mut account);
+        send(id, output)
+    };
+
+    server.outbound.send_output(&mut send_metered);
+    if let Some(bus) = &mut server.cluster {
+        bus.drain_replies(&mut send_metered);
+    }
 }
 
 /// Gives this iteration's replies of one connection to the poller, or delays them. `round` is the
@@ -345,11 +360,17 @@ fn send_replies(
     mut output: ReplyBuf,
     send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize,
 ) {
-    let Some(conn) = server.clients.get_mut(id) else {
+    let Some(mut conn) = server.clients.get_mut(id) else {
         return;
     };
 
+    // The socket nearly always takes a short reply at once. If not, it counts by its length, and so does a snapshot.
     let bytes = output.len();
+    let may_be_kept = conn.unsent > 0 || bytes > OUTPUT_UNCHECKED_BYTES;
+    if may_be_kept && !is_sending_snapshot_to(&server.replication, id) {
+        conn = server.clients.charge_output(id, &mut output);
+    }
+
     conn.session.bytes_out += bytes as u64;
     let is_replica = conn.session.flags.intersects(SessionFlags::REPLICA);
     if is_replica {
@@ -360,7 +381,6 @@ fn send_replies(
     server.stats.raise(Gauge::RecentMaxOutput, bytes as u64);
 
     let was_unsent = conn.unsent;
-    let shared = output.spliced();
     conn.unsent = send(id, &mut output);
     debug_assert!(
         conn.unsent <= was_unsent + bytes,
@@ -376,15 +396,7 @@ fn send_replies(
             server.clients.update_memory(id);
         }
     } else {
-        // The poller has kept a part. Track how much of that shares its memory with the dataset.
-        if is_replica && is_sending_snapshot_to(&server.replication, id) {
-            // A snapshot shares no memory with the dataset.
-            conn.unsent_shared = 0;
-        } else if was_unsent > 0 {
-            conn.unsent_shared += shared;
-        } else {
-            conn.unsent_shared = shared;
-        }
+        conn.queued = conn.account.memory();
         server.clients.update_memory(id);
         check_output_limit(server, id);
     }

@@ -33,21 +33,19 @@ pub(super) struct Streaming {
     rest: Option<StreamedReply>,
     /// The memory of `rest` in bytes, as of the last slice.
     rest_memory: usize,
-    /// The memory of the last slice in bytes. The poller keeps all of it until its last byte is sent.
-    slice_memory: usize,
     /// The pub/sub, invalidation and MONITOR messages that follow the reply.
     held: ReplyBuf,
 }
 
 impl Streaming {
-    /// The bytes of memory that it keeps, apart from the `unsent` bytes of its connection. Memory that is not counted for the
-    /// connection would count as data, and so cause `OOM` errors for other clients.
-    pub(super) fn memory(&self, unsent: usize) -> usize {
-        let sent_part = match unsent {
-            0 => 0,
-            _ => self.slice_memory.saturating_sub(unsent),
-        };
-        self.rest_memory + sent_part + self.held.memory()
+    /// The bytes of memory that it keeps, apart from the slice that the poller has.
+    pub(super) fn memory(&self) -> usize {
+        self.rest_memory + self.held.memory()
+    }
+
+    /// The part of [`Self::memory`] that consists of shared pieces.
+    pub(super) fn spliced(&self) -> usize {
+        self.held.spliced()
     }
 
     /// The length of the held messages in bytes.
@@ -95,7 +93,6 @@ impl Clients {
         conn.streaming = Some(Box::new(Streaming {
             rest_memory: rest.memory(),
             rest: Some(rest),
-            slice_memory: 0,
             // The command writes to a buffer that was taken from the connection. These messages have arrived since.
             held: std::mem::take(&mut conn.output),
         }));
@@ -193,7 +190,6 @@ fn next_wait(server: &mut ServerState, id: ConnId) -> Option<Awaited> {
     let step = rest.write_slice(&mut slice);
     // The buffer has grown by doubling, and a slow client can keep it for a long time.
     slice.tail().shrink_to_fit();
-    streaming.slice_memory = slice.capacity();
     streaming.rest_memory = rest.memory();
     let step = match step {
         Ok(step) => step,

@@ -155,6 +155,7 @@ impl Clients {
     /// Frees the room that the tables have needed for clients that are gone.
     pub(crate) fn trim(&mut self) {
         shrink_map(&mut self.by_client_id);
+        self.totals.trim();
         self.read_replies.shrink_to(WRITE_REPLIES_KEPT);
     }
 

@@ -19,7 +19,7 @@ const REPLICA_EXCESS_MIN: u64 = 1 << 20;
 /// The bytes that do not count towards `maxmemory`: connections and their buffers, the rows of queries,
 /// unflushed changes, the backlog, the buffers of the append-only file and of the store for cold values, and
 /// a running forkless snapshot with the flushed databases that it still needs, and the snapshots that are being sent to
-/// replicas. Large values that are being sent are not included, because the dataset may share them.
+/// replicas. A large value is included while it is being sent, because evicting its key would not free it.
 ///
 /// Evicting a key first copies it into the running snapshot. If the snapshot counted towards `maxmemory`, each
 /// eviction would cause further evictions.
@@ -39,7 +39,8 @@ pub(crate) fn transient_bytes(
         tier.buffer_memory() + replication.received().map_or(0, Stream::memory)
     });
     let snapshots = persistence.save_memory() + unsent_snapshot_bytes(clients, replication);
-    let bytes = clients.transient_memory() + records + snapshots + cold;
+    let connections = clients.transient_memory() + clients.server_output_memory();
+    let bytes = connections + records + snapshots + cold;
     bytes as u64 + clients.continuations().pool.bytes() + keyspace.flushed_memory()
 }
 

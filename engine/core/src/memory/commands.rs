@@ -77,6 +77,12 @@ pub(crate) struct Usage {
     /// Memory in use for a short time, which does not count towards `maxmemory`: see
     /// `Ctx::transient_memory`.
     pub(super) transient: u64,
+    /// The part of `transient` that clients hold. Unlike in `clients`, what they share counts once.
+    client_buffers: u64,
+    /// The buffers of a running snapshot; they are part of `transient`.
+    snapshot: u64,
+    /// The part of `links` that is not unsent output, and so not part of `transient`.
+    link_state: u64,
     /// The buffers of the append-only file; they are part of `transient`.
     pub(super) log: u64,
     /// The replication backlog within its configured size; it is part of `transient`.
@@ -131,16 +137,20 @@ impl Usage {
             "the log and the backlog are a part of the transient memory"
         );
 
+        let clients = &ctx.server.clients;
+        let bus = ctx.server.cluster.as_deref();
+        let links = bus.map_or(0, |bus| bus.links_memory());
+
         Self {
             used: facts.used_memory,
             startup: stats.gauge(Gauge::StartupMemory),
             peak: stats.gauge(Gauge::PeakMemory).max(facts.used_memory),
-            clients: ctx.server.clients.memory() as u64,
-            links: ctx
-                .server
-                .cluster
-                .as_deref()
-                .map_or(0, |bus| bus.links_memory() as u64),
+            clients: clients.memory() as u64,
+            links: links as u64,
+            link_state: links.saturating_sub(clients.server_output_memory()) as u64,
+            client_buffers: clients.transient_memory() as u64,
+            snapshot: (ctx.server.persistence.save_memory() + ctx.host.child_output_memory())
+                as u64,
             transient,
             log: aof_buffers as u64,
             backlog,
@@ -166,7 +176,7 @@ impl Usage {
             + self.tiered_index
             + self.scripts
             + self.tracked_keys
-            + self.links
+            + self.link_state
     }
 
     /// The memory of keys and values.
@@ -174,22 +184,23 @@ impl Usage {
         self.used.saturating_sub(self.overhead())
     }
 
-    /// The used memory, split by purpose. The names serve as label values in `/metrics`.
-    pub(crate) fn purposes(&self) -> [(&'static str, u64); 12] {
+    /// The used memory, split by purpose. The names appear in INFO, and as label values in `/metrics`.
+    pub(crate) fn purposes(&self) -> [(&'static str, u64); 14] {
         let replication = self.backlog + self.replicas;
-        let clients = self
-            .transient
-            .saturating_sub(self.log + replication + self.tiered_buffers);
+        let connections = self.client_buffers + (self.links - self.link_state);
+        let named = connections + self.log + replication + self.snapshot + self.tiered_buffers;
         [
             ("data", self.dataset()),
             ("key_index", self.tables),
             ("expiry_index", self.expire_times),
             ("tiered_index", self.tiered_index),
             ("tiered_buffers", self.tiered_buffers),
-            ("clients", clients),
+            ("clients", self.client_buffers),
             ("cluster_links", self.links),
             ("replication", replication),
             ("append_only_file", self.log),
+            ("snapshot", self.snapshot),
+            ("other_buffers", self.transient.saturating_sub(named)),
             ("scripts", self.scripts),
             ("tracked_keys", self.tracked_keys),
             ("startup", self.startup),

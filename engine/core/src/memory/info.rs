@@ -11,6 +11,10 @@ pub(crate) fn memory(view: &View<'_, '_>, out: &mut InfoFields) {
     scripts(view, out);
     allocator(view, &usage, out);
     buffers(view, &usage, out);
+
+    for (purpose, bytes) in usage.purposes() {
+        out.put(format_args!("mem_for_{purpose}"), bytes);
+    }
 }
 
 /// Writes the used, resident and peak memory, and how it splits into overhead and dataset.

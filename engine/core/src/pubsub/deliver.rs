@@ -35,7 +35,7 @@ impl EncodedMessage {
         &mut self,
         protocol: Protocol,
         write: &dyn Fn(&mut Reply<'_>),
-    ) -> &ReplyBuf {
+    ) -> &mut ReplyBuf {
         let buf = match protocol {
             Protocol::Resp2 => &mut self.resp2,
             Protocol::Resp3 => &mut self.resp3,
@@ -172,6 +172,7 @@ fn send_to_all(
         // Use the session's protocol, not that of the running reply: a script may have chosen another one.
         let protocol = conn.session().protocol();
         let message = encoded.in_protocol(protocol, &write);
+        ctx.server.clients.lend_pieces(*subscriber, message);
         sent_bytes += message.len();
         send_message(ctx, *subscriber, message);
     }

@@ -65,7 +65,8 @@ fn write_to_monitors(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&s
                 .extend_from_slice(line.as_bytes());
         } else {
             ctx.server.clients.write_message(monitor, |output| {
-                output.tail().extend_from_slice(line.as_bytes())
+                output.reserve(line.len());
+                output.tail().extend_from_slice(line.as_bytes());
             });
         }
     }
@@ -86,6 +87,7 @@ fn monitor_line(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&str>) 
     };
 
     let mut line = format!("+{secs}.{micros:06} [{} {from}]", ctx.db.0);
+    line.reserve(args.wire_bytes());
     for arg in args.iter_from(0) {
         line.push(' ');
         push_quoted(&mut line, arg);

@@ -164,15 +164,15 @@ fn clients_may_use_the_memory_that_the_dataset_does_not_need() {
 }
 
 #[test]
-fn clients_that_do_not_read_are_closed_unless_the_dataset_has_what_they_wait_for() {
+fn clients_that_do_not_read_are_closed_and_a_shared_value_counts_once() {
     let mut rig = rig();
     let other = fill(&mut rig);
-    rig.send(other, &wire(&[b"SET", b"shared", &[b'x'; 1 << 20]]));
+    rig.send(other, &wire(&[b"SET", b"shared", &[b'x'; 1 << 18]]));
     let [deaf, slow] = [rig.connect(), rig.connect()];
     for client in [deaf, slow] {
         rig.peers[client].unread_bytes = Some(0);
     }
-    for _ in 0..5 {
+    for _ in 0..20 {
         rig.run(slow, &["GET shared"]);
     }
     rig.run(deaf, &["LRANGE l 0 -1"]);
@@ -181,5 +181,21 @@ fn clients_that_do_not_read_are_closed_unless_the_dataset_has_what_they_wait_for
     rig.run(deaf, &["LRANGE l 0 -1"]);
     rig.end_iteration();
     assert!(rig.is_closed(deaf) && !rig.is_closed(slow) && !rig.is_closed(other));
+    assert_eq!(rig.engine.server.stats.counter(Counter::EvictedClients), 1);
+}
+
+#[test]
+fn a_client_that_keeps_replaced_values_in_memory_is_closed() {
+    let mut rig = rig();
+    let [writer, deaf] = [rig.connect(), rig.connect()];
+    rig.peers[deaf].unread_bytes = Some(0);
+
+    for _ in 0..3 {
+        assert!(!rig.is_closed(deaf));
+        rig.send(writer, &wire(&[b"SET", b"k", &vec![b'x'; 750_000]]));
+        rig.run(deaf, &["GET k"]);
+        rig.end_iteration();
+    }
+    assert!(rig.is_closed(deaf) && !rig.is_closed(writer));
     assert_eq!(rig.engine.server.stats.counter(Counter::EvictedClients), 1);
 }

@@ -16,8 +16,7 @@ const FULL: CmdError = CmdError::fixed(
      ask for fewer rows, groups or fields, use or delete cursors, or raise the limit",
 );
 
-/// Shared pieces of replies. A connection does not count them, because it takes them for values of the dataset. So they
-/// are counted here until they are sent.
+/// Shared pieces of replies. They count against the budget of all queries until they are sent.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pieces(Rc<RefCell<Vec<(Bytes, Budget)>>>);
 

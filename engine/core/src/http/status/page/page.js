@@ -253,6 +253,8 @@ const PURPOSES = {
   cluster_links: "Cluster bus links",
   replication: "Replication backlog",
   append_only_file: "AOF buffers",
+  snapshot: "Snapshot buffers",
+  other_buffers: "Other buffers",
   scripts: "Scripts and functions",
   tracked_keys: "Tracking table",
   startup: "Startup overhead",

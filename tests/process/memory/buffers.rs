@@ -1,0 +1,147 @@
+//! Lets clients stop reading from a full cache: their buffers must evict no keys, and INFO must not take them for data.
+
+use anyhow::{Context, Result, ensure};
+use dovetail_tests::{Client, Setup, each_poller};
+
+use super::MB;
+
+const MAXMEMORY: i64 = 8 * MB;
+/// The clients stall until both they and the server have grown by this many bytes.
+const GROWTH: i64 = MAXMEMORY;
+
+/// A way to let output pile up.
+#[derive(Debug)]
+struct Stall {
+    /// The request whose reply is the last thing that each reader reads.
+    first: &'static str,
+    /// The request that another client repeats, with a value of `bytes` at its end.
+    write: &'static [&'static str],
+    bytes: usize,
+    /// The request that each reader sends after every write.
+    read: Option<&'static [&'static str]>,
+}
+
+const SUBSCRIBER: Stall = Stall {
+    first: "SUBSCRIBE news",
+    write: &["PUBLISH", "news"],
+    bytes: 900,
+    read: None,
+};
+const READER: Stall = Stall {
+    first: "PING",
+    write: &["SET", "k"],
+    bytes: 70_000,
+    read: Some(&["GET", "k"]),
+};
+const STALLS: &[Stall] = &[
+    SUBSCRIBER,
+    Stall {
+        bytes: 17_000,
+        ..SUBSCRIBER
+    },
+    READER,
+    Stall {
+        read: Some(&["GETRANGE", "k", "0", "20000"]),
+        ..READER
+    },
+    Stall {
+        write: &["HSET", "k", "field"],
+        read: Some(&["HGETALL", "k"]),
+        ..READER
+    },
+    Stall {
+        first: "MONITOR",
+        read: None,
+        ..READER
+    },
+];
+
+/// The reply to INFO.
+struct Info(String);
+
+impl Info {
+    fn of(client: &mut Client) -> Result<Self> {
+        Ok(Self(client.say("INFO memory stats")?.text()))
+    }
+
+    /// The sum of the fields whose lines begin with `prefix`.
+    fn sum(&self, prefix: &str) -> i64 {
+        let lines = self.0.lines().filter(|line| line.starts_with(prefix));
+        lines
+            .filter_map(|line| line.split_once(':')?.1.parse::<i64>().ok())
+            .sum()
+    }
+}
+
+/// Fills the cache, and returns the number of its keys.
+fn fill(client: &mut Client) -> Result<i64> {
+    let page = "p".repeat(10_000);
+    let keys = Vec::from_iter((0..MAXMEMORY / 10_000).map(|key| key.to_string()));
+    client.pipeline(&Vec::from_iter(
+        keys.iter().map(|key| vec!["SET", key, &page]),
+    ))?;
+
+    ensure!(
+        Info::of(client)?.sum("evicted_keys:") > 0,
+        "the cache is not full"
+    );
+    client.say("DBSIZE")?.integer().context("DBSIZE")
+}
+
+fn check(setup: &Setup, stall: &Stall) -> Result<()> {
+    let server = setup
+        .launch()
+        .without("value-compression")
+        .option("maxmemory", &MAXMEMORY.to_string())
+        .option("maxmemory-policy", "allkeys-lru")
+        .start()?;
+    let mut writer = server.client()?;
+    let keys = fill(&mut writer)?;
+    let mut readers = [server.client()?, server.client()?];
+    for reader in &mut readers {
+        reader.say(stall.first)?;
+    }
+
+    let value = "v".repeat(stall.bytes);
+    let writes = vec![[stall.write, &[&value]].concat(); READER.bytes / stall.bytes];
+    let before = Info::of(&mut writer)?;
+    let after = loop {
+        writer.pipeline(&writes)?;
+        if let Some(read) = stall.read {
+            readers
+                .iter_mut()
+                .try_for_each(|reader| reader.send(read))?;
+        }
+
+        let info = Info::of(&mut writer)?;
+        let growth = |prefix| info.sum(prefix) - before.sum(prefix);
+        let evicted = growth("evicted_keys:");
+        ensure!(evicted < keys / 10, "{evicted} of {keys} keys were evicted");
+        if growth("used_memory:").min(growth("mem_clients_normal:")) > GROWTH {
+            break info;
+        }
+    };
+
+    let used = after.sum("used_memory:");
+    let growth = |prefix| after.sum(prefix) - before.sum(prefix);
+    for error in [growth("mem_for_data:"), after.sum("mem_for_") - used] {
+        ensure!(
+            error.abs() < used / 20,
+            "INFO is off by {error}: {}",
+            after.0
+        );
+    }
+    Ok(())
+}
+
+fn stalled_readers_evict_no_keys(setup: &Setup) -> Result<()> {
+    for stall in STALLS {
+        check(setup, stall).with_context(|| format!("{stall:?}"))?;
+    }
+    Ok(())
+}
+
+each_poller!(
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    stalled_readers_evict_no_keys
+);
