@@ -111,7 +111,7 @@ impl fmt::Display for Limits {
     }
 }
 
-fn peak_resident_bytes(server: &Server) -> Result<u64> {
+pub(super) fn peak_resident_bytes(server: &Server) -> Result<u64> {
     let status = fs::read_to_string(format!("/proc/{}/status", server.pid()))?;
     let mut from_field = status.split_whitespace().skip_while(|it| *it != "VmHWM:");
     let kilobytes = from_field.nth(1).context("the server has ended")?;
