@@ -33,6 +33,7 @@ pub(crate) fn transient_bytes(
 ) -> u64 {
     let records = propagation.memory()
         + persistence.progress().buffer_memory
+        + replication.replica_only_memory()
         + replication.backlog().memory();
     // With tiering, most values are on disk already, so spilling could not make room for the received changes.
     let cold = keyspace.tier().map_or(0, |tier| {

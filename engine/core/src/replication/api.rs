@@ -138,6 +138,11 @@ impl Replication {
         }
     }
 
+    /// The memory of the buffer of [`Self::for_replicas_only`], in bytes.
+    pub(crate) const fn replica_only_memory(&self) -> usize {
+        self.replica_only.capacity()
+    }
+
     /// Whether the buffer of [`Self::for_replicas_only`] has commands that are not in the backlog yet.
     pub(crate) const fn has_commands_for_replicas(&self) -> bool {
         !self.replica_only.is_empty()

@@ -331,6 +331,20 @@ fn a_replica_is_not_closed_for_idleness_or_memory() {
 }
 
 #[test]
+fn messages_do_not_pile_up_after_the_last_replica_has_left() {
+    let (mut rig, _) = rig_with(&[]);
+    attach_replica(&mut rig, 7001);
+    let client = rig.connect();
+    assert_eq!(rig.run(client, &["CLIENT KILL TYPE replica"]), ":1\r\n");
+
+    let before = rig.engine.server.replication.backlog().end();
+    rig.run(client, &["PUBLISH news hello"]);
+    let replication = &rig.engine.server.replication;
+    assert!(!replication.has_commands_for_replicas());
+    assert!(replication.backlog().end() > before);
+}
+
+#[test]
 fn shutdown_waits_for_replicas_up_to_the_timeout() {
     for catches_up in [true, false] {
         let (mut rig, client) = rig_with(&[(b"shutdown-timeout", b"5")]);

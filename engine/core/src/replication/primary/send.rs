@@ -65,6 +65,10 @@ impl Sender {
         let is_round = needs_round(server);
         if server.replication.replicas.is_empty() && !is_round {
             self.last_ping = server.now.monotonic;
+            // Published messages must move on to the backlog, which has a limit.
+            if server.replication.has_commands_for_replicas() {
+                self.append_replica_only_commands(server, is_round);
+            }
             return;
         }
 
