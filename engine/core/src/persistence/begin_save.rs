@@ -255,6 +255,7 @@ impl PersistenceState {
     ) -> Result<String, SeamError> {
         let (stopped_us, pid) = fork(save, context, options)?;
         self.note_fork(stopped_us);
+        context.keyspace.set_forked(true);
         Ok(self.track(SavedBy::Child(pid), save, context, options))
     }
 

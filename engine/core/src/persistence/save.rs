@@ -248,6 +248,7 @@ impl PersistenceState {
     pub(super) fn poll_save(&mut self, context: &mut SaveContext<'_>) -> Option<FinishedSave> {
         let end = self.poll_end(context)?;
         let running = self.running.take()?;
+        context.keyspace.set_forked(false);
 
         // A new base file either is a checkpoint, or replaces the previous checkpoint.
         if end == ChildEnd::Done && running.purpose() == SaveKind::Base {
@@ -465,6 +466,7 @@ impl PersistenceState {
     /// Cancels the background save, if there is one, and removes its file.
     pub(crate) fn cancel_save(&mut self, context: &mut SaveContext<'_>) {
         if let Some(running) = self.running.take() {
+            context.keyspace.set_forked(false);
             match running.by {
                 SavedBy::Child(_) => context.host.kill_child(),
                 SavedBy::Slices(mut slices) => slices.cancel(context.keyspace),

@@ -46,6 +46,10 @@ pub(super) struct Common {
     pub(super) change_count: Cell<u64>,
     /// Whether lookups update the access clock. CLIENT NO-TOUCH turns it off.
     pub(super) touching: Cell<bool>,
+    /// Whether a forked child shares the memory, so that updating an access clock would copy its page.
+    pub(super) is_forked: Cell<bool>,
+    /// `touching` and not `is_forked`, so that a read needs only one test.
+    pub(super) touching_on_reads: Cell<bool>,
     /// The classes that `notify-keyspace-events` enables, for events that a database raises by itself.
     pub(super) notify: Cell<EventClasses>,
     /// Large values that were deleted or overwritten, and wait to be freed.

@@ -274,7 +274,7 @@ impl Db {
     #[inline(always)]
     fn find_inline(&self, key: &Key<'_>) -> Option<Entry<'_>> {
         let entry = self.peek_inline(key)?;
-        if self.common.touching.get() {
+        if self.common.touching_on_reads.get() {
             self.access()
                 .touch(&entry, || report_hit(self.evictor.as_ref(), key.hash));
         }
@@ -304,7 +304,9 @@ impl Db {
         let Some(entry) = entry else {
             return false;
         };
-        self.access().touch(&entry, report);
+        if !self.common.is_forked.get() {
+            self.access().touch(&entry, report);
+        }
         true
     }
 

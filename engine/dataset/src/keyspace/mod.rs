@@ -305,7 +305,16 @@ impl Keyspace {
 
     /// Sets whether lookups update the idle time and LFU counter of keys. CLIENT NO-TOUCH turns this off.
     pub fn set_touching(&self, touching: bool) {
-        self.common.touching.set(touching);
+        let common = &*self.common;
+        common.touching.set(touching);
+        common.touching_on_reads.set(touching && !common.is_forked.get());
+    }
+
+    /// Sets whether a forked child shares the memory. While it does, reads leave the idle time and LFU counter of keys alone, as
+    /// in Redis. Otherwise reading a few percent of the keys would copy all pages of the table.
+    pub fn set_forked(&self, is_forked: bool) {
+        self.common.is_forked.set(is_forked);
+        self.set_touching(self.common.touching.get());
     }
 
     /// The number of changes since the server started.
