@@ -17,8 +17,8 @@ use crate::evict::{check_memory_limit, evict_in_background, has_eviction_work};
 use crate::memory::{free_memory, has_memory_to_free};
 use crate::modules::{next_module_work, work_for_modules};
 use crate::persistence::{
-    begin_due_save, check_save, continue_backup, flush_aof, next_aof_flush,
-    run_scheduled_aof_switch, write_snapshot_slice,
+    begin_due_save, check_save, continue_backup, flush_aof, next_aof_flush, next_snapshot_step,
+    release_writers, run_scheduled_aof_switch, write_snapshot_slice,
 };
 use crate::replication::{execute_received, keep_aof_current, next_election_step, write_marker};
 use crate::scripting::{next_relay, relay_to_children, run_script_slice};
@@ -140,8 +140,9 @@ const HOOKS: &[Hook] = &[
             if let Some(ended) = write_snapshot_slice(&mut engine.server) {
                 engine.replicator.on_save_ended(&mut engine.server, &ended);
             }
+            release_writers(&mut engine.server);
         },
-        due: |engine| engine.server.persistence.next_slice().unwrap_or(NEVER),
+        due: |engine| next_snapshot_step(&engine.server),
     },
     Hook {
         when: BETWEEN_SCRIPTS,

@@ -150,6 +150,18 @@ impl Pieces {
         Some(piece)
     }
 
+    /// Takes the first pieces, until they have at least `len` bytes or none is left.
+    #[must_use]
+    pub fn take_front(&mut self, len: usize) -> Self {
+        let mut front = Self::default();
+        while front.len < len
+            && let Some(piece) = self.pop()
+        {
+            front.push(piece);
+        }
+        front
+    }
+
     /// The bytes of memory, which include the free room of each piece. Cost: O(1).
     #[must_use]
     pub fn memory(&self) -> usize {
@@ -207,24 +219,23 @@ impl RawData {
 /// use dovetail_seam::save_file::{LongText, Packer, RawData};
 ///
 /// /// Does not compress, and ends the file with the checksum 0, which RDB readers do not verify.
-/// #[derive(Debug, Default)]
-/// struct Plain(Vec<u8>);
+/// #[derive(Debug)]
+/// struct Plain;
 ///
 /// impl Packer for Plain {
 ///     fn announce(&mut self, _: &[LongText]) {}
-///     fn pack(&mut self, piece: &[u8]) -> &[u8] {
-///         self.0 = piece.to_vec();
-///         &self.0
+///     fn pack<'a>(&'a mut self, piece: &'a [u8]) -> &'a [u8] {
+///         piece
 ///     }
 ///     fn end(&mut self) -> &[u8] {
 ///         &[0; 8]
 ///     }
-///     fn memory_for(&self, raw: &RawData) -> usize {
-///         self.0.capacity() + raw.pieces.longest()
+///     fn memory_for(&self, _: &RawData) -> usize {
+///         0
 ///     }
 /// }
 ///
-/// let mut packer = Plain::default();
+/// let mut packer = Plain;
 /// let mut file = packer.pack(b"REDIS0009\xff").to_vec();
 /// file.extend_from_slice(packer.end());
 /// assert_eq!(file, b"REDIS0009\xff\0\0\0\0\0\0\0\0");
@@ -232,8 +243,8 @@ impl RawData {
 pub trait Packer: fmt::Debug + Send {
     /// Tells the packer which strings in the next pieces may be compressed.
     fn announce(&mut self, long_texts: &[LongText]);
-    /// Compresses the next piece, and returns the bytes to write to the file.
-    fn pack(&mut self, piece: &[u8]) -> &[u8];
+    /// Compresses the next piece, and returns the bytes to write to the file. They may be `piece` itself.
+    fn pack<'a>(&'a mut self, piece: &'a [u8]) -> &'a [u8];
     /// Returns the bytes that end the file, after the last piece.
     fn end(&mut self) -> &[u8];
     /// The most memory that the packer has from now until it has packed `raw`, in bytes. The engine asks in advance,

@@ -45,7 +45,7 @@ pub(crate) use limits::{
     check_output_limit, on_cron, on_drained, on_filling, on_stalled, restart_idle_times,
 };
 pub(crate) use output::Outputs;
-pub(crate) use pause::{HeldSlots, PauseScope, WritePause, pause_writes, resume_writes};
+pub(crate) use pause::{HeldSlots, PauseScope, Throttle, WritePause, pause_writes, resume_writes};
 pub(crate) use postponed::Awaited;
 pub(crate) use read::{Origin, Requests};
 pub(crate) use reply::{send_all_replies, start_reply_timeouts};

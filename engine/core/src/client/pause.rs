@@ -55,6 +55,21 @@ impl WritePause {
     }
 }
 
+/// A full buffer for which flow control holds back the writes of clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Throttle {
+    /// The changes that the replicas have not confirmed.
+    Replicas,
+    /// The old values that a snapshot in slices has not written.
+    Snapshot,
+}
+
+impl Throttle {
+    pub(super) const fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
 /// Pauses all commands that may write, until [`resume_writes`].
 pub(crate) fn pause_writes(ctx: &mut ServerCtx<'_>, by: WritePause) {
     ctx.server.clients.pause_writes(by);

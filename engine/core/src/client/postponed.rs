@@ -42,8 +42,8 @@ pub(crate) struct Postponed {
     /// requests run again, and those that another pause still holds back are postponed again.
     paused: Vec<ConnId>,
     is_woken: bool,
-    /// Flow control holds back writes, because too many bytes wait for the replicas.
-    pub(super) is_throttled: bool,
+    /// Why flow control holds back writes: a bit for each `Throttle`.
+    pub(super) throttles: u8,
     /// The clients that wait for [`Awaited::Turn`], the next one first. The end of a computation wakes only that one.
     pub(super) turns: VecDeque<ConnId>,
     /// The clients that wait for [`Awaited::Strings`], in the order of arrival.

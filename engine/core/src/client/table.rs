@@ -3,7 +3,7 @@
 use super::computation::Computations;
 use super::connection::Conn;
 use super::memory::{EXEMPT, MemoryTotals};
-use super::pause::{HeldSlots, Pause, WritePause};
+use super::pause::{HeldSlots, Pause, Throttle, WritePause};
 use super::postponed::Postponed;
 use super::session::{Session, SessionFlags};
 use crate::testing::{Ages, Testing};
@@ -569,20 +569,26 @@ impl Clients {
     /// Whether flow control holds back the writes of clients.
     #[must_use]
     pub(crate) const fn is_throttled(&self) -> bool {
-        self.postponed.is_throttled
+        self.postponed.throttles != 0
+    }
+
+    /// Whether it does so for this reason.
+    #[must_use]
+    pub(crate) const fn is_throttled_by(&self, by: Throttle) -> bool {
+        self.postponed.throttles & by.bit() != 0
     }
 
     /// Holds back the writes of clients, or lets them go on. Unlike a pause of writes, this stops neither expiry nor eviction.
-    pub(crate) const fn set_throttled(&mut self, is_throttled: bool) {
-        match (self.postponed.is_throttled, is_throttled) {
+    pub(crate) const fn set_throttled(&mut self, by: Throttle, is_throttled: bool) {
+        match (self.is_throttled_by(by), is_throttled) {
             (false, true) => self.delaying += 1,
             (true, false) => {
                 self.delaying -= 1;
                 self.postponed.wake();
             }
-            _ => {}
+            _ => return,
         }
-        self.postponed.is_throttled = is_throttled;
+        self.postponed.throttles ^= by.bit();
     }
 
     /// Pauses all writes until [`Self::resume_writes`].

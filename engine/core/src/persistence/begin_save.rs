@@ -278,7 +278,8 @@ impl PersistenceState {
         };
         let keyspace = &mut *context.keyspace;
         let functions = context.functions;
-        let slices = Slices::begin(purpose, keyspace, functions, options, writer, file);
+        let used = usize::try_from(context.host.used_memory()).unwrap_or(usize::MAX);
+        let slices = Slices::begin(purpose, keyspace, functions, options, writer, file, used);
         Ok(self.track(SavedBy::Slices(Box::new(slices)), save, context, options))
     }
 
@@ -327,6 +328,16 @@ impl PersistenceState {
         match &self.running.as_ref()?.by {
             SavedBy::Slices(slices) => slices.next_slice(),
             SavedBy::Child(_) => None,
+        }
+    }
+
+    /// Whether writes must wait, because the buffers of a save in slices are full.
+    #[inline]
+    #[must_use]
+    pub(crate) fn is_save_full(&self) -> bool {
+        match self.running.as_ref().map(|running| &running.by) {
+            Some(SavedBy::Slices(slices)) => slices.is_full(),
+            Some(SavedBy::Child(_)) | None => false,
         }
     }
 

@@ -3,10 +3,13 @@
 use super::save::{FinishedSave, SaveContext};
 use super::schedule::DueSave;
 use super::state::{PersistenceState, RunningSave};
+use crate::client::Throttle;
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
+use crate::{AT_ONCE, NEVER};
+use dovetail_base::Micros;
 use dovetail_dataset::keyspace::cold::{TieredKeyspace, WriteBack};
 use dovetail_seam::cold::Scanned;
 use dovetail_seam::log_event::{self, LogLevel};
@@ -188,6 +191,28 @@ pub(crate) fn write_snapshot_slice(server: &mut ServerState) -> Option<FinishedS
     } else {
         check_save(server)
     }
+}
+
+/// Whether writers still wait for the buffers of a snapshot, although these have room again or are gone.
+fn may_release_writers(server: &ServerState) -> bool {
+    server.clients.is_throttled_by(Throttle::Snapshot) && !server.persistence.is_save_full()
+}
+
+/// Lets the writers that wait for the buffers of a snapshot go on, if there is room.
+#[inline]
+pub(crate) fn release_writers(server: &mut ServerState) {
+    if may_release_writers(server) {
+        server.clients.set_throttled(Throttle::Snapshot, false);
+    }
+}
+
+/// When [`write_snapshot_slice`] or [`release_writers`] has work next.
+#[inline]
+pub(crate) fn next_snapshot_step(server: &ServerState) -> Micros {
+    if may_release_writers(server) {
+        return AT_ONCE;
+    }
+    server.persistence.next_slice().unwrap_or(NEVER)
 }
 
 /// The persistence state, and the context that a save needs.

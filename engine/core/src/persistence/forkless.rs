@@ -7,8 +7,9 @@
 //! and the records that are captured meanwhile wait in a separate buffer.
 //! A checkpoint is such a snapshot, in which `CheckpointWriter` takes the records whose values are in the store.
 //! Invariants: 1. while many bytes wait for the disk or the replicas, only records that a command is about to change
-//! are captured. 2. the file has its final name only when it is complete.
-//! Not here: when a slice runs, and for how long (`bgsave`).
+//! are captured. 2. the file has its final name only when it is complete. 3. writers wait while the buffers, without
+//! their largest value, exceed their limit. Nothing waits for a stalled disk except those writers, and [`Slices::cancel`].
+//! Not here: when a slice runs, and for how long (`bgsave`); replicas that stop reading (`replication::primary::resync`).
 
 use super::caches::Caches;
 use super::write_dataset::{SnapshotOptions, unreadable_value, write_head};
@@ -23,7 +24,7 @@ use dovetail_dataset::rdb::{BlockPosition, ModuleBlock, Usage, Writer};
 use dovetail_dataset::value::write_position::PartStart;
 use dovetail_lua::Functions;
 use dovetail_seam::cold::{CheckpointEnd, ColdError, Scanned, Scanner};
-use dovetail_seam::error::SeamError;
+use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::{ChildEnd, ChildProgress};
 use dovetail_seam::persistence::SaveKind;
 use dovetail_seam::save_file::{BackgroundSave, Part, Pieces, RawData};
@@ -38,6 +39,13 @@ use std::task::Poll;
 const PIECE_BYTES: usize = 256 << 10;
 /// While more bytes than this wait to be written or sent, only records that are about to change are captured.
 const WAITING_BYTES_MAX: usize = 2 << 20;
+/// The disk gets about this many bytes at a time. Writers that wait for room go on after each such write.
+const WRITE_BYTES: usize = 1 << 20;
+/// The limit of the buffers is the used memory divided by this, and at least [`BUFFER_LIMIT_MIN`].
+const BUFFER_SHARE: usize = 16;
+const BUFFER_LIMIT_MIN: usize = 8 << 20;
+/// A snapshot fails when its buffers have been full for this long, and the disk has finished no write.
+const STALL_MAX: Micros = Micros::from_secs(10);
 
 /// A value with cold pages that has been captured.
 struct Frozen {
@@ -71,6 +79,11 @@ struct Encoded {
     directory: Option<(Writer<Pieces>, PagedKeyWriter)>,
     /// The first one is being encoded if `streaming` is set.
     frozen: VecDeque<Frozen>,
+    /// The bytes of memory of the values in `frozen`.
+    frozen_memory: usize,
+    /// The buffers may exceed their limit by this many bytes, which are those of their largest value. Otherwise all writers
+    /// would wait until such a value is written.
+    exempt_bytes: usize,
     streaming: Option<Streaming>,
     /// The values that are cold when their records are captured. They are encoded after the hot ones.
     cold: Option<Rc<ColdSnapshot>>,
@@ -96,12 +109,41 @@ impl Encoded {
         }
     }
 
-    /// Removes and returns all encoded data, to be written to the file.
+    /// Removes and returns the encoded data for the next write to the file.
     fn take_raw(&mut self) -> RawData {
-        match &mut self.writer {
+        let mut raw = match &mut self.writer {
             Some(writer) => writer.take_raw(),
             None => std::mem::take(&mut self.rest),
-        }
+        };
+        let front = raw.pieces.take_front(WRITE_BYTES);
+        *self.pieces() = std::mem::replace(&mut raw.pieces, front);
+        raw
+    }
+
+    /// The bytes of all captured records that are still here.
+    fn buffered_bytes(&mut self) -> usize {
+        let streaming = self.streaming.as_mut();
+        let others = streaming.map_or(0, |streaming| streaming.others.sink().len());
+        self.pieces().len() + self.long_bytes() + others + self.frozen_memory
+    }
+
+    /// Runs `encode` for one value, of which `begun_bytes` are encoded already, and exempts that value if it is the largest.
+    fn measure<R>(&mut self, begun_bytes: usize, encode: impl FnOnce(&mut Self) -> R) -> R {
+        let of_others = self.buffered_bytes() - begun_bytes;
+        let result = encode(self);
+        let of_value = self.buffered_bytes().saturating_sub(of_others);
+        self.exempt_bytes = self.exempt_bytes.max(of_value);
+        result
+    }
+
+    /// Frees all captured records. The capture must have ended.
+    fn discard(&mut self) {
+        self.writer = None;
+        self.long = None;
+        self.directory = None;
+        self.streaming = None;
+        self.frozen.clear();
+        self.frozen_memory = 0;
     }
 
     fn receive(&mut self, db: DbIndex, entry: Entry<'_>) {
@@ -114,6 +156,7 @@ impl Encoded {
             .and_then(|tier| FrozenValue::of(tier, entry))
         {
             let usage = self.usage.of(db, entry);
+            self.frozen_memory += value.memory();
             self.frozen.push_back(Frozen { db, usage, value });
             return;
         }
@@ -190,7 +233,10 @@ impl Encoded {
 
         self.steps += 1;
         let entry = first.value.entry();
+        let bytes_before = writer.sink().len();
         let next = writer.key_part_in_place(entry, first.usage, streaming.next_part);
+        // The other records cannot leave before this value ends, which may take minutes. So writers get some room for each part.
+        self.exempt_bytes += (writer.sink().len() - bytes_before) / BUFFER_SHARE;
         if let Err(error) = writer.take_unreadable() {
             self.failure = Some(self.key_names.add_to(error, first.db, entry.key()));
             return Scanned::Waiting;
@@ -201,6 +247,7 @@ impl Encoded {
         } else if let Some(streaming) = self.streaming.take() {
             writer.append(streaming.others);
             self.db = streaming.db.or(self.db);
+            self.frozen_memory -= first.value.memory();
             self.frozen.pop_front();
             self.keys += 1;
         }
@@ -221,7 +268,8 @@ impl Encoded {
         }
 
         let scanned = cold.scan(Scanner::Slices, &mut |db, entry| {
-            self.key(db, entry, self.usage.of_cold(db))
+            let usage = self.usage.of_cold(db);
+            self.measure(0, |encoded| encoded.key(db, entry, usage));
         });
         scanned.unwrap_or_else(|error| {
             self.search = Some(DamageSearch::new(error, self.key_names));
@@ -331,9 +379,8 @@ impl Encoded {
         let of_writers: usize = writers
             .map(|writer| writer.memory() + writer.sink().memory())
             .sum();
-        let frozen: usize = self.frozen.iter().map(|frozen| frozen.value.memory()).sum();
         of_writers
-            + frozen
+            + self.frozen_memory
             + self.rest.memory()
             + self.cold.as_ref().map_or(0, |cold| cold.memory())
             + self.checkpoint.as_ref().map_or(0, CheckpointWriter::memory)
@@ -354,16 +401,40 @@ struct Encoder(RefCell<Encoded>);
 
 impl DatasetCapture for Encoder {
     fn receive(&self, db: DbIndex, entry: Entry<'_>) {
-        self.0.borrow_mut().receive(db, entry);
+        let mut encoded = self.0.borrow_mut();
+        encoded.measure(0, |encoded| encoded.receive(db, entry));
     }
 
     fn receive_part(&self, db: DbIndex, entry: Entry<'_>) -> bool {
-        self.0.borrow_mut().part(db, entry)
+        let mut encoded = self.0.borrow_mut();
+        let begun_bytes = encoded.long_bytes();
+        encoded.measure(begun_bytes, |encoded| encoded.part(db, entry))
     }
 
     fn receives_pages_in_parts(&self, entry: Entry<'_>) -> bool {
         self.0.borrow().has_long_directory(entry)
     }
+}
+
+/// How far a snapshot has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// Some records are not encoded yet.
+    Capturing,
+    /// All records are encoded.
+    Captured,
+    /// All data have been passed to the disk.
+    HandedOver,
+    /// The snapshot has failed because the disk stalls. It ends when the running write returns.
+    Abandoned,
+}
+
+/// The error of a snapshot in [`Stage::Abandoned`].
+fn stalled_disk() -> SeamError {
+    let secs = STALL_MAX.as_secs();
+    let why =
+        format!("the disk has taken no data for {secs} seconds, and writes had to wait for it");
+    SeamError::new(ErrorKind::Io, why)
 }
 
 /// A snapshot that is written in slices.
@@ -379,11 +450,15 @@ pub(super) struct Slices {
     module_blocks: Rc<[ModuleBlock]>,
     module_caches: Caches,
     backlog: SavedBacklog,
-    is_captured: bool,
+    stage: Stage,
     /// Set while the next cold values are being read. The store wakes the event loop when they are there.
     waits_for_store: bool,
-    /// Whether all data of the snapshot have been passed to the disk.
-    is_handed_over: bool,
+    /// The bytes of the write that the disk is busy with.
+    writing_bytes: usize,
+    /// The number of buffered bytes above which writers wait.
+    buffer_limit: usize,
+    /// Since when the buffers are full without any progress of the disk.
+    stalled_since: Option<Micros>,
     /// The peak number of bytes that waited for the disk or the replicas.
     peak_bytes: usize,
     /// `rdb-key-save-delay`: the pause after each key, or part of a long value, in microseconds. For tests.
@@ -396,7 +471,7 @@ impl fmt::Debug for Slices {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Slices")
             .field("file", &self.file)
-            .field("is_captured", &self.is_captured)
+            .field("stage", &self.stage)
             .finish_non_exhaustive()
     }
 }
@@ -411,6 +486,7 @@ impl Slices {
         options: &SnapshotOptions,
         mut writer: Writer<Pieces>,
         file: Option<Box<dyn BackgroundSave>>,
+        used_memory: usize,
     ) -> Self {
         let Ok(()) = write_head(&mut writer, purpose, functions, options);
         let checkpoint = options.is_checkpoint.then(|| {
@@ -429,6 +505,8 @@ impl Slices {
             long: None,
             directory: None,
             frozen: VecDeque::new(),
+            frozen_memory: 0,
+            exempt_bytes: 0,
             streaming: None,
             cold: options.cold.clone(),
             checkpoint,
@@ -452,9 +530,11 @@ impl Slices {
             module_blocks: Rc::clone(&options.module_blocks),
             module_caches: options.module_caches.clone(),
             backlog: options.backlog.clone(),
-            is_captured: false,
+            stage: Stage::Capturing,
             waits_for_store: false,
-            is_handed_over: false,
+            writing_bytes: 0,
+            buffer_limit: (used_memory / BUFFER_SHARE).max(BUFFER_LIMIT_MIN),
+            stalled_since: None,
             peak_bytes: 0,
             key_delay_us: u64::try_from(options.key_delay_us).unwrap_or(0),
             next_slice: Micros(0),
@@ -466,9 +546,35 @@ impl Slices {
         self.sending.len() + self.encoder.0.borrow_mut().pieces().len()
     }
 
-    /// The waiting bytes, plus the encoded parts of an unfinished long value.
-    fn encoded_bytes(&self) -> usize {
-        self.waiting_bytes() + self.encoder.0.borrow_mut().long_bytes()
+    /// The bytes of all records that are captured, and not yet written or sent.
+    fn buffered_bytes(&self) -> usize {
+        self.writing_bytes + self.sending.len() + self.encoder.0.borrow_mut().buffered_bytes()
+    }
+
+    /// Whether writers must wait, because the buffers have no room for the records that they would change.
+    pub(super) fn is_full(&self) -> bool {
+        let limit = self.buffer_limit + self.encoder.0.borrow().exempt_bytes;
+        self.stage == Stage::Capturing && self.buffered_bytes() > limit
+    }
+
+    /// Gives the snapshot up and frees its buffers if the disk has held writers for [`STALL_MAX`]. Returns the error then.
+    pub(super) fn abandon_if_stalled(
+        &mut self,
+        now: Micros,
+        keyspace: &mut Keyspace,
+    ) -> Option<SeamError> {
+        if self.file.is_none() || !self.is_full() {
+            self.stalled_since = None;
+            return None;
+        }
+        if now.minus(*self.stalled_since.get_or_insert(now)) < STALL_MAX {
+            return None;
+        }
+
+        keyspace.end_capture();
+        self.encoder.0.borrow_mut().discard();
+        self.stage = Stage::Abandoned;
+        Some(stalled_disk())
     }
 
     /// The bytes of memory in all buffers, whether they are filled or not. Memory that this sum omits would count
@@ -481,8 +587,9 @@ impl Slices {
     /// When the next slice is due. `None` while too many bytes wait for the disk or the replicas, whose progress
     /// then wakes the event loop.
     pub(super) fn next_slice(&self) -> Option<Micros> {
-        let has_room = self.waiting_bytes() < WAITING_BYTES_MAX;
-        (!self.is_captured && has_room && !self.waits_for_store).then_some(self.next_slice)
+        let has_room = self.waiting_bytes().max(self.writing_bytes) < WAITING_BYTES_MAX;
+        let has_work = self.stage == Stage::Capturing && !self.waits_for_store;
+        (has_work && has_room).then_some(self.next_slice)
     }
 
     /// Runs one slice if it is due: encodes more records of the snapshot, as long as `goes_on` returns true.
@@ -516,7 +623,12 @@ impl Slices {
                 self.end();
             }
         }
-        self.peak_bytes = self.peak_bytes.max(self.encoded_bytes());
+
+        let buffered_bytes = self.buffered_bytes();
+        self.peak_bytes = self.peak_bytes.max(buffered_bytes);
+        // The exemption ends as the buffers drain.
+        let mut encoded = self.encoder.0.borrow_mut();
+        encoded.exempt_bytes = encoded.exempt_bytes.min(buffered_bytes);
     }
 
     /// Encodes records while `goes_on` returns true: frozen values as soon as there are some, and cold values last.
@@ -564,7 +676,7 @@ impl Slices {
 
     /// Finishes the encoding, after all records have been captured.
     fn end(&mut self) {
-        self.is_captured = true;
+        self.stage = Stage::Captured;
         let mut encoded = self.encoder.0.borrow_mut();
         let Some(mut writer) = encoded.writer.take() else {
             return;
@@ -615,7 +727,7 @@ impl Slices {
             keys,
             // No memory is copied on write here. Report the encoded data instead: now, and the
             // peak.
-            cow_bytes: [self.encoded_bytes() as u64, self.peak_bytes as u64],
+            cow_bytes: [self.buffered_bytes() as u64, self.peak_bytes as u64],
             reported_at: Micros(0),
         };
 
@@ -631,28 +743,32 @@ impl Slices {
         };
 
         let Some(file) = &mut self.file else {
-            let is_over = self.is_captured && waiting == 0;
+            let is_over = self.stage == Stage::Captured && waiting == 0;
             return (progress, is_over.then_some(ChildEnd::Done));
         };
 
-        // Once the file has had all data (`is_handed_over`), only durability is missing. Until
-        // then, it gets a piece whenever enough has collected, or all keys are encoded
-        // (`is_captured`).
-        let end = match file.is_ready() {
-            Err(error) => Some(ChildEnd::Failed(error.into())),
-            Ok(true) if self.is_handed_over => is_durable.then_some(ChildEnd::Done),
-            Ok(true) if self.is_captured || waiting >= PIECE_BYTES => {
-                let mut encoded = self.encoder.0.borrow_mut();
-                let part = if self.is_captured {
-                    Part::Last
+        match file.is_ready() {
+            Ok(true) => self.writing_bytes = 0,
+            Ok(false) => return (progress, None),
+            Err(error) => return (progress, Some(ChildEnd::Failed(error.into()))),
+        }
+
+        let end = match self.stage {
+            Stage::Abandoned => Some(ChildEnd::Failed(stalled_disk())),
+            Stage::HandedOver => is_durable.then_some(ChildEnd::Done),
+            Stage::Capturing if waiting < PIECE_BYTES => None,
+            Stage::Capturing | Stage::Captured => {
+                let raw = self.encoder.0.borrow_mut().take_raw();
+                self.writing_bytes = raw.pieces.len();
+                self.stalled_since = None;
+                if self.stage == Stage::Captured && self.writing_bytes == waiting {
+                    self.stage = Stage::HandedOver;
+                    file.write(raw, Part::Last);
                 } else {
-                    Part::Some
-                };
-                self.is_handed_over = self.is_captured;
-                file.write(encoded.take_raw(), part);
+                    file.write(raw, Part::Some);
+                }
                 None
             }
-            Ok(_) => None,
         };
         (progress, end)
     }

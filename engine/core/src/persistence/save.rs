@@ -246,7 +246,10 @@ impl PersistenceState {
 
     /// Updates the progress of the save in the background. Returns the result once it has ended.
     pub(super) fn poll_save(&mut self, context: &mut SaveContext<'_>) -> Option<FinishedSave> {
-        let end = self.poll_end(context)?;
+        let Some(end) = self.poll_end(context) else {
+            self.abandon_stalled_save(context);
+            return None;
+        };
         let running = self.running.take()?;
         context.keyspace.set_forked(false);
 
@@ -276,6 +279,20 @@ impl PersistenceState {
             failure,
             taken_over_in: now.minus(running.written_at.unwrap_or(now)),
         })
+    }
+
+    /// Fails a save in slices whose disk has stalled. It counts as running until the disk answers, because its file is in use.
+    fn abandon_stalled_save(&mut self, context: &mut SaveContext<'_>) {
+        if let Some(running) = &mut self.running
+            && let SavedBy::Slices(slices) = &mut running.by
+            && let Some(why) = slices.abandon_if_stalled(context.now.monotonic, context.keyspace)
+        {
+            let purpose = running.purpose();
+            let what = format!("{} is given up", activity_name(purpose));
+            context.log_failure(&what, why.message());
+            self.history_mut(purpose).failure = Some(why);
+            self.update_restriction(context.config);
+        }
     }
 
     /// Returns the result of the background save once its file has been installed or removed. `None` until then.

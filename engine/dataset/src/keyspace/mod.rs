@@ -307,7 +307,9 @@ impl Keyspace {
     pub fn set_touching(&self, touching: bool) {
         let common = &*self.common;
         common.touching.set(touching);
-        common.touching_on_reads.set(touching && !common.is_forked.get());
+        common
+            .touching_on_reads
+            .set(touching && !common.is_forked.get());
     }
 
     /// Sets whether a forked child shares the memory. While it does, reads leave the idle time and LFU counter of keys alone, as

@@ -43,7 +43,7 @@ use super::request_info::{
     ACCESSES_KEYS, RequestFlags, USES_DATA, commands_of_exec, each_key, effective_flags,
     request_flags, runs_queue, runs_script,
 };
-use crate::client::{Awaited, PauseScope, SessionFlags, check_discovery_command};
+use crate::client::{Awaited, PauseScope, SessionFlags, Throttle, check_discovery_command};
 use crate::evict::{Eviction, OUT_OF_MEMORY};
 use crate::persistence::PersistenceRestriction;
 use crate::replication::{
@@ -154,6 +154,7 @@ pub(crate) fn has_special_mode(ctx: &ServerCtx<'_>, command: CommandId) -> bool 
         || !ctx.server.clients.monitors().is_empty()
         || ctx.server.scripts.busy.is_some()
         || ctx.server.persistence.restriction() != PersistenceRestriction::None
+        || ctx.server.persistence.is_save_full()
 }
 
 /// Evicts keys if `maxmemory` is set. Returns the OOM error if that does not free enough memory.
@@ -218,6 +219,10 @@ pub(crate) fn admit_client(
         check_role(ctx, request)?;
     }
 
+    // Check for each request, because a short pipeline can make a snapshot capture any number of bytes.
+    if ctx.server.persistence.is_save_full() {
+        ctx.server.clients.set_throttled(Throttle::Snapshot, true);
+    }
     // A replica's commands are postponed only if they write: it must still acknowledge earlier changes during a
     // pause.
     if !flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE) {

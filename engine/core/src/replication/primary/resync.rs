@@ -47,7 +47,7 @@ pub(in crate::replication) struct Snapshots {
     eof_mark: Option<ReplicationId>,
     /// The child that writes a snapshot into a file only because replicas need it.
     file_child: Option<u64>,
-    /// Since when writes wait because the diskless snapshot keeps the store for cold values full.
+    /// Since when writes wait because the diskless snapshot keeps its buffers or the store for cold values full.
     holds_writes_since: Option<Micros>,
     /// Set after such a snapshot was given up. The next one goes into a file, so it ends whatever the replicas do.
     prefers_file: bool,
@@ -312,13 +312,13 @@ impl Snapshots {
         }
     }
 
-    /// Drops the receivers of the diskless snapshot if writes wait for its end. It runs at the pace of the slowest
+    /// Drops the receivers of the diskless snapshot if writes wait for it. It runs at the pace of the slowest
     /// replica, so that could take any time.
     fn give_up_if_writes_wait(&mut self, server: &mut ServerState) {
         let tier = server.keyspace.tier();
-        let holds_writes = tier.is_some_and(|tier| tier.waits_for_snapshot())
+        let fills_store = tier.is_some_and(|tier| tier.waits_for_snapshot())
             && (server.fetching.has_writers() || server.ctx().excess_memory() > 0);
-        if !holds_writes {
+        if !fills_store && !server.persistence.is_save_full() {
             self.holds_writes_since = None;
             return;
         }
@@ -330,11 +330,22 @@ impl Snapshots {
         }
 
         self.holds_writes_since = None;
+        let (cause, remedy) = if fills_store {
+            (
+                "the cold values that its snapshot keeps have filled the store",
+                "More space for tiering",
+            )
+        } else {
+            (
+                "the buffers of its snapshot are full",
+                "A faster replica or network",
+            )
+        };
         for id in diskless_receivers(&server.persistence, &server.replication) {
             self.prefers_file = true;
             let line = format!(
-                "Disconnecting replica {}: the cold values that its snapshot keeps have filled the store, and writes \
-                 wait. The next full resync uses a file. More space for tiering avoids this",
+                "Disconnecting replica {}: {cause}, and writes wait. The next full resync uses a file. \
+                 {remedy} avoids this",
                 replica_name(server, id)
             );
             drop_replica(&mut *server.host, &mut server.clients, id, &line);

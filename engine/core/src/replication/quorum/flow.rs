@@ -3,6 +3,7 @@
 //! Shape: while too many bytes are unconfirmed, writes are postponed as in a pause (decision 0065). A round can still take
 //! long, because one value can be huge. So a replica also reports how much it has received.
 
+use crate::client::Throttle;
 use crate::replication::replica::primary_state::PrimaryConn;
 use crate::replication::state::Replication;
 use crate::server_state::ServerState;
@@ -74,7 +75,7 @@ pub(crate) fn throttle_writers(server: &mut ServerState) {
             let confirmed = replication.released().max(start);
             server.propagation.end_offset().saturating_sub(confirmed) > WINDOW_BYTES
         });
-    server.clients.set_throttled(is_full);
+    server.clients.set_throttled(Throttle::Replicas, is_full);
 }
 
 /// Tells the primary how much this replica has received, if bytes arrive but complete no round. `last_ack` is the time of

@@ -3,7 +3,8 @@
 //!
 //! Shape: [`Writer::in_two_steps`] returns a writer and a [`FilePacker`]. The writer leaves long strings
 //! uncompressed and records their positions. The packer copies the writer's output, compresses these strings, and
-//! adds the end mark and the checksum. The result has the same bytes as the output of a normal writer.
+//! adds the end mark and the checksum. The result has the same bytes as the output of a normal writer, except that
+//! a piece with a string of several megabytes stays uncompressed.
 
 use super::encoder::push_length;
 use super::pages::ColdPages;
@@ -16,6 +17,8 @@ use std::convert::Infallible;
 
 /// An output buffer that is reused keeps at most this many bytes of capacity.
 const KEPT_BYTES_MAX: usize = 1 << 20;
+/// A longer piece is written as it is. A string can only be compressed as a whole, which takes up to two more copies of it.
+const PACKED_BYTES_MAX: usize = 4 << 20;
 
 impl Sink for Pieces {
     type Error = Infallible;
@@ -125,7 +128,18 @@ impl FilePacker {
         }
 
         out.raw(&piece[offset(self.at)..]);
+        out.flush();
         self.at = end;
+    }
+
+    /// Accounts for a piece that goes to the file unchanged.
+    fn pass(&mut self, piece: &[u8]) {
+        if let Some(crc) = &mut self.state.crc {
+            crc.update(piece);
+        }
+        self.at += piece.len() as u64;
+        let passed = self.long_texts.partition_point(|text| text.at < self.at);
+        self.long_texts.drain(..passed);
     }
 
     fn clear(&mut self) {
@@ -139,9 +153,14 @@ impl Packer for FilePacker {
         self.long_texts.extend(long_texts);
     }
 
-    fn pack(&mut self, piece: &[u8]) -> &[u8] {
+    fn pack<'a>(&'a mut self, piece: &'a [u8]) -> &'a [u8] {
         self.clear();
-        // The writer's buffer has less than a chunk from the last piece, and compression makes nothing longer.
+        if piece.len() > PACKED_BYTES_MAX {
+            self.pass(piece);
+            return piece;
+        }
+
+        // The spare room is for the headers of strings that compression has hardly shortened.
         self.state.output.reserve_exact(piece.len() + CHUNK_BYTES);
         self.add(piece);
         &self.state.output
@@ -158,9 +177,14 @@ impl Packer for FilePacker {
         let growth = |capacity: usize, len: usize| (2 * len).saturating_sub(capacity);
         let state = &self.state;
         let notes = &self.long_texts;
-        let piece = raw.pieces.longest();
+        let piece = match raw.pieces.longest() {
+            longest @ ..=PACKED_BYTES_MAX => longest,
+            passed => (raw.pieces.len() - passed).min(PACKED_BYTES_MAX),
+        };
+        let end = self.at + raw.pieces.len() as u64;
         let texts = notes.iter().chain(&raw.long_texts);
-        let text = texts.map(|text| text.len).max().unwrap_or(0);
+        let texts = texts.take_while(|text| text.at < end);
+        let text = texts.map(|text| text.len.min(piece)).max().unwrap_or(0);
         let note_count =
             notes.capacity() + growth(notes.capacity(), notes.len() + raw.long_texts.len());
 
