@@ -3,7 +3,7 @@
 use crate::shard::await_field;
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::certificates::Certificates;
-use dovetail_tests::durable::field;
+use dovetail_tests::durable::{await_no_child, field};
 use dovetail_tests::process::{free_port, tail};
 use dovetail_tests::setup::Setup;
 use dovetail_tests::{Launch, Server, Value, one_poller, until};
@@ -24,6 +24,7 @@ one_poller! {
     a_single_server_becomes_a_shard_with_its_data,
     members_that_have_reached_maxclients_still_fail_over,
     a_copy_of_the_primary_is_refused,
+    members_save_without_a_fork,
     directives_that_contradict_the_election_are_refused,
 }
 
@@ -143,6 +144,19 @@ fn members_replace_a_killed_primary_and_take_it_back(setup: &Setup) -> Result<()
         members.servers[0].port() == new_port,
         "the old primary has deposed the new one"
     );
+    Ok(())
+}
+
+fn members_save_without_a_fork(setup: &Setup) -> Result<()> {
+    let members = Members::start(setup.launch().without("snapshot-method"))?;
+    for server in &members.servers {
+        let mut client = server.client()?;
+        until("a rewrite is accepted", || {
+            Ok((!client.say("BGREWRITEAOF")?.is_error()).then_some(()))
+        })?;
+        await_no_child(&mut client)?;
+        ensure!(field(&mut client, "total_forks")? == "0");
+    }
     Ok(())
 }
 

@@ -15,6 +15,7 @@ mod search_rights;
 mod seeds;
 mod simulator;
 mod sliced_queries;
+mod snapshot_memory;
 mod snapshots;
 mod tiering;
 mod value_log;

@@ -184,7 +184,7 @@ choices! {
         Fork = "fork",
         /// The server itself, in small steps between the requests of clients.
         Slices = "slices",
-        /// A child process, unless memory or CPU cores are scarce or the system refuses to fork.
+        /// A child process, unless a fork is unsafe, would pause clients for long, or fails.
         Auto = "auto",
     }
     /// The value of `tiered-compression`: the codec for cold values.

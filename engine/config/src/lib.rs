@@ -168,15 +168,6 @@ impl Config {
             .map_or_else(Self::default, Self::in_container)
     }
 
-    /// The default of `snapshot-method`. With tiering it is `auto`, because a child process could double the memory.
-    fn default_snapshot_method(&self) -> SnapshotMethod {
-        if self.tiered.store == BackendName::NONE {
-            SnapshotMethod::Fork
-        } else {
-            SnapshotMethod::Auto
-        }
-    }
-
     /// The addresses to listen on if no line sets `bind`: all addresses if `requirepass` is set, ACL users are
     /// configured, or `protected-mode` is off; otherwise only the loopback addresses.
     #[must_use]

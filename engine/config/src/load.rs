@@ -268,9 +268,6 @@ impl Config {
         if self.needs_no_save_points() && !already_set.contains(&"save") {
             self.persistence.save.0.clear();
         }
-        if !already_set.contains(&"snapshot-method") {
-            self.persistence.snapshot_method = self.default_snapshot_method();
-        }
         if self.has_electing_shard() {
             self.set_shard_defaults(|name| already_set.contains(&name));
         }

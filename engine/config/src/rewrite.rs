@@ -146,7 +146,6 @@ impl Config {
     /// written, or only replaces a line that the file has already.
     fn new_lines(&self, users: Option<&[Vec<u8>]>, has_includes: bool) -> Vec<NewLines> {
         let mut default = self.defaults();
-        default.persistence.snapshot_method = self.default_snapshot_method();
         default.network.bind = self.default_bind();
         if self.tiered.enabled {
             self.adjust_defaults_for_tiering(&mut default);

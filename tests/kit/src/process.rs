@@ -133,7 +133,7 @@ fn tiered_options() -> Vec<(&'static str, String)> {
     vec![
         ("tiered-store", store),
         ("tiered-spill-all", "yes".to_owned()),
-        // Tiering changes this default.
+        // With tiering, `auto` would avoid a fork in tests that set `maxmemory`.
         ("snapshot-method", "fork".to_owned()),
         ("tiered-min-value-size", "0".to_owned()),
     ]

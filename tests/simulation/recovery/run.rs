@@ -205,6 +205,7 @@ impl RecoveryRun {
         this.aof_disable_auto_gc = self.rng.below(8) == 0;
         this.auto_aof_rewrite_min_size = 1000 + self.rng.below(20_000);
         this.auto_aof_rewrite_percentage = 50;
+        this.snapshot_method = SnapshotMethod::Fork;
         if self.rng.below(3) == 0 {
             this.snapshot_method = SnapshotMethod::Slices;
             let delay = i32::try_from(self.rng.below(20_000)).unwrap_or(0);

@@ -2,7 +2,7 @@
 
 use super::model::text_request;
 use super::server::{ReplyBytes, SimServer, at};
-use dovetail_config::{AppendFsync, Config};
+use dovetail_config::{AppendFsync, Config, SnapshotMethod};
 use dovetail_tests::sim::{Call, SimDisk};
 
 const NOW_US: u64 = 1_000_000;
@@ -14,6 +14,7 @@ fn begin(disk: &SimDisk, pid: u32) -> SimServer {
     config.process.dir = SimDisk::HOME.into();
     config.persistence.appendonly = true;
     config.persistence.appendfsync = AppendFsync::Always;
+    config.persistence.snapshot_method = SnapshotMethod::Fork;
     let mut server = SimServer::begin(disk, config, pid, at(NOW_US));
     server.load(at(NOW_US));
     server

@@ -24,10 +24,24 @@ use std::rc::Rc;
 
 /// The CPU limit, in percent, that equals one core. Up to this limit, a forked child would slow the server down.
 const ONE_CORE_PERCENT: u64 = 100;
+/// With more used memory than this, the pause of a fork counts as long: copying the page tables takes about 30 ms per GB.
+const FORKED_BYTES_MAX: u64 = 512 << 20;
+/// The same with one core, where the child also takes the CPU from the server for as long as it runs.
+const FORKED_BYTES_MAX_ON_ONE_CORE: u64 = 128 << 20;
+/// Encoding a collection takes up to this many times as long as forking the same amount of memory.
+const ENCODING_COST_FACTOR: u64 = 128;
 
 impl SaveContext<'_> {
-    /// A reason not to fork: too little free memory, or no second CPU core. `None` if no reason is known.
+    /// The reason why `snapshot-method auto` does not fork, if there is one. It depends on sizes and never on measured times, so
+    /// that an operator can predict it.
     fn obstacle_to_fork(&mut self) -> Option<String> {
+        // A fork stops all threads, including the one that tells the other members that this server is only busy.
+        if self.replication.has_election() {
+            return Some(
+                "the other members could take the pause of a fork for a failure".to_owned(),
+            );
+        }
+
         let stats = self.host.process_stats();
         let needed = stats.used_memory;
         let available = stats.available_memory;
@@ -46,8 +60,17 @@ impl SaveContext<'_> {
             return Some("with tiering, its copy of the memory could exceed maxmemory".to_owned());
         }
 
+        // A fork is safe, so choose the shorter pause. Slices encode a value in one step if it changes before its turn.
+        let largest = self.keyspace.largest_edited_bytes() as u64;
+        if largest > needed / ENCODING_COST_FACTOR {
+            return None;
+        }
         let has_one_core = (1..=ONE_CORE_PERCENT).contains(&stats.cpu_percent);
-        has_one_core.then(|| "there is no second CPU for a child process".to_owned())
+        if has_one_core && needed > FORKED_BYTES_MAX_ON_ONE_CORE {
+            return Some("there is no second CPU for a child process".to_owned());
+        }
+        (needed > FORKED_BYTES_MAX)
+            .then(|| format!("forking {} MB would pause all clients", needed >> 20))
     }
 }
 

@@ -83,6 +83,7 @@ pub(super) fn start_rewrite(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
 /// Begins a save if one is due, or the write-back that precedes it.
 pub(crate) fn begin_due_save(ctx: &mut ServerCtx<'_>) {
     ctx.server.persistence.replay_cost.update(ctx.keyspace);
+    ctx.keyspace.refresh_largest_edited();
     let Some(due) = due_save(ctx) else { return };
     if let Some(why) = &due.why {
         ctx.host.log(log_event::SAVE_DUE, why);

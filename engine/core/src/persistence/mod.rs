@@ -4,7 +4,7 @@
 //! - Under `appendfsync always`, output waits until all earlier changes are durable, except for reads whose declared
 //!   keys have no unsynced change (`command::unsynced`, decision 0052, which also lists the limits of this guarantee).
 //! - A snapshot is written by a child process, or in time slices by the event loop. Before a record changes,
-//!   `dovetail_memory::capture` passes the old version to a snapshot in slices.
+//!   `dovetail_memory::capture` passes the old version to a snapshot in slices. Writers wait while its buffers are full.
 //! - While switching between two persistence backends that both have an AOF, the server writes both AOFs until the new
 //!   one is complete. A separate file records which AOF is complete.
 //! - Closing the AOF cancels an unfinished hot backup.

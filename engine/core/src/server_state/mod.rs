@@ -359,14 +359,15 @@ impl ServerState {
         Micros::from_secs(u64::from(self.config.replication.repl_timeout_secs))
     }
 
-    /// Whether changes from the primary or from a slot migration must wait: for a slow script, a pause, or a long
-    /// computation. They run before the next long computation begins.
+    /// Whether changes from the primary or from a slot migration must wait: for a slow script, a pause, room in the buffers of a
+    /// snapshot, or a long computation. They run before the next long computation begins.
     pub(crate) fn must_stream_wait(&self) -> bool {
         self.scripts.busy.is_some()
             || (self.clients.pause().is_some() && self.replication.is_replica())
             // The write pause after a restart does not count: it holds back only clients, while the server gets its
             // lost changes back.
             || self.clients.has_other_write_pause(WritePause::RestartCheck)
+            || self.persistence.is_save_full()
             || (self.clients.computation().is_some() && !self.clients.has_result_for(PRIMARY))
     }
 

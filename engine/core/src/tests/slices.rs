@@ -90,3 +90,24 @@ fn a_slow_replica_gets_small_pieces() {
     }
     assert!(total > 5_000_000, "{total}");
 }
+
+#[test]
+fn a_replica_that_keeps_writers_waiting_is_disconnected() {
+    const LONG_KEYS: usize = 100;
+    let (mut rig, client, replica, _) = rig_filled_by(&|rig, client| {
+        for key in 0..LONG_KEYS {
+            rig.run(client, &[&format!("SETRANGE key{key} 200000 x")]);
+        }
+    });
+    for key in 0..LONG_KEYS {
+        rig.send(client, &wire(&[b"DEL", format!("key{key}").as_bytes()]));
+    }
+    rig.end_iteration();
+    let replies = rig.received(client);
+    assert!(replies.lines().count() < LONG_KEYS && !rig.is_closed(replica));
+
+    rig.advance_ms(3000);
+    (0..10).for_each(|_| rig.end_iteration());
+    assert!(rig.is_closed(replica));
+    assert_eq!(replies + &rig.received(client), ":1\r\n".repeat(LONG_KEYS));
+}

@@ -6,6 +6,7 @@ use super::changes::{Change, Changes, EventClasses, KeyEvent};
 use super::cold::Tier;
 use super::compression::Compression;
 use super::labels::LabelIndex;
+use super::largest::EditedValue;
 use super::modules::Modules;
 use super::own_expire_times::OwnExpireTimes;
 use crate::value::Value;
@@ -44,6 +45,8 @@ pub(super) struct Common {
     pub(super) changes: Changes,
     /// The number of changes to the dataset since the server started.
     pub(super) change_count: Cell<u64>,
+    /// The largest value that clients were seen to change in place.
+    pub(super) largest_edited: Cell<Option<EditedValue>>,
     /// Whether lookups update the access clock. CLIENT NO-TOUCH turns it off.
     pub(super) touching: Cell<bool>,
     /// Whether a forked child shares the memory, so that updating an access clock would copy its page.

@@ -393,6 +393,7 @@ impl Db {
             self.observers.key_removed(key.bytes);
             return None;
         }
+        self.common.note_edit(self.index, key.hash, entry.as_ref());
         if self.common.touching.get() {
             self.common
                 .access
@@ -416,6 +417,7 @@ impl Db {
                     !has_expired(entry.as_ref(), self.common.now_ms.get()),
                     "a write finds an expired key"
                 );
+                self.common.note_edit(self.index, key.hash, entry.as_ref());
                 if self.common.touching.get() {
                     access
                         .tracker(self.touch)

@@ -31,6 +31,7 @@ mod idempotent_ids;
 pub mod journal;
 mod key;
 mod labels;
+mod largest;
 mod load;
 mod memory;
 mod modules;

@@ -1,0 +1,234 @@
+//! The memory of snapshots: when the default method forks, what reads change during a fork, and the limit of the buffers of slices.
+
+use crate::recovery::server::{SimServer, at};
+use dovetail_config::{Config, Permission, SavePoints};
+use dovetail_tests::sim::{ChildPace, SimDisk};
+
+const MB: u64 = 1 << 20;
+const SECOND_US: u64 = 1_000_000;
+/// The limit of the buffers for a small dataset.
+const BUFFER_LIMIT: u64 = 8 * MB;
+const ADMIN: usize = 0;
+const WRITER: usize = 1;
+
+/// A server with the default `snapshot-method`. Its disk and its child make progress only in [`Rig::finish_save`].
+struct Rig {
+    disk: SimDisk,
+    server: SimServer,
+    us: u64,
+    replies: [String; 2],
+}
+
+impl Rig {
+    fn new() -> Self {
+        Self::on(SimDisk::new(1))
+    }
+
+    fn on(disk: SimDisk) -> Self {
+        let mut config = Config::default();
+        config.process.dir = SimDisk::HOME.into();
+        config.persistence.save = SavePoints(Vec::new());
+        config.security.enable_debug_command = Permission::Yes;
+        let us = SECOND_US;
+        let mut server = SimServer::begin(&disk, config, 100, at(us));
+        server.load(at(us));
+        for conn in [ADMIN, WRITER] {
+            assert_eq!(server.connect(at(us)), conn);
+        }
+
+        disk.set_job_steps(1..=1);
+        server
+            .process
+            .set_pace(ChildPace::AtOnce { reported_after: 1 });
+        let mut rig = Self {
+            disk,
+            server,
+            us,
+            replies: Default::default(),
+        };
+        // These tests are about values in memory.
+        if rig.server.is_tiered() {
+            assert_eq!(rig.ask("CONFIG SET tiered-spill-all no"), "+OK\r\n");
+        }
+        rig
+    }
+
+    /// Runs an iteration after `us` microseconds.
+    fn pass(&mut self, us: u64) {
+        self.us += us;
+        for (conn, bytes) in self.server.tick(at(self.us)) {
+            self.replies[conn].push_str(&String::from_utf8_lossy(&bytes));
+        }
+    }
+
+    fn send(&mut self, conn: usize, line: &str) {
+        let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+        self.server
+            .deliver(at(self.us), conn, &crate::request(&words));
+    }
+
+    fn ask(&mut self, line: &str) -> String {
+        self.send(ADMIN, line);
+        for _ in 0..1000 {
+            self.pass(1);
+            if !self.replies[ADMIN].is_empty() {
+                return std::mem::take(&mut self.replies[ADMIN]);
+            }
+        }
+        panic!("{line:.40} is not answered");
+    }
+
+    fn number(&mut self, field: &str) -> u64 {
+        let info = self.ask("INFO");
+        let mut lines = info.lines();
+        let text = lines.find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+        text.expect(field).parse().expect(field)
+    }
+
+    fn begin_save(&mut self) {
+        assert_eq!(self.ask("BGSAVE"), "+Background saving started\r\n");
+    }
+
+    fn finish_save(&mut self) {
+        for _ in 0..1000 {
+            self.disk.tick();
+            self.server.process.tick();
+            self.pass(SECOND_US);
+            if self.number("rdb_bgsave_in_progress") == 0 {
+                return;
+            }
+        }
+        panic!("the save does not end");
+    }
+
+    fn has_failed(&mut self) -> bool {
+        self.ask("INFO").contains("rdb_last_bgsave_status:err")
+    }
+
+    fn saves_with_fork(&mut self) -> bool {
+        let forks = self.number("total_forks");
+        self.begin_save();
+        self.finish_save();
+        assert!(!self.has_failed());
+        self.number("total_forks") > forks
+    }
+
+    /// Begins a snapshot of `keys` strings in slices, and sends one pipeline that deletes them all.
+    fn delete_during_slices(keys: usize, value_bytes: u64) -> Self {
+        let mut rig = Self::new();
+        rig.ask("CONFIG SET snapshot-method slices");
+        rig.ask(&format!("DEBUG POPULATE {keys} key {value_bytes}"));
+        rig.begin_save();
+        for key in 0..keys {
+            rig.send(WRITER, &format!("DEL key:{key}"));
+        }
+        rig.pass(1);
+        rig
+    }
+
+    fn deleted(&self) -> usize {
+        self.replies[WRITER].matches(":1\r\n").count()
+    }
+}
+
+#[test]
+fn the_default_forks_only_if_a_copy_fits_and_the_pause_is_short() {
+    let mut rig = Rig::new();
+    for (used, available, forks) in [(100, 1000, true), (100, 90, false), (600, 9000, false)] {
+        rig.server.process.set_used_memory(used * MB);
+        rig.server.process.set_available_memory(available * MB);
+        assert_eq!(rig.saves_with_fork(), forks, "{used} of {available} MB");
+    }
+}
+
+#[test]
+fn the_default_saves_although_the_fork_fails() {
+    let mut rig = Rig::new();
+    rig.server.process.refuse_next();
+    assert!(!rig.saves_with_fork());
+}
+
+#[test]
+fn the_default_forks_for_a_huge_busy_collection_if_that_is_safe() {
+    for command in ["RPUSH huge", "ZADD huge 1", "XADD huge * field"] {
+        let mut rig = Rig::new();
+        let padding = "x".repeat(30_000);
+        for number in 0..200 {
+            rig.send(WRITER, &format!("{command} {number}{padding}"));
+        }
+        rig.pass(SECOND_US);
+        rig.server.process.set_used_memory(520 * MB);
+        assert!(rig.saves_with_fork(), "{command}");
+
+        rig.server.process.set_available_memory(500 * MB);
+        assert!(!rig.saves_with_fork(), "{command}");
+
+        rig.server.process.set_available_memory(9000 * MB);
+        rig.ask("DEL huge");
+        rig.pass(SECOND_US);
+        assert!(!rig.saves_with_fork(), "{command}");
+    }
+}
+
+#[test]
+fn reads_leave_the_access_clock_alone_while_a_child_saves() {
+    let mut rig = Rig::new();
+    rig.ask("SET key value");
+    rig.pass(5 * SECOND_US);
+    rig.begin_save();
+    for read in ["GET key", "TOUCH key"] {
+        rig.ask(read);
+        assert_eq!(rig.ask("OBJECT IDLETIME key"), ":5\r\n", "{read}");
+    }
+
+    rig.finish_save();
+    rig.ask("GET key");
+    assert_eq!(rig.ask("OBJECT IDLETIME key"), ":0\r\n");
+}
+
+#[test]
+fn writers_wait_for_room_in_the_buffers_and_the_snapshot_is_complete() {
+    for (keys, value_bytes) in [(100, MB / 8), (6, 5 * MB)] {
+        let mut rig = Rig::delete_during_slices(keys, value_bytes);
+        assert!(rig.deleted() < keys);
+        // The largest value does not count, and the last write crosses the limit.
+        let buffers = rig.number("mem_not_counted_for_evict");
+        let allowed = BUFFER_LIMIT + 2 * value_bytes + 3 * MB;
+        assert!(buffers < allowed, "{buffers} bytes");
+
+        rig.finish_save();
+        assert_eq!(rig.deleted(), keys);
+        assert_eq!(Rig::on(rig.disk).ask("DBSIZE"), format!(":{keys}\r\n"));
+    }
+}
+
+#[test]
+fn one_oversized_value_holds_back_no_writer() {
+    let mut rig = Rig::new();
+    rig.ask("CONFIG SET snapshot-method slices rdb-key-save-delay 1000000");
+    rig.ask(&format!("DEBUG POPULATE 1 key {}", 2 * BUFFER_LIMIT));
+    rig.begin_save();
+    assert_eq!(rig.ask("DEL key:0"), ":1\r\n");
+    assert_eq!(rig.ask("SET other value"), "+OK\r\n");
+}
+
+#[test]
+fn a_stalled_disk_stops_no_read_and_fails_the_snapshot() {
+    const KEYS: usize = 100;
+    let mut rig = Rig::delete_during_slices(KEYS, MB / 8);
+    rig.pass(9 * SECOND_US);
+    assert_eq!(rig.ask("GET missing"), "$-1\r\n");
+    assert!(rig.deleted() < KEYS && !rig.has_failed());
+
+    rig.pass(2 * SECOND_US);
+    assert!(rig.has_failed());
+    assert_eq!(rig.deleted(), KEYS);
+    assert!(rig.number("mem_not_counted_for_evict") < BUFFER_LIMIT / 2);
+    assert!(rig.disk.is_busy(), "the event loop has waited for the disk");
+
+    rig.finish_save();
+    assert!(rig.has_failed());
+    rig.begin_save();
+    rig.finish_save();
+    assert!(!rig.has_failed());
+}
