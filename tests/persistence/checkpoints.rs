@@ -12,9 +12,10 @@ use dovetail_tests::durable::{
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::{TempDir, tail};
-use dovetail_tests::{Launch, Server, Setup, one_poller};
+use dovetail_tests::{Launch, Server, Setup, one_poller, until};
 
 one_poller! {
+    spilling_during_a_checkpoint_captures_few_large_values,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_start_after_a_kill_reads_no_cold_value,
     a_start_without_the_store_or_the_aof_is_refused_and_removes_nothing,
@@ -120,6 +121,34 @@ fn a_snapshot_and_a_replica_get_all_values(setup: &Setup) -> Result<()> {
     let restarted = start_in_dir(&launch, kill(replica)?)?;
     ensure!(counter(&restarted, "tiered_total_stashes")? < ballast_keys() / 4);
     ensure_same(&expected, &contents(&mut restarted.client()?)?)
+}
+
+fn spilling_during_a_checkpoint_captures_few_large_values(setup: &Setup) -> Result<()> {
+    const VALUE_BYTES: u64 = 2 << 20;
+    let launch = with_checkpoints(setup)
+        .option("maxmemory", "100mb")
+        .option("auto-aof-rewrite-percentage", "0");
+    let server = launch.start()?;
+    let mut client = server.client()?;
+    let value = "x".repeat(usize::try_from(VALUE_BYTES)?);
+    for key in 0..12 {
+        client.expect(&format!("SET key{key} {value}"), "+OK\r\n")?;
+    }
+    await_no_child(&mut client)?;
+    client.expect("CONFIG SET rdb-key-save-delay 1000000000", "+OK\r\n")?;
+    client.say("BGREWRITEAOF FAST")?;
+    await_field(&mut client, "aof_rewrite_in_progress", "1")?;
+
+    // A few values must leave memory, and the checkpoint needs each of them first.
+    client.expect("CONFIG SET maxmemory 23mb", "+OK\r\n")?;
+    until("a value has left memory", || {
+        let stored = counter(&server, "tiered_total_stashes")?;
+        let is_below_limit = field(&mut client, "current_eviction_exceeded_time")? == "0";
+        Ok((stored > 100 && is_below_limit).then_some(()))
+    })?;
+    let captured = counter(&server, "current_save_keys_processed")?;
+    ensure!(captured <= 6, "{captured} values");
+    Ok(())
 }
 
 fn redis_refuses_a_checkpoint(setup: &Setup) -> Result<()> {

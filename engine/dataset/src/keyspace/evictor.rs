@@ -360,8 +360,10 @@ fn unused_victim(
 ) -> Option<Victim> {
     let (victim, when_chosen) = (*previous)?;
     if let Some(present) = keys.find(victim.key) {
-        // An access changes the clock or the mark.
-        let was_used = present != when_chosen;
+        // An access changes the clock or the mark. Pages that arrive for a waiting request change only the size.
+        let was_accessed = (present.clock, present.mark) != (when_chosen.clock, when_chosen.mark);
+        let was_resized = present.bytes != when_chosen.bytes;
+        let was_used = was_accessed || (was_resized && !is_half_spilled_string(keys, victim.key));
         if !was_used {
             return Some(victim);
         }
@@ -391,6 +393,14 @@ fn idlest_inherited(keys: &mut EvictableKeys<'_>, before: u64, steps: &mut u32) 
         *steps = steps.saturating_sub(INHERITED_SAMPLES);
         idlest
     })
+}
+
+/// Whether the value at `key` is a string that was split, and frees its memory only after its last page is written. Its directory
+/// grows meanwhile. If that ended its turn, all long strings would be written side by side, and a checkpoint would copy them all.
+fn is_half_spilled_string(keys: &EvictableKeys<'_>, key: Locator) -> bool {
+    let entry = keys.store.find_at(key, keys.among());
+    let value = entry.and_then(object_in_memory);
+    value.is_some_and(|value| matches!(value, Value::PagedString(_)) && !value.has_cold_pages())
 }
 
 /// Picks a random one of `keys`, without asking the policy.
