@@ -577,6 +577,11 @@ impl Slices {
         Some(stalled_disk())
     }
 
+    /// Whether [`Self::abandon_if_stalled`] has given the snapshot up.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.stage == Stage::Abandoned
+    }
+
     /// The bytes of memory in all buffers, whether they are filled or not. Memory that this sum omits would count
     /// towards `maxmemory`, so keys would be evicted for it.
     pub(super) fn memory(&self) -> usize {

@@ -290,7 +290,7 @@ impl PersistenceState {
             let purpose = running.purpose();
             let what = format!("{} is given up", activity_name(purpose));
             context.log_failure(&what, why.message());
-            self.history_mut(purpose).failure = Some(why);
+            self.record_failure(purpose, why);
             self.update_restriction(context.config);
         }
     }
@@ -348,7 +348,9 @@ impl PersistenceState {
             failure.is_some() || running.written_at.is_some(),
             "a file that the store has not taken over counts as saved"
         );
+        let is_recorded = matches!(&running.by, SavedBy::Slices(slices) if slices.is_abandoned());
         match &failure {
+            Some(_) if is_recorded => {}
             Some(why) => self.note_failed_child(purpose, end, why, context),
             None => self.note_completed_save(running, peak_cow_bytes, context),
         }

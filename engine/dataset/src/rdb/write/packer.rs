@@ -29,6 +29,8 @@ impl Sink for Pieces {
     }
 
     fn long_text(&mut self, text: &[u8]) -> Result<(), Infallible> {
+        // A piece that doubled would have room for the start of the next string, and so grow without end.
+        self.reserve_in_last(text.len());
         self.append_to_last(text);
         Ok(())
     }
