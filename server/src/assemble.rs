@@ -26,7 +26,7 @@ use dovetail_backends::sys::eventfd::Waker;
 use dovetail_backends::sys::memory::MappedPages;
 use dovetail_backends::sys::{alloc, entropy, process as system};
 use dovetail_cluster::ClusterBus;
-use dovetail_config::{Config, Facility, Permission};
+use dovetail_config::{BackendName, Config, Facility, Permission};
 use dovetail_core::{Engine, EngineOptions, Reset, TestEngine};
 use dovetail_seam::disk::Disk as _;
 use dovetail_seam::host::{Host, ProcessInfo};
@@ -91,6 +91,10 @@ impl Assembly {
             config.declare_missing(Facility::MemoryCounter);
         }
         config.check()?;
+        // With tiering, `maxmemory` may be only a few values. The freed copies of such values would then add a third to it.
+        if config.tiered.store != BackendName::NONE {
+            alloc::purge_huge_blocks_at_once();
+        }
 
         let resources = Resources::now();
         // Compute `maxmemory` and `maxmemory-clients` where they are `auto`.

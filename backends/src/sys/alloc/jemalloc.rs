@@ -2,7 +2,7 @@
 
 use super::{Figures, mallctl};
 use dovetail_seam::host::{AllocatorRequest, AllocatorValue, HostError};
-use tikv_jemalloc_ctl::{epoch, raw, stats, stats_print};
+use tikv_jemalloc_ctl::{epoch, opt, raw, stats, stats_print};
 use tikv_jemallocator::Jemalloc;
 
 pub(super) const ALLOCATOR: Jemalloc = Jemalloc;
@@ -80,6 +80,20 @@ pub fn purge() {
     let name = c"arena.4096.purge";
     // SAFETY: the name is terminated; this control has no input and no output. A failure does no harm.
     unsafe { mallctl(name.as_ptr(), none, std::ptr::null_mut(), none, 0) };
+}
+
+/// From now on, returns blocks of 8 MB or more to the kernel when they are freed, instead of keeping them for some seconds.
+pub fn purge_huge_blocks_at_once() {
+    /// The default of jemalloc's `oversize_threshold`.
+    const HUGE_BYTES: usize = 8 << 20;
+
+    // Such blocks have their own arena. It follows the ordinary ones, and is created for its first block.
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(HUGE_BYTES)));
+    if let Ok(arena) = opt::narenas::read() {
+        // The arena is missing if the operator has turned it off, or the program uses another allocator.
+        let name = format!("arena.{arena}.dirty_decay_ms");
+        drop(control(&name, AllocatorRequest::Set(0)));
+    }
 }
 
 /// The statistics report of the allocator, as text.

@@ -32,6 +32,9 @@ pub fn figures() -> Figures {
     }
 }
 
+/// Does nothing: the C library decides by itself when it unmaps huge blocks.
+pub const fn purge_huge_blocks_at_once() {}
+
 /// Returns unused memory to the kernel. Only glibc needs to be asked for that.
 pub fn purge() {
     #[cfg(target_env = "gnu")]

@@ -20,7 +20,7 @@ use jemalloc as heap;
 #[cfg(not(jemalloc))]
 use libc_malloc as heap;
 
-pub use heap::{control, figures, name, purge, report};
+pub use heap::{control, figures, name, purge, purge_huge_blocks_at_once, report};
 
 use heap::{ALLOCATOR, usable_bytes};
 use std::alloc::{GlobalAlloc, Layout};
