@@ -257,6 +257,8 @@ fn data_that_has_drifted_during_a_restart_gets_a_new_dictionary() {
 
     let mut rig = rig.restart(&format!("{lines}{LZ4}"));
     rig.fill(1, KEYS..2 * KEYS);
+    let trainings = rig.metric("compression_trainings");
+    assert_eq!(trainings, 1, "it trains as early as a new server");
     rig.pass(3);
     assert!((KEYS..2 * KEYS).all(|number| rig.is_small(number)));
 }

@@ -72,7 +72,7 @@ pub(super) enum Origin {
 /// One sampling, with its training and its trial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Round {
-    /// There is no dictionary yet, and one from few samples is much better than none.
+    /// The first one. A dictionary from few samples is much better than none, or than one for the data before a restart.
     Quick,
     /// The first one with all samples. It is short, because a dataset that is being loaded may fit only with a good dictionary.
     Early,
@@ -138,11 +138,7 @@ pub(super) struct Trainer {
 impl Trainer {
     /// A trainer for the current `dictionary`. It begins to sample at once.
     pub(super) fn new(dictionary: &[u8], seed: u64) -> Self {
-        let round = if dictionary.is_empty() {
-            Round::Quick
-        } else {
-            Round::Early
-        };
+        let round = Round::Quick;
         Self {
             phase: Phase::Sampling {
                 reservoir: Reservoir::new(round.sample_bytes(Rules::default(), 0), seed),
