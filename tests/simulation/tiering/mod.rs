@@ -19,6 +19,7 @@
 mod backups;
 mod batches;
 mod behaviour;
+mod blobs;
 mod checkpoints;
 mod clients;
 mod compression;

@@ -49,6 +49,9 @@ use string::PagedString;
 use table::Table;
 use zset::Zset;
 
+/// An element of more bytes is a *blob*. With tiering, it gets a page of its own, however few elements its collection has.
+const BLOB_BYTES: usize = 64 << 10;
+
 /// The maximum number of bytes of a listpack or an intset, even if the configured limits allow more.
 const PACK_BYTES_MAX: usize = 1 << 29;
 /// The maximum number of bytes of the text of an integer.

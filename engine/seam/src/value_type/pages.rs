@@ -133,6 +133,11 @@ pub trait PageWriter {
     /// have used up their share of `maxmemory`, further values are spilled as a whole.
     fn write(&mut self, bytes: &[u8], kept_bytes: usize) -> Option<Page>;
 
+    /// Like [`Self::write`], for the concatenation of `parts`. It saves the caller a copy of a long element.
+    fn write_parts(&mut self, parts: &[&[u8]], kept_bytes: usize) -> Option<Page> {
+        self.write(&parts.concat(), kept_bytes)
+    }
+
     /// Like [`Self::write`], for a page whose changes `draft` has tracked. It stores only a delta if that is cheaper.
     fn write_changed(&mut self, _draft: &Draft, bytes: &[u8], kept_bytes: usize) -> Option<Page> {
         self.write(bytes, kept_bytes)

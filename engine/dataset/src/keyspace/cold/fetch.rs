@@ -77,7 +77,7 @@ pub(super) struct Read {
 }
 
 impl Tier {
-    fn share_bytes(&self) -> u64 {
+    pub(super) fn share_bytes(&self) -> u64 {
         (self.maxmemory.get() / SHARES).max(SHARE_BYTES_MIN)
     }
 

@@ -9,7 +9,7 @@ use dovetail_seam::value_type::{Page, PageReader};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// This many pages are read ahead.
+/// At most this many pages are read ahead.
 const PAGES_AHEAD: usize = 128;
 /// The next part is written when this many pages have arrived. If it needs more, it reads them
 /// while all clients wait.
@@ -98,13 +98,25 @@ impl FrozenValue {
             self.started = written;
         }
 
-        let end = self.pages.len().min(written + PAGES_AHEAD);
+        let end = self.end_of_read_ahead(written);
         let first = self.started.clamp(self.pages.len().min(written), end);
         for page in &self.pages[first..end] {
             self.tier.prefetch_page(page);
         }
         self.started = end;
         self.awaited(written).is_none()
+    }
+
+    /// The index of the first page that is too far ahead to be read, after `written` pages have been written.
+    fn end_of_read_ahead(&self, written: usize) -> usize {
+        let mut bytes = 0;
+        for (index, page) in self.pages.iter().enumerate().skip(written) {
+            if index - written == PAGES_AHEAD || bytes >= self.tier.ahead_bytes() {
+                return index;
+            }
+            bytes += page.bytes() as u64;
+        }
+        self.pages.len()
     }
 
     /// Prepares to write the value once more.

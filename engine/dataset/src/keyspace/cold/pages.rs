@@ -10,7 +10,7 @@ use super::loading::HandleSet;
 use super::{Spilled, Tier, TieredKeyspace};
 use crate::keyspace::{Db, Entry, Key};
 use crate::value::Value;
-use dovetail_base::map::{Map, map};
+use dovetail_base::map::{Map, Set, map, set};
 use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_config::Tiered;
 use dovetail_memory::{Locator, Store, heap_bytes};
@@ -30,6 +30,8 @@ const TEST_PAGE_BYTES: usize = 32;
 /// One attempt of a request takes in, and starts to read, at most this many pages. That takes about
 /// a millisecond.
 const PAGES_PER_ATTEMPT: usize = 128;
+/// A command that can go through its pages in slices does so if they have more bytes, however few they are.
+const FEW_PAGES_BYTES_MAX: usize = 8 << 20;
 /// The cache has room for the pages of a few attempts, however small `maxmemory` is.
 const CACHE_BYTES_MIN: u64 = 4 << 20;
 /// A page that no request takes stays in the cache for at least this long, unless that is full.
@@ -305,8 +307,9 @@ impl<'t> PageSpill<'t> {
         self
     }
 
-    /// Puts `bytes` into the store. `None` if they are too long or the store refuses them.
-    fn put(&mut self, bytes: &[u8], kept_bytes: usize) -> Option<PageInfo> {
+    /// Puts `parts` into the store. `None` if they are too long or the store refuses them.
+    fn put(&mut self, parts: &[&[u8]], kept_bytes: usize) -> Option<PageInfo> {
+        let bytes = parts.iter().map(|part| part.len()).sum();
         let len = page_len(bytes)?;
         if self.waits {
             self.tier.wait_until_ready();
@@ -314,7 +317,7 @@ impl<'t> PageSpill<'t> {
         let put = self
             .tier
             .make_room()
-            .and_then(|()| self.tier.put(&[bytes], bytes.len()));
+            .and_then(|()| self.tier.put(parts, bytes));
 
         match put {
             Ok(handle) => Some(PageInfo {
@@ -330,10 +333,10 @@ impl<'t> PageSpill<'t> {
     }
 }
 
-/// The length of `bytes`, unless they are too long for a page.
-fn page_len(bytes: &[u8]) -> Option<u32> {
-    let len = u32::try_from(bytes.len()).ok()?;
-    (bytes.len() <= VALUE_BYTES_MAX).then_some(len)
+/// The length of a page of this many `bytes`, unless they are too many.
+fn page_len(bytes: usize) -> Option<u32> {
+    let len = u32::try_from(bytes).ok()?;
+    (bytes <= VALUE_BYTES_MAX).then_some(len)
 }
 
 impl PageWriter for PageSpill<'_> {
@@ -362,12 +365,16 @@ impl PageWriter for PageSpill<'_> {
     /// Stores `bytes` as a new page; `None` if they are too long or the store refuses them.
     /// `kept_bytes` is about the memory that the value keeps for the page while it is cold.
     fn write(&mut self, bytes: &[u8], kept_bytes: usize) -> Option<Page> {
-        let info = self.put(bytes, kept_bytes + self.fixed_share)?;
+        self.write_parts(&[bytes], kept_bytes)
+    }
+
+    fn write_parts(&mut self, parts: &[&[u8]], kept_bytes: usize) -> Option<Page> {
+        let info = self.put(parts, kept_bytes + self.fixed_share)?;
         Some(self.tier.paging.borrow_mut().add(info))
     }
 
     fn write_changed(&mut self, draft: &Draft, bytes: &[u8], kept_bytes: usize) -> Option<Page> {
-        let len = page_len(bytes)?;
+        let len = page_len(bytes.len())?;
         let has_room = self.tier.has_room_for(DirectoryUse::Delta);
         let Some(delta) = draft.delta(bytes).filter(|_| has_room) else {
             return self.write(bytes, kept_bytes);
@@ -376,7 +383,7 @@ impl PageWriter for PageSpill<'_> {
         // The base still accounts for the memory of its elements, so the delta adds only the growth.
         let base = draft.base();
         let grown = (kept_bytes + self.fixed_share).saturating_sub(base.info().kept_bytes as usize);
-        let info = self.put(&delta, Page::MEMORY_BYTES + grown)?;
+        let info = self.put(&[&delta], Page::MEMORY_BYTES + grown)?;
         self.tier.stats.borrow_mut().deltas += 1;
         Some(self.tier.paging.borrow_mut().add_delta(info, base, len))
     }
@@ -395,7 +402,7 @@ fn fixed_share(value: &mut Value, page_bytes: usize) -> usize {
 
     let mut all = PageCount {
         pages: hot_pages,
-        limit: PAGES_MIN,
+        ..PageCount::up_to(PAGES_MIN)
     };
     value.page_in(&mut all);
     if all.is_full() {
@@ -455,8 +462,8 @@ pub struct PageFetch<'t> {
     pub missing: usize,
     /// See `missing`.
     pub missing_bytes: u64,
-    /// The last of them. A value may ask for a page several times in a row, which counts once.
-    last_missing: Option<Handle>,
+    /// Their handles. A value asks for a page once for each element that it needs, but the page counts once.
+    missing_handles: Set<Handle>,
     /// The reads that the value needs, including those that another request has begun.
     pub reads: Vec<Handle>,
     /// Whether this attempt has begun a read.
@@ -467,14 +474,14 @@ pub struct PageFetch<'t> {
 
 impl<'t> PageFetch<'t> {
     /// Begins an attempt.
-    pub const fn new(tier: &'t Tier, mode: ReadMode) -> Self {
+    pub fn new(tier: &'t Tier, mode: ReadMode) -> Self {
         Self {
             tier,
             mode,
             taken: 0,
             missing: 0,
             missing_bytes: 0,
-            last_missing: None,
+            missing_handles: set(0),
             reads: Vec::new(),
             has_started: false,
             failure: None,
@@ -509,8 +516,7 @@ impl PageReader for PageFetch<'_> {
             return Some((bytes, Some(draft)));
         }
 
-        // A value may ask for the same page several times in a row. Count it only once.
-        if self.last_missing.replace(page.handle()) == Some(page.handle()) {
+        if !self.missing_handles.insert(page.handle()) {
             return None;
         }
         self.missing += 1;
@@ -534,7 +540,9 @@ impl PageReader for PageFetch<'_> {
     fn is_full(&self) -> bool {
         match self.mode {
             ReadMode::Measure => false,
-            ReadMode::Background | ReadMode::Ahead => self.missing >= PAGES_PER_ATTEMPT,
+            ReadMode::Background | ReadMode::Ahead => {
+                self.missing >= PAGES_PER_ATTEMPT || self.missing_bytes >= self.tier.ahead_bytes()
+            }
             ReadMode::Blocking => self.failure.is_some(),
         }
     }
@@ -637,6 +645,11 @@ impl Tier {
         }
     }
 
+    /// One reader asks for no further page once it waits for this many bytes. More would leave the cache before they are used.
+    pub(super) fn ahead_bytes(&self) -> u64 {
+        self.share_bytes().max(CACHE_BYTES_MIN)
+    }
+
     /// Whether the page or delta with `handle` is in the cache.
     pub(super) fn is_cached(&self, handle: Handle) -> bool {
         self.paging.borrow().is_cached(handle)
@@ -725,15 +738,27 @@ impl Tier {
     }
 }
 
-/// Counts pages, until there are more than `limit`.
+/// Counts pages and their bytes, until there are more pages than `limit`.
 struct PageCount {
     pages: usize,
+    bytes: usize,
     limit: usize,
 }
 
+impl PageCount {
+    const fn up_to(limit: usize) -> Self {
+        Self {
+            pages: 0,
+            bytes: 0,
+            limit,
+        }
+    }
+}
+
 impl PageReader for PageCount {
-    fn read(&mut self, _: &Page) -> Option<Vec<u8>> {
+    fn read(&mut self, page: &Page) -> Option<Vec<u8>> {
         self.pages += 1;
+        self.bytes += page.bytes();
         None
     }
 
@@ -744,14 +769,16 @@ impl PageReader for PageCount {
 
 /// Whether `plan` asks for more than `limit` pages. Nothing is read.
 pub fn has_more_pages(limit: usize, plan: impl FnOnce(&mut dyn PageReader)) -> bool {
-    let mut count = PageCount { pages: 0, limit };
+    let mut count = PageCount::up_to(limit);
     plan(&mut count);
     count.is_full()
 }
 
 /// Whether `plan` asks for so few pages that they are paged in, although the command could go through them in slices.
 pub fn has_few_pages(plan: impl FnOnce(&mut dyn PageReader)) -> bool {
-    !has_more_pages(PAGES_PER_ATTEMPT, plan)
+    let mut count = PageCount::up_to(PAGES_PER_ATTEMPT);
+    plan(&mut count);
+    !count.is_full() && count.bytes <= FEW_PAGES_BYTES_MAX
 }
 
 /// The plan of a command whose handler can go through cold pages in [`Slices`](super::Slices). A few pages are paged in all the

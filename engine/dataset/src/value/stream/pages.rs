@@ -1,10 +1,12 @@
 //! Paging of streams: each node but the tail is a page. Groups, pending entries and idempotent ids stay in memory.
 //!
-//! A cold node keeps its first id and its counts, so that whole nodes are trimmed without a read.
+//! A cold node keeps its first id and its counts, so that whole nodes are trimmed without a read. A tail with a blob becomes
+//! a full node, so that it can leave memory too.
 
 use super::node::Node;
 use super::number::{push_id, take_id};
 use super::{Entry, Stream, StreamId, Threshold};
+use crate::value::BLOB_BYTES;
 use crate::value::directory::{IMPOSSIBLE, ensure};
 use dovetail_seam::value_type::{
     Damaged, DirectoryReader, DirectoryWriter, Page, PageReader, PageWriter, Pageable,
@@ -70,6 +72,11 @@ impl Pages {
 impl Stream {
     pub(super) fn pages(&self) -> Option<&Pages> {
         self.extra.as_ref()?.pages.as_deref()
+    }
+
+    /// The tail, if it is too long to stay in memory.
+    fn long_tail(&self) -> Option<&Node> {
+        Some(&self.tail).filter(|tail| tail.memory() > BLOB_BYTES)
     }
 
     fn nodes_and_pages(&mut self) -> Option<(&mut BTreeMap<StreamId, Node>, &mut Pages)> {
@@ -263,9 +270,10 @@ impl Stream {
 
 impl Pageable for Stream {
     fn is_worth_paging(&self, min_bytes: usize) -> bool {
-        let nodes = || self.full.values().map(Node::memory).sum::<usize>();
+        let nodes = self.full.values().chain(self.long_tail());
+        let bytes = || nodes.map(Node::memory).sum::<usize>();
         // If the groups take most of the memory, only spilling the whole stream frees it.
-        self.full.len() > NODES_MANY || nodes() >= min_bytes.max(self.memory() / 2)
+        self.full.len() > NODES_MANY || bytes() >= min_bytes.max(self.memory() / 2)
     }
 
     fn has_cold_pages(&self) -> bool {
@@ -275,6 +283,9 @@ impl Pageable for Stream {
     /// Moves nodes to `out`, starting where the last call stopped (`hand`), and from the first node
     /// if that frees none. Returns whether it has freed any.
     fn page_out(&mut self, out: &mut dyn PageWriter) -> bool {
+        if self.long_tail().is_some() {
+            self.finish_tail();
+        }
         self.extra().pages.get_or_insert_default();
         let Some((nodes, pages)) = self.nodes_and_pages() else {
             return false;

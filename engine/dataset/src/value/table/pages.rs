@@ -7,6 +7,7 @@
 //! any other range. 3. Positions outside of all ranges are in memory.
 
 mod append;
+mod cut;
 mod directory;
 mod drafts;
 mod presize;
@@ -16,14 +17,15 @@ pub use presize::{Presize, put_presized};
 pub(in crate::value) use reading::Place;
 
 use super::Table;
+use crate::value::BLOB_BYTES;
 use crate::value::restore::{InvalidValue, ensure_unique};
-use dovetail_base::varint::{push_text, take_text};
+use dovetail_base::varint::take_text;
 use dovetail_memory::Inserted;
 use dovetail_seam::value_type::{DirectoryWriter, Page, PageReader, PageWriter, Pageable};
 use drafts::Drafts;
 use std::collections::BTreeMap;
 
-/// A table that has fewer elements for its bytes is a document rather than a collection: it is mostly read as a whole.
+/// Below [`BLOB_BYTES`], a table that has fewer elements for its bytes is a document: it is mostly read as a whole.
 const ELEMENT_BYTES_MAX: usize = 256;
 /// The bytes of a page in the directory, in a B-tree that is two thirds full.
 const DIRECTORY_BYTES: usize = size_of::<(u64, HashRange)>() * 3 / 2 + Page::MEMORY_BYTES;
@@ -292,41 +294,6 @@ impl Table {
         is_sorted
     }
 
-    /// Encodes the elements from position `first` on as a page, and returns it with its last position, which is at most `limit`.
-    fn encode(&self, first: u64, limit: u64, page_bytes: usize) -> (Vec<u8>, u64) {
-        let mut page = Vec::with_capacity(2 * page_bytes.min(64 << 10));
-        let mut cut = None;
-        let mut position = first;
-        let mut bucket = Vec::new();
-        loop {
-            let last = limit.min(self.fields.bucket_span(position.reverse_bits()).1);
-            for (field, value) in self.fields.bucket(position.reverse_bits()) {
-                let at = self.hash(field).reverse_bits();
-                if (position..=last).contains(&at) {
-                    bucket.push((at, field, value));
-                }
-            }
-            bucket.sort_unstable_by_key(|(at, ..)| *at);
-            for (_, field, value) in bucket.drain(..) {
-                push_text(&mut page, field);
-                push_text(&mut page, value);
-            }
-
-            if page.len() >= page_bytes {
-                let (len, at) = *cut.get_or_insert((page.len(), last));
-                // A page that has grown a little is not split: the rest would be tiny.
-                if page.len() - len > page_bytes / 2 {
-                    page.truncate(len);
-                    return (page, at);
-                }
-            }
-            if last == limit {
-                return (page, last);
-            }
-            position = last + 1;
-        }
-    }
-
     /// Frees the elements from position `first` to `last`, and returns their number.
     fn free_positions(&mut self, first: u64, last: u64) -> usize {
         let (mut position, mut freed) = (first, 0);
@@ -335,9 +302,10 @@ impl Table {
             if first <= start && end <= last {
                 freed += self.fields.remove_bucket(position.reverse_bits());
             } else {
-                // The table has shrunk, so this bucket also has elements of another page.
-                let (part, _) = self.encode(position, last.min(end), usize::MAX);
-                for (field, _) in elements_of_page(&part) {
+                // This bucket also has positions of another page.
+                let part = self.cut(position, last.min(end), usize::MAX);
+                let fields: Vec<_> = part.fields().map(<[u8]>::to_vec).collect();
+                for field in &fields {
                     freed += usize::from(
                         self.fields
                             .remove_without_shrinking(self.hash(field), field),
@@ -403,22 +371,21 @@ impl Table {
             return Some(limit);
         }
 
-        let (bytes, last) = self.encode(first, limit, out.page_bytes());
-        if bytes.is_empty() {
+        let cut = self.cut(first, limit, out.page_bytes());
+        let last = cut.last;
+        if last < limit {
+            // A page that has grown too much is split, and then has no use for its draft.
+            pages.drafts.remove(first);
+        }
+        if cut.is_empty() {
             return Some(last);
         }
         if !out.wants_page() {
             return None;
         }
 
-        let kept_bytes = kept_bytes(elements_of_page(&bytes).count());
-        let written = match pages.drafts.containing(first) {
-            // A page that has grown too much is split, and then has no use for its draft.
-            Some((_, drafted)) if drafted.last == last => {
-                out.write_changed(&drafted.draft, &bytes, kept_bytes)
-            }
-            _ => out.write(&bytes, kept_bytes),
-        };
+        let drafted = pages.drafts.containing(first);
+        let written = cut.write(drafted.map(|(_, drafted)| &drafted.draft), out);
         if written.is_some() || !out.wants_kind(has_page) {
             pages.drafts.remove(first);
         }
@@ -494,7 +461,9 @@ impl Pageable for Table {
         if self.missing_elements() > 0 {
             return true;
         }
-        self.fields.memory() >= min_bytes && self.len() >= min_bytes / ELEMENT_BYTES_MAX
+        let bytes = self.fields.memory();
+        let is_document = bytes < BLOB_BYTES && self.len() < min_bytes / ELEMENT_BYTES_MAX;
+        bytes >= min_bytes && !is_document
     }
 
     #[inline]

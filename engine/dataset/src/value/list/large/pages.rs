@@ -1,11 +1,11 @@
 //! Paging of lists: each node is a page.
 
 use super::List;
-use crate::value::Item;
 use crate::value::directory::ensure;
 use crate::value::list::node::Node;
 use crate::value::list::{End, Limits, StoredNode};
 use crate::value::pieces::{Content, Layout, Piece};
+use crate::value::{BLOB_BYTES, Item};
 use dovetail_seam::value_type::{
     Damaged, DirectoryReader, DirectoryWriter, Page, PageReader, PageWriter, Pageable,
     ValueType as _,
@@ -167,7 +167,10 @@ impl List {
 
 impl Pageable for List {
     fn is_worth_paging(&self, min_bytes: usize) -> bool {
-        self.nodes() > NODES_MANY || (self.nodes() > 1 && self.memory() >= min_bytes)
+        match self.nodes() {
+            0 | 1 => self.memory() >= min_bytes.max(BLOB_BYTES),
+            nodes => nodes > NODES_MANY || self.memory() >= min_bytes,
+        }
     }
 
     fn has_cold_pages(&self) -> bool {
