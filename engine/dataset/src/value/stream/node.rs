@@ -15,18 +15,21 @@
 //!   the names and values, one after the other
 //! ```
 //! `begin` is where the first entry that exists begins. [`Node::first`] is its id, so entries can be removed
-//! from the front without changing the ones after them. An entry in the middle is marked as deleted.
-//! The texts of a removed entry are overwritten with zeros, because a node goes to the cold store as it is. So are the
+//! from the front without changing the ones after them. An entry in the middle is replaced by a tombstone: an entry
+//! without fields that is marked as deleted, and keeps only the id on which the next one builds.
+//! Entries before `begin` are overwritten with zeros, because a node goes to the cold store as it is. So are the
 //! shared names once no entry has them.
 //!
 //! Redis stores a node as a listpack, and starts the next one when this listpack is full. Trimming removes
-//! whole nodes, so clients see where a node ends. [`Node`] therefore counts the bytes of that listpack.
+//! whole nodes, so clients see where a node ends. [`Node`] therefore counts the bytes of that listpack,
+//! and nodes are never merged.
 
 use super::StreamId;
 use super::number::{self, push, push_text, take, take_text, text_len};
 use crate::value::item_of;
 use dovetail_memory::heap_bytes;
 use dovetail_memory::listpack::{Encoded, Item};
+use std::ops::Range;
 
 /// The size of the field at the start of a node that holds the offset of its first entry.
 const BEGIN_BYTES: usize = 4;
@@ -323,20 +326,37 @@ impl Node {
             return false;
         }
 
-        let at = found.at;
-        // An entry ends with its texts.
-        let end = stored.end - stored.rest.len();
-        let texts = end - found.entry.texts.len()..end;
+        let bytes = found.at..stored.end - stored.rest.len();
         if id == self.first {
             self.remove_front(1);
         } else {
-            self.data[at] |= DELETED;
-            self.data[texts].fill(0);
+            self.replace_by_tombstone(bytes);
             self.live -= 1;
             self.deleted = self.deleted.saturating_add(1);
             self.erase_unused_names();
         }
         true
+    }
+
+    /// Frees the fields of the entry that takes the bytes `entry`, and the unused bytes before the first entry.
+    fn replace_by_tombstone(&mut self, entry: Range<usize>) {
+        let head = self.data[entry.start];
+        let mut fields = &self.data[entry.start + 1..entry.end];
+        take_id(head, StreamId::MIN, &mut fields);
+        let id = &self.data[entry.start + 1..entry.end - fields.len()];
+        let no_fields = [0];
+
+        let shared_end = self.shared_end();
+        let parts: [&[u8]; _] = [
+            &offset(shared_end).to_le_bytes(),
+            &self.data[BEGIN_BYTES..shared_end],
+            &self.data[self.begin()..entry.start],
+            &[(head & !OWN_LENGTHS) | DELETED | OWN_NAMES],
+            id,
+            &no_fields,
+            &self.data[entry.end..],
+        ];
+        self.replace_data(parts.concat().into());
     }
 
     /// Removes the first `count` entries. There must be that many.

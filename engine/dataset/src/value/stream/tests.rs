@@ -377,3 +377,23 @@ fn streams_are_small() {
     let bytes = stream.memory() / 10_000;
     assert!(bytes <= 38, "{bytes} bytes for an entry of three fields");
 }
+
+#[test]
+fn deleted_entries_free_their_memory() {
+    let id = |ms| StreamId { ms, seq: 0 };
+    let limits = Limits {
+        bytes: 4096,
+        entries: 100,
+    };
+    let mut stream = Stream::default();
+    for ms in 1..=1000 {
+        stream.append(id(ms), [&b"job"[..], &[b'x'; 200]].into_iter(), limits);
+    }
+    let full = stream.memory();
+
+    for ms in (1..=1000).filter(|ms| ms % 5 != 0) {
+        assert!(stream.delete(id(ms)));
+    }
+    stream.check();
+    assert!(stream.memory() < full / 3, "{} of {full}", stream.memory());
+}
