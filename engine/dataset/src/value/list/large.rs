@@ -10,7 +10,7 @@ mod restore;
 
 pub use restore::ListLoader;
 
-use super::node::Node;
+use super::node::{Node, Slack};
 use super::{End, Limits, positions_equal, push_element};
 use crate::value::{estimate, item_of};
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Listpack};
@@ -18,6 +18,9 @@ use dovetail_memory::{Splice, heap_bytes};
 use dovetail_seam::value_type::{Pageable, ValueType};
 use std::collections::VecDeque;
 use std::ops::Range;
+
+/// A list that shrinks keeps room for this many nodes.
+const SLOTS_MIN: usize = 4;
 
 /// A list that is too large for the record of its key.
 #[derive(Clone, Debug, Default)]
@@ -177,6 +180,7 @@ impl List {
                 let at = Listpack::new(buffer.bytes()).seek(position);
                 listpack::replace(buffer, at, &element);
             });
+            node.limit_slack(Slack::Loose);
         } else if node.len() == 1 {
             *node = node_of(text, limits);
         } else {
@@ -268,6 +272,7 @@ impl List {
                 emptied = begin..at + 1;
             } else {
                 self.nodes[at].edit(|buffer| remove_elements(buffer, skip..skip + count));
+                self.nodes[at].limit_slack(Slack::Loose);
                 self.update_compression(Some(at), limits);
             }
             left -= count;
@@ -275,8 +280,8 @@ impl List {
             at += 1;
         }
 
-        for node in self.nodes.drain(emptied) {
-            self.cold_nodes -= u32::from(node.is_cold());
+        if !emptied.is_empty() {
+            self.remove_nodes(emptied, limits);
         }
         // Merge nodes only after a removal in the middle: in a list used as a queue, merging would copy elements
         // that are about to be popped.
@@ -284,7 +289,63 @@ impl List {
             self.merge_at(first, limits);
             self.merge_at(first.saturating_sub(1), limits);
         }
+    }
+
+    /// Removes the nodes with these numbers. The caller adjusts `len`.
+    fn remove_nodes(&mut self, nodes: Range<usize>, limits: Limits) {
+        for node in self.nodes.drain(nodes) {
+            self.cold_nodes -= u32::from(node.is_cold());
+        }
+
+        let slots = (2 * self.nodes.len()).max(SLOTS_MIN);
+        if self.nodes.capacity() > 2 * slots {
+            self.nodes.shrink_to(slots);
+        }
         self.update_compression(None, limits);
+    }
+
+    /// Frees the memory that the node `at` no longer needs after it has lost elements or was merged.
+    fn repack(&mut self, at: usize, limits: Limits) {
+        self.update_compression(Some(at), limits);
+        let is_at_end = at == 0 || at + 1 == self.nodes.len();
+        let slack = if is_at_end {
+            Slack::Loose
+        } else {
+            Slack::Tight
+        };
+        self.nodes[at].limit_slack(slack);
+    }
+
+    /// Removes the empty ones among these `nodes`, and merges those that fit into one, in a single pass. It does not merge
+    /// the two ends of the list, which pushes and pops fill or empty anyway.
+    fn compact(&mut self, nodes: Range<usize>, limits: Limits) {
+        let tail = self.nodes.len() - 1;
+        let mut kept = nodes.start;
+        let mut rest = nodes.clone().peekable();
+        while let Some(at) = rest.next() {
+            let len = self.nodes[at].len();
+            if len == 0 {
+                continue;
+            }
+
+            self.nodes.swap(kept, at);
+            while let Some(next) = rest.next_if(|&next| {
+                kept > 0 && next < tail && self.nodes[kept].can_join(&self.nodes[next], limits)
+            }) {
+                let next = std::mem::replace(&mut self.nodes[next], Node::packed(&EMPTY));
+                if next.len() > 0 {
+                    self.nodes[kept].join(&next);
+                }
+            }
+            if self.nodes[kept].len() > len {
+                self.repack(kept, limits);
+            }
+            kept += 1;
+        }
+
+        if kept < nodes.end {
+            self.remove_nodes(kept..nodes.end, limits);
+        }
     }
 
     /// Removes up to `most` elements that are equal to `element`, beginning at `end`. Returns their number. It passes cold
@@ -298,16 +359,13 @@ impl List {
     ) -> usize {
         let mut removed = 0;
         let count = self.nodes.len();
+        let (mut first_changed, mut last_changed) = (count, 0);
         for step in 0..count {
             if removed == most {
                 break;
             }
-            let at = if end == End::Head {
-                step
-            } else {
-                count - 1 - step
-            };
 
+            let at = self.node_from(end, step);
             let node = &mut self.nodes[at];
             if node.is_cold() {
                 continue;
@@ -323,19 +381,23 @@ impl List {
             }
 
             removed += matching.len();
+            first_changed = first_changed.min(at);
+            last_changed = last_changed.max(at);
             if matching.len() == node.len() {
                 // The node is empty now and is removed after the loop.
                 *node = Node::packed(&EMPTY);
                 continue;
             }
             node.edit(|buffer| remove_at(buffer, &matching));
-            self.update_compression(Some(at), limits);
+            self.repack(at, limits);
         }
 
         debug_assert!(removed <= most, "more elements were removed than wanted");
         self.len -= removed;
-        self.nodes.retain(|node| node.len() > 0);
-        self.update_compression(None, limits);
+        if removed > 0 {
+            let with_neighbours = first_changed.saturating_sub(1)..count.min(last_changed + 2);
+            self.compact(with_neighbours, limits);
+        }
         removed
     }
 }

@@ -17,6 +17,17 @@ const KEPT_BYTES: usize = size_of::<Node>() + Page::MEMORY_BYTES;
 const COMPRESS_BYTES_MIN: usize = 48;
 /// When a node has no free space left at its front, at least this many bytes are allocated there.
 const FRONT_ROOM_BYTES_MIN: usize = 64;
+/// [`Slack::Loose`] always allows this many unused bytes.
+const LOOSE_SLACK_BYTES_MIN: usize = 2 << 10;
+
+/// How much unused space a node may keep.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Slack {
+    /// For a node that is unlikely to grow again.
+    Tight,
+    /// More than a growing buffer reserves, so that alternating pushes and pops rarely copy the node.
+    Loose,
+}
 
 /// The data of a node as it is in memory, for writing a snapshot.
 #[derive(Clone, Copy, Debug)]
@@ -348,6 +359,24 @@ impl Node {
     pub(super) fn shrink_to_fit(&mut self) {
         if let Data::Packed(buffer) = &mut self.data {
             buffer.shrink_to_fit();
+        }
+    }
+
+    /// Frees the unused space if there is more of it than `slack` allows.
+    #[inline]
+    pub(super) fn limit_slack(&mut self, slack: Slack) {
+        let Data::Packed(buffer) = &mut self.data else {
+            return;
+        };
+        let len = buffer.bytes().len();
+        let allowed = match slack {
+            Slack::Tight => len / 8,
+            Slack::Loose => (3 * len).max(LOOSE_SLACK_BYTES_MIN),
+        };
+        if buffer.bytes.capacity() - len > allowed {
+            // Make a copy, because an allocator may shrink a block in place without freeing any of it.
+            buffer.bytes = buffer.bytes().to_vec();
+            buffer.start = 0;
         }
     }
 

@@ -1,6 +1,6 @@
 //! Compares lists in both encodings with a plain vector.
 
-use super::{End, Limits, ListRef, create, insert, pop, push, remove, remove_equal, set};
+use super::{End, Limits, List, ListRef, create, insert, pop, push, remove, remove_equal, set};
 use crate::value::{Value, encoding_of};
 use dovetail_base::number::Digits;
 use dovetail_memory::listpack::Item;
@@ -233,4 +233,71 @@ fn a_list_becomes_a_quicklist_above_one_node_and_a_listpack_again_when_short() {
     }
     // Only the last element is left: the others were in the first node.
     assert_eq!(count, 1);
+}
+
+const DEFAULTS: Limits = Limits {
+    max_listpack_size: -2,
+    compress_depth: 0,
+};
+
+fn job(number: usize) -> Vec<u8> {
+    format!("{number:x<200}").into_bytes()
+}
+
+fn queue_of(jobs: impl Iterator<Item = usize>, limits: Limits) -> List {
+    let mut list = List::default();
+    jobs.for_each(|number| list.push(End::Tail, &job(number), limits));
+    list
+}
+
+#[test]
+fn nodes_shrink_and_merge_when_most_elements_are_removed() {
+    let stays = |number: &usize| number % 20 == 1;
+    let fresh = queue_of((0..4000).filter(stays), DEFAULTS);
+
+    let duplicates = (0..4000).map(|number| if stays(&number) { number } else { 0 });
+    let mut at_once = queue_of(duplicates, DEFAULTS);
+    at_once.remove_equal(&job(0), End::Tail, usize::MAX, DEFAULTS);
+
+    let mut one_by_one = queue_of(0..4000, DEFAULTS);
+    for number in (0..4000).filter(|number| !stays(number)) {
+        one_by_one.remove_equal(&job(number), End::Head, 1, DEFAULTS);
+    }
+
+    for list in [at_once, one_by_one] {
+        list.check();
+        assert_eq!(list.len(), fresh.len());
+        assert!(list.nodes() <= 2 * fresh.nodes(), "{}", list.nodes());
+        assert!(list.memory() <= fresh.memory() * 5 / 4, "{}", list.memory());
+    }
+}
+
+#[test]
+fn a_removal_at_one_end_leaves_distant_nodes_alone() {
+    // With the default limits, a pass over all nodes would merge them.
+    let tiny_nodes = Limits {
+        max_listpack_size: 1,
+        ..DEFAULTS
+    };
+    let mut list = queue_of(0..100, tiny_nodes);
+    list.remove_equal(&job(0), End::Head, 1, DEFAULTS);
+    list.remove_equal(&job(99), End::Tail, 1, DEFAULTS);
+    assert_eq!(list.nodes(), 98);
+}
+
+#[test]
+fn a_trimmed_list_frees_the_slots_of_its_nodes() {
+    let mut list = queue_of(0..10_000, DEFAULTS);
+    list.remove(40..10_000, DEFAULTS);
+    assert!(list.memory() < 10 << 10, "{}", list.memory());
+}
+
+#[test]
+fn a_queue_within_one_node_does_not_grow() {
+    let mut list = queue_of(0..30, DEFAULTS);
+    for number in 0..2000 {
+        list.push(End::Tail, &job(number), DEFAULTS);
+        list.remove(0..1, DEFAULTS);
+    }
+    assert!(list.memory() < 32 << 10, "{}", list.memory());
 }
