@@ -1,4 +1,4 @@
-//! Compression of strings in a real server, whose dictionary is trained on a thread and whose snapshots are forked.
+//! Compression of values in a real server, whose dictionary is trained on a thread and whose snapshots are forked.
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::{Client, Setup, Value, one_poller, until};
@@ -124,7 +124,102 @@ fn a_compressed_hyperloglog_can_be_changed(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+/// The keys that [`fill_backlogs`] writes. Each element of `large` has a node of its own.
+const BACKLOGS: [&str; 3] = ["list", "large", "stream"];
+
+fn fill_backlogs(client: &mut Client) -> Result<()> {
+    for number in 1..=200 {
+        let job = document(number % 2);
+        client.call(&["LPUSH", "list", &job])?;
+        client.call(&["XADD", "stream", &number.to_string(), "job", &job])?;
+        if number % 10 == 0 {
+            client.call(&["RPUSH", "large", &job.repeat(20)])?;
+        }
+    }
+    Ok(())
+}
+
+/// How many of the [`BACKLOGS`] take less than 100 KB. Without compression, none does.
+fn small_backlogs(client: &mut Client) -> Result<usize> {
+    let mut small = 0;
+    for key in BACKLOGS {
+        let usage = client.say(&format!("MEMORY USAGE {key} SAMPLES 0"))?;
+        small += usize::from(matches!(usage, Value::Integer(..100_000)));
+    }
+    Ok(small)
+}
+
+fn backlogs_follow_the_directive_and_are_loaded_compressed(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("value-compression", "lz4");
+    let server = launch.option("tiered-spill-all", "no").start()?;
+    let mut client = server.client()?;
+    fill_backlogs(&mut client)?;
+    ensure!(small_backlogs(&mut client)? == BACKLOGS.len());
+    let digest = client.say("DEBUG DIGEST")?;
+
+    for (backend, small) in [("none", 0), ("lz4", BACKLOGS.len())] {
+        client.call(&["CONFIG", "SET", "value-compression", backend])?;
+        until("the sweep ends", || {
+            let info = client.say("INFO compression")?.text();
+            Ok((!info.contains("sweep_in_progress:1")).then_some(()))
+        })?;
+        ensure!(small_backlogs(&mut client)? == small);
+        ensure!(client.say("DEBUG DIGEST")? == digest);
+    }
+
+    client.say("BGSAVE")?;
+    await_info(&mut client, "rdb_bgsave_in_progress", "0")?;
+    client.expect("DEBUG RELOAD NOSAVE", "+OK\r\n")?;
+    ensure!(small_backlogs(&mut client)? == BACKLOGS.len());
+    ensure!(client.say("DEBUG DIGEST")? == digest);
+    Ok(())
+}
+
+fn compressed_backlogs_reply_like_plain_ones(setup: &Setup) -> Result<()> {
+    let start = |backend| {
+        setup
+            .launch()
+            .option("value-compression", backend)
+            .option("tiered-spill-all", "no")
+            .start()
+    };
+    let (server, plain_server) = (start("lz4")?, start("none")?);
+    let (mut client, mut plain) = (server.client()?, plain_server.client()?);
+    fill_backlogs(&mut client)?;
+    fill_backlogs(&mut plain)?;
+
+    for request in [
+        "LSET list 70 pivot",
+        "LINSERT list AFTER pivot new",
+        "LREM list -1 pivot",
+        "RPOP list 25",
+        "LMOVE large list LEFT RIGHT",
+        "LRANGE large 0 3",
+        "DUMP list",
+        "DUMP large",
+        "XDEL stream 50 51 52 54 199 200",
+        "XSETID stream 201",
+        "XRANGE stream 48 56",
+        "XREVRANGE stream 56 48",
+        "XREAD COUNT 3 STREAMS stream 49",
+        "XTRIM stream MINID 10",
+        "XTRIM stream MAXLEN ~ 170",
+        "DUMP stream",
+        "XINFO STREAM stream",
+        "XGROUP CREATE stream group 100",
+        "XREADGROUP GROUP group one COUNT 5 STREAMS stream >",
+        "XREADGROUP GROUP group one STREAMS stream 0",
+        "XAUTOCLAIM stream group two 0 0",
+    ] {
+        ensure!(client.say(request)? == plain.say(request)?, "{request}");
+    }
+    ensure!(small_backlogs(&mut client)? == BACKLOGS.len());
+    Ok(())
+}
+
 one_poller!(
+    backlogs_follow_the_directive_and_are_loaded_compressed,
+    compressed_backlogs_reply_like_plain_ones,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replica_and_a_snapshot_get_the_strings_that_were_written,
     bitop_combines_more_compressed_strings_than_it_can_at_once,

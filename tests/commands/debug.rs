@@ -115,7 +115,7 @@ fn debug_htstats_describes_hash_tables(setup: &Setup) -> Result<()> {
 }
 
 fn debug_listpack_and_quicklist_describe_elements(setup: &Setup) -> Result<()> {
-    let server = setup.start()?;
+    let server = setup.launch().option("value-compression", "none").start()?;
     let mut client = server.client()?;
     client.expect("RPUSH small a 12 300", ":3\r\n")?;
     let text = client.say("DEBUG LISTPACK small")?.text();

@@ -57,7 +57,8 @@ pub fn request_input(args: &Args<'_>) -> u64 {
 /// The bytes of input that a key with its value counts as. O(1).
 #[must_use]
 pub fn value_input(entry: Entry<'_>) -> u64 {
-    let outside = object_in_memory(entry).map_or(0, Value::memory) + shared_bytes(entry);
+    let outside =
+        object_in_memory(entry).map_or(0, Value::uncompressed_memory) + shared_bytes(entry);
     let memory = entry.footprint() + outside;
     let elements = if entry.is_cold() {
         None

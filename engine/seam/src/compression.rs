@@ -4,7 +4,7 @@
 //! as the field names of JSON documents. A [`Compressor`] is an algorithm together with one dictionary. The engine opens the
 //! first one with an empty dictionary, asks it to train a better one on [`Samples`], and opens another compressor with the
 //! result. The engine decides which values are compressed, remembers their lengths and dictionaries, and drops a compressor
-//! when no value needs it.
+//! when no value needs it. It also compresses the nodes of lists and streams, always with an empty dictionary.
 //!
 //! Contract (`tests/conformance/compressors.rs` checks it for every backend):
 //! 1. *Exact bytes.* [`Compressor::decompress`] restores every value of 1 to [`VALUE_BYTES_MAX`] bytes, in any order and any
@@ -14,8 +14,8 @@
 //! 3. *An empty dictionary works.* So does every dictionary that the backend has trained.
 //! 4. *No waiting.* Training runs in the background, for example on a thread. All other calls work meanwhile, and dropping
 //!    the compressor does not wait for the training.
-//! 5. *Safe in a forked child.* `decompress` takes no lock and needs no other thread, because a child calls it to write a
-//!    snapshot.
+//! 5. *Safe in a forked child.* Opening and `decompress` take no lock and need no other thread, because a child uses them to
+//!    write a snapshot.
 //! 6. *No panic on damage.* A damaged dictionary or value may give an error or wrong bytes, but never a panic.
 //! 7. *No policy.* A compressor does not log, and compresses each value that it gets, even if the result is longer.
 

@@ -241,6 +241,12 @@ impl Pair {
             pick(&mut rng, &[0, 0, 1]),
             pick(&mut rng, &[2, 8]),
         );
+        let compressor = if seed.is_multiple_of(2) {
+            "lz4"
+        } else {
+            "none"
+        };
+        let tiered = format!("{shared}value-compression {compressor}\n");
         let start = |disks, lines: &str| {
             let mut node = Node::start(&disks, lines, seed, Micros::from_secs(1));
             let conn = node.connect();
@@ -249,7 +255,7 @@ impl Pair {
         Self {
             rng,
             nodes: [
-                start(Disks::tiered(seed), &shared),
+                start(Disks::tiered(seed), &tiered),
                 start(Disks::untiered(SimDisk::new(seed)), &shared),
             ],
             last_id: 0,

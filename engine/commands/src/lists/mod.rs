@@ -39,11 +39,7 @@ fn list_of(entry: Entry<'_>) -> Result<ListRef<'_>, CmdError> {
 /// The configured limits for the size and compression of list nodes.
 #[inline]
 fn limits(ctx: &Ctx<'_>) -> Limits {
-    let encodings = &ctx.config.encodings;
-    Limits {
-        max_listpack_size: encodings.list_max_listpack_size,
-        compress_depth: encodings.list_compress_depth as usize,
-    }
+    Limits::of(&ctx.config.encodings, ctx.keyspace.node_codec())
 }
 
 /// For debug assertions: whether `entry` holds a list of `len` elements.

@@ -14,7 +14,9 @@ use dovetail_command::options::{is, parse_positive};
 use dovetail_command::rows::{DELETE, FAST_WRITE, UPDATE, VARIES};
 use dovetail_command::{CmdError, Ctx, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Key;
-use dovetail_dataset::value::stream::{DELIVERIES_MAX, Delivery, Stream, StreamId, is_release};
+use dovetail_dataset::value::stream::{
+    DELIVERIES_MAX, Delivery, Entry, Stream, StreamId, is_release,
+};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -212,7 +214,7 @@ impl<'a> Claimer<'a> {
     /// Applies the claim to the pending entry `id`, unless that has not been idle long enough. If
     /// the entry was deleted from the stream, it stops being pending.
     fn apply_to(&self, stream: &mut Stream, id: StreamId) -> Claim {
-        let exists = stream.get(id).is_some();
+        let exists = stream.contains(id);
         let Some(group) = stream.group_mut(self.group) else {
             return Claim::Skipped;
         };
@@ -274,10 +276,11 @@ impl<'a> Claimer<'a> {
     fn reply(&self, ctx: &mut Ctx<'_>, taken: &[StreamId]) {
         ctx.reply.array(taken.len());
         for id in taken {
-            let stream = peek(ctx.keyspace, ctx.db, &self.key);
-            match stream.and_then(|stream| stream.get(*id)) {
-                Some(entry) if !self.only_ids => reply_entry(&mut ctx.reply, &entry),
-                _ => reply_id(&mut ctx.reply, *id),
+            let stream = peek(ctx.keyspace, ctx.db, &self.key).filter(|_| !self.only_ids);
+            let write = |entry: Entry<'_>| reply_entry(&mut ctx.reply, &entry);
+            let written = stream.and_then(|stream| stream.with_entry(*id, write));
+            if written.is_none() {
+                reply_id(&mut ctx.reply, *id);
             }
         }
     }
@@ -340,12 +343,14 @@ impl Claimer<'_> {
             .chunk_by(StreamId::eq)
             .filter(|equal| equal.len() > 1)
         {
-            let entry = stream.and_then(|stream| stream.get(equal[0]));
-            let fields = entry.iter().flat_map(|entry| entry.fields());
-            let entry_bytes: u64 = fields
-                .map(|(name, value)| (name.len() + value.len()) as u64 + ELEMENT_BYTES)
-                .sum();
-            bytes += (equal.len() as u64 - 1) * entry_bytes;
+            let bytes_of = |entry: Entry<'_>| -> u64 {
+                entry
+                    .fields()
+                    .map(|(name, value)| (name.len() + value.len()) as u64 + ELEMENT_BYTES)
+                    .sum()
+            };
+            let entry_bytes = stream.and_then(|stream| stream.with_entry(equal[0], bytes_of));
+            bytes += (equal.len() as u64 - 1) * entry_bytes.unwrap_or(0);
         }
         ctx.check_memory_budget(args, bytes)
     }

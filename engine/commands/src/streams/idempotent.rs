@@ -275,7 +275,7 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let db = ctx.keyspace.db(ctx.db);
     let mut found = db.edit(&key).ok_or(CmdError::NoSuchKey)?;
     let stream = stream_mut(&mut found)?;
-    if needs_entry && stream.range(entry, entry).next().is_none() {
+    if needs_entry && !stream.contains(entry) {
         return refuse("ERR No such message in stream");
     }
 

@@ -13,7 +13,7 @@ use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_config::ClaimedVersion;
 use dovetail_dataset::keyspace::{Db, Key};
-use dovetail_dataset::value::stream::{self, Producers, Retention, Stream, StreamId};
+use dovetail_dataset::value::stream::{self, Producers, Retention, Selection, Stream, StreamId};
 use dovetail_resp::{Args, Reply};
 
 const KEY: &[Keys] = &[Keys::at(2, READ)];
@@ -147,7 +147,7 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     if let Some(count) = full {
         reply.bulk(b"entries");
-        reply_entries(reply, stream.range(StreamId::MIN, StreamId::MAX), count);
+        reply_entries(reply, stream, Selection::starting_at(StreamId::MIN, count));
         reply.field("groups").array(stream.groups().len());
         for (group_name, group) in stream.groups().iter() {
             reply_full_group(reply, stream, group_name, group, count, version);
@@ -156,13 +156,13 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     reply.field("groups").count(stream.groups().len());
-    for (field, entry) in [
-        ("first-entry", stream.first()),
-        ("last-entry", stream.last()),
+    for (field, id) in [
+        ("first-entry", stream.next_entry_id(StreamId::MIN)),
+        ("last-entry", stream.last_entry_id()),
     ] {
         reply.bulk(field.as_bytes());
-        match entry {
-            Some(entry) => reply_entry(reply, &entry),
+        match id {
+            Some(id) => _ = stream.with_entry(id, |entry| reply_entry(reply, &entry)),
             None => reply.null(),
         }
     }

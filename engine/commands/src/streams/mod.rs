@@ -29,6 +29,7 @@ use dovetail_command::{CmdError, Ctx, Flags, Outcome, Spec};
 use dovetail_dataset::keyspace::{Edited, Entry, EventClasses, Key, Keyspace};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::stream::{self, Group, Stream, StreamId};
+use dovetail_dataset::value::zset::Direction;
 use dovetail_memory::Body;
 use dovetail_resp::Reply;
 
@@ -171,6 +172,7 @@ fn node_limits(ctx: &Ctx<'_>) -> stream::Limits {
     stream::Limits {
         bytes: encodings.stream_node_max_bytes,
         entries: encodings.stream_node_max_entries,
+        codec: ctx.keyspace.node_codec(),
     }
 }
 
@@ -240,17 +242,20 @@ fn reply_deleted(reply: &mut Reply<'_>, id: StreamId) {
     reply.null_array();
 }
 
-/// Writes at most `most` entries as an array.
-fn reply_entries<'a>(
-    reply: &mut Reply<'_>,
-    entries: impl Iterator<Item = stream::Entry<'a>>,
-    most: usize,
-) {
+/// Writes the selected entries as an array. The selection must allow at least one.
+fn reply_entries(reply: &mut Reply<'_>, stream: &Stream, selection: stream::Selection) {
+    debug_assert!(selection.count > 0, "the visit ends only after an entry");
     let start = reply.position();
     let mut count = 0;
-    for entry in entries.take(most) {
+    let write = |entry: stream::Entry<'_>| {
         reply_entry(reply, &entry);
         count += 1;
+        count < selection.count
+    };
+
+    match selection.direction {
+        Direction::Ascending => stream.visit(selection.first, selection.last, write),
+        Direction::Descending => stream.visit_back(selection.first, selection.last, write),
     }
     reply.array_since(start, count);
 }

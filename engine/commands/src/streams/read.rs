@@ -64,25 +64,13 @@ fn xlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn xrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let from = range_start(args.get(2))?;
     let to = range_end(args.get(3))?;
-    reply_range(
-        ctx,
-        args,
-        from..=to,
-        Direction::Ascending,
-        |stream, reply, most| reply_entries(reply, stream.range(from, to), most),
-    )
+    reply_range(ctx, args, from..=to, Direction::Ascending)
 }
 
 fn xrevrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let from = range_start(args.get(3))?;
     let to = range_end(args.get(2))?;
-    reply_range(
-        ctx,
-        args,
-        from..=to,
-        Direction::Descending,
-        |stream, reply, most| reply_entries(reply, stream.reverse_range(from, to), most),
-    )
+    reply_range(ctx, args, from..=to, Direction::Descending)
 }
 
 /// Replies for XRANGE and XREVRANGE: an array of entries; null if COUNT is 0 or negative.
@@ -91,7 +79,6 @@ fn reply_range(
     args: &Args<'_>,
     ids: RangeInclusive<StreamId>,
     direction: Direction,
-    write: impl FnOnce(&Stream, &mut Reply<'_>, usize),
 ) -> Outcome {
     let mut options = Options::from(args, 4);
     let mut count_max = usize::MAX;
@@ -102,16 +89,15 @@ fn reply_range(
         count_max = usize::try_from(options.integer()?).unwrap_or(0);
     }
 
-    if ctx.keyspace.tier().is_some() {
-        let selection = Selection {
-            first: *ids.start(),
-            last: *ids.end(),
-            direction,
-            count: count_max,
-        };
-        if streamed::reply_range(ctx, args, selection)? == Replied::Yes {
-            return Ok(());
-        }
+    let selection = Selection {
+        first: *ids.start(),
+        last: *ids.end(),
+        direction,
+        count: count_max,
+    };
+    if ctx.keyspace.tier().is_some() && streamed::reply_range(ctx, args, selection)? == Replied::Yes
+    {
+        return Ok(());
     }
 
     let missing = |reply: &mut Reply<'_>| reply.array(0);
@@ -119,7 +105,7 @@ fn reply_range(
         let stream = stream_of(entry)?;
         match count_max {
             0 => reply.null_array(),
-            _ => write(stream, reply, count_max),
+            _ => reply_entries(reply, stream, selection),
         }
         Ok(())
     })
@@ -151,11 +137,8 @@ impl Start {
     /// The id of the first entry that XREAD returns from `stream`; `None` if there is nothing to read.
     fn first_in(self, stream: &Stream) -> Option<StreamId> {
         match self {
-            Self::After(id) if id < stream.last_id() => {
-                let entry = stream.range(id.next()?, StreamId::MAX).next()?;
-                Some(entry.id)
-            }
-            Self::LastEntry => stream.last().map(|entry| entry.id),
+            Self::After(id) if id < stream.last_id() => stream.next_entry_id(id.next()?),
+            Self::LastEntry => stream.last_entry_id(),
             _ => None,
         }
     }
@@ -197,18 +180,17 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut count = 0;
     for (arg, first) in found {
         let key = ctx.key(arg);
-        let stream = peek(ctx.keyspace, ctx.db, &key).into_iter();
-        let entries = stream.flat_map(|stream| stream.range(first, StreamId::MAX));
-        let entries = entries.take(request.count);
+        let stream = peek(ctx.keyspace, ctx.db, &key);
         let is_added = add_stream(&mut ctx.reply, arg, |reply| {
             let mut written = 0;
-            for entry in entries {
+            stream?.visit(first, StreamId::MAX, |entry| {
                 if !quota.try_reserve(reply) {
-                    break;
+                    return false;
                 }
                 reply_entry(reply, &entry);
                 written += 1;
-            }
+                written < request.count
+            });
             (written > 0).then_some(written)
         });
         if is_added {

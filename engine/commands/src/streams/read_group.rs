@@ -299,16 +299,22 @@ impl Reader<'_> {
             let idle = group.map(|group| group.first_idle(until_us, searched));
             let deleted_before = reading.deleted.len();
             for pending in idle.unwrap_or_default() {
-                let Some(entry) = stream.get(pending.id) else {
+                let count = pending.delivery.count;
+                let idle_ms = pending.delivery.idle_ms(self.now.unix_us);
+                let write = |entry: stream::Entry<'_>| {
+                    let fits = reading.written < self.count && quota.try_reserve(reply);
+                    if fits {
+                        reply_claimable(reply, &entry, idle_ms, count);
+                    }
+                    fits
+                };
+                let Some(is_written) = stream.with_entry(pending.id, write) else {
                     reading.deleted.push(pending.id);
                     continue;
                 };
-                if reading.written == self.count || !quota.try_reserve(reply) {
+                if !is_written {
                     break;
                 }
-                let count = pending.delivery.count;
-                let idle_ms = pending.delivery.idle_ms(self.now.unix_us);
-                reply_claimable(reply, &entry, idle_ms, count);
                 reading.written += 1;
                 let count = (count + 1).min(DELIVERIES_MAX);
                 reading.delivered.push((pending.id, count));
@@ -349,9 +355,9 @@ impl Reader<'_> {
             return;
         };
 
-        for entry in stream.range(next, StreamId::MAX) {
+        stream.visit(next, StreamId::MAX, |entry| {
             if reading.written == self.count || !quota.try_reserve(reply) {
-                break;
+                return false;
             }
             match self.min_idle_ms {
                 // With CLAIM, each entry shows its idle time and earlier deliveries: a new one has
@@ -367,7 +373,8 @@ impl Reader<'_> {
             entries_read = stream.entries_read_after(last_delivered, entries_read, entry.id);
             last_delivered = entry.id;
             reading.progress = Some((last_delivered, entries_read));
-        }
+            reading.written < self.count
+        });
     }
 
     /// Delivers again the consumer's own pending entries that come `after` an id.
@@ -390,11 +397,11 @@ impl Reader<'_> {
                 break;
             }
             reading.written += 1;
-            let Some(entry) = stream.get(pending.id) else {
+            let written = stream.with_entry(pending.id, |entry| reply_entry(reply, &entry));
+            if written.is_none() {
                 reply_deleted(reply, pending.id);
                 continue;
-            };
-            reply_entry(reply, &entry);
+            }
             let count = (pending.delivery.count + 1).min(DELIVERIES_MAX);
             reading.delivered.push((pending.id, count));
         }

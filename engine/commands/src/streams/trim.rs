@@ -312,7 +312,14 @@ impl Trim {
     /// Trims, and acknowledges the removed entries in all groups. Returns how many there were.
     fn remove_with_references(&self, stream: &mut Stream, removed: &mut Removed) -> u64 {
         let surplus = self.surplus(stream).min(self.limit());
-        let mut ids: Vec<StreamId> = self.candidates(stream).take(surplus).collect();
+        let mut ids = Vec::new();
+        if surplus > 0 {
+            stream.visit(StreamId::MIN, self.last_candidate(), |entry| {
+                ids.push(entry.id);
+                ids.len() < surplus
+            });
+        }
+
         let count = stream.trim(self.threshold, self.accuracy);
         ids.truncate(usize::try_from(count).unwrap_or(usize::MAX));
         ids.iter().for_each(|id| removed.forget(stream, *id));
@@ -325,16 +332,25 @@ impl Trim {
         let groups = stream.groups();
         let surplus = self.surplus(stream);
         // Keep all entries that some group has not read yet: stop at the last id that every group has read.
-        let read = groups.read_by_all();
-        let candidates = self.candidates(stream).take_while(|id| *id <= read);
-        let free = candidates.take(self.limit()).filter(|id| !groups.need(*id));
-        let free: Vec<StreamId> = free.take(surplus).collect();
+        let last = self.last_candidate().min(groups.read_by_all());
+        let mut free = Vec::new();
+        let (mut seen, mut free_at_start) = (0, 0);
+        if surplus > 0 {
+            stream.visit(StreamId::MIN, last, |entry| {
+                seen += 1;
+                if !groups.need(entry.id) {
+                    free.push(entry.id);
+                }
+                if free.len() == seen && entry.id < StreamId::MAX {
+                    free_at_start = seen;
+                }
+                seen < self.limit() && free.len() < surplus
+            });
+        }
 
         // One MINID trim removes the free entries at the start of the stream. The others are
         // deleted one by one.
-        let oldest = free.iter().zip(self.candidates(stream));
-        let oldest = oldest.take_while(|(free, id)| id == *free && *id < StreamId::MAX);
-        let (oldest, others) = free.split_at(oldest.count());
+        let (oldest, others) = free.split_at(free_at_start);
         let threshold = oldest.last().and_then(|last| last.next());
         let threshold = threshold.map(Threshold::MinId);
         if let Some(threshold) = threshold {
@@ -352,12 +368,11 @@ impl Trim {
         }
     }
 
-    /// The ids that trimming may remove, lowest first.
-    fn candidates<'s>(&self, stream: &'s Stream) -> impl Iterator<Item = StreamId> + use<'s> {
-        let to = match self.threshold {
+    /// The highest id that trimming may remove.
+    fn last_candidate(&self) -> StreamId {
+        match self.threshold {
             Threshold::MaxLen(_) => StreamId::MAX,
             Threshold::MinId(lowest) => lowest.previous().unwrap_or(StreamId::MIN),
-        };
-        stream.range(StreamId::MIN, to).map(|entry| entry.id)
+        }
     }
 }

@@ -7,10 +7,10 @@ use crate::setting::Kind;
 group! {
     /// Compression of values in memory.
     ValueCompression at compression {
-        /// Algorithm that compresses strings in memory, using a dictionary that the server trains on its own
-        /// data. `zstd` saves more memory than `lz4`, but reads are slower and it must be included in the
-        /// build. After a change, the server converts existing strings in the background. See
-        /// docs/operations/compression.md.
+        /// Algorithm that compresses strings and the inner nodes of lists and streams in memory. For strings,
+        /// the server trains a dictionary on its own data. `zstd` saves more memory than `lz4`, but reads are
+        /// slower and it must be included in the build. After a change, the server converts existing values in
+        /// the background. See docs/operations/compression.md.
         backend: BackendName = BackendName::NONE.into(),
         "value-compression", Kind::Backend(Selector::Compressor), Mutable, Live;
 

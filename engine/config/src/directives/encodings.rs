@@ -46,8 +46,9 @@ group! {
         "list-max-listpack-size" | "list-max-ziplist-size",
         int(i32::MIN as i64, i32::MAX as i64), Mutable, Live;
 
-        /// Number of nodes at each end of a list to leave uncompressed. All nodes in between are compressed.
-        /// 0 disables compression.
+        /// Number of nodes at each end of a list to leave uncompressed. All nodes in between are compressed,
+        /// with the algorithm of `value-compression`, or with LZF if that is `none`. With 0, lists are compressed
+        /// only if `value-compression` is on.
         list_compress_depth: u32 = 0,
         "list-compress-depth", COUNT, Mutable, Live;
 

@@ -14,7 +14,7 @@ const SLICE_NANOS: u64 = 500_000;
 const SLICE_STEPS: u32 = 1024;
 /// How often an idle server asks whether the training has ended, or the cold store is ready.
 const POLL_PERIOD: Micros = Micros::from_millis(5);
-/// After compression is switched off, strings are decompressed only while less than this percentage of `maxmemory` is used.
+/// After compression is switched off, values are decompressed only while less than this percentage of `maxmemory` is used.
 const DECOMPRESS_PERCENT: u64 = 90;
 
 /// The hook of compression.
@@ -83,14 +83,18 @@ impl CompressionJob {
 fn sweep_slice(server: &mut ServerState) -> (u64, bool) {
     let mut slice = TimeSlice::begin(server, Job::Compression).limited(SLICE_NANOS, SLICE_STEPS);
     let Some(limit) = decompression_limit(server) else {
-        let can_go_on = server.keyspace.sweep_strings(&mut || slice.goes_on());
+        let can_go_on = server
+            .keyspace
+            .sweep_values(&server.config.encodings, &mut || slice.goes_on());
         return (slice.finish(server), can_go_on);
     };
 
     // A whole slice can decompress megabytes, so take single steps and check the memory in between.
     let mut can_go_on = true;
     while can_go_on && server.keyspace.is_sweeping() && server.used_memory() < limit {
-        can_go_on = server.keyspace.sweep_strings(&mut || false);
+        can_go_on = server
+            .keyspace
+            .sweep_values(&server.config.encodings, &mut || false);
         if !slice.goes_on() {
             break;
         }

@@ -1,4 +1,4 @@
-//! Compression of strings in memory: applies its directives, and runs its background work.
+//! Compression of values in memory: applies its directives, and runs its background work.
 //!
 //! Not here: which strings are compressed, and how (`dovetail_dataset::keyspace::compression`).
 

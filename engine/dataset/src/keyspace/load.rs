@@ -114,11 +114,14 @@ impl Keyspace {
         self.common.modules.borrow_mut().blocks = blocks.into();
     }
 
-    /// The rules for reading values into this keyspace: the configured `encodings`, its hasher and its module types.
+    /// The rules for reading values into this keyspace: the configured `encodings`, its hasher, module types and compressor.
     #[must_use]
     pub fn limits(&self, encodings: &Encodings) -> Limits {
         let modules = self.common.modules.borrow().types.clone();
-        Limits::with_modules(encodings, self.hasher(), modules)
+        let mut limits = Limits::with_modules(encodings, self.hasher(), modules);
+        limits.list.codec = self.node_codec();
+        limits.stream_codec = self.node_codec();
+        limits
     }
 
     /// Reserves space for `keys` keys in an empty database. The number comes from a file and may be wrong,

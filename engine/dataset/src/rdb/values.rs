@@ -354,7 +354,7 @@ impl PartialValue {
                 Ok(zset.add(member, score, &context.limits.zset)?)
             })?,
             Parts::Array(array) => array::add_element(array, input, context.limits.array)?,
-            Parts::Stream(stream) => stream::add_node(stream, input)?,
+            Parts::Stream(stream) => stream::add_node(stream, input, context.limits.stream_codec)?,
             Parts::Groups(_) | Parts::Module(..) => unreachable!("`read_more` reads them"),
             Parts::Expiring(elements) => elements.add(self.kind, input, out)?,
         }

@@ -32,6 +32,7 @@ pub mod zset;
 
 use array::Array;
 use bytes::Bytes;
+pub use compressed::node::{CompressedNode, NodeCodec};
 use dovetail_base::number::{Digits, parse_i64, parse_u64};
 use dovetail_memory::intset::{self, Intset};
 pub use dovetail_memory::listpack::Item;
@@ -242,6 +243,18 @@ impl Value {
     #[must_use]
     pub fn memory(&self) -> usize {
         heap_bytes(size_of::<Self>()) + ask!(self, value => value.memory())
+    }
+
+    /// Like [`Self::memory`], if no node were compressed.
+    #[must_use]
+    pub fn uncompressed_memory(&self) -> usize {
+        let saved_by = CompressedNode::saved_bytes;
+        let saved: usize = match self {
+            Self::List(list) => list.compressed_nodes().map(saved_by).sum(),
+            Self::Stream(stream) => stream.compressed_nodes().map(saved_by).sum(),
+            _ => 0,
+        };
+        self.memory() + saved
     }
 
     /// An estimate of [`Self::memory`] that costs O(1) for every type.

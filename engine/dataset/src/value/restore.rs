@@ -10,9 +10,9 @@ use super::stream::Stream;
 use super::table::Table;
 use super::zset::Zset;
 use super::{
-    ElementHasher, INT_TEXT_MAX, Item, Kind, PACK_BYTES_MAX, TAG_ARRAY, TAG_HASH, TAG_SET,
-    TAG_STREAM, TAG_ZSET, Value, array, canonical, hash, item_of, kind_of_tag, list, set, string,
-    with_text, zset,
+    ElementHasher, INT_TEXT_MAX, Item, Kind, NodeCodec, PACK_BYTES_MAX, TAG_ARRAY, TAG_HASH,
+    TAG_SET, TAG_STREAM, TAG_ZSET, Value, array, canonical, hash, item_of, kind_of_tag, list, set,
+    string, with_text, zset,
 };
 use bytes::Bytes;
 use dovetail_base::double::{DoubleText, integral, parse_score};
@@ -36,6 +36,8 @@ const _: () = assert!(
 pub struct Limits {
     /// Lists.
     pub list: list::Limits,
+    /// The backend that compresses the inner nodes of streams.
+    pub stream_codec: Option<NodeCodec>,
     /// Hashes.
     pub hash: hash::Limits,
     /// Sets.
@@ -64,10 +66,8 @@ impl Limits {
     ) -> Self {
         let size = |limit: u64| usize::try_from(limit).unwrap_or(usize::MAX);
         Self {
-            list: list::Limits {
-                max_listpack_size: encodings.list_max_listpack_size,
-                compress_depth: encodings.list_compress_depth as usize,
-            },
+            list: list::Limits::of(encodings, None),
+            stream_codec: None,
             hash: hash::Limits {
                 entries: size(encodings.hash_max_listpack_entries),
                 value_bytes: size(encodings.hash_max_listpack_value),

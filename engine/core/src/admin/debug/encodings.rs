@@ -5,7 +5,6 @@ use super::inspect::stored_entry;
 use super::is_on;
 use crate::ctx::ServerCtx;
 use crate::memory::string_capacity;
-use dovetail_base::lzf;
 use dovetail_command::cold::make_hot;
 use dovetail_command::{Outcome, refuse};
 use dovetail_dataset::value::list::{ListRef, StoredNode};
@@ -52,9 +51,9 @@ pub(super) fn quicklist(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
                 ("listpack", bytes, Some(Cow::Borrowed(pack)))
             }
             StoredNode::Plain(element) => ("plain", element.len(), None),
-            StoredNode::Compressed { bytes, len } => {
-                let pack = lzf::decompress(bytes, len).map(Cow::Owned);
-                ("compressed", bytes.len(), pack)
+            StoredNode::Compressed { bytes, is_plain } => {
+                let pack = (!is_plain).then(|| Cow::Owned(bytes.decompress()));
+                ("compressed", bytes.stored_len(), pack)
             }
             StoredNode::Cold { .. } => unreachable!("the list was made hot"),
         };

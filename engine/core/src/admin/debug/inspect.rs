@@ -65,7 +65,8 @@ fn describe_nodes(ctx: &ServerCtx<'_>, list: &List) -> String {
     let bytes = list.stored_nodes(0).map(|node| match node {
         StoredNode::Listpack(pack) => pack.len() + FILE_EXTRA_BYTES,
         StoredNode::Plain(element) => element.len(),
-        StoredNode::Compressed { len, .. } => len + FILE_EXTRA_BYTES,
+        StoredNode::Compressed { bytes, is_plain } if is_plain => bytes.plain_len(),
+        StoredNode::Compressed { bytes, .. } => bytes.plain_len() + FILE_EXTRA_BYTES,
         StoredNode::Cold { .. } => unreachable!("the list was made hot"),
     });
     format!(

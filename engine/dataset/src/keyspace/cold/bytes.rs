@@ -131,7 +131,9 @@ pub(super) fn decode<'b>(stored: &'b [u8], limits: &Limits) -> ColdResult<Decode
             let restored = restore(payload, limits.clone(), NO_CHECKSUM);
             let mut restored = restored.map_err(|why| damaged(&why))?;
             if let Some(stream) = restored.stream_mut() {
-                stream.unpack(packed).ok_or_else(too_short)?;
+                stream
+                    .unpack(packed, limits.stream_codec)
+                    .ok_or_else(too_short)?;
             }
             let body = DecodedBody::Restored(restored);
             return Ok(Decoded { key, body });

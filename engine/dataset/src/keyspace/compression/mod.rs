@@ -4,6 +4,7 @@
 //! empty. `training` samples the strings that are written, and replaces the current dictionary when it finds a better one.
 //! The `sweep` converts the strings that are stored already, and frees the dictionaries that no record needs. `retirement` keeps
 //! their number small. `saved` puts dictionaries into checkpoints, because a cold string stays compressed.
+//! Lists and streams compress their own nodes, without dictionaries. `nodes` converts those that are stored already.
 //! Not here: how a compressed string is read (`value::compressed`); when the background work runs (`core::compression`).
 //!
 //! Invariants (decision 0050):
@@ -16,6 +17,7 @@
 //! - The number of dictionaries is bounded. The sweep converts the strings of a retired dictionary, including cold
 //!   ones.
 
+mod nodes;
 mod reservoir;
 mod retirement;
 mod saved;
@@ -27,9 +29,9 @@ pub(super) use saved::{SavedDictionaries, saved_dictionaries};
 pub use training::Trial;
 
 use super::{Db, Keyspace};
-use crate::value::Value;
-use crate::value::compressed::Dictionaries;
+use crate::value::compressed::{Dictionaries, saves_enough};
 use crate::value::string::{INLINE_BYTES_MAX, TAG_STRING, TAG_STRING_COMPRESSED};
+use crate::value::{NodeCodec, Value};
 use dovetail_base::Micros;
 use dovetail_config::ValueCompression;
 use dovetail_memory::{CompressedCounts, NewBody, Store};
@@ -43,8 +45,6 @@ use training::{Origin, Trainer};
 
 /// The numbers that dictionaries can have. 0 is left out, because the note of a stub is 0 for all other strings.
 const NUMBERS: RangeInclusive<u8> = 1..=u8::MAX;
-/// Compression must save this fraction of a string: one byte of eight.
-const SAVING_MIN: usize = 8;
 /// [`looks_random`] looks at this many bytes of a string.
 const PROBED_BYTES: usize = 128;
 /// Among so many random bytes, 101 are different on average, with a standard deviation of 4. Text has fewer than 70.
@@ -76,7 +76,7 @@ pub struct CompressionReport {
     pub samples_memory: usize,
     /// Whether a dictionary is being trained.
     pub is_training: bool,
-    /// Whether stored strings are being converted.
+    /// Whether stored values are being converted.
     pub is_sweeping: bool,
     /// The read cache.
     pub cache: CacheStats,
@@ -137,6 +137,8 @@ pub(super) struct Compression {
     short_len: Cell<usize>,
     /// Set while compression is on, or its dictionaries or its cache still take memory.
     is_in_use: Cell<bool>,
+    /// See [`Keyspace::node_codec`].
+    node_codec: Cell<Option<NodeCodec>>,
     dictionaries: Rc<Dictionaries>,
     state: RefCell<State>,
     /// Holds the output of the compressor until it is copied into a record.
@@ -257,11 +259,6 @@ impl Compression {
     }
 }
 
-/// Whether it is worth storing `new_len` bytes instead of `old_len`.
-const fn saves_enough(old_len: usize, new_len: usize) -> bool {
-    new_len <= old_len - old_len / SAVING_MIN
-}
-
 /// Whether `text` seems to be compressed or encrypted already. It looks at a few bytes, which is much cheaper than an attempt
 /// to compress them all.
 fn looks_random(text: &[u8]) -> bool {
@@ -292,21 +289,22 @@ impl Keyspace {
         self.common.compression.state.borrow_mut().backends = backends;
     }
 
-    /// Applies the directives of compression. If they have changed, a sweep converts the strings that are stored already.
+    /// Applies the directives of compression. If they have changed, a sweep converts the values that are stored already.
     ///
     /// # Errors
     /// When the backend cannot be opened. Nothing has changed then.
     pub fn configure_compression(&mut self, config: &ValueCompression) -> Result<(), SeamError> {
         let compression = &self.common.compression;
         let state = &mut *compression.state.borrow_mut();
-        let mut backends = state.backends.iter().copied();
+        let mut backends = state.backends.iter();
         let backend = backends.find(|backend| config.backend == backend.name);
 
         let old_name = state.current.as_ref().map(|current| current.backend.name);
         if old_name != backend.map(|backend| backend.name) {
-            let current = backend.map(|backend| compression.newest_of(backend));
+            let current = backend.map(|backend| compression.newest_of(*backend));
             state.current = current.transpose()?;
-            state.sweep.begin();
+            compression.node_codec.set(backend.map(NodeCodec));
+            state.sweep.begin_with_nodes();
         }
 
         let rules = Rules::of(config);
@@ -325,6 +323,13 @@ impl Keyspace {
             compression.short_len.set(INLINE_BYTES_MAX);
         }
         Ok(())
+    }
+
+    /// The backend with which lists and streams compress their inner nodes; `None` while compression is off.
+    #[must_use]
+    #[inline]
+    pub fn node_codec(&self) -> Option<NodeCodec> {
+        self.common.compression.node_codec.get()
     }
 
     /// Whether compression is on, or has been and still takes memory. If not, it has no background work.

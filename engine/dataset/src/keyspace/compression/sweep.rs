@@ -1,9 +1,10 @@
-//! The sweep: a pass over all keys that converts stored strings, and the freeing of dictionaries that it makes possible.
+//! The sweep: a pass over all keys that converts stored values, and the freeing of dictionaries that it makes possible.
 //!
 //! Shape: a sweep compresses the strings that are stored uncompressed, and converts the others as the [`Fate`] of their
 //! dictionary says. With compression off, it decompresses them. It reads cold strings in batches, and spills each again as soon
 //! as it is converted. If the store has no room, it leaves them to a later sweep.
 
+use super::nodes::Conversion;
 use super::retirement::{Fate, Fates};
 use super::training::Origin;
 use super::{Compression, State, saves_enough};
@@ -12,6 +13,7 @@ use crate::keyspace::{Db, Entry, Keyspace};
 use crate::value::string::{StringRef, TAG_STRING, TAG_STRING_COMPRESSED, len_of};
 use crate::value::{Value, compressed};
 use dovetail_base::{DbIndex, Micros};
+use dovetail_config::Encodings;
 use dovetail_memory::{Body, NewBody};
 use dovetail_seam::error::SeamError;
 
@@ -43,6 +45,10 @@ pub(super) struct Sweep {
     /// `None` if no keys are left to visit.
     next: Option<Position>,
     cold: Option<ColdStrings>,
+    /// Set if the sweep also converts lists and streams. A new dictionary does not concern them.
+    includes_nodes: bool,
+    /// The unfinished lists and streams of the bucket that was visited last.
+    conversions: Vec<Conversion>,
     /// Set if the keys that the sweep has passed need another visit.
     must_repeat: bool,
     /// The numbers of the dictionaries that are [`Fate::Outdone`] until the sweep ends.
@@ -63,8 +69,14 @@ impl Sweep {
         }
     }
 
+    /// Like [`Self::begin`], after a change of the backend.
+    pub(super) fn begin_with_nodes(&mut self) {
+        self.includes_nodes = true;
+        self.begin();
+    }
+
     pub(super) const fn is_running(&self) -> bool {
-        self.next.is_some() || self.cold.is_some()
+        self.next.is_some() || self.cold.is_some() || !self.conversions.is_empty()
     }
 
     /// Ends a sweep that has converted its last string, or repeats it.
@@ -72,6 +84,7 @@ impl Sweep {
         if self.must_repeat {
             return self.begin();
         }
+        self.includes_nodes = false;
         self.outdone.clear();
         self.pause_ends = now.plus(match self.failure {
             Some(_) => PAUSE_AFTER_FAILURE,
@@ -174,15 +187,19 @@ impl Db {
 }
 
 impl Keyspace {
-    /// Whether stored strings wait for [`Self::sweep_strings`].
+    /// Whether stored values wait for [`Self::sweep_values`].
     #[must_use]
     pub fn is_sweeping(&self) -> bool {
         self.common.compression.state.borrow().sweep.is_running()
     }
 
-    /// Continues the running sweep, one bucket of keys or one cold string at a time, as long as `goes_on` returns true.
+    /// Continues the running sweep, one bucket of keys, node or cold string at a time, as long as `goes_on` returns true.
     /// Returns false if it waits for the cold store. No snapshot may run, and no dataset may be loading.
-    pub fn sweep_strings(&mut self, goes_on: &mut dyn FnMut() -> bool) -> bool {
+    pub fn sweep_values(
+        &mut self,
+        encodings: &Encodings,
+        goes_on: &mut dyn FnMut() -> bool,
+    ) -> bool {
         let mut state = self.common.compression.state.borrow_mut();
         let fates = self.fates(state.current.as_ref(), &state.sweep.outdone);
         let mut sweep = std::mem::take(&mut state.sweep);
@@ -190,8 +207,9 @@ impl Keyspace {
 
         let mut has_moved = true;
         while has_moved && sweep.is_running() {
-            match sweep.next {
-                Some(at) if sweep.cold.as_ref().is_none_or(|cold| !cold.is_closed) => {
+            match (sweep.conversions.pop(), sweep.next) {
+                (Some(conversion), _) => sweep.conversions.extend(conversion.step(self, encodings)),
+                (None, Some(at)) if sweep.cold.as_ref().is_none_or(|cold| !cold.is_closed) => {
                     self.sweep_bucket(at, &mut sweep, &fates);
                 }
                 _ => has_moved = self.convert_next_cold(&mut sweep, &fates),
@@ -208,7 +226,7 @@ impl Keyspace {
         has_moved
     }
 
-    /// Converts the hot strings in the bucket `at`, starts to read the cold ones, and moves the sweep on.
+    /// Converts the hot strings in the bucket `at`, starts to read the cold ones, notes its lists and streams, and moves the sweep on.
     fn sweep_bucket(&mut self, at: Position, sweep: &mut Sweep, fates: &Fates) {
         let db = DbIndex(at.db);
         let mut hot = Vec::new();
@@ -219,6 +237,9 @@ impl Keyspace {
             .scan(
                 at.cursor,
                 &mut |entry| match (fate_of(entry, &state, fates), self.tier()) {
+                    (Fate::Kept, _) if sweep.includes_nodes => {
+                        sweep.conversions.extend(Conversion::of(db, entry));
+                    }
                     (Fate::Kept, _) => {}
                     (_, Some(tier)) if entry.is_cold() => {
                         let cold = sweep.cold.get_or_insert_with(|| ColdStrings {
@@ -318,9 +339,10 @@ impl Keyspace {
             .cache
             .borrow_mut()
             .trim(cache_bytes, CACHE_STEPS);
-        if !is_needed && !is_too_large {
+        if !is_needed && !is_too_large && !state.sweep.includes_nodes {
             state.sweep = Sweep::default();
             drop(compression.take_buffer());
+            compressed::node::close_compressors();
             compression.is_in_use.set(false);
         }
     }

@@ -7,7 +7,8 @@
 
 use super::reservoir::Reservoir;
 use super::retirement::DICTIONARIES_MAX;
-use super::{Compression, Current, Rules, SAVING_MIN};
+use super::{Compression, Current, Rules};
+use crate::value::compressed::SAVING_MIN;
 use dovetail_base::Micros;
 use dovetail_seam::compression::{Compressor, SAMPLE_BYTES_MAX, Samples};
 use dovetail_seam::error::SeamError;

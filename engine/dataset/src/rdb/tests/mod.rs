@@ -21,8 +21,8 @@ use crate::value::stream::{self, Delivery, Group, Stream, StreamId};
 use crate::value::string::StringRef;
 use crate::value::zset::ZsetRef;
 use crate::value::{
-    ElementHasher, Kind, TAG_STREAM, Value, encoding_of, hash, kind_of, list, set, string,
-    with_text, zset,
+    ElementHasher, Kind, NodeCodec, TAG_STREAM, Value, encoding_of, hash, kind_of, list, set,
+    string, with_text, zset,
 };
 use dovetail_base::crc64::checksum;
 use dovetail_config::{Encodings, RdbVersionCheck};
@@ -111,8 +111,11 @@ fn content_of(entry: EntryRef<'_, Value>) -> Content {
             let Body::Object(Value::Stream(stream)) = entry.body() else {
                 panic!("a stream is an object");
             };
-            let all = stream.range(StreamId::MIN, StreamId::MAX);
-            let entries = all.map(|entry| (entry.id, entry.texts().map(<[u8]>::to_vec).collect()));
+            let mut entries = Vec::new();
+            stream.visit(StreamId::MIN, StreamId::MAX, |entry| {
+                entries.push((entry.id, entry.texts().map(<[u8]>::to_vec).collect()));
+                true
+            });
             let mut pending = Vec::new();
             if let Some(group) = stream.groups().get(GROUP) {
                 for entry in group.pending().range(StreamId::MIN..=StreamId::MAX) {
@@ -120,7 +123,7 @@ fn content_of(entry: EntryRef<'_, Value>) -> Content {
                     pending.push((entry.id, consumer, entry.delivery.count));
                 }
             }
-            Content::Stream(entries.collect(), pending)
+            Content::Stream(entries, pending)
         }
     }
 }
@@ -190,6 +193,7 @@ fn stream_of(entries: &[(StreamId, Vec<Vec<u8>>)], pending: &[(StreamId, Vec<u8>
     let limits = stream::Limits {
         bytes: 200,
         entries: 7,
+        codec: Some(NodeCodec::lzf()),
     };
     for (id, words) in entries {
         stream.append(*id, words.iter().map(Vec::as_slice), limits);

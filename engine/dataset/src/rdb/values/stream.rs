@@ -3,6 +3,7 @@
 use crate::rdb::error::StepResult;
 use crate::rdb::input::Input;
 use crate::rdb::value_types;
+use crate::value::NodeCodec;
 use crate::value::restore::{BuiltValue, InvalidValue, stream_value};
 use crate::value::stream::{
     Counters, Group, LoadedDelivery, Producers, Retention, Stream, StreamId,
@@ -13,9 +14,13 @@ use std::ops::RangeInclusive;
 const STEP_ENTRIES: usize = 1024;
 
 /// Reads one node of a stream (its first id and its listpack) and adds it to `stream`.
-pub(super) fn add_node(stream: &mut Stream, input: &mut Input<'_>) -> StepResult<()> {
+pub(super) fn add_node(
+    stream: &mut Stream,
+    input: &mut Input<'_>,
+    codec: Option<NodeCodec>,
+) -> StepResult<()> {
     let first = <[u8; 16]>::try_from(input.string()?).map_err(|_| InvalidValue::StreamNode)?;
-    Ok(stream.load_node(StreamId::from_bytes(first), input.listpack()?)?)
+    Ok(stream.load_node(StreamId::from_bytes(first), input.listpack()?, codec)?)
 }
 
 /// Reads the consumer groups of a stream in steps, and the data after them. The stream's nodes are already read.

@@ -7,7 +7,6 @@ use crate::value::list::{List, StoredNode};
 use crate::value::string::PagedString;
 use crate::value::table::{Table, elements_of_page};
 use crate::value::zset::{Zset, members_of_page};
-use dovetail_base::lzf;
 use dovetail_memory::listpack::Listpack;
 use dovetail_seam::cold::ColdError;
 use dovetail_seam::value_type::Page;
@@ -120,16 +119,18 @@ impl Encoder<'_> {
         (end < text.len()).then_some(end)
     }
 
-    /// Calls `write` with a node whose bytes are in memory.
+    /// Calls `write` with a node whose bytes are in memory and not compressed.
     pub(super) fn with_hot_node(
         &mut self,
         node: StoredNode<'_>,
         write: impl FnOnce(&mut Self, StoredNode<'_>),
     ) {
-        let StoredNode::Cold { page, is_plain } = node else {
-            return write(self, node);
+        let (bytes, is_plain) = match node {
+            StoredNode::Cold { page, is_plain } => (self.read_page(page), is_plain),
+            StoredNode::Compressed { bytes, is_plain } => (Some(bytes.decompress()), is_plain),
+            StoredNode::Listpack(_) | StoredNode::Plain(_) => return write(self, node),
         };
-        match self.read_page(page) {
+        match bytes {
             Some(element) if is_plain => write(self, StoredNode::Plain(&element)),
             Some(pack) => write(self, StoredNode::Listpack(&pack)),
             None => {}
@@ -141,22 +142,12 @@ impl Encoder<'_> {
         if from == 0 {
             self.length(list.len() as u64);
         }
-        self.with_hot_node(list.stored_nodes(from).next()?, |out, node| {
-            let mut write = |pack: &[u8]| {
-                Listpack::new(pack)
-                    .iter()
-                    .for_each(|item| out.write_item(item))
-            };
-            match node {
-                StoredNode::Listpack(pack) => write(pack),
-                StoredNode::Compressed { bytes, len } => {
-                    write(
-                        &lzf::decompress(bytes, len).expect("the list has compressed these bytes"),
-                    );
-                }
-                StoredNode::Plain(element) => out.text(element),
-                StoredNode::Cold { .. } => unreachable!("it was read"),
-            }
+        self.with_hot_node(list.stored_nodes(from).next()?, |out, node| match node {
+            StoredNode::Listpack(pack) => Listpack::new(pack)
+                .iter()
+                .for_each(|item| out.write_item(item)),
+            StoredNode::Plain(element) => out.text(element),
+            StoredNode::Compressed { .. } | StoredNode::Cold { .. } => unreachable!("it was read"),
         });
         (from + 1 < list.nodes()).then_some(from + 1)
     }

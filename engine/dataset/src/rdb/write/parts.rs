@@ -1,7 +1,7 @@
 //! Writes long values in parts, so that the server can handle clients between them. The bytes are the same as when a
 //! value is written at once.
 
-use super::encoder::{PACK_END, PLAIN_BYTES_MAX, file_length, push_compressed};
+use super::encoder::PLAIN_BYTES_MAX;
 use super::{Encoder, LongTexts, WriteOptions, Writer, module};
 use crate::rdb::Format;
 use crate::rdb::read::Usage;
@@ -12,8 +12,7 @@ use crate::value::module::with_value;
 use crate::value::write_position::PartStart;
 use crate::value::{TAG_MODULE, Value};
 use dovetail_base::crc64::Crc64;
-use dovetail_base::lzf::{self, Compressor};
-use dovetail_memory::listpack::FILE_EXTRA_BYTES;
+use dovetail_base::lzf::Compressor;
 use dovetail_memory::{Body, EntryRef};
 use dovetail_seam::save_file::{LongText, Pieces};
 use dovetail_seam::value_type::{LONG_STRING_BYTES, Position};
@@ -250,39 +249,8 @@ impl Encoder<'_> {
         match node {
             StoredNode::Plain(element) => self.text(element),
             StoredNode::Listpack(pack) => self.pack(pack),
-            StoredNode::Compressed { bytes, len } => self.compressed_listpack(bytes, len),
-            StoredNode::Cold { .. } => unreachable!("it was read"),
+            StoredNode::Compressed { .. } | StoredNode::Cold { .. } => unreachable!("it was read"),
         }
-    }
-
-    /// Writes a compressed listpack from memory without decompressing it. `len`: its length when
-    /// decompressed.
-    ///
-    /// LZF data refers to earlier bytes by distance, not by position. So it stays valid when literal bytes
-    /// are added before and after it: here the total length and the end mark of the listpack.
-    fn compressed_listpack(&mut self, bytes: &[u8], len: usize) {
-        if matches!(self.long_texts, LongTexts::Plain) {
-            let pack = lzf::decompress(bytes, len);
-            self.pack(&pack.expect("the list itself compressed these bytes"));
-            return;
-        }
-
-        let length = file_length(len);
-        // The control byte of a run of literals is its length minus 1.
-        let [front, back] = [length.len() - 1, 0].map(|more| u8::try_from(more).unwrap_or(0));
-        let packed_len = 1 + length.len() + bytes.len() + 2;
-        push_compressed(&mut self.buffer, packed_len, len + FILE_EXTRA_BYTES);
-
-        let start = self.written();
-        self.buffer.push(front);
-        self.buffer.extend_from_slice(&length);
-        self.raw(bytes);
-        self.raw(&[back, PACK_END]);
-        debug_assert_eq!(
-            self.written() - start,
-            packed_len as u64,
-            "the stated length of a compressed string"
-        );
     }
 }
 

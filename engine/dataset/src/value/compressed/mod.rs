@@ -4,9 +4,11 @@
 //! reaches the [`Dictionaries`] through its store. So [`StringRef::of`](super::string::StringRef::of) can decompress it
 //! wherever it is read, and no command needs to know about compression. `cache` keeps the strings that are read often.
 //! Invariants: 1. a read never changes the record. 2. a dictionary stays while a record refers to it, hot or cold.
-//! Not here: which strings are compressed, and when dictionaries are trained and freed (`keyspace::compression`).
+//! Not here: which strings are compressed, and when dictionaries are trained and freed (`keyspace::compression`); lists and
+//! streams (`node`).
 
 mod cache;
+pub(crate) mod node;
 
 pub use cache::CacheStats;
 
@@ -18,6 +20,14 @@ use dovetail_memory::{Body, CompressedHead, EntryMut, EntryRef};
 use dovetail_seam::compression::{Compressor, CompressorEntry};
 use dovetail_seam::error::SeamError;
 use std::cell::{Cell, Ref, RefCell, RefMut};
+
+/// Compression must save this fraction of a string or node: one byte of eight.
+pub(crate) const SAVING_MIN: usize = 8;
+
+/// Whether it is worth storing `new_len` bytes instead of `old_len`.
+pub(crate) const fn saves_enough(old_len: usize, new_len: usize) -> bool {
+    new_len <= old_len - old_len / SAVING_MIN
+}
 
 /// A dictionary, and the compressor that was opened with it.
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! Large lists (the quicklist of Redis): a sequence of nodes, each a listpack or a single large element.
 //!
-//! Invariants: 1. No node is empty. 2. `len` is the sum of the lengths of the nodes. 3. With a compression
-//! depth above 0, that many nodes at each end are uncompressed; the others are compressed if that saves
-//! memory.
+//! Invariants: 1. No node is empty. 2. `len` is the sum of the lengths of the nodes. 3. With compression, inner
+//! nodes are compressed if that saves memory, and `list-compress-depth` nodes at each end are not. With a depth of 0, a
+//! compressed node that becomes an end stays so until it changes. Otherwise alternating pushes and pops could convert it each time.
 //! Cost: O(1) at both ends; access by index walks over the nodes from the nearer end.
 
 mod pages;
@@ -12,7 +12,7 @@ pub use restore::ListLoader;
 
 use super::node::{Node, Slack};
 use super::{End, Limits, positions_equal, push_element};
-use crate::value::{estimate, item_of};
+use crate::value::{CompressedNode, estimate, item_of};
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Listpack};
 use dovetail_memory::{Splice, heap_bytes};
 use dovetail_seam::value_type::{Pageable, ValueType};
@@ -96,35 +96,64 @@ impl List {
 
     fn push_node(&mut self, end: End, node: Node, limits: Limits) {
         debug_assert!(node.len() > 0, "no node is empty");
-        if let Some(old) = self.node_at(end) {
-            old.shrink_to_fit();
-        }
         match end {
             End::Head => self.nodes.push_front(node),
             End::Tail => self.nodes.push_back(node),
         }
-        self.update_compression(None, limits);
+
+        self.compress_edge(end, limits);
+        if self.nodes.len() > 1 {
+            let former_end = self.node_from(end, 1);
+            self.nodes[former_end].shrink_to_fit();
+        }
     }
 
-    /// Compresses or decompresses nodes as `list-compress-depth` requires. Call it after nodes were added, removed
-    /// or changed at the ends, or at index `touched`.
-    fn update_compression(&mut self, touched: Option<usize>, limits: Limits) {
-        let depth = limits.compress_depth;
+    /// Inserts `node` before the node `at`. That can move a node near either end inwards.
+    fn insert_node(&mut self, at: usize, node: Node, limits: Limits) {
+        self.nodes.insert(at, node);
+        self.compress_if_inner(at, limits);
+        self.compress_edge(End::Head, limits);
+        self.compress_edge(End::Tail, limits);
+    }
+
+    /// Compresses the node `at` if the settings ask for that. Call it after the node has changed.
+    #[inline]
+    fn compress_if_inner(&mut self, at: usize, limits: Limits) {
+        if let Some(codec) = limits.inner_codec()
+            && at.min(self.nodes.len() - 1 - at) >= limits.outer_nodes()
+        {
+            self.nodes[at].compress(codec);
+        }
+    }
+
+    /// Compresses the inner node that is nearest to `end`.
+    fn compress_edge(&mut self, end: End, limits: Limits) {
+        if limits.outer_nodes() < self.nodes.len() {
+            self.compress_if_inner(self.node_from(end, limits.outer_nodes()), limits);
+        }
+    }
+
+    /// Decompresses `list-compress-depth` nodes at each end. Call it after nodes were removed.
+    fn decompress_ends(&mut self, limits: Limits) {
         let count = self.nodes.len();
-        if depth == 0 {
-            return;
+        for at in 0..count.min(limits.compress_depth as usize) {
+            self.nodes[at].decompress();
+            self.nodes[count - 1 - at].decompress();
         }
-        for index in 0..depth.min(count) {
-            self.nodes[index].decompress();
-            self.nodes[count - 1 - index].decompress();
+    }
+
+    /// Converts the node `at` to the backend of `limits`. Returns whether it has changed.
+    pub(crate) fn convert_node(&mut self, at: usize, limits: Limits) -> bool {
+        let before = self.nodes[at].codec();
+        if before != limits.inner_codec() {
+            self.nodes[at].decompress();
+            self.compress_if_inner(at, limits);
         }
-        let inner = depth..count.saturating_sub(depth);
-        let edges = [inner.start, inner.end.wrapping_sub(1)];
-        for index in edges.into_iter().chain(touched) {
-            if inner.contains(&index) {
-                self.nodes[index].compress();
-            }
-        }
+        self.nodes[at].codec() != before
+    }
+
+    pub(in crate::value) fn compressed_nodes(&self) -> impl Iterator<Item = &CompressedNode> {
+        self.nodes.iter().filter_map(Node::compressed)
     }
 
     /// The node that has element `index`, and the position of the element in that node. The element must
@@ -187,7 +216,7 @@ impl List {
             self.remove(index..index + 1, limits);
             return self.insert(index, text, limits);
         }
-        self.update_compression(Some(at), limits);
+        self.compress_if_inner(at, limits);
     }
 
     /// Inserts `text` before element `index`. An index equal to the length appends it.
@@ -207,7 +236,7 @@ impl List {
                 let at = Listpack::new(buffer.bytes()).seek(position);
                 listpack::insert(buffer, at, &element);
             });
-            self.update_compression(Some(at), limits);
+            self.compress_if_inner(at, limits);
             return;
         }
 
@@ -218,16 +247,14 @@ impl List {
             rest.shrink_to_fit();
             self.nodes[at].shrink_to_fit();
             next += 1;
-            self.nodes.insert(next, rest);
-            self.update_compression(Some(next), limits);
+            self.insert_node(next, rest, limits);
         }
-        self.nodes.insert(next, node_of(text, limits));
-        self.update_compression(Some(next), limits);
+        self.insert_node(next, node_of(text, limits), limits);
 
         // The new node and the two halves may be small enough to merge with their neighbours.
         self.merge_at(next, limits);
         self.merge_at(next - 1, limits);
-        self.update_compression(Some(next - 1), limits);
+        self.compress_if_inner(next - 1, limits);
     }
 
     /// Joins node `at` and the next one, if the limits allow it.
@@ -237,7 +264,8 @@ impl List {
         }
         if let Some(next) = self.nodes.remove(at + 1) {
             self.nodes[at].join(&next);
-            self.update_compression(Some(at), limits);
+            self.repack(at, limits);
+            self.decompress_ends(limits);
         }
     }
 
@@ -273,7 +301,7 @@ impl List {
             } else {
                 self.nodes[at].edit(|buffer| remove_elements(buffer, skip..skip + count));
                 self.nodes[at].limit_slack(Slack::Loose);
-                self.update_compression(Some(at), limits);
+                self.compress_if_inner(at, limits);
             }
             left -= count;
             skip = 0;
@@ -301,12 +329,12 @@ impl List {
         if self.nodes.capacity() > 2 * slots {
             self.nodes.shrink_to(slots);
         }
-        self.update_compression(None, limits);
+        self.decompress_ends(limits);
     }
 
     /// Frees the memory that the node `at` no longer needs after it has lost elements or was merged.
     fn repack(&mut self, at: usize, limits: Limits) {
-        self.update_compression(Some(at), limits);
+        self.compress_if_inner(at, limits);
         let is_at_end = at == 0 || at + 1 == self.nodes.len();
         let slack = if is_at_end {
             Slack::Loose

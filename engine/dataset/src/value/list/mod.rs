@@ -11,7 +11,8 @@ mod tests;
 pub use large::{List, ListLoader};
 pub use node::StoredNode;
 
-use super::{TAG_LIST, Value, item_of};
+use super::{NodeCodec, TAG_LIST, Value, item_of};
+use dovetail_config::Encodings;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, FILE_EXTRA_BYTES, Item, Listpack};
 use dovetail_memory::{Body, EntryMut, EntryRef, NewBody, Splice, VacantEntry};
 use large::{remove_at, remove_elements};
@@ -26,19 +27,43 @@ pub enum End {
     Tail,
 }
 
-/// The settings for lists: the maximum size of a node, and how many nodes at each end stay uncompressed.
+/// The settings for lists: the maximum size of a node, and which nodes are compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The value of `list-max-listpack-size`: a number of elements, or -1 to -5 for 4 to 64 KiB.
     pub max_listpack_size: i32,
-    /// The value of `list-compress-depth`: the number of uncompressed nodes at each end; 0 compresses none.
-    pub compress_depth: usize,
+    /// The value of `list-compress-depth`: the number of uncompressed nodes at each end.
+    pub compress_depth: u32,
+    /// The backend of `value-compression`. With one, inner nodes are compressed even if the depth is 0.
+    pub codec: Option<NodeCodec>,
 }
 
 /// The maximum number of bytes of a node when `list-max-listpack-size` is a number of elements.
 const COUNTED_BYTES_MAX: usize = 8 << 10;
 
 impl Limits {
+    /// The configured settings.
+    #[must_use]
+    #[inline]
+    pub const fn of(encodings: &Encodings, codec: Option<NodeCodec>) -> Self {
+        Self {
+            max_listpack_size: encodings.list_max_listpack_size,
+            compress_depth: encodings.list_compress_depth,
+            codec,
+        }
+    }
+
+    /// The backend for inner nodes; `None` if they are not compressed.
+    fn inner_codec(self) -> Option<NodeCodec> {
+        self.codec
+            .or_else(|| (self.compress_depth > 0).then(NodeCodec::lzf))
+    }
+
+    /// The number of nodes at each end that are not inner nodes.
+    fn outer_nodes(self) -> usize {
+        self.compress_depth.max(1) as usize
+    }
+
     /// The maximum number of bytes of the listpack of a node, as a snapshot stores it.
     fn bytes_max(self) -> usize {
         match self.max_listpack_size {

@@ -1,10 +1,11 @@
-//! A node of a large list: a listpack with free space at both ends, a compressed listpack, or a single large
-//! element. With tiering it may be a page in the cold store.
+//! A node of a large list: a listpack with free space at both ends, or a single large element.
+//!
+//! Either may be compressed. With tiering, a node may be a page in the cold store.
 
 use super::Limits;
-use crate::value::item_of;
+use crate::value::{CompressedNode, NodeCodec, item_of};
 use bytes::Bytes;
-use dovetail_base::{lzf, varint};
+use dovetail_base::varint;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, FILE_EXTRA_BYTES, Item, Listpack};
 use dovetail_memory::{Splice, heap_bytes};
 use dovetail_seam::value_type::{DirectoryWriter, Page, PageReader, PageWriter};
@@ -13,8 +14,6 @@ use std::borrow::Cow;
 const IS_COLD: &str = "this node is cold: the row of the command must name its page";
 /// The memory of a cold node.
 const KEPT_BYTES: usize = size_of::<Node>() + Page::MEMORY_BYTES;
-/// Listpacks shorter than this are not compressed.
-const COMPRESS_BYTES_MIN: usize = 48;
 /// When a node has no free space left at its front, at least this many bytes are allocated there.
 const FRONT_ROOM_BYTES_MIN: usize = 64;
 /// [`Slack::Loose`] always allows this many unused bytes.
@@ -36,12 +35,12 @@ pub enum StoredNode<'a> {
     Listpack(&'a [u8]),
     /// A single large element.
     Plain(&'a [u8]),
-    /// A compressed listpack.
+    /// A compressed listpack or single large element.
     Compressed {
         /// The compressed bytes.
-        bytes: &'a [u8],
-        /// The length of the uncompressed listpack.
-        len: usize,
+        bytes: &'a CompressedNode,
+        /// Whether they are a single large element.
+        is_plain: bool,
     },
     /// A page with a listpack, or with a single large element.
     Cold {
@@ -64,10 +63,10 @@ enum Data {
     Packed(DoubleEndedBuffer),
     /// A single large element.
     Plain(Bytes),
-    /// A compressed listpack; `len` is its uncompressed length.
+    /// A compressed listpack or single large element.
     Compressed {
-        bytes: Box<[u8]>,
-        len: usize,
+        bytes: CompressedNode,
+        is_plain: bool,
     },
     /// A listpack or a single large element that has not changed since it was written to the cold store. `bytes` is `None` while
     /// it is only there.
@@ -114,8 +113,8 @@ impl Node {
                 );
             }
             Data::Plain(_) => assert_eq!(self.count, 1, "a large element is alone in its node"),
-            Data::Compressed { bytes, len } => assert!(
-                bytes.len() < *len && *len >= COMPRESS_BYTES_MIN,
+            Data::Compressed { bytes, .. } => assert!(
+                bytes.saved_bytes() > 0,
                 "the compression of a node saves nothing"
             ),
         }
@@ -126,10 +125,13 @@ impl Node {
         self.count
     }
 
-    fn is_plain(&self) -> bool {
+    /// Whether the node holds a single large element.
+    pub(super) fn is_plain(&self) -> bool {
         matches!(
             self.data,
-            Data::Plain(_) | Data::Paged { is_plain: true, .. }
+            Data::Plain(_)
+                | Data::Compressed { is_plain: true, .. }
+                | Data::Paged { is_plain: true, .. }
         )
     }
 
@@ -147,8 +149,7 @@ impl Node {
     pub(super) fn page_out(&mut self, out: &mut dyn PageWriter) -> bool {
         let page = match &self.data {
             Data::Paged { page, .. } => Some(page.clone()),
-            Data::Plain(element) => out.write(element, KEPT_BYTES),
-            _ => self.pack().and_then(|pack| out.write(&pack, KEPT_BYTES)),
+            _ => out.write(&self.bytes(), KEPT_BYTES),
         };
         let Some(page) = page else { return false };
         self.data = Data::Paged {
@@ -163,9 +164,7 @@ impl Node {
     pub(super) fn save(&self, out: &mut dyn DirectoryWriter) {
         match &self.data {
             Data::Paged { page, .. } => out.page(page),
-            Data::Plain(element) => out.elements(element, KEPT_BYTES),
-            Data::Packed(buffer) => out.elements(buffer.bytes(), KEPT_BYTES),
-            Data::Compressed { bytes, len } => out.elements(&decompress(bytes, *len), KEPT_BYTES),
+            _ => out.elements(&self.bytes(), KEPT_BYTES),
         }
         let count = if self.is_plain() { 0 } else { self.count };
         varint::push(out.bytes(), count as u64);
@@ -195,7 +194,7 @@ impl Node {
         match &self.data {
             Data::Packed(buffer) => heap_bytes(buffer.bytes.capacity()),
             Data::Plain(element) => heap_bytes(element.len()),
-            Data::Compressed { bytes, .. } => heap_bytes(bytes.len()),
+            Data::Compressed { bytes, .. } => bytes.memory(),
             Data::Paged { bytes, .. } => {
                 Page::MEMORY_BYTES + bytes.as_ref().map_or(0, |bytes| heap_bytes(bytes.len()))
             }
@@ -207,21 +206,29 @@ impl Node {
         match &self.data {
             Data::Packed(buffer) => buffer.bytes().len() + FILE_EXTRA_BYTES,
             Data::Plain(element) => element.len(),
-            Data::Compressed { len, .. } => len + FILE_EXTRA_BYTES,
+            Data::Compressed { bytes, is_plain } => {
+                bytes.plain_len() + if *is_plain { 0 } else { FILE_EXTRA_BYTES }
+            }
             Data::Paged { page, is_plain, .. } => {
                 page.bytes() + if *is_plain { 0 } else { FILE_EXTRA_BYTES }
             }
         }
     }
 
+    /// The listpack or the single large element, decompressed if needed.
+    #[inline]
+    pub(super) fn bytes(&self) -> Cow<'_, [u8]> {
+        match &self.data {
+            Data::Packed(buffer) => Cow::Borrowed(buffer.bytes()),
+            Data::Plain(element) => Cow::Borrowed(element),
+            Data::Paged { bytes, .. } => Cow::Borrowed(bytes.as_ref().expect(IS_COLD)),
+            Data::Compressed { bytes, .. } => Cow::Owned(bytes.decompress()),
+        }
+    }
+
     /// The listpack of the node, decompressed if needed; `None` for a single large element.
     pub(super) fn pack(&self) -> Option<Cow<'_, [u8]>> {
-        match &self.data {
-            Data::Packed(buffer) => Some(Cow::Borrowed(buffer.bytes())),
-            Data::Plain(_) | Data::Paged { is_plain: true, .. } => None,
-            Data::Paged { bytes, .. } => Some(Cow::Borrowed(bytes.as_ref().expect(IS_COLD))),
-            Data::Compressed { bytes, len } => Some(Cow::Owned(decompress(bytes, *len))),
-        }
+        (!self.is_plain()).then(|| self.bytes())
     }
 
     /// The data of the node, as they are in memory.
@@ -229,7 +236,10 @@ impl Node {
         match &self.data {
             Data::Packed(buffer) => StoredNode::Listpack(buffer.bytes()),
             Data::Plain(element) => StoredNode::Plain(element),
-            Data::Compressed { bytes, len } => StoredNode::Compressed { bytes, len: *len },
+            Data::Compressed { bytes, is_plain } => StoredNode::Compressed {
+                bytes,
+                is_plain: *is_plain,
+            },
             Data::Paged {
                 page,
                 bytes,
@@ -265,15 +275,15 @@ impl Node {
         matches!(self.data, Data::Packed(_)) || !(self.is_plain() || self.is_cold())
     }
 
-    /// Gives the node a listpack that can be changed.
+    /// Gives the node its own uncompressed bytes, so that a listpack can be changed.
     #[cold]
     fn open(&mut self) {
-        if let Some(pack) = self.pack() {
-            self.data = Data::Packed(DoubleEndedBuffer {
-                bytes: pack.into_owned(),
-                start: 0,
-            });
-        }
+        let bytes = self.bytes().into_owned();
+        self.data = if self.is_plain() {
+            Data::Plain(bytes.into())
+        } else {
+            Data::Packed(DoubleEndedBuffer { bytes, start: 0 })
+        };
     }
 
     /// Calls `change` to modify the listpack, and returns its result. The node must not be a single large element.
@@ -294,10 +304,7 @@ impl Node {
     pub(super) fn visit(&self, skip: usize, visit: &mut dyn FnMut(Item<'_>) -> bool) -> bool {
         debug_assert!(skip <= self.count, "there are not {skip} elements to skip");
         let Some(pack) = self.pack() else {
-            let StoredNode::Plain(element) = self.stored() else {
-                panic!("{IS_COLD}");
-            };
-            return skip > 0 || visit(Item::Bytes(element));
+            return skip > 0 || visit(Item::Bytes(&self.bytes()));
         };
         let pack = Listpack::new(&pack);
         pack.between(pack.seek(skip), pack.end()).all(visit)
@@ -380,18 +387,28 @@ impl Node {
         }
     }
 
-    /// Compresses the listpack, unless it is short or compression saves almost nothing.
-    pub(super) fn compress(&mut self) {
-        let Data::Packed(buffer) = &self.data else {
-            return;
-        };
-        let len = buffer.bytes().len();
-        if len < COMPRESS_BYTES_MIN {
-            return;
+    pub(super) const fn compressed(&self) -> Option<&CompressedNode> {
+        match &self.data {
+            Data::Compressed { bytes, .. } => Some(bytes),
+            _ => None,
         }
-        if let Some(bytes) = lzf::compress(buffer.bytes(), len - len / 16) {
-            let bytes = bytes.into_boxed_slice();
-            self.data = Data::Compressed { bytes, len };
+    }
+
+    /// The backend that has compressed this node.
+    pub(super) fn codec(&self) -> Option<NodeCodec> {
+        self.compressed().map(CompressedNode::codec)
+    }
+
+    /// Compresses the node if that saves enough. A node with a page stays as it is, because tiering can free it at no cost.
+    pub(super) fn compress(&mut self, codec: NodeCodec) {
+        let compressed = match &self.data {
+            Data::Packed(buffer) => codec.compress(buffer.bytes()),
+            Data::Plain(element) => codec.compress(element),
+            Data::Compressed { .. } | Data::Paged { .. } => None,
+        };
+        if let Some(bytes) = compressed {
+            let is_plain = self.is_plain();
+            self.data = Data::Compressed { bytes, is_plain };
         }
     }
 
@@ -400,10 +417,6 @@ impl Node {
             self.open();
         }
     }
-}
-
-fn decompress(bytes: &[u8], len: usize) -> Vec<u8> {
-    lzf::decompress(bytes, len).expect("the node itself compressed these bytes")
 }
 
 /// A byte buffer with free space at both ends, so that pushing at the head does not move all bytes.

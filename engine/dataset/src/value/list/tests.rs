@@ -1,8 +1,11 @@
 //! Compares lists in both encodings with a plain vector.
 
-use super::{End, Limits, List, ListRef, create, insert, pop, push, remove, remove_equal, set};
-use crate::value::{Value, encoding_of};
+use super::{
+    End, Limits, List, ListRef, StoredNode, create, insert, pop, push, remove, remove_equal, set,
+};
+use crate::value::{NodeCodec, Value, encoding_of};
 use dovetail_base::number::Digits;
+use dovetail_base::rng::Rng;
 use dovetail_memory::listpack::Item;
 use dovetail_memory::{HeapPages, Lookup, Store};
 use dovetail_seam::value_type::ValueType;
@@ -183,9 +186,11 @@ proptest! {
     fn a_list_behaves_like_a_vector(
         steps in proptest::collection::vec(step(), 1..40),
         fill in prop_oneof![Just(-2), Just(-1), Just(1), Just(3), Just(64)],
-        depth in 0usize..3,
+        depth in 0u32..3,
+        has_codec in any::<bool>(),
     ) {
-        let limits = Limits { max_listpack_size: fill, compress_depth: depth };
+        let codec = has_codec.then(NodeCodec::lzf);
+        let limits = Limits { max_listpack_size: fill, compress_depth: depth, codec };
         let mut store = Store::new(Rc::new(HeapPages));
         let mut model = Vec::new();
         for step in steps {
@@ -201,6 +206,7 @@ fn a_list_becomes_a_quicklist_above_one_node_and_a_listpack_again_when_short() {
     let limits = Limits {
         max_listpack_size: -2,
         compress_depth: 0,
+        codec: None,
     };
     let mut store = Store::new(Rc::new(HeapPages));
     let element = vec![b'w'; 100];
@@ -238,6 +244,7 @@ fn a_list_becomes_a_quicklist_above_one_node_and_a_listpack_again_when_short() {
 const DEFAULTS: Limits = Limits {
     max_listpack_size: -2,
     compress_depth: 0,
+    codec: None,
 };
 
 fn job(number: usize) -> Vec<u8> {
@@ -300,4 +307,33 @@ fn a_queue_within_one_node_does_not_grow() {
         list.remove(0..1, DEFAULTS);
     }
     assert!(list.memory() < 32 << 10, "{}", list.memory());
+}
+
+#[test]
+fn exactly_the_inner_nodes_are_compressed_after_any_change() {
+    let limits = Limits {
+        max_listpack_size: 4,
+        compress_depth: 2,
+        codec: None,
+    };
+    let mut rng = Rng::new(1);
+    let mut list = queue_of(0..60, limits);
+    for step in 0..600 {
+        let [index, number, ..] = rng.bits().to_le_bytes().map(usize::from);
+        let (index, job) = (index % list.len(), job(number % 60));
+        match step % 6 {
+            0 => list.push(End::Head, &job, limits),
+            1 | 2 => list.insert(index, &job, limits),
+            3 => list.set(index, &job, limits),
+            4 => list.remove(index..index + 1, limits),
+            _ => _ = list.remove_equal(&job, End::Tail, 2, limits),
+        }
+
+        list.check();
+        for (at, node) in list.stored_nodes(0).enumerate() {
+            let is_compressed = matches!(node, StoredNode::Compressed { .. });
+            let is_inner = (2..list.nodes() - 2).contains(&at);
+            assert_eq!(is_compressed, is_inner, "node {at} after step {step}");
+        }
+    }
 }

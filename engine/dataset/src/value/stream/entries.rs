@@ -1,133 +1,83 @@
-//! Iterating over the entries of a stream, in both directions.
+//! Visiting the entries of a stream, in both directions.
+//!
+//! An entry is only lent to the visitor, because it may be part of a temporary copy of a compressed node.
 
-use super::node::{Entry, Node, StoredEntries};
+use super::node::Entry;
 use super::{Stream, StreamId};
-use std::collections::btree_map::Range;
-
-/// Iterates over the entries from one id to another.
-#[derive(Debug)]
-pub struct Entries<'a> {
-    nodes: Range<'a, StreamId, Node>,
-    tail: Option<&'a Node>,
-    current: StoredEntries<'a>,
-    from: StreamId,
-    to: StreamId,
-}
-
-impl<'a> Iterator for Entries<'a> {
-    type Item = Entry<'a>;
-
-    #[inline]
-    fn next(&mut self) -> Option<Entry<'a>> {
-        loop {
-            for stored in self.current.by_ref() {
-                let id = stored.entry.id;
-                if id > self.to {
-                    return None;
-                }
-                if id >= self.from && !stored.is_deleted {
-                    return Some(stored.entry);
-                }
-            }
-            let next = self.nodes.next().map(|(_, node)| node);
-            let next = next.or_else(|| self.tail.take());
-            // A node outside of the range may be cold.
-            self.current = next.filter(|node| node.first <= self.to)?.stored();
-        }
-    }
-}
-
-/// Iterates backwards over the entries from one id to another.
-#[derive(Debug)]
-pub struct ReverseEntries<'a> {
-    nodes: Range<'a, StreamId, Node>,
-    tail: Option<&'a Node>,
-    /// The entries of the current node that are still to come, in order.
-    current: Vec<Entry<'a>>,
-    from: StreamId,
-    to: StreamId,
-}
-
-impl<'a> Iterator for ReverseEntries<'a> {
-    type Item = Entry<'a>;
-
-    fn next(&mut self) -> Option<Entry<'a>> {
-        loop {
-            if let Some(entry) = self.current.pop() {
-                return Some(entry);
-            }
-            let next = match self.tail.take() {
-                Some(tail) => tail,
-                None => self.nodes.next_back()?.1,
-            };
-            let from = self.from;
-            let to = self.to;
-            if next.first > to {
-                continue;
-            }
-            let inside = next.entries().take_while(|entry| entry.id <= to);
-            self.current.extend(inside.filter(|entry| entry.id >= from));
-        }
-    }
-}
-
-/// Returns `from` and `to` unchanged, unless `from` is the higher id. The result then selects no entry: it ends at the id
-/// `MIN`, which no entry has.
-fn in_order(from: StreamId, to: StreamId) -> (StreamId, StreamId) {
-    if from <= to {
-        (from, to)
-    } else {
-        (StreamId::MAX, StreamId::MIN)
-    }
-}
 
 impl Stream {
-    /// The entries with ids from `from` to `to`, both included, lowest first.
-    #[must_use]
+    /// Visits the entries with ids from `from` to `to`, both included, lowest first, until `visit` returns false.
     #[inline]
-    pub fn range(&self, from: StreamId, to: StreamId) -> Entries<'_> {
-        let (from, to) = in_order(from, to);
-        Entries {
-            nodes: self.full.range(from..),
-            tail: Some(&self.tail),
-            current: StoredEntries::default(),
-            from,
-            to,
+    pub fn visit(&self, from: StreamId, to: StreamId, mut visit: impl FnMut(Entry<'_>) -> bool) {
+        if from > to {
+            return;
+        }
+
+        let full = self.full.range(from..).map(|(_, node)| node);
+        // A node outside of the range may be cold.
+        for node in full.chain([&self.tail]).take_while(|node| node.first <= to) {
+            for entry in node.readable().entries() {
+                if entry.id > to || (entry.id >= from && !visit(entry)) {
+                    return;
+                }
+            }
         }
     }
 
-    /// The entries with ids from `from` to `to`, both included, highest first.
-    #[must_use]
-    pub fn reverse_range(&self, from: StreamId, to: StreamId) -> ReverseEntries<'_> {
-        let (from, to) = in_order(from, to);
-        // Start at the node that would contain `to`. Nodes are keyed by their last id, which may be above `to`.
-        let end = self.full.range(to..).next();
-        let end = end.map_or(StreamId::MAX, |(last, _)| *last);
-        ReverseEntries {
-            nodes: self.full.range(from..=end.max(from)),
-            tail: Some(&self.tail).filter(|tail| tail.first <= to),
-            current: Vec::new(),
-            from,
-            to,
+    /// Like [`Self::visit`], highest first.
+    pub fn visit_back(
+        &self,
+        from: StreamId,
+        to: StreamId,
+        mut visit: impl FnMut(Entry<'_>) -> bool,
+    ) {
+        for (_, node) in self.nodes_between(from, to).rev() {
+            let node = node.readable();
+            let inside = node.entries().take_while(|entry| entry.id <= to);
+            let inside: Vec<_> = inside.filter(|entry| entry.id >= from).collect();
+            if !inside.into_iter().rev().all(&mut visit) {
+                return;
+            }
         }
     }
 
-    /// The entry with this id.
-    #[must_use]
-    pub fn get(&self, id: StreamId) -> Option<Entry<'_>> {
-        self.range(id, id).next()
+    /// Calls `read` with the entry that has this id, if there is one.
+    pub fn with_entry<R>(&self, id: StreamId, read: impl FnOnce(Entry<'_>) -> R) -> Option<R> {
+        let full = self.full.range(id..).next();
+        let node = full.map_or(&self.tail, |(_, node)| node);
+        if node.first > id {
+            return None;
+        }
+
+        let node = node.readable();
+        let next = node.entries().find(|entry| entry.id >= id);
+        next.filter(|entry| entry.id == id).map(read)
     }
 
-    /// The first entry.
+    /// Whether an entry has this id.
     #[must_use]
-    pub fn first(&self) -> Option<Entry<'_>> {
-        self.range(StreamId::MIN, StreamId::MAX).next()
+    pub fn contains(&self, id: StreamId) -> bool {
+        self.with_entry(id, |_| ()).is_some()
     }
 
-    /// The last entry.
+    /// The id of the first entry from `from` on.
     #[must_use]
-    pub fn last(&self) -> Option<Entry<'_>> {
-        self.reverse_range(StreamId::MIN, StreamId::MAX).next()
+    pub fn next_entry_id(&self, from: StreamId) -> Option<StreamId> {
+        let mut found = None;
+        self.visit(from, StreamId::MAX, |entry| {
+            found = Some(entry.id);
+            false
+        });
+        found
+    }
+
+    /// The id of the last entry. Unlike [`Self::last_id`], it ignores deleted entries.
+    #[must_use]
+    pub fn last_entry_id(&self) -> Option<StreamId> {
+        let (_, node) = self
+            .nodes_between(StreamId::MIN, StreamId::MAX)
+            .next_back()?;
+        node.readable().entries().last().map(|entry| entry.id)
     }
 
     /// The id of the first entry; [`StreamId::MIN`] if there is none.

@@ -6,6 +6,7 @@
 use super::node::Node;
 use super::{Entry, Stream, StreamId};
 use crate::keyspace::cold::{PAGES_AHEAD_MAX, Pause, Slices, Tier, has_few_pages};
+use crate::value::CompressedNode;
 use crate::value::zset::Direction;
 use dovetail_seam::cold::{ColdResult, Handle};
 use dovetail_seam::value_type::{Page, PageReader};
@@ -72,7 +73,7 @@ impl Stream {
     }
 
     /// The nodes that can have ids from `first` to `last`, lowest first, with their keys.
-    fn nodes_between(
+    pub(super) fn nodes_between(
         &self,
         first: StreamId,
         last: StreamId,
@@ -97,13 +98,20 @@ impl Stream {
                 Direction::Ascending => nodes.next()?,
                 Direction::Descending => nodes.next_back()?,
             };
-            let ids = || node.entries().map(|entry| entry.id);
             let mut wanted = 0..len_of(node);
             if node.first < first {
-                wanted.start = ids().take_while(|id| *id < first).count();
+                wanted.start = node
+                    .readable()
+                    .entries()
+                    .take_while(|entry| entry.id < first)
+                    .count();
             }
             if key > last {
-                wanted.end = ids().take_while(|id| *id <= last).count();
+                wanted.end = node
+                    .readable()
+                    .entries()
+                    .take_while(|entry| entry.id <= last)
+                    .count();
             }
 
             let len = wanted.len().min(left);
@@ -202,7 +210,7 @@ impl FrozenNode {
 
 fn ids_of(node: &Node) -> Vec<StreamId> {
     let mut ids = Vec::with_capacity(len_of(node));
-    ids.extend(node.entries().map(|entry| entry.id));
+    ids.extend(node.readable().entries().map(|entry| entry.id));
     ids
 }
 
@@ -268,6 +276,7 @@ impl FrozenEntries {
     ) -> ColdResult<Option<Pause>> {
         let direction = self.direction;
         self.take_node(slices, &mut |FrozenNode { node, wanted, .. }| {
+            let node = node.readable();
             let entries = node.entries().skip(wanted.start).take(wanted.len());
             match direction {
                 Direction::Ascending => entries.for_each(&mut *visit),
@@ -306,8 +315,12 @@ impl FrozenEntries {
             return Ok(None);
         };
         let hot_bytes = next.node.memory();
+        let saved_bytes = next
+            .node
+            .compressed()
+            .map_or(0, CompressedNode::saved_bytes);
         let is_ready = match &next.page {
-            None => slices.spend(hot_bytes),
+            None => slices.spend(hot_bytes + saved_bytes),
             Some(page) => match slices.read(page)? {
                 Some(bytes) => {
                     next.node.replace_data(bytes.into());

@@ -5,6 +5,7 @@
 //! Cost: adding an entry and removing the first one is constant, finding an id logarithmic.
 //! Not here: the commands (`commands::streams`).
 
+mod compression;
 mod entries;
 mod frozen;
 mod groups;
@@ -21,7 +22,6 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
-pub use entries::{Entries, ReverseEntries};
 pub use frozen::{FrozenEntries, KnownIds, Selection};
 pub use groups::{Consumer, Group, Groups, is_release};
 pub use id::{IdText, StreamId};
@@ -31,7 +31,7 @@ pub use producers::{Producers, Remembered, Retention};
 pub(super) use rebuild::commands_from;
 pub use snapshot::{Counters, LoadedDelivery};
 
-use super::estimate;
+use super::{NodeCodec, estimate};
 use dovetail_memory::heap_bytes;
 use dovetail_seam::value_type::{Pageable, ValueType};
 use node::Node;
@@ -165,7 +165,7 @@ impl Stream {
         debug_assert!(id > self.last_id, "{id:?} after {:?}", self.last_id);
         debug_assert!(texts.len() > 0, "an entry has at least one field");
         if !self.tail.is_empty() && !self.tail.has_room(texts.clone(), limits) {
-            self.finish_tail();
+            self.finish_tail(limits.codec);
         }
         self.tail.append(self.last_added(), id, texts);
         self.last_id = id;
@@ -183,11 +183,11 @@ impl Stream {
     }
 
     /// Makes the next entry begin a new node.
-    fn finish_tail(&mut self) {
+    fn finish_tail(&mut self, codec: Option<NodeCodec>) {
         let last = self.last_added();
         let tail = std::mem::take(&mut self.tail);
         if !tail.is_empty() {
-            self.full.insert(last, tail);
+            self.push_full(last, tail, codec);
         }
     }
 
@@ -243,9 +243,12 @@ impl Stream {
         // `full` has all nodes but the tail, keyed by the id of their last entry.
         let is_removed = match self.full.range_mut(id..).next() {
             Some((&last, node)) => {
+                let codec = node.codec();
                 let is_removed = node.delete(id);
                 if node.is_empty() {
                     self.full.remove(&last);
+                } else if codec.is_some() {
+                    self.convert_node(last, codec);
                 }
                 if is_removed {
                     self.drop_outdated_page(last);
@@ -302,6 +305,7 @@ impl Stream {
                 Threshold::MaxLen(max_len) => self.len.saturating_sub(max_len),
                 Threshold::MinId(lowest) if first >= lowest => 0,
                 Threshold::MinId(lowest) => {
+                    let node = node.readable();
                     let below = node.entries().take_while(|entry| entry.id < lowest);
                     below.count() as u64
                 }

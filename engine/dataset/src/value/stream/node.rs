@@ -26,10 +26,11 @@
 
 use super::StreamId;
 use super::number::{self, push, push_text, take, take_text, text_len};
-use crate::value::item_of;
+use crate::value::{CompressedNode, NodeCodec, item_of};
 use dovetail_memory::heap_bytes;
 use dovetail_memory::listpack::{Encoded, Item};
-use std::ops::Range;
+use std::borrow::Cow;
+use std::ops::{Deref, DerefMut, Range};
 
 /// The size of the field at the start of a node that holds the offset of its first entry.
 const BEGIN_BYTES: usize = 4;
@@ -62,6 +63,55 @@ pub struct Limits {
     pub bytes: u64,
     /// The maximum number of entries of a node, deleted ones included (`stream-node-max-entries`); 0 is no limit.
     pub entries: u64,
+    /// The backend that compresses a node when it is full (`value-compression`).
+    pub codec: Option<NodeCodec>,
+}
+
+/// The bytes of a node. Code that reads or changes entries uses them as a slice, which panics if they are compressed.
+#[derive(Clone, Debug)]
+enum Data {
+    Plain(Box<[u8]>),
+    /// It is boxed, so that it makes the other nodes no larger.
+    Compressed(Box<CompressedNode>),
+}
+
+impl Data {
+    /// Takes the uncompressed bytes out, to change their length.
+    #[inline]
+    fn take(&mut self) -> Vec<u8> {
+        match std::mem::take(self) {
+            Self::Plain(bytes) => bytes.into_vec(),
+            Self::Compressed(bytes) => bytes.decompress(),
+        }
+    }
+}
+
+impl Default for Data {
+    fn default() -> Self {
+        Self::Plain(Box::default())
+    }
+}
+
+impl Deref for Data {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Plain(bytes) => bytes,
+            Self::Compressed(_) => unreachable!("a compressed node is read through a copy"),
+        }
+    }
+}
+
+impl DerefMut for Data {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut [u8] {
+        match self {
+            Self::Plain(bytes) => bytes,
+            Self::Compressed(_) => unreachable!("a node is decompressed before it changes"),
+        }
+    }
 }
 
 /// A run of consecutive stream entries, packed into one allocation.
@@ -69,7 +119,7 @@ pub struct Limits {
 pub(super) struct Node {
     /// The id of the first entry that has not been deleted.
     pub(super) first: StreamId,
-    data: Box<[u8]>,
+    data: Data,
     /// The size that this node would have as a listpack in Redis, without its two entry counts.
     listpack_bytes: u32,
     /// The number of entries that have not been deleted.
@@ -92,23 +142,71 @@ impl Node {
     /// Whether the entries are only in the cold store. Reading them panics then.
     #[inline]
     pub(super) fn is_cold(&self) -> bool {
-        self.data.is_empty() && self.live > 0
+        matches!(&self.data, Data::Plain(bytes) if bytes.is_empty()) && self.live > 0
     }
 
     /// The bytes of the node's page.
-    pub(super) fn data(&self) -> &[u8] {
-        &self.data
+    pub(super) fn data(&self) -> Cow<'_, [u8]> {
+        match &self.data {
+            Data::Plain(bytes) => Cow::Borrowed(bytes),
+            Data::Compressed(bytes) => Cow::Owned(bytes.decompress()),
+        }
     }
 
     /// Frees the bytes of the page, or gives them back.
     pub(super) fn replace_data(&mut self, data: Box<[u8]>) {
-        self.data = data;
+        self.data = Data::Plain(data);
     }
 
     pub(super) fn memory(&self) -> usize {
-        match self.data.len() {
-            0 => 0,
-            bytes => heap_bytes(bytes),
+        match &self.data {
+            Data::Plain(bytes) if bytes.is_empty() => 0,
+            Data::Plain(bytes) => heap_bytes(bytes.len()),
+            Data::Compressed(bytes) => heap_bytes(size_of::<CompressedNode>()) + bytes.memory(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn compressed(&self) -> Option<&CompressedNode> {
+        match &self.data {
+            Data::Plain(_) => None,
+            Data::Compressed(bytes) => Some(bytes),
+        }
+    }
+
+    /// The backend that has compressed this node.
+    #[inline]
+    pub(super) fn codec(&self) -> Option<NodeCodec> {
+        self.compressed().map(CompressedNode::codec)
+    }
+
+    /// Compresses the node with `codec` if that saves enough. Otherwise it is uncompressed afterwards.
+    #[inline]
+    pub(super) fn convert(&mut self, codec: Option<NodeCodec>) {
+        if self.codec() == codec {
+            return;
+        }
+        let plain = self.data.take();
+        self.data = match codec.and_then(|codec| codec.compress(&plain)) {
+            Some(bytes) => Data::Compressed(Box::new(bytes)),
+            None => Data::Plain(plain.into()),
+        };
+    }
+
+    #[inline]
+    fn decompress(&mut self) {
+        self.convert(None);
+    }
+
+    /// This node, or an uncompressed copy of it, whose entries can be read.
+    #[inline]
+    pub(super) fn readable(&self) -> Cow<'_, Self> {
+        match &self.data {
+            Data::Plain(_) => Cow::Borrowed(self),
+            Data::Compressed(bytes) => Cow::Owned(Self {
+                data: Data::Plain(bytes.decompress().into()),
+                ..*self
+            }),
         }
     }
 
@@ -161,7 +259,7 @@ impl Node {
         let fields = texts.len() as u64 / 2;
         let values = values_in(texts.clone());
 
-        let mut data = std::mem::take(&mut self.data).into_vec();
+        let mut data = self.data.take();
         // Reserve the exact size, because many streams have only one entry. The allocator extends most blocks in
         // place.
         let begin = |data: &mut Vec<u8>, flags: u8, bytes: usize| {
@@ -186,7 +284,7 @@ impl Node {
             }
         }
 
-        self.data = data.into_boxed_slice();
+        self.data = Data::Plain(data.into());
         self.live += 1;
         self.count_listpack_bytes(id, texts, shared != Shared::Nothing);
     }
@@ -217,7 +315,7 @@ impl Node {
         let counts = item_bytes(int(fields)) + item_bytes(Item::Int(0));
         *self = Self {
             first: StreamId::MIN,
-            data: data.into_boxed_slice(),
+            data: Data::Plain(data.into()),
             listpack_bytes: offset(LISTPACK_BYTES + counts + listpack_names),
             live: 0,
             deleted: 0,
@@ -313,11 +411,12 @@ impl Node {
         live.map(|stored| stored.entry)
     }
 
-    /// Deletes an entry. Returns whether there was one.
+    /// Deletes an entry. Returns whether there was one. Like the other changes, it leaves the node uncompressed.
     pub(super) fn delete(&mut self, id: StreamId) -> bool {
         if id < self.first {
             return false;
         }
+        self.decompress();
         let mut stored = self.stored();
         let Some(found) = stored.find(|stored| stored.entry.id >= id) else {
             return false;
@@ -362,6 +461,7 @@ impl Node {
     /// Removes the first `count` entries. There must be that many.
     pub(super) fn remove_front(&mut self, count: u16) {
         debug_assert!(count <= self.live, "{count} of {} entries", self.live);
+        self.decompress();
         self.live -= count;
         self.deleted = self.deleted.saturating_add(count);
 
@@ -380,9 +480,9 @@ impl Node {
 
         // Free the memory when half of it is unused, so that each byte is moved once on average.
         let begin = if begin - shared_end > (self.data.len() - shared_end) / 2 {
-            let mut data = std::mem::take(&mut self.data).into_vec();
+            let mut data = self.data.take();
             data.drain(shared_end..begin);
-            self.data = data.into_boxed_slice();
+            self.data = Data::Plain(data.into());
             shared_end
         } else {
             let old_begin = self.begin();
@@ -423,6 +523,7 @@ impl Node {
     /// Cuts off the deleted entries that follow the last live one. Returns the id of the last live entry;
     /// [`StreamId::MIN`] if there is none.
     pub(super) fn forget_deleted_end(&mut self) -> StreamId {
+        self.decompress();
         let mut last = StreamId::MIN;
         let mut end = None;
         for stored in self.stored() {
@@ -433,9 +534,9 @@ impl Node {
             }
         }
         if let Some(end) = end {
-            let mut data = std::mem::take(&mut self.data).into_vec();
+            let mut data = self.data.take();
             data.truncate(end);
-            self.data = data.into_boxed_slice();
+            self.data = Data::Plain(data.into());
         }
         last
     }
@@ -454,7 +555,7 @@ impl Node {
     /// Appends this node to `out`, exactly as it is.
     pub(super) fn pack(&self, out: &mut Vec<u8>) {
         self.pack_cold(out);
-        push_text(out, &self.data);
+        push_text(out, &self.data());
     }
 
     /// Appends what this node keeps while it is cold.
@@ -468,7 +569,7 @@ impl Node {
     /// Decodes what [`Self::pack`] has written at the beginning of `packed`, and advances past it.
     pub(super) fn unpack(packed: &mut &[u8]) -> Option<Self> {
         let mut node = Self::unpack_cold(packed)?;
-        node.data = number::try_take_text(packed)?.into();
+        node.replace_data(number::try_take_text(packed)?.into());
         (!node.is_cold()).then_some(node)
     }
 
@@ -479,7 +580,7 @@ impl Node {
             listpack_bytes: number::try_take(packed)?,
             live: number::try_take(packed)?,
             deleted: number::try_take(packed)?,
-            data: Box::default(),
+            data: Data::default(),
         })
     }
 
@@ -488,6 +589,9 @@ impl Node {
         assert!(!self.is_empty(), "a node without entries is left");
         if self.is_cold() {
             return assert!(self.first <= last, "an entry after {last:?}");
+        }
+        if self.compressed().is_some() {
+            return self.readable().check(last);
         }
         assert_eq!(
             self.entries().count() as u64,

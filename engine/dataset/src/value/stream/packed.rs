@@ -7,6 +7,7 @@
 use super::node::Node;
 use super::number::{push, push_id, take_id, try_take};
 use super::{Producers, Stream, StreamId};
+use crate::value::NodeCodec;
 
 impl Stream {
     /// Appends the nodes and the idempotent ids to `out`, exactly as they are.
@@ -30,13 +31,13 @@ impl Stream {
 
     /// Restores the nodes and idempotent ids that [`Self::pack`] has written. The caller has already set the last id,
     /// the other counters and the groups of this stream, but has added no entries. `None` if the bytes are incomplete.
-    pub(crate) fn unpack(&mut self, mut packed: &[u8]) -> Option<()> {
+    pub(crate) fn unpack(&mut self, mut packed: &[u8], codec: Option<NodeCodec>) -> Option<()> {
         let packed = &mut packed;
         self.unpack_head(packed)?;
         while !packed.is_empty() {
             let (last, node) = (take_id(packed)?, Node::unpack(packed)?);
             self.len += node.len();
-            self.full.insert(last, node);
+            self.push_full(last, node, codec);
         }
         let len = self.len;
         self.extra.take_if(|extra| {

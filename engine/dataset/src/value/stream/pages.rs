@@ -58,7 +58,7 @@ impl Pages {
             return false;
         }
         if !has_page {
-            let Some(page) = out.write(node.data(), KEPT_BYTES) else {
+            let Some(page) = out.write(&node.data(), KEPT_BYTES) else {
                 return true;
             };
             self.by_node.insert(key, page);
@@ -106,7 +106,10 @@ impl Stream {
                 let entries = node.entries().filter(|entry| entry.id >= first);
                 entries.for_each(visit);
             }
-            _ => self.range(first, last).for_each(visit),
+            _ => self.visit(first, last, |entry| {
+                visit(entry);
+                true
+            }),
         }
         Some(last)
     }
@@ -323,7 +326,7 @@ impl Pageable for Stream {
         for (key, node) in &self.full {
             match pages.next_if(|(of, _)| *of == key) {
                 Some((_, page)) => out.page(page),
-                None => out.elements(node.data(), KEPT_BYTES),
+                None => out.elements(&node.data(), KEPT_BYTES),
             }
             push_id(out.bytes(), *key);
             node.pack_cold(out.bytes());

@@ -143,9 +143,10 @@ fn add_entries(stream: &Stream, from: StreamId, out: &mut dyn CommandSink) -> Op
         let entries = node.stored().filter(|stored| !stored.is_deleted);
         entries.for_each(|stored| add_entry(&stored.entry, out));
     } else {
-        stream
-            .range(from, end)
-            .for_each(|entry| add_entry(&entry, out));
+        stream.visit(from, end, |entry| {
+            add_entry(&entry, out);
+            true
+        });
     }
     end.next()
 }

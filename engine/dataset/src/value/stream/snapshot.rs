@@ -9,8 +9,8 @@ use super::groups::{Group, is_release};
 use super::node::{Limits, Node, int};
 use super::pending::Delivery;
 use super::{ENTRIES_MAX, Stream, StreamId};
-use crate::value::item_of;
 use crate::value::restore::InvalidValue;
+use crate::value::{NodeCodec, item_of};
 use dovetail_base::number::Digits;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Iter, Listpack, foreign};
 use dovetail_seam::value_type::Page;
@@ -23,6 +23,7 @@ const SHARED_NAMES: i64 = 2;
 const NO_LIMITS: Limits = Limits {
     bytes: 0,
     entries: 0,
+    codec: None,
 };
 
 impl Stream {
@@ -43,7 +44,7 @@ impl Stream {
                 node.replace_data(read(out, self.page_of(*last))?.into());
                 write_listpack(&node, &mut pack);
             } else {
-                write_listpack(node, &mut pack);
+                write_listpack(&node.readable(), &mut pack);
             }
             if !visit(out, node.first, &pack) {
                 return last.next();
@@ -185,10 +186,15 @@ pub struct LoadedDelivery {
 impl Stream {
     /// Adds a node. `pack`: its listpack, as [`foreign::strip`] returns it. Fails if the listpack is damaged, or its
     /// ids are not above those of the nodes before it.
-    pub(crate) fn load_node(&mut self, first: StreamId, pack: &[u8]) -> Result<(), InvalidValue> {
+    pub(crate) fn load_node(
+        &mut self,
+        first: StreamId,
+        pack: &[u8],
+        codec: Option<NodeCodec>,
+    ) -> Result<(), InvalidValue> {
         // Validate the encoding first, so that the listpack can be read safely.
         foreign::examine(pack, &|_| false, &mut |_| {})?;
-        self.finish_tail();
+        self.finish_tail(codec);
 
         // The master entry: the counts of live and deleted entries, the shared names, and a closing
         // 0.

@@ -1,6 +1,7 @@
 //! Compares streams with a plain list of entries, and groups with plain maps.
 
 use super::{Accuracy, Counters, Delivery, Group, Limits, Stream, StreamId, Threshold};
+use crate::value::NodeCodec;
 use dovetail_seam::value_type::ValueType;
 use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
@@ -51,7 +52,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// Writes the stream to nodes as in a snapshot, and reads them.
-fn reloaded(stream: &Stream) -> Stream {
+fn reloaded(stream: &Stream, codec: Option<NodeCodec>) -> Stream {
     let mut copy = Stream::default();
     let mut from = Some(StreamId::MIN);
     while let Some(id) = from {
@@ -63,7 +64,7 @@ fn reloaded(stream: &Stream) -> Stream {
             |(), _| None,
             |(), first, pack| {
                 nodes += 1;
-                let loaded = copy.load_node(first, pack);
+                let loaded = copy.load_node(first, pack, codec);
                 loaded.expect("a stream reads its own nodes");
                 nodes < 2
             },
@@ -84,7 +85,7 @@ fn repacked(stream: &Stream) -> Stream {
     };
     copy.load_counters(counters).expect("the counters fit");
     stream.pack(&mut packed);
-    copy.unpack(&packed);
+    copy.unpack(&packed, None);
     copy
 }
 
@@ -171,7 +172,7 @@ fn run(stream: &mut Stream, model: &mut BTreeMap<StreamId, Fields>, step: Step, 
             let last = model.keys().next_back().copied().unwrap_or_default();
             stream.set_counters(last, None, None);
         }
-        Step::Reload => *stream = reloaded(stream),
+        Step::Reload => *stream = reloaded(stream, limits.codec),
     }
 }
 
@@ -189,6 +190,7 @@ fn a_packed_stream_has_no_texts_of_removed_entries() {
     let limits = Limits {
         bytes: 0,
         entries: 10,
+        codec: None,
     };
     let mut stream = Stream::default();
     for ms in 1..=20 {
@@ -223,8 +225,9 @@ proptest! {
         bytes in prop_oneof![Just(0u64), 30u64..600],
         entries in 0u64..12,
         (from, to) in (any::<usize>(), any::<usize>()),
+        has_codec in any::<bool>(),
     ) {
-        let limits = Limits { bytes, entries };
+        let limits = Limits { bytes, entries, codec: has_codec.then(NodeCodec::lzf) };
         let mut stream = Stream::default();
         let mut model = BTreeMap::new();
         for step in steps {
@@ -233,16 +236,28 @@ proptest! {
             prop_assert_eq!(stream.len(), model.len() as u64);
             prop_assert_eq!(stream.first_id(), model.keys().next().copied().unwrap_or_default());
         }
-        let all: Vec<_> = stream.range(StreamId::MIN, StreamId::MAX).map(owned).collect();
+        let mut all = Vec::new();
+        stream.visit(StreamId::MIN, StreamId::MAX, |entry| {
+            all.push(owned(entry));
+            true
+        });
         prop_assert_eq!(&all, &model.clone().into_iter().collect::<Vec<_>>());
         let id = |at: usize| model.keys().nth(at % (model.len() + 1)).copied().unwrap_or(StreamId::MAX);
         let from = id(from);
         let to = id(to);
         let inside = |id: &StreamId| from <= *id && *id <= to;
         let expected: Vec<_> = model.iter().filter(|(id, _)| inside(id)).map(|(id, _)| *id).collect();
-        let found: Vec<_> = stream.range(from, to).map(|entry| entry.id).collect();
+        let mut found = Vec::new();
+        stream.visit(from, to, |entry| {
+            found.push(entry.id);
+            true
+        });
         prop_assert_eq!(&found, &expected);
-        let mut backwards: Vec<_> = stream.reverse_range(from, to).map(|entry| entry.id).collect();
+        let mut backwards = Vec::new();
+        stream.visit_back(from, to, |entry| {
+            backwards.push(entry.id);
+            true
+        });
         backwards.reverse();
         prop_assert_eq!(backwards, expected);
     }
@@ -257,7 +272,7 @@ proptest! {
         let mut model = BTreeMap::new();
         let nodes = |stream: &Stream| format!("{:?}", (&stream.full, &stream.tail, stream.last_added()));
         for step in steps {
-            run(&mut stream, &mut model, step, Limits { bytes, entries });
+            run(&mut stream, &mut model, step, Limits { bytes, entries, codec: None });
             let copy = repacked(&stream);
             prop_assert_eq!(nodes(&copy), nodes(&stream));
             // `LowerLastId` may go below the highest deleted id. XSETID refuses that, and the loader corrects it.
@@ -365,6 +380,7 @@ fn streams_are_small() {
     let limits = Limits {
         bytes: 4096,
         entries: 100,
+        codec: None,
     };
     stream.append(StreamId { ms: 1, seq: 0 }, argv.into_iter(), limits);
     assert!(size_of::<Stream>() <= 96, "{} bytes", size_of::<Stream>());
@@ -384,6 +400,7 @@ fn deleted_entries_free_their_memory() {
     let limits = Limits {
         bytes: 4096,
         entries: 100,
+        codec: None,
     };
     let mut stream = Stream::default();
     for ms in 1..=1000 {

@@ -29,6 +29,7 @@ const TAGS: [u8; 5] = [TAG_LIST, TAG_HASH, TAG_SET, TAG_ZSET, TAG_STREAM];
 const NODES: stream::Limits = stream::Limits {
     bytes: 0,
     entries: 4,
+    codec: None,
 };
 
 type Values = BTreeMap<Handle, Vec<u8>>;

@@ -20,17 +20,14 @@ const SEALED_NODE_BYTES: usize = 2 << 10;
 impl Node {
     /// The elements with these indexes.
     fn piece(&self, wanted: Range<usize>) -> Piece {
-        let (layout, content) = match self.stored() {
-            StoredNode::Cold {
-                page,
-                is_plain: true,
-            } => (Layout::Plain, Content::Cold(page.clone())),
-            StoredNode::Cold { page, .. } => (Layout::Listpack, Content::Cold(page.clone())),
-            StoredNode::Plain(element) => (Layout::Plain, Content::Hot(element.into())),
-            StoredNode::Listpack(_) | StoredNode::Compressed { .. } => (
-                Layout::Listpack,
-                Content::Hot(self.pack().unwrap_or_default().into()),
-            ),
+        let layout = if self.is_plain() {
+            Layout::Plain
+        } else {
+            Layout::Listpack
+        };
+        let content = match self.stored() {
+            StoredNode::Cold { page, .. } => Content::Cold(page.clone()),
+            _ => Content::Hot(self.bytes().into()),
         };
         Piece {
             layout,
