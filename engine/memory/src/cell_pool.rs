@@ -65,6 +65,8 @@ pub(crate) struct CellPool {
     spare: Option<usize>,
     acquired: u64,
     chunk_bytes: usize,
+    /// The number of cells in all chunks.
+    cells: usize,
     used: usize,
 }
 
@@ -84,6 +86,7 @@ impl CellPool {
             spare: None,
             acquired: 0,
             chunk_bytes: 0,
+            cells: 0,
             used: 0,
         }
     }
@@ -161,6 +164,7 @@ impl CellPool {
 
         self.acquired += 1;
         self.chunk_bytes += bytes;
+        self.cells += bytes / self.cell_bytes;
         let chunk = Chunk {
             base,
             bytes,
@@ -224,18 +228,20 @@ impl CellPool {
     }
 
     /// Chooses the chunks that a compaction should empty: the newest chunks, as long as their cells fit into the
-    /// remaining chunks. Returns whether any is chosen.
+    /// remaining chunks. Returns whether any is chosen. The spare chunk is released at once.
     pub(crate) fn choose_chunks(&mut self) -> bool {
-        let mut free = self.chunk_bytes / self.cell_bytes - self.used;
+        if let Some(spare) = self.spare.take() {
+            // SAFETY: no cell of the spare chunk is handed out.
+            unsafe { self.release(spare) }
+        }
+
+        let mut free = self.cells - self.used;
         let newest: Vec<_> = self.open.iter().rev().take(LEAVING_MAX).copied().collect();
         let mut has_some = false;
 
         for (age, address) in newest {
             let chunk = self.chunks.get_mut(&address).expect("an open chunk exists");
             let cells = chunk.bytes / self.cell_bytes;
-            if chunk.used == 0 {
-                continue;
-            }
             if free < cells {
                 break;
             }
@@ -256,6 +262,24 @@ impl CellPool {
         chunk.is_some_and(|(_, chunk)| chunk.is_leaving)
     }
 
+    /// Moves the content of `cell` to a new cell, and returns that.
+    ///
+    /// # Safety
+    ///
+    /// As for [`Self::give`]: the caller uses the new cell instead.
+    pub(crate) unsafe fn move_cell(&mut self, cell: NonNull<u8>) -> NonNull<u8> {
+        let new = self.allocate();
+        debug_assert!(
+            !self.is_leaving(new),
+            "the cell moves to a chunk that stays"
+        );
+        // SAFETY: both are live cells of this pool, and the new one is ours.
+        unsafe { new.copy_from_nonoverlapping(cell, self.cell_bytes) }
+        // SAFETY: the caller's promise.
+        unsafe { self.give(cell) }
+        new
+    }
+
     /// Returns a chunk to the source.
     ///
     /// # Safety
@@ -266,6 +290,7 @@ impl CellPool {
         self.open.remove(&(chunk.age, address));
         self.leaving.remove(&(chunk.age, address));
         self.chunk_bytes -= chunk.bytes;
+        self.cells -= chunk.bytes / self.cell_bytes;
         // SAFETY: the chunk was acquired with these bytes and this kind; its cells are unused.
         unsafe { self.source.release(chunk.base, chunk.bytes, self.kind) }
     }
@@ -305,6 +330,7 @@ impl CellPool {
         self.leaving.clear();
         self.spare = None;
         self.chunk_bytes = 0;
+        self.cells = 0;
         self.used = 0;
     }
 
@@ -336,6 +362,7 @@ impl CellPool {
         }
 
         assert!(self.open.len() <= self.chunks.len(), "open chunks exist");
+        assert_eq!(self.cells, self.chunks.values().map(cells).sum::<usize>());
         assert_eq!(
             self.used,
             self.chunks.values().map(|chunk| chunk.used).sum::<usize>()

@@ -275,6 +275,15 @@ impl Directory {
         self.trim_root();
     }
 
+    /// Records that the segment of `probe`, which has depth `depth`, is at `moved` now.
+    pub(crate) fn set_address(&mut self, probe: Probe, moved: SegmentPtr, depth: u32) {
+        let at = self.root_index(probe.bits());
+        let node = self.root[at];
+        let span = 1 << (node.depth() - depth);
+        let first = node.index(probe.bits()) & !(span - 1);
+        self.slots_mut(at)[first..first + span].fill(moved);
+    }
+
     /// Halves the node at root entry `at` repeatedly, while none of its segments needs the node's last hash bit.
     fn trim_node(&mut self, at: usize) {
         loop {

@@ -6,8 +6,6 @@
 //! records stay valid ([`Slab::move_page`]).
 //! Cost: choosing looks at a limited number of pages in a call, so that the work can be done in slices.
 
-use std::ptr::NonNull;
-
 use super::{CLASSES, EntryId, LARGE, NO_PAGE, Page, Slab, TIERS, UNIT, cell_bytes};
 use crate::hash::low_u32;
 
@@ -180,15 +178,7 @@ impl Slab {
     fn move_page(&mut self, number: usize) {
         let tier = usize::from(self.pages[number].tier);
         let old = self.addresses[number];
-        let new: NonNull<u8> = self.pools[tier].allocate();
-        debug_assert!(
-            !self.pools[tier].is_leaving(new),
-            "the page moves to a chunk that stays"
-        );
-        // SAFETY: both are cells of this pool, which have this many bytes, and the new one is ours.
-        unsafe { new.copy_from_nonoverlapping(old, TIERS[tier]) }
-        self.addresses[number] = new;
         // SAFETY: the page came from this pool, and its records are found at the new address from now on.
-        unsafe { self.pools[tier].give(old) }
+        self.addresses[number] = unsafe { self.pools[tier].move_cell(old) };
     }
 }

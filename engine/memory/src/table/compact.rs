@@ -1,14 +1,14 @@
 //! Compaction (active defrag): returns memory that removed and resized records have left in partly used pages.
 //!
 //! Shape: a pass in slices. It counts the cells of each size class, chooses sparse pages, walks over the table
-//! and moves the records of these pages, and at last moves whole pages out of sparse chunks. Between two slices
+//! and moves the records of these pages, and at last moves whole pages and segments out of sparse chunks. Between two slices
 //! the store can be used without limits.
 //! Cost: a step takes a few nanoseconds. Moving costs [`RECORD_STEPS`] for a record, and a step for every
 //! [`BYTES_PER_STEP`] bytes.
 
 use super::Table;
 use crate::directory::Directory;
-use crate::hash::PREFIX_END;
+use crate::hash::{PREFIX_END, Probe};
 use crate::record::Record;
 use crate::slab::{Census, Slab};
 
@@ -16,7 +16,7 @@ use crate::slab::{Census, Slab};
 const PAGES_PER_SLICE: usize = 512;
 /// The cost of examining `PAGES_PER_SLICE` pages, in steps of the work budget.
 const PAGES_STEPS: u32 = 512;
-/// The cost of checking all records of a segment, in steps of the work budget.
+/// The cost of checking all records of a segment, or of moving it, in steps of the work budget.
 const SEGMENT_STEPS: u32 = 256;
 /// The cost of moving one record, in steps of the work budget. The record is rarely in the CPU cache.
 const RECORD_STEPS: u32 = 32;
@@ -41,6 +41,8 @@ pub(super) enum Stage {
     MovingRecords(u32),
     /// Moves the pages out of the chosen chunks, continuing at this page number.
     MovingPages(usize),
+    /// Moves segments and their marks out of the chosen chunks, continuing at this hash prefix.
+    MovingSegments(u32),
 }
 
 impl<T> Table<T> {
@@ -50,64 +52,88 @@ impl<T> Table<T> {
         let begun = || Stage::Counting(1, Box::new(Census::new()));
         self.compaction.get_or_insert_with(begun);
         while let Some(stage) = self.compaction.take_if(|_| *steps > 0) {
-            self.compaction =
-                compact_slice(&self.directory, &mut self.slab, stage, steps, &mut moved);
+            self.compaction = self.compact_slice(stage, steps, &mut moved);
         }
         moved
     }
-}
 
-/// Does one slice of the compaction pass. Returns the next stage, or `None` at the end of the pass.
-/// Subtracts the work from `steps`, and adds the number of moved records to `moved`.
-fn compact_slice(
-    directory: &Directory,
-    slab: &mut Slab,
-    stage: Stage,
-    steps: &mut u32,
-    moved: &mut usize,
-) -> Option<Stage> {
-    let mut spend = |cost: u32| *steps = steps.saturating_sub(cost);
-    match stage {
-        Stage::Counting(first, mut census) => {
-            spend(PAGES_STEPS);
-            match slab.count_cells(first, PAGES_PER_SLICE, &mut census) {
-                Some(next) => Some(Stage::Counting(next, census)),
-                // No page has the number 0.
-                None => Some(Stage::Choosing(1, census)),
+    /// Does one slice of the compaction pass. Returns the next stage, or `None` at the end of the pass.
+    /// Subtracts the work from `steps`, and adds the number of moved records to `moved`.
+    fn compact_slice(&mut self, stage: Stage, steps: &mut u32, moved: &mut usize) -> Option<Stage> {
+        let mut spend = |cost: u32| *steps = steps.saturating_sub(cost);
+        match stage {
+            Stage::Counting(first, mut census) => {
+                spend(PAGES_STEPS);
+                match self.slab.count_cells(first, PAGES_PER_SLICE, &mut census) {
+                    Some(next) => Some(Stage::Counting(next, census)),
+                    // No page has the number 0.
+                    None => Some(Stage::Choosing(1, census)),
+                }
             }
-        }
-        Stage::Choosing(first, mut census) => {
-            spend(PAGES_STEPS);
-            match slab.choose_pages(first, PAGES_PER_SLICE, &mut census) {
-                Some(next) => Some(Stage::Choosing(next, census)),
-                // Leaving pages are those chosen to be emptied. The scan starts at hash prefix 0.
-                None if slab.has_leaving_pages() => Some(Stage::MovingRecords(0)),
-                None => begin_moving_pages(slab),
+            Stage::Choosing(first, mut census) => {
+                spend(PAGES_STEPS);
+                match self.slab.choose_pages(first, PAGES_PER_SLICE, &mut census) {
+                    Some(next) => Some(Stage::Choosing(next, census)),
+                    // Leaving pages are those chosen to be emptied. The scan starts at hash prefix 0.
+                    None if self.slab.has_leaving_pages() => Some(Stage::MovingRecords(0)),
+                    None => self.choose_chunks(),
+                }
             }
-        }
-        Stage::MovingRecords(prefix) => {
-            let (count, bytes, next) = move_records(directory, slab, prefix);
-            *moved += count as usize;
-            spend(SEGMENT_STEPS + RECORD_STEPS * count + copy_steps(bytes));
-            match next {
-                Some(next) if slab.has_leaving_pages() => Some(Stage::MovingRecords(next)),
-                _ => begin_moving_pages(slab),
+            Stage::MovingRecords(prefix) => {
+                let (count, bytes, next) = move_records(&self.directory, &mut self.slab, prefix);
+                *moved += count as usize;
+                spend(SEGMENT_STEPS + RECORD_STEPS * count + copy_steps(bytes));
+                match next {
+                    Some(next) if self.slab.has_leaving_pages() => Some(Stage::MovingRecords(next)),
+                    _ => self.choose_chunks(),
+                }
             }
-        }
-        Stage::MovingPages(first) => {
-            let (bytes, next) = slab.move_pages(first, PAGES_PER_SLICE, MOVED_BYTES_PER_SLICE);
-            spend(PAGES_STEPS + copy_steps(bytes));
-            match next {
-                Some(next) => Some(Stage::MovingPages(next)),
-                // Only a limited number of chunks is chosen at a time, so try to choose more.
-                None => begin_moving_pages(slab),
+            Stage::MovingPages(first) => {
+                let (bytes, next) =
+                    self.slab
+                        .move_pages(first, PAGES_PER_SLICE, MOVED_BYTES_PER_SLICE);
+                spend(PAGES_STEPS + copy_steps(bytes));
+                match next {
+                    Some(next) => Some(Stage::MovingPages(next)),
+                    // Only a limited number of chunks is chosen at a time, so try to choose more.
+                    None => self.choose_chunks(),
+                }
+            }
+            Stage::MovingSegments(prefix) => {
+                spend(SEGMENT_STEPS);
+                match self.move_segment(prefix) {
+                    Some(next) => Some(Stage::MovingSegments(next)),
+                    None => self.choose_chunks(),
+                }
             }
         }
     }
-}
 
-fn begin_moving_pages(slab: &mut Slab) -> Option<Stage> {
-    slab.choose_chunks().then_some(Stage::MovingPages(1))
+    /// Chooses chunks to be emptied, and returns the stage that does it; `None` if there are none.
+    fn choose_chunks(&mut self) -> Option<Stage> {
+        if self.slab.choose_chunks() {
+            return Some(Stage::MovingPages(1));
+        }
+        let has_segments = self.cells.choose_chunks();
+        let has_marks = self.marking.choose_chunks();
+        (has_segments || has_marks).then_some(Stage::MovingSegments(0))
+    }
+
+    /// Moves a segment and its marks out of the chunks that are being emptied. Returns the prefix of the next segment.
+    fn move_segment(&mut self, prefix: u32) -> Option<u32> {
+        let (segment, end) = self.directory.at(prefix)?;
+        let depth = segment.depth();
+        self.marking.move_marks(segment);
+
+        let probe = Probe::of_prefix(prefix);
+        let old = self.directory.pointer(probe)?.cast();
+        if self.cells.is_leaving(old) {
+            // SAFETY: the segment came from this pool. The table is borrowed exclusively, so only the directory refers to it.
+            let new = unsafe { self.cells.move_cell(old) };
+            self.directory.set_address(probe, new.cast(), depth);
+        }
+        (end < PREFIX_END).then_some(end)
+    }
 }
 
 /// Moves the records of one segment out of the pages that are being emptied. Returns the number of moved records,

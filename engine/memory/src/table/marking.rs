@@ -14,7 +14,7 @@ use crate::entry_ref::EntryRef;
 use crate::hash::PREFIX_END;
 use crate::pages::{ChunkKind, PageSource};
 use crate::radix_queue::Locator;
-use crate::segment::{Marks, MarksRef};
+use crate::segment::{Marks, MarksRef, Segment};
 use crate::slab::EntryId;
 
 /// An empty queue of locators keeps its allocation if its capacity is at most this.
@@ -87,6 +87,23 @@ impl Marking {
         // SAFETY: by the caller's promise.
         unsafe { self.cells.clear() }
         self.new_keys = VecDeque::new();
+    }
+
+    /// Chooses chunks to be emptied by a compaction. Returns whether there are any.
+    pub(super) fn choose_chunks(&mut self) -> bool {
+        self.cells.choose_chunks()
+    }
+
+    /// Moves the marks of `segment`, which is one of this table, if their chunk is being emptied.
+    pub(super) fn move_marks(&mut self, segment: &Segment) {
+        let marks = segment.marks().map(|marks| marks.pointer().cast());
+        let Some(old) = marks.filter(|&cell| self.cells.is_leaving(cell)) else {
+            return;
+        };
+        // SAFETY: the marks came from this pool, and only their segment refers to them.
+        let new = unsafe { self.cells.move_cell(old) };
+        // SAFETY: the copy is initialised, and is freed when no segment refers to it any longer.
+        segment.set_marks(Some(unsafe { MarksRef::new(new.cast()) }));
     }
 
     /// Moves the memory of all marks to `detached`.

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::{CountedPages, hash, key, mixed};
-use crate::{Body, NewBody, Store};
+use crate::{Body, NewBody, NewKeys, Store};
 
 const KEYS: usize = 60_000;
 
@@ -14,16 +14,25 @@ fn len(number: usize) -> usize {
 
 /// A store in which one of six keys is left, spread over all pages.
 fn sparse(pages: &Rc<CountedPages>) -> Store<()> {
+    let mut store = filled(pages);
+    thin_out(&mut store);
+    store
+}
+
+fn filled(pages: &Rc<CountedPages>) -> Store<()> {
     let mut store = Store::new(Rc::<CountedPages>::clone(pages));
     for number in 0..KEYS {
         let key = key(number);
         let value = vec![b'v'; len(number)];
         store.insert_new(hash(&key), &key, 0, NewBody::Bytes(&value), None);
     }
-    for number in (0..KEYS).filter(|number| !is_left(*number)) {
-        super::remove(&mut store, number);
-    }
     store
+}
+
+fn thin_out(store: &mut Store<()>) {
+    for number in (0..KEYS).filter(|number| !is_left(*number)) {
+        super::remove(store, number);
+    }
 }
 
 fn is_left(number: usize) -> bool {
@@ -89,4 +98,22 @@ fn store_can_change_between_two_slices() {
         let key = key(number);
         assert!(store.find(hash(&key), &key).is_none(), "it was removed");
     }
+}
+
+#[test]
+fn memory_of_merged_segments_is_released_and_marks_move_with_them() {
+    let pages = Rc::new(CountedPages::default());
+    let mut store = filled(&pages);
+    store.set_marks(true, NewKeys::Unnamed);
+    store.update_marks(&mut u32::MAX.clone(), &mut |_, _| {});
+    thin_out(&mut store);
+    let table_bytes = |store: &Store<()>| pages.out() - store.stats().record_chunk_bytes;
+    let before = table_bytes(&store);
+
+    store.compact(&mut u32::MAX.clone());
+
+    store.check();
+    check_values(&store);
+    let after = table_bytes(&store);
+    assert!(after * 2 < before, "{before} bytes became {after}");
 }
