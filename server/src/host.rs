@@ -30,8 +30,8 @@ use dovetail_seam::disk::Disk;
 use dovetail_seam::error::ErrorKind;
 use dovetail_seam::host::{
     AllocatorHost, AllocatorRequest, AllocatorValue, BusyNotice, ChildEnd, ChildProgress,
-    ConfigHost, DebugFork, DebugOutput, ForkHost, HostError, Job, LogHost, Lookup, NetworkHost,
-    Output, ProcessHost, ProcessStats, ProgressReporter, StopSignal, TlsCertificates,
+    ConfigHost, DebugFork, DebugOutput, ForkHost, Heap, HostError, Job, LogHost, Lookup,
+    NetworkHost, Output, ProcessHost, ProcessStats, ProgressReporter, StopSignal, TlsCertificates,
 };
 use dovetail_seam::log_event::{self, LogEvent, LogField, LogLevel};
 use dovetail_seam::poller::Switchable as _;
@@ -375,6 +375,11 @@ impl AllocatorHost for ServerHost {
 
     fn counts_memory(&self) -> bool {
         alloc::is_counting()
+    }
+
+    fn movable_heap(&self) -> Option<&'static dyn Heap> {
+        // An engine that shares its process cannot tell its own fragmentation from that of the others.
+        alloc::movable_heap().filter(|_| self.account == Account::PROCESS)
     }
 
     fn purge_memory(&mut self) {

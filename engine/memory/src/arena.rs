@@ -4,6 +4,7 @@
 //! shrinks only from the end, so a free cell before the last item stays allocated.
 
 use crate::chunked_vec::ChunkedVec;
+use crate::mover::Mover;
 
 /// An index that no item has. It marks the end of a list.
 pub(crate) const NONE: u32 = u32::MAX;
@@ -177,5 +178,18 @@ impl<T> Arena<T> {
             self.cells.len(),
             "cells are occupied or free"
         );
+    }
+
+    /// Shows the heap blocks to active defrag. `show` shows those of an item.
+    pub(crate) fn defragment(
+        &mut self,
+        mover: &mut Mover,
+        mut show: impl FnMut(&mut Mover, &mut T),
+    ) {
+        self.cells.defragment(mover, |mover, cell| {
+            if let Cell::Occupied(item) = cell {
+                show(mover, item);
+            }
+        });
     }
 }

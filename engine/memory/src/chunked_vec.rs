@@ -4,6 +4,8 @@
 //! allocator.
 //! Cost: an access reads the list of chunks and the item.
 
+use crate::mover::Mover;
+
 /// Items in a full chunk.
 const CHUNK: usize = 2048;
 
@@ -136,6 +138,19 @@ impl<T> ChunkedVec<T> {
             room_bytes(&self.chunks) + chunks,
             "bytes of the chunks"
         );
+    }
+
+    /// Shows the heap blocks to active defrag. `show` shows those of an item.
+    pub(crate) fn defragment(
+        &mut self,
+        mover: &mut Mover,
+        mut show: impl FnMut(&mut Mover, &mut T),
+    ) {
+        mover.vec(&mut self.chunks);
+        mover.items(&mut self.chunks, |mover, chunk| {
+            mover.vec(chunk);
+            mover.items(chunk, &mut show);
+        });
     }
 }
 

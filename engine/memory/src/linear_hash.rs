@@ -11,6 +11,7 @@
 
 use crate::chunked_vec::ChunkedVec;
 use crate::hash::scaled;
+use crate::mover::Mover;
 
 /// The table grows when its buckets have more elements than this on average.
 pub(crate) const GROW: usize = 9;
@@ -315,5 +316,10 @@ impl<B: Default> LinearHash<B> {
             seen.map(fill).all(|fill| fill <= self.swept),
             "the pass has seen all buckets before it"
         );
+    }
+
+    /// Shows the heap blocks to active defrag. `show` shows those of a bucket.
+    pub(crate) fn defragment(&mut self, mover: &mut Mover, show: impl FnMut(&mut Mover, &mut B)) {
+        self.buckets.defragment(mover, show);
     }
 }

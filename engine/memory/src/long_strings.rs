@@ -2,6 +2,7 @@
 
 use crate::arena::Arena;
 use crate::chunked_vec::heap_bytes;
+use crate::mover::Mover;
 
 /// The assertion message for an index while there are no strings.
 const IN_USE: &str = "an index in use has a string";
@@ -95,5 +96,13 @@ impl LongStrings {
         let strings = stored.strings.iter();
         let bytes: usize = strings.map(|(_, string)| heap_bytes(string.len())).sum();
         assert_eq!(stored.string_bytes, bytes, "bytes of the strings");
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(crate) fn defragment(&mut self, mover: &mut Mover) {
+        if let Some(stored) = &mut self.0 {
+            mover.boxed(stored);
+            stored.strings.defragment(mover, Mover::slice);
+        }
     }
 }

@@ -10,8 +10,8 @@ use dovetail_dataset::value::rebuild::{
     AddCommand, Arg, CommandSink, ExpireTimeCommand, commands_from,
 };
 use dovetail_dataset::value::write_position::PartStart;
-use dovetail_dataset::value::{Item, Kind, kind_of, module, with_text};
-use dovetail_memory::Body;
+use dovetail_dataset::value::{Item, Kind, Value as StoredValue, kind_of, module, with_text};
+use dovetail_memory::{Body, Heap, HeapBlock, Mover};
 use dovetail_tests::generate::{Command, words};
 use dovetail_tests::value::shown;
 
@@ -194,4 +194,43 @@ pub fn draining_ends(sample: &Sample) {
             calls_left = calls_left.checked_sub(1).expect("draining ends");
         }
     }
+}
+
+/// A heap that wants every block to move.
+#[derive(Debug)]
+struct SparseHeap;
+
+impl Heap for SparseHeap {
+    fn idle_memory(&self) -> u64 {
+        0
+    }
+
+    fn should_move(&self, _: HeapBlock<'_>) -> bool {
+        true
+    }
+}
+
+pub fn defragmenting_changes_nothing_and_pauses(sample: &Sample) {
+    const BLOCKS_PER_SLICE_MAX: usize = 500;
+
+    let fixture = Fixture::with(sample);
+    let Body::Object(value) = fixture.entry(KEY).unwrap().body() else {
+        return;
+    };
+    let mut value = value.duplicate();
+    let content = |value: &StoredValue| (value.memory(), format!("{value:?}"));
+    let before = content(&value);
+
+    let mut mover = Mover::new(&SparseHeap);
+    let mut is_finished = false;
+    while !is_finished {
+        is_finished = mover.run(&mut 1, |mover| value.defragment(mover));
+        let moved = mover.take_moved();
+        assert!(
+            moved <= BLOCKS_PER_SLICE_MAX,
+            "{moved} blocks without a pause"
+        );
+    }
+
+    assert!(content(&value) == before, "the value has changed");
 }

@@ -72,6 +72,7 @@ macro_rules! value_type {
                 cases::each_change_changes_the_digest_and_no_read_does,
                 cases::the_reported_memory_is_plausible,
                 cases::draining_ends,
+                cases::defragmenting_changes_nothing_and_pauses,
                 damage::a_damaged_payload_is_refused_or_gives_a_usable_value,
             );
         }

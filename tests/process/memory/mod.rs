@@ -1,6 +1,7 @@
 //! Tests that memory comes back after a burst, and that all that a client can allocate counts against a limit.
 
 mod buffers;
+mod defrag;
 mod idle;
 mod limits;
 
@@ -11,8 +12,14 @@ const KB: i64 = 1 << 10;
 const MB: i64 = 1 << 20;
 
 fn used_memory(client: &mut Client) -> Result<i64> {
+    memory_field(client, "used_memory")
+}
+
+fn memory_field(client: &mut Client, name: &str) -> Result<i64> {
     let info = client.say("INFO memory")?.text();
     let mut lines = info.lines();
-    let bytes = lines.find_map(|line| line.strip_prefix("used_memory:"));
-    Ok(bytes.context("INFO has no used_memory")?.parse()?)
+    let bytes = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    Ok(bytes
+        .with_context(|| format!("INFO has no {name}"))?
+        .parse()?)
 }

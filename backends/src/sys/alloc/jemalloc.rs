@@ -1,5 +1,7 @@
 //! jemalloc: its size classes and its statistics.
 
+pub use super::defrag::movable_heap;
+
 use super::{Figures, mallctl};
 use dovetail_seam::host::{AllocatorRequest, AllocatorValue, HostError};
 use tikv_jemalloc_ctl::{epoch, opt, raw, stats, stats_print};

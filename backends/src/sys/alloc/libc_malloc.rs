@@ -2,7 +2,7 @@
 
 use super::{Account, Figures};
 use crate::sys::native::malloc_usable_size;
-use dovetail_seam::host::{AllocatorRequest, AllocatorValue, HostError};
+use dovetail_seam::host::{AllocatorRequest, AllocatorValue, Heap, HostError};
 use std::alloc::System;
 
 pub(super) const ALLOCATOR: System = System;
@@ -34,6 +34,12 @@ pub fn figures() -> Figures {
 
 /// Does nothing: the C library decides by itself when it unmaps huge blocks.
 pub const fn purge_huge_blocks_at_once() {}
+
+/// `None`: the C library cannot tell how full the page of a block is.
+#[must_use]
+pub fn movable_heap() -> Option<&'static dyn Heap> {
+    None
+}
 
 /// Returns unused memory to the kernel. Only glibc needs to be asked for that.
 pub fn purge() {

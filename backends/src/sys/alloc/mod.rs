@@ -9,6 +9,8 @@
 //! Units: the usable size of each block, which is what a request really uses.
 
 #[cfg(jemalloc)]
+mod defrag;
+#[cfg(jemalloc)]
 mod jemalloc;
 #[cfg(not(jemalloc))]
 mod libc_malloc;
@@ -20,7 +22,7 @@ use jemalloc as heap;
 #[cfg(not(jemalloc))]
 use libc_malloc as heap;
 
-pub use heap::{control, figures, name, purge, purge_huge_blocks_at_once, report};
+pub use heap::{control, figures, movable_heap, name, purge, purge_huge_blocks_at_once, report};
 
 use heap::{ALLOCATOR, usable_bytes};
 use std::alloc::{GlobalAlloc, Layout};

@@ -131,7 +131,7 @@ group! {
         /// Collections with more elements than this are defragmented in several steps.
         active_defrag_max_scan_fields: u64 = 1000,
         "active-defrag-max-scan-fields", int(1, i64::MAX), Mutable,
-        Later("large collections are not defragmented");
+        Later("every collection is defragmented in steps, which `active-defrag-cycle-us` limits");
 
         /// Whether the allocator returns unused memory to the system in a background thread.
         jemalloc_bg_thread: bool = true,

@@ -1,25 +1,37 @@
 //! Active defragmentation (`activeDefragCycle` in Redis): returns the memory that is left unused in partly filled pages.
 //!
-//! Shape: the periodic work compares the idle memory of the databases with `active-defrag-ignore-bytes` and
-//! `active-defrag-threshold-lower`. Above both, a pass begins: one database after the other is compacted in
-//! slices of `active-defrag-cycle-us`. The more memory is idle, the shorter are the pauses between slices.
+//! Shape: the periodic work compares the idle memory of the databases and of the heap with `active-defrag-ignore-bytes` and
+//! `active-defrag-threshold-lower`. Above both, a pass begins. In one database after the other, it compacts the records and
+//! then moves the heap blocks of the values, in slices of `active-defrag-cycle-us`. The more memory is idle, the shorter are
+//! the pauses between slices.
 //! With tiering, `maxmemory` is always reached, and large records keep making way for small ones. So a pass begins earlier,
 //! uses `active-defrag-cycle-max` or more, and also runs while the dataset is loaded or saved in slices.
-//! Not here: how a database is compacted (`dovetail-memory`); big collections, whose memory is the allocator's.
+//! Not here: how records and blocks are moved (`dovetail-memory`); which blocks should move (the host's `Heap`).
 
 use crate::NEVER;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::{Counter, Gauge, Job};
 use dovetail_base::{DbIndex, Micros};
 use dovetail_config::Memory;
+use dovetail_memory::{Heap, ObjectWalk};
 
 /// The work between two readings of the monotonic clock, in steps of `Store::compact`. About 20 us.
 const STEPS_PER_BATCH: u32 = 4096;
 /// The maximum number of batches of compaction steps in one iteration.
 const BATCHES_MAX: u32 = 32;
-/// The pause after a pass that has freed little memory. It ends early if the idle memory grows noticeably.
-const PAUSE_AFTER_FAILURE: Micros = Micros::from_secs(60);
-/// A new pass begins before the pause ends if the idle memory has grown to this percentage of its size after the
+/// The time between two readings of the heap's idle memory, for which the allocator must collect its statistics.
+const HEAP_READING_PERIOD: Micros = Micros::from_secs(1);
+/// A pass visits the values only if the heap has at least this percentage of the idle memory.
+const HEAP_PERCENT_MIN: u64 = 25;
+/// After a successful pass, the thresholds are divided by this number. Otherwise the idle memory would stay just below them.
+const FOLLOW_UP_DIVISOR: u64 = 4;
+
+/// The first pause after a pass that has freed little memory. It is short, because deletions or spilling may only have left
+/// idle memory as fast as the pass has freed it.
+const PAUSE_MIN: Micros = Micros::from_secs(1);
+/// Each further failure doubles the pause, up to this limit.
+const PAUSE_MAX: Micros = Micros::from_secs(60);
+/// A new pass begins before the pause ends if the idle memory has grown to this percentage of its size before the
 /// last pass.
 const GROWN_PERCENT: u64 = 110;
 /// A pass counts as a failure if more than this percentage of the idle memory is still idle after it.
@@ -31,16 +43,32 @@ const TIERED_PERCENT: u32 = 3;
 /// With tiering, the pauses between slices end while the idle memory is this percentage of `maxmemory`: the process
 /// would soon exceed that by a tenth.
 const URGENT_PERCENT: u64 = 5;
-/// [`PAUSE_AFTER_FAILURE`] with tiering. Spilling can leave idle memory as fast as a pass frees it.
-const TIERED_PAUSE: Micros = Micros::from_secs(1);
+
+/// The bytes that are unused in partly filled pages.
+#[derive(Clone, Copy, Debug, Default)]
+struct Idle {
+    /// In the pages of the databases, which hold records and tables.
+    records: u64,
+    /// In the pages of the allocator, which hold large values.
+    heap: u64,
+}
+
+impl Idle {
+    const fn total(self) -> u64 {
+        self.records + self.heap
+    }
+}
 
 /// A pass over all databases.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Pass {
     /// When the next slice is due.
     next_slice: Micros,
     /// The database that is being compacted.
     db: DbIndex,
+    stage: Stage,
+    /// Set if this pass moves the heap blocks of values.
+    heap: Option<&'static dyn Heap>,
     /// The percentage of CPU time that this pass may use.
     cpu_percent: u32,
     /// Set while each iteration has a slice; see [`URGENT_PERCENT`].
@@ -49,19 +77,36 @@ struct Pass {
     idle_before: u64,
 }
 
+/// What a pass is moving in its current database.
+#[derive(Debug)]
+enum Stage {
+    Records,
+    Values(ObjectWalk),
+}
+
 /// The state of active defragmentation.
 #[derive(Debug, Default)]
 pub(crate) struct Defrag {
     pass: Option<Pass>,
-    /// Set if the last pass has freed little memory.
-    failure: Option<Failure>,
+    /// How the last pass has ended; `None` once little memory is idle.
+    outcome: Option<Outcome>,
+    /// The last reading of the idle memory.
+    idle: Idle,
+    next_heap_reading: Micros,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Outcome {
+    Success,
+    Failure(Failure),
 }
 
 /// A pass that has returned little memory.
 #[derive(Clone, Copy, Debug)]
 struct Failure {
+    pause: Micros,
     pause_ends: Micros,
-    /// The bytes of memory that were still idle after the failed pass.
+    /// The bytes of memory that were idle before the failed pass.
     idle: u64,
 }
 
@@ -93,7 +138,7 @@ fn cpu_percent(config: &Memory, idle_percent: u64) -> u32 {
 impl Defrag {
     /// When the next slice is due.
     pub(crate) fn due(&self) -> Micros {
-        self.pass.map_or(NEVER, |pass| pass.next_slice)
+        self.pass.as_ref().map_or(NEVER, |pass| pass.next_slice)
     }
 
     /// Begins a defragmentation pass if enough memory is idle, that is, unused in partly filled
@@ -105,57 +150,77 @@ impl Defrag {
             return;
         }
 
-        let idle = server.keyspace.idle_memory();
-        // A pass is running. An urgent one runs its slices without pauses.
-        if let Some(pass) = &mut self.pass {
-            pass.is_urgent =
-                is_tiered(server) && idle >= config.maxmemory.bytes / 100 * URGENT_PERCENT;
-            return;
-        }
+        self.measure(server);
+        let idle = self.idle;
+        let needed = self.needed_cpu_percent(server);
 
-        // After a pass that has freed little, wait for a while or for more waste.
-        let failure = self.failure;
-        if idle < config.active_defrag_ignore_bytes
-            || failure.is_some_and(|failure| failure.is_current(now, idle))
-        {
-            return;
-        }
-
-        let percent = idle * 100 / server.used_memory().max(1);
-        let config = &server.config.memory;
-        let is_tiered = is_tiered(server);
-        let lower = config.active_defrag_threshold_lower;
-        let threshold = if is_tiered {
-            lower.min(TIERED_PERCENT)
-        } else {
-            lower
+        let pass = match (&mut self.pass, self.outcome) {
+            (Some(pass), _) => pass,
+            (None, _) if needed.is_none() => {
+                self.outcome = None;
+                return;
+            }
+            (None, Some(Outcome::Failure(failure))) if failure.is_current(now, idle.total()) => {
+                return;
+            }
+            (vacant @ None, _) => vacant.insert(Pass::new(server, idle)),
         };
-        if percent < u64::from(threshold) {
-            return;
-        }
 
-        let cpu_percent = if is_tiered {
-            config
-                .active_defrag_cycle_max
-                .max(config.active_defrag_cycle_min)
-        } else {
-            cpu_percent(config, percent)
-        };
+        // A pass often begins early in a wave of deletions, and must speed up with it.
+        pass.cpu_percent = pass.cpu_percent.max(needed.unwrap_or(0));
+        let urgent_bytes = server.config.memory.maxmemory.bytes / 100 * URGENT_PERCENT;
+        pass.is_urgent = is_tiered(server) && idle.records >= urgent_bytes;
         server
             .stats
-            .set(Gauge::DefragCpuPercent, cpu_percent.into());
-        self.pass = Some(Pass {
-            next_slice: now,
-            db: DbIndex(0),
-            cpu_percent,
-            is_urgent: false,
-            idle_before: idle,
-        });
+            .set(Gauge::DefragCpuPercent, pass.cpu_percent.into());
+    }
+
+    /// Reads the idle memory of the databases, and that of the heap if it is due.
+    fn measure(&mut self, server: &ServerState) {
+        let now = server.now.monotonic;
+        self.idle.records = server.keyspace.idle_memory();
+        if now >= self.next_heap_reading {
+            self.next_heap_reading = now.plus(HEAP_READING_PERIOD);
+            self.idle.heap = server.host.movable_heap().map_or(0, Heap::idle_memory);
+        }
+    }
+
+    /// The percentage of CPU time that the idle memory calls for; `None` if it is below the thresholds.
+    fn needed_cpu_percent(&self, server: &mut ServerState) -> Option<u32> {
+        let divisor = match self.outcome {
+            Some(Outcome::Success) => FOLLOW_UP_DIVISOR,
+            Some(Outcome::Failure(_)) | None => 1,
+        };
+        let idle = self.idle.total();
+        if idle * divisor < server.config.memory.active_defrag_ignore_bytes {
+            return None;
+        }
+
+        let used = server.used_memory().max(1);
+        let config = &server.config.memory;
+        if self.must_keep_up_with_spilling(server, used) {
+            return Some(
+                config
+                    .active_defrag_cycle_max
+                    .max(config.active_defrag_cycle_min),
+            );
+        }
+        let percent = idle * 100 / used;
+        let is_needed = percent * divisor >= u64::from(config.active_defrag_threshold_lower);
+        is_needed.then(|| cpu_percent(config, percent))
+    }
+
+    /// Whether the idle memory among the records has reached the lower threshold that applies with tiering.
+    fn must_keep_up_with_spilling(&self, server: &ServerState, used: u64) -> bool {
+        let config = &server.config.memory;
+        let percent = u64::from(config.active_defrag_threshold_lower.min(TIERED_PERCENT));
+        let threshold = config.active_defrag_ignore_bytes.max(used * percent / 100);
+        is_tiered(server) && self.idle.records >= threshold
     }
 
     /// Runs a slice of the current pass if it is due.
     pub(crate) fn tick(&mut self, server: &mut ServerState) {
-        let Some(mut pass) = self.pass else {
+        let Some(pass) = &mut self.pass else {
             return;
         };
         if server.now.monotonic < pass.next_slice {
@@ -164,7 +229,6 @@ impl Defrag {
 
         if must_postpone_slice(server) {
             pass.next_slice = server.now.monotonic.plus(Micros::from_secs(1));
-            self.pass = Some(pass);
             return;
         }
 
@@ -174,30 +238,76 @@ impl Defrag {
             return;
         }
 
-        let is_over = run_slice(server, &mut pass);
+        let is_over = run_slice(server, pass);
         if is_over {
-            self.end_pass(server, &pass);
-        } else {
-            self.pass = Some(pass);
+            let idle_before = pass.idle_before;
+            self.end_pass(server, idle_before);
         }
     }
 
     /// Ends a pass. It has failed if most of the idle memory is still there, and the next one then
     /// waits.
-    fn end_pass(&mut self, server: &mut ServerState, pass: &Pass) {
+    fn end_pass(&mut self, server: &mut ServerState, idle_before: u64) {
+        let now = server.now.monotonic;
         self.pass = None;
-        self.failure = None;
         server.stats.set(Gauge::DefragCpuPercent, 0);
 
-        let idle = server.keyspace.idle_memory();
-        if idle > pass.idle_before * FAILED_PASS_PERCENT / 100 {
-            let pause = if is_tiered(server) {
-                TIERED_PAUSE
-            } else {
-                PAUSE_AFTER_FAILURE
-            };
-            let pause_ends = server.now.monotonic.plus(pause);
-            self.failure = Some(Failure { pause_ends, idle });
+        self.next_heap_reading = now;
+        self.measure(server);
+        if self.idle.total() <= idle_before * FAILED_PASS_PERCENT / 100 {
+            self.outcome = Some(Outcome::Success);
+            return;
+        }
+
+        let used = server.used_memory();
+        let pause = match self.outcome {
+            Some(Outcome::Failure(last)) if !self.must_keep_up_with_spilling(server, used) => {
+                last.pause.plus(last.pause).min(PAUSE_MAX)
+            }
+            _ => PAUSE_MIN,
+        };
+        self.outcome = Some(Outcome::Failure(Failure {
+            pause,
+            pause_ends: now.plus(pause),
+            idle: idle_before,
+        }));
+    }
+}
+
+impl Pass {
+    fn new(server: &ServerState, idle: Idle) -> Self {
+        let moves_values = idle.heap * 100 >= idle.total() * HEAP_PERCENT_MIN;
+        Self {
+            next_slice: server.now.monotonic,
+            db: DbIndex(0),
+            stage: Stage::Records,
+            heap: server.host.movable_heap().filter(|_| moves_values),
+            cpu_percent: 0,
+            is_urgent: false,
+            idle_before: idle.total(),
+        }
+    }
+
+    /// Does one batch of steps in the current stage, and goes on to the next stage if that was the last batch.
+    fn run_batch(&mut self, server: &mut ServerState) {
+        let mut steps = STEPS_PER_BATCH;
+        let (moved, is_done) = match &mut self.stage {
+            Stage::Records => server.keyspace.compact(self.db, &mut steps),
+            Stage::Values(walk) => {
+                let moved = server.keyspace.move_values(self.db, walk, &mut steps);
+                (moved, walk.is_finished())
+            }
+        };
+        server.stats.add(Counter::DefragHits, moved as u64);
+        if !is_done {
+            return;
+        }
+
+        if let (Stage::Records, Some(heap)) = (&self.stage, self.heap) {
+            self.stage = Stage::Values(ObjectWalk::new(heap));
+        } else {
+            self.stage = Stage::Records;
+            self.db.0 += 1;
         }
     }
 }
@@ -228,16 +338,17 @@ fn run_slice(server: &mut ServerState, pass: &mut Pass) -> bool {
         server.config.memory.active_defrag_cycle_us.max(1),
     ));
     let mut time_slice = TimeSlice::begin(server, Job::Defrag).limited(slice.0 * 1000, BATCHES_MAX);
+    if let Some(heap) = pass.heap {
+        heap.begin_moving();
+    }
     while pass.db.index() < server.keyspace.count() {
-        let mut steps = STEPS_PER_BATCH;
-        let (moved, is_done) = server.keyspace.compact(pass.db, &mut steps);
-        server.stats.add(Counter::DefragHits, moved as u64);
-        if is_done {
-            pass.db.0 += 1;
-        }
+        pass.run_batch(server);
         if !time_slice.goes_on() {
             break;
         }
+    }
+    if let Some(heap) = pass.heap {
+        heap.end_moving();
     }
 
     // Pause for long enough that the slices take only `cpu_percent` of the time.

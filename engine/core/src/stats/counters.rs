@@ -140,7 +140,7 @@ pub(crate) enum Counter {
     CronNanos,
     /// Time spent in writing the append-only file, in nanoseconds.
     AofNanos,
-    /// Number of records that defragmentation has moved: `active_defrag_hits` in INFO.
+    /// Number of records and heap blocks that defragmentation has moved: `active_defrag_hits` in INFO.
     DefragHits,
     /// How often requests of one client were parsed and run together: `avg_pipeline_length_cnt` in INFO.
     Pipelines,

@@ -5,9 +5,10 @@ use super::cold::Tier;
 use super::evict::{Evicted, Policy, among};
 use super::evictor::NEW_KEYS_AT_ONCE;
 use super::{Db, Keyspace, SlowestRemovals};
+use crate::value::Value;
 use dovetail_base::DbIndex;
 use dovetail_config::{Config, EventClasses};
-use dovetail_memory::ColdCounts;
+use dovetail_memory::{ColdCounts, ObjectWalk};
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::eviction::{PolicyEntry, PolicyMemory, Touch};
 use std::rc::Rc;
@@ -323,5 +324,15 @@ impl Keyspace {
             "moving records must not lose keys or deadlines"
         );
         (moved, !store.is_compacting())
+    }
+
+    /// Continues to move the heap blocks of the values of one database, for about `steps` steps. Returns the number
+    /// of moved blocks.
+    ///
+    /// # Panics
+    /// When `index` is not below [`Self::count`].
+    pub fn move_values(&mut self, index: DbIndex, walk: &mut ObjectWalk, steps: &mut u32) -> usize {
+        let store = self.dbs[index.index()].store_mut();
+        store.move_objects(walk, steps, Value::defragment)
     }
 }

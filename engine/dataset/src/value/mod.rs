@@ -38,7 +38,7 @@ use dovetail_memory::intset::{self, Intset};
 pub use dovetail_memory::listpack::Item;
 use dovetail_memory::listpack::{Listpack, foreign};
 use dovetail_memory::{
-    Body, COUNTED_TAG, EntryRef, INNER_TAGS, NewBody, RankTree, TEMPLATE_TAG, heap_bytes,
+    Body, COUNTED_TAG, EntryRef, INNER_TAGS, Mover, NewBody, RankTree, TEMPLATE_TAG, heap_bytes,
 };
 use dovetail_seam::value_type::{ModuleValue, PageReader, Pageable, TypeName, ValueType};
 use expiring::{is_expiring_tag, packed, tag_without_ttls};
@@ -275,6 +275,26 @@ impl Value {
     pub fn drain(&mut self, budget: &mut u32) {
         debug_assert!(*budget > 0, "nothing can be freed");
         ask!(self, value => value.drain(budget));
+    }
+
+    /// Shows the heap blocks of the value to active defrag.
+    pub fn defragment(&mut self, mover: &mut Mover) {
+        match self {
+            Self::String(_) => {}
+            Self::PagedString(text) => mover.boxed(text),
+            Self::List(list) => mover.boxed(list),
+            Self::Hash(table) | Self::Set(table) => mover.boxed(table),
+            Self::Zset(zset) => mover.boxed(zset),
+            Self::Stream(stream) => mover.boxed(stream),
+            Self::Array(array) => mover.boxed(array),
+            Self::Module(_) => {
+                // The box of a trait object can only be moved by value, so an empty string stands in meanwhile.
+                if let Self::Module(value) = std::mem::replace(self, Self::String(Bytes::new())) {
+                    *self = Self::Module(value.move_box(mover));
+                }
+            }
+        }
+        ask!(self, value => value.defragment(mover));
     }
 
     /// Whether the value is so long that it should be written in parts.

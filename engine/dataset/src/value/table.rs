@@ -13,7 +13,7 @@ use super::sampling::{Random, SelectionSampler};
 use super::{ElementHasher, Item, Kind, with_text};
 use dovetail_base::map::Set;
 use dovetail_memory::listpack::Listpack;
-use dovetail_memory::{Inserted, PackedTable, RankTree, Shape, heap_bytes};
+use dovetail_memory::{Inserted, Mover, PackedTable, RankTree, Shape, heap_bytes};
 use dovetail_seam::value_type::{Pageable, ValueType};
 use pages::Pages;
 use std::ops::Range;
@@ -305,5 +305,13 @@ impl ValueType for Table {
 
     fn pageable_mut(&mut self) -> Option<&mut dyn Pageable> {
         Some(self)
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        self.fields.defragment(mover);
+        if let Some(expire_times) = &mut self.expire_times {
+            mover.boxed(expire_times);
+            expire_times.defragment(mover);
+        }
     }
 }

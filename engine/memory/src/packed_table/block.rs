@@ -6,6 +6,7 @@
 
 use super::Shape;
 use crate::long_strings::LongStrings;
+use crate::mover::Mover;
 
 /// The largest field or value that is stored in the block, in bytes.
 pub(super) const INLINE_MAX: usize = 511;
@@ -228,6 +229,11 @@ impl Block {
         bytes.truncate(kept);
         self.0 = bytes.into_boxed_slice();
         Self::new(moved)
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        mover.slice(&mut self.0);
     }
 }
 

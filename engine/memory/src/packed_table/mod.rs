@@ -16,6 +16,7 @@ mod tests;
 use crate::chunked_vec::heap_bytes;
 use crate::linear_hash::{LinearHash, Siblings};
 use crate::long_strings::LongStrings;
+use crate::mover::Mover;
 use crate::prefetch;
 use block::{Block, Element, PackedString};
 use std::ops::Range;
@@ -451,6 +452,13 @@ impl PackedTable {
 
         assert_eq!(bytes, self.block_bytes, "bytes of the blocks");
         assert_eq!(longs, self.longs.len(), "each long string has one user");
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub fn defragment(&mut self, mover: &mut Mover) {
+        self.table
+            .defragment(mover, |mover, block| block.defragment(mover));
+        self.longs.defragment(mover);
     }
 }
 

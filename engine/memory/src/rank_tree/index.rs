@@ -6,6 +6,7 @@
 use crate::chunked_vec::heap_bytes;
 use crate::hash::low_u32;
 use crate::linear_hash::{GROW, LinearHash, Siblings};
+use crate::mover::Mover;
 use crate::prefetch;
 use std::ops::Range;
 
@@ -259,5 +260,11 @@ impl Index {
                 );
             }
         }
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        self.table
+            .defragment(mover, |mover, slots| mover.slice(&mut slots.0));
     }
 }

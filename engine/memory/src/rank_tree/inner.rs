@@ -8,6 +8,7 @@
 
 use super::leaf::{compare, first_false};
 use crate::chunked_vec::heap_bytes;
+use crate::mover::Mover;
 
 /// The capacity of an inner node grows by this many children.
 const STEP: usize = 8;
@@ -247,5 +248,14 @@ impl InnerNode {
         self.counts.append(&mut right.counts);
         self.scores.append(&mut right.scores);
         self.members.append(&mut right.members);
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        mover.vec(&mut self.children);
+        mover.vec(&mut self.counts);
+        mover.vec(&mut self.scores);
+        mover.vec(&mut self.members);
+        mover.items(&mut self.members, Mover::slice);
     }
 }

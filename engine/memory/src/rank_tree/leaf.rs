@@ -13,6 +13,7 @@ use super::tree::LEAF_MAX;
 use crate::arena::NONE;
 use crate::chunked_vec::heap_bytes;
 use crate::long_strings::LongStrings;
+use crate::mover::Mover;
 use crate::prefetch;
 
 /// The largest member that is stored in the block, in bytes.
@@ -606,6 +607,11 @@ impl Leaf {
     /// The hash byte that the leaf stores for member `at`.
     pub(super) fn tag(&self, at: usize) -> u8 {
         self.tags()[at]
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        mover.slice(&mut self.block);
     }
 }
 

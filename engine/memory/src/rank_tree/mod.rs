@@ -27,6 +27,7 @@ pub use cold::{ColdTreeBuilder, LeafRef};
 use std::ops::Range;
 
 use crate::arena::NONE;
+use crate::mover::Mover;
 use crate::packed_table::Rehash;
 use crate::prefetch;
 use index::Index;
@@ -506,5 +507,16 @@ impl RankTree {
                 .map(|at| leaf.member(at, &self.tree.longs));
             members.any(|member| rehash(member) << 32 == bits << 32)
         });
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub fn defragment(&mut self, mover: &mut Mover) {
+        let tree = &mut self.tree;
+        tree.leaves
+            .defragment(mover, |mover, leaf| leaf.defragment(mover));
+        tree.inners
+            .defragment(mover, |mover, node| node.defragment(mover));
+        tree.longs.defragment(mover);
+        self.index.defragment(mover);
     }
 }

@@ -24,11 +24,12 @@ use crate::expire_times::ExpireTimes;
 use crate::groups::Groups;
 use crate::hash::Probe;
 use crate::inner_expire_times::InnerExpireTimes;
+use crate::mover::Mover;
 use crate::pages::PageSource;
 use crate::radix_queue::Locator;
 use crate::record::NewBody;
 use crate::segment::{Segment, SlotPos};
-use crate::table::{Among, NewKeys, Position, Table};
+use crate::table::{Among, NewKeys, ObjectWalk, Position, Table};
 use crate::templates::{Templates, template_in};
 pub use change::{Lookup, VacantEntry};
 pub use entry::EntryMut;
@@ -344,6 +345,17 @@ impl<T> Store<T> {
     /// Returns the number of moved records. Call it until [`Table::is_compacting`] is false.
     pub fn compact(&mut self, steps: &mut u32) -> usize {
         self.table.compact(steps)
+    }
+
+    /// Continues `walk` for about `steps` steps, and subtracts them. `show` shows the heap blocks of an object to the
+    /// mover. That is no change, so a capture does not learn of it. Returns the number of moved blocks.
+    pub fn move_objects(
+        &mut self,
+        walk: &mut ObjectWalk,
+        steps: &mut u32,
+        show: fn(&mut T, &mut Mover),
+    ) -> usize {
+        self.table.move_objects(walk, steps, show)
     }
 
     /// Prepares an empty store for `keys` keys, so that it need not grow while it is filled. Does nothing if

@@ -3,12 +3,12 @@
 //! Shape: a pass in slices. It counts the cells of each size class, chooses sparse pages, walks over the table
 //! and moves the records of these pages, and at last moves whole pages and segments out of sparse chunks. Between two slices
 //! the store can be used without limits.
-//! Cost: a step takes a few nanoseconds. Moving costs [`RECORD_STEPS`] for a record, and a step for every
-//! [`BYTES_PER_STEP`] bytes.
+//! Cost: a step takes a few nanoseconds. Moving costs [`RECORD_STEPS`] for a record, plus [`copy_steps`].
 
 use super::Table;
 use crate::directory::Directory;
 use crate::hash::{PREFIX_END, Probe};
+use crate::mover::copy_steps;
 use crate::record::Record;
 use crate::slab::{Census, Slab};
 
@@ -20,15 +20,8 @@ const PAGES_STEPS: u32 = 512;
 const SEGMENT_STEPS: u32 = 256;
 /// The cost of moving one record, in steps of the work budget. The record is rarely in the CPU cache.
 const RECORD_STEPS: u32 = 32;
-/// Copying this many bytes costs one step of the work budget.
-const BYTES_PER_STEP: usize = 32;
 /// Bytes of pages that one slice moves.
 const MOVED_BYTES_PER_SLICE: usize = 64 << 10;
-
-/// The cost of copying `bytes` bytes, in steps of the work budget.
-fn copy_steps(bytes: usize) -> u32 {
-    u32::try_from(bytes / BYTES_PER_STEP).unwrap_or(u32::MAX)
-}
 
 /// The phase of a compaction pass, with the position at which it continues.
 #[derive(Debug)]

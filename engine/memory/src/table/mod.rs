@@ -11,6 +11,7 @@ mod compact;
 mod locate;
 mod marking;
 mod memory_order;
+mod objects;
 mod scan;
 
 use std::fmt;
@@ -33,6 +34,7 @@ use compact::Stage;
 pub use locate::Among;
 use marking::Marking;
 pub use marking::{AccessBits, NewKeys};
+pub use objects::ObjectWalk;
 
 /// Whether a change has made a record movable, or has ended that.
 #[derive(Clone, Copy)]

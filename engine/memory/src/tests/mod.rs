@@ -9,6 +9,7 @@ mod groups;
 mod inner_expire_times;
 mod memory_order;
 mod model;
+mod mover;
 mod scan;
 mod shape;
 

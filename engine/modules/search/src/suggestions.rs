@@ -4,6 +4,7 @@
 //! Both strings end with a NUL.
 
 use crate::text::lower;
+use dovetail_memory::Mover;
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, TypeName,
     ValueType,
@@ -256,6 +257,20 @@ impl ValueType for Suggestions {
             assert_eq!(*key, order_key(&self.all[*at].text));
         }
         assert_eq!(self.memory, self.all.iter().map(Suggestion::memory).sum());
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        mover.vec(&mut self.all);
+        mover.items(&mut self.all, |mover, suggestion| {
+            mover.slice(&mut suggestion.text);
+            mover.slice(&mut suggestion.payload);
+            // A map gives no mutable access to its keys.
+            if let Some((mut key, at)) = self.order.remove_entry(&order_key(&suggestion.text)) {
+                mover.slice(&mut key);
+                self.order.insert(key, at);
+            }
+        });
+        mover.map(&mut self.order);
     }
 }
 

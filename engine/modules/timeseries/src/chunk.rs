@@ -7,7 +7,7 @@
 
 use dovetail_base::varint;
 use dovetail_config::ChunkEncoding;
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::{Damaged, DirectoryReader, DirectoryWriter, Page, PageWriter};
 
 /// The number of bits that hold a change of the interval, by the number of ones in the prefix of its code.
@@ -476,6 +476,11 @@ impl Chunk {
                 out.push(tail.last);
             }
         }
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(crate) fn defragment(&mut self, mover: &mut Mover) {
+        mover.vec(&mut self.words);
     }
 }
 

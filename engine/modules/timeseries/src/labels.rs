@@ -1,6 +1,6 @@
 //! The labels of a series: pairs of a name and a value, in the order in which the client gave them.
 
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 
 /// A name and a value.
 pub(crate) type Label<'a> = (&'a [u8], &'a [u8]);
@@ -44,5 +44,11 @@ impl Labels {
 
     pub(crate) fn memory(&self) -> usize {
         heap_bytes(self.bytes.len()) + heap_bytes(size_of_val(&*self.ends))
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(crate) fn defragment(&mut self, mover: &mut Mover) {
+        mover.slice(&mut self.bytes);
+        mover.slice(&mut self.ends);
     }
 }

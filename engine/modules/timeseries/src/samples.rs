@@ -8,7 +8,7 @@
 use crate::chunk::{Chunk, Sample, Tail};
 use crate::pages::ColdReads;
 use dovetail_config::ChunkEncoding;
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::{Damaged, Page, PageReader, PageWriter};
 use std::collections::VecDeque;
 use std::ops::{ControlFlow, Range};
@@ -389,6 +389,14 @@ impl Samples {
         assert_eq!(cold_chunks, self.cold_chunks);
         let memory: usize = self.chunks.iter().map(Chunk::memory).sum();
         assert_eq!(memory, self.chunk_memory);
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(crate) fn defragment(&mut self, mover: &mut Mover) {
+        mover.deque(&mut self.chunks);
+        mover.each(self.chunks.len(), |mover, index| {
+            self.chunks[index].defragment(mover);
+        });
     }
 }
 

@@ -10,7 +10,7 @@ use crate::rule::{Rule, Update};
 use crate::samples::{Order, Samples};
 use crate::saved;
 use dovetail_config::DuplicatePolicy;
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::{
     ItemWriter, LONG_BYTES, ModuleId, ModuleValue, Pageable, Position, ValueType,
 };
@@ -251,6 +251,18 @@ impl ValueType for Series {
 
     fn check(&self) {
         self.samples.check();
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        self.samples.defragment(mover);
+        self.labels.defragment(mover);
+        mover.vec(&mut self.rules);
+        mover.items(&mut self.rules, |mover, rule| {
+            mover.slice(&mut rule.destination);
+        });
+        if let Some(source) = &mut self.source {
+            mover.slice(source);
+        }
     }
 }
 

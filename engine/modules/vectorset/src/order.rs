@@ -4,7 +4,7 @@
 //! Invariant: no leaf is empty, and two neighbours together are more than half of a full leaf.
 
 use dovetail_indexes::vectors::hnsw::Node;
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 
 /// The number of nodes in a full leaf.
 const LEAF_MAX: usize = 512;
@@ -115,6 +115,12 @@ impl Order {
                 .windows(2)
                 .all(|pair| pair[0] + pair[1] > LEAF_MAX / 2)
         );
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(crate) fn defragment(&mut self, mover: &mut Mover) {
+        mover.vec(&mut self.leaves);
+        mover.items(&mut self.leaves, Mover::vec);
     }
 }
 

@@ -1,7 +1,7 @@
 //! The option REDUCE, a random projection: a matrix by which each vector is multiplied, so that it has fewer
 //! components.
 
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 
 /// The most entries of a new matrix. They take 64 MB.
 pub(crate) const ENTRIES_MAX: usize = 1 << 24;
@@ -67,6 +67,11 @@ impl Projection {
     /// The bytes that the matrix has allocated.
     pub(crate) fn memory(&self) -> usize {
         heap_bytes(self.matrix.len())
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(crate) fn defragment(&mut self, mover: &mut Mover) {
+        mover.slice(&mut self.matrix);
     }
 }
 

@@ -9,7 +9,7 @@ use crate::projection::Projection;
 use crate::vector::{Vector, VectorFormat};
 use dovetail_indexes::vectors::Rows;
 use dovetail_indexes::vectors::hnsw::{Hnsw, Node};
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::ValueType;
 use siphasher::sip::SipHasher13;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
@@ -272,6 +272,21 @@ impl ValueType for VectorSet {
         assert_eq!(self.element_bytes, bytes.sum::<usize>());
         let attributes = nodes.iter().filter_map(|node| self.attributes(*node));
         assert_eq!(self.with_attributes, attributes.count());
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        self.graph.defragment(mover);
+        self.order.defragment(mover);
+        if let Some(projection) = &mut self.projection {
+            projection.defragment(mover);
+        }
+
+        self.elements.defragment(mover);
+        mover.each(self.elements.len(), |mover, index| {
+            let element = &mut self.elements.get_mut(index)[0];
+            mover.slice(&mut element.name);
+            mover.slice(&mut element.attributes);
+        });
     }
 }
 

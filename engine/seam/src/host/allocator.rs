@@ -1,6 +1,7 @@
 //! The allocator: used memory, `mallctl`, and the lazyfree thread.
 
 use super::HostError;
+use dovetail_memory::Heap;
 
 /// A request of DEBUG MALLCTL or MALLCTL-STR for one named value of the allocator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +62,10 @@ pub trait AllocatorHost {
     /// Whether [`Self::used_memory`] counts all memory of the engine. If not, the engine refuses `maxmemory`.
     fn counts_memory(&self) -> bool {
         false
+    }
+    /// The allocator, if it can tell active defrag which blocks to move. Otherwise only records and tables are moved.
+    fn movable_heap(&self) -> Option<&'static dyn Heap> {
+        None
     }
     /// Tells the allocator to return unused memory to the system.
     fn purge_memory(&mut self) {}

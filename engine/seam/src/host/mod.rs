@@ -13,6 +13,7 @@ mod process;
 
 pub use allocator::{AllocatorHost, AllocatorRequest, AllocatorValue};
 pub use config::ConfigHost;
+pub use dovetail_memory::{Heap, HeapBlock};
 pub use fork::{
     ChildEnd, ChildProgress, Conversation, DebugFork, DebugOutput, ForkHost, Job, Output,
     ProgressReporter,

@@ -10,6 +10,7 @@
 //! 3. [`ModuleType::load`] never panics, and allocates no more than a fixed multiple of the items that it was given.
 //! 4. A value uses no clock and no randomness of its own, and shares no changeable state with another value.
 //! 5. Dropping a value needs a bounded stack, and [`ValueType::drain`] brings its effort down to 0.
+//! 6. [`ValueType::defragment`] changes only addresses, and does a bounded amount of work outside the mover's loops.
 //!
 //! Not here: the commands of a type. They are rows of a `Module` in `dovetail_command::module`.
 
@@ -21,12 +22,13 @@ mod pages;
 
 pub use delta::Draft;
 pub use directory::{DirectoryReader, DirectoryWriter};
+pub use dovetail_memory::Mover;
 pub use id::{ModuleId, TypeName};
 pub use items::{Damaged, ItemReader, ItemWriter, ModuleItem, collect_items};
 pub use pages::{Page, PageInfo, PageReader, PageWriter, Pageable};
 
 use bytes::Bytes;
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{HeapBlock, heap_bytes};
 use std::any::Any;
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
@@ -41,10 +43,10 @@ pub const PACKED_BYTES_MAX: usize = 16 << 10;
 
 /// A value of any type. It is `Send` because another thread may free it.
 ///
-/// A value with many allocations, which lazy freeing takes apart in slices:
+/// A value with many allocations, which lazy freeing takes apart and active defrag moves in slices:
 ///
 /// ```
-/// use dovetail_seam::value_type::ValueType;
+/// use dovetail_seam::value_type::{Mover, ValueType};
 ///
 /// #[derive(Debug)]
 /// struct Pages(Vec<Box<[u8; 4096]>>);
@@ -60,6 +62,10 @@ pub const PACKED_BYTES_MAX: usize = 16 << 10;
 ///         while *budget > 0 && self.0.pop().is_some() {
 ///             *budget -= 1;
 ///         }
+///     }
+///     fn defragment(&mut self, mover: &mut Mover) {
+///         mover.vec(&mut self.0);
+///         mover.items(&mut self.0, Mover::boxed);
 ///     }
 /// }
 ///
@@ -87,6 +93,10 @@ pub trait ValueType: Debug + Send {
     /// Frees up to `budget` allocations, and subtracts their number from `budget`. It must use up the budget unless
     /// [`Self::free_effort`] is 0 afterwards. The value is then only drained further or dropped.
     fn drain(&mut self, _budget: &mut u32) {}
+
+    /// Shows the heap blocks that the value owns to active defrag, except for its own box. A block that is not shown
+    /// stays where it is, and keeps its page resident.
+    fn defragment(&mut self, _mover: &mut Mover) {}
 
     /// Whether saving the value takes so long that clients should be served between its parts.
     fn is_long(&self) -> bool {
@@ -130,6 +140,15 @@ impl ValueType for Bytes {
     fn is_long(&self) -> bool {
         self.len() > LONG_STRING_BYTES
     }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        // A copy of shared bytes would free nothing. Unique ones become a vector without being copied.
+        if self.len() <= HeapBlock::BYTES_MAX && self.is_unique() {
+            let mut bytes = Vec::from(std::mem::take(self));
+            mover.vec(&mut bytes);
+            *self = bytes.into();
+        }
+    }
 }
 
 /// The position in a value at which saving continues. The type chooses what the two numbers mean. A position is
@@ -151,6 +170,19 @@ pub enum Rebuilt {
     Until(Position),
     /// All commands were written.
     Whole,
+}
+
+/// Lets active defrag move a `Box<dyn ModuleValue>`, which only the concrete type can do. Every [`ModuleValue`] has it.
+pub trait MovableBox {
+    /// Shows the box itself to `mover`.
+    fn move_box(self: Box<Self>, mover: &mut Mover) -> Box<dyn ModuleValue>;
+}
+
+impl<T: ModuleValue> MovableBox for T {
+    fn move_box(mut self: Box<Self>, mover: &mut Mover) -> Box<dyn ModuleValue> {
+        mover.boxed(&mut self);
+        self
+    }
 }
 
 /// A value that snapshots store as they store the values of Redis modules.
@@ -191,7 +223,7 @@ pub enum Rebuilt {
 /// let loaded = (TYPE.load)(0, &mut ItemReader::new(items)).unwrap();
 /// assert_eq!(format!("{loaded:?}"), "Counter(7)");
 /// ```
-pub trait ModuleValue: ValueType + Any {
+pub trait ModuleValue: ValueType + Any + MovableBox {
     /// The name of the type, which TYPE returns, and the version of the items that [`Self::save`] writes.
     fn id(&self) -> ModuleId;
 

@@ -5,7 +5,7 @@
 //! allocation of its own, and the head of a packed body without bytes.
 
 use super::Usage;
-use dovetail_memory::{heap_bytes, prefetch};
+use dovetail_memory::{Mover, heap_bytes, prefetch};
 
 /// The bit of a head that marks a packed body.
 const PACKED: u8 = 0x80;
@@ -326,5 +326,15 @@ impl<const PREFIX: usize> Cells<PREFIX> {
         );
         let long = self.long.as_ref().map_or(0, |long| long.0.len());
         assert_eq!(long, self.long_rank(self.len()), "the long texts");
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        mover.slice(&mut self.bytes);
+        if let Some(long) = &mut self.long {
+            mover.boxed(long);
+            mover.vec(&mut long.0);
+            mover.items(&mut long.0, Mover::slice);
+        }
     }
 }

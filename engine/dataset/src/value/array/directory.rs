@@ -5,6 +5,7 @@
 
 use super::Usage;
 use super::slice::Slice;
+use dovetail_memory::Mover;
 use std::ops::Range;
 
 /// The largest number of slices in a chunk.
@@ -156,5 +157,14 @@ impl Directory {
             "the order of slices"
         );
         slices.for_each(Slice::check);
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        mover.vec(&mut self.0);
+        mover.items(&mut self.0, |mover, chunk| {
+            mover.vec(chunk);
+            mover.items(chunk, |mover, slice| slice.defragment(mover));
+        });
     }
 }

@@ -17,7 +17,7 @@ use directory::Directory;
 use dovetail_base::double::DoubleText;
 use dovetail_base::number::{Digits, parse_double};
 use dovetail_config::Encodings;
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::ValueType;
 use slice::Slice;
 use std::ops::{Add, AddAssign, SubAssign};
@@ -443,5 +443,9 @@ impl ValueType for Array {
         let slices = self.directory.chunks().iter().flatten();
         assert_eq!(self.count, slices.map(Slice::count).sum(), "the count");
         assert_eq!(self.usage, self.directory.usage(), "the memory");
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        self.directory.defragment(mover);
     }
 }

@@ -6,7 +6,7 @@
 
 use super::cells::{Cells, Text};
 use super::{Limits, Usage};
-use dovetail_memory::prefetch;
+use dovetail_memory::{Mover, prefetch};
 use std::iter::repeat_with;
 
 /// The number of offsets of a group.
@@ -374,6 +374,17 @@ impl Slice {
                     group.cells.check();
                     assert_eq!(group.cells.len(), group.present.count_ones() as usize);
                 }
+            }
+        }
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        match &mut self.encoding {
+            SliceEncoding::Sparse(Sparse(cells)) => cells.defragment(mover),
+            SliceEncoding::Dense(Dense { groups, .. }) => {
+                mover.slice(groups);
+                mover.items(groups, |mover, group| group.cells.defragment(mover));
             }
         }
     }

@@ -14,7 +14,7 @@ use super::node::{Node, Slack};
 use super::{End, Limits, positions_equal, push_element};
 use crate::value::{CompressedNode, estimate, item_of};
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Listpack};
-use dovetail_memory::{Splice, heap_bytes};
+use dovetail_memory::{Mover, Splice, heap_bytes};
 use dovetail_seam::value_type::{Pageable, ValueType};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -563,5 +563,12 @@ impl ValueType for List {
 
     fn pageable_mut(&mut self) -> Option<&mut dyn Pageable> {
         Some(self)
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        mover.deque(&mut self.nodes);
+        mover.each(self.nodes.len(), |mover, index| {
+            self.nodes[index].defragment(mover);
+        });
     }
 }

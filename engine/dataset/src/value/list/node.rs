@@ -7,8 +7,8 @@ use crate::value::{CompressedNode, NodeCodec, item_of};
 use bytes::Bytes;
 use dovetail_base::varint;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, FILE_EXTRA_BYTES, Item, Listpack};
-use dovetail_memory::{Splice, heap_bytes};
-use dovetail_seam::value_type::{DirectoryWriter, Page, PageReader, PageWriter};
+use dovetail_memory::{Mover, Splice, heap_bytes};
+use dovetail_seam::value_type::{DirectoryWriter, Page, PageReader, PageWriter, ValueType as _};
 use std::borrow::Cow;
 
 const IS_COLD: &str = "this node is cold: the row of the command must name its page";
@@ -415,6 +415,19 @@ impl Node {
     pub(super) fn decompress(&mut self) {
         if matches!(self.data, Data::Compressed { .. }) {
             self.open();
+        }
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        match &mut self.data {
+            Data::Packed(buffer) => mover.vec(&mut buffer.bytes),
+            Data::Plain(bytes) => bytes.defragment(mover),
+            Data::Compressed { bytes, .. }
+            | Data::Paged {
+                bytes: Some(bytes), ..
+            } => mover.slice(bytes),
+            Data::Paged { bytes: None, .. } => {}
         }
     }
 }

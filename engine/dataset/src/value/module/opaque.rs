@@ -1,6 +1,6 @@
 //! The value of a module that this server does not have. It is kept as its items, and saved as it was loaded.
 
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::{
     ItemWriter, ModuleId, ModuleItem, ModuleValue, Position, ValueType,
 };
@@ -51,6 +51,15 @@ impl ValueType for Opaque {
         while *budget > 0 && self.items.pop().is_some() {
             *budget -= 1;
         }
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        mover.vec(&mut self.items);
+        mover.items(&mut self.items, |mover, item| {
+            if let ModuleItem::Text(text) = item {
+                mover.vec(text);
+            }
+        });
     }
 }
 

@@ -3,7 +3,7 @@
 use super::StreamId;
 use super::pending::{Delivery, Pending, PendingList};
 use crate::value::estimate;
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -131,6 +131,21 @@ impl Groups {
 
     pub(super) fn check(&self) {
         self.by_name.values().for_each(Group::check);
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        mover.map(&mut self.by_name);
+
+        let count = self.by_name.len();
+        let mut groups = self.by_name.values_mut().enumerate();
+        mover.each(count, |mover, index| {
+            if let Some((_, group)) = groups.find(|(nth, _)| *nth == index) {
+                mover.vec(&mut group.consumers);
+                mover.map(&mut group.by_name);
+                group.pending.defragment(mover);
+            }
+        });
     }
 }
 

@@ -23,6 +23,20 @@ impl StreamId {
         seq: u64::MAX,
     };
 
+    /// The id as one number, in the same order.
+    pub(super) const fn to_bits(self) -> u128 {
+        (self.ms as u128) << u64::BITS | self.seq as u128
+    }
+
+    /// Undoes [`Self::to_bits`].
+    #[expect(clippy::cast_possible_truncation, reason = "each half is a field")]
+    pub(super) const fn from_bits(bits: u128) -> Self {
+        Self {
+            ms: (bits >> u64::BITS) as u64,
+            seq: bits as u64,
+        }
+    }
+
     /// The next higher id; `None` after [`Self::MAX`].
     #[must_use]
     pub const fn next(self) -> Option<Self> {

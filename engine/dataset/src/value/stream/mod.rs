@@ -32,7 +32,7 @@ pub(super) use rebuild::commands_from;
 pub use snapshot::{Counters, LoadedDelivery};
 
 use super::{NodeCodec, estimate};
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::{Pageable, ValueType};
 use node::Node;
 use pages::Pages;
@@ -375,6 +375,20 @@ impl Stream {
 /// The bytes that a node takes in the B-tree, without its entries. The factor 3/2 assumes a tree two thirds full.
 const TREE_ENTRY_BYTES: usize = (size_of::<StreamId>() + size_of::<Node>()) * 3 / 2;
 
+/// Shows the heap blocks of a map by id to active defrag. `show` shows those of a value.
+fn defragment_map<V>(
+    map: &mut BTreeMap<StreamId, V>,
+    mover: &mut Mover,
+    show: fn(&mut V, &mut Mover),
+) {
+    mover.map(map);
+    mover.walk(|mover, position| {
+        let (id, value) = map.range_mut(StreamId::from_bits(position)..).next()?;
+        show(value, mover);
+        id.next().map(StreamId::to_bits)
+    });
+}
+
 impl ValueType for Stream {
     /// Cost: O(number of nodes, groups, consumers and remembered idempotent ids).
     fn memory(&self) -> usize {
@@ -474,5 +488,14 @@ impl ValueType for Stream {
 
     fn pageable_mut(&mut self) -> Option<&mut dyn Pageable> {
         Some(self)
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        self.tail.defragment(mover);
+        defragment_map(&mut self.full, mover, Node::defragment);
+        if let Some(extra) = &mut self.extra {
+            mover.boxed(extra);
+            extra.groups.defragment(mover);
+        }
     }
 }

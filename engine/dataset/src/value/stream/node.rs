@@ -27,7 +27,7 @@
 use super::StreamId;
 use super::number::{self, push, push_text, take, take_text, text_len};
 use crate::value::{CompressedNode, NodeCodec, item_of};
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_memory::listpack::{Encoded, Item};
 use std::borrow::Cow;
 use std::ops::{Deref, DerefMut, Range};
@@ -604,6 +604,11 @@ impl Node {
         let ids: Vec<StreamId> = stored.map(|stored| stored.entry.id).collect();
         assert!(ids.is_sorted_by(|a, b| a < b), "the order of {ids:?}");
         assert!(ids.last() <= Some(&last), "an entry after {last:?}");
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        mover.slice(&mut self.data);
     }
 }
 

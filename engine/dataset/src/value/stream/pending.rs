@@ -8,7 +8,7 @@
 //! A consumer can release an entry (XNACK). It stays pending, without a consumer, until another consumer claims it.
 
 use super::StreamId;
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::RangeInclusive;
 
@@ -449,5 +449,12 @@ impl PendingList {
             "the order of pending entries"
         );
         assert_eq!(ids.len(), self.len, "the number of pending entries");
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        super::defragment_map(&mut self.pages, mover, |page, mover| {
+            mover.vec(&mut page.entries);
+        });
     }
 }

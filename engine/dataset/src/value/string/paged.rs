@@ -12,7 +12,7 @@ use crate::value::directory::ensure;
 use crate::value::pieces::Content;
 use bytes::{Bytes, BytesMut};
 use dovetail_base::varint::push;
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::cold::VALUE_BYTES_MAX;
 use dovetail_seam::value_type::{
     Damaged, DirectoryReader, DirectoryWriter, Draft, LONG_STRING_BYTES, Page, PageReader,
@@ -676,5 +676,14 @@ impl ValueType for PagedString {
             assert!(page.is_none_or(|page| page.bytes() == used), "a stale page");
             assert!(page.is_none() || self.block.is_none(), "a stored change");
         }
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        mover.walk(|mover, position| {
+            let first = usize::try_from(position).ok()?;
+            let (&number, page) = self.hot.range_mut(first..).next()?;
+            page.bytes.defragment(mover);
+            Some(number as u128 + 1)
+        });
     }
 }

@@ -3,7 +3,7 @@
 
 use super::pages::Pages;
 use crate::value::ElementHasher;
-use dovetail_memory::{RankTree, heap_bytes};
+use dovetail_memory::{Mover, RankTree, heap_bytes};
 use dovetail_seam::value_type::{Pageable, ValueType};
 use std::ops::Range;
 
@@ -198,5 +198,9 @@ impl ValueType for Zset {
 
     fn pageable_mut(&mut self) -> Option<&mut dyn Pageable> {
         Some(self)
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        self.ranked.defragment(mover);
     }
 }

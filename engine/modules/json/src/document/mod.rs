@@ -18,7 +18,7 @@ pub(crate) use names::UniqueNames;
 pub(crate) use read::Storage;
 pub use read::ValueRef;
 
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::ValueType;
 use edit::Edit;
 use tree::{Body, Container, Content, Large, PACKED_MAX};
@@ -101,5 +101,9 @@ impl ValueType for Document {
             Body::Packed(bytes) => assert!(packed::split_value(bytes).1.is_empty()),
             Body::Large(large) => large.container().into_iter().for_each(Container::check),
         }
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        self.0.defragment(mover);
     }
 }

@@ -1,6 +1,7 @@
 //! The names of members: the removal of duplicates from new objects, and the index of a large object.
 
 use super::packed::{self, Entry, Run, Shape};
+use dovetail_memory::Mover;
 use siphasher::sip::SipHasher13;
 use std::collections::BTreeSet;
 
@@ -109,6 +110,11 @@ impl NameIndex {
     /// Removes about as many names as one node has. Returns false if there were none.
     pub(super) fn free_some(&mut self) -> bool {
         (0..8).filter_map(|_| self.0.pop_last()).count() > 0
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        mover.set(&mut self.0);
     }
 }
 

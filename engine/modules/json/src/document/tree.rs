@@ -5,7 +5,7 @@
 
 use super::names::{self, NameIndex, Posting};
 use super::packed::{self, Run, Shape};
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 
 /// A value stays packed up to this many bytes. A longer one becomes a [`Large`].
 pub(crate) const PACKED_MAX: usize = 2048;
@@ -113,6 +113,23 @@ impl Large {
         }
         false
     }
+
+    /// Shows the heap blocks to active defrag.
+    fn defragment(&mut self, mover: &mut Mover) {
+        mover.slice(&mut self.name);
+        let container = match &mut self.content {
+            Content::String(text) => return mover.vec(text),
+            Content::Container(container) => container,
+        };
+
+        if let Some(index) = &mut container.index {
+            index.defragment(mover);
+        }
+        mover.vec(&mut container.pieces);
+        mover.items(&mut container.pieces, |mover, piece| {
+            piece.body.defragment(mover);
+        });
+    }
 }
 
 /// Either packed bytes or a node.
@@ -135,6 +152,17 @@ impl Body {
         match self {
             Self::Packed(bytes) => heap_bytes(bytes.len()),
             Self::Large(large) => large.memory(),
+        }
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        match self {
+            Self::Packed(bytes) => mover.slice(bytes),
+            Self::Large(large) => {
+                mover.boxed(large);
+                large.defragment(mover);
+            }
         }
     }
 }

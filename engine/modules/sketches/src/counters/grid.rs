@@ -2,6 +2,7 @@
 
 use crate::table::{Limit, TooLarge};
 use dovetail_base::murmur::murmur32;
+use dovetail_memory::Mover;
 use dovetail_seam::value_type::Damaged;
 
 /// A table of cells of `CELL` bytes. Its bytes are those that a snapshot stores: row after row.
@@ -76,5 +77,10 @@ impl<const CELL: usize> Grid<CELL> {
         let width = self.width;
         (0..self.depth)
             .map(move |row| row as usize * width as usize + (murmur32(item, row) % width) as usize)
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(crate) fn defragment(&mut self, mover: &mut Mover) {
+        mover.slice(&mut self.bytes);
     }
 }

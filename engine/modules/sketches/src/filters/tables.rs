@@ -4,7 +4,7 @@ use crate::table::{Limit, TooLarge};
 use dovetail_command::budget::value_input;
 use dovetail_command::{CmdError, Ctx};
 use dovetail_dataset::keyspace::Key;
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::{ItemWriter, Position};
 use std::ops::{Deref, DerefMut};
 
@@ -150,6 +150,12 @@ impl Tables {
             after(index, out);
         }
         None
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        mover.vec(&mut self.0);
+        mover.items(&mut self.0, Mover::slice);
     }
 }
 

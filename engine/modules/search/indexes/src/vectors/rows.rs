@@ -1,6 +1,6 @@
 //! An array of rows of equal length. It consists of blocks, so that growing copies one block at most.
 
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 
 /// A block has at most this many bytes, unless a single row has more.
 const BLOCK_BYTES: usize = 128 << 10;
@@ -99,5 +99,11 @@ impl<T: Default> Rows<T> {
         let has_dropped = self.blocks.pop().is_some();
         self.len = self.blocks.len() << self.shift;
         has_dropped
+    }
+
+    /// Shows the heap blocks to active defrag, without what the items own.
+    pub fn defragment(&mut self, mover: &mut Mover) {
+        mover.vec(&mut self.blocks);
+        mover.items(&mut self.blocks, Mover::vec);
     }
 }

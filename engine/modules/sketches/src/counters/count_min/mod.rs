@@ -9,7 +9,7 @@ pub(crate) use commands::SPECS;
 
 use crate::counters::grid::Grid;
 use crate::table::{Limit, TooLarge};
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, TypeName,
     ValueType,
@@ -120,6 +120,10 @@ impl Sum {
 impl ValueType for CountMin {
     fn memory(&self) -> usize {
         heap_bytes(size_of::<Self>()) + heap_bytes(self.counters.bytes().len())
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        self.counters.defragment(mover);
     }
 }
 

@@ -15,7 +15,7 @@ mod tests;
 pub(crate) use commands::SPECS;
 pub(crate) use persist::TYPE;
 
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::ValueType;
 use std::f64::consts::TAU;
 
@@ -203,5 +203,9 @@ impl ValueType for Digest {
         assert!(self.centroids.len() <= self.capacity());
         let weights = self.centroids.iter().map(|centroid| centroid.weight);
         assert_eq!(self.weight, weights.sum::<f64>());
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        mover.vec(&mut self.centroids);
     }
 }

@@ -18,7 +18,7 @@ use crate::counters::grid::Grid;
 use crate::table::{Limit, TooLarge};
 use decay::{Decay, Decayed};
 use dovetail_base::murmur::murmur32;
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::ValueType;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -243,5 +243,15 @@ impl ValueType for TopK {
     fn check(&self) {
         let items = self.heap.iter().map(|slot| heap_bytes(slot.item().len()));
         assert_eq!(self.item_bytes, items.sum::<usize>());
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        self.cells.defragment(mover);
+        mover.vec(&mut self.heap);
+        mover.items(&mut self.heap, |mover, slot| {
+            if let Some(item) = &mut slot.item {
+                mover.slice(item);
+            }
+        });
     }
 }

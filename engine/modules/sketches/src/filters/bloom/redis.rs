@@ -7,7 +7,7 @@ use crate::filters::fields::{Fields, require};
 use crate::filters::stored::{Filter, Open};
 use crate::filters::tables::{Bounds, Refused, Tables};
 use dovetail_base::murmur::{MULTIPLIER_64, murmur32, murmur64};
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, Rebuilt,
     TypeName, ValueType,
@@ -409,6 +409,11 @@ impl ValueType for RedisBloom {
     fn check(&self) {
         assert_eq!(self.links.len(), self.tables.len());
         assert!(Self::from_header(&self.header()).is_ok());
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        mover.vec(&mut self.links);
+        self.tables.defragment(mover);
     }
 }
 

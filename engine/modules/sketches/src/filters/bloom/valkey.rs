@@ -7,7 +7,7 @@ use super::Shape;
 use super::link::Link;
 use crate::filters::fields::{Fields, require};
 use crate::filters::tables::{Bounds, Refused, Tables};
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, Rebuilt,
     TypeName, ValueType,
@@ -329,6 +329,11 @@ impl ValueType for ValkeyBloom {
 
     fn check(&self) {
         assert_eq!(Self::decode(&self.encode()).as_ref(), Ok(self));
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        mover.vec(&mut self.links);
+        self.tables.defragment(mover);
     }
 }
 

@@ -6,7 +6,7 @@ use crate::filters::fields::{Fields, require};
 use crate::filters::stored::{Filter, Open};
 use crate::filters::tables::{Bounds, Refused, Tables};
 use crate::table::{Limit, TooLarge};
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, Rebuilt,
     TypeName, ValueType,
@@ -394,6 +394,10 @@ impl ValueType for Cuckoo {
     fn check(&self) {
         let sizes = self.tables.iter().map(|table| table.len() as u64).collect();
         assert_eq!(self.shape.check(self.tables.len() as u64), Ok(sizes));
+    }
+
+    fn defragment(&mut self, mover: &mut Mover) {
+        self.tables.defragment(mover);
     }
 }
 

@@ -6,7 +6,7 @@
 //! snapshots demands that, too.
 
 use crate::vectors::Rows;
-use dovetail_memory::{heap_bytes, prefetch};
+use dovetail_memory::{Mover, heap_bytes, prefetch};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -189,6 +189,18 @@ impl Links {
     /// Frees an allocation, after which the links cannot be used. Returns false if none is left.
     pub(super) fn free_one(&mut self) -> bool {
         self.lowest.drop_block() || self.upper.pop_last().is_some()
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        self.lowest.defragment(mover);
+        mover.map(&mut self.upper);
+        mover.walk(|mover, position| {
+            let first = Node::try_from(position).ok()?;
+            let (&node, lists) = self.upper.range_mut(first..).next()?;
+            mover.slice(lists);
+            Some(u128::from(node) + 1)
+        });
     }
 }
 

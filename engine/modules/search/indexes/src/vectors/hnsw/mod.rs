@@ -21,6 +21,7 @@ pub(super) use search::Trail;
 pub use search::{Filter, Measure, Near};
 
 use super::Rows;
+use dovetail_memory::Mover;
 use links::Links;
 use search::{Vectors, Walk};
 use std::cell::RefCell;
@@ -472,5 +473,12 @@ impl<F: Measure> Hnsw<F> {
                 }
             }
         }
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub fn defragment(&mut self, mover: &mut Mover) {
+        self.vectors.rows.defragment(mover);
+        self.links.defragment(mover);
+        mover.vec(self.marks.get_mut());
     }
 }
