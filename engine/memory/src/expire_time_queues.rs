@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::hash::low_u32;
+use crate::mover::Mover;
 use crate::radix_queue::{Locator, RadixQueue, SweepCursor};
 use crate::table::{Position, Table};
 
@@ -141,5 +142,11 @@ impl ExpireTimeQueues {
             });
         }
         earliest
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(crate) fn defragment(&mut self, mover: &mut Mover) {
+        self.old.defragment(mover);
+        self.present.defragment(mover);
     }
 }

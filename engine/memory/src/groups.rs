@@ -12,6 +12,7 @@
 use crate::chunked_vec::heap_bytes;
 use crate::entry_ref::EntryRef;
 use crate::hash::{GROUPS, HOME_BUCKETS, PREFIX_BITS, Probe, index, low_u32};
+use crate::mover::Mover;
 use crate::radix_queue::Locator;
 use crate::segment::{Segment, SlotPos};
 use crate::table::Table;
@@ -110,6 +111,17 @@ impl Node {
                 for (child, path) in branch.children.iter().zip(path << FANOUT_BITS..) {
                     child.check(path, below - FANOUT_BITS);
                 }
+            }
+        }
+    }
+
+    /// Shows the heap blocks to active defrag.
+    fn defragment(&mut self, mover: &mut Mover) {
+        match self {
+            Self::Leaf(traces) => mover.vec(traces),
+            Self::Branch(branch) => {
+                mover.boxed(branch);
+                mover.items(&mut branch.children, |mover, child| child.defragment(mover));
             }
         }
     }
@@ -324,6 +336,13 @@ impl Groups {
         found.sort_unstable();
         assert_eq!(expected, found, "the traces of all groups");
         assert_eq!(bytes, self.bytes, "the bytes of the index");
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(crate) fn defragment(&mut self, mover: &mut Mover) {
+        mover.items(&mut self.blocks, |mover, nodes| {
+            mover.items(nodes, |mover, node| node.defragment(mover));
+        });
     }
 }
 

@@ -17,6 +17,7 @@ use std::fmt;
 use std::mem;
 
 use crate::hash::{index, low_u32, scaled};
+use crate::mover::Mover;
 
 const DIGIT_BITS: u32 = 6;
 const BUCKETS: usize = 1 << DIGIT_BITS;
@@ -679,6 +680,16 @@ impl RadixQueue {
             (self.len, self.blocks),
             "the total number of items and blocks"
         );
+    }
+
+    /// Shows the heap blocks to active defrag.
+    pub(crate) fn defragment(&mut self, mover: &mut Mover) {
+        mover.items(&mut self.levels, |mover, level| {
+            mover.items(&mut level.buckets, |mover, bucket| {
+                mover.vec(&mut bucket.blocks);
+                mover.items(&mut bucket.blocks, Mover::boxed);
+            });
+        });
     }
 }
 

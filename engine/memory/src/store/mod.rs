@@ -355,6 +355,16 @@ impl<T> Store<T> {
         steps: &mut u32,
         show: fn(&mut T, &mut Mover),
     ) -> usize {
+        if !walk.has_passed_indexes {
+            walk.has_passed_indexes = walk.mover.run(steps, |mover| {
+                self.expire_times.queues.defragment(mover);
+                self.inner_expire_times.queues.defragment(mover);
+                if let Some(groups) = &mut self.groups {
+                    groups.defragment(mover);
+                }
+            });
+            return walk.mover.take_moved();
+        }
         self.table.move_objects(walk, steps, show)
     }
 

@@ -12,10 +12,12 @@ use crate::slab::EntryId;
 /// The cost of looking at a record, in steps of the work budget.
 const RECORD_STEPS: u32 = 8;
 
-/// The position of a walk over the objects of a store. The store may change in any way between two slices.
+/// The position of a walk over the indexes and the objects of a store. The store may change in any way between two slices.
 #[derive(Debug)]
 pub struct ObjectWalk {
-    mover: Mover,
+    pub(crate) mover: Mover,
+    /// Set once the indexes of the store are finished, which come first.
+    pub(crate) has_passed_indexes: bool,
     /// The objects of the last segment that are not finished. The mover is in the last of them.
     waiting: Vec<Locator>,
     /// The hash prefix of the next segment.
@@ -28,6 +30,7 @@ impl ObjectWalk {
     pub const fn new(heap: &'static dyn Heap) -> Self {
         Self {
             mover: Mover::new(heap),
+            has_passed_indexes: false,
             waiting: Vec::new(),
             next: 0,
         }

@@ -70,7 +70,7 @@ fn walk_reaches_all_objects_that_stay_while_others_are_removed() {
     for number in 0..KEYS {
         let key = key(number);
         let body = NewBody::Object(Box::new(vec![vec![number]; 20]));
-        store.insert_new(hash(&key), &key, 0, body, None);
+        store.insert_new(hash(&key), &key, 0, body, Some(1000 * number as u64 + 1));
     }
 
     let mut walk = ObjectWalk::new(&Sparse);
