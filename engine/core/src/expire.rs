@@ -45,6 +45,8 @@ const SAMPLING_PERCENT: u64 = 25;
 const EFFORT_PERCENT: u64 = 2;
 /// Random keys that are checked in a cycle to estimate the average time to live.
 const TTL_SAMPLES: u32 = 4;
+/// A cycle samples this many databases, so that its cost does not grow with their number.
+const SAMPLED_DATABASES: usize = 16;
 /// In a cycle, this many streams are checked for expired idempotent ids, or this many ids are freed.
 const IDEMPOTENT_STEPS: u32 = 1024;
 
@@ -57,6 +59,8 @@ pub(crate) struct Expiry {
     has_more_due: bool,
     /// The database that is checked first next time.
     from: usize,
+    /// The database whose times to live are sampled first in the next cycle.
+    next_sampled: usize,
     /// The monotonic time after the last full batch of removals. The next slice may take a percentage of the time
     /// since then, so the first slice after a quiet period is long.
     ended: u64,
@@ -100,12 +104,7 @@ impl Expiry {
         if server.is_loading() {
             return;
         }
-        for index in databases(server) {
-            for _ in 0..TTL_SAMPLES {
-                let random = server.rng.bits();
-                server.keyspace.sample_ttl(index, random);
-            }
-        }
+        self.sample_ttls(server);
         // This is no change to propagate, so replicas do it too.
         if server.scripts.busy.is_none() {
             server.keyspace.forget_idempotent_ids(IDEMPOTENT_STEPS);
@@ -116,6 +115,22 @@ impl Expiry {
         }
         // With `ordered` this also removes index entries of deleted keys, even if no key is due.
         self.run_expiry(server);
+    }
+
+    /// Updates the average time to live of the next few databases.
+    fn sample_ttls(&mut self, server: &mut ServerState) {
+        let next = databases(server).skip(self.next_sampled);
+        for index in next.take(SAMPLED_DATABASES) {
+            for _ in 0..TTL_SAMPLES {
+                let random = server.rng.bits();
+                server.keyspace.sample_ttl(index, random);
+            }
+        }
+
+        self.next_sampled += SAMPLED_DATABASES;
+        if self.next_sampled >= server.keyspace.count() {
+            self.next_sampled = 0;
+        }
     }
 
     /// Runs a slice of the configured cycle and measures its time for the statistics and the latency monitor.

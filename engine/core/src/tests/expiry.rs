@@ -288,3 +288,24 @@ fn without_active_expiry_expired_keys_stay() {
     rig.advance_ms(100);
     assert_eq!(rig.keys(), 0);
 }
+
+#[test]
+fn times_to_live_are_sampled_in_a_few_databases_at_a_time() {
+    let mut options = parts_with(&[]);
+    options.config.limits.databases = 100;
+    let mut rig = Rig::with(options);
+    let conn = rig.connect();
+    for db in 0..100 {
+        rig.run(conn, &[&format!("SELECT {db}"), "SET k v EX 5000"]);
+    }
+    let mut unsampled_after_cycles = |cycles| {
+        for _ in 0..cycles {
+            rig.advance_ms(100);
+        }
+        let info = rig.run(conn, &["INFO keyspace"]);
+        info.matches("avg_ttl=0,").count()
+    };
+
+    assert!(unsampled_after_cycles(1) > 50);
+    assert_eq!(unsampled_after_cycles(20), 0);
+}
