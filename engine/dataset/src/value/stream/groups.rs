@@ -283,9 +283,7 @@ impl Group {
         consumer: u32,
         range: RangeInclusive<StreamId>,
     ) -> impl Iterator<Item = Pending> {
-        // Stop after the consumer's last entry, instead of searching to the end of the list.
-        let count = self.consumer(consumer).pending;
-        self.pending.of_consumer(consumer, range).take(count)
+        self.pending.of_consumer(consumer, range)
     }
 
     /// The name of the consumer that got `delivery`; empty if XNACK has released the entry.

@@ -1,19 +1,21 @@
 //! The pending entries list (PEL): the entries that a group has delivered and no consumer has acknowledged, ordered by
 //! id.
 //!
-//! The list is a tree of pages of up to [`PAGE_ENTRIES`] entries. Each page records which consumers have entries in
-//! it, and a lower bound of their delivery times. So a search for the entries of one consumer, or for long-idle
-//! entries, skips most pages, and no entry is stored twice.
+//! The list is a tree of pages of up to [`PAGE_ENTRIES`] entries. An [`Index`] finds the pages with the entries of one
+//! consumer, and those with the longest-idle entries. It refers to pages, so no entry is stored twice.
 //!
 //! A consumer can release an entry (XNACK). It stays pending, without a consumer, until another consumer claims it.
 
 use super::StreamId;
 use dovetail_memory::{Mover, heap_bytes};
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::RangeInclusive;
 
 /// The maximum number of entries of a page.
 const PAGE_ENTRIES: usize = 64;
+/// The key of the page with which a list begins. Each search reads this page, and the [`Index`] leaves it out. So a group
+/// whose consumers keep up needs no index.
+const FRONT: StreamId = StreamId::MIN;
 
 /// Delivery counts are stored in 32 bits. This stored value stands for [`DELIVERIES_MAX`].
 const COUNT_MAX: u32 = u32::MAX;
@@ -109,18 +111,11 @@ impl Stored {
 }
 
 /// One page of a group's pending list: a run of pending entries, sorted by id.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct Page {
-    /// One bit for each consumer that may have an entry here: see [`bit_of`].
-    consumers: u64,
     /// A lower bound of the sort key for claiming (`Stored::sort_key`) among the entries of this page.
     earliest: u64,
     entries: Vec<Stored>,
-}
-
-/// The bit of a consumer in a page's bit set. Several consumers share a bit if there are more than 64.
-const fn bit_of(consumer: u32) -> u64 {
-    1 << (consumer % u64::BITS)
 }
 
 impl Page {
@@ -128,21 +123,62 @@ impl Page {
         self.entries.binary_search_by_key(&id, |entry| entry.id)
     }
 
-    fn note(&mut self, entry: Stored) {
-        self.earliest = if self.entries.is_empty() {
-            entry.sort_key
-        } else {
-            self.earliest.min(entry.sort_key)
-        };
-        self.consumers |= bit_of(entry.consumer);
+    fn has_consumer(&self, consumer: u32) -> bool {
+        self.entries.iter().any(|entry| entry.consumer == consumer)
     }
 
-    /// Recomputes the page's `consumers` and `earliest` from its entries.
-    fn refresh(&mut self) {
-        let entries = self.entries.iter();
-        self.consumers = entries.fold(0, |bits, entry| bits | bit_of(entry.consumer));
-        let sort_keys = self.entries.iter().map(|entry| entry.sort_key);
-        self.earliest = sort_keys.min().unwrap_or(0);
+    /// The entries from the id `from` on.
+    fn entries_from(&self, from: StreamId) -> impl Iterator<Item = Stored> {
+        let start = self.position(from).unwrap_or_else(|at| at);
+        self.entries[start..].iter().copied()
+    }
+}
+
+fn earliest_of(entries: &[Stored]) -> u64 {
+    let sort_keys = entries.iter().map(|entry| entry.sort_key);
+    sort_keys.min().unwrap_or(u64::MAX)
+}
+
+/// The keys of all pages except [`FRONT`], in two more orders.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Index {
+    /// Each consumer, or [`NO_CONSUMER`], with each page in which it has entries.
+    by_consumer: BTreeSet<(u32, StreamId)>,
+    /// The pages by [`Page::earliest`].
+    by_age: BTreeSet<(u64, StreamId)>,
+}
+
+impl Index {
+    /// The index that must learn of changes to the page at `key`.
+    fn of_page(index: &mut Option<Box<Self>>, key: StreamId) -> Option<&mut Self> {
+        (key != FRONT).then(|| &mut **index.get_or_insert_default())
+    }
+
+    fn add_page(&mut self, key: StreamId, page: &Page) {
+        self.by_age.insert((page.earliest, key));
+        for entry in &page.entries {
+            self.by_consumer.insert((entry.consumer, key));
+        }
+    }
+
+    fn remove_page(&mut self, key: StreamId, page: &Page) {
+        self.by_age.remove(&(page.earliest, key));
+        for entry in &page.entries {
+            self.by_consumer.remove(&(entry.consumer, key));
+        }
+    }
+
+    /// Notes that `page` has lost an entry of `consumer`.
+    fn note_removal(&mut self, key: StreamId, page: &Page, consumer: u32) {
+        if !page.has_consumer(consumer) {
+            self.by_consumer.remove(&(consumer, key));
+        }
+    }
+
+    fn memory(&self) -> usize {
+        let items = self.by_consumer.len() + self.by_age.len();
+        // Keys mostly arrive in order, which leaves the nodes of a tree half full.
+        heap_bytes(size_of::<Self>()) + items * size_of::<(u64, StreamId)>() * 2
     }
 }
 
@@ -152,8 +188,8 @@ pub struct PendingList {
     /// The pages. Each holds the ids from its own key up to, but not including, the key of the next page.
     pages: BTreeMap<StreamId, Page>,
     len: usize,
-    /// A lower bound of the sort key for claiming (`Stored::sort_key`) among all entries.
-    earliest: u64,
+    /// `None` while it would be empty.
+    index: Option<Box<Index>>,
     /// How many times XNACK has released an entry. It gives each release a serial number.
     releases: u64,
 }
@@ -202,7 +238,6 @@ impl PendingList {
                 self.releases
             }
         };
-        self.earliest = self.earliest.min(sort_key);
         let entry = Stored {
             sort_key,
             id,
@@ -214,81 +249,137 @@ impl PendingList {
 
     /// Adds `entry`. If an entry with the same id exists, replaces and returns that one.
     fn store(&mut self, entry: Stored) -> Option<Stored> {
-        let Some((_, page)) = self.pages.range_mut(..=entry.id).next_back() else {
-            self.start_page(entry);
+        let Some((&key, page)) = self.pages.range_mut(..=entry.id).next_back() else {
+            self.add_page(FRONT, vec![entry]);
             return None;
         };
 
-        match page.position(entry.id) {
-            Ok(at) => {
-                // `note` updates the page's summary of consumers and delivery times.
-                page.note(entry);
-                Some(std::mem::replace(&mut page.entries[at], entry))
-            }
+        let former = match page.position(entry.id) {
+            Ok(at) => Some(std::mem::replace(&mut page.entries[at], entry)),
             Err(at) if page.entries.len() < PAGE_ENTRIES => {
-                page.note(entry);
                 page.entries.insert(at, entry);
                 self.len += 1;
                 None
             }
             // The entry comes after all entries of a full page, which stays full.
             Err(PAGE_ENTRIES) => {
-                self.start_page(entry);
-                None
+                self.add_page(entry.id, vec![entry]);
+                return None;
             }
             // The page is full: split it in half, and try again.
             Err(_) => {
-                let upper = page.entries.split_off(PAGE_ENTRIES / 2);
-                page.refresh();
-                let mut upper = Page {
-                    entries: upper,
-                    ..Page::default()
-                };
-                upper.refresh();
-                self.pages.insert(upper.entries[0].id, upper);
-                self.store(entry)
+                let mut lower = self.take_page(key);
+                let upper = lower.split_off(PAGE_ENTRIES / 2);
+                self.add_page(key, lower);
+                self.add_page(upper[0].id, upper);
+                return self.store(entry);
+            }
+        };
+
+        if let Some(index) = Index::of_page(&mut self.index, key) {
+            index.by_consumer.insert((entry.consumer, key));
+            if let Some(former) = former {
+                index.note_removal(key, page, former.consumer);
             }
         }
+        if entry.sort_key < page.earliest {
+            self.set_earliest(key, entry.sort_key);
+        }
+        former
     }
 
-    fn start_page(&mut self, entry: Stored) {
-        let mut page = Page::default();
-        page.note(entry);
-        page.entries.push(entry);
-        self.pages.insert(entry.id, page);
-        self.len += 1;
+    fn add_page(&mut self, key: StreamId, entries: Vec<Stored>) {
+        let earliest = earliest_of(&entries);
+        let page = Page { earliest, entries };
+        if let Some(index) = Index::of_page(&mut self.index, key) {
+            index.add_page(key, &page);
+        }
+        self.len += page.entries.len();
+        self.pages.insert(key, page);
+    }
+
+    /// Removes the page at `key`, and returns its entries.
+    fn take_page(&mut self, key: StreamId) -> Vec<Stored> {
+        let page = self.pages.remove(&key).expect("the page was just found");
+        if let Some(index) = Index::of_page(&mut self.index, key) {
+            index.remove_page(key, &page);
+        }
+        self.index.take_if(|index| index.by_age.is_empty());
+        self.len -= page.entries.len();
+        page.entries
+    }
+
+    fn set_earliest(&mut self, key: StreamId, earliest: u64) {
+        let page = self.pages.get_mut(&key).expect("the page was just found");
+        if let Some(index) = Index::of_page(&mut self.index, key) {
+            index.by_age.remove(&(page.earliest, key));
+            index.by_age.insert((earliest, key));
+        }
+        page.earliest = earliest;
     }
 
     /// Removes `id`. Returns its last delivery, if it was pending.
     pub(super) fn remove(&mut self, id: StreamId) -> Option<Delivery> {
-        let (first, page) = self.pages.range_mut(..=id).next_back()?;
+        let (&key, page) = self.pages.range_mut(..=id).next_back()?;
         let at = page.position(id).ok()?;
-        let removed = page.entries.remove(at).get().delivery;
-        if page.entries.len() < page.entries.capacity() / 4 {
+        let removed = page.entries.remove(at);
+        self.len -= 1;
+        if let Some(index) = Index::of_page(&mut self.index, key) {
+            index.note_removal(key, page, removed.consumer);
+        }
+
+        if page.entries.is_empty() {
+            self.take_page(key);
+        } else if page.entries.len() < page.entries.capacity() / 4 {
             // Free unused capacity, because the last few entries of a page may stay pending for a long time.
             page.entries.shrink_to(2 * page.entries.len());
         }
-        if page.entries.is_empty() {
-            let first = *first;
-            self.pages.remove(&first);
-        }
-        self.len -= 1;
-        Some(removed)
+        Some(removed.get().delivery)
     }
 
     /// Removes all entries of one consumer. Returns how many there were.
     pub(super) fn remove_consumer(&mut self, consumer: u32) -> usize {
-        let before = self.len;
-        self.pages.retain(|_, page| {
-            if page.consumers & bit_of(consumer) != 0 {
-                let entries = page.entries.len();
-                page.entries.retain(|entry| entry.consumer != consumer);
-                self.len -= entries - page.entries.len();
-                page.refresh();
-            }
-            !page.entries.is_empty()
-        });
-        before - self.len
+        let entries = self.stored_of(consumer, StreamId::MIN);
+        let ids: Vec<StreamId> = entries.map(|entry| entry.id).collect();
+        for id in &ids {
+            self.remove(*id);
+        }
+        ids.len()
+    }
+
+    /// The key of the page that would have `id`.
+    fn key_of(&self, id: StreamId) -> StreamId {
+        let page = self.pages.range(..=id).next_back();
+        page.map_or(FRONT, |(key, _)| *key)
+    }
+
+    /// The pages that a search for the entries of `consumer` from the id `from` on must read.
+    fn pages_of(&self, consumer: u32, from: StreamId) -> impl Iterator<Item = &Page> {
+        let keys = (consumer, self.key_of(from))..=(consumer, StreamId::MAX);
+        let indexed = self
+            .index
+            .as_ref()
+            .map(|index| index.by_consumer.range(keys));
+        let indexed = indexed.unwrap_or_default().map(|(_, key)| &self.pages[key]);
+        self.pages.get(&FRONT).into_iter().chain(indexed)
+    }
+
+    /// The entries of `consumer` from the id `from` on.
+    fn stored_of(&self, consumer: u32, from: StreamId) -> impl Iterator<Item = Stored> {
+        self.pages_of(consumer, from)
+            .flat_map(move |page| page.entries_from(from))
+            .filter(move |entry| entry.consumer == consumer)
+    }
+
+    /// The [`Page::earliest`] and the key of each page, lowest first.
+    fn pages_by_age(&self) -> impl Iterator<Item = (u64, StreamId)> {
+        let mut front = self.pages.get(&FRONT).map(|page| (page.earliest, FRONT));
+        let indexed = self.index.iter().flat_map(|index| &index.by_age);
+        let mut indexed = indexed.copied().peekable();
+        std::iter::from_fn(move || {
+            let older = indexed.next_if(|page| front.is_none_or(|front| *page < front));
+            older.or_else(|| front.take())
+        })
     }
 
     /// The entries with ids in `range`, in order.
@@ -302,8 +393,9 @@ impl PendingList {
         consumer: u32,
         range: RangeInclusive<StreamId>,
     ) -> impl Iterator<Item = Pending> {
-        let entries = self.select(range, move |page| page.consumers & bit_of(consumer) != 0);
-        entries.filter(move |entry| entry.delivery.consumer == Some(consumer))
+        let (from, to) = range.into_inner();
+        let entries = self.stored_of(consumer, from).map(Stored::get);
+        entries.take_while(move |entry| entry.id <= to)
     }
 
     /// The entries with ids in `range` that were released, or delivered at `time_us` or before, in order.
@@ -319,10 +411,7 @@ impl PendingList {
     /// The entries that XNACK has released, in the order of their release.
     #[must_use]
     pub fn released(&self) -> Vec<Pending> {
-        let pages = self.pages.values();
-        let pages = pages.filter(|page| page.earliest < IS_DELIVERED);
-        let entries = pages.flat_map(|page| &page.entries).copied();
-        let mut released: Vec<Stored> = entries.filter(|entry| entry.is_released()).collect();
+        let mut released: Vec<Stored> = self.stored_of(NO_CONSUMER, StreamId::MIN).collect();
         released.sort();
         released.into_iter().map(Stored::get).collect()
     }
@@ -331,35 +420,42 @@ impl PendingList {
     /// delivered at or before `time_us`, oldest first. See [`super::Group::first_idle`].
     ///
     /// # Cost
-    /// Constant if no entry is idle. Otherwise it checks each page, and the entries of some pages.
+    /// It reads the pages with these entries, and once each page that has lost its oldest entry.
     pub(super) fn first_idle(&mut self, time_us: u64, most: usize) -> Vec<Pending> {
-        let latest = sort_key_at(time_us);
-        if self.earliest > latest {
-            return Vec::new();
-        }
-
         let mut found: BinaryHeap<Stored> = BinaryHeap::new();
-        // `earliest` is a lower bound of the sort keys. The loop recomputes it from the pages.
-        self.earliest = u64::MAX;
-        for page in self.pages.values_mut() {
-            let latest = match found.peek() {
-                // `found` is full. Later pages have higher ids, so only an entry with a lower sort key (`sort_key`) can
-                // replace `last`.
-                Some(last) if found.len() == most => last.sort_key.saturating_sub(1),
-                _ => latest,
-            };
-            if page.earliest <= latest {
-                page.refresh();
-                for entry in page.entries.iter().filter(|entry| entry.sort_key <= latest) {
-                    found.push(*entry);
-                    if found.len() > most {
-                        found.pop();
-                    }
+        // Only entries up to this sort key and id can be in the result.
+        let mut limit = (sort_key_at(time_us), StreamId::MAX);
+        let mut outdated = Vec::new();
+        for (bound, key) in self.pages_by_age() {
+            if (bound, key) > limit {
+                break;
+            }
+
+            let entries = &self.pages[&key].entries;
+            for entry in entries {
+                if (entry.sort_key, entry.id) > limit {
+                    continue;
+                }
+                found.push(*entry);
+                if found.len() > most {
+                    found.pop();
+                }
+                if found.len() == most
+                    && let Some(last) = found.peek()
+                {
+                    limit = (last.sort_key, last.id);
                 }
             }
-            self.earliest = self.earliest.min(page.earliest);
+
+            let earliest = earliest_of(entries);
+            if earliest != bound {
+                outdated.push((key, earliest));
+            }
         }
 
+        for (key, earliest) in outdated {
+            self.set_earliest(key, earliest);
+        }
         let sorted = found.into_sorted_vec();
         sorted.into_iter().map(Stored::get).collect()
     }
@@ -368,12 +464,8 @@ impl PendingList {
     /// entries.
     #[must_use]
     pub fn oldest_us(&self) -> Option<u64> {
-        let oldest_us = if self.earliest < IS_DELIVERED {
-            0
-        } else {
-            self.earliest & !IS_DELIVERED
-        };
-        (!self.is_empty()).then_some(oldest_us)
+        let (earliest, _) = self.pages_by_age().next()?;
+        Some(earliest.saturating_sub(IS_DELIVERED))
     }
 
     /// The entries in `range` that are in a page for which `is_wanted` returns true.
@@ -383,17 +475,12 @@ impl PendingList {
         is_wanted: impl Fn(&Page) -> bool,
     ) -> impl Iterator<Item = Pending> {
         let (from, to) = range.into_inner();
-        let first = self.pages.range(..=from).next_back();
-        let first = first.map_or(from, |(first, _)| *first);
-        let pages = self.pages.range(first..);
+        let pages = self.pages.range(self.key_of(from)..);
         let pages = pages.take_while(move |(first, _)| **first <= to);
         let pages = pages
             .map(|(_, page)| page)
             .filter(move |page| is_wanted(page));
-        let entries = pages.flat_map(move |page| {
-            let start = page.position(from).unwrap_or_else(|at| at);
-            page.entries[start..].iter().map(|entry| entry.get())
-        });
+        let entries = pages.flat_map(move |page| page.entries_from(from).map(Stored::get));
         entries.take_while(move |entry| entry.id <= to)
     }
 
@@ -401,12 +488,16 @@ impl PendingList {
         let pages = self.pages.values();
         let entries = pages.map(|page| heap_bytes(page.entries.capacity() * size_of::<Stored>()));
         let in_tree = self.pages.len() * (size_of::<StreamId>() + size_of::<Page>()) * 3 / 2;
-        entries.sum::<usize>() + in_tree
+        entries.sum::<usize>() + in_tree + self.index_memory()
+    }
+
+    fn index_memory(&self) -> usize {
+        self.index.as_deref().map_or(0, Index::memory)
     }
 
     /// Like [`Self::memory`] in O(1). It leaves out the free space in the pages.
     pub(super) fn estimated_memory(&self) -> usize {
-        self.len * size_of::<Stored>() + self.pages.len() * size_of::<Page>()
+        self.len * size_of::<Stored>() + self.pages.len() * size_of::<Page>() + self.index_memory()
     }
 
     /// The number of pages, each of which is one allocation.
@@ -416,24 +507,21 @@ impl PendingList {
 
     /// Removes the first page. Returns whether there was one.
     pub(super) fn remove_first_page(&mut self) -> bool {
-        let removed = self.pages.pop_first();
-        self.len -= removed.as_ref().map_or(0, |(_, page)| page.entries.len());
-        removed.is_some()
+        let first = self.pages.keys().next().copied();
+        first.map(|key| self.take_page(key)).is_some()
     }
 
-    /// Asserts that the pages are in order, and that the summary of each page covers its entries.
+    /// Asserts that the pages are in order, and that the index matches them.
     pub(super) fn check(&self) {
         let mut ids = Vec::new();
+        let mut index = None;
         for (first, page) in &self.pages {
             assert!(!page.entries.is_empty(), "an empty page is left");
-            assert!(self.earliest <= page.earliest, "an old page is hidden");
+            if let Some(index) = Index::of_page(&mut index, *first) {
+                index.add_page(*first, page);
+            }
             for entry in &page.entries {
                 assert!(entry.id >= *first, "an entry is in the wrong page");
-                assert_ne!(
-                    page.consumers & bit_of(entry.consumer),
-                    0,
-                    "an entry is hidden"
-                );
                 assert!(page.earliest <= entry.sort_key, "an old entry is hidden");
                 assert_eq!(
                     entry.consumer == NO_CONSUMER,
@@ -444,6 +532,7 @@ impl PendingList {
             }
         }
 
+        assert_eq!(self.index, index, "the index of the pages");
         assert!(
             ids.is_sorted_by(|a, b| a < b),
             "the order of pending entries"
@@ -456,5 +545,47 @@ impl PendingList {
         super::defragment_map(&mut self.pages, mover, |page, mover| {
             mover.vec(&mut page.entries);
         });
+        if let Some(index) = &mut self.index {
+            mover.boxed(index);
+            mover.set(&mut index.by_consumer);
+            mover.set(&mut index.by_age);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_consumer_does_not_search_the_pages_of_others() {
+        const WORKERS: u32 = 100;
+        let id = |seq: u32| StreamId {
+            ms: 1,
+            seq: seq.into(),
+        };
+        let delivery = |consumer| Delivery {
+            consumer: Some(consumer),
+            time_us: 1,
+            count: 1,
+        };
+        let mut list = PendingList::default();
+        for seq in 0..10_000 {
+            list.insert(id(seq), delivery(seq % WORKERS));
+        }
+        list.insert(id(10_000), delivery(WORKERS));
+        list.check();
+
+        // The front page, and the one with its entry.
+        assert_eq!(list.pages_of(WORKERS, StreamId::MIN).count(), 2);
+        let own = list.of_consumer(WORKERS, StreamId::MIN..=StreamId::MAX);
+        assert!(own.map(|entry| entry.id).eq([id(10_000)]));
+
+        list.insert(id(10_000), delivery(0));
+        assert_eq!(list.pages_of(WORKERS, StreamId::MIN).count(), 1);
+        for consumer in 0..WORKERS {
+            list.remove_consumer(consumer);
+        }
+        assert_eq!(list.memory(), 0);
     }
 }
