@@ -322,6 +322,7 @@ impl Trim {
 
         let count = stream.trim(self.threshold, self.accuracy);
         ids.truncate(usize::try_from(count).unwrap_or(usize::MAX));
+        ids.retain(|id| *id >= stream.groups_mut().progress().first_pending);
         ids.iter().for_each(|id| removed.forget(stream, *id));
         count
     }
@@ -329,16 +330,16 @@ impl Trim {
     /// Trims with ACKED: removes only entries that no group needs. If an old entry must stay, a newer entry may be
     /// removed instead, so that the stream still reaches its MAXLEN.
     fn remove_free(&self, stream: &mut Stream) -> Trimmed {
-        let groups = stream.groups();
         let surplus = self.surplus(stream);
-        // Keep all entries that some group has not read yet: stop at the last id that every group has read.
-        let last = self.last_candidate().min(groups.read_by_all());
         let mut free = Vec::new();
         let (mut seen, mut free_at_start) = (0, 0);
         if surplus > 0 {
+            let progress = stream.groups_mut().progress();
+            // Keep all entries that some group has not read yet: stop at the last id that every group has read.
+            let last = self.last_candidate().min(progress.read_by_all);
             stream.visit(StreamId::MIN, last, |entry| {
                 seen += 1;
-                if !groups.need(entry.id) {
+                if entry.id < progress.first_pending || !stream.groups().need(entry.id) {
                     free.push(entry.id);
                 }
                 if free.len() == seen && entry.id < StreamId::MAX {

@@ -12,12 +12,24 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default)]
 pub struct Groups {
     by_name: BTreeMap<Box<[u8]>, Group>,
+    /// The result of [`Self::progress`], until a group may have changed.
+    progress: Option<Progress>,
+}
+
+/// How far all groups of a stream have come.
+#[derive(Clone, Copy, Debug)]
+pub struct Progress {
+    /// See [`Groups::read_by_all`].
+    pub read_by_all: StreamId,
+    /// No lower id is pending in any group.
+    pub first_pending: StreamId,
 }
 
 impl Groups {
     pub(super) const fn new() -> Self {
         Self {
             by_name: BTreeMap::new(),
+            progress: None,
         }
     }
 
@@ -41,6 +53,7 @@ impl Groups {
 
     /// The group `name`, to change it.
     pub fn get_mut(&mut self, name: &[u8]) -> Option<&mut Group> {
+        self.progress = None;
         self.by_name.get_mut(name)
     }
 
@@ -53,6 +66,7 @@ impl Groups {
     pub fn insert(&mut self, name: &[u8], group: Group) -> bool {
         let is_free = !self.by_name.contains_key(name);
         if is_free {
+            self.progress = None;
             self.by_name.insert(name.into(), group);
         }
         is_free
@@ -60,6 +74,7 @@ impl Groups {
 
     /// Removes a group. Returns whether there was one.
     pub fn remove(&mut self, name: &[u8]) -> bool {
+        self.progress = None;
         self.by_name.remove(name).is_some()
     }
 
@@ -77,8 +92,24 @@ impl Groups {
         read.min().unwrap_or(StreamId::MAX)
     }
 
+    /// How far all groups have come. It is remembered, so that an XADD that trims does not visit each group.
+    pub fn progress(&mut self) -> Progress {
+        let progress = self.progress.unwrap_or_else(|| {
+            let firsts = self
+                .by_name
+                .values()
+                .filter_map(|group| group.pending.first());
+            Progress {
+                read_by_all: self.read_by_all(),
+                first_pending: firsts.min().unwrap_or(StreamId::MAX),
+            }
+        });
+        *self.progress.insert(progress)
+    }
+
     /// Acknowledges `id` in all groups. Returns the names of the groups in which it was pending.
     pub fn forget(&mut self, id: StreamId) -> Vec<&[u8]> {
+        self.progress = None;
         let groups = self.by_name.iter_mut();
         let pending = groups.filter(|(_, group)| group.pending.get(id).is_some());
         let forgotten = pending.map(|(name, group)| {

@@ -23,7 +23,7 @@ mod snapshot;
 mod tests;
 
 pub use frozen::{FrozenEntries, KnownIds, Selection};
-pub use groups::{Consumer, Group, Groups, is_release};
+pub use groups::{Consumer, Group, Groups, Progress, is_release};
 pub use id::{IdText, StreamId};
 pub use node::{Entry, Limits};
 pub use pending::{DELIVERIES_MAX, Delivery, Pending, PendingList};

@@ -374,6 +374,29 @@ impl PendingModel {
 }
 
 #[test]
+fn the_progress_of_all_groups_follows_each_change() {
+    let id = |ms| StreamId { ms, seq: 0 };
+    let mut stream = Stream::default();
+    let groups = stream.groups_mut();
+    groups.insert(b"fast", Group::new(id(9), None));
+    assert_eq!(groups.progress().read_by_all, id(9));
+    groups.insert(b"slow", Group::new(id(5), None));
+    assert_eq!(groups.progress().read_by_all, id(5));
+    groups.remove(b"slow");
+    assert_eq!(groups.progress().read_by_all, id(9));
+
+    let released = Delivery {
+        consumer: None,
+        time_us: 0,
+        count: 1,
+    };
+    groups.get_mut(b"fast").unwrap().deliver(id(3), released);
+    assert_eq!(groups.progress().first_pending, id(3));
+    groups.forget(id(3));
+    assert_eq!(groups.progress().first_pending, StreamId::MAX);
+}
+
+#[test]
 fn streams_are_small() {
     let mut stream = Stream::default();
     let argv = [b"temperature", &b"21.5"[..]];
