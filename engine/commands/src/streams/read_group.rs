@@ -215,7 +215,7 @@ impl Reader<'_> {
     ) -> Result<bool, CmdError> {
         let wanted = Wanted::parse(arg)?;
         let mut is_in_reply = false;
-        self.update_group(ctx, key, |reader, stream, consumer, reply| {
+        self.update_group(ctx, key, wanted, |reader, stream, consumer, reply| {
             let mut reading = Reading {
                 is_history: wanted != Wanted::New,
                 ..Reading::default()
@@ -240,21 +240,28 @@ impl Reader<'_> {
         Ok(is_in_reply)
     }
 
-    /// Creates the consumer if it is new, calls `read` with its number, and records what it has read.
+    /// Creates the consumer if it is new, calls `read` with its number unless there is nothing to read, and records the result.
     fn update_group(
         &mut self,
         ctx: &mut Ctx<'_>,
         key: &Key<'_>,
+        wanted: Wanted,
         read: impl FnOnce(&Self, &mut Stream, u32, &mut Reply<'_>) -> Reading,
     ) -> Outcome {
         let entry = ctx.keyspace.db(ctx.db).edit(key);
         let mut entry = entry.ok_or_else(|| self.no_group(key))?;
         let stream = stream_mut(&mut entry)?;
+        let last_id = stream.last_id();
         let group = stream.group_mut(self.group);
         let group = group.ok_or_else(|| self.no_group(key))?;
 
         let (consumer, is_new) = group.add_consumer(self.consumer, self.now.unix_ms());
         group.consumer_mut(consumer).seen_ms = self.now.unix_ms();
+        // A worker that polls mostly finds nothing.
+        let wants_only_new = wanted == Wanted::New && self.min_idle_ms.is_none();
+        if wants_only_new && !is_new && group.last_delivered >= last_id {
+            return Ok(());
+        }
         let reading = read(self, stream, consumer, &mut ctx.reply);
 
         let mut last = StreamId::MIN;

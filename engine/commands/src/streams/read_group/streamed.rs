@@ -198,7 +198,7 @@ pub(super) fn read(
         };
         let reading = reading.map_err(|error| unreadable(name, &error))?;
         left -= reading.written;
-        readings.push((name, reading));
+        readings.push((name, Wanted::parse(id)?, reading));
     }
     if reply.is_empty() {
         return Ok(Replied::No);
@@ -206,9 +206,9 @@ pub(super) fn read(
 
     // `send` is the last step that can fail, so the groups change only after it.
     reply.send(ctx)?;
-    for (name, reading) in readings {
+    for (name, wanted, reading) in readings {
         let key = ctx.key(name);
-        reader.update_group(ctx, &key, |_, _, _, _| reading)?;
+        reader.update_group(ctx, &key, wanted, |_, _, _, _| reading)?;
     }
     Ok(Replied::Yes)
 }

@@ -33,8 +33,12 @@ impl Stream {
     ) {
         for (_, node) in self.nodes_between(from, to).rev() {
             let node = node.readable();
-            let inside = node.entries().take_while(|entry| entry.id <= to);
-            let inside: Vec<_> = inside.filter(|entry| entry.id >= from).collect();
+            let mut inside = Vec::with_capacity(usize::try_from(node.len()).unwrap_or(0));
+            for entry in node.entries().take_while(|entry| entry.id <= to) {
+                if entry.id >= from {
+                    inside.push(entry);
+                }
+            }
             if !inside.into_iter().rev().all(&mut visit) {
                 return;
             }

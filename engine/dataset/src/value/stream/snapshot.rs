@@ -106,6 +106,7 @@ fn write_listpack(node: &Node, out: &mut Vec<u8>) {
     listpack::set_count(out, count);
 }
 
+#[inline(always)]
 fn push_item(out: &mut Vec<u8>, item: Item<'_>) {
     match item {
         // The flags, the sequence number and the element count of most entries.
