@@ -101,6 +101,21 @@ fn loaded_hashes_are_as_small_as_written_ones(setup: &Setup) -> Result<()> {
     expect_shared_sessions(&mut client)
 }
 
+fn a_hash_with_many_ttls_keeps_its_encoding_when_it_is_copied_or_loaded(
+    setup: &Setup,
+) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    for field in 0..100 {
+        client.expect(&format!("HSETEX hash EX 9000 FIELDS 1 {field} v"), ":1\r\n")?;
+    }
+    client.expect("COPY hash copy", ":1\r\n")?;
+    client.expect("OBJECT ENCODING copy", "$10\r\nlistpackex\r\n")?;
+    client.expect("DEBUG RELOAD", "+OK\r\n")?;
+    client.expect("OBJECT ENCODING hash", "$10\r\nlistpackex\r\n")?;
+    client.expect("HLEN hash", ":100\r\n")
+}
+
 fn hashes_take_their_field_names_to_other_databases(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let mut client = server.client()?;
@@ -187,6 +202,7 @@ fn commands_see_the_names_of_a_template(setup: &Setup) -> Result<()> {
 
 one_poller!(
     loaded_hashes_are_as_small_as_written_ones,
+    a_hash_with_many_ttls_keeps_its_encoding_when_it_is_copied_or_loaded,
     hashes_take_their_field_names_to_other_databases,
     a_snapshot_in_slices_keeps_the_names_of_changed_and_flushed_hashes,
     cold_hashes_do_not_depend_on_their_template,

@@ -63,7 +63,7 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
     }
 
     let mut changed = ChangedElements::default();
-    let mut answers = Vec::new();
+    let mut answers = Vec::with_capacity(elements.len());
     if ctx.keyspace.is_past(expire_time) {
         changed.removed = remove_where(ctx, &key, elements, |entry, element| {
             let old = expire_time_of(entry, element);

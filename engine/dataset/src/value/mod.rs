@@ -615,6 +615,7 @@ pub fn encoding_of(entry: EntryRef<'_, Value>) -> &'static str {
         (Kind::Array, _) => "sliced-array",
         (Kind::List, Body::Object(_)) => "quicklist",
         (Kind::SortedSet, Body::Object(_)) => "skiplist",
+        _ if expiring::replaces_listpack(entry) => "listpackex",
         (Kind::Hash | Kind::Set, Body::Object(_)) => "hashtable",
         _ if expiring::is_listpack(entry) => "listpackex",
         _ if is_expiring_tag(entry.tag()) || hash::is_packed_table(entry) => "hashtable",

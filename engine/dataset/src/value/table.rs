@@ -36,6 +36,8 @@ pub struct Table {
     expire_times: Option<Box<RankTree>>,
     /// `None` unless elements have been in the cold store.
     pages: Option<Box<Pages>>,
+    /// Whether the collection is within the limits of a listpack, and is a table only because it has had many TTLs.
+    pub(crate) replaces_listpack: bool,
 }
 
 impl Table {
@@ -49,6 +51,7 @@ impl Table {
             hasher: hasher.clone(),
             expire_times: None,
             pages: None,
+            replaces_listpack: false,
         })
     }
 

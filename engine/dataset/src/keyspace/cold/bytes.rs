@@ -7,6 +7,7 @@
 use crate::keyspace::Entry;
 use crate::rdb::VerifyChecksum;
 use crate::rdb::dump::{FooterCheck, Restored, dump_exactly, restore};
+use crate::value::expiring::replaces_listpack;
 use crate::value::restore::Limits;
 use crate::value::string::body_of_shared;
 use crate::value::{TAG_MODULE, Value, hash};
@@ -20,6 +21,8 @@ const IN_RECORD: u8 = 1;
 const LONG_STRING: u8 = 2;
 const PAYLOAD: u8 = 3;
 const STREAM: u8 = 4;
+/// The payload of a table that clients see as a listpack.
+const LISTPACK_PAYLOAD: u8 = 5;
 
 /// The check of a payload from [`dump_exactly`].
 pub(super) const NO_CHECKSUM: FooterCheck = FooterCheck {
@@ -58,6 +61,10 @@ pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R
             payload.extend(len.to_le_bytes());
             (STREAM, &payload)
         }
+        Body::Object(_) if replaces_listpack(entry) => {
+            payload = dump_exactly(entry);
+            (LISTPACK_PAYLOAD, &payload)
+        }
         Body::Bytes(_) | Body::Object(_) => {
             payload = dump_exactly(entry);
             (PAYLOAD, &payload)
@@ -78,6 +85,15 @@ pub(super) fn keeping_large(mut limits: Limits) -> Limits {
     limits.zset.entries = 0;
     limits.set.entries = 0;
     limits.set.ints = 0;
+    limits
+}
+
+/// Changes `limits` so that a hash or set of any size is decoded as a listpack, or as the table that replaces one.
+fn keeping_listpack(mut limits: Limits) -> Limits {
+    limits.hash.entries = usize::MAX;
+    limits.hash.value_bytes = usize::MAX;
+    limits.set.entries = usize::MAX;
+    limits.set.value_bytes = usize::MAX;
     limits
 }
 
@@ -123,6 +139,11 @@ pub(super) fn decode<'b>(stored: &'b [u8], limits: &Limits) -> ColdResult<Decode
         )),
         IN_RECORD => NewBody::Bytes(value),
         LONG_STRING => body_of_shared(Bytes::copy_from_slice(value)),
+        LISTPACK_PAYLOAD => {
+            let restored = restore(value, keeping_listpack(limits.clone()), NO_CHECKSUM);
+            let body = DecodedBody::Restored(restored.map_err(|why| damaged(&why))?);
+            return Ok(Decoded { key, body });
+        }
         PAYLOAD | STREAM => {
             let (payload, packed) = match form {
                 STREAM => split_stream(value).ok_or_else(too_short)?,

@@ -11,6 +11,10 @@ use dovetail_memory::listpack::{self, EMPTY, Encoded, Finder, Listpack};
 use dovetail_memory::{Body, EntryMut, EntryRef};
 use std::cell::Cell;
 
+/// A collection with more TTLs than this leaves its record. With 100 of them, a write takes three times as long there as in
+/// a table, and with 500 five times.
+pub(super) const RECORD_TTLS_MAX: usize = 32;
+
 /// Says what happens to the expire time of a field or member when a write sets its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeptExpireTime {
@@ -67,7 +71,10 @@ impl Small {
         }
 
         let packed = Packed::new(bytes);
-        let mut small = Self::of_listpack(tag, packed.pack.as_bytes().to_vec());
+        // Leave room for the expire times, which `into_record` appends again.
+        let mut pack = Vec::with_capacity(bytes.len());
+        pack.extend_from_slice(packed.pack.as_bytes());
+        let mut small = Self::of_listpack(tag, pack);
         small.expire_times = packed.expire_times().collect();
         if let Some(seed) = packed.table_seed {
             small.mark_as_table(seed);
@@ -89,12 +96,17 @@ impl Small {
             return None;
         }
 
-        let mut small = Self::new(kind);
+        let mut small = Self::with_elements_of(kind, table);
         small.mark_as_table(table.seed());
+        Some(small)
+    }
+
+    fn with_elements_of(kind: Kind, table: &Table) -> Self {
+        let mut small = Self::new(kind);
         for (element, value) in table.iter() {
             small.push(element, value);
         }
-        Some(small)
+        small
     }
 
     /// Appends an element that the collection lacks.
@@ -217,6 +229,16 @@ impl Small {
         table
     }
 
+    /// The hash table for a collection with more than [`RECORD_TTLS_MAX`] TTLs. `None` for other collections.
+    pub(super) fn table_for_many_ttls(&self, kind: Kind, limits: &Limits) -> Option<Box<Table>> {
+        if self.expire_times.len() <= RECORD_TTLS_MAX {
+            return None;
+        }
+        let mut table = self.to_table(kind, &limits.hasher);
+        table.replaces_listpack = self.encoding == Encoding::Listpack;
+        Some(table)
+    }
+
     /// The hash table for a packed table that has no TTLs and cannot stay in its record without them. `None` for other
     /// collections.
     pub(super) fn unpacked(&self, kind: Kind) -> Option<Box<Table>> {
@@ -242,6 +264,18 @@ impl Small {
         }
         (tag_for(kind, has_ttls), self.pack)
     }
+}
+
+/// Sets the value of an element of `table`, or adds it. Returns whether it is new.
+pub(super) fn set_in_table(
+    table: &mut Table,
+    element: &[u8],
+    value: &[u8],
+    limits: &Limits,
+) -> bool {
+    let is_new = table.insert(element, value);
+    table.replaces_listpack &= limits.allows(table.len(), element.len().max(value.len()));
+    is_new
 }
 
 /// Changes one collection; see [`edit`]. Expired elements count as missing.
@@ -318,10 +352,7 @@ impl<'e, 's> Editor<'e, 's> {
     fn stored(&self, element: &[u8]) -> Option<Option<u64>> {
         match &self.small {
             Some(small) => Some(small.expire_time(small.find(element)?.0)),
-            _ => {
-                let table = self.table();
-                table.contains(element).then(|| table.expire_time(element))
-            }
+            _ => self.table().stored_expire_time(element),
         }
     }
 
@@ -368,7 +399,7 @@ impl<'e, 's> Editor<'e, 's> {
             self.make_large(limits);
         }
         if self.small.is_none() {
-            self.table_mut().insert(element, value);
+            set_in_table(self.table_mut(), element, value, limits);
         }
         self.is_changed = true;
 
@@ -388,7 +419,11 @@ impl<'e, 's> Editor<'e, 's> {
         if matches!(&self.small, Some(small) if small.len() > ELEMENTS_MAX) {
             self.make_large(limits);
         }
-        if expire_time.is_some() && self.small.is_none() && !self.table().has_ttls() {
+        if expire_time.is_some()
+            && self.small.is_none()
+            && !self.table().has_ttls()
+            && !self.table().replaces_listpack
+        {
             self.small = Small::of_table(self.kind, self.table(), limits);
         }
         if let Some(small) = &mut self.small
@@ -397,6 +432,12 @@ impl<'e, 's> Editor<'e, 's> {
             small.mark_as_table(limits.hasher.seed());
         }
         self.write_expire_time(element, expire_time);
+
+        if let Some(small) = &self.small
+            && let Some(table) = small.table_for_many_ttls(self.kind, limits)
+        {
+            self.store_table(table);
+        }
     }
 
     fn write_expire_time(&mut self, element: &[u8], expire_time: Option<u64>) {
@@ -456,19 +497,44 @@ impl<'e, 's> Editor<'e, 's> {
 
     /// Stores the collection in its record as a hash table, if it is a listpack.
     fn make_large(&mut self, limits: &Limits) {
-        if let Some(small) = self.small.take() {
-            let value = Value::of_table(self.kind, small.to_table(self.kind, &limits.hasher));
-            self.entry.set(self.entry.tag(), value.into_body());
-            self.is_changed = true;
+        if let Some(small) = &self.small {
+            self.store_table(small.to_table(self.kind, &limits.hasher));
+        }
+    }
+
+    fn store_table(&mut self, table: Box<Table>) {
+        let value = Value::of_table(self.kind, table);
+        let tag = match self.entry.tag() {
+            tag if is_expiring_tag(tag) => tag,
+            _ => tag_without_ttls(self.kind),
+        };
+        self.entry.set(tag, value.into_body());
+        self.small = None;
+        self.is_changed = true;
+    }
+
+    /// Converts a table without TTLs back to the listpack that it replaces, if any. With cold pages, it stays a table.
+    fn restore_listpack(&mut self) {
+        if self.small.is_none()
+            && std::mem::take(&mut self.table_mut().replaces_listpack)
+            && self
+                .table()
+                .bytes_if_whole()
+                .is_some_and(|bytes| bytes <= PACK_BYTES_MAX)
+        {
+            self.small = Some(Small::with_elements_of(self.kind, self.table()));
         }
     }
 
     /// Writes a listpack back to its record, and updates the record's tag and the store's expiry index.
-    fn write_back(self) {
+    fn write_back(mut self) {
         let has_ttls = match &self.small {
             Some(small) => !small.expire_times.is_empty(),
             None => self.table().has_ttls(),
         };
+        if !has_ttls {
+            self.restore_listpack();
+        }
         let tag = match self.entry.tag() {
             // Keep the old tag: its lowest bit belongs to the store's index of element expire times.
             old if has_ttls && is_expiring_tag(old) => old,

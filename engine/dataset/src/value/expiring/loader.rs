@@ -1,6 +1,6 @@
 //! Builds a collection with TTLs from untrusted data, such as a snapshot.
 
-use super::editor::Small;
+use super::editor::{Small, set_in_table};
 use super::{EXPIRE_TIME_MAX, tag_for, tag_without_ttls};
 use crate::value::hash::Limits;
 use crate::value::restore::{BuiltValue, InvalidValue};
@@ -59,13 +59,16 @@ impl ElementLoader {
             }
             if small.set(element, value, limits) {
                 small.set_expire_time(small.len() - 1, expire_time);
+                if let Some(table) = small.table_for_many_ttls(self.kind, limits) {
+                    self.encoding = HashEncoding::Large(table);
+                }
                 return Ok(());
             }
             self.encoding = HashEncoding::Large(small.to_table(self.kind, &limits.hasher));
         }
 
         if let HashEncoding::Large(table) = &mut self.encoding {
-            if !table.insert(element, value) {
+            if !set_in_table(table, element, value, limits) {
                 return Err(InvalidValue::Duplicate);
             }
             if expire_time.is_some() {

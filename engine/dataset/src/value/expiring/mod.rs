@@ -4,6 +4,9 @@
 //! its listpack (`packed`), and so does a hash table of a few kilobytes. A larger one gets a tree of the elements with a
 //! TTL, ordered by time ([`super::table`]). A collection without TTLs has neither.
 //!
+//! Each command reads all expire times in a record, so a collection with many of them becomes a table at any size. Clients
+//! still see the encoding `listpackex` ([`replaces_listpack`]), and the listpack comes back when the last TTL is gone.
+//!
 //! An expired element stays stored until the keyspace removes it ([`take_due`]), or until the primary deletes it.
 //! Meanwhile [`LiveView`] hides it; `HashRef` and `SetRef` use that view for all reads. If all elements have
 //! expired, the key itself counts as missing ([`is_hollow`]). All changes go through [`Editor`].
@@ -117,6 +120,14 @@ impl<'a> Source<'a> {
         }
     }
 
+    /// The expire time that is cheapest to read.
+    fn any_expire_time(self) -> Option<u64> {
+        match self {
+            Self::Packed(bytes, _) => Packed::new(bytes).expire_times().next().map(|(_, at)| at),
+            Self::Table(table) => table.expire_time_at(0),
+        }
+    }
+
     fn earliest(self) -> Option<u64> {
         match self {
             Self::Packed(bytes, _) => Packed::new(bytes).earliest(),
@@ -169,7 +180,12 @@ pub(super) fn shown(entry: EntryRef<'_, Value>, kind: Kind) -> Option<HashRef<'_
     })
 }
 
-/// Whether clients and snapshots see the collection with TTLs in `entry` as a listpack, and not as a hash table.
+/// Whether `entry` holds a table with TTLs that clients see as a listpack.
+pub(crate) fn replaces_listpack(entry: EntryRef<'_, Value>) -> bool {
+    matches!(Source::of(entry), Some(Source::Table(table)) if table.replaces_listpack)
+}
+
+/// Whether snapshots encode the collection with TTLs in `entry` as a listpack, and not as a hash table.
 pub(crate) fn is_listpack(entry: EntryRef<'_, Value>) -> bool {
     match Source::of(entry) {
         Some(Source::Packed(bytes, _)) => Packed::new(bytes).table_seed.is_none(),
@@ -247,6 +263,10 @@ fn next_expire_time(
     element: &[u8],
 ) -> Option<Option<u64>> {
     if let Some(source) = Source::of(entry) {
+        if let Source::Table(table) = source {
+            let stored = table.stored_expire_time(element);
+            return stored.filter(|time| time.is_none_or(|at| at > entry.now_ms()));
+        }
         let view = LiveView::new(source, entry.now_ms());
         return Some(view.look_up_next(finder, element)?.1);
     }
@@ -316,7 +336,8 @@ fn has_only_expired(entry: EntryRef<'_, Value>) -> bool {
     }
     Source::of(entry).is_some_and(|source| {
         let now_ms = entry.now_ms();
-        source.earliest().is_some_and(|at| at <= now_ms)
+        // Each lookup of the key comes here, and any one element that lives settles it.
+        source.any_expire_time().is_some_and(|at| at <= now_ms)
             && source.due_len(now_ms) == source.stored_len()
     })
 }

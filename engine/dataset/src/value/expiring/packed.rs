@@ -67,7 +67,7 @@ impl<'a> Packed<'a> {
 
     /// The index and the expire time of each element that has a TTL.
     pub(super) fn expire_times(self) -> impl Iterator<Item = (usize, u64)> + Clone + use<'a> {
-        self.words.iter().map(read_word)
+        self.words.iter().map(|word| read_word(*word))
     }
 
     pub(super) fn earliest(self) -> Option<u64> {
@@ -77,14 +77,15 @@ impl<'a> Packed<'a> {
     pub(super) fn expire_time(self, index: usize) -> Option<u64> {
         let position = self
             .words
-            .binary_search_by_key(&index, |word| read_word(word).0);
-        Some(read_word(&self.words[position.ok()?]).1)
+            .binary_search_by_key(&index, |word| read_word(*word).0);
+        Some(read_word(self.words[position.ok()?]).1)
     }
 }
 
 /// The index of an element, and its expire time.
-fn read_word(word: &[u8; WORD_BYTES]) -> (usize, u64) {
-    let word = u64::from_le_bytes(*word);
+#[inline]
+fn read_word(word: [u8; WORD_BYTES]) -> (usize, u64) {
+    let word = u64::from_le_bytes(word);
     let index = usize::try_from(word & ((1 << INDEX_BITS) - 1));
     (index.unwrap_or(0), word >> INDEX_BITS)
 }

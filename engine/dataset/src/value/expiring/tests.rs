@@ -1,5 +1,6 @@
 //! Compares collections with TTLs in both encodings with a plain map, while time passes.
 
+use super::editor::RECORD_TTLS_MAX;
 use super::{Expired, KeptExpireTime, each, earliest, edit, expire_time_of, hidden_len, is_hollow};
 use crate::value::hash::{self, HashRef, Limits};
 use crate::value::set::{self, SetRef};
@@ -266,6 +267,35 @@ fn a_table_with_many_fields_leaves_its_record_with_its_last_ttl() {
     rig.run(Step::ExpireTime(b"a".to_vec(), None));
     assert!(!is_in_record(&rig));
     rig.check();
+}
+
+#[test]
+fn many_ttls_make_a_table_that_has_the_encodings_of_a_listpack() {
+    let form = |rig: &Rig| {
+        rig.check();
+        let entry = rig.store.find(1, b"k").unwrap();
+        (encoding_of(entry), object_in_memory(entry).is_none())
+    };
+    let names = || (0..=RECORD_TTLS_MAX).map(|number| number.to_string().into_bytes());
+    for (name, value_bytes, with_ttls, without_ttls) in [
+        (b"0", 1, "listpackex", ("listpack", true)),
+        (b"0", 100, "hashtable", ("hashtable", false)),
+        (b"x", 1, "hashtable", ("hashtable", false)),
+    ] {
+        let mut rig = Rig::new(names().count());
+        for (before, name) in names().enumerate() {
+            rig.run(Step::Set(name.clone(), Vec::new(), false));
+            rig.run(Step::ExpireTime(name, Some(50)));
+            assert_eq!(form(&rig), ("listpackex", before < RECORD_TTLS_MAX));
+        }
+
+        rig.run(Step::Set(name.to_vec(), vec![b'v'; value_bytes], true));
+        for name in names() {
+            assert_eq!(form(&rig), (with_ttls, false));
+            rig.run(Step::ExpireTime(name, None));
+        }
+        assert_eq!(form(&rig), without_ttls);
+    }
 }
 
 #[test]

@@ -44,6 +44,12 @@ impl Table {
         score.map(expire_time_of)
     }
 
+    /// The expire time of `element`, even a past one. `None` if there is no such element, `Some(None)` if it has no TTL.
+    pub(in crate::value) fn stored_expire_time(&self, element: &[u8]) -> Option<Option<u64>> {
+        let expire_time = self.expire_time(element);
+        (expire_time.is_some() || self.contains(element)).then_some(expire_time)
+    }
+
     /// Sets or removes the TTL of `element`, which must exist.
     pub(in crate::value) fn set_expire_time(&mut self, element: &[u8], expire_time: Option<u64>) {
         debug_assert!(
