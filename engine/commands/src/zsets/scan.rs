@@ -89,7 +89,10 @@ fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut visit: impl FnMut
         "{len} members have no {wanted} different ones: the search would not end"
     );
 
-    if wanted.saturating_mul(3) > len || matches!(zset, ZsetRef::Small(_)) {
+    if let ZsetRef::Small(pairs) = zset {
+        return pairs.sample_distinct(wanted, &mut || rng.bits(), visit);
+    }
+    if wanted.saturating_mul(3) > len {
         let mut sampler = SelectionSampler::new(wanted, len);
         zset.range(0..len, Direction::Ascending, |member, score| {
             if sampler.selects(&mut || rng.bits()) {

@@ -251,7 +251,12 @@ impl<'a> HashRef<'a> {
         mut visit: impl FnMut(Item<'_>, Item<'_>),
     ) {
         match self {
-            Self::Small(_) | Self::Shared(_) => {
+            Self::Small(pack) => {
+                for at in sampling::distinct_positions(pack, 2, wanted, random) {
+                    visit(pack.item(at), pack.item(pack.next(at)));
+                }
+            }
+            Self::Shared(_) => {
                 let mut sampler = SelectionSampler::new(wanted, self.len());
                 self.for_each(|field, value| {
                     if sampler.selects(random) {

@@ -8,7 +8,7 @@ pub use restore::{SetLoader, set_from_intset};
 
 use super::expiring::{self, KeptExpireTime, LiveView, is_expiring_tag};
 use super::hash::{self, HashRef};
-use super::sampling::{self, Random, SelectionSampler};
+use super::sampling::{self, Random};
 use super::table::Table;
 use super::{
     ElementHasher, Kind, PACK_BYTES_MAX, TAG_SET, TAG_SET_INTSET, Value, canonical, item_of,
@@ -179,14 +179,15 @@ impl<'a> SetRef<'a> {
             Self::Live(view) => {
                 view.sample_distinct(wanted, random, &mut |member, _| visit(member))
             }
-            Self::Ints(_) | Self::Small(_) => {
-                let mut sampler = SelectionSampler::new(wanted, self.len());
-                self.visit(|member| {
-                    if sampler.selects(random) {
-                        visit(member);
-                    }
-                    true
-                });
+            Self::Ints(ints) => {
+                for index in sampling::distinct_indexes(wanted, ints.len(), random) {
+                    visit(Item::Int(ints.get(index)));
+                }
+            }
+            Self::Small(pack) => {
+                for at in sampling::distinct_positions(pack, 1, wanted, random) {
+                    visit(pack.item(at));
+                }
             }
         }
     }

@@ -4,6 +4,7 @@
 //! has no fraction and is in the exact range of a double, else as its shortest decimal text.
 //! Cost: all operations are O(number of members).
 
+use crate::value::sampling::{Random, distinct_positions};
 use crate::value::{item_of, pairs_in, with_text};
 use dovetail_base::double::{DoubleText, integral, parse_written};
 use dovetail_memory::Splice;
@@ -120,6 +121,18 @@ impl<'a> Pairs<'a> {
         let before =
             |(member, score): &(Item<'_>, f64)| with_text(*member, |text| holds(*score, text));
         self.iter().take_while(before).count()
+    }
+
+    /// Visits `wanted` different random members with their scores. All members have the same chance.
+    pub fn sample_distinct(
+        self,
+        wanted: usize,
+        random: Random<'_>,
+        mut visit: impl FnMut(Item<'a>, f64),
+    ) {
+        for at in distinct_positions(self.0, 2, wanted, random) {
+            visit(self.0.item(at), self.score_at(at));
+        }
     }
 
     pub(super) fn iter(self) -> impl Iterator<Item = (Item<'a>, f64)> {
