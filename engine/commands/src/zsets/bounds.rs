@@ -86,7 +86,9 @@ impl ScoreRange {
 
     /// The ranks of the members in the range.
     pub(super) fn ranks(&self, zset: ZsetRef<'_>) -> Range<usize> {
-        between(zset, &self.cuts())
+        let cuts = self.cuts();
+        let start = zset.partition_by_score(&cuts.start);
+        start..zset.partition_by_score(&cuts.end).max(start)
     }
 
     /// Pages in what [`Self::ranks`] needs. Returns whether that is there.

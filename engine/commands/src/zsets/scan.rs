@@ -129,31 +129,36 @@ fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
         let start = reply.position();
         let mut written = 0;
-        // `walk` repeats the closure until COUNT members were seen, and returns the next cursor.
-        let next = options.walk(cursor, 1, |cursor, seen| {
-            zset.scan(cursor, &mut |member, score| {
-                *seen += 1;
-                if !with_text(member, |member| filter.accepts(member)) {
-                    return;
-                }
-                reply_item(reply, member);
-                written += 1;
-                if !options.names_only {
-                    // As in Redis, the scores of a large sorted set have 17 digits (`%.17g`).
-                    let text = match zset {
-                        ZsetRef::Small(_) => DoubleText::of(score),
-                        ZsetRef::Large(_) => DoubleText::long(score),
-                    };
-                    reply.bulk(text.as_bytes());
-                    written += 1;
-                }
-            })
-        });
+        // Returns whether the score must follow.
+        let mut write_if_matching = |reply: &mut Reply<'_>, member: Item<'_>| {
+            if !with_text(member, |member| filter.accepts(member)) {
+                return false;
+            }
+            reply_item(reply, member);
+            written += if options.names_only { 1 } else { 2 };
+            !options.names_only
+        };
 
-        debug_assert!(
-            options.names_only || written % 2 == 0,
-            "a member in the reply has no score"
-        );
+        let next = if let ZsetRef::Small(pairs) = zset {
+            for (member, score) in pairs.texts() {
+                if write_if_matching(reply, member) {
+                    reply_item(reply, score);
+                }
+            }
+            0
+        } else {
+            // `walk` repeats the closure until COUNT members were seen, and returns the next cursor.
+            options.walk(cursor, 1, |cursor, seen| {
+                zset.scan(cursor, &mut |member, score| {
+                    *seen += 1;
+                    if write_if_matching(reply, member) {
+                        // As in Redis, the scores of a large sorted set have 17 digits (`%.17g`).
+                        reply.bulk(DoubleText::long(score).as_bytes());
+                    }
+                })
+            })
+        };
+
         // Fails if matching the pattern has exceeded the command's work budget.
         filter.finish()?;
         reply_scan(reply, start, next, written);

@@ -113,6 +113,15 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
+    /// Like [`Self::partition_point`], and faster, if `holds` ignores the member.
+    #[must_use]
+    pub fn partition_by_score(self, holds: &dyn Fn(f64, &[u8]) -> bool) -> usize {
+        match self {
+            Self::Small(pairs) => pairs.search(|(_, score)| holds(score, &[])).0,
+            Self::Large(zset) => zset.ranked.partition_point(holds),
+        }
+    }
+
     /// The member with rank `rank`, and its score.
     #[must_use]
     pub fn at(self, rank: usize) -> Option<(Item<'a>, f64)> {

@@ -2,7 +2,8 @@
 //!
 //! Invariants: 1. Members are sorted by score, then by their bytes. 2. A score is stored as an integer if it
 //! has no fraction and is in the exact range of a double, else as its shortest decimal text.
-//! Cost: all operations are O(number of members).
+//! Cost: all operations are O(number of members). Parsing a fractional score costs as much as skipping ten members, so
+//! searches read few scores.
 
 use crate::value::sampling::{Random, distinct_positions};
 use crate::value::{item_of, pairs_in, with_text};
@@ -11,6 +12,9 @@ use dovetail_memory::Splice;
 use dovetail_memory::listpack::{self, Encoded, Finder, Item, Listpack};
 use std::cmp::Ordering;
 use std::ops::Range;
+
+/// A search by score first reads only one of this many members.
+const STRIDE: usize = 8;
 
 /// A read-only view of a small sorted set. Its methods address members by their byte offset in the listpack.
 #[derive(Clone, Copy, Debug)]
@@ -123,6 +127,35 @@ impl<'a> Pairs<'a> {
         self.iter().take_while(before).count()
     }
 
+    /// The rank and the position of the first member for which `is_before` is false. It must be false for all later ones.
+    #[inline]
+    pub(super) fn search(self, is_before: impl Fn((Item<'a>, f64)) -> bool) -> (usize, usize) {
+        // Members are often added in ascending order, and ranges often end at infinity.
+        let (len, end) = (self.len(), self.0.end());
+        if len == 0 || is_before(self.pair_before(end).0) {
+            return (len, end);
+        }
+
+        let (mut rank, mut at) = (0, self.0.begin());
+        for stride in [STRIDE, 1] {
+            while rank + stride < len {
+                let last = (1..stride).fold(at, |at, _| self.0.next(self.0.next(at)));
+                let (pair, next) = self.pair(last);
+                if !is_before(pair) {
+                    break;
+                }
+                (rank, at) = (rank + stride, next);
+            }
+        }
+        (rank, at)
+    }
+
+    /// All members with the texts of their scores.
+    pub fn texts(self) -> impl Iterator<Item = (Item<'a>, Item<'a>)> {
+        let mut items = self.0.iter();
+        std::iter::from_fn(move || Some((items.next()?, items.next()?)))
+    }
+
     /// Visits `wanted` different random members with their scores. All members have the same chance.
     pub fn sample_distinct(
         self,
@@ -167,19 +200,7 @@ impl<'a> Pairs<'a> {
 
     /// The position at which a member with this score belongs.
     fn insert_position(self, score: f64, member: &[u8]) -> usize {
-        let mut at = self.0.begin();
-        let end = self.0.end();
-        // Shortcut for members that are added in ascending order.
-        if at < end && compare(self.pair_before(end).0, score, member) == Ordering::Less {
-            return end;
-        }
-        while at < end {
-            let (pair, next) = self.pair(at);
-            if compare(pair, score, member) == Ordering::Greater {
-                break;
-            }
-            at = next;
-        }
+        let (_, at) = self.search(|held| compare(held, score, member).is_lt());
         at
     }
 
