@@ -271,6 +271,29 @@ impl OwnedSet {
         self.add(member, limits)
     }
 
+    /// Like [`Self::add`], for a set that has got all its members with this `filter`.
+    fn add_filtered(&mut self, member: Item<'_>, filter: &mut Filter, limits: &Limits) -> bool {
+        if matches!(self, Self::Large(_)) {
+            return self.add(member, limits);
+        }
+
+        let member = canonical(member);
+        if let Self::Small(pack) = self {
+            let is_surely_new = filter.insert(member, &limits.hasher);
+            return (is_surely_new && push_to_pack(pack, member, limits))
+                || self.add(member, limits);
+        }
+
+        // An intset needs no filter until it becomes a listpack.
+        let is_new = self.add(member, limits);
+        if let Self::Small(pack) = self {
+            for member in Listpack::new(pack).iter() {
+                filter.insert(member, &limits.hasher);
+            }
+        }
+        is_new
+    }
+
     /// Calls `store` with the tag and the body of the record that stores the set.
     fn store<R>(self, store: impl FnOnce(u8, NewBody<'_, Value>) -> R) -> R {
         debug_assert!(!self.as_ref().is_empty(), "no key holds an empty set");
@@ -344,25 +367,8 @@ impl<'l> SetBuilder<'l> {
 
     /// Adds a member of another set; an integer may be given as `Item::Int` or as text. Returns whether it is new.
     pub fn add_item(&mut self, member: Item<'_>) -> bool {
-        if matches!(self.owned, OwnedSet::Large(_)) {
-            return self.owned.add(member, self.limits);
-        }
-
-        let member = canonical(member);
-        if let OwnedSet::Small(pack) = &mut self.owned {
-            let is_surely_new = self.filter.insert(member, &self.limits.hasher);
-            return (is_surely_new && push_to_pack(pack, member, self.limits))
-                || self.owned.add(member, self.limits);
-        }
-
-        // An intset needs no filter until it becomes a listpack.
-        let is_new = self.owned.add(member, self.limits);
-        if let OwnedSet::Small(pack) = &self.owned {
-            for member in Listpack::new(pack).iter() {
-                self.filter.insert(member, &self.limits.hasher);
-            }
-        }
-        is_new
+        self.owned
+            .add_filtered(member, &mut self.filter, self.limits)
     }
 
     /// Removes `member` if it exists. It comes from another set, so an integer may be given as `Item::Int` or as

@@ -1,6 +1,6 @@
 //! Builds sets from untrusted data, such as a snapshot.
 
-use super::{Limits, OwnedSet, SetRef};
+use super::{Filter, Limits, OwnedSet, SetRef};
 use crate::value::restore::{BuiltValue, InvalidValue, ensure_unique};
 use crate::value::table::Table;
 use crate::value::{Item, TAG_SET, TAG_SET_INTSET, Value};
@@ -8,13 +8,21 @@ use dovetail_memory::intset::{self, Intset};
 
 /// Builds a set member by member. Unlike [`SetBuilder`](super::SetBuilder), it does not borrow the limits.
 #[derive(Debug)]
-pub struct SetLoader(OwnedSet);
+pub struct SetLoader {
+    owned: OwnedSet,
+    filter: Box<Filter>,
+}
 
 impl SetLoader {
     /// An empty set, in the encoding that fits `expected` members.
     #[must_use]
     pub fn new(expected: usize, limits: &Limits) -> Self {
-        Self(OwnedSet::new(expected, limits))
+        Self::of(OwnedSet::new(expected, limits))
+    }
+
+    fn of(owned: OwnedSet) -> Self {
+        let filter = Box::default();
+        Self { owned, filter }
     }
 
     /// Adds a member.
@@ -23,12 +31,13 @@ impl SetLoader {
     /// When the set already has it.
     #[inline]
     pub fn add(&mut self, member: &[u8], limits: &Limits) -> Result<(), InvalidValue> {
-        ensure_unique(self.0.add(Item::Bytes(member), limits))
+        let member = Item::Bytes(member);
+        ensure_unique(self.owned.add_filtered(member, &mut self.filter, limits))
     }
 
     /// The set so far, if it is a hash table.
     pub(crate) fn table_mut(&mut self) -> Option<&mut Table> {
-        match &mut self.0 {
+        match &mut self.owned {
             OwnedSet::Large(table) => Some(table),
             OwnedSet::Ints(_) | OwnedSet::Small(_) => None,
         }
@@ -39,10 +48,10 @@ impl SetLoader {
     /// # Errors
     /// When the set is empty.
     pub fn finish(self, out: &mut Vec<u8>) -> Result<BuiltValue, InvalidValue> {
-        if self.0.as_ref().is_empty() {
+        if self.owned.as_ref().is_empty() {
             return Err(InvalidValue::Empty);
         }
-        Ok(match self.0 {
+        Ok(match self.owned {
             OwnedSet::Ints(ints) => BuiltValue::in_buffer(TAG_SET_INTSET, &ints, out),
             OwnedSet::Small(pack) => BuiltValue::in_buffer(TAG_SET, &pack, out),
             OwnedSet::Large(table) => BuiltValue::object(TAG_SET, Value::Set(table)),
@@ -69,5 +78,5 @@ pub fn set_from_intset(
     if set.len() <= limits.ints {
         return Ok(BuiltValue::in_buffer(TAG_SET_INTSET, ints, out));
     }
-    SetLoader(OwnedSet::table_of(SetRef::Ints(set), limits)).finish(out)
+    SetLoader::of(OwnedSet::table_of(SetRef::Ints(set), limits)).finish(out)
 }
