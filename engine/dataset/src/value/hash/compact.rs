@@ -124,16 +124,22 @@ fn encoded_items(pack: Listpack<'_>) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Appends a listpack of `items`, which are encoded already, to `out`.
-fn write_encoded<'i>(items: impl Iterator<Item = &'i [u8]>, out: &mut Vec<u8>) {
-    let start = out.len();
-    out.extend_from_slice(&EMPTY);
-    let mut count = 0;
-    for item in items {
-        out.extend_from_slice(item);
-        count += 1;
+/// Appends a listpack of the fields in `pairs` to `names`, and one of their values to `values`.
+fn split_pairs(pairs: Listpack<'_>, names: &mut Vec<u8>, values: &mut Vec<u8>) {
+    let starts = (names.len(), values.len());
+    names.extend_from_slice(&EMPTY);
+    values.extend_from_slice(&EMPTY);
+
+    let mut at = pairs.begin();
+    while at < pairs.end() {
+        let value = pairs.next(at);
+        names.extend_from_slice(&pairs.as_bytes()[at..value]);
+        at = pairs.next(value);
+        values.extend_from_slice(&pairs.as_bytes()[value..at]);
     }
-    listpack::set_count(&mut Tail::of(out, start), count);
+
+    listpack::set_count(&mut Tail::of(names, starts.0), pairs_in(pairs));
+    listpack::set_count(&mut Tail::of(values, starts.1), pairs_in(pairs));
 }
 
 /// Appends a listpack of `texts` to `out`.
@@ -305,14 +311,15 @@ pub(crate) fn write_shared(
 
     out.clear();
     out.reserve(TemplateHead::BYTES + layout.pack.end());
-    write_encoded(encoded_items(layout.pack).step_by(2), out);
-    let Some(template) = templates.intern(Listpack::new(out)) else {
+    out.resize(TemplateHead::BYTES, 0);
+    let mut names = Vec::with_capacity(layout.pack.end());
+    split_pairs(layout.pack, &mut names, out);
+    let Some(template) = templates.intern(Listpack::new(&names)) else {
         return false;
     };
 
-    out.clear();
-    out.extend_from_slice(&head_of(Some(template), layout.encoding).to_bytes());
-    write_encoded(encoded_items(layout.pack).skip(1).step_by(2), out);
+    let head = head_of(Some(template), layout.encoding);
+    out[..TemplateHead::BYTES].copy_from_slice(&head.to_bytes());
     true
 }
 
