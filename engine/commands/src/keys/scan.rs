@@ -8,7 +8,7 @@ use dovetail_command::scan::{NameFilter, ScanCommand, ScanOptions, parse_cursor,
 use dovetail_command::spec::Traits;
 use dovetail_command::{Categories, Ctx, Flags, Outcome, Spec};
 use dovetail_dataset::keyspace::Entry;
-use dovetail_dataset::value::type_name_of;
+use dovetail_dataset::value::{Kind, kind_of, type_name_of};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -67,18 +67,13 @@ fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mark = ctx.reply.buf.mark();
     let start = ctx.reply.position();
     let mut count = 0;
-    let mut cursor = 0;
-    loop {
-        cursor = db.scan(cursor, &mut |entry| {
-            if filter.accepts(entry.key()) && !ctx.keyspace.is_hidden(entry.key()) {
-                ctx.reply.bulk(entry.key());
-                count += 1;
-            }
-        });
-        if cursor == 0 {
-            break;
+    db.each_key(|entry| {
+        let key = entry.key();
+        if filter.accepts(key) && !ctx.keyspace.is_hidden(key) {
+            ctx.reply.bulk(key);
+            count += 1;
         }
-    }
+    });
 
     // If matching has exceeded the command's work budget, take back the partial reply and fail.
     filter
@@ -159,5 +154,8 @@ fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Whether `entry` passes the TYPE filter of SCAN.
 fn is_of_kind(entry: Entry<'_>, kind: Option<&[u8]>) -> bool {
     let Some(kind) = kind else { return true };
-    is(kind, type_name_of(entry).as_str())
+    match kind_of(entry) {
+        Kind::Module => is(kind, type_name_of(entry).as_str()),
+        built_in => is(kind, built_in.name()),
+    }
 }

@@ -82,6 +82,7 @@ fn has_expired(entry: Entry<'_>, now_ms: u64) -> bool {
 }
 
 /// Whether the key of `entry` exists for clients: neither the key nor all its elements have expired.
+#[inline]
 pub(super) fn is_alive(entry: Entry<'_>, now_ms: u64) -> bool {
     !has_expired(entry, now_ms) && !is_hollow(entry)
 }
@@ -714,13 +715,24 @@ impl Db {
     }
 
     /// Performs one step of SCAN; see `Store::scan`. Expired keys are skipped.
-    pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(Entry<'_>)) -> u64 {
+    pub fn scan(&self, cursor: u64, visit: &mut (impl FnMut(Entry<'_>) + ?Sized)) -> u64 {
         let now_ms = self.now_ms();
         self.store.scan(cursor, &mut |entry| {
             if is_alive(entry, now_ms) {
                 visit(entry);
             }
         })
+    }
+
+    /// Visits all keys that have not expired. It is faster than a scan, which reads most buckets several times.
+    pub fn each_key(&self, mut visit: impl FnMut(Entry<'_>)) {
+        let now_ms = self.now_ms();
+        let Ok(()) = self.store.each_in_table_order::<Infallible>(&mut |entry| {
+            if is_alive(entry, now_ms) {
+                visit(entry);
+            }
+            Ok(())
+        });
     }
 
     /// Makes `conn` watch `key`. Returns whether the key exists, or `None` if `conn` already watches it.

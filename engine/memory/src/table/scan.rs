@@ -32,18 +32,19 @@ impl<T> Table<T> {
         &self,
         visit: &mut dyn FnMut(EntryRef<'_, T>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut cursor = 0;
-        let mut result = Ok(());
-        loop {
-            cursor = self.scan(cursor, &mut |entry| {
-                if result.is_ok() {
-                    result = visit(entry);
-                }
+        let mut positions = [SlotPos { bucket: 0, slot: 0 }; SLOTS];
+        for (_, segment) in self.directory.all_segments() {
+            let mut count = 0;
+            segment.each(|pos| {
+                self.prefetch_at(segment, pos);
+                positions[count] = pos;
+                count += 1;
             });
-            if cursor == 0 || result.is_err() {
-                return result;
+            for &pos in &positions[..count] {
+                visit(self.entry_ref(segment, pos))?;
             }
         }
+        Ok(())
     }
 
     /// Calls `visit` for the entries of one home bucket, and returns the cursor for the next call; 0 at the
