@@ -23,7 +23,7 @@ use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_dataset::value::set::SetRef;
 use dovetail_dataset::value::string::StringRef;
-use dovetail_dataset::value::zset::Direction;
+use dovetail_dataset::value::zset::{Direction, ZsetRef};
 use dovetail_dataset::value::{Value, pieces, with_text};
 use dovetail_memory::{Lookup, VacantEntry};
 use dovetail_resp::{Args, Reply};
@@ -286,7 +286,7 @@ fn plan(ctx: &Ctx<'_>, key: &Key<'_>, request: &SortOptions<'_>) -> Option<Plan>
     };
     debug_assert!(request.may_be_external(), "the row has asked for all pages");
 
-    // This is the order of `elements_of` and `order`.
+    // This is the order of `select_by_position`, `elements_of` and `order`.
     let directed = if request.descending {
         Direction::Descending
     } else {
@@ -350,8 +350,7 @@ fn select_in_memory(
     key: &Key<'_>,
     request: &SortOptions<'_>,
 ) -> Result<Vec<Element>, CmdError> {
-    let mut sorted = sorted_elements(ctx, budget, key, request)?;
-    let range = request.range(sorted.len());
+    let (mut sorted, range) = sorted_elements(ctx, budget, key, request)?;
 
     // Charge the lookups of GET, and wait for those values that are on disk. After a wait the
     // command runs again from its start, so the hits and misses of BY must not stay counted.
@@ -368,16 +367,23 @@ fn select_in_memory(
 }
 
 /// Copies the elements of the collection at `key`, and sorts them. A missing key has none.
+/// Returns at least those that LIMIT selects, and their indexes.
 fn sorted_elements(
     ctx: &mut Ctx<'_>,
     budget: &Budget,
     key: &Key<'_>,
     request: &SortOptions<'_>,
-) -> Result<Vec<Element>, CmdError> {
+) -> Result<(Vec<Element>, Range<usize>), CmdError> {
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(key) else {
         notify_key_miss(ctx, key);
-        return Ok(Vec::new());
+        return Ok((Vec::new(), 0..0));
     };
+    if request.keeps_order()
+        && let Some(selected) = select_by_position(entry, request)
+    {
+        let all = 0..selected.len();
+        return Ok((selected, all));
+    }
 
     let elements = elements_of(entry, request, request.orders_sets(ctx))?;
 
@@ -388,7 +394,35 @@ fn sorted_elements(
     let count = elements.len();
     let sorted = order(ctx, budget, elements, request)?;
     debug_assert_eq!(sorted.len(), count, "sorting loses no element");
-    Ok(sorted)
+    Ok((sorted, request.range(count)))
+}
+
+/// Copies the elements that LIMIT selects from a list or sorted set in its own order. `None` for other types.
+fn select_by_position(entry: Entry<'_>, request: &SortOptions<'_>) -> Option<Vec<Element>> {
+    let indexes = |len: usize| {
+        let range = request.range(len);
+        if request.descending {
+            len - range.end..len - range.start
+        } else {
+            range
+        }
+    };
+
+    let mut elements: Vec<Element> = Vec::new();
+    let mut add = |text: &[u8]| elements.push(text.into());
+    if let Some(list) = ListRef::of(entry) {
+        list.range(indexes(list.len()), |item| with_text(item, &mut add));
+    } else {
+        let zset = ZsetRef::of(entry)?;
+        zset.range(indexes(zset.len()), Direction::Ascending, |member, _| {
+            with_text(member, &mut add)
+        });
+    }
+
+    if request.descending {
+        elements.reverse();
+    }
+    Some(elements)
 }
 
 /// Takes from `budget` the steps for making the name of a key from each of `patterns` and `elements`, and for looking it up.
@@ -440,8 +474,8 @@ fn uncount_weight_lookups(ctx: &Ctx<'_>, elements: &[Element], request: &SortOpt
     }
 }
 
-/// Copies the elements of the key in stored order; reversed if SORT skips sorting and DESC is given. With
-/// `orders_sets`, the members of a set are sorted by their bytes first.
+/// Copies the elements of the key in stored order. With `orders_sets`, the members of a set are sorted by their bytes,
+/// and reversed if SORT skips sorting and DESC is given.
 fn elements_of(
     entry: Entry<'_>,
     request: &SortOptions<'_>,
@@ -472,8 +506,7 @@ fn elements_of(
         "the elements to sort"
     );
 
-    let has_order = orders_sets || SetRef::of(entry).is_none();
-    if has_order && request.keeps_order() && request.descending {
+    if orders_sets && request.keeps_order() && request.descending {
         elements.reverse();
     }
     Ok(elements)
