@@ -431,7 +431,7 @@ fn xsetid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         // Redis 7.0 accepts this. Lower the highest deleted id too, as the loader of snapshots does.
         max_deleted_id = max_deleted_id.or(Some(last_id));
     }
-    if stream.last_entry_id().is_some_and(|last| last_id < last) {
+    if last_id < stream.last_id() && stream.last_entry_id().is_some_and(|last| last_id < last) {
         return refuse("ERR The ID specified in XSETID is smaller than the target stream top item");
     }
     if entries_added.is_some_and(|added| added < stream.len()) {
