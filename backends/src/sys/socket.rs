@@ -78,6 +78,8 @@ pub fn listen_tcp_with(
     let fd = open(address.address_family())?;
     sockopt::set_socket_reuseaddr(&fd, true).map_err(failed("setsockopt"))?;
     set_sharing(fd.as_fd(), sharing)?;
+    // A connection inherits this when it arrives, which can be before a poller has the listener.
+    set_nodelay(fd.as_fd())?;
     if addr.is_ipv6() {
         sockopt::set_ipv6_v6only(&fd, true).map_err(failed("setsockopt"))?;
     }
@@ -288,6 +290,14 @@ mod tests {
                 Err(fault) => assert!(crate::sys::would_block(fault), "{fault}"),
             }
         }
+    }
+
+    #[test]
+    fn the_very_first_client_gets_its_replies_without_delay() {
+        let listener = listen_tcp(any_port("127.0.0.1"), 1).unwrap();
+        let address = SocketAddr::try_from(net::getsockname(&listener).unwrap()).unwrap();
+        let _client = std::net::TcpStream::connect(address).unwrap();
+        assert!(sockopt::tcp_nodelay(accepted(&listener).0).unwrap());
     }
 
     #[test]
