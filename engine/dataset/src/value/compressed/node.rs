@@ -7,7 +7,7 @@
 
 use super::saves_enough;
 use dovetail_base::lzf;
-use dovetail_memory::heap_bytes;
+use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::compression::{Compressor, CompressorEntry, Samples, VALUE_BYTES_MAX};
 use dovetail_seam::error::SeamError;
 use std::cell::RefCell;
@@ -89,6 +89,11 @@ pub struct CompressedNode {
 impl CompressedNode {
     pub(crate) const fn codec(&self) -> NodeCodec {
         self.codec
+    }
+
+    /// Shows the heap block to active defrag.
+    pub(crate) fn defragment(&mut self, mover: &mut Mover) {
+        mover.slice(&mut self.bytes);
     }
 
     /// The number of bytes before compression.

@@ -423,8 +423,8 @@ impl Node {
         match &mut self.data {
             Data::Packed(buffer) => mover.vec(&mut buffer.bytes),
             Data::Plain(bytes) => bytes.defragment(mover),
-            Data::Compressed { bytes, .. }
-            | Data::Paged {
+            Data::Compressed { bytes, .. } => bytes.defragment(mover),
+            Data::Paged {
                 bytes: Some(bytes), ..
             } => mover.slice(bytes),
             Data::Paged { bytes: None, .. } => {}

@@ -27,8 +27,8 @@
 use super::StreamId;
 use super::number::{self, push, push_text, take, take_text, text_len};
 use crate::value::{CompressedNode, NodeCodec, item_of};
-use dovetail_memory::{Mover, heap_bytes};
 use dovetail_memory::listpack::{Encoded, Item};
+use dovetail_memory::{Mover, heap_bytes};
 use std::borrow::Cow;
 use std::ops::{Deref, DerefMut, Range};
 
@@ -608,7 +608,13 @@ impl Node {
 
     /// Shows the heap blocks to active defrag.
     pub(super) fn defragment(&mut self, mover: &mut Mover) {
-        mover.slice(&mut self.data);
+        match &mut self.data {
+            Data::Plain(bytes) => mover.slice(bytes),
+            Data::Compressed(node) => {
+                mover.boxed(node);
+                node.defragment(mover);
+            }
+        }
     }
 }
 
