@@ -287,7 +287,7 @@ impl Pageable for Stream {
     /// if that frees none. Returns whether it has freed any.
     fn page_out(&mut self, out: &mut dyn PageWriter) -> bool {
         if self.long_tail().is_some() {
-            self.finish_tail();
+            self.finish_tail(None);
         }
         self.extra().pages.get_or_insert_default();
         let Some((nodes, pages)) = self.nodes_and_pages() else {
