@@ -15,6 +15,11 @@ const BYTES_PER_STEP: u64 = 3;
 /// The budget is asked after this many bytes.
 const UNPAID_MAX: u64 = 4096;
 
+/// Patterns that people write are seldom longer.
+const USUAL_PATTERN_BYTES: usize = 64;
+/// The names of keys, fields and channels are seldom longer.
+const USUAL_TEXT_BYTES: usize = 256;
+
 /// See [`is_costly`].
 const RETRIED_BYTES_MAX: usize = 256;
 /// The reason for refusing a pattern that [`is_costly`].
@@ -137,6 +142,23 @@ pub fn is_pattern(pattern: &[u8]) -> bool {
         .any(|byte| matches!(byte, b'*' | b'?' | b'['))
 }
 
+/// The bytes of `pattern` before its first special character. If case matters, each matching text begins with them.
+#[must_use]
+pub fn literal_prefix(pattern: &[u8]) -> &[u8] {
+    let is_special = |byte: &u8| matches!(byte, b'*' | b'?' | b'[' | b'\\');
+    let len = pattern.iter().position(is_special).unwrap_or(pattern.len());
+    &pattern[..len]
+}
+
+/// The steps to allow for matching a text that is read only once. They suffice for any pattern and text of usual lengths,
+/// although a `*` makes the matcher read the pattern again for each byte of the text.
+#[must_use]
+#[inline]
+pub fn usual_steps(pattern: &[u8], text: &[u8]) -> u64 {
+    let bytes_read = pattern.len().min(USUAL_PATTERN_BYTES) * text.len().min(USUAL_TEXT_BYTES);
+    bytes_read as u64 / BYTES_PER_STEP
+}
+
 /// Whether matching `pattern` may read more than 256 of its bytes for each byte of a text. Such a pattern is refused where it
 /// would be stored, because a notification or an ACL check has no budget and must not be skipped.
 #[must_use]
@@ -159,6 +181,7 @@ pub fn is_costly(pattern: &[u8]) -> bool {
 
 /// Whether the first element of `pattern` matches `byte`, and its length. `pattern` must not be empty or begin
 /// with `*`.
+#[inline]
 fn match_one(pattern: &[u8], byte: u8, fold: CaseFold) -> (bool, usize) {
     debug_assert!(
         !matches!(pattern, [] | [b'*', ..]),

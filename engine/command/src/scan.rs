@@ -5,7 +5,7 @@ use super::{CmdError, Options};
 use crate::budget::{Budget, ELEMENT_BYTES, OverBudget};
 use crate::refuse;
 use dovetail_base::double::after_space;
-use dovetail_base::glob::{CaseFold, matches_within};
+use dovetail_base::glob::{CaseFold, literal_prefix, matches_within, usual_steps};
 use dovetail_base::number::{Digits, parse_u64};
 use dovetail_resp::{Args, Reply};
 use std::cell::Cell;
@@ -35,6 +35,8 @@ pub enum ScanCommand {
 pub struct NameFilter<'a> {
     /// `None` accepts all names.
     pattern: Option<&'a [u8]>,
+    /// All matching names begin with this, which rejects most others without the matcher.
+    prefix: &'a [u8],
     fold: CaseFold,
     budget: &'a Budget,
     refusal: Cell<Option<OverBudget>>,
@@ -43,9 +45,14 @@ pub struct NameFilter<'a> {
 impl<'a> NameFilter<'a> {
     /// A filter that accepts the names which match `pattern`, or all without one.
     #[must_use]
-    pub const fn new(pattern: Option<&'a [u8]>, fold: CaseFold, budget: &'a Budget) -> Self {
+    pub fn new(pattern: Option<&'a [u8]>, fold: CaseFold, budget: &'a Budget) -> Self {
+        let prefix = match (pattern, fold) {
+            (Some(pattern), CaseFold::Sensitive) => literal_prefix(pattern),
+            _ => b"",
+        };
         Self {
             pattern,
+            prefix,
             fold,
             budget,
             refusal: Cell::new(None),
@@ -57,14 +64,15 @@ impl<'a> NameFilter<'a> {
     #[inline]
     pub fn accepts(&self, name: &[u8]) -> bool {
         self.pattern
-            .is_none_or(|pattern| self.matches(pattern, name))
+            .is_none_or(|pattern| name.starts_with(self.prefix) && self.matches(pattern, name))
     }
 
     fn matches(&self, pattern: &[u8], name: &[u8]) -> bool {
         if self.refusal.get().is_some() {
             return false;
         }
-        self.budget.add_input(ELEMENT_BYTES + name.len() as u64);
+        self.budget
+            .add_input(ELEMENT_BYTES + name.len() as u64 + usual_steps(pattern, name));
         let is_match = matches_within(pattern, name, self.fold, self.budget);
         self.refusal.set(is_match.err());
         is_match == Ok(true)
@@ -140,7 +148,7 @@ impl<'a> ScanOptions<'a> {
 
     /// The filter for the MATCH pattern.
     #[must_use]
-    pub const fn filter(&self, budget: &'a Budget) -> NameFilter<'a> {
+    pub fn filter(&self, budget: &'a Budget) -> NameFilter<'a> {
         NameFilter::new(self.pattern, CaseFold::Sensitive, budget)
     }
 

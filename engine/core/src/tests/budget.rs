@@ -88,3 +88,17 @@ fn each_read_of_a_pipeline_a_transaction_or_a_script_has_a_budget_of_its_own() {
     );
     assert_eq!(rig.run(client, &[&script]), refused);
 }
+
+#[test]
+fn a_usual_pattern_may_read_any_number_of_keys() {
+    let (mut rig, client) = rig(100, 0);
+    for number in 0..200 {
+        let request = format!("SET shop:production:cache:views:products:{number}:fragment 1");
+        rig.run(client, &[&request]);
+    }
+    rig.run(client, &["SET Typo 1"]);
+    assert_eq!(
+        rig.run(client, &["KEYS *[^a-z0-9:]*"]),
+        "*1\r\n$4\r\nTypo\r\n"
+    );
+}
