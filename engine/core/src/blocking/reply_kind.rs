@@ -1,6 +1,6 @@
 //! Notes for each reply whether it confirms a write, shows data, or does neither. That decides how long the reply is delayed.
 
-use crate::client::SessionFlags;
+use crate::client::{Session, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{ACCESSES_KEYS, USES_DATA};
 use crate::pubsub::send_own_messages;
@@ -158,7 +158,7 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
 /// replica with such a transaction, so its reply must not be delayed.
 fn queue_shows_nothing(ctx: &ServerCtx<'_>) -> bool {
     let session = ctx.server.clients.session(ctx.conn);
-    if session.is_some_and(|session| !session.transaction().watched().is_empty()) {
+    if session.is_some_and(Session::is_watching) {
         return false;
     }
 

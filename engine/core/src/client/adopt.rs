@@ -37,7 +37,7 @@ pub(crate) fn can_adopt(server: &ServerState, former: &Conn) -> bool {
         && !receives_large_arg
         && !former.closing
         && former.delayed.is_empty()
-        && session.transaction().watched().is_empty()
+        && !session.is_watching()
         && server.acl.find(session.user_name()).is_some()
 }
 

@@ -491,6 +491,11 @@ impl Session {
         self.shown_peer().to_string()
     }
 
+    /// Whether the outcome of the next EXEC depends on a WATCH.
+    pub(crate) fn is_watching(&self) -> bool {
+        self.has(SessionFlags::DIRTY_WATCH) || !self.transaction().watched().is_empty()
+    }
+
     /// The address that [`Self::peer_text`] formats.
     pub(super) fn shown_peer(&self) -> &Endpoint {
         if self.is_unix() {

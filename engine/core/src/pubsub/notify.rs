@@ -1,9 +1,9 @@
 //! Passes keyspace events on to clients, modules, the AOF and the replicas (`signalModifiedKey`, `notifyKeyspaceEvent` in Redis).
 
 use super::deliver::publish_event;
-use crate::client::SessionFlags;
 use crate::ctx::ServerCtx;
 use crate::tracking::{announce_change, announce_replaced};
+use crate::transaction::fail_watch;
 use dovetail_base::DbIndex;
 use dovetail_command::propagation::RemovalCommand;
 use dovetail_dataset::keyspace::{Change, EventClasses, ExpiredElements, KeyEvent};
@@ -17,11 +17,7 @@ pub(crate) fn pass_on_changes(ctx: &mut ServerCtx<'_>) {
     let mut replaced = Vec::new();
     for change in ctx.keyspace.take_changes() {
         match change {
-            Change::Watched(conn) => {
-                if let Some(conn) = ctx.server.clients.get_mut(conn) {
-                    conn.session_mut().set_flags(SessionFlags::DIRTY_WATCH);
-                }
-            }
+            Change::Watched(conn) => fail_watch(ctx, conn),
             Change::Event(event) => {
                 if event.is_removal() {
                     record_removal(ctx, &event);

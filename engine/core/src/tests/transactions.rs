@@ -202,3 +202,17 @@ fn trimming_aborts_watchers_even_if_it_removes_nothing() {
     rig.run(two, &["LTRIM l 0 0"]);
     assert_eq!(attempt(&mut rig, one), FAILED);
 }
+
+#[test]
+fn a_client_whose_watch_has_failed_costs_later_writes_nothing() {
+    let mut rig = Rig::new();
+    let (watcher, writer) = (rig.connect(), rig.connect());
+    rig.run(watcher, &["WATCH a b"]);
+    rig.run(writer, &["SET a 1"]);
+    let info = rig.run(writer, &["INFO clients"]);
+    assert!(info.contains("total_watched_keys:0\r\n"), "{info}");
+
+    let attempt = ["WATCH a", "MULTI", "EXEC"];
+    assert_eq!(rig.run(watcher, &attempt), "+OK\r\n+OK\r\n*-1\r\n");
+    assert_eq!(rig.run(watcher, &attempt), "+OK\r\n+OK\r\n*0\r\n");
+}

@@ -2,13 +2,12 @@
 
 use crate::client::{Clients, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
-use dovetail_base::DbIndex;
+use dovetail_base::{ConnId, DbIndex};
 use dovetail_dataset::keyspace::Watched;
 use dovetail_resp::OwnedArgs;
 
-/// The memory of a watched key in its database, in bytes, besides its name: its entry in the table, and its list of
-/// clients.
-const WATCH_ENTRY_BYTES: usize = 160;
+/// The memory of a watched key in its database, in bytes, besides its name: its entry in the table.
+const WATCH_ENTRY_BYTES: usize = 120;
 
 /// A queued command.
 #[derive(Debug)]
@@ -124,17 +123,32 @@ pub(crate) fn discard_transaction(ctx: &mut ServerCtx<'_>) {
 
 /// Stops watching all keys.
 pub(super) fn unwatch_all(ctx: &mut ServerCtx<'_>) {
-    let session = ctx.session();
-    session.clear_flags(SessionFlags::DIRTY_WATCH);
+    ctx.session().clear_flags(SessionFlags::DIRTY_WATCH);
+    forget_watched_keys(ctx, ctx.conn);
+}
+
+/// Makes the next EXEC of `conn` fail, because a watched key has changed. Further changes make no difference, so the client
+/// stops watching. Otherwise each write to a contended key would visit all clients that have lost already.
+pub(crate) fn fail_watch(ctx: &mut ServerCtx<'_>, conn: ConnId) {
+    if let Some(session) = ctx.server.clients.session_mut(conn) {
+        session.set_flags(SessionFlags::DIRTY_WATCH);
+    }
+    forget_watched_keys(ctx, conn);
+}
+
+fn forget_watched_keys(ctx: &mut ServerCtx<'_>, conn: ConnId) {
+    let Some(session) = ctx.server.clients.session_mut(conn) else {
+        return;
+    };
     let transaction = session.transaction_mut();
     if transaction.watched.is_empty() {
         return;
     }
     transaction.watched_bytes = 0;
     for watched in std::mem::take(&mut transaction.watched) {
-        ctx.keyspace.db(watched.db).unwatch(&watched.key, ctx.conn);
+        ctx.keyspace.db(watched.db).unwatch(&watched.key, conn);
     }
-    ctx.server.clients.update_memory(ctx.conn);
+    ctx.server.clients.update_memory(conn);
 }
 
 /// Asserts that flags and sizes agree with the state of each client.

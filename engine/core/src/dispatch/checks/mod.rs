@@ -43,7 +43,9 @@ use super::request_info::{
     ACCESSES_KEYS, RequestFlags, USES_DATA, commands_of_exec, each_key, effective_flags,
     request_flags, runs_queue, runs_script,
 };
-use crate::client::{Awaited, PauseScope, SessionFlags, Throttle, check_discovery_command};
+use crate::client::{
+    Awaited, PauseScope, Session, SessionFlags, Throttle, check_discovery_command,
+};
 use crate::evict::{Eviction, OUT_OF_MEMORY};
 use crate::persistence::PersistenceRestriction;
 use crate::replication::{
@@ -411,7 +413,7 @@ fn uses_data(
     request: RequestFlags,
 ) -> bool {
     let session = ctx.server.clients.session(ctx.conn);
-    let watches = || session.is_some_and(|session| !session.transaction().watched().is_empty());
+    let watches = || session.is_some_and(Session::is_watching);
     request.any.intersects(USES_DATA) || (runs_queue(ctx, command) && (args.len() > 1 || watches()))
 }
 
