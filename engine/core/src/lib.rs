@@ -31,6 +31,7 @@ mod migrate;
 mod modules;
 mod outbound;
 mod persistence;
+mod prefix_map;
 mod process;
 mod pubsub;
 mod replication;

@@ -36,10 +36,11 @@ pub(super) fn end_shard_subscriptions(server: &mut ServerState) {
     };
 
     let view = bus.view();
-    let names = server.pubsub.names(Topic::Shard).into_iter();
-    let lost = names.filter(|name| !view.is_in_my_shard(slot_of(name)));
-    for name in lost.cloned().collect::<Vec<_>>() {
-        for conn in server.pubsub.subscribers(Topic::Shard, &name).to_vec() {
+    let lost = server
+        .pubsub
+        .names(Topic::Shard, |name| !view.is_in_my_shard(slot_of(name)));
+    for name in lost.into_iter().cloned().collect::<Vec<_>>() {
+        for conn in server.pubsub.subscribers(Topic::Shard, &name) {
             server.as_client(conn, |dispatcher| {
                 unsubscribe(&mut dispatcher.ctx, Topic::Shard, &name);
                 let left = dispatcher.ctx.session().subscriptions().count(Topic::Shard);

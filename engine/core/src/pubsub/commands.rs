@@ -1,11 +1,10 @@
 //! The pub/sub commands: SUBSCRIBE, PUBLISH and the others, for channels, patterns and shard channels.
 
-use super::deliver::{Publication, deliver, deliver_forwarded};
+use super::deliver::{Publication, deliver_forwarded, deliver_matched};
 use super::subscriber;
 use super::subscriptions::Topic;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
 use crate::replication::is_discovery_channel;
-use bytes::Bytes;
 use dovetail_aof::write::command as write_command;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_cluster::message::Published;
@@ -201,11 +200,12 @@ fn send(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
     };
     let mut receivers = 0;
     if !ctx.replays_records() {
-        // Matching the channel against all patterns may exceed the work budget of the request.
+        // Matching the channel against the patterns may exceed the work budget of the request.
         let budget = ctx.budget(args);
-        receivers = ctx.server.pubsub.receivers(topic, args.get(1), &budget)?;
+        let patterns = ctx.server.pubsub.matching(topic, args.get(1), &budget)?;
+        receivers = ctx.server.pubsub.receivers(topic, args.get(1), &patterns);
         if receivers > 0 {
-            deliver(ctx, &publication());
+            deliver_matched(ctx, &publication(), &patterns, None);
         }
     } else if ctx.server.pubsub.clients() > 0 {
         deliver_forwarded(ctx, &publication());
@@ -294,17 +294,10 @@ fn list(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
         return Err(ctx.usage_error(args));
     }
     let pattern = args.try_get(2);
-    let names = ctx.server.pubsub.names(topic);
     let budget = ctx.budget(args);
     let filter = NameFilter::new(pattern, CaseFold::Sensitive, &budget);
-    let found: Vec<&&Bytes> = names.iter().filter(|name| filter.accepts(name)).collect();
+    let found = ctx.server.pubsub.names(topic, |name| filter.accepts(name));
     filter.finish()?;
-    debug_assert!(
-        found
-            .iter()
-            .all(|name| !ctx.server.pubsub.subscribers(topic, name).is_empty()),
-        "a channel without subscribers does not exist"
-    );
     ctx.reply.bulks(found);
     Ok(())
 }
@@ -314,7 +307,7 @@ fn count_subscribers(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> 
     for name in args.iter_from(2) {
         ctx.reply.bulk(name);
         ctx.reply
-            .count(ctx.server.pubsub.subscribers(topic, name).len());
+            .count(ctx.server.pubsub.subscriber_count(topic, name));
     }
     Ok(())
 }

@@ -67,14 +67,11 @@ pub(crate) fn deliver_forwarded(ctx: &mut ServerCtx<'_>, publication: &Publicati
     let (topic, channel) = (publication.topic, &publication.channel);
     budget.add_input((channel.len() + publication.message.len()) as u64);
 
-    match ctx.server.pubsub.receivers(topic, channel, &budget) {
-        Ok(0) => {}
-        Ok(_) => deliver(ctx, publication),
-        Err(_) => {
-            disconnect_pattern_subscribers(ctx);
-            deliver(ctx, publication);
-        }
+    let patterns = ctx.server.pubsub.matching(topic, channel, &budget);
+    if patterns.is_err() {
+        disconnect_pattern_subscribers(ctx);
     }
+    deliver_matched(ctx, publication, &patterns.unwrap_or_default(), None);
 }
 
 #[cold]
@@ -102,6 +99,21 @@ fn deliver_about(
     publication: &Publication,
     about: Option<(DbIndex, &[u8])>,
 ) {
+    let unlimited = Budget::new(Limits::NONE);
+    let patterns = ctx
+        .server
+        .pubsub
+        .matching(publication.topic, &publication.channel, &unlimited);
+    deliver_matched(ctx, publication, &patterns.unwrap_or_default(), about);
+}
+
+/// Delivers a message to the subscribers of its channel and of `patterns`, which match the channel.
+pub(super) fn deliver_matched(
+    ctx: &mut ServerCtx<'_>,
+    publication: &Publication,
+    patterns: &[Bytes],
+    about: Option<(DbIndex, &[u8])>,
+) {
     let Publication {
         topic,
         channel,
@@ -112,28 +124,19 @@ fn deliver_about(
         Topic::Shard => Bytes::from_static(b"smessage"),
         Topic::Channel | Topic::Pattern => Bytes::from_static(b"message"),
     };
-    let direct = ctx.server.pubsub.subscribers(*topic, channel).to_vec();
+    let direct = ctx.server.pubsub.subscribers(*topic, channel);
     let sent_bytes = send_to_all(ctx, &direct, &[&kind, channel, message], about);
     if *topic == Topic::Shard {
         ctx.server.stats.count_shard_message(channel, sent_bytes);
     }
 
-    // Patterns match only ordinary channels, not shard channels.
-    if *topic != Topic::Channel {
-        return;
-    }
-    let matching: Vec<(Bytes, Vec<ConnId>)> = ctx
-        .server
-        .pubsub
-        .matching(channel)
-        .map(|(pattern, subscribers)| (pattern.clone(), subscribers.to_vec()))
-        .collect();
     let kind = Bytes::from_static(b"pmessage");
-    for (pattern, subscribers) in matching {
+    for pattern in patterns {
+        let subscribers = ctx.server.pubsub.subscribers(Topic::Pattern, pattern);
         send_to_all(
             ctx,
             &subscribers,
-            &[&kind, &pattern, channel, message],
+            &[&kind, pattern, channel, message],
             about,
         );
     }

@@ -8,9 +8,9 @@ use dovetail_base::ConnId;
 use dovetail_base::map::{self, Set};
 
 const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::Shard];
-/// The memory of a subscription outside its client, in bytes: its entry in the table of [`Pubsub`], its list of
-/// subscribers, and the reference count of its name.
-const TABLE_ENTRY_BYTES: usize = 160;
+/// The memory of a subscription outside its client, in bytes: its entry in the table of [`Pubsub`], and the
+/// reference count of its name.
+const TABLE_ENTRY_BYTES: usize = 144;
 
 /// The channels, patterns and shard channels of a client. Without any, it takes no memory.
 #[derive(Debug, Default)]
@@ -119,8 +119,8 @@ pub(crate) fn drop_subscriptions(clients: &mut Clients, pubsub: &mut Pubsub, id:
     pubsub.clients -= 1;
     clients.update_memory(id);
     for topic in TOPICS {
-        for name in subscriptions.sorted_names(topic) {
-            pubsub.unsubscribe(topic, &name, id);
+        for name in subscriptions.names(topic) {
+            pubsub.unsubscribe(topic, name, id);
         }
     }
 }

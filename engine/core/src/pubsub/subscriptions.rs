@@ -1,15 +1,17 @@
 //! Publish/subscribe: the subscribers of each channel and pattern.
 //!
-//! Shape: one table for each kind of subscription, from name to subscribers in the order of subscription.
-//! Patterns are also sorted by when they were first used, because messages are delivered in that order.
+//! Shape: one [`ClientTable`] for each kind of subscription. Patterns are also indexed by their literal prefix.
 //! This module returns the receivers of a message; `deliver` writes to them.
-//! Cost: subscribing is O(1), unsubscribing O(subscribers of the name), matching O(patterns).
+//! Cost: subscribing and unsubscribing are logarithmic. A message is matched only against the patterns whose literal prefix
+//! begins its channel.
 
+use crate::prefix_map::PrefixMap;
 use bytes::Bytes;
 use dovetail_base::ConnId;
 use dovetail_base::budget::{Budget, OverBudget};
 use dovetail_base::glob::{self, CaseFold};
-use dovetail_base::map::{Map, map, shrink_map};
+use dovetail_base::map::hasher;
+use dovetail_dataset::keyspace::ClientTable;
 use std::collections::BTreeMap;
 
 /// The names of channels are seldom longer.
@@ -26,22 +28,14 @@ pub enum Topic {
     Shard,
 }
 
-/// The subscribers of one channel or pattern.
-#[derive(Debug)]
-struct Subscribers {
-    /// A sequence number, given when the name got its first subscriber. Patterns are matched in this order.
-    sequence: u64,
-    conns: Vec<ConnId>,
-}
-
 /// All subscriptions.
 #[derive(Debug)]
 pub(crate) struct Pubsub {
-    channels: Map<Bytes, Subscribers>,
-    patterns: Map<Bytes, Subscribers>,
-    shards: Map<Bytes, Subscribers>,
-    /// The patterns, sorted by when they got their first subscriber.
-    order: BTreeMap<u64, Bytes>,
+    /// Indexed by [`Topic`].
+    tables: [ClientTable; 3],
+    /// The patterns, by their literal prefix. Each gets a sequence number with its first subscriber, and messages are
+    /// delivered in that order.
+    patterns: PrefixMap<BTreeMap<Bytes, u64>>,
     next_sequence: u64,
     /// Number of connections with at least one subscription.
     pub(super) clients: usize,
@@ -52,134 +46,118 @@ impl Pubsub {
     #[must_use]
     pub(crate) fn new(seed: u64) -> Self {
         Self {
-            channels: map(seed),
-            patterns: map(seed),
-            shards: map(seed),
-            order: BTreeMap::new(),
+            tables: std::array::from_fn(|_| ClientTable::new(hasher(seed))),
+            patterns: PrefixMap::default(),
             next_sequence: 0,
             clients: 0,
         }
     }
 
-    const fn table(&self, topic: Topic) -> &Map<Bytes, Subscribers> {
-        match topic {
-            Topic::Channel => &self.channels,
-            Topic::Pattern => &self.patterns,
-            Topic::Shard => &self.shards,
-        }
-    }
-
-    const fn table_mut(&mut self, topic: Topic) -> &mut Map<Bytes, Subscribers> {
-        match topic {
-            Topic::Channel => &mut self.channels,
-            Topic::Pattern => &mut self.patterns,
-            Topic::Shard => &mut self.shards,
-        }
+    const fn table(&self, topic: Topic) -> &ClientTable {
+        &self.tables[topic as usize]
     }
 
     /// Adds the subscriber `conn` to `name`. It must not be subscribed yet.
     pub(super) fn subscribe(&mut self, topic: Topic, name: &Bytes, conn: ConnId) {
-        if let Some(subscribers_of_name) = self.table_mut(topic).get_mut(name) {
-            debug_assert_ne!(
-                subscribers_of_name.conns.last(),
-                Some(&conn),
-                "the client would get each message twice"
-            );
-            subscribers_of_name.conns.push(conn);
-            return;
-        }
+        let is_new = self.tables[topic as usize].add(name.clone(), conn, ());
+        debug_assert!(is_new, "{conn:?} is subscribed already");
 
-        // The first subscriber. Patterns are also kept in the order of their creation, in which they match.
-        let sequence = self.next_sequence;
-        let conns = vec![conn];
-        self.next_sequence += 1;
-        if topic == Topic::Pattern {
-            let other = self.order.insert(sequence, name.clone());
-            debug_assert!(other.is_none(), "the pattern {other:?} has the same place");
+        if topic == Topic::Pattern && self.subscriber_count(topic, name) == 1 {
+            let group = self.patterns.get_or_default(glob::literal_prefix(name));
+            group.insert(name.clone(), self.next_sequence);
+            self.next_sequence += 1;
         }
-        self.table_mut(topic)
-            .insert(name.clone(), Subscribers { sequence, conns });
     }
 
     /// Removes the subscriber `conn` from `name`.
     pub(super) fn unsubscribe(&mut self, topic: Topic, name: &[u8], conn: ConnId) {
-        let table = self.table_mut(topic);
-        let Some(subscribers_of_name) = table.get_mut(name) else {
+        self.tables[topic as usize].remove(name, conn);
+        if topic != Topic::Pattern || self.subscriber_count(topic, name) > 0 {
             return;
-        };
+        }
 
-        let before = subscribers_of_name.conns.len();
-        subscribers_of_name
-            .conns
-            .retain(|subscriber| *subscriber != conn);
-        debug_assert!(
-            before - subscribers_of_name.conns.len() <= 1,
-            "{conn:?} was subscribed more than once"
-        );
-
-        if subscribers_of_name.conns.is_empty() {
-            let sequence = subscribers_of_name.sequence;
-            table.remove(name);
-            shrink_map(table);
-            if topic == Topic::Pattern {
-                let pattern = self.order.remove(&sequence);
-                debug_assert!(
-                    pattern.is_some_and(|pattern| pattern == name),
-                    "messages would still be compared with a pattern that has no subscriber"
-                );
+        let prefix = glob::literal_prefix(name);
+        if let Some(group) = self.patterns.get_mut(prefix) {
+            group.remove(name);
+            if group.is_empty() {
+                self.patterns.remove(prefix);
             }
         }
     }
 
     /// The subscribers of the channel or pattern `name`.
     #[must_use]
-    pub(crate) fn subscribers(&self, topic: Topic, name: &[u8]) -> &[ConnId] {
+    pub(crate) fn subscribers(&self, topic: Topic, name: &[u8]) -> Vec<ConnId> {
         self.table(topic)
-            .get(name)
-            .map_or(&[], |subscribers_of_name| &subscribers_of_name.conns)
+            .clients(name)
+            .map(|(conn, ())| conn)
+            .collect()
     }
 
-    /// The patterns that match `channel`, with their subscribers.
-    pub(super) fn matching(&self, channel: &[u8]) -> impl Iterator<Item = (&Bytes, &[ConnId])> {
-        self.order
-            .values()
-            .filter(move |pattern| glob::matches(pattern, channel, CaseFold::Sensitive))
-            .map(|pattern| (pattern, self.subscribers(Topic::Pattern, pattern)))
+    /// Number of subscribers of the channel or pattern `name`.
+    #[must_use]
+    pub(super) fn subscriber_count(&self, topic: Topic, name: &[u8]) -> usize {
+        self.table(topic).client_count(name)
     }
 
-    /// Number of receivers of a message to `channel`.
+    /// The patterns that match `channel`, in the order of their first use. None matches a shard channel.
     ///
     /// # Errors
-    /// When matching the patterns takes too many steps.
-    pub(super) fn receivers(
+    /// When matching takes too many steps.
+    pub(super) fn matching(
         &self,
         topic: Topic,
         channel: &[u8],
         budget: &Budget,
-    ) -> Result<usize, OverBudget> {
-        let mut receivers = self.subscribers(topic, channel).len();
-        for pattern in self.order.values().filter(|_| topic == Topic::Channel) {
+    ) -> Result<Vec<Bytes>, OverBudget> {
+        if topic != Topic::Channel || self.patterns.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let mut found = Vec::new();
+        for (pattern, sequence) in self
+            .patterns
+            .prefixes_of(channel)
+            .flat_map(|(_, group)| group)
+        {
             // Each pattern may pass a channel name of a usual length once.
             budget.add_input((pattern.len() + channel.len().min(USUAL_CHANNEL_BYTES)) as u64);
             if glob::matches_within(pattern, channel, CaseFold::Sensitive, budget)? {
-                receivers += self.subscribers(Topic::Pattern, pattern).len();
+                found.push((*sequence, pattern));
             }
         }
-        Ok(receivers)
+
+        found.sort_unstable();
+        Ok(found
+            .into_iter()
+            .map(|(_, pattern)| pattern.clone())
+            .collect())
     }
 
-    /// All channels or patterns of this kind that have subscribers, sorted.
+    /// Number of receivers of a message to `channel`, which matches `patterns`.
+    pub(super) fn receivers(&self, topic: Topic, channel: &[u8], patterns: &[Bytes]) -> usize {
+        let of_patterns = patterns
+            .iter()
+            .map(|pattern| self.subscriber_count(Topic::Pattern, pattern));
+        self.subscriber_count(topic, channel) + of_patterns.sum::<usize>()
+    }
+
+    /// The names of this kind that have subscribers and that `is_wanted` accepts, sorted.
     #[must_use]
-    pub(crate) fn names(&self, topic: Topic) -> Vec<&Bytes> {
-        let mut names: Vec<&Bytes> = self.table(topic).keys().collect();
-        names.sort();
+    pub(crate) fn names(&self, topic: Topic, is_wanted: impl Fn(&[u8]) -> bool) -> Vec<&Bytes> {
+        let mut names: Vec<_> = self
+            .table(topic)
+            .names()
+            .filter(|name| is_wanted(name))
+            .collect();
+        names.sort_unstable();
         names
     }
 
     /// Number of names with subscribers.
     #[must_use]
     pub(crate) fn count(&self, topic: Topic) -> usize {
-        self.table(topic).len()
+        self.table(topic).name_count()
     }
 
     /// Asserts that the table of this topic and the subscriptions of the clients agree. `subscriptions` are
@@ -190,37 +168,26 @@ impl Pubsub {
     pub(crate) fn check(&self, topic: Topic, subscriptions: &[(ConnId, &Bytes)]) {
         for (conn, name) in subscriptions {
             assert!(
-                self.subscribers(topic, name).contains(conn),
+                self.table(topic).contains(name, *conn),
                 "{conn:?} does not get the messages of {topic:?} {name:?}"
             );
         }
 
-        let listed = self.table(topic).values().map(|name| name.conns.len());
-        assert!(
-            listed.clone().all(|count| count > 0),
-            "PUBSUB shows a {topic:?} that has no subscriber"
-        );
+        self.table(topic).check();
         assert_eq!(
-            listed.sum::<usize>(),
+            self.table(topic).pairs(),
             subscriptions.len(),
             "a client gets messages of a {topic:?} that it is not subscribed to"
         );
 
         if topic == Topic::Pattern {
-            assert!(
-                self.order
-                    .keys()
-                    .all(|sequence| *sequence < self.next_sequence),
-                "a new pattern would replace an older one"
-            );
-            let sequence = |name: &Bytes| self.patterns.get(name).map(|listed| listed.sequence);
-            assert!(
-                self.order.len() == self.patterns.len()
-                    && self
-                        .order
-                        .iter()
-                        .all(|(position, name)| sequence(name) == Some(*position)),
-                "the order of the patterns differs from their table"
+            let mut indexed: Vec<&Bytes> =
+                self.patterns.values().flat_map(BTreeMap::keys).collect();
+            indexed.sort_unstable();
+            assert_eq!(
+                indexed,
+                self.names(topic, |_| true),
+                "the index of the patterns"
             );
         }
     }
@@ -252,18 +219,60 @@ mod tests {
         pubsub.subscribe(Topic::Pattern, &Bytes::from("*"), conn(2));
         pubsub.unsubscribe(Topic::Pattern, b"n*", conn(1));
         pubsub.subscribe(Topic::Pattern, &Bytes::from("n*"), conn(1));
-        let matching: Vec<_> = pubsub
-            .matching(b"news")
-            .map(|(pattern, subscribers)| (pattern.clone(), subscribers.len()))
-            .collect();
-        assert_eq!(
-            matching,
-            [("*".into(), 2), ("ne*".into(), 1), ("n*".into(), 1)]
-        );
-        assert_eq!(
-            pubsub.receivers(Topic::Channel, b"news", &Budget::new(Limits::NONE)),
-            Ok(4)
-        );
+        let matching = pubsub
+            .matching(Topic::Channel, b"news", &Budget::new(Limits::NONE))
+            .unwrap();
+        assert_eq!(matching, ["*", "ne*", "n*"]);
+        assert_eq!(pubsub.receivers(Topic::Channel, b"news", &matching), 4);
+    }
+
+    #[test]
+    fn the_index_finds_the_same_patterns_as_trying_them_all() {
+        let patterns = [
+            "", "*", "a", "ab", "a*", "a?", "a[b*]", "a\\*", "a\\", "\\ab", "abc*",
+        ];
+        let mut pubsub = Pubsub::new(1);
+        for pattern in patterns {
+            pubsub.subscribe(Topic::Pattern, &Bytes::from(pattern), conn(1));
+        }
+
+        for channel in ["", "a", "ab", "a*", "a\\", "abc", "b"].map(str::as_bytes) {
+            let mut expected = patterns.to_vec();
+            expected
+                .retain(|pattern| glob::matches(pattern.as_bytes(), channel, CaseFold::Sensitive));
+            let found = pubsub.matching(Topic::Channel, channel, &Budget::new(Limits::NONE));
+            assert_eq!(found.unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn a_message_meets_only_the_pattern_of_its_tenant_while_tenants_leave() {
+        const TENANTS: u32 = 2000;
+        let pattern = |tenant| Bytes::from(format!("tenant:{tenant}:*"));
+        let mut pubsub = Pubsub::new(1);
+        for tenant in 0..TENANTS {
+            pubsub.subscribe(Topic::Pattern, &pattern(tenant), conn(tenant));
+            pubsub.subscribe(Topic::Channel, &Bytes::from("all"), conn(tenant));
+        }
+
+        for tenant in 0..TENANTS {
+            let channel = format!("tenant:{tenant}:news");
+            let tried = pubsub.patterns.prefixes_of(channel.as_bytes());
+            assert_eq!(tried.map(|(_, group)| group.len()).sum::<usize>(), 1);
+            assert_eq!(
+                pubsub.subscribers(Topic::Pattern, &pattern(tenant)),
+                [conn(tenant)]
+            );
+            assert_eq!(
+                pubsub.subscriber_count(Topic::Channel, b"all"),
+                (TENANTS - tenant) as usize
+            );
+
+            pubsub.unsubscribe(Topic::Pattern, &pattern(tenant), conn(tenant));
+            pubsub.unsubscribe(Topic::Channel, b"all", conn(tenant));
+        }
+        pubsub.check(Topic::Pattern, &[]);
+        pubsub.check(Topic::Channel, &[]);
     }
 
     #[test]
@@ -274,8 +283,11 @@ mod tests {
             pubsub.unsubscribe(topic, b"a", conn(2));
             assert_eq!(pubsub.count(topic), 1);
             pubsub.unsubscribe(topic, b"a", conn(1));
-            assert_eq!((pubsub.count(topic), pubsub.names(topic).len()), (0, 0));
+            assert_eq!(
+                (pubsub.count(topic), pubsub.names(topic, |_| true).len()),
+                (0, 0)
+            );
         }
-        assert!(pubsub.order.is_empty());
+        assert!(pubsub.patterns.is_empty());
     }
 }
