@@ -2,6 +2,7 @@
 //!
 //! The changes of an iteration are collected, so that a client gets one message for each of its prefixes.
 
+use crate::prefix_map::PrefixMap;
 use dovetail_base::{ConnId, DbIndex};
 use std::collections::BTreeMap;
 
@@ -17,15 +18,6 @@ pub(crate) enum Writer {
     Several,
 }
 
-/// The clients that track one prefix, and the changed keys with that prefix.
-#[derive(Debug, Default)]
-struct Audience {
-    /// The clients that track the prefix, by CLIENT ID.
-    clients: BTreeMap<u64, ConnId>,
-    /// The keys that have changed in this iteration.
-    changed: ChangedKeys,
-}
-
 /// The changed keys of one prefix, and the clients to tell at the end of the iteration.
 #[derive(Debug)]
 pub(crate) struct Broadcast {
@@ -38,10 +30,10 @@ pub(crate) struct Broadcast {
 /// All prefixes that clients track with BCAST.
 #[derive(Debug, Default)]
 pub(crate) struct Broadcasts {
-    audiences: BTreeMap<Box<[u8]>, Audience>,
-    /// The number of prefixes of each length. To find the prefixes that match a key, only these lengths are tried.
-    lengths: BTreeMap<usize, usize>,
-    has_changes: bool,
+    /// The clients that track each prefix, by CLIENT ID.
+    audiences: PrefixMap<BTreeMap<u64, ConnId>>,
+    /// The keys that have changed in this iteration, by prefix.
+    changed: BTreeMap<Box<[u8]>, ChangedKeys>,
 }
 
 impl Broadcasts {
@@ -59,46 +51,33 @@ impl Broadcasts {
 
     /// Whether a key with a tracked prefix has changed since the last [`Self::take`].
     #[must_use]
-    pub(crate) const fn has_changes(&self) -> bool {
-        self.has_changes
+    pub(crate) fn has_changes(&self) -> bool {
+        !self.changed.is_empty()
     }
 
     pub(super) fn add(&mut self, prefix: &[u8], client_id: u64, conn: ConnId) {
-        if !self.audiences.contains_key(prefix) {
-            self.audiences.insert(prefix.into(), Audience::default());
-            *self.lengths.entry(prefix.len()).or_default() += 1;
-        }
-        if let Some(audience) = self.audiences.get_mut(prefix) {
-            audience.clients.insert(client_id, conn);
-        }
+        self.audiences
+            .get_or_default(prefix)
+            .insert(client_id, conn);
     }
 
     pub(super) fn remove(&mut self, prefix: &[u8], client_id: u64) {
         let Some(audience) = self.audiences.get_mut(prefix) else {
             return;
         };
-        audience.clients.remove(&client_id);
-        if !audience.clients.is_empty() {
-            return;
-        }
-        self.audiences.remove(prefix);
-        if let Some(count) = self.lengths.get_mut(&prefix.len()) {
-            *count -= 1;
-            if *count == 0 {
-                self.lengths.remove(&prefix.len());
-            }
+        audience.remove(&client_id);
+        if audience.is_empty() {
+            self.audiences.remove(prefix);
+            self.changed.remove(prefix);
         }
     }
 
     /// Notes that a client, or the server itself, has changed a key.
     pub(crate) fn note(&mut self, db: DbIndex, key: &[u8], by: Option<ConnId>) {
-        for len in self.lengths.range(..=key.len()).map(|(len, _)| *len) {
-            let Some(audience) = self.audiences.get_mut(&key[..len]) else {
-                continue;
-            };
-            self.has_changes = true;
+        for (prefix, _) in self.audiences.prefixes_of(key) {
             let writer = by.map_or(Writer::Several, Writer::One);
-            let changed = audience.changed.entry(db).or_default();
+            let of_prefix = self.changed.entry(prefix.into()).or_default();
+            let changed = of_prefix.entry(db).or_default();
             match changed.get_mut(key) {
                 Some(known) if *known != writer => *known = Writer::Several,
                 Some(_) => {}
@@ -111,28 +90,24 @@ impl Broadcasts {
 
     /// Removes and returns the changes collected since the last call, one entry for each prefix.
     pub(crate) fn take(&mut self) -> Vec<Broadcast> {
-        self.has_changes = false;
-        let audiences = self.audiences.values_mut();
-        let concerned = audiences.filter(|audience| !audience.changed.is_empty());
-        let broadcasts = concerned.map(|audience| Broadcast {
-            clients: audience.clients.values().copied().collect(),
-            changed: std::mem::take(&mut audience.changed),
+        let changes = std::mem::take(&mut self.changed).into_iter();
+        let broadcasts = changes.filter_map(|(prefix, changed)| {
+            let clients = self.audiences.get_mut(&prefix)?.values().copied().collect();
+            Some(Broadcast { clients, changed })
         });
         broadcasts.collect()
     }
 
-    /// Asserts that no changed keys are left over from the iteration, and that `lengths` matches the prefixes.
+    /// Asserts that no changed keys are left over from the iteration, and that each prefix has clients.
     pub(super) fn check(&self) {
-        let mut lengths = BTreeMap::new();
-        for (prefix, audience) in &self.audiences {
-            *lengths.entry(prefix.len()).or_default() += 1;
-            assert!(!audience.clients.is_empty(), "a prefix without clients");
-            assert!(
-                audience.changed.is_empty(),
-                "clients are told of a change in a later iteration"
-            );
-        }
-        assert_eq!(self.lengths, lengths, "the lengths of the prefixes");
+        assert!(
+            !self.audiences.values().any(BTreeMap::is_empty),
+            "a prefix without clients"
+        );
+        assert!(
+            self.changed.is_empty(),
+            "clients are told of a change in a later iteration"
+        );
     }
 }
 
@@ -196,6 +171,6 @@ mod tests {
         all.note(DbIndex(0), b"ab", None);
         assert!(!all.has_changes());
         all.remove(b"b", 1);
-        assert!(all.is_empty() && all.lengths.is_empty());
+        assert!(all.is_empty());
     }
 }
