@@ -12,16 +12,15 @@ const ACTIVE_FOR: Micros = Micros(512_000);
 /// Writes the `clients` section of INFO, including the fields that iterate over all connections.
 pub(crate) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
     counts(view, out);
-    let all = view.ctx.server.clients.all();
-    let watching = all
-        .filter(|conn| !conn.session.transaction().watched().is_empty())
-        .count();
-    out.put("watching_clients", watching);
 
     let now = view.ctx.now.monotonic;
-    let all = view.ctx.server.clients.all();
-    let active = all.filter(|conn| now.minus(conn.session.last_active) < ACTIVE_FOR);
-    out.put("active_clients", active.count());
+    let (mut watching, mut active) = (0, 0);
+    for conn in view.ctx.server.clients.all() {
+        watching += usize::from(!conn.session.transaction().watched().is_empty());
+        active += usize::from(now.minus(conn.session.last_active) < ACTIVE_FOR);
+    }
+    out.put("watching_clients", watching);
+    out.put("active_clients", active);
 }
 
 /// Writes the client counters that are available without iterating over the connections.

@@ -1,7 +1,7 @@
 //! INFO: metrics about the server, in sections of `field:value` lines.
 //!
 //! Shape: a section is a row of [`SECTIONS`] and a function that writes its fields to
-//! [`InfoFields`]. The metrics of the process are read once per call.
+//! [`InfoFields`]. The metrics of the process are read at most once per call.
 //! Source: redis.io/commands/info; field names as Redis 7.2 and Valkey 9 have them.
 
 mod fields;
@@ -38,6 +38,7 @@ pub(crate) const SPECS: &[ServerSpec] = &[row("info", -1, "1.0.0", ANY_STATE, in
 /// The data from which the sections of INFO are written.
 pub(crate) struct View<'a, 'c> {
     pub(crate) ctx: &'a ServerCtx<'c>,
+    /// INFO fills this only for [`PROCESS_SECTIONS`].
     pub(crate) facts: ProcessStats,
     /// The certificates for encrypted connections.
     pub(crate) certificates: TlsCertificates,
@@ -45,9 +46,13 @@ pub(crate) struct View<'a, 'c> {
 
 impl<'a, 'c> View<'a, 'c> {
     pub(crate) fn of(ctx: &'a mut ServerCtx<'c>) -> Self {
-        collect_lookup_counts(ctx);
         let facts = facts(ctx);
         ctx.server.stats.note_memory(facts.used_memory, ctx.now);
+        Self::with_facts(ctx, facts)
+    }
+
+    fn with_facts(ctx: &'a mut ServerCtx<'c>, facts: ProcessStats) -> Self {
+        collect_lookup_counts(ctx);
         let certificates = ctx.host.tls_certificates();
         Self {
             ctx,
@@ -130,6 +135,9 @@ const SECTIONS: &[Section] = &[
     ("Debug", Shown::ByName, stats::info::debug),
 ];
 
+/// The sections that show metrics of the process. Reading those takes several syscalls, which cost more than most sections.
+const PROCESS_SECTIONS: [&str; 2] = ["Memory", "CPU"];
+
 /// Room for the text of all sections on most servers, so that it is not copied as it grows.
 const TEXT_BYTES: usize = 12 << 10;
 
@@ -162,7 +170,15 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 /// The text of the sections that `args` asks for and whose titles `is_offered` accepts.
 pub fn sections(ctx: &mut ServerCtx<'_>, args: &Args<'_>, is_offered: fn(&str) -> bool) -> String {
-    let view = View::of(ctx);
+    let shows_process = SECTIONS.iter().any(|&(title, shown, _)| {
+        PROCESS_SECTIONS.contains(&title) && is_wanted(title, shown, args, ctx)
+    });
+    let view = if shows_process {
+        View::of(ctx)
+    } else {
+        View::with_facts(ctx, ProcessStats::default())
+    };
+
     let mut out = InfoFields::appending_to(String::with_capacity(TEXT_BYTES));
     for &(title, shown, put) in SECTIONS {
         if is_offered(title) && is_wanted(title, shown, args, view.ctx) {
@@ -245,12 +261,22 @@ fn is_wanted(title: &str, shown: Shown, args: &Args<'_>, ctx: &ServerCtx<'_>) ->
     if args.len() == 1 {
         return by_default;
     }
-    args.iter_from(1)
-        .any(|arg| match arg.to_ascii_lowercase().as_slice() {
-            b"default" => by_default,
-            b"all" | b"everything" => by_default || shown == Shown::WithAll,
-            name => name.eq_ignore_ascii_case(title.replace(' ', "_").as_bytes()),
-        })
+
+    let with_all = by_default || shown == Shown::WithAll;
+    args.iter_from(1).any(|arg| {
+        names_section(arg, title)
+            || (by_default && is(arg, "default"))
+            || (with_all && (is(arg, "all") || is(arg, "everything")))
+    })
+}
+
+/// Whether `arg` is `title` in any case, with `_` for a space.
+fn names_section(arg: &[u8], title: &str) -> bool {
+    let name = title.bytes().map(|byte| match byte {
+        b' ' => b'_',
+        _ => byte.to_ascii_lowercase(),
+    });
+    name.eq(arg.iter().map(u8::to_ascii_lowercase))
 }
 
 /// Adds the lookup counters of all databases to the statistics of the keyspace.
