@@ -42,6 +42,8 @@ struct Script {
 #[derive(Debug)]
 pub struct Scripts {
     scripts: Vec<Option<Script>>,
+    /// The positions in `scripts` that eviction has emptied.
+    free: Vec<ScriptId>,
     by_sha: Map<Sha, ScriptId>,
     by_source: Map<Bytes, ScriptId>,
     evaluated: usize,
@@ -78,6 +80,7 @@ impl Scripts {
     pub fn new(seed: u64) -> Self {
         Self {
             scripts: Vec::new(),
+            free: Vec::new(),
             by_sha: map::map(seed),
             by_source: map::map(seed),
             evaluated: 0,
@@ -280,9 +283,9 @@ impl Scripts {
         );
 
         let (declared, code_start) = shebang::read(source)?;
-        let free = self.scripts.iter().position(Option::is_none);
-        let id = free.unwrap_or(self.scripts.len());
+        let id = self.free.last().copied().unwrap_or(self.scripts.len());
         self.compile(id, &source[code_start..])?;
+        self.free.pop();
 
         let mut sha: Sha = [0; 40];
         let digest = sha1_smol::Sha1::from(source).digest().to_string();
@@ -351,6 +354,7 @@ impl Scripts {
         };
 
         if let Some(script) = self.scripts[id].take() {
+            self.free.push(id);
             self.by_sha.remove(&script.sha);
             self.by_source.remove(&script.source);
             self.evaluated -= 1;
