@@ -24,7 +24,7 @@ pub(crate) const CHANNEL: &str = "__redis__:invalidate";
 
 /// The memory overhead of one BCAST prefix in bytes, besides the two copies of its text: its entries in two trees,
 /// and the tree of its clients.
-const PREFIX_BYTES: usize = 448;
+const PREFIX_BYTES: usize = 328;
 
 /// A table with fewer keys is not searched for those of clients that have gone.
 const SWEPT_KEYS_MIN: usize = 1024;
