@@ -1,7 +1,7 @@
 //! Queries for the samples of one series within a range of time: filters, aggregation, and empty buckets.
 
 use crate::aggregate::{Accumulator, Aggregation, Aggregator, Bucket, interpolate};
-use crate::chunk::{Chunk, Sample};
+use crate::chunk::Sample;
 use crate::pages::ColdReads;
 use crate::samples::{Order, Samples, Visit};
 use dovetail_command::budget::{Budget, OverBudget};
@@ -128,11 +128,11 @@ impl<'s> Visible<'s> {
     /// The number of stored samples from the time `from` on. It decodes only one chunk.
     pub(crate) fn len_from(self, from: u64) -> usize {
         let from = from.max(self.oldest_time());
-        let mut chunks = self.samples.chunks().range(self.samples.chunk_from(from)..);
-        let Some(first) = chunks.next() else {
+        let index = self.samples.chunk_from(from);
+        let Some(first) = self.samples.chunks().get(index) else {
             return 0;
         };
-        let mut len = chunks.map(Chunk::len).sum();
+        let mut len = self.samples.len_after(index);
         let to = first.last().time;
         self.samples
             .scan_with(self.cold, from, to, Order::OldestFirst, &mut |batch| {

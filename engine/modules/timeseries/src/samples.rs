@@ -197,6 +197,16 @@ impl Samples {
             .sum()
     }
 
+    /// The number of samples in the chunks after the one at `index`. It counts from the nearer end, because TS.INFO
+    /// asks about the oldest chunks and TS.READ about the newest.
+    pub(crate) fn len_after(&self, index: usize) -> usize {
+        if index < self.chunks.len() / 2 {
+            self.len - self.chunks.range(..=index).map(Chunk::len).sum::<usize>()
+        } else {
+            self.chunks.range(index + 1..).map(Chunk::len).sum()
+        }
+    }
+
     /// Appends a sample that is later than all others. Returns whether it has begun a new chunk.
     pub(crate) fn push(&mut self, sample: Sample) -> bool {
         if let Some(chunk) = self.chunks.back_mut().filter(|chunk| !chunk.is_cold()) {
@@ -437,6 +447,10 @@ mod tests {
             }
             samples.check();
             samples.duplicate().check();
+            for (index, chunk) in samples.chunks().iter().enumerate() {
+                let later = model.range(chunk.last().time + 1..);
+                assert_eq!(samples.len_after(index), later.count());
+            }
             let mut read = Vec::new();
             samples.scan(0, u64::MAX, Order::NewestFirst, &mut |batch| {
                 read.extend(batch.iter().map(|sample| (sample.time, sample.value)));
