@@ -513,11 +513,13 @@ fn all_cursors_share_one_limit_of_memory(setup: &Setup) -> Result<()> {
 }
 
 fn long_searches_keep_their_place_and_may_lose_their_client(setup: &Setup) -> Result<()> {
-    const LONG: &str = "FT.SEARCH i car SORTBY n DESC NOCONTENT LIMIT 0 1\r\n";
+    /// With two text fields, it has to check in each document which of them has the word.
+    const LONG: &str = "FT.SEARCH i @title:car SORTBY n DESC NOCONTENT LIMIT 0 1\r\n";
     /// The clients still wait for so many searches when the test looks at them.
     const MANY: usize = 10_000;
     let server = setup.start()?;
     let mut client = indexed(&server)?;
+    client.expect("FT.ALTER i SCHEMA ADD other TEXT", OK)?;
     fill(&mut client, 0..20_000)?;
     client.send_raw(format!("{LONG}DEL doc:19999\r\n{LONG}").as_bytes())?;
     let replies: Vec<u8> = client

@@ -8,6 +8,7 @@ use dovetail_tests::{Client, Setup, Value, one_poller};
 
 one_poller! {
     the_best_hits_are_the_first_of_all_hits,
+    only_the_first_number_of_a_document_sorts_it,
 }
 
 const CREATE: &str =
@@ -15,6 +16,7 @@ const CREATE: &str =
 const DOCUMENTS: u64 = 500;
 /// With a limit above 1,024, each document is scored by itself.
 const ALL: &str = "2000";
+const ORDERS: [&[&str]; 3] = [&[], &["SORTBY", "n"], &["SORTBY", "n", "DESC"]];
 const WORDS: [&str; 12] = [
     "run", "red", "running", "reds", "rod", "road", "runs", "cat", "cats", "rat", "read", "car",
 ];
@@ -78,7 +80,13 @@ fn write(client: &mut Client, rng: &mut Rng, count: u64, is_uniform: bool) -> Re
 }
 
 /// The total, and then each key with its score.
-fn search(client: &mut Client, query: &str, offset: &str, count: &str) -> Result<Vec<Value>> {
+fn search(
+    client: &mut Client,
+    query: &str,
+    order: &[&str],
+    offset: &str,
+    count: &str,
+) -> Result<Vec<Value>> {
     let options = [
         "WITHSCORES",
         "NOCONTENT",
@@ -88,7 +96,7 @@ fn search(client: &mut Client, query: &str, offset: &str, count: &str) -> Result
         offset,
         count,
     ];
-    let reply = client.call(&[&["FT.SEARCH", "i", query][..], &options].concat())?;
+    let reply = client.call(&[&["FT.SEARCH", "i", query][..], order, &options].concat())?;
     reply.items().with_context(|| format!("{query}: {reply}"))
 }
 
@@ -112,17 +120,49 @@ fn the_best_hits_are_the_first_of_all_hits(setup: &Setup) -> Result<()> {
                 }
             };
             let query: String = template.chars().map(fill).collect();
-            let all = search(&mut client, &query, "0", ALL)?;
-            for (offset, count) in [(0, 1), (0, 10), (30, 70)] {
-                let best = search(&mut client, &query, &offset.to_string(), &count.to_string())?;
-                let page = all[1..].iter().skip(2 * offset).take(2 * count);
-                let wanted: Vec<_> = all[..1].iter().chain(page).cloned().collect();
-                ensure!(
-                    best == wanted,
-                    "{query}, {offset} {count}:\n{best:?}\n{wanted:?}"
-                );
+            for order in ORDERS {
+                let all = search(&mut client, &query, order, "0", ALL)?;
+                for (offset, count) in [(0, 1), (0, 10), (30, 70)] {
+                    let best = search(
+                        &mut client,
+                        &query,
+                        order,
+                        &offset.to_string(),
+                        &count.to_string(),
+                    )?;
+                    let page = all[1..].iter().skip(2 * offset).take(2 * count);
+                    let wanted: Vec<_> = all[..1].iter().chain(page).cloned().collect();
+                    ensure!(
+                        best == wanted,
+                        "{query} {order:?}, {offset} {count}:\n{best:?}\n{wanted:?}"
+                    );
+                }
             }
         }
     }
     Ok(())
+}
+
+fn only_the_first_number_of_a_document_sorts_it(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    must(
+        &mut client,
+        &[
+            "FT.CREATE i ON JSON SCHEMA $[*] AS n NUMERIC",
+            "JSON.SET wide $ [5,-99,99]",
+        ],
+    )?;
+    for n in 0..10 {
+        must(&mut client, &[&format!("JSON.SET {n} $ [{n}]")])?;
+    }
+
+    client.expect(
+        "FT.SEARCH i * SORTBY n NOCONTENT LIMIT 0 1",
+        "*2\r\n:11\r\n$1\r\n0\r\n",
+    )?;
+    client.expect(
+        "FT.SEARCH i * SORTBY n DESC NOCONTENT LIMIT 0 1",
+        "*2\r\n:11\r\n$1\r\n9\r\n",
+    )
 }

@@ -202,6 +202,18 @@ pub struct Nearest<'n> {
     pub among: Option<&'n DocSet>,
 }
 
+/// The direction of a sort.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// The lowest value comes first.
+    Ascending,
+    /// The highest value comes first.
+    Descending,
+}
+
+/// Numbers in sorted order, each with a document that has it.
+pub type Numbers<'i> = Box<dyn Iterator<Item = (f64, DocId)> + 'i>;
+
 /// The index of a field.
 ///
 /// Runs a search to its end in slices, with any index. `server/examples/index/main.rs` implements one.
@@ -246,6 +258,12 @@ pub trait FieldIndex: Debug {
 
     /// Whether one document meets `condition`.
     fn matches(&self, doc: DocId, condition: &Condition) -> bool;
+
+    /// Numbers: all different pairs of a number and a document, if the index can produce them lazily in order. `SORTBY`
+    /// then reads only the first few, instead of ranking all hits.
+    fn numbers(&self, _direction: Direction) -> Option<Numbers<'_>> {
+        None
+    }
 
     /// Text and tags: calls `visit` with the terms that `pattern` selects, in the order of their bytes, until it breaks.
     fn terms(

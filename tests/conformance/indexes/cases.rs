@@ -3,8 +3,8 @@
 use super::fixture::{DOCS, Fixture, Recall};
 use super::model::{OwnedValue, selects};
 use dovetail_seam::index::{
-    Compression, Condition, DocId, DocSet, IndexType, Kind, Nearest, Occurrences, Pattern,
-    Progress, Relation, Steps, TextFields,
+    Compression, Condition, Direction, DocId, DocSet, IndexType, Kind, Nearest, Occurrences,
+    Pattern, Progress, Relation, Steps, TextFields,
 };
 use dovetail_tests::setup::by_depth;
 use std::collections::{BTreeMap, BTreeSet};
@@ -399,4 +399,21 @@ pub fn a_lossy_index_gives_lower_bounds_and_leaves_out_nothing_that_may_be_near(
         recall.count(backend, found.intersection_len(&expected), expected.len());
     }
     recall.assert_high();
+}
+
+pub fn numbers_come_in_order(backend: Backend) {
+    let fixture = Fixture::after(backend, by_depth(DOCS / 8, DOCS));
+    for (direction, sign) in [(Direction::Ascending, 1.0), (Direction::Descending, -1.0)] {
+        let Some(numbers) = fixture.index.numbers(direction) else {
+            continue;
+        };
+        let numbers: Vec<_> = numbers.collect();
+
+        assert!(numbers.is_sorted_by_key(|(number, _)| sign * number));
+        assert_eq!(numbers.len() as u64, fixture.index.sizes().records);
+        for (number, doc) in numbers {
+            let exactly = Bound::Included(number);
+            assert!(fixture.meets(doc, &Condition::Range(exactly, exactly)));
+        }
+    }
 }

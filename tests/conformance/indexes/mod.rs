@@ -19,6 +19,7 @@ macro_rules! index {
                 a_search_finds_all_that_has_not_changed_since_it_began,
                 few_steps_do_a_small_part_of_a_search_or_of_freeing,
                 the_seed_changes_no_result,
+                numbers_come_in_order,
                 values_and_conditions_of_other_kinds_are_ignored,
             );
             $($crate::index!(@$group $entry);)?

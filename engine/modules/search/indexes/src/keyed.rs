@@ -4,7 +4,8 @@ use crate::blocks::Blocks;
 use crate::search::{add_all, pause, resume};
 use crate::sorted::{Entry, Position, Sorted};
 use dovetail_seam::index::{
-    Condition, DocId, DocSet, FieldIndex, Progress, Resume, Settings, Sizes, Steps, Value,
+    Condition, Direction, DocId, DocSet, FieldIndex, Numbers, Progress, Resume, Settings, Sizes,
+    Steps, Value,
 };
 use std::fmt::Debug;
 use std::marker::PhantomData;
@@ -18,6 +19,8 @@ const SAMPLED_RANGES: usize = 8;
 pub(crate) trait Cover: Debug + Sized + 'static {
     /// The steps of [`Self::meets`]; `None` if all keys in the ranges meet the condition.
     const TEST_STEPS: Option<u64>;
+    /// Turns a key back into its number; `None` if the values are not numbers.
+    const NUMBER_OF: Option<fn(u64) -> f64> = None;
 
     /// The key of a value; `None` for one of another kind.
     fn key(value: &Value<'_>) -> Option<u64>;
@@ -200,6 +203,16 @@ impl<C: Cover> FieldIndex for Keyed<C> {
     fn matches(&self, doc: DocId, condition: &Condition) -> bool {
         let keys = self.keys_of(doc);
         keys.iter().any(|&key| C::meets(key, condition))
+    }
+
+    fn numbers(&self, direction: Direction) -> Option<Numbers<'_>> {
+        let number_of = C::NUMBER_OF?;
+        let entries = self.entries.iter_from(Position::default());
+        let numbers = entries.map(move |entry| (number_of(entry.key), entry.id));
+        Some(match direction {
+            Direction::Ascending => Box::new(numbers),
+            Direction::Descending => Box::new(numbers.rev()),
+        })
     }
 
     fn sizes(&self) -> Sizes {

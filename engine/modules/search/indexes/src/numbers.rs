@@ -23,8 +23,13 @@ fn key_of(number: f64) -> Option<u64> {
     (!number.is_nan()).then_some(if bits & SIGN == 0 { bits | SIGN } else { !bits })
 }
 
+const fn number_of(key: u64) -> f64 {
+    f64::from_bits(if key & SIGN == 0 { !key } else { key ^ SIGN })
+}
+
 impl Cover for Interval {
     const TEST_STEPS: Option<u64> = None;
+    const NUMBER_OF: Option<fn(u64) -> f64> = Some(number_of);
 
     fn key(value: &Value<'_>) -> Option<u64> {
         match *value {
@@ -34,7 +39,7 @@ impl Cover for Interval {
     }
 
     fn meets(key: u64, condition: &Condition) -> bool {
-        let number = f64::from_bits(if key & SIGN == 0 { !key } else { key ^ SIGN });
+        let number = number_of(key);
         matches!(*condition, Condition::Range(low, high) if (low, high).contains(&number))
     }
 

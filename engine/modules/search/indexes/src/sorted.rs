@@ -65,7 +65,7 @@ impl Sorted {
     }
 
     /// All entries from `from` on.
-    pub(crate) fn iter_from(&self, from: Position) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn iter_from(&self, from: Position) -> impl DoubleEndedIterator<Item = &Entry> {
         let later = self.leaves.iter().skip(from.leaf + 1);
         let later = later.flat_map(|leaf| &leaf.entries);
         self.run(from).iter().chain(later)

@@ -13,6 +13,7 @@
 //! | `scorer` | adds `INKEYS` and the document's own score to the check |
 //! | `distances` | the distances from the vectors of a query, and reranking |
 //! | `top` | scores blocks of documents, if only the best hits are wanted |
+//! | `leaders` | finds the first hits in the order of a numeric field |
 //! | `report` | describes a plan for FT.PROFILE, and a score for EXPLAINSCORE |
 //! | `search` | runs the stages |
 //! | `request` | the options that FT.SEARCH and FT.AGGREGATE share |
@@ -20,6 +21,7 @@
 
 mod check;
 mod distances;
+mod leaders;
 mod plan;
 mod report;
 mod request;
@@ -31,6 +33,7 @@ mod sets;
 mod slop;
 mod top;
 
+pub(crate) use leaders::Leaders;
 pub(crate) use report::begin_profile;
 pub(crate) use request::{BAD_DIALECT, Request, Scores, default_dialect, read_list};
 pub(crate) use results::{Rows, elapsed_millis, named};

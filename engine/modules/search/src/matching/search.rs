@@ -1,6 +1,7 @@
 //! A running search, and its stages. It sees the index through a [`View`], so no write disturbs it in a pause.
 
 use super::distances::{Distances, Refine, Rerank};
+use super::leaders::Leaders;
 use super::plan::{Bounds, Expansion, Part, Precision, Rest};
 use super::report;
 use super::scorer::DocumentScorer;
@@ -49,6 +50,8 @@ pub(crate) struct Search {
     is_view_shared: bool,
     /// See [`Self::only_best`].
     top_k: usize,
+    /// See [`Self::only_leaders`].
+    leaders: Option<Leaders>,
     /// Whether the query asks for terms of a text.
     has_terms: bool,
     /// Whether the caller reads cold values ahead. The search then pauses before a stage that reads keys.
@@ -153,6 +156,7 @@ impl Search {
             is_only_counting: false,
             is_view_shared: false,
             top_k: usize::MAX,
+            leaders: None,
             has_terms,
             is_read_ahead: false,
             hits: 0,
@@ -180,6 +184,11 @@ impl Search {
     /// sequences. Then other hits may be counted without being visited.
     pub(crate) const fn only_best(&mut self, top_k: usize) {
         self.top_k = top_k;
+    }
+
+    /// Says that the caller needs only these hits. Then others may be counted without being visited.
+    pub(crate) const fn only_leaders(&mut self, leaders: Leaders) {
+        self.leaders = Some(leaders);
     }
 
     pub(crate) const fn hits(&self) -> u64 {
@@ -350,7 +359,7 @@ impl Search {
                 if progress.map_err(CmdError::text)? == Progress::More {
                     return Ok(None);
                 }
-                self.after_find(index)
+                self.after_find(index, steps)
             }
             Stage::Refine(refine) => {
                 let distances = &mut self.scorer.distances;
@@ -391,7 +400,7 @@ impl Search {
 
     /// Restricts the candidates to INKEYS and to the view, and chooses the cheapest stage that can
     /// turn them into hits.
-    fn after_find(&mut self, index: &Index) -> Stage {
+    fn after_find(&mut self, index: &Index, steps: &mut Steps) -> Stage {
         let mut candidates = take(&mut self.run.plan.found);
         let precision = self.run.plan.precision;
         if let Some(keys) = &self.scorer.keys {
@@ -421,6 +430,14 @@ impl Search {
         if precision == Precision::Exact && self.is_only_counting {
             self.hits += candidates.len();
             return self.after_run();
+        }
+        if precision == Precision::Exact
+            && !self.is_calibrating
+            && let Some(leaders) = self.leaders
+            && let Some(docs) = leaders.among(&candidates, index, steps)
+        {
+            self.hits += candidates.len() - docs.len();
+            return Stage::Check(Candidates::of(docs));
         }
 
         let (plan, scorer) = (&self.run.plan, &self.scorer);

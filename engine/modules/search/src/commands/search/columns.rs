@@ -159,6 +159,14 @@ impl Columns {
         self.sort.is_some()
     }
 
+    /// The position in the schema of the field after SORTBY.
+    pub(super) const fn sort_field(&self) -> Option<usize> {
+        match self.sort {
+            Some(Origin::Field(position)) => Some(position),
+            _ => None,
+        }
+    }
+
     /// Whether the reply has the content of documents, if only an empty one.
     pub(super) fn has_content(&self) -> bool {
         self.content != Content::None

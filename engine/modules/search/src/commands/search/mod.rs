@@ -190,6 +190,10 @@ impl Job {
             dialect,
             ctx.limits(),
         )?;
+        if let Some(field) = columns.sort_field() {
+            search.only_leaders(ranking.leaders(field));
+        }
+
         Ok(Self {
             search,
             ranking,

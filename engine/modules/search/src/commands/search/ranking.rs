@@ -4,9 +4,9 @@ use super::columns::{Columns, Found};
 use super::options::Options;
 use crate::catalog::{Claim, Data, Index};
 use crate::expression::Value;
-use crate::matching::Hit;
+use crate::matching::{Hit, Leaders};
 use dovetail_command::CmdError;
-use dovetail_seam::index::{DocId, Progress, Steps};
+use dovetail_seam::index::{Direction, DocId, Progress, Steps};
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 use std::rc::Rc;
@@ -28,12 +28,6 @@ enum Rank {
     Ascending(Rc<[u8]>),
     Descending(Reverse<Rc<[u8]>>),
     Missing,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Direction {
-    Ascending,
-    Descending,
 }
 
 impl Rank {
@@ -174,6 +168,15 @@ impl Ranking {
             sorted: Vec::new(),
             fetched: 0,
             boxed: 0,
+        }
+    }
+
+    /// The hits that it will keep if it sorts by `field`.
+    pub(super) const fn leaders(&self, field: usize) -> Leaders {
+        Leaders {
+            field,
+            direction: self.direction,
+            count: self.offset.saturating_add(self.count),
         }
     }
 
