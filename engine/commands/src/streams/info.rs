@@ -33,10 +33,12 @@ pub(crate) const SPECS: &[Spec] = &[container("xinfo", Group::Stream, "5.0.0")
     .doc("", "Inspects streams.")
     .subcommands(&[
         sub("consumers", 4, consumers).pages(NO_PAGES)
+            .cost("O(N) where N is the number of consumers")
             .tips(VARIES)
             .doc("key group", "Lists the consumers of a group.")
             .history(&[("7.2.0", "`inactive`.")]),
         sub("groups", 3, groups).pages(NO_PAGES)
+            .cost("O(N) where N is the number of groups")
             .doc("key", "Lists the consumer groups of a stream.")
             .history(&[("7.0.0", "`entries-read` and `lag`.")]),
         help(Group::Stream, "5.0.0"),
