@@ -384,7 +384,7 @@ pub(crate) const SUITES: &[Suite] = &[
         one!(
             Cargo,
             test_optimized!(),
-            "--tests -- --ignored --skip with_peers_ --skip with_root_",
+            "--tests -- --ignored --skip with_peers_ --skip with_root_ --skip with_valgrind_",
             "--skip select_with_threads:: --skip fallbacks_and_threads:: --skip epoll_with_threads_and_tls::"
         ),
     )
@@ -521,6 +521,12 @@ pub(crate) const SUITES: &[Suite] = &[
                 "test --profile ci --package dovetail-conformance --features dovetail-backends/zstd --lib compressors",
             ),
         ],
+    )
+    .long(),
+    suite(
+        "complexity",
+        "does the cost of each command grow no faster than declared?",
+        targets!("complexity"),
     )
     .long(),
     suite(
