@@ -11,8 +11,8 @@ use dovetail_base::rng::Rng;
 use dovetail_base::{DbIndex, Micros, Now};
 use dovetail_cluster::SlotSet;
 
-/// The average gap between sampled commands doubles after this many samples.
-const SAME_GAP_COMMANDS: u32 = 16;
+/// The average gap between sampled commands doubles after this many sampled keys.
+const SAME_GAP_KEYS: usize = 16;
 /// At the lowest sampling rate, one in this many commands is sampled.
 const LONGEST_GAP: u64 = 1024;
 /// The weight that one request adds to its key. It is above 1 so that integer decay does not erase it at once.
@@ -65,8 +65,8 @@ pub(crate) struct HotKeys {
     next_sampled: u64,
     /// The current sampling interval: on average, one in this many commands is sampled.
     gap: u64,
-    /// How many commands were sampled since the last tick. The sampling interval grows with this number.
-    counted: u32,
+    /// About how many keys were sampled since the last tick. The sampling interval grows with this number.
+    counted: usize,
     recent: TopKeys,
     /// When the weights last decayed.
     faded: Option<Micros>,
@@ -154,10 +154,11 @@ impl HotKeys {
         let mut requests = 0;
         if command >= self.next_sampled {
             // A sample stands for `gap` commands, each with the weight `REQUEST`. The mean gap
-            // doubles after every `SAME_GAP_COMMANDS` samples, up to `LONGEST_GAP`.
+            // doubles after every `SAME_GAP_KEYS` keys, because each key costs a search. It doubles at
+            // most once for a command, so that one large MGET does not hide the commands after it.
             requests = self.gap * REQUEST;
-            self.counted += 1;
-            let doubled = self.counted / SAME_GAP_COMMANDS;
+            self.counted += keys.clamp(1, SAME_GAP_KEYS);
+            let doubled = self.counted / SAME_GAP_KEYS;
             self.gap = (1_u64 << doubled.min(63)).min(LONGEST_GAP);
             // The gap is random, because a fixed gap could always miss a key if clients repeat a sequence of
             // commands.
@@ -496,6 +497,15 @@ mod tests {
                 assert_eq!(hottest.len(), 1, "{load}: {hottest:?}");
             }
         }
+    }
+
+    #[test]
+    fn few_commands_with_many_keys_are_sampled() {
+        let mut hot_keys = HotKeys::default();
+        let mut rng = Rng::new(7);
+        let costs = (1..=1000).map(|command| hot_keys.count(command, 100, None, COST, &mut rng));
+        let sampled = costs.filter(|cost| cost.requests > 0).count();
+        assert!((5..=20).contains(&sampled), "{sampled}");
     }
 
     #[test]
