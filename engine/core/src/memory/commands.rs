@@ -52,7 +52,7 @@ pub(crate) const SPECS: &[ServerSpec] = &[container("memory", Group::Server, "4.
                 "Traces the uses of one in so many keys, without their names, and returns those since the last call.",
             ),
         row("usage", -3, "4.0.0", Flags::READONLY, usage)
-            .cost("O(N) where N is the number of samples")
+            .cost("O(N) where N is the number of nodes of a list or stream")
             .traits(Traits::IGNORES_VALUES)
             .keys(&[Keys::at(2, KeyFlags::RO)])
             .doc(

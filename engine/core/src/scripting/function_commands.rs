@@ -95,6 +95,7 @@ pub(crate) const CONTAINER_SPECS: &[ServerSpec] =
                     "Adds the libraries that FUNCTION DUMP has returned.",
                 ),
             sub("stats", 2, DURING_SCRIPTS, stats)
+                .cost("O(N) where N is the number of libraries")
                 .tips(PER_SHARD)
                 .doc("", "Returns the running function, and how many there are."),
         ])];
