@@ -16,6 +16,12 @@ use crate::scene::{Case, Fill, Scene};
 
 /// The function at which Callgrind writes its count.
 const MARKER: &str = "dovetail_core::admin::lolwut::lolwut";
+/// Functions that are not counted, because timing decides whether they run. The first follows a long iteration, such as
+/// one in which Callgrind writes its file. The second samples requests.
+const UNCOUNTED: [&str; 2] = [
+    "dovetail_core::timers::restart_timers",
+    "dovetail_core::stats::hotkeys::sample::count_keys",
+];
 /// The cheapest of so many rounds counts. The others may include the cron, or the growth of a table.
 const ROUNDS: usize = 3;
 /// A server without background work executes fewer instructions than this between two markers.
@@ -49,6 +55,8 @@ impl Meter {
                 "--vgdb=no",
             ])
             .arg(format!("--dump-before={MARKER}"))
+            .args(UNCOUNTED.map(|function| format!("--toggle-collect={function}")))
+            .arg("--collect-atstart=yes")
             .arg(subject()?)
             .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
             .args(["--cluster-port", &free_port()?.to_string()])

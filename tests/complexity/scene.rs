@@ -8,6 +8,8 @@ use dovetail_tests::SOURCES;
 
 /// The ratio of the two sizes of a scene.
 pub(crate) const SCALE: u64 = 16;
+/// Two counts of the same work may differ by so many instructions: about one iteration of the event loop.
+const NOISE: u64 = 6000;
 
 /// How a cost depends on the size of the scene.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +40,7 @@ impl Growth {
             Self::Linear => 150 * SCALE,
             Self::Linearithmic => 200 * SCALE,
         };
-        large * 100 <= small * percent
+        large <= small * percent / 100 + NOISE
     }
 }
 
