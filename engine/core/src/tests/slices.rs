@@ -1,6 +1,7 @@
 //! Snapshots that the engine writes in slices, for a replica that reads slowly.
 
 use super::evict::{FAR, LIMIT, MemoryHost, OOM, rig as rig_with_memory};
+use super::replication::{follow_primary, rig_with};
 use super::*;
 
 const KEYS: usize = 800;
@@ -19,6 +20,12 @@ fn rig_filled_by(fill: &dyn Fn(&mut Rig, usize)) -> (Rig, usize, usize, MemoryHo
     let set = rig.run(client, &[&format!("CONFIG SET {directives}")]);
     assert_eq!(set, "+OK\r\n");
     fill(&mut rig, client);
+    let replica = attach_stalled_replica(&mut rig);
+    (rig, client, replica, host)
+}
+
+/// Connects a replica that asks for a snapshot, and reads nothing of it.
+fn attach_stalled_replica(rig: &mut Rig) -> usize {
     let replica = rig.connect();
     rig.run(replica, &["REPLCONF capa eof capa psync2"]);
     rig.peers[replica].unread_bytes = Some(0);
@@ -26,7 +33,7 @@ fn rig_filled_by(fill: &dyn Fn(&mut Rig, usize)) -> (Rig, usize, usize, MemoryHo
     (0..10).for_each(|_| rig.end_iteration());
     let save = rig.engine.server.persistence.running_save();
     assert!(save.is_some_and(|save| save.is_in_slices()));
-    (rig, client, replica, host)
+    replica
 }
 
 /// Writes all keys. A running snapshot copies their old values.
@@ -110,4 +117,30 @@ fn a_replica_that_keeps_writers_waiting_is_disconnected() {
     (0..10).for_each(|_| rig.end_iteration());
     assert!(rig.is_closed(replica));
     assert_eq!(replies + &rig.received(client), ":1\r\n".repeat(LONG_KEYS));
+}
+
+#[test]
+fn changes_of_the_primary_that_arrive_together_wait_for_room_in_the_buffers() {
+    let (mut rig, client) = rig_with(&[]);
+    let set = "CONFIG SET snapshot-method slices rdbcompression no repl-diskless-sync-delay 0";
+    assert_eq!(rig.run(client, &[set]), "+OK\r\n");
+    let primary = follow_primary(&mut rig, client);
+    let keys: Vec<_> = (0..100).map(|key| format!("key{key}")).collect();
+    for key in &keys {
+        rig.send(
+            primary,
+            &wire(&[b"SETRANGE", key.as_bytes(), b"200000", b"x"]),
+        );
+    }
+    rig.end_iteration();
+    attach_stalled_replica(&mut rig);
+
+    let deletions = keys.iter().flat_map(|key| wire(&[b"DEL", key.as_bytes()]));
+    rig.send(primary, &deletions.collect::<Vec<u8>>());
+    rig.end_iteration();
+    assert_ne!(rig.run(client, &["DBSIZE"]), ":0\r\n");
+
+    rig.advance_ms(3000);
+    (0..10).for_each(|_| rig.end_iteration());
+    assert_eq!(rig.run(client, &["DBSIZE"]), ":0\r\n");
 }

@@ -82,14 +82,16 @@ impl Follower {
         has_work && !waits_for_store() && !server.must_stream_wait()
     }
 
-    /// Whether received changes are not executed yet, because they wait for the store for cold values.
+    /// Whether received changes are not executed yet, because they wait for room or for cold values.
     pub(in crate::replication) fn has_stopped(&self) -> bool {
         self.lacks_room || self.ahead.has_stopped()
     }
 
-    /// Whether the next change of `reader` must wait for the store for cold values.
+    /// Whether the next change of `reader` must wait for room or for cold values.
     fn must_wait(&mut self, ctx: &mut ServerCtx<'_>, reader: &Reader) -> bool {
-        self.lacks_room = reason_to_stop_replica(ctx).is_some();
+        // Check for each change, because a few of them can make a snapshot capture any number of bytes.
+        self.lacks_room =
+            ctx.server.persistence.is_save_full() || reason_to_stop_replica(ctx).is_some();
         if self.lacks_room {
             self.ahead = ReadAhead::default();
         }
@@ -199,7 +201,7 @@ fn return_stream(server: &mut ServerState, mut stream: Stream) {
         primary.leftover = stream.has_unexecuted().then(|| Box::new(stream));
         return;
     };
-    let is_behind = stream.waits_for_store && stream.pending_bytes() > BEHIND_BYTES_MAX;
+    let is_behind = stream.has_stopped && stream.pending_bytes() > BEHIND_BYTES_MAX;
     if !is_behind && std::mem::take(&mut stream.is_paused) {
         server
             .outbound
@@ -236,8 +238,8 @@ fn stop_following(server: &mut ServerState, error: StreamError) {
     on_primary_lost(server, &lost);
 }
 
-/// Executes all complete commands that were received. With a `follower`, it stops at one that must wait for a computation
-/// or for cold values.
+/// Executes all complete commands that were received. With a `follower`, it stops at one that must wait for a computation,
+/// for room or for cold values.
 ///
 /// # Errors
 /// Why the connection must be closed.
@@ -268,10 +270,10 @@ fn apply_commands(
             note_executed(&mut dispatcher.ctx, stream.reader.cut_at());
         }
 
-        stream.waits_for_store = follower
+        stream.has_stopped = follower
             .as_mut()
             .is_some_and(|follower| follower.must_wait(&mut dispatcher.ctx, &stream.reader));
-        if stream.waits_for_store {
+        if stream.has_stopped {
             return Ok(());
         }
 

@@ -60,7 +60,8 @@ pub(in crate::replication) struct Follower {
     pub(in crate::replication) received_seed: Option<ReceivedSeed>,
     /// Fetches the cold values for the primary's changes.
     pub(in crate::replication) ahead: ReadAhead,
-    /// Set while the primary's changes wait because memory is full, and the store is full or has failed.
+    /// Set while the primary's changes wait because memory is full, and the store is full or has failed. Also set while
+    /// they wait for room in the buffers of a snapshot.
     pub(in crate::replication) lacks_room: bool,
     /// The connection that is not read at the moment, because its snapshot arrives faster than it is loaded.
     pub(in crate::replication) slowed: Option<ConnectTicket>,

@@ -18,8 +18,8 @@ pub(crate) struct Stream {
     pub(in crate::replication) ack_requested_at: Option<u64>,
     /// Reading from the connection is paused, because too many bytes are waiting.
     pub(in crate::replication) is_paused: bool,
-    /// The next change waits for the store for cold values.
-    pub(in crate::replication) waits_for_store: bool,
+    /// The next change waits for room or for cold values.
+    pub(in crate::replication) has_stopped: bool,
     has_news: bool,
     /// The memory of the stream that [`Self::lend`] has returned.
     lent_memory: usize,
@@ -36,7 +36,7 @@ impl Stream {
             postponed: None,
             ack_requested_at: None,
             is_paused: false,
-            waits_for_store: false,
+            has_stopped: false,
             has_news: false,
             lent_memory: 0,
         }
@@ -82,7 +82,7 @@ impl Stream {
     /// Whether complete changes may have been received that are not executed yet.
     #[must_use]
     pub(in crate::replication) fn has_unexecuted(&self) -> bool {
-        self.has_news() || (self.waits_for_store && self.pending_bytes() > 0)
+        self.has_news() || (self.has_stopped && self.pending_bytes() > 0)
     }
 
     /// Moves the executed bytes, those before offset `until`, to `backlog`. The backlog must end where the pending
