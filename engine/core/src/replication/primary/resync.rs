@@ -8,6 +8,7 @@
 
 use super::disk_backlog::{await_return, is_held_for_replica};
 use super::field_ttls::FieldTtls;
+use super::held_writes::HeldWrites;
 use super::overruns::overrun_name;
 use super::replicas::{FileTransfer, FullResync, Replica, SnapshotParts, Stage, SyncCommand};
 use super::send::drop_replica;
@@ -34,8 +35,6 @@ use dovetail_seam::persistence::{Save, SaveKind};
 pub(in crate::replication) const WINDOW_BYTES: usize = 2 << 20;
 /// Bytes of a snapshot's file that are read at a time.
 const PIECE_BYTES: u64 = 256 << 10;
-/// A diskless snapshot is given up when it has held back writes for this long.
-const WRITES_HELD_MAX: Micros = Micros::from_secs(2);
 /// After a full resync has exceeded the output limit, the next one may keep changes in the free memory divided by this.
 /// The rest is left for the dataset, and for copy-on-write.
 const FREE_MEMORY_SHARE: u64 = 4;
@@ -47,8 +46,8 @@ pub(in crate::replication) struct Snapshots {
     eof_mark: Option<ReplicationId>,
     /// The child that writes a snapshot into a file only because replicas need it.
     file_child: Option<u64>,
-    /// Since when writes wait because the diskless snapshot keeps its buffers or the store for cold values full.
-    holds_writes_since: Option<Micros>,
+    /// How long writes have waited because the diskless snapshot keeps its buffers or the store for cold values full.
+    held_writes: HeldWrites,
     /// Set after such a snapshot was given up. The next one goes into a file, so it ends whatever the replicas do.
     prefers_file: bool,
     seeder: Seeder,
@@ -272,7 +271,7 @@ impl Snapshots {
         drop(ctx);
 
         self.eof_mark = Some(id);
-        self.holds_writes_since = None;
+        self.held_writes = HeldWrites::default();
         // This format cannot hold the expire times of fields and members, so they follow as
         // commands.
         if server.keyspace.snapshot_format(format) != format {
@@ -318,18 +317,13 @@ impl Snapshots {
         let tier = server.keyspace.tier();
         let fills_store = tier.is_some_and(|tier| tier.waits_for_snapshot())
             && (server.fetching.has_writers() || server.ctx().excess_memory() > 0);
-        if !fills_store && !server.persistence.is_save_full() {
-            self.holds_writes_since = None;
+        let are_held = fills_store || server.persistence.is_save_full();
+        self.held_writes.update(server.now.monotonic, are_held);
+        if !self.held_writes.have_waited_too_long() {
             return;
         }
 
-        let now = server.now.monotonic;
-        let since = *self.holds_writes_since.get_or_insert(now);
-        if now.minus(since) < WRITES_HELD_MAX {
-            return;
-        }
-
-        self.holds_writes_since = None;
+        self.held_writes = HeldWrites::default();
         let (cause, remedy) = if fills_store {
             (
                 "the cold values that its snapshot keeps have filled the store",
