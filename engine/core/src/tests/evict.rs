@@ -326,15 +326,19 @@ fn an_evicted_key_is_recorded_before_the_command_and_announced() {
     }
     rig.engine.set_recording(true);
     rig.engine.propagation().clear();
-    let watcher = rig.connect();
-    rig.run(watcher, &["WATCH k0", "MULTI", "PING"]);
     rig.set_excess(&scale, 50);
     assert_eq!(rig.run(conn, &["SET new 1"]), "+OK\r\n");
     assert_eq!(recorded(&mut rig), ["SELECT 0", "DEL k0", "SET new 1"]);
     assert!(rig.received(ear).ends_with("$2\r\nk0\r\n"));
-    assert_eq!(rig.run(watcher, &["EXEC"]), "*-1\r\n");
     let info = rig.run(conn, &["INFO stats"]);
     assert!(info.contains("evicted_keys:1\r\n"), "{info}");
+
+    // This comes last, because a failed watch frees memory that the test's host goes on reporting.
+    let watcher = rig.connect();
+    rig.run(watcher, &["WATCH k1", "MULTI", "PING"]);
+    rig.set_excess(&scale, 50);
+    assert_eq!(rig.run(conn, &["SET newer 1"]), "+OK\r\n");
+    assert_eq!(rig.run(watcher, &["EXEC"]), "*-1\r\n");
 }
 
 #[test]

@@ -94,7 +94,10 @@ fn large_arguments_can_be_queued_in_a_transaction() {
         rig.send(one, piece);
         rig.end_iteration();
     }
-    let expected = "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n+OK\r\n:32769\r\n$5\r\nsmall\r\n";
+    let expected = format!(
+        "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n+OK\r\n:{}\r\n$5\r\nsmall\r\n",
+        value.len()
+    );
     assert_eq!(rig.received(one), expected);
     let stats = &rig.engine.server.stats;
     assert_eq!(

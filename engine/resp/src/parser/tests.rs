@@ -108,7 +108,11 @@ fn unauthenticated_clients_have_lower_limits() {
         all(b"*1\r\n$16385\r\n", &limits).1,
         Stop::Bad(ProtocolError::UnauthenticatedLength)
     );
-    assert_eq!(all(b"*10\r\n$16384\r\n", &limits).1, Stop::NeedMore);
+    let longest = Stop::Large {
+        start: 13,
+        len: 16384,
+    };
+    assert_eq!(all(b"*10\r\n$16384\r\n", &limits).1, longest);
 }
 
 #[test]
