@@ -67,6 +67,11 @@ const LEFT_OUT: &[(&str, &str, &str)] = &[
     ("search", "keys_are_evicted_for_a_scan", FILLS_MEMORY),
     ("search", "a_replica_that_ignores_maxmemory", FILLS_MEMORY),
     ("search", "the_rows_of_queries_are_limited", FILLS_MEMORY),
+    (
+        "search",
+        "a_cursor_fails_when_old_versions_need_too_much_memory",
+        FILLS_MEMORY,
+    ),
 ];
 
 /// The tests that are also left out for the [`LIBRARIES`], by their suites.
