@@ -45,6 +45,10 @@ const STALLS: &[Stall] = &[
         ..READER
     },
     Stall {
+        read: Some(&["GETRANGE", "k", "0", "40000"]),
+        ..READER
+    },
+    Stall {
         write: &["HSET", "k", "field"],
         read: Some(&["HGETALL", "k"]),
         ..READER

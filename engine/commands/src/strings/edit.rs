@@ -199,10 +199,8 @@ fn getrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let text = text_of(entry)?;
         let part = part_between(start, end, text.as_bytes().len());
         match text {
-            // A shared part keeps the whole string in memory until it is sent, but counts only with its own length.
-            StringRef::Shared(bytes) if part.len() > bytes.len() / 2 => {
-                reply.bulk_shared(&bytes.slice(part));
-            }
+            // A shared part would keep the whole string in memory until it is sent, but count only with its own length.
+            StringRef::Shared(bytes) if part.len() == bytes.len() => reply.bulk_shared(bytes),
             _ => reply.bulk(&text.as_bytes()[part]),
         }
         Ok(())
