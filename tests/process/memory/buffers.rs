@@ -17,6 +17,8 @@ struct Stall {
     /// The request that another client repeats, with a value of `bytes` at its end.
     write: &'static [&'static str],
     bytes: usize,
+    /// The request with which that client then changes the value.
+    edit: Option<&'static str>,
     /// The request that each reader sends after every write.
     read: Option<&'static [&'static str]>,
 }
@@ -25,12 +27,14 @@ const SUBSCRIBER: Stall = Stall {
     first: "SUBSCRIBE news",
     write: &["PUBLISH", "news"],
     bytes: 900,
+    edit: None,
     read: None,
 };
 const READER: Stall = Stall {
     first: "PING",
     write: &["SET", "k"],
     bytes: 70_000,
+    edit: None,
     read: Some(&["GET", "k"]),
 };
 const STALLS: &[Stall] = &[
@@ -40,6 +44,10 @@ const STALLS: &[Stall] = &[
         ..SUBSCRIBER
     },
     READER,
+    Stall {
+        edit: Some("APPEND k x"),
+        ..READER
+    },
     Stall {
         read: Some(&["GETRANGE", "k", "0", "20000"]),
         ..READER
@@ -111,6 +119,9 @@ fn check(setup: &Setup, stall: &Stall) -> Result<()> {
     let before = Info::of(&mut writer)?;
     let after = loop {
         writer.pipeline(&writes)?;
+        if let Some(edit) = stall.edit {
+            writer.say(edit)?;
+        }
         if let Some(read) = stall.read {
             readers
                 .iter_mut()

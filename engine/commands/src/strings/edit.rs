@@ -14,9 +14,7 @@ use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::cold::page_in_if_few;
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Stored};
 use dovetail_dataset::value::Value;
-use dovetail_dataset::value::string::{
-    StringRef, append as append_to, as_paged, as_paged_mut, edit, len_of,
-};
+use dovetail_dataset::value::string::{append as append_to, as_paged, as_paged_mut, edit, len_of};
 use dovetail_memory::EntryMut;
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::value_type::PageReader;
@@ -198,10 +196,11 @@ fn getrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
         let text = text_of(entry)?;
         let part = part_between(start, end, text.as_bytes().len());
-        match text {
+        if part.len() == text.as_bytes().len() {
+            super::reply_text(reply, entry, &text);
+        } else {
             // A shared part would keep the whole string in memory until it is sent, but count only with its own length.
-            StringRef::Shared(bytes) if part.len() == bytes.len() => reply.bulk_shared(bytes),
-            _ => reply.bulk(&text.as_bytes()[part]),
+            reply.bulk(&text.as_bytes()[part]);
         }
         Ok(())
     })

@@ -63,7 +63,7 @@ fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             None => reply_missing(ctx, key),
             Some(entry) => match StringRef::of(entry) {
                 None => ctx.reply.null(),
-                Some(text) => reply_text(&mut ctx.reply, &text),
+                Some(text) => reply_text(&mut ctx.reply, entry, &text),
             },
         }
     });

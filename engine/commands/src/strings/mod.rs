@@ -24,7 +24,7 @@ use dovetail_dataset::keyspace::cold::page_in_if_few;
 use dovetail_dataset::keyspace::{Db, Entry, EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::{
-    StringRef, TAG_STRING, TAG_STRING_EDITED, body_of, body_of_shared, short_body_of,
+    StringRef, TAG_STRING, TAG_STRING_EDITED, body_of, body_of_shared, is_shareable, short_body_of,
 };
 use dovetail_memory::Body;
 use dovetail_resp::{Args, Reply};
@@ -97,7 +97,7 @@ fn getex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         _ => None,
     };
 
-    reply_text(&mut ctx.reply, &text);
+    reply_text(&mut ctx.reply, entry, &text);
     match (wanted, options.timing) {
         (Some(unix_ms), _) if ctx.keyspace.is_past(unix_ms) => {
             let is_lazy = ctx.config.memory.lazyfree_lazy_expire;
@@ -137,7 +137,10 @@ fn reply_read(ctx: &mut Ctx<'_>, args: &Args<'_>, key: &Key<'_>) -> Result<bool,
             match entry.body() {
                 Body::Bytes(text) if entry.tag() <= TAG_STRING_EDITED => ctx.reply.bulk(text),
                 Body::Int(number) => ctx.reply.bulk(Digits::of(number).as_bytes()),
-                Body::Object(Value::String(text)) => ctx.reply.bulk_shared(text),
+                Body::Object(Value::String(text)) if is_shareable(entry, text) => {
+                    ctx.reply.bulk_shared(text);
+                }
+                Body::Object(Value::String(text)) => ctx.reply.bulk(text),
                 Body::Object(Value::PagedString(_)) => reply_paged(ctx, args)?,
                 Body::Bytes(_) | Body::Object(_) => reply_compressed(&mut ctx.reply, entry)?,
             }
@@ -162,7 +165,7 @@ fn reply_paged(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let key = ctx.key(args.get(1));
     match ctx.keyspace.peek_db(ctx.db).peek(&key) {
-        Some(entry) => reply_text(&mut ctx.reply, &text_of(entry)?),
+        Some(entry) => reply_text(&mut ctx.reply, entry, &text_of(entry)?),
         None => ctx.reply.null(),
     }
     Ok(())
@@ -172,7 +175,7 @@ fn reply_paged(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 #[cold]
 #[inline(never)]
 fn reply_compressed(reply: &mut Reply<'_>, entry: Entry<'_>) -> Outcome {
-    reply_text(reply, &text_of(entry)?);
+    reply_text(reply, entry, &text_of(entry)?);
     Ok(())
 }
 
@@ -183,11 +186,11 @@ fn reply_missing(ctx: &mut Ctx<'_>, key: &Key<'_>) {
     notify_key_miss(ctx, key);
 }
 
-/// Writes a string to the reply. A large one is shared, not copied.
+/// Writes `text`, the string in `entry`, to the reply. A large one is usually shared, not copied.
 #[inline]
-fn reply_text(reply: &mut Reply<'_>, text: &StringRef<'_>) {
+fn reply_text(reply: &mut Reply<'_>, entry: Entry<'_>, text: &StringRef<'_>) {
     match text {
-        StringRef::Shared(bytes) => reply.bulk_shared(bytes),
+        StringRef::Shared(bytes) if is_shareable(entry, bytes) => reply.bulk_shared(bytes),
         _ => reply.bulk(text.as_bytes()),
     }
 }

@@ -99,7 +99,7 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if options.returns_old {
         match old {
             None => reply_missing(ctx, &key),
-            Some(entry) => reply_text(&mut ctx.reply, &text_of(entry)?),
+            Some(entry) => reply_text(&mut ctx.reply, entry, &text_of(entry)?),
         }
     }
 

@@ -116,6 +116,16 @@ pub fn len_of(entry: EntryRef<'_, Value>) -> Option<usize> {
     }
 }
 
+/// Whether a reply may share `bytes`, the string in `entry`, instead of copying it.
+///
+/// A shared string counts as a client's buffer only with its length. Half of an edited string's memory can be free
+/// space, which would count as data and evict keys. A very long one has little free space, and is expensive to copy.
+#[must_use]
+#[inline]
+pub fn is_shareable(entry: EntryRef<'_, Value>, bytes: &Bytes) -> bool {
+    entry.tag() != TAG_STRING_EDITED || bytes.len() >= 2 * DOUBLING_BYTES_MAX
+}
+
 /// The string in `entry`, if it is split into pages.
 #[must_use]
 #[inline]
@@ -315,9 +325,13 @@ fn edit_large<R>(
     let len = bytes.len() + more;
     let mut owned = match std::mem::take(bytes).try_into_mut() {
         Ok(owned) if owned.capacity() >= len => owned,
-        // Copy the string: its capacity is too small, or a reply that is being sent shares its bytes.
         Ok(owned) => copy_with_room(&owned, len),
-        Err(shared) => copy_with_room(&shared, len),
+        // A reply shares the bytes. The next one may share the copy, and would keep its free space in memory too.
+        Err(shared) => {
+            let mut copy = BytesMut::with_capacity(len);
+            copy.extend_from_slice(&shared);
+            copy
+        }
     };
     debug_assert!(
         owned.capacity() >= len,
