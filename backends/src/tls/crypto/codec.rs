@@ -295,8 +295,13 @@ fn step<Data>(
             match std::mem::replace(task, Task::Nothing) {
                 Task::Nothing => {}
                 Task::Encrypt(bytes) => {
-                    let room = bytes.len() + (bytes.len() / RECORD_BYTES + 1) * RECORD_OVERHEAD;
-                    append_records(outgoing, room, |to| traffic.encrypt(bytes, to))?;
+                    // rustls copies each record behind a header of 5 bytes. Large buffers begin at a page, and copying
+                    // to almost the same offset in another page is slow (4K aliasing). So the short record goes first.
+                    let (short, full) = bytes.split_at(bytes.len() % RECORD_BYTES);
+                    for part in [short, full].into_iter().filter(|part| !part.is_empty()) {
+                        let room = part.len() + (part.len() / RECORD_BYTES + 1) * RECORD_OVERHEAD;
+                        append_records(outgoing, room, |to| traffic.encrypt(part, to))?;
+                    }
                 }
                 Task::Finish => {
                     let close_notify = |to: &mut [u8]| traffic.queue_close_notify(to);
