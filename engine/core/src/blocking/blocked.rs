@@ -70,11 +70,6 @@ impl BlockedClient {
         new_keys.map(|key| QUEUE_BYTES + key.len()).sum()
     }
 
-    /// Whether the client waits for entries of a consumer group.
-    fn waits_for_group(&self) -> bool {
-        self.group().is_some()
-    }
-
     /// Identifies the clients that wait for the same entries of a consumer group.
     fn group(&self) -> Option<u64> {
         match self.wake() {
@@ -111,10 +106,11 @@ pub(crate) struct Blocked {
     to_unblock: Vec<(ConnId, UnblockReason)>,
     pub(super) ack_waits: AckWaits,
     pub(super) flush_waits: FlushWaits,
-    /// How many blocked clients wait for entries of a consumer group.
-    group_waits: usize,
     /// Clients that got their reply, and whose next requests may run.
     to_resume: Vec<ConnId>,
+    /// How often a change of a key has made the server look at a client in its queue.
+    #[cfg(test)]
+    pub(crate) visits: std::cell::Cell<usize>,
 }
 
 impl Blocked {
@@ -128,8 +124,9 @@ impl Blocked {
             to_unblock: Vec::new(),
             ack_waits: AckWaits::default(),
             flush_waits: FlushWaits::default(),
-            group_waits: 0,
             to_resume: Vec::new(),
+            #[cfg(test)]
+            visits: std::cell::Cell::new(0),
         }
     }
 
@@ -142,11 +139,6 @@ impl Blocked {
     pub(crate) fn request_of(&self, conn: ConnId) -> Option<(CommandId, OwnedArgs)> {
         let waiting = self.waiting.get(&conn)?;
         Some((waiting.command, waiting.args.clone()))
-    }
-
-    /// Whether a client waits for entries of a consumer group.
-    pub(super) const fn has_group_waits(&self) -> bool {
-        self.group_waits > 0
     }
 
     /// Lets the next requests of an unblocked client run at the end of this iteration. The client has its reply already.
@@ -192,9 +184,6 @@ impl Blocked {
         if waiting.on == BlockedOn::Flush {
             self.flush_waits.add(conn);
         }
-        if waiting.waits_for_group() {
-            self.group_waits += 1;
-        }
 
         let former = self.waiting.insert(conn, waiting);
         debug_assert!(
@@ -215,9 +204,6 @@ impl Blocked {
         self.ack_waits.remove(&waiting.on, waiting.ticket);
         if waiting.on == BlockedOn::Flush {
             self.flush_waits.remove(conn);
-        }
-        if waiting.waits_for_group() {
-            self.group_waits -= 1;
         }
         let had_deadline = self
             .deadlines
@@ -407,16 +393,6 @@ impl Blocked {
         assert_eq!(
             self.ack_waits, ack_waits,
             "the clients that wait until replicas or the disk have their writes"
-        );
-
-        let group_waits = self
-            .waiting
-            .values()
-            .filter(|client| client.waits_for_group());
-        assert_eq!(
-            self.group_waits,
-            group_waits.count(),
-            "the number of clients that wait for entries of a group"
         );
     }
 

@@ -44,7 +44,7 @@ impl Dispatcher<'_> {
             let entry = keyspace.peek_db(db).peek(&key);
             let can_serve = entry.is_some_and(unblocks_clients);
             // Readers of a consumer group must also be woken if their stream is gone.
-            if !can_serve && !self.ctx.server.blocked.has_group_waits() {
+            if !can_serve && !keyspace.peek_db(db).has_waiting_group(key.bytes) {
                 return;
             }
             let Some((ticket, conn)) = keyspace.peek_db(db).next_waiter(key.bytes, next_ticket)
@@ -52,6 +52,8 @@ impl Dispatcher<'_> {
                 return;
             };
             next_ticket = ticket + 1;
+            #[cfg(test)]
+            self.ctx.server.blocked.visits.update(|count| count + 1);
             debug_assert!(
                 self.ctx.server.blocked.wake_of(conn).is_some(),
                 "{conn:?} stands in the queue of a key but is not blocked"

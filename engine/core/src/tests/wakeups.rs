@@ -210,3 +210,24 @@ fn a_new_entry_runs_each_reader_of_a_stream_once() {
     }
     assert_eq!(rig.take_reruns(), CLIENTS);
 }
+
+#[test]
+fn a_group_on_another_key_does_not_make_a_push_visit_all_workers() {
+    let (mut rig, producer) = rig();
+    let consumer = rig.connect();
+    rig.run(producer, &["XGROUP CREATE events all $ MKSTREAM"]);
+    rig.run(
+        consumer,
+        &["XREADGROUP GROUP all me BLOCK 0 STREAMS events >"],
+    );
+    let workers = rig.crowd(|_| "BLPOP queue 0".to_owned());
+
+    for worker in workers {
+        rig.run(producer, &["RPUSH queue job"]);
+        assert!(rig.received(worker).contains("job"));
+        assert_eq!(rig.engine.server.blocked.visits.take(), 1);
+    }
+
+    rig.run(producer, &["DEL events"]);
+    assert!(rig.received(consumer).starts_with('-'));
+}

@@ -778,6 +778,12 @@ impl Db {
         self.observers.waiters.next(key, from)
     }
 
+    /// Whether a consumer group waits for `key`.
+    #[must_use]
+    pub fn has_waiting_group(&self, key: &[u8]) -> bool {
+        self.observers.waiters.has_group(key)
+    }
+
     /// The number of consumer groups that wait for `key`; `None` if a client without a group waits too.
     #[must_use]
     pub fn only_waiting_groups(&self, key: &[u8]) -> Option<usize> {

@@ -111,6 +111,13 @@ impl Waiters {
         }
     }
 
+    /// Whether a consumer group waits for `key`.
+    pub(super) fn has_group(&self, key: &[u8]) -> bool {
+        self.queues
+            .get(key)
+            .is_some_and(|queue| !queue.groups.is_empty())
+    }
+
     /// The number of consumer groups that wait for `key`; `None` if a client without a group waits too.
     pub(super) fn only_groups(&self, key: &[u8]) -> Option<usize> {
         let queue = self.queues.get(key)?;
