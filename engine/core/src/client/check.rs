@@ -53,7 +53,7 @@ impl Clients {
             "a connection has replies that will never be sent"
         );
 
-        for conn in &self.detached {
+        for conn in self.detached.iter() {
             assert!(
                 conn.session.flags.intersects(EXEMPT | SessionFlags::GONE),
                 "{:?} has no slot, so it cannot be closed to free memory",
@@ -71,8 +71,8 @@ impl Clients {
 
     /// All connections, including internal and closed ones, which have no slot in the poller.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Conn> {
-        let rows = self.rows.iter().flatten().chain(&self.detached);
-        rows.map(|conn| &**conn)
+        let rows = self.rows.iter().filter_map(Option::as_deref);
+        rows.chain(self.detached.iter())
     }
 
     /// The number of connections that have one of these flags.

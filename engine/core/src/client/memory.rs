@@ -6,6 +6,7 @@
 //! Cost: an update is O(1). Connections are sorted by their memory only when some must be closed.
 
 use super::connection::Conn;
+use super::detached::Detached;
 use super::session::SessionFlags;
 use super::streamed_reply::Streaming;
 use super::table::Clients;
@@ -127,12 +128,13 @@ impl MemoryTotals {
 /// Like `Clients::get_mut`, but leaves the totals free to be borrowed.
 fn find_mut<'a>(
     rows: &'a mut [Option<Box<Conn>>],
-    detached: &'a mut [Box<Conn>],
+    detached: &'a mut Detached,
     id: ConnId,
 ) -> Option<&'a mut Conn> {
-    let row = rows.get_mut(id.index()).and_then(Option::as_mut);
-    let mut conns = row.into_iter().chain(detached);
-    conns.find(|conn| conn.id == id).map(Box::as_mut)
+    match rows.get_mut(id.index()) {
+        Some(Some(conn)) if conn.id == id => Some(conn),
+        _ => detached.get_mut(id),
+    }
 }
 
 impl Clients {

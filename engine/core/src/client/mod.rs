@@ -18,6 +18,7 @@ pub(crate) mod connection_commands;
 mod cross_client_batch;
 mod delayed_replies;
 pub(crate) mod describe;
+mod detached;
 mod discovery_port;
 mod eviction;
 pub(crate) mod info;

@@ -2,6 +2,7 @@
 
 use super::computation::Computations;
 use super::connection::Conn;
+use super::detached::Detached;
 use super::memory::{EXEMPT, MemoryTotals};
 use super::pause::{HeldSlots, Pause, Throttle, WritePause};
 use super::postponed::Postponed;
@@ -61,13 +62,7 @@ pub(crate) struct Clients {
     pub(super) monitors: Vec<ConnId>,
     /// Connections without a slot in the poller: closed ones whose requests still wait, and the internal ones
     /// on which the server runs commands itself.
-    #[expect(
-        clippy::vec_box,
-        reason = "a connection keeps the box of its former row"
-    )]
-    pub(super) detached: Vec<Box<Conn>>,
-    /// How many of `detached` are closed clients.
-    gone: usize,
+    pub(super) detached: Detached,
     /// The clients with [`SessionFlags::ABANDONED`] whose socket is still open, the oldest first.
     abandoned: VecDeque<ConnId>,
     /// Memory totals of all connections.
@@ -80,18 +75,6 @@ pub(crate) struct Clients {
     testing: Option<Box<Testing>>,
     /// The value of `clock_ns` from which a request needs a new reading of the clocks; see `timers`.
     pub(crate) next_reading_ns: u64,
-}
-
-/// Searches the connections that have no row. It is a separate function, so that the lookups by row stay small.
-#[inline(never)]
-fn find_detached(detached: &[Box<Conn>], id: ConnId) -> Option<&Conn> {
-    Some(detached.iter().find(|conn| conn.id == id)?)
-}
-
-/// Like [`find_detached`], to change the connection.
-#[inline(never)]
-fn find_detached_mut(detached: &mut [Box<Conn>], id: ConnId) -> Option<&mut Conn> {
-    Some(detached.iter_mut().find(|conn| conn.id == id)?)
 }
 
 impl Clients {
@@ -117,8 +100,7 @@ impl Clients {
             held_slots: None,
             computations: Computations::default(),
             monitors: Vec::new(),
-            detached: Vec::new(),
-            gone: 0,
+            detached: Detached::default(),
             abandoned: VecDeque::new(),
             totals: MemoryTotals::default(),
             cron_slot: 0,
@@ -173,7 +155,7 @@ impl Clients {
     /// The number of connections that count towards `maxclients`.
     #[must_use]
     pub(crate) fn counted(&self) -> usize {
-        self.len() - self.gone.min(GONE_MAX)
+        self.len() - self.detached.gone_count().min(GONE_MAX)
     }
 
     /// Notes that a client whose requests wait has probably stopped waiting for their replies.
@@ -186,13 +168,20 @@ impl Clients {
         }
     }
 
+    /// Removes `id` from the abandoned clients. They mostly leave in their order, so the search is short.
+    fn forget_abandoned(&mut self, id: ConnId) {
+        if let Some(index) = self.abandoned.iter().position(|other| *other == id) {
+            self.abandoned.remove(index);
+        }
+    }
+
     /// The oldest abandoned client with an open socket, if [`Self::detach`] would make room for a new client.
     #[must_use]
     pub(super) fn oldest_abandoned(&self) -> Option<ConnId> {
         self.abandoned
             .front()
             .copied()
-            .filter(|_| self.gone < GONE_MAX)
+            .filter(|_| self.detached.gone_count() < GONE_MAX)
     }
 
     /// Notes that the byte range `range` of this iteration's output of `conn` is the reply to a write command.
@@ -302,11 +291,16 @@ impl Clients {
     /// Frees the slot of a closed connection and drops its replies, but keeps the client until its requests have run.
     pub(super) fn detach(&mut self, id: ConnId) {
         let row = self.rows.get_mut(id.index());
-        let gone = row.and_then(|row| row.take_if(|conn| conn.id == id));
-        self.gone += usize::from(gone.is_some());
-        self.detached.extend(gone);
-        self.abandoned.retain(|other| *other != id);
-        self.with_replies.retain(|other| *other != id);
+        if let Some(conn) = row.and_then(|row| row.take_if(|conn| conn.id == id)) {
+            self.detached.add_gone(conn);
+        }
+        if self.has_flag(id, SessionFlags::ABANDONED) {
+            self.forget_abandoned(id);
+        }
+        if self.get(id).is_some_and(|conn| conn.has_replies) {
+            self.with_replies.retain(|other| *other != id);
+        }
+
         let Some(conn) = self.get_mut(id) else {
             return;
         };
@@ -331,17 +325,13 @@ impl Clients {
             conn.session.flags.set(SessionFlags::NO_EVICT);
         }
         self.totals.add_conn(&mut conn);
-        self.detached.push(conn);
+        self.detached.add_internal(conn);
     }
 
     /// Removes a connection.
     pub(crate) fn remove(&mut self, id: ConnId) -> Option<Box<Conn>> {
         // A client that has disconnected, but still had requests to run, has no row any more.
-        if let Some(index) = self.detached.iter().position(|conn| conn.id == id) {
-            let conn = self.detached.remove(index);
-            if conn.session.flags.intersects(SessionFlags::GONE) {
-                self.gone -= 1;
-            }
+        if let Some(conn) = self.detached.remove(id) {
             self.by_client_id.remove(&conn.session.client_id);
             self.totals.remove_conn(&conn);
             return Some(conn);
@@ -354,7 +344,7 @@ impl Clients {
         let conn = row.take()?;
 
         if conn.session.flags.intersects(SessionFlags::ABANDONED) {
-            self.abandoned.retain(|other| *other != id);
+            self.forget_abandoned(id);
         }
 
         let indexed = self.by_client_id.remove(&conn.session.client_id);
@@ -372,7 +362,7 @@ impl Clients {
     pub(crate) fn get_mut(&mut self, id: ConnId) -> Option<&mut Conn> {
         match self.rows.get_mut(id.index()) {
             Some(Some(conn)) if conn.id == id => Some(conn),
-            _ => find_detached_mut(&mut self.detached, id),
+            _ => self.detached.get_mut(id),
         }
     }
 
@@ -382,7 +372,7 @@ impl Clients {
     pub(crate) fn get(&self, id: ConnId) -> Option<&Conn> {
         match self.rows.get(id.index()) {
             Some(Some(conn)) if conn.id == id => Some(conn),
-            _ => find_detached(&self.detached, id),
+            _ => self.detached.get(id),
         }
     }
 
@@ -511,7 +501,7 @@ impl Clients {
     #[must_use]
     pub(super) fn in_order_where(&self, is_wanted: impl Fn(&Conn) -> bool) -> Vec<&Conn> {
         let connected = self.rows.iter().filter_map(Option::as_deref);
-        let detached = self.detached.iter().map(|conn| &**conn);
+        let detached = self.detached.iter();
         let is_gone = |conn: &Conn| conn.session.flags.intersects(SessionFlags::GONE);
         let detached = detached.filter(|conn| conn.session.is_primary() || is_gone(conn));
         let all = connected.chain(detached).filter(|conn| is_wanted(conn));
@@ -705,11 +695,7 @@ impl Clients {
     pub(crate) fn conn_to_write_to(&mut self, id: ConnId) -> Option<&mut Conn> {
         let conn = match self.rows.get_mut(id.index()) {
             Some(row) => row.as_deref_mut(),
-            None if id.is_link() => self
-                .detached
-                .iter_mut()
-                .map(|conn| &mut **conn)
-                .find(|conn| conn.id == id),
+            None if id.is_link() => self.detached.get_mut(id),
             None => None,
         };
         let conn = conn.filter(|conn| conn.id == id && !conn.closing)?;

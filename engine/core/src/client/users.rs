@@ -17,7 +17,8 @@ impl Clients {
     pub(crate) fn update_users(&mut self, acl: &Acl) -> Vec<ConnId> {
         let mut to_close = Vec::new();
         let needs_login = acl.default_user().needs_login();
-        let rows = self.rows.iter_mut().flatten().chain(&mut self.detached);
+        let rows = self.rows.iter_mut().filter_map(Option::as_deref_mut);
+        let rows = rows.chain(self.detached.iter_mut());
         for conn in rows.filter(|conn| !conn.session.flags.intersects(SessionFlags::CLOSING)) {
             let session = &mut conn.session;
             if !needs_login {

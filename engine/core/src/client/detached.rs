@@ -1,0 +1,59 @@
+//! The connections that have no slot in the poller.
+
+use super::connection::Conn;
+use dovetail_base::ConnId;
+use std::collections::BTreeMap;
+
+/// The connections without a slot. The lookups are never inlined, so that those by slot stay small.
+#[derive(Debug, Default)]
+pub(super) struct Detached {
+    /// The few connections on which the server runs commands itself, such as those of its primary.
+    #[expect(clippy::vec_box, reason = "a connection is large, and comes in a box")]
+    internal: Vec<Box<Conn>>,
+    /// Closed clients whose requests still wait. Thousands may give up during one pause.
+    gone: BTreeMap<ConnId, Box<Conn>>,
+}
+
+impl Detached {
+    pub(super) fn add_internal(&mut self, conn: Box<Conn>) {
+        self.internal.push(conn);
+    }
+
+    pub(super) fn add_gone(&mut self, conn: Box<Conn>) {
+        self.gone.insert(conn.id, conn);
+    }
+
+    /// The number of closed clients.
+    pub(super) fn gone_count(&self) -> usize {
+        self.gone.len()
+    }
+
+    #[inline(never)]
+    pub(super) fn get(&self, id: ConnId) -> Option<&Conn> {
+        let internal = self.internal.iter().find(|conn| conn.id == id);
+        internal.or_else(|| self.gone.get(&id)).map(Box::as_ref)
+    }
+
+    #[inline(never)]
+    pub(super) fn get_mut(&mut self, id: ConnId) -> Option<&mut Conn> {
+        let internal = self.internal.iter_mut().find(|conn| conn.id == id);
+        internal.or_else(|| self.gone.get_mut(&id)).map(Box::as_mut)
+    }
+
+    pub(super) fn remove(&mut self, id: ConnId) -> Option<Box<Conn>> {
+        match self.internal.iter().position(|conn| conn.id == id) {
+            Some(index) => Some(self.internal.remove(index)),
+            None => self.gone.remove(&id),
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Conn> {
+        let all = self.internal.iter().chain(self.gone.values());
+        all.map(Box::as_ref)
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Conn> {
+        let all = self.internal.iter_mut().chain(self.gone.values_mut());
+        all.map(Box::as_mut)
+    }
+}
