@@ -1,7 +1,8 @@
 //! The keys that clients have read, and which clients.
 //!
 //! Shape: a [`Store`] for each database, as for the keys themselves. A record has the name of a key and the numbers
-//! of its readers, four bytes each. A name of 14 bytes with one reader takes about 40 bytes.
+//! of its readers, sorted, four bytes each. A name of 14 bytes with one reader takes about 40 bytes, a fraction
+//! of its size in the `NameTable` of subscribers and watchers. That matters, because clients cache millions of keys.
 //! Numbers of clients that have disconnected stay until the key changes or the list of its readers grows.
 
 use dovetail_base::DbIndex;
@@ -56,14 +57,22 @@ impl fmt::Debug for ReadKeys {
     }
 }
 
-fn readers(body: Body<'_, ()>) -> impl ExactSizeIterator<Item = ReaderNumber> {
+/// The encoded numbers of a record's readers, in ascending order.
+fn numbers(body: Body<'_, ()>) -> &[[u8; NUMBER_BYTES]] {
     let bytes = match body {
         Body::Bytes(bytes) => bytes,
         Body::Int(_) | Body::Object(()) => &[],
     };
     let (numbers, rest) = bytes.as_chunks();
     debug_assert!(rest.is_empty(), "the number of a reader is incomplete");
-    numbers.iter().copied().map(ReaderNumber::from_le_bytes)
+    numbers
+}
+
+fn readers(body: Body<'_, ()>) -> impl ExactSizeIterator<Item = ReaderNumber> {
+    numbers(body)
+        .iter()
+        .copied()
+        .map(ReaderNumber::from_le_bytes)
 }
 
 impl ReadKeys {
@@ -179,21 +188,31 @@ impl ReadKeys {
             }
         };
 
-        let count = readers(entry.body()).len();
-        if readers(entry.body()).any(|listed| listed == reader) {
+        let listed = numbers(entry.body());
+        let count = listed.len();
+        let Err(index) =
+            listed.binary_search_by_key(&reader, |it| ReaderNumber::from_le_bytes(*it))
+        else {
             return;
+        };
+
+        if let Some(bytes) = entry.resize_bytes((count + 1) * NUMBER_BYTES) {
+            let (numbers, _) = bytes.as_chunks_mut();
+            numbers.copy_within(index..count, index + 1);
+            numbers[index] = number;
+            *pairs += 1;
         }
 
-        // Disconnected clients leave their numbers behind. Drop those each time the list has doubled.
+        // Disconnected clients leave their numbers behind. Look for those each time the list has doubled.
         if count >= READERS_CHECKED_MIN && count.is_power_of_two() {
             let connected = readers(entry.body()).filter(|listed| is_connected(*listed));
-            let mut kept: Vec<u8> = connected.flat_map(ReaderNumber::to_le_bytes).collect();
-            kept.extend(number);
-            *pairs = *pairs + kept.len() / NUMBER_BYTES - count;
-            entry.set(READERS_TAG, NewBody::Bytes(&kept));
-        } else if let Some(bytes) = entry.resize_bytes((count + 1) * NUMBER_BYTES) {
-            bytes[count * NUMBER_BYTES..].copy_from_slice(&number);
-            *pairs += 1;
+            let kept: Vec<_> = connected.map(ReaderNumber::to_le_bytes).collect();
+            let gone = count + 1 - kept.len();
+            // After dropping only a few, the list would soon have this length again, and be searched again.
+            if gone >= count / 4 {
+                entry.set(READERS_TAG, NewBody::Bytes(kept.as_flattened()));
+                *pairs -= gone;
+            }
         }
     }
 
@@ -276,6 +295,10 @@ impl ReadKeys {
             let done = db.store.each_in_memory_order(&mut |entry| {
                 let count = readers(entry.body()).len();
                 assert!(count > 0, "a key is remembered that no client has read");
+                assert!(
+                    readers(entry.body()).is_sorted_by(|one, next| one < next),
+                    "the order of the readers"
+                );
                 pairs += count;
                 Ok::<(), Infallible>(())
             });
@@ -331,6 +354,33 @@ mod tests {
         assert!(table.pairs() <= READERS_CHECKED_MIN, "{table:?}");
         let readers = table.take(DB, &key(b"a"), None);
         assert!([9997, 9998, 9999].iter().all(|it| readers.contains(it)));
+    }
+
+    #[test]
+    fn a_reader_is_listed_once_in_whichever_order_the_readers_come() {
+        let mut table = table();
+        for step in 0..2000 {
+            table.add(DB, &key(b"a"), step * 387 % 1000, &|_| true);
+        }
+        table.check();
+        assert!(table.take(DB, &key(b"a"), None).into_iter().eq(0..1000));
+    }
+
+    #[test]
+    fn a_pool_that_replaces_its_clients_does_not_check_all_readers_each_time() {
+        const POOL: u32 = 256;
+        const READERS: u32 = 20 * POOL;
+        let mut table = table();
+        let checks = std::cell::Cell::new(0);
+        for reader in 0..READERS {
+            let is_connected = |known| {
+                checks.update(|count| count + 1);
+                known + POOL > reader
+            };
+            table.add(DB, &key(b"a"), reader, &is_connected);
+        }
+        assert!(checks.get() <= 5 * READERS, "{checks:?}");
+        assert!(table.pairs() <= 2 * POOL as usize, "{table:?}");
     }
 
     #[test]
