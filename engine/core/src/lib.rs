@@ -31,7 +31,7 @@ mod migrate;
 mod modules;
 mod outbound;
 mod persistence;
-mod prefix_map;
+mod prefix_table;
 mod process;
 mod pubsub;
 mod replication;

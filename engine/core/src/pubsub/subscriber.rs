@@ -11,6 +11,8 @@ const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::Shard];
 /// The memory of a subscription outside its client, in bytes: its entry in the table of [`Pubsub`], and the
 /// reference count of its name.
 const TABLE_ENTRY_BYTES: usize = 144;
+/// The further memory of a pattern, in bytes: its entry in the index, with a prefix of a usual length.
+const INDEX_ENTRY_BYTES: usize = 144;
 
 /// The channels, patterns and shard channels of a client. Without any, it takes no memory.
 #[derive(Debug, Default)]
@@ -47,7 +49,8 @@ impl Subscriptions {
 
             // The hash set needs one more byte for each entry.
             let sets = size_of::<Names>() + capacity * (size_of::<Bytes>() + 1);
-            sets + count * TABLE_ENTRY_BYTES + names.bytes
+            let index = self.count(Topic::Pattern) * INDEX_ENTRY_BYTES;
+            sets + count * TABLE_ENTRY_BYTES + index + names.bytes
         })
     }
 

@@ -1,18 +1,17 @@
 //! Publish/subscribe: the subscribers of each channel and pattern.
 //!
-//! Shape: one [`ClientTable`] for each kind of subscription. Patterns are also indexed by their literal prefix.
+//! Shape: one [`NameTable`] for each kind of subscription. Patterns are also indexed by their literal prefix.
 //! This module returns the receivers of a message; `deliver` writes to them.
 //! Cost: subscribing and unsubscribing are logarithmic. A message is matched only against the patterns whose literal prefix
 //! begins its channel.
 
-use crate::prefix_map::PrefixMap;
+use crate::prefix_table::PrefixTable;
 use bytes::Bytes;
 use dovetail_base::ConnId;
 use dovetail_base::budget::{Budget, OverBudget};
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_base::map::hasher;
-use dovetail_dataset::keyspace::ClientTable;
-use std::collections::BTreeMap;
+use dovetail_dataset::keyspace::{Joined, NameTable};
 
 /// The names of channels are seldom longer.
 const USUAL_CHANNEL_BYTES: usize = 256;
@@ -32,10 +31,10 @@ pub enum Topic {
 #[derive(Debug)]
 pub(crate) struct Pubsub {
     /// Indexed by [`Topic`].
-    tables: [ClientTable; 3],
+    tables: [NameTable<ConnId>; 3],
     /// The patterns, by their literal prefix. Each gets a sequence number with its first subscriber, and messages are
     /// delivered in that order.
-    patterns: PrefixMap<BTreeMap<Bytes, u64>>,
+    patterns: PrefixTable<Bytes, u64>,
     next_sequence: u64,
     /// Number of connections with at least one subscription.
     pub(super) clients: usize,
@@ -46,58 +45,47 @@ impl Pubsub {
     #[must_use]
     pub(crate) fn new(seed: u64) -> Self {
         Self {
-            tables: std::array::from_fn(|_| ClientTable::new(hasher(seed))),
-            patterns: PrefixMap::default(),
+            tables: std::array::from_fn(|_| NameTable::new(hasher(seed))),
+            patterns: PrefixTable::new(seed),
             next_sequence: 0,
             clients: 0,
         }
     }
 
-    const fn table(&self, topic: Topic) -> &ClientTable {
+    const fn table(&self, topic: Topic) -> &NameTable<ConnId> {
         &self.tables[topic as usize]
     }
 
     /// Adds the subscriber `conn` to `name`. It must not be subscribed yet.
     pub(super) fn subscribe(&mut self, topic: Topic, name: &Bytes, conn: ConnId) {
-        let is_new = self.tables[topic as usize].add(name.clone(), conn, ());
-        debug_assert!(is_new, "{conn:?} is subscribed already");
+        let joined = self.tables[topic as usize].add(name.clone(), conn, ());
+        debug_assert_ne!(joined, Joined::Already, "{conn:?} subscribes twice");
 
-        if topic == Topic::Pattern && self.subscriber_count(topic, name) == 1 {
-            let group = self.patterns.get_or_default(glob::literal_prefix(name));
-            group.insert(name.clone(), self.next_sequence);
+        if topic == Topic::Pattern && joined == Joined::First {
+            let prefix = glob::literal_prefix(name);
+            self.patterns.add(prefix, name.clone(), self.next_sequence);
             self.next_sequence += 1;
         }
     }
 
     /// Removes the subscriber `conn` from `name`.
     pub(super) fn unsubscribe(&mut self, topic: Topic, name: &[u8], conn: ConnId) {
-        self.tables[topic as usize].remove(name, conn);
-        if topic != Topic::Pattern || self.subscriber_count(topic, name) > 0 {
-            return;
-        }
-
-        let prefix = glob::literal_prefix(name);
-        if let Some(group) = self.patterns.get_mut(prefix) {
-            group.remove(name);
-            if group.is_empty() {
-                self.patterns.remove(prefix);
-            }
+        let was_last = self.tables[topic as usize].remove(name, &conn);
+        if topic == Topic::Pattern && was_last {
+            self.patterns.remove(glob::literal_prefix(name), name);
         }
     }
 
     /// The subscribers of the channel or pattern `name`.
     #[must_use]
     pub(crate) fn subscribers(&self, topic: Topic, name: &[u8]) -> Vec<ConnId> {
-        self.table(topic)
-            .clients(name)
-            .map(|(conn, ())| conn)
-            .collect()
+        self.table(topic).to_vec(name)
     }
 
     /// Number of subscribers of the channel or pattern `name`.
     #[must_use]
     pub(super) fn subscriber_count(&self, topic: Topic, name: &[u8]) -> usize {
-        self.table(topic).client_count(name)
+        self.table(topic).member_count(name)
     }
 
     /// The patterns that match `channel`, in the order of their first use. None matches a shard channel.
@@ -115,15 +103,11 @@ impl Pubsub {
         }
 
         let mut found = Vec::new();
-        for (pattern, sequence) in self
-            .patterns
-            .prefixes_of(channel)
-            .flat_map(|(_, group)| group)
-        {
+        for (pattern, sequence) in self.patterns.members_along(channel) {
             // Each pattern may pass a channel name of a usual length once.
             budget.add_input((pattern.len() + channel.len().min(USUAL_CHANNEL_BYTES)) as u64);
             if glob::matches_within(pattern, channel, CaseFold::Sensitive, budget)? {
-                found.push((*sequence, pattern));
+                found.push((sequence, pattern));
             }
         }
 
@@ -168,7 +152,7 @@ impl Pubsub {
     pub(crate) fn check(&self, topic: Topic, subscriptions: &[(ConnId, &Bytes)]) {
         for (conn, name) in subscriptions {
             assert!(
-                self.table(topic).contains(name, *conn),
+                self.table(topic).contains(name, conn),
                 "{conn:?} does not get the messages of {topic:?} {name:?}"
             );
         }
@@ -181,14 +165,15 @@ impl Pubsub {
         );
 
         if topic == Topic::Pattern {
-            let mut indexed: Vec<&Bytes> =
-                self.patterns.values().flat_map(BTreeMap::keys).collect();
-            indexed.sort_unstable();
-            assert_eq!(
-                indexed,
-                self.names(topic, |_| true),
-                "the index of the patterns"
-            );
+            self.patterns.check();
+            let index = self.patterns.table();
+            assert_eq!(index.pairs(), self.count(topic), "the indexed patterns");
+            for pattern in self.table(topic).names() {
+                assert!(
+                    index.contains(glob::literal_prefix(pattern), pattern),
+                    "{pattern:?} is not indexed"
+                );
+            }
         }
     }
 
@@ -257,8 +242,8 @@ mod tests {
 
         for tenant in 0..TENANTS {
             let channel = format!("tenant:{tenant}:news");
-            let tried = pubsub.patterns.prefixes_of(channel.as_bytes());
-            assert_eq!(tried.map(|(_, group)| group.len()).sum::<usize>(), 1);
+            let tried = pubsub.patterns.members_along(channel.as_bytes());
+            assert_eq!(tried.count(), 1);
             assert_eq!(
                 pubsub.subscribers(Topic::Pattern, &pattern(tenant)),
                 [conn(tenant)]

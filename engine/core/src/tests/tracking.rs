@@ -459,8 +459,8 @@ fn prefixes_count_as_memory_of_their_client() {
         rig.end_iteration();
         rig.is_closed(client)
     };
-    assert!(!add(&mut rig, 0..400));
+    assert!(!add(&mut rig, 0..800));
     rig.run(client, &["CLIENT TRACKING off"]);
-    assert!(!add(&mut rig, 0..400));
-    assert!(add(&mut rig, 400..800));
+    assert!(!add(&mut rig, 0..800));
+    assert!(add(&mut rig, 800..1600));
 }

@@ -2,7 +2,7 @@
 //!
 //! The changes of an iteration are collected, so that a client gets one message for each of its prefixes.
 
-use crate::prefix_map::PrefixMap;
+use crate::prefix_table::PrefixTable;
 use dovetail_base::{ConnId, DbIndex};
 use std::collections::BTreeMap;
 
@@ -28,19 +28,27 @@ pub(crate) struct Broadcast {
 }
 
 /// All prefixes that clients track with BCAST.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Broadcasts {
     /// The clients that track each prefix, by CLIENT ID.
-    audiences: PrefixMap<BTreeMap<u64, ConnId>>,
+    audiences: PrefixTable<u64, ConnId>,
     /// The keys that have changed in this iteration, by prefix.
     changed: BTreeMap<Box<[u8]>, ChangedKeys>,
 }
 
 impl Broadcasts {
+    /// An empty table. `seed` is for hashing.
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            audiences: PrefixTable::new(seed),
+            changed: BTreeMap::new(),
+        }
+    }
+
     /// The number of different prefixes.
     #[must_use]
     pub(crate) fn len(&self) -> usize {
-        self.audiences.len()
+        self.audiences.table().name_count()
     }
 
     /// Whether no client uses CLIENT TRACKING BCAST.
@@ -56,25 +64,19 @@ impl Broadcasts {
     }
 
     pub(super) fn add(&mut self, prefix: &[u8], client_id: u64, conn: ConnId) {
-        self.audiences
-            .get_or_default(prefix)
-            .insert(client_id, conn);
+        self.audiences.add(prefix, client_id, conn);
     }
 
     pub(super) fn remove(&mut self, prefix: &[u8], client_id: u64) {
-        let Some(audience) = self.audiences.get_mut(prefix) else {
-            return;
-        };
-        audience.remove(&client_id);
-        if audience.is_empty() {
-            self.audiences.remove(prefix);
+        let was_last = self.audiences.remove(prefix, &client_id);
+        if was_last {
             self.changed.remove(prefix);
         }
     }
 
     /// Notes that a client, or the server itself, has changed a key.
     pub(crate) fn note(&mut self, db: DbIndex, key: &[u8], by: Option<ConnId>) {
-        for (prefix, _) in self.audiences.prefixes_of(key) {
+        for prefix in self.audiences.prefixes_of(key) {
             let writer = by.map_or(Writer::Several, Writer::One);
             let of_prefix = self.changed.entry(prefix.into()).or_default();
             let changed = of_prefix.entry(db).or_default();
@@ -91,19 +93,17 @@ impl Broadcasts {
     /// Removes and returns the changes collected since the last call, one entry for each prefix.
     pub(crate) fn take(&mut self) -> Vec<Broadcast> {
         let changes = std::mem::take(&mut self.changed).into_iter();
-        let broadcasts = changes.filter_map(|(prefix, changed)| {
-            let clients = self.audiences.get_mut(&prefix)?.values().copied().collect();
-            Some(Broadcast { clients, changed })
+        let broadcasts = changes.map(|(prefix, changed)| {
+            let audience = self.audiences.table().members(&prefix);
+            let clients = audience.map(|(_, conn)| conn).collect();
+            Broadcast { clients, changed }
         });
         broadcasts.collect()
     }
 
     /// Asserts that no changed keys are left over from the iteration, and that each prefix has clients.
     pub(super) fn check(&self) {
-        assert!(
-            !self.audiences.values().any(BTreeMap::is_empty),
-            "a prefix without clients"
-        );
+        self.audiences.check();
         assert!(
             self.changed.is_empty(),
             "clients are told of a change in a later iteration"
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_change_is_collected_for_each_prefix_of_the_key() {
-        let mut all = Broadcasts::default();
+        let mut all = Broadcasts::new(1);
         for (prefix, client) in [(&b""[..], 1), (b"us", 2), (b"user:", 3), (b"user:", 1)] {
             all.add(prefix, client, conn(10 - u32::try_from(client).unwrap()));
         }
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn prefixes_without_clients_are_removed() {
-        let mut all = Broadcasts::default();
+        let mut all = Broadcasts::new(1);
         all.add(b"a", 1, conn(1));
         all.add(b"b", 1, conn(1));
         all.remove(b"a", 1);

@@ -22,9 +22,9 @@ use std::rc::Rc;
 /// The pub/sub channel on which RESP2 connections get invalidation messages.
 pub(crate) const CHANNEL: &str = "__redis__:invalidate";
 
-/// The memory overhead of one BCAST prefix in bytes, besides the two copies of its text: its entries in two trees,
-/// and the tree of its clients.
-const PREFIX_BYTES: usize = 328;
+/// The memory overhead of one BCAST prefix in bytes, besides the two copies of its text: its entries in the tree of its
+/// client and in the table of prefixes.
+const PREFIX_BYTES: usize = 168;
 
 /// A table with fewer keys is not searched for those of clients that have gone.
 const SWEPT_KEYS_MIN: usize = 1024;
@@ -153,7 +153,7 @@ impl Tracking {
             clients: map(seed),
             by_number: map(seed),
             read_keys: ReadKeys::new(pages),
-            broadcasts: Broadcasts::default(),
+            broadcasts: Broadcasts::new(seed),
             sweep: None,
             needs_sweep: false,
         }

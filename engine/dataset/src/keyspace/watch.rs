@@ -1,6 +1,6 @@
 //! The keys that clients watch with WATCH.
 
-use super::ClientTable;
+use super::{Joined, NameTable};
 use ahash::RandomState;
 use bytes::Bytes;
 use dovetail_base::{ConnId, DbIndex};
@@ -29,13 +29,13 @@ struct Watcher {
 /// The watched keys of one database, with their clients.
 #[derive(Debug)]
 pub(super) struct Watch {
-    watchers: ClientTable<Watcher>,
+    watchers: NameTable<ConnId, Watcher>,
 }
 
 impl Watch {
     pub(super) fn new(hasher: RandomState) -> Self {
         Self {
-            watchers: ClientTable::new(hasher),
+            watchers: NameTable::new(hasher),
         }
     }
 
@@ -50,7 +50,7 @@ impl Watch {
     }
 
     pub(super) fn has(&self, key: &[u8], conn: ConnId) -> bool {
-        self.watchers.contains(key, conn)
+        self.watchers.contains(key, &conn)
     }
 
     /// Adds a client. Returns false if it already watches the key.
@@ -59,13 +59,13 @@ impl Watch {
             since_ms,
             was_there,
         };
-        self.watchers
-            .add(Bytes::copy_from_slice(key), conn, watcher)
+        let key = Bytes::copy_from_slice(key);
+        self.watchers.add(key, conn, watcher) != Joined::Already
     }
 
     pub(super) fn remove(&mut self, key: &[u8], conn: ConnId) {
         debug_assert!(self.has(key, conn), "{conn:?} does not watch the key");
-        self.watchers.remove(key, conn);
+        self.watchers.remove(key, &conn);
     }
 
     /// Asserts that each watched key has clients.
@@ -79,14 +79,14 @@ impl Watch {
 
     /// The clients that watch `key`, and for which it existed at WATCH.
     pub(super) fn witnesses(&self, key: &[u8]) -> impl Iterator<Item = ConnId> {
-        let watchers = self.watchers.clients(key);
-        watchers.filter_map(|(conn, watcher)| watcher.was_there.then_some(conn))
+        let watchers = self.watchers.members(key);
+        watchers.filter_map(|(conn, watcher)| watcher.was_there.then_some(*conn))
     }
 
     /// The clients that began to watch `key` before this time, in unix milliseconds.
     pub(super) fn watchers_before(&self, key: &[u8], ms: u64) -> impl Iterator<Item = ConnId> {
-        let watchers = self.watchers.clients(key);
-        watchers.filter_map(move |(conn, watcher)| (watcher.since_ms < ms).then_some(conn))
+        let watchers = self.watchers.members(key);
+        watchers.filter_map(move |(conn, watcher)| (watcher.since_ms < ms).then_some(*conn))
     }
 
     /// The clients of all watched keys for which `is_meant` returns true.
