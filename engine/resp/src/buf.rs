@@ -248,6 +248,10 @@ impl ReplyBuf {
         let base = self.bytes.len();
         self.reserve(other.bytes.len());
         self.bytes.extend_from_slice(&other.bytes);
+        if other.splices.is_empty() {
+            return;
+        }
+
         self.spliced += other.spliced;
         self.splices.extend(other.splices.iter().map(|s| Splice {
             at: s.at + base,
