@@ -88,8 +88,15 @@ fn matches_paying<E>(
         return Ok(pattern.is_empty());
     }
 
-    let mut pattern_pos = 0;
-    let mut text_pos = 0;
+    // Keys often share a long prefix with the pattern, and a plain comparison passes it faster than the loop below.
+    let pairs = pattern.iter().zip(text);
+    let common = pairs
+        .take_while(|(wanted, byte)| wanted == byte && !is_special(**wanted))
+        .count();
+    pay(common)?;
+
+    let mut pattern_pos = common;
+    let mut text_pos = common;
     // After a mismatch, matching resumes at these offsets: in the pattern after the last `*`, and in the text.
     let mut retry: Option<(usize, usize)> = None;
     loop {
@@ -145,9 +152,13 @@ pub fn is_pattern(pattern: &[u8]) -> bool {
 /// The bytes of `pattern` before its first special character. If case matters, each matching text begins with them.
 #[must_use]
 pub fn literal_prefix(pattern: &[u8]) -> &[u8] {
-    let is_special = |byte: &u8| matches!(byte, b'*' | b'?' | b'[' | b'\\');
-    let len = pattern.iter().position(is_special).unwrap_or(pattern.len());
-    &pattern[..len]
+    let len = pattern.iter().position(|byte| is_special(*byte));
+    &pattern[..len.unwrap_or(pattern.len())]
+}
+
+#[inline]
+const fn is_special(byte: u8) -> bool {
+    matches!(byte, b'*' | b'?' | b'[' | b'\\')
 }
 
 /// The steps to allow for matching a text that is read only once. They suffice for any pattern and text of usual lengths,
