@@ -374,6 +374,11 @@ impl RadixQueue {
             if let Some(at) = self.redistributing {
                 self.redistribute(at, steps)?;
             }
+            // The cron asks each database, and reading the levels would cost it cache misses.
+            if self.base > limit {
+                return None;
+            }
+
             let (at, start) = self.nearest()?;
             if start > limit {
                 return None;
