@@ -1,7 +1,7 @@
 //! A pool of memory cells of equal size, taken from the large chunks of a page source.
 //!
 //! The pool allocates from the oldest chunk with a free cell, so that newer chunks can become empty and be
-//! returned to the source.
+//! returned to the source. The first cell of a table comes from the heap, so that a small table needs no chunk.
 //! Invariants: 1. a chunk is open exactly when it has a free cell and is not chosen to be emptied. 2. At most
 //! one chunk is empty.
 //! Cost: O(log chunks) for each operation. Cells are slab pages and segments, so there are few.
@@ -11,8 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ptr::NonNull;
 use std::rc::Rc;
 
+use crate::heap_cells::HeapCells;
 use crate::pages::{ChunkKind, FreeChunk, HeapPages, PAGE_BYTES, PageSource};
 
+/// The alignment that segments need.
+const CACHE_LINE_BYTES: usize = 64;
 const CHUNK_BYTES_MIN: usize = 64 << 10;
 const CHUNK_BYTES_MAX: usize = 2 << 20;
 /// The maximum number of chunks that a compaction empties at a time.
@@ -33,10 +36,28 @@ struct Chunk {
     is_leaving: bool,
 }
 
-/// A chunk that belongs to no pool and no source any longer. Dropping it frees the memory.
+/// A chunk that belongs to no pool and no source. Dropping it frees the memory.
 pub(crate) struct DetachedChunk {
-    chunk: Chunk,
+    base: NonNull<u8>,
+    bytes: usize,
     free: FreeChunk,
+}
+
+impl DetachedChunk {
+    /// # Safety
+    ///
+    /// The result is the only owner of the memory, and `free` is the function that frees it.
+    pub(crate) unsafe fn new(base: NonNull<u8>, bytes: usize, free: FreeChunk) -> Self {
+        Self { base, bytes, free }
+    }
+
+    pub(crate) fn base(&self) -> NonNull<u8> {
+        self.base
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
 }
 
 // SAFETY: this is the only owner of the memory, and a `FreeChunk` may be called on any thread.
@@ -44,9 +65,8 @@ unsafe impl Send for DetachedChunk {}
 
 impl Drop for DetachedChunk {
     fn drop(&mut self) {
-        // SAFETY: the source has returned this function for the chunk, and `CellPool::detach` has its caller's promise
-        // that no cell is used now.
-        unsafe { (self.free)(self.chunk.base, self.chunk.bytes) }
+        // SAFETY: the promise of the caller of `new`.
+        unsafe { (self.free)(self.base, self.bytes) }
     }
 }
 
@@ -67,7 +87,9 @@ pub(crate) struct CellPool {
     chunk_bytes: usize,
     /// The number of cells in all chunks.
     cells: usize,
+    /// The number of those that are allocated.
     used: usize,
+    heap: HeapCells<CACHE_LINE_BYTES>,
 }
 
 impl CellPool {
@@ -88,6 +110,7 @@ impl CellPool {
             chunk_bytes: 0,
             cells: 0,
             used: 0,
+            heap: HeapCells::default(),
         }
     }
 
@@ -103,11 +126,20 @@ impl CellPool {
 
     /// Bytes of the allocated cells.
     pub(crate) fn used_bytes(&self) -> usize {
-        self.used * self.cell_bytes
+        self.used * self.cell_bytes + self.heap.bytes()
+    }
+
+    /// Bytes of the cells that are in no chunk.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.heap.bytes()
     }
 
     /// Allocates a cell: `cell_bytes` bytes with undefined content.
     pub(crate) fn allocate(&mut self) -> NonNull<u8> {
+        if self.kind == ChunkKind::Table && self.chunks.is_empty() && self.heap.count() == 0 {
+            return self.heap.allocate(self.cell_bytes);
+        }
+
         // `open` has the chunks with a free cell, the oldest first.
         let (age, address) = match self.open.first() {
             Some(&open) => open,
@@ -185,6 +217,10 @@ impl CellPool {
     ///
     /// `cell` came from `allocate` of this pool, was not freed since, and is no longer used.
     pub(crate) unsafe fn give(&mut self, cell: NonNull<u8>) {
+        if self.heap.contains(cell) {
+            return self.heap.give(cell);
+        }
+
         let at = cell.addr().get();
         let found = self.chunks.range_mut(..=at).next_back();
         let (&address, chunk) = found.expect("the cell belongs to a chunk of this pool");
@@ -259,7 +295,7 @@ impl CellPool {
     /// Whether `cell` is in a chunk that a compaction is emptying, so that its content should be moved.
     pub(crate) fn is_leaving(&self, cell: NonNull<u8>) -> bool {
         let chunk = self.chunks.range(..=cell.addr().get()).next_back();
-        chunk.is_some_and(|(_, chunk)| chunk.is_leaving)
+        chunk.is_some_and(|(_, chunk)| chunk.is_leaving) && !self.heap.contains(cell)
     }
 
     /// Moves the content of `cell` to a new cell, and returns that.
@@ -313,6 +349,7 @@ impl CellPool {
         );
         self.spare = None;
         self.used = 0;
+        self.heap = HeapCells::default();
     }
 
     /// Moves all chunks to `detached`, and leaves the pool empty.
@@ -323,8 +360,10 @@ impl CellPool {
     pub(crate) unsafe fn detach(&mut self, detached: &mut Vec<DetachedChunk>) {
         for chunk in std::mem::take(&mut self.chunks).into_values() {
             let free = self.source.disown(chunk.bytes, self.kind);
-            detached.push(DetachedChunk { chunk, free });
+            // SAFETY: the pool has forgotten the chunk, and the source has returned this function for it.
+            detached.push(unsafe { DetachedChunk::new(chunk.base, chunk.bytes, free) });
         }
+        self.heap.detach(detached);
 
         self.open.clear();
         self.leaving.clear();

@@ -39,6 +39,7 @@ mod expire_time_queues;
 mod expire_times;
 mod groups;
 mod hash;
+mod heap_cells;
 mod inner_expire_times;
 pub mod intset;
 mod linear_hash;

@@ -164,6 +164,13 @@ impl Rig {
         self.run_many(conn, requests, "+OK\r\n");
     }
 
+    /// Makes the selected database, which is empty, keep even its first records in chunks. Evicting them then shows as
+    /// idle memory, whereas [`MemoryHost`] does not notice what is freed on the heap.
+    pub(super) fn outgrow_heap(&mut self, conn: usize) {
+        self.put(conn, 100, "");
+        self.run_many(conn, (0..100).map(|n| format!("DEL k{n}")), ":1\r\n");
+    }
+
     /// Lets the host report memory that is `over` bytes above the limit.
     pub(super) fn set_excess(&mut self, scale: &MemoryHost, over: u64) {
         scale.held.set(0);
@@ -316,6 +323,7 @@ fn what_a_transaction_has_queued_counts_as_used_memory() {
 #[test]
 fn an_evicted_key_is_recorded_before_the_command_and_announced() {
     let (mut rig, conn, scale) = rig("allkeys-sieve");
+    rig.outgrow_heap(conn);
     rig.run(conn, &["CONFIG SET notify-keyspace-events Ee"]);
     let ear = rig.connect();
     rig.run(ear, &["SUBSCRIBE __keyevent@0__:evicted"]);
@@ -345,6 +353,7 @@ fn an_evicted_key_is_recorded_before_the_command_and_announced() {
 fn volatile_policies_evict_only_keys_with_a_time_to_live() {
     for policy in ["volatile-random", "volatile-sieve"] {
         let (mut rig, conn, scale) = rig(policy);
+        rig.outgrow_heap(conn);
         rig.put(conn, 20, "");
         rig.limit(conn, LIMIT);
         rig.set_excess(&scale, 1);
@@ -430,6 +439,7 @@ fn tenacity_limits_the_keys_that_one_command_evicts() {
 #[test]
 fn nothing_is_evicted_during_a_pause() {
     let (mut rig, conn, scale) = rig("allkeys-random");
+    rig.outgrow_heap(conn);
     rig.put(conn, 100, "");
     rig.limit(conn, LIMIT);
     rig.set_excess(&scale, 5000);
@@ -652,6 +662,7 @@ fn access_frequencies_survive_config_changes_and_flushall() {
     rig.run(conn, &["SET before v"]);
     rig.end_iteration();
     rig.run(conn, &["FLUSHALL"]);
+    rig.outgrow_heap(conn);
     rig.limit(conn, LIMIT);
     rig.run(
         conn,

@@ -49,6 +49,8 @@ pub(super) fn evict(rig: &mut Rig, most: usize) {
 #[test]
 fn a_write_to_a_protected_database_evicts_the_cache_and_fails_only_when_that_is_empty() {
     let (mut rig, conn, scale) = rig_with("1 allkeys-sieve");
+    rig.run(conn, &["SELECT 1"]);
+    rig.outgrow_heap(conn);
     fill(&mut rig, conn, 1, 50, 100);
     fill(&mut rig, conn, 0, 50, 100);
 

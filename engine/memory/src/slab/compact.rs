@@ -164,8 +164,8 @@ impl Slab {
         while number < end && moved < bytes {
             let page = self.pages[number];
             let tier = usize::from(page.tier);
-            let is_small = page.class != LARGE && page.live > 0;
-            if is_small && self.pools[tier].is_leaving(self.addresses[number]) {
+            let is_in_chunk = page.class != LARGE && !page.is_on_heap && page.live > 0;
+            if is_in_chunk && self.pools[tier].is_leaving(self.addresses[number]) {
                 self.move_page(number);
                 moved += TIERS[tier];
             }

@@ -33,6 +33,7 @@ impl Slab {
     /// All records are written, their objects are `T`s, and their ids are not used any longer.
     pub(crate) unsafe fn detach<T>(&mut self, has_objects: bool) -> DetachedRecords<T> {
         let mut chunks = Vec::new();
+        self.heap.detach(&mut chunks);
         for pool in &mut self.pools {
             // SAFETY: only the result knows the pages, and it reads them before it drops the chunks.
             unsafe { pool.detach(&mut chunks) }

@@ -3,7 +3,8 @@
 //! A page has 4, 16 or 64 KiB and cells of one size class. The free cells of a page form a linked list in the
 //! cells themselves. A table maps page numbers to addresses. A record id is a page number and an offset in
 //! units of four bytes. A record that is too large for a size class has its own heap block with its own page
-//! number, so that every id is resolved in the same way.
+//! number, so that every id is resolved in the same way. The first records of a slab are on the heap too, each as a
+//! page of one cell, so that a small database does not pay a whole page for each size class.
 //! Invariants: 1. the two lists of a class contain exactly its pages that have both free and used cells: one has
 //! those that a compaction empties, the other one the rest. 2. A page without used cells is freed at once, and
 //! its number is in `free_pages`.
@@ -26,6 +27,7 @@ use std::rc::Rc;
 use crate::cell_pool::CellPool;
 use crate::chunked_vec::heap_bytes;
 use crate::hash::{index, low_byte, low_u16, low_u32};
+use crate::heap_cells::HeapCells;
 use crate::pages::{ChunkKind, PageSource};
 use crate::templates::Templates;
 
@@ -80,6 +82,8 @@ const NO_PAGE: u32 = 0;
 const TIERS: [usize; 3] = [4 << 10, 16 << 10, 64 << 10];
 /// A size class uses pages of size `TIERS[i]` until its pages total `TIER_ENDS[i]` bytes; then it uses larger pages.
 const TIER_ENDS: [usize; 2] = [16 << 10, 128 << 10];
+/// A slab takes its first chunk when it has more records than this.
+const HEAP_CELLS_MAX: usize = 64;
 
 /// The size class for records of `bytes` bytes.
 #[inline]
@@ -118,6 +122,8 @@ struct Page {
     live: u16,
     /// Set while a compaction empties this page. It then gets new records only if its size class has no other room.
     is_leaving: bool,
+    /// Whether this is a single cell on the heap, in place of a page of its tier.
+    is_on_heap: bool,
     previous: u32,
     next: u32,
     /// For a large record: the size of its heap block, in bytes.
@@ -125,6 +131,15 @@ struct Page {
 }
 
 impl Page {
+    /// The size of a page with cells.
+    fn bytes(&self) -> usize {
+        if self.is_on_heap {
+            cell_bytes(usize::from(self.class))
+        } else {
+            TIERS[usize::from(self.tier)]
+        }
+    }
+
     #[inline]
     fn is_full(&self) -> bool {
         self.free == NO_CELL && self.fresh == self.end
@@ -155,6 +170,7 @@ pub(crate) struct Slab {
     free_pages: Vec<u32>,
     classes: [Class; CLASSES],
     pools: [CellPool; 3],
+    heap: HeapCells<UNIT>,
     live: usize,
     live_bytes: usize,
     large: usize,
@@ -177,6 +193,7 @@ impl Slab {
             free_pages: Vec::new(),
             classes: [Class::default(); CLASSES],
             pools: TIERS.map(|bytes| CellPool::new(source.clone(), ChunkKind::Records, bytes)),
+            heap: HeapCells::default(),
             live: 0,
             live_bytes: 0,
             large: 0,
@@ -205,7 +222,12 @@ impl Slab {
 
     /// Bytes of slab pages in use.
     pub(crate) fn page_bytes(&self) -> usize {
-        self.pools.iter().map(CellPool::used_bytes).sum()
+        self.pools.iter().map(CellPool::used_bytes).sum::<usize>() + self.heap.bytes()
+    }
+
+    /// Bytes of the pages that are in no chunk.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.heap.bytes()
     }
 
     /// Bytes acquired from the page source.
@@ -246,8 +268,9 @@ impl Slab {
         match page.class {
             LARGE => heap_bytes(page.block_bytes) + size_of::<Page>() + size_of::<NonNull<u8>>(),
             class => {
-                let cells_bytes = usize::from(page.end) * UNIT;
-                TIERS[usize::from(page.tier)] * cell_bytes(usize::from(class)) / cells_bytes
+                // A cell on the heap counts the same, so that the result does not depend on which key came first.
+                let page_bytes = TIERS[usize::from(page.tier)];
+                page_bytes / (page_bytes / cell_bytes(usize::from(class)))
             }
         }
     }
@@ -414,17 +437,21 @@ impl Slab {
         let by_cell = TIERS.iter().filter(|&&bytes| bytes < 4 * cell).count();
         let tier = by_class.max(by_cell).min(TIERS.len() - 1);
 
-        let units = TIERS[tier] / cell * cell / UNIT;
-        let page = Page {
+        let mut page = Page {
             class: low_byte(class as u64),
             tier: low_byte(tier as u64),
             free: NO_CELL,
-            end: low_u16(units),
+            is_on_heap: self.chunk_bytes() == 0 && self.heap.count() < HEAP_CELLS_MAX,
             ..Page::default()
         };
-        self.classes[class].size_in_small_pages += low_u32((TIERS[tier] / TIERS[0]) as u64);
+        page.end = low_u16(page.bytes() / cell * cell / UNIT);
 
-        let address = self.pools[tier].allocate();
+        let address = if page.is_on_heap {
+            self.heap.allocate(cell)
+        } else {
+            self.classes[class].size_in_small_pages += low_u32((TIERS[tier] / TIERS[0]) as u64);
+            self.pools[tier].allocate()
+        };
         let number = self.number(address, page);
         self.link(number);
     }
@@ -432,13 +459,17 @@ impl Slab {
     fn close_page(&mut self, number: u32) {
         let page = self.pages[number as usize];
         debug_assert_eq!(page.live, 0, "a freed page has no records");
+        let address = std::mem::replace(&mut self.addresses[number as usize], NonNull::dangling());
+        self.free_pages.push(number);
+        if page.is_on_heap {
+            return self.heap.give(address);
+        }
+
         let tier = usize::from(page.tier);
         self.classes[usize::from(page.class)].size_in_small_pages -=
             low_u32((TIERS[tier] / TIERS[0]) as u64);
         // SAFETY: the page came from this pool and has no live cell.
-        unsafe { self.pools[tier].give(self.addresses[number as usize]) }
-        self.addresses[number as usize] = NonNull::dangling();
-        self.free_pages.push(number);
+        unsafe { self.pools[tier].give(address) }
     }
 
     /// Adds a page to the table and returns its number, which may have belonged to a freed page.
@@ -540,6 +571,7 @@ impl Slab {
         self.free_pages = Vec::new();
         self.classes = [Class::default(); CLASSES];
         self.templates = Templates::default();
+        self.heap = HeapCells::default();
         for pool in &mut self.pools {
             // SAFETY: the caller promises that no record is used any longer.
             unsafe { pool.clear() }

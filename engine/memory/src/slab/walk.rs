@@ -122,9 +122,8 @@ impl Slab {
         for number in self.small_pages() {
             // SAFETY: the number is that of a page with cells.
             unsafe { self.each_in_page(number, &mut freed, visit)? }
-            let page = &self.pages[number as usize];
-            let bytes = TIERS[usize::from(page.tier)];
-            // SAFETY: the slab's page is memory of its source, and all its records were visited.
+            let bytes = self.pages[number as usize].bytes();
+            // SAFETY: the slab's page is memory of its source or the heap, and all its records were visited.
             unsafe { source.discard(self.addresses[number as usize], bytes) }
         }
 

@@ -102,7 +102,8 @@ impl<T> Store<T> {
     /// All memory that the store has allocated, used or not, in bytes. Boxed objects do not count. Cost: O(1).
     pub fn total_memory(&self) -> usize {
         let indexes = self.expire_times_memory() + self.groups_memory();
-        self.table.chunk_bytes() + self.table.slab.large().1 + indexes + self.templates().memory()
+        let cells = self.table.chunk_bytes() + self.table.heap_cell_bytes();
+        cells + self.table.slab.large().1 + indexes + self.templates().memory()
     }
 
     /// Looks up `key`, whose hash is `hash`, to change it.

@@ -63,6 +63,11 @@ impl Marking {
         self.cells.chunk_bytes()
     }
 
+    /// Bytes of the marks that are in no chunk.
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.cells.heap_bytes()
+    }
+
     /// Allocates the marks of one segment. All are 0.
     pub(super) fn allocate(&mut self) -> MarksRef {
         let cell: NonNull<Marks> = self.cells.allocate().cast();

@@ -206,7 +206,7 @@ impl<T> Table<T> {
         if self.directory.segments() == 0 {
             return 0;
         }
-        let reserved = self.chunk_bytes();
+        let reserved = self.chunk_bytes() + self.heap_cell_bytes();
         let cells = self.slab.live_bytes() - self.slab.large().1;
         reserved - cells - self.table_memory()
     }
@@ -214,6 +214,11 @@ impl<T> Table<T> {
     /// Bytes acquired from the page source.
     pub(crate) fn chunk_bytes(&self) -> usize {
         self.slab.chunk_bytes() + self.cells.chunk_bytes() + self.marking.chunk_bytes()
+    }
+
+    /// Bytes of the first records, segment and marks, which are on the heap.
+    pub(crate) fn heap_cell_bytes(&self) -> usize {
+        self.slab.heap_bytes() + self.cells.heap_bytes() + self.marking.heap_bytes()
     }
 
     /// The number of records whose value is a boxed object.
@@ -363,7 +368,7 @@ impl<T> Table<T> {
         let cell = self.cells.allocate().cast::<Segment>();
         // SAFETY: the cell is ours and has the size of a segment.
         unsafe { cell.write_bytes(0, 1) }
-        // SAFETY: cells are multiples of 64 bytes from a page boundary, and all zeroes are a
+        // SAFETY: cells are aligned to 64 bytes, and all zeroes are a
         // valid segment.
         let segment = unsafe { cell.as_ref() };
         segment.init(depth);

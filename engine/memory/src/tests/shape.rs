@@ -92,6 +92,26 @@ fn store_shrinks_when_it_is_nearly_empty() {
 }
 
 #[test]
+fn small_store_takes_no_page_for_each_size_of_record() {
+    let pages = Rc::new(CountedPages::default());
+    let mut store: Store<()> = Store::new(pages.clone());
+    store.set_marks(true, NewKeys::Unnamed);
+
+    // The limit is on the records that exist, not on those that ever did.
+    for _ in 0..20 {
+        for n in 0..10 {
+            let name = key(n);
+            let value = vec![b'x'; 20 + 30 * n];
+            store.insert_new(hash(&name), &name, 0, NewBody::Bytes(&value), None);
+        }
+        store.check();
+        assert_eq!((pages.out(), store.idle_memory()), (0, 0));
+        assert!(store.total_memory() < 9 << 10, "{:?}", store.stats());
+        (0..10).for_each(|n| remove(&mut store, n));
+    }
+}
+
+#[test]
 fn record_keeps_its_id_within_a_size_class() {
     let mut store = new_store::<()>();
     store.insert_new(5, b"a", 0, NewBody::Bytes(&[1; 40]), Some(3));
@@ -179,7 +199,7 @@ fn idle_memory_is_what_is_acquired_and_not_in_use() {
     store.set_marks(true, NewKeys::Unnamed);
     let used = |store: &Store<()>| {
         let stats = store.stats();
-        stats.record_bytes - stats.large_bytes + store.table_memory()
+        stats.record_bytes - stats.large_bytes + store.table_memory() - store.heap_cell_bytes()
     };
     (0..50_000).for_each(|n| put(&mut store, n, None));
     assert_eq!(store.idle_memory(), pages.out() - used(&store));

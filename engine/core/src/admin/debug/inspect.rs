@@ -91,7 +91,7 @@ pub(super) fn htstats(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         stats.segments,
         stats.slots,
         stats.record_bytes,
-        stats.table_chunk_bytes,
+        db.store().table_memory(),
         stats.splits,
         stats.merges,
         db.with_ttl(),
