@@ -10,6 +10,8 @@ use dovetail_command::options::{choice, existing_db, is, parse_as};
 use dovetail_command::{CmdError, Options, Outcome};
 use dovetail_resp::Args;
 use std::mem::discriminant;
+use std::net::{IpAddr, SocketAddr};
+use std::str::FromStr;
 
 /// The client types of the option TYPE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,9 +36,8 @@ enum Test<'a> {
     Kind(Kind),
     Ids(Vec<u64>),
     User(&'a [u8]),
-    /// An address, and the port at its end.
-    Peer(&'a [u8], Option<u16>),
-    Local(&'a [u8]),
+    Peer(Address<'a>),
+    Local(Address<'a>),
     AgeAtLeast(u64),
     Name(&'a [u8]),
     IdleAtLeast(u64),
@@ -45,7 +46,40 @@ enum Test<'a> {
     LibVer(&'a [u8]),
     Db(DbIndex),
     Capa(&'a [u8]),
-    Ip(&'a [u8]),
+    /// `None` if the argument is not an address.
+    Ip(Option<IpAddr>),
+}
+
+/// An address in the format of CLIENT LIST. It is parsed once, because formatting that of each client is slow.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Address<'a> {
+    ip_and_port: Option<(IpAddr, u16)>,
+    unix_path: Option<&'a [u8]>,
+}
+
+impl<'a> Address<'a> {
+    /// Text that is not an address matches no endpoint.
+    pub(super) fn parse(text: &'a [u8]) -> Self {
+        // CLIENT LIST does not show the scope of an IPv6 address.
+        let socket = parse_canonical::<SocketAddr>(text).filter(|_| !text.contains(&b'%'));
+        Self {
+            ip_and_port: socket.map(|socket| (socket.ip(), socket.port())),
+            unix_path: text.strip_suffix(b":0"),
+        }
+    }
+
+    pub(super) fn matches(&self, endpoint: &Endpoint) -> bool {
+        match endpoint {
+            Endpoint::Ip(socket) => self.ip_and_port == Some((socket.ip(), socket.port())),
+            Endpoint::Unix(path) => self.unix_path == Some(path.as_bytes()),
+        }
+    }
+}
+
+/// Parses `text` only if the value is displayed in the same way. Redis compares addresses as text.
+fn parse_canonical<T: FromStr + ToString>(text: &[u8]) -> Option<T> {
+    let value: T = std::str::from_utf8(text).ok()?.parse().ok()?;
+    (value.to_string().as_bytes() == text).then_some(value)
 }
 
 /// The subcommand of CLIENT that a filter is for.
@@ -179,11 +213,8 @@ fn parse_condition<'a>(
             Some(_) => Test::User(value),
             None => return Err(CmdError::quoting("ERR No such user '", value, "'")),
         },
-        name if is(name, "addr") => {
-            let port = value.rsplit(|byte| *byte == b':').next();
-            Test::Peer(value, port.and_then(parse_as))
-        }
-        name if is(name, "laddr") => Test::Local(value),
+        name if is(name, "addr") => Test::Peer(Address::parse(value)),
+        name if is(name, "laddr") => Test::Local(Address::parse(value)),
         name if is(name, "maxage") => Test::AgeAtLeast(seconds("maxage", value)?),
         name if is(name, "name") => Test::Name(value),
         name if is(name, "idle") => Test::IdleAtLeast(seconds("idle", value)?),
@@ -198,7 +229,7 @@ fn parse_condition<'a>(
             known_letters("capa", negated, b"r", value)?;
             Test::Capa(value)
         }
-        name if is(name, "ip") => Test::Ip(value),
+        name if is(name, "ip") => Test::Ip(parse_canonical(value)),
         _ => return Err(CmdError::Syntax),
     })
 }
@@ -257,12 +288,8 @@ impl Test<'_> {
                 ids.binary_search(&session.client_id).is_ok()
             }
             Self::User(user) => session.user_name() == *user,
-            // To format the address of each client is slow, so compare the port first.
-            Self::Peer(addr, port) => match &session.socket_info.peer {
-                Endpoint::Ip(peer) if Some(peer.port()) != *port && !session.is_unix() => false,
-                _ => session.peer_text().as_bytes() == *addr,
-            },
-            Self::Local(addr) => session.socket_info.local.to_string().as_bytes() == *addr,
+            Self::Peer(address) => address.matches(session.shown_peer()),
+            Self::Local(address) => address.matches(&session.socket_info.local),
             Self::AgeAtLeast(secs) => ages.secs_since(session.created) >= *secs,
             Self::Name(name) => session.name == *name,
             Self::IdleAtLeast(secs) => ages.secs_since(session.last_active) >= *secs,
@@ -280,9 +307,39 @@ impl Test<'_> {
                 capa.is_empty() || session.flags.intersects(SessionFlags::CAPA_REDIRECT)
             }
             Self::Ip(ip) => match &session.socket_info.peer {
-                Endpoint::Ip(addr) => addr.ip().to_string().as_bytes() == *ip,
+                Endpoint::Ip(addr) => Some(addr.ip()) == *ip,
                 Endpoint::Unix(_) => false,
             },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_matches_the_endpoints_that_are_shown_with_its_text() {
+        let sockets = [
+            "1.2.3.4:5",
+            "1.2.3.4:0",
+            "[::1]:5",
+            "[fe80::1%2]:5",
+            "[::ffff:1.2.3.4]:5",
+        ];
+        let mut endpoints = sockets
+            .map(|text| Endpoint::Ip(text.parse().unwrap()))
+            .to_vec();
+        endpoints.extend(["", "/run/a", "1.2.3.4"].map(|path| Endpoint::Unix(path.to_owned())));
+
+        let shown = endpoints.iter().map(Endpoint::to_string);
+        let others = ["", "/run/a", "1.2.3.4:05", "[0::1]:5", "[fe80::1%2]:5"];
+        for text in shown.chain(others.map(str::to_owned)) {
+            let address = Address::parse(text.as_bytes());
+            for endpoint in &endpoints {
+                let expected = endpoint.to_string() == text;
+                assert_eq!(address.matches(endpoint), expected, "{text}, {endpoint}");
+            }
         }
     }
 }

@@ -18,7 +18,7 @@ use dovetail_command::rows::{ADMIN, ALL_NODES, CLIENTS_ONLY, VARIES};
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Flags, Group, Outcome, refuse};
 use dovetail_resp::Args;
-use filter::{Filter, FilterUse};
+use filter::{Address, Filter, FilterUse};
 
 const QUICK: Flags = CLIENTS_ONLY.union(Flags::ALLOW_BUSY);
 
@@ -180,9 +180,10 @@ fn describe(ctx: &mut ServerCtx<'_>, ids: &[ConnId]) -> Outcome {
 /// Replies: OK for the old form with an address; the number of closed connections for filters.
 fn kill(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() == 3 {
-        let mut all = ctx.server.clients.in_order().into_iter();
-        let found = all.find(|conn| conn.session.peer_text().as_bytes() == args.get(2));
-        let found = found.ok_or("ERR No such client")?.id;
+        let address = Address::parse(args.get(2));
+        let has_address = |conn: &Conn| address.matches(conn.session.shown_peer());
+        let found = ctx.server.clients.in_order_where(has_address);
+        let found = found.first().ok_or("ERR No such client")?.id;
         kill_client(ctx, found);
         ctx.reply.ok();
         return Ok(());
