@@ -251,7 +251,7 @@ impl User {
     pub fn line(&self) -> Vec<u8> {
         let mut parts = vec![self.name.to_vec(), self.flags().join(" ").into_bytes()];
         let hashes = self.password_hashes();
-        parts.extend(hashes.map(|hash| format!("#{hash}").into_bytes()));
+        parts.extend(hashes.map(|hash| [b"#", hash.as_bytes()].concat()));
         let mut selectors = self.selectors.iter().map(Selector::text);
         parts.extend(selectors.next());
         parts.extend(selectors.map(|text| [b"(".as_slice(), &text, b")"].concat()));
@@ -261,7 +261,14 @@ impl User {
 
 /// Two lower-case hexadecimal digits for each byte.
 pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    const DIGITS: &[u8; 16] = b"0123456789abcdef";
+
+    let mut text = String::with_capacity(2 * bytes.len());
+    for byte in bytes {
+        text.push(char::from(DIGITS[usize::from(byte >> 4)]));
+        text.push(char::from(DIGITS[usize::from(byte & 0xf)]));
+    }
+    text
 }
 
 /// The digest of a password.
