@@ -48,7 +48,12 @@ pub fn quote_if_needed(arg: &[u8]) -> Vec<u8> {
 #[must_use]
 pub fn on_one_line(text: &str) -> Cow<'_, str> {
     let needs_escape = |char: char| char.is_control() && char != '\t';
-    if !text.contains(needs_escape) {
+    // Nearly all text is printable ASCII, which a loop without branches recognizes many bytes at a time.
+    let is_printable = |byte| matches!(byte, b' '..=b'~');
+    let is_plain = text
+        .bytes()
+        .fold(true, |all, byte| all & is_printable(byte));
+    if is_plain || !text.contains(needs_escape) {
         return Cow::Borrowed(text);
     }
 
