@@ -123,7 +123,7 @@ impl Assembly {
             listeners: Rc::clone(&event_loop.host.listeners),
             pages: Rc::new(MappedPages::new()),
             account: alloc::Account::current(),
-            allocator_figures: None,
+            memory_sample: None,
             stop_source,
             config_file: settings.config_file,
             applied: config.clone(),

@@ -64,8 +64,8 @@ pub(crate) struct ServerHost {
     pub(crate) pages: Rc<MappedPages>,
     /// Counts the memory of the engine and its threads.
     pub(crate) account: Account,
-    /// The last statistics of the allocator, and the monotonic time at which they were read.
-    pub(crate) allocator_figures: Option<(alloc::Figures, Micros)>,
+    /// The last result of `recent_memory_sample`.
+    pub(crate) memory_sample: Option<MemorySample>,
     pub(crate) stop_source: StopSource,
     /// Absolute path of the configuration file.
     pub(crate) config_file: Option<PathBuf>,
@@ -93,20 +93,33 @@ pub(crate) struct ServerHost {
     pub(crate) ready_line: Option<ReadyLine>,
 }
 
+/// What the allocator and the kernel have reported about memory.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemorySample {
+    allocator: alloc::Figures,
+    resident_bytes: u64,
+    machine_bytes: u64,
+    /// On the monotonic clock.
+    taken_at: Micros,
+}
+
 impl ServerHost {
-    /// The statistics of the allocator. Collecting them takes a fifth of the time of INFO, so a burst of requests shares them.
-    fn recent_allocator_figures(&mut self) -> alloc::Figures {
+    /// Taking a sample costs more than the rest of INFO MEMORY, so a burst of requests shares one.
+    fn recent_memory_sample(&mut self) -> MemorySample {
         const AGE_MAX: Micros = Micros::from_millis(10);
 
         let now = clock::monotonic();
-        if let Some((figures, read_at)) = self.allocator_figures
-            && now.minus(read_at) < AGE_MAX
+        if let Some(sample) = self.memory_sample
+            && now.minus(sample.taken_at) < AGE_MAX
         {
-            return figures;
+            return sample;
         }
-        let figures = alloc::figures();
-        self.allocator_figures = Some((figures, now));
-        figures
+        *self.memory_sample.insert(MemorySample {
+            allocator: alloc::figures(),
+            resident_bytes: system::resident_bytes(),
+            machine_bytes: system::total_memory_bytes(),
+            taken_at: now,
+        })
     }
 
     /// Starts or ends the watchdog, as `watchdog-period` says.
@@ -253,18 +266,19 @@ impl ProcessHost for ServerHost {
 
     fn process_stats(&mut self) -> ProcessStats {
         let pages = self.pages.bytes();
-        let figures = self.recent_allocator_figures();
+        let sample = self.recent_memory_sample();
+        let figures = sample.allocator;
         let with_pages = |bytes: usize| u64::try_from(bytes + pages).unwrap_or(u64::MAX);
         ProcessStats {
             used_memory: self.used_memory(),
-            rss: system::resident_bytes(),
+            rss: sample.resident_bytes,
             allocator: [
                 with_pages(figures.allocated),
                 with_pages(figures.active),
                 with_pages(figures.resident),
                 u64::try_from(figures.muzzy).unwrap_or(u64::MAX),
             ],
-            total_system_memory: system::total_memory_bytes(),
+            total_system_memory: sample.machine_bytes,
             available_memory: self.resources.memory_bytes(),
             cpu_percent: self.resources.cpu_percent(),
             cpu: system::cpu_seconds(CpuScope::Process),
@@ -384,7 +398,7 @@ impl AllocatorHost for ServerHost {
 
     fn purge_memory(&mut self) {
         alloc::purge();
-        self.allocator_figures = None;
+        self.memory_sample = None;
     }
 
     fn malloc_stats(&mut self) -> String {

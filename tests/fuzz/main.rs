@@ -242,6 +242,8 @@ fn announced_lengths_allocate_no_memory(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let mut watcher = server.client()?;
     let mut used = || -> Result<u64> {
+        // Otherwise, INFO may repeat its last sample of the resident memory.
+        watcher.expect("MEMORY PURGE", "+OK\r\n")?;
         let info = watcher.say("INFO memory")?.text();
         let used = info
             .lines()
