@@ -45,7 +45,12 @@ pub(crate) fn shorten_checksum(path: &Path, len: u64) -> Result<()> {
         }
         Ok(())
     };
-    edit_entry(path, |listed| listed.incrs.last_mut(), &shorten).map(drop)
+    edit_entry(
+        path,
+        |listed| listed.incrs.last_mut().or(listed.base.as_mut()),
+        &shorten,
+    )
+    .map(drop)
 }
 
 /// Calls `repair`, which replaces the checkpoint at `path`. If that belongs to a hot backup, the manifest gets its new

@@ -58,8 +58,10 @@ fn with(mut object: Value, name: &str, value: Value) -> Value {
 
 fn entry(entry: &Entry) -> Value {
     let checked = &entry.checked;
-    let cut =
-        |cut: &Cut| json!({ "path": cut.path.to_string_lossy(), "from": cut.len, "to": cut.to });
+    let cut = |cut: &Cut| {
+        let removed = Value::from_iter(cut.removed.iter().map(|path| path.to_string_lossy()));
+        json!({ "path": cut.path.to_string_lossy(), "from": cut.len, "to": cut.to, "removed": removed })
+    };
     let salvage = entry.salvage.as_ref().map(Result::as_ref);
 
     json!({

@@ -4,10 +4,13 @@ use super::folder;
 use super::log::EnclosedCommands;
 use super::preview::first_words;
 use super::report::{Checked, FileReport, Role, Status, Verdict};
+use super::salvage::{replace_file, unshare};
 use super::text_report::{date_text, enclosed_text, grouped, plural, seconds_of};
 use anyhow::{Error, Result, anyhow, bail};
 use dovetail_aof::Manifest;
-use std::fs::OpenOptions;
+use dovetail_backends::disk::SystemDisk;
+use dovetail_backends::persistence::verify_backup_file;
+use std::fs::{self, OpenOptions};
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 
@@ -28,6 +31,8 @@ pub(crate) struct Cut {
     pub(crate) len: u64,
     /// The new length.
     pub(crate) to: u64,
+    /// The later files of the AOF, which were deleted.
+    pub(crate) removed: Vec<PathBuf>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +49,8 @@ struct Plan<'c> {
     to: u64,
     why: String,
     doubt: Option<EnclosedCommands>,
+    /// The files that follow `file` in the manifest. They are removed.
+    later_files: &'c [FileReport],
 }
 
 /// Truncates an AOF as requested, if that is allowed and the user agrees. `has_agreed` is the option `--yes`; without it,
@@ -77,7 +84,7 @@ pub(crate) fn repair(
     let failed = |error| io_error("ask about", &plan.file.path, &error);
     explain(&plan, talk).map_err(failed)?;
     if has_agreed || ask(&mut io::stdin().lock(), talk).map_err(failed)? {
-        cut(&plan).map(Outcome::Done)
+        cut(&plan, checked).map(Outcome::Done)
     } else {
         Ok(Outcome::Declined)
     }
@@ -128,6 +135,7 @@ fn tail_plan(checked: &Checked) -> Result<Option<Plan<'_>>> {
                 to,
                 why: file.verdict.to_string(),
                 doubt: *enclosed,
+                later_files: &[],
             }));
         }
     }
@@ -136,8 +144,8 @@ fn tail_plan(checked: &Checked) -> Result<Option<Plan<'_>>> {
     first.map_or(Ok(None), |file| Err(damage(file)))
 }
 
-/// Plans the removal of all commands after the time `until`. It is allowed only if they are all in the last file and
-/// everything before them is intact. Damage after the cut does not matter, as it is removed too.
+/// Plans the removal of all commands after the time `until`. It is allowed only if everything before them is intact.
+/// Damage after the cut does not matter, as it is removed too.
 fn time_plan(checked: &Checked, until: i64) -> Result<Option<Plan<'_>>> {
     let logs = || checked.files.iter().filter_map(|file| file.log.as_ref());
     // `later` is the first timestamp after `until`, with the offset at which to cut.
@@ -160,14 +168,16 @@ fn time_plan(checked: &Checked, until: i64) -> Result<Option<Plan<'_>>> {
     refuse_damage(before)?;
 
     let file = &checked.files[index];
-    if index + 1 < checked.files.len() {
-        return Err(not_last(&file.path, &checked.files[0].path));
-    }
     refuse_later_snapshot(&checked.files[..=index], until)?;
 
     let time = time_text(later.time);
     let has_data = |file: &FileReport| file.bytes > 0 && file.role != Role::Manifest;
-    if later.cut == 0 && !before.iter().any(has_data) {
+    // A base of commands has one timestamp, that of its rewrite. No part of it is an earlier state of the data.
+    let times = file.log.as_ref().and_then(|log| log.time_range);
+    let is_later_base = file.role == Role::Base
+        && file.snapshot.is_none()
+        && times.is_some_and(|(first, _)| first > until);
+    if is_later_base || later.cut == 0 && !before.iter().any(has_data) {
         bail!("nothing would be left: the first timestamp is {time}");
     }
     let why = format!("what follows was written at {time}");
@@ -176,6 +186,7 @@ fn time_plan(checked: &Checked, until: i64) -> Result<Option<Plan<'_>>> {
         to: later.cut,
         why,
         doubt: None,
+        later_files: &checked.files[index + 1..],
     }))
 }
 
@@ -228,6 +239,10 @@ fn explain(plan: &Plan<'_>, talk: &mut dyn Write) -> io::Result<()> {
     for line in first_words(&plan.file.path, plan.to)? {
         writeln!(talk, "  {line}")?;
     }
+    for later in plan.later_files {
+        let bytes = plural(later.bytes, "byte");
+        writeln!(talk, "To be removed: {}, {bytes}", later.path.display())?;
+    }
     let new = grouped(plan.to);
     let old = grouped(len);
     writeln!(talk, "{path} will have {new} bytes instead of {old}.")
@@ -242,30 +257,68 @@ pub(crate) fn ask(answers: &mut dyn BufRead, talk: &mut dyn Write) -> io::Result
     Ok(matches!(answer.first(), Some(b'y' | b'Y')))
 }
 
-/// Truncates the file and syncs it, unless its length has changed since the check.
-fn cut(plan: &Plan<'_>) -> Result<Cut> {
+/// Removes the later files, and then truncates the file. A crash between any two steps leaves a valid AOF.
+fn cut(plan: &Plan<'_>, checked: &Checked) -> Result<Cut> {
     let path = &plan.file.path;
     let failed = |doing| move |error| io_error(doing, path, &error);
-    super::salvage::unshare(path).map_err(failed("copy"))?;
+    refuse_change(plan.file)?;
+    plan.later_files.iter().try_for_each(refuse_change)?;
+
+    unshare(path).map_err(failed("copy"))?;
     let file = OpenOptions::new().write(true).open(path);
     let file = file.map_err(failed("open"))?;
-    let len = file.metadata().map_err(failed("look at"))?.len();
-
-    if len != plan.file.bytes {
-        let path = path.display();
-        bail!(
-            "the length of {path} changed during the check; stop the server that writes to it first"
-        );
+    if !plan.later_files.is_empty() {
+        remove_later_files(plan, &checked.files[0].path)?;
     }
 
     super::backup::shorten_checksum(path, plan.to)?;
     file.set_len(plan.to).map_err(failed("cut"))?;
     file.sync_all().map_err(failed("sync"))?;
+    let removed = plan.later_files.iter().map(|file| file.path.clone());
     Ok(Cut {
         path: path.clone(),
-        len,
+        len: plan.file.bytes,
         to: plan.to,
+        removed: removed.collect(),
     })
+}
+
+/// Fails if the length of a file has changed since the check.
+fn refuse_change(file: &FileReport) -> Result<()> {
+    if fs::metadata(&file.path).is_ok_and(|now| now.len() != file.bytes) {
+        let path = file.path.display();
+        bail!(
+            "the length of {path} changed during the check; stop the server that writes to it first"
+        );
+    }
+    Ok(())
+}
+
+/// Makes the file of the plan the last one in `manifest`, and deletes those after it.
+fn remove_later_files(plan: &Plan<'_>, manifest: &Path) -> Result<()> {
+    let text = folder::read_manifest(manifest);
+    let text = text.map_err(|why| anyhow!("{}: {why}", manifest.display()))?;
+    let mut listed = Manifest::parse(&text)?;
+    let is_later = |name: &str| plan.later_files.iter().any(|it| it.path.ends_with(name));
+    listed.incrs.retain(|entry| !is_later(&entry.name));
+
+    let last = listed.incrs.last_mut().or(listed.base.as_mut());
+    let Some(last) = last.filter(|last| plan.file.path.ends_with(&last.name)) else {
+        bail!("the manifest changed during the check; stop the server that writes to it first");
+    };
+    verify_backup_file(&SystemDisk::new(), &plan.file.path, last)?;
+    last.end_offset = None;
+    // A server refuses a file that is shorter than the manifest says. In a backup, the length changes with the checksum.
+    if !last.has_checksum() {
+        last.bytes = None;
+    }
+    let replaced = replace_file(manifest, |file| file.write_all(&listed.to_bytes()));
+    replaced.map_err(|error| io_error("rewrite", manifest, &error))?;
+
+    for file in plan.later_files.iter().filter(|file| file.path.exists()) {
+        fs::remove_file(&file.path).map_err(|error| io_error("remove", &file.path, &error))?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use dovetail_aof::write;
+use dovetail_tests::durable::{aof_folder, setup, start_in_dir, write_aof};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::setup::ShortError;
 
@@ -264,44 +265,48 @@ fn files_that_cannot_be_truncated_at_a_timestamp_are_refused() -> Result<(), Sho
     Ok(())
 }
 
+/// A server that stops during a rewrite leaves several incremental files.
 #[test]
-#[ignore = "needs Redis 7.0"]
-fn truncating_at_a_timestamp_changes_only_the_last_file_of_a_manifest() -> Result<(), ShortError> {
-    let dir = TempDir::new()?;
-    let put = |name: &str, bytes: &[u8]| {
-        let path = dir.path().join(name);
-        fs::write(&path, bytes).with_context(|| format!("writing {name}"))
-    };
-    put(
-        "a.manifest",
-        b"file a.1.incr.aof seq 1 type i\nfile a.2.incr.aof seq 2 type i\n",
-    )?;
-    put("a.1.incr.aof", &timed(5))?;
-    put("a.2.incr.aof", &timed(10)[timed(5).len()..])?;
-    let manifest = dir.path().join("a.manifest");
-    let args = |until| ["--truncate-to-timestamp", until, "--yes"];
-    for until in ["102", "107"] {
-        let run_redis_checker = copy_of(dir.path())?;
-        let theirs = truncate_with_redis(run_redis_checker.path(), until)?;
-        let answer = check(&args(until), &manifest)?;
-        assert_eq!(answer.code == 0, theirs, "{}", answer.shown());
-        if until == "102" {
-            answer.expect(2, &["a.1.incr.aof is not the last file that"])?;
-        } else {
-            answer.expect(0, &["To be removed"])?;
-        }
-        for name in ["a.1.incr.aof", "a.2.incr.aof"] {
-            let ours = dir.path().join(name);
-            let theirs = run_redis_checker.path().join(name);
-            assert_eq!(read(&ours)?, read(&theirs)?, "{name} until {until}");
-        }
+fn truncating_at_a_timestamp_removes_the_later_files() -> Result<(), ShortError> {
+    let first = timed(5);
+    let second = &timed(10)[first.len()..];
+    let manifest = format!(
+        "file 1.aof seq 1 type i bytes {}\nfile 2.aof seq 2 type i\n",
+        first.len()
+    );
+
+    for until in [102, 104, 107] {
+        let dir = TempDir::new()?;
+        write_aof(
+            dir.path(),
+            &manifest,
+            &[("1.aof", &first), ("2.aof", second)],
+        )?;
+        let args = ["--truncate-to-timestamp", &until.to_string(), "--yes"];
+        check(&args, dir.path())?.expect(0, &["To be removed"])?;
+        assert_eq!(aof_folder(dir.path()).join("2.aof").exists(), until >= 104);
+
+        let launch = setup(0)?.launch().option("appendonly", "yes");
+        let server = start_in_dir(&launch, dir)?;
+        let count = server.client()?.say("GET key")?.text();
+        assert_eq!(count, (until - 99).to_string());
     }
     Ok(())
 }
 
-fn truncate_with_redis(folder: &Path, until: &str) -> Result<bool> {
-    let args = ["--truncate-to-timestamp", until];
-    let answer = run_redis_checker("redis-check-aof", &args, &folder.join("a.manifest"), "")?;
-    ensure!(answer.code <= 1, "{}", answer.shown());
-    Ok(answer.code == 0)
+#[test]
+fn truncating_to_a_time_before_the_last_rewrite_is_refused() -> Result<(), ShortError> {
+    let manifest = "file base.aof seq 2 type b\nfile incr.aof seq 2 type i\n";
+    let base = [b"#note\r\n".to_vec(), timed(1)].concat();
+    let dir = TempDir::new()?;
+    write_aof(
+        dir.path(),
+        manifest,
+        &[("base.aof", &base), ("incr.aof", &timed(3))],
+    )?;
+
+    let answer = check(&["--truncate-to-timestamp", "99", "--yes"], dir.path())?;
+    answer.expect(2, &["Nothing was cut", "the first timestamp is 100"])?;
+    assert_eq!(read(&aof_folder(dir.path()).join("incr.aof"))?, timed(3));
+    Ok(())
 }
