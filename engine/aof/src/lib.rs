@@ -7,12 +7,14 @@
 //! | [`write`](mod@write) | encodes commands and annotations |
 //! | [`record`] | decodes commands and annotations from chunks of a file |
 //! | [`checksum`] | writes and verifies checksum lines after batches of commands |
+//! | [`history`] | makes and recognizes the names in a history directory |
 //!
 //! Source: the documented formats of Redis 7.0 to 8.0 and Valkey 9; `docs/formats/aof.md`.
 
 #![forbid(unsafe_code)]
 
 pub mod checksum;
+pub mod history;
 pub mod manifest;
 pub mod names;
 pub mod record;
