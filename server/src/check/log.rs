@@ -95,21 +95,8 @@ pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::R
         ..Counter::default()
     };
 
-    let end = loop {
-        // The length to which the file could be truncated before the next item.
-        let cut = reader.cut_at();
-        match reader.next_item() {
-            Ok(Some(item)) => counter.count_item(item, cut),
-            Ok(None) => {
-                let got = source.fill(reader.room())?;
-                if got == 0 {
-                    break reader.end();
-                }
-                reader.mark_filled(got);
-            }
-            Err(error) => break Err(error),
-        }
-    };
+    let count = |item: AofItem<'_>, at: Position| counter.count_item(item, at.cut);
+    let end = scan(&mut reader, |room| source.fill(room), count)?;
 
     counter.leave_database();
     let mut log = counter.log;
@@ -121,6 +108,37 @@ pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::R
         end,
         unfinished: reader.offset(),
     })
+}
+
+/// Where an item is in its file.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Position {
+    /// The offset of its first byte.
+    pub(crate) start: u64,
+    /// The length of the file without the item, its transaction, and everything after it.
+    pub(crate) cut: u64,
+}
+
+/// Passes each item to `visit`, until `fill` has no more bytes. Returns how they end, or why they are not an AOF.
+pub(crate) fn scan<E>(
+    reader: &mut Reader,
+    mut fill: impl FnMut(&mut [u8]) -> Result<usize, E>,
+    mut visit: impl FnMut(AofItem<'_>, Position),
+) -> Result<Result<Tail, AofError>, E> {
+    loop {
+        let at = Position {
+            start: reader.offset(),
+            cut: reader.cut_at(),
+        };
+        match reader.next_item() {
+            Ok(Some(item)) => visit(item, at),
+            Ok(None) => match fill(reader.room())? {
+                0 => return Ok(reader.end()),
+                got => reader.mark_filled(got),
+            },
+            Err(error) => return Ok(Err(error)),
+        }
+    }
 }
 
 #[derive(Default)]

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `check` | detects the type of a file and reads it |
 //! | `convert` | rewrites a snapshot or an AOF for another server |
+//! | `restore` | lists a history directory, and restores the data of any second in it |
 //! | `folder` | finds and reads manifests |
 //! | `source` | reads files in pieces and shows the progress |
 //! | `snapshot`, `modules`, `log` | count the contents of snapshots and AOFs |
@@ -32,6 +33,7 @@ mod modules;
 mod preview;
 mod repair;
 mod report;
+mod restore;
 mod salvage;
 mod snapshot;
 mod source;
@@ -57,6 +59,7 @@ fn main() -> ExitCode {
     let args = Arguments::parse();
     let status = match args.convert {
         Some(format) => convert(format, &args),
+        None if args.restore => Some(restore::run(&args)),
         None => Some(run(&args)),
     };
     ExitCode::from(match status {

@@ -11,6 +11,8 @@ use std::time::Instant;
 const SHOWN_FROM_BYTES: u64 = 256 << 20;
 /// Bytes between two updates of the progress line.
 const SHOWN_EACH_BYTES: u64 = 32 << 20;
+/// The width of the progress bar.
+const BAR_CELLS: u128 = 20;
 /// Number of first bytes that are used to detect the type of a file.
 const HEAD_BYTES: u64 = 16 << 10;
 
@@ -103,9 +105,9 @@ impl Source for SourceFile {
     }
 }
 
-/// Shows the progress of reading a large file, if standard error is a terminal.
+/// Shows the progress of reading a large file or directory, if standard error is a terminal.
 #[derive(Debug)]
-struct ProgressMeter {
+pub(crate) struct ProgressMeter {
     name: String,
     len: u64,
     done: u64,
@@ -115,7 +117,7 @@ struct ProgressMeter {
 }
 
 impl ProgressMeter {
-    fn new(path: &Path, len: u64) -> Self {
+    pub(crate) fn new(path: &Path, len: u64) -> Self {
         let is_shown = len >= SHOWN_FROM_BYTES && io::stderr().is_terminal();
         Self {
             name: path.display().to_string(),
@@ -127,7 +129,7 @@ impl ProgressMeter {
     }
 
     #[inline]
-    fn pass(&mut self, bytes: u64) {
+    pub(crate) fn pass(&mut self, bytes: u64) {
         self.done += bytes;
         if self.done >= self.next {
             self.show();
@@ -140,9 +142,22 @@ impl ProgressMeter {
         let percent = 100 * u128::from(self.done) / u128::from(self.len.max(1));
         let millis = self.began.elapsed().as_millis().max(1);
         let rate = u128::from(self.done) / 1000 / millis;
+        let cell = |index| {
+            if index * 100 < percent * BAR_CELLS {
+                '#'
+            } else {
+                '-'
+            }
+        };
+        let bar: String = (0..BAR_CELLS).map(cell).collect();
         let mut err = io::stderr().lock();
         // Ignore errors: a closed terminal must not stop the check.
-        write!(err, "\r\x1b[K{}: {percent}%, {rate} MB/s", self.name).ok();
+        write!(
+            err,
+            "\r\x1b[K{}: [{bar}] {percent}%, {rate} MB/s",
+            self.name
+        )
+        .ok();
         err.flush().ok();
     }
 }

@@ -15,6 +15,10 @@ Examples:
     dovetail-check dump.rdb
   Remove the incomplete tail that a crash left in an AOF:
     dovetail-check --fix appendonlydir
+  List the times and the flushes in a server's history:
+    dovetail-check --restore history
+  Get the data of 14:02 back, in the new directory `restored`:
+    dovetail-check --restore history --to '2027-01-01 14:02' restored
   Roll an AOF back to the second before a mistake:
     dovetail-check --truncate-to-timestamp $(date -d 10:14:59 +%s) appendonlydir
   Make a copy that Redis 7.0 can load:
@@ -43,6 +47,14 @@ Repairing:
   transaction, or ends with zeros. --fix removes it. It never removes damage from a snapshot, from
   the middle of a log, or from any file of a log except the last.
 
+Restoring:
+  --restore reads the history-dir of a server with history-retention, or a copy of it. It changes
+  nothing there, so the server can keep running. The result is a new directory for a server with
+  `appendonly yes`. It has the data as they were at the end of the given second.
+
+  A TIME is local unless it has a zone: '2027-01-01 14:02', '2027-01-01 14:02:59 +01:00', or unix
+  seconds. If it cannot be restored, the error names the nearest time that can.
+
 Checkpoints:
   A checkpoint's cold values are in the server's tiered-dir, so stop the server even for a check.
   The tool reads every value and page, and lists the damaged keys. --fix discards the damaged
@@ -69,9 +81,9 @@ Converting:
   for a module that this tool does not know.
 
 Exit status (the highest for any file):
-  0  intact, repaired, truncated or converted
+  0  intact, repaired, truncated, restored or converted
   1  damaged, or a server would refuse it
-  2  cannot be read, needs another version, cannot be truncated at that time, or invalid options
+  2  cannot be read, needs another version, cannot go back to that time, or invalid options
   3  not converted, because that would lose data and --allow-loss was not given";
 
 /// Checks, repairs and converts snapshots (RDB) and append-only logs (AOF), and shows their contents.
@@ -99,11 +111,25 @@ pub struct Arguments {
         long,
         value_name = "FORMAT",
         value_parser = format_parser(),
+        group = "copy",
         conflicts_with_all = ["fix", "truncate_to_timestamp", "json"]
     )]
     pub convert: Option<Format>,
-    /// Convert even if some of the data must be left out
-    #[arg(long, requires = "convert")]
+    /// List the history directory in the first FILE, or restore it into the second, a new directory
+    #[arg(long, group = "copy", conflicts_with_all = ["fix", "truncate_to_timestamp", "json", "tiered_dir", "drop_type"])]
+    pub restore: bool,
+    /// The second to restore, or `latest`
+    #[arg(long, value_name = "TIME", requires = "restore")]
+    pub to: Option<String>,
+    /// Leave out the FLUSHALL or FLUSHDB of this second, and keep the later writes
+    #[arg(long, value_name = "TIME", requires = "restore")]
+    pub without_flush: Option<String>,
+    /// Use only this timeline of the history
+    #[arg(long, value_name = "ID", requires = "restore")]
+    #[arg(value_parser = |digits: &str| u64::from_str_radix(digits, 16))]
+    pub timeline: Option<u64>,
+    /// Convert even if some of the data must be left out, or restore even if cold values are damaged
+    #[arg(long, requires = "copy")]
     pub allow_loss: bool,
     /// Leave out data of this type, such as array or ReJSON-RL, or `all` for all module types; can be repeated
     #[arg(long, value_name = "TYPE", requires = "convert")]
@@ -165,6 +191,8 @@ mod tests {
         let parse = |words: &[&str]| Arguments::try_parse_from([&["x"], words].concat());
         assert!(parse(&[]).is_err());
         assert!(parse(&["a", "--fix", "--truncate-to-timestamp", "1"]).is_err());
+        assert!(parse(&["a", "b", "--to", "1"]).is_err());
+        assert!(parse(&["a", "--allow-loss"]).is_err());
         let parsed = parse(&["a", "b", "--top", "0", "--fix", "-y"]).unwrap();
         assert_eq!((parsed.files.len(), parsed.top), (2, 0));
         assert!(parsed.fix && parsed.yes && !parsed.json);

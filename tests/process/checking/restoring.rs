@@ -1,0 +1,255 @@
+//! `dovetail-check --restore` on histories that the tests write, so that no test waits for a clock.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use dovetail_aof::history::{Base, Role, Segment, Timeline};
+use dovetail_aof::names::BaseFormat;
+use dovetail_aof::{ChecksumWriter, FileChecksum, write};
+use dovetail_tests::Server;
+use dovetail_tests::durable::{aof_folder, records, setup, start_in_dir};
+use dovetail_tests::process::TempDir;
+use dovetail_tests::programs::run_any;
+use dovetail_tests::setup::checker;
+
+/// A history whose times are in the first minute of 1970.
+struct History {
+    dir: TempDir,
+    timeline: Timeline,
+    role: Role,
+    seq: u64,
+    offset: u64,
+    checksums: ChecksumWriter,
+}
+
+impl History {
+    fn new() -> Result<Self> {
+        Ok(Self {
+            dir: TempDir::new()?,
+            timeline: Timeline(1),
+            role: Role::Primary,
+            seq: 0,
+            offset: 0,
+            checksums: ChecksumWriter::new(),
+        })
+    }
+
+    /// At the end of each second from 10 to 29, the key `n` has that number. Also returns the paths of the files.
+    fn counting() -> Result<(Self, [PathBuf; 6])> {
+        let mut history = Self::new()?;
+        let files = [
+            history.base(10, &["SET n 9"])?,
+            history.segment(10..15, &["INCR n"])?,
+            history.segment(15..20, &["MULTI", "INCRBY n 2", "DECR n", "EXEC"])?,
+            history.base(20, &["SET n 19"])?,
+            history.segment(20..25, &["INCR n"])?,
+            history.segment(25..30, &["INCR n"])?,
+        ];
+        Ok((history, files))
+    }
+
+    fn base(&mut self, time: u64, commands: &[&str]) -> Result<PathBuf> {
+        self.seq += 1;
+        self.checksums = ChecksumWriter::new();
+        let bytes = records(commands);
+        let base = Base {
+            timeline: self.timeline,
+            start: self.offset,
+            time,
+            seq: self.seq,
+            len: bytes.len() as u64,
+            checksum: FileChecksum::of(&bytes),
+            cold_files: 0,
+            format: BaseFormat::Commands,
+        };
+        self.put(&base.to_string(), &bytes)
+    }
+
+    /// Adds a segment that has `commands` in each of its seconds.
+    fn segment(&mut self, covers: Range<u64>, commands: &[&str]) -> Result<PathBuf> {
+        let mut bytes = Vec::new();
+        for second in covers.clone() {
+            let from = bytes.len();
+            write::timestamp(&mut bytes, second.cast_signed());
+            bytes.extend(records(commands));
+            self.checksums.append_line(&mut bytes, from);
+        }
+        let segment = Segment {
+            timeline: self.timeline,
+            start: self.offset,
+            covers,
+            seq: self.seq,
+            len: bytes.len() as u64,
+            checksum: FileChecksum::of(&bytes),
+            role: self.role,
+        };
+        self.offset = segment.end();
+        self.put(&segment.to_string(), &bytes)
+    }
+
+    fn put(&self, name: &str, bytes: &[u8]) -> Result<PathBuf> {
+        let path = self.dir.path().join(name);
+        fs::write(&path, bytes)?;
+        Ok(path)
+    }
+
+    fn files(&self) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
+        let mut files = BTreeMap::new();
+        for entry in fs::read_dir(self.dir.path())? {
+            let path = entry?.path();
+            files.insert(path.clone(), fs::read(path)?);
+        }
+        Ok(files)
+    }
+
+    /// Runs the checker. Returns its output with the times shortened to their seconds, and whether it has succeeded.
+    fn run(&self, options: &str, target: Option<PathBuf>) -> Result<(String, bool)> {
+        let mut command = Command::new(checker()?);
+        command
+            .env("TZ", "UTC")
+            .arg("--restore")
+            .arg(self.dir.path());
+        command.args(options.split_whitespace()).args(target);
+        let (said, has_succeeded) = run_any(&mut command, b"")?;
+        let said = said.replace("1970-01-01 00:00:", "").replace(" +00:00", "");
+        Ok((said, has_succeeded))
+    }
+
+    fn serve(&self, options: &str) -> Result<Server> {
+        let dir = TempDir::new()?;
+        let target = dir.path().join("restored");
+        let (said, is_restored) = self.run(options, Some(target.clone()))?;
+        ensure!(is_restored, "{said}");
+        fs::rename(aof_folder(&target), aof_folder(dir.path()))?;
+        let launch = setup(0)?.launch().option("appendonly", "yes");
+        start_in_dir(&launch.option("import-mode", "yes"), dir)
+    }
+
+    fn expect_count(&self, options: &str, expected: u64) -> Result<()> {
+        // This is a write, so it would show if the server shared its last file with the history.
+        let server = self.serve(options)?;
+        server
+            .client()?
+            .expect("INCRBY n 0", &format!(":{expected}\r\n"))
+    }
+
+    fn expect_refusal(&self, options: &str, expected: &str) -> Result<()> {
+        let dir = TempDir::new()?;
+        let (said, is_restored) = self.run(options, Some(dir.path().join("restored")))?;
+        ensure!(!is_restored && said.contains(expected), "{said}");
+        ensure!(fs::read_dir(dir.path())?.count() == 0, "files are left");
+        Ok(())
+    }
+
+    fn expect_list(&self, expected: &str) -> Result<()> {
+        let (said, _) = self.run("", None)?;
+        ensure!(said.contains(expected), "{said}");
+        Ok(())
+    }
+}
+
+#[test]
+fn a_restore_gives_the_end_of_its_second_and_leaves_the_history_alone() -> Result<()> {
+    let (history, _) = History::counting()?;
+    let before = history.files()?;
+    history.expect_list("  10  to  29  as a primary\n")?;
+    for second in [10, 14, 17, 19, 20, 24] {
+        history.expect_count(&format!("--to {second}"), second)?;
+    }
+    history.expect_count("--to 1970-01-01T01:00:12+01:00", 12)?;
+    history.expect_count("--to latest", 29)?;
+
+    let existing = TempDir::new()?;
+    for target in [existing.path().to_owned(), history.dir.path().join("new")] {
+        let (said, is_restored) = history.run("--to 12", Some(target))?;
+        ensure!(!is_restored && said.contains(". Name a "), "{said}");
+    }
+    ensure!(history.files()? == before);
+    Ok(())
+}
+
+#[test]
+fn a_time_outside_the_history_or_in_a_gap_names_the_nearest_one() -> Result<()> {
+    let (history, [_, _, second, _, third, _]) = History::counting()?;
+    history.expect_refusal("--to 9", "time that works is '10'")?;
+    history.expect_refusal("--to 30", "time that works is '29'")?;
+
+    fs::remove_file(second)?;
+    history.expect_list("  10  to  14  as a primary\n  20  to  29")?;
+    history.expect_refusal("--to 16", "are '14' and '20'")?;
+    fs::remove_file(third)?;
+    history.expect_refusal("--to latest", "time that works is '14'")
+}
+
+#[test]
+fn a_damaged_file_counts_as_missing() -> Result<()> {
+    let (history, [_, _, second, base, _, last]) = History::counting()?;
+    fs::write(base, records(&["SET n 77"]))?;
+    history.expect_count("--to 27", 27)?;
+
+    fs::write(last, "")?;
+    history.expect_refusal("--to 27", "time that works is '24'")?;
+    fs::write(
+        &second,
+        fs::read_to_string(&second)?.replace("DECR", "INCR"),
+    )?;
+    history.expect_refusal("--to 22", "primary.aof is damaged")?;
+    history.expect_list("  10  to  14  as a primary\nTo restore")?;
+    ensure!(!history.run("", None)?.1, "the list reports no damage");
+    Ok(())
+}
+
+#[test]
+fn one_flush_is_left_out_and_the_later_writes_stay() -> Result<()> {
+    let mut history = History::new()?;
+    history.base(10, &["SET n 100"])?;
+    history.segment(10..12, &["INCR n", "SET word FLUSHALL"])?;
+    history.segment(12..13, &["MULTI", "flushall async", "INCR n", "EXEC"])?;
+    history.segment(13..15, &["INCR n"])?;
+    history.base(15, &["SET n 3"])?;
+    history.segment(15..16, &["INCR n", "SELECT 3", "FLUSHDB", "SELECT 0"])?;
+    history.segment(16..17, &["FLUSHDB", "INCR n"])?;
+
+    history.expect_list(
+        "primary\n  12  FLUSHALL\n  15  FLUSHDB of database 3\n  16  FLUSHDB of database 0\n",
+    )?;
+    history.expect_count("--without-flush 12 --to 15", 106)?;
+    history.expect_count("--without-flush 12", 1)?;
+    history.expect_count("--without-flush 16", 5)?;
+    history.expect_refusal("--without-flush 13", "has no flush at 13")
+}
+
+#[test]
+fn a_primary_is_preferred_and_two_primaries_need_a_choice() -> Result<()> {
+    let (mut history, _) = History::counting()?;
+    history.timeline = Timeline(2);
+    history.role = Role::Replica;
+    history.base(5, &["SET n 104"])?;
+    history.segment(5..28, &["INCR n"])?;
+    history.role = Role::Primary;
+    history.segment(28..35, &["INCR n"])?;
+
+    history.expect_list("  05  to  27  as a replica\n  28  to  34  as a primary")?;
+    history.expect_count("--to 7", 107)?;
+    history.expect_count("--to 27", 27)?;
+    history.expect_refusal("--to 28", "several servers were primaries")?;
+    history.expect_count("--to 28 --timeline 0000000000000002", 128)
+}
+
+#[test]
+fn keys_that_have_expired_since_can_be_rescued() -> Result<()> {
+    let mut history = History::new()?;
+    history.base(10, &["SET old 1", "PEXPIREAT old 50000"])?;
+    history.segment(10..11, &["SET new 2 PXAT 50000"])?;
+
+    let server = history.serve("--to 10")?;
+    let mut client = server.client()?;
+    client.expect("CLIENT IMPORT-SOURCE ON", "+OK\r\n")?;
+    client.expect("PERSIST old", ":1\r\n")?;
+    client.expect("PERSIST new", ":1\r\n")?;
+    server.client()?.expect("EXISTS old new", ":2\r\n")
+}
