@@ -54,7 +54,7 @@ impl<'h> Chain<'h> {
 
     fn plan(mut self, goal: &Goal) -> Option<Plan<'h>> {
         let covers = |segment| self.seconds(segment).contains(&goal.second);
-        let last = self.segments.iter().position(covers)?;
+        let last = self.segments.iter().rposition(covers)?;
         let role = self.segments[last].role;
         if !goal.is_latest {
             self.segments = &self.segments[..=last];
