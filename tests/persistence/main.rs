@@ -15,6 +15,7 @@ mod erasure;
 mod idempotent_ids;
 mod kill_under_load;
 mod payloads;
+mod random_restores;
 mod seeding;
 mod soak;
 mod startup;
