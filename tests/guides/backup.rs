@@ -151,12 +151,10 @@ pub(crate) fn store_on_its_own_disk(site: &Site) -> Result<()> {
 pub(crate) fn through_s3(site: &Site) -> Result<()> {
     start_s3(site.machine(3)?)?;
     let (db1, db2) = (site.start(1, "")?, site.install(2, "/usr/bin")?);
-    let [config, upload] = blocks(S3)?;
+    let [_, upload] = blocks(S3)?;
     let [download, _, _] = blocks(RESTORE_HOT)?;
-    for machine in [db1, db2] {
-        let path = machine.run(&format!("echo {}", quoted(S3, "~/")?.text))?;
-        machine.save(&config, &path)?;
-    }
+    configure_rclone(db1)?;
+    configure_rclone(db2)?;
     db1.save(&upload, "/usr/local/bin/backup-to-s3")?;
     db2.save(&download, "/usr/local/bin/restore-from-s3")?;
 
@@ -215,7 +213,7 @@ fn await_automatic_rewrite(machine: &Machine) -> Result<()> {
 
 /// Starts SeaweedFS with the port and the keys that the guide shows. It needs a machine, because two instances with the same
 /// ports would share their unix sockets.
-fn start_s3(machine: &Machine) -> Result<()> {
+pub(crate) fn start_s3(machine: &Machine) -> Result<()> {
     let users = r#"{"identities": [{"name": "backup", "actions": ["Admin"],
         "credentials": [{"accessKey": "backup", "secretKey": "secret"}]}]}"#;
     machine.append("/srv/users.json", users)?;
@@ -225,6 +223,12 @@ fn start_s3(machine: &Machine) -> Result<()> {
          until : </dev/tcp/s3.example.com/8333; do sleep 0.1; done 2>/dev/null",
     )?;
     Ok(())
+}
+
+pub(crate) fn configure_rclone(machine: &Machine) -> Result<()> {
+    let [config, _] = blocks(S3)?;
+    let path = machine.run(&format!("echo {}", quoted(S3, "~/")?.text))?;
+    machine.save(&config, &path)
 }
 
 /// Runs `backup-to-s3`. Returns the name of the backup, and the bytes in the files that rclone has uploaded.

@@ -1,4 +1,4 @@
-//! Follows the sections of `cluster.md` on upgrades and migration, while a client writes.
+//! Follows the sections of `cluster.md` on upgrades and migration while a client writes, and restores a cluster.
 
 use std::ops::RangeInclusive;
 
@@ -7,6 +7,7 @@ use dovetail_tests::Client;
 use dovetail_tests::durable::{Contents, await_field, ensure_same, field};
 
 use crate::data::{DOCUMENTS, WRITTEN, Writer, dataset, documents};
+use crate::history::{EXAMPLE_TIME, await_history, quiet_second};
 use crate::machine::Machine;
 use crate::page::{Block, blocks};
 use crate::site::{REACHABLE, Site};
@@ -37,9 +38,8 @@ fn all_keys(machine: &Machine) -> Result<Contents> {
     Ok(all)
 }
 
-/// Fills a new cluster, and checks that `change` loses nothing.
-fn keeps_its_data(site: &Site, change: impl FnOnce() -> Result<()>) -> Result<()> {
-    let db1 = site.machine(1)?;
+/// Fills a new cluster, and returns its keys.
+fn fill(db1: &Machine) -> Result<Contents> {
     for port in PORTS {
         db1.run(&format!(
             "until redis-cli -p {port} CLUSTER INFO | grep state:ok; do sleep 0.1; done"
@@ -58,7 +58,13 @@ fn keeps_its_data(site: &Site, change: impl FnOnce() -> Result<()>) -> Result<()
     for port in PORTS.skip(3) {
         await_field(&mut connect(db1, port)?, "master_link_status", "up")?;
     }
+    Ok(expected)
+}
 
+/// Fills a new cluster, and checks that `change` loses nothing.
+fn keeps_its_data(site: &Site, change: impl FnOnce() -> Result<()>) -> Result<()> {
+    let db1 = site.machine(1)?;
+    let expected = fill(db1)?;
     let writer = Writer::start_at(PORTS.map(|port| db1.address(port)).collect())?;
     change()?;
     writer.await_write()?;
@@ -95,6 +101,31 @@ pub(crate) fn upgrade(site: &Site) -> Result<()> {
         db1.run("install /opt/new/dovetail-server /usr/local/bin")?;
         db1.follow(&configured(restart)?).map(drop)
     })
+}
+
+pub(crate) fn restore(site: &Site) -> Result<()> {
+    let db1 = site.install(1, "/usr/local/bin")?;
+    let features = site.features.directives();
+    let config = format!("appendonly yes\nhistory-retention 7d 20gb\n{REACHABLE}\n{features}");
+    let options = format!("--{}", config.trim().replace('\n', " --"));
+    let [create, _] = blocks("cluster.md#create")?;
+    db1.follow(&create.with("--appendonly yes", &options)?)?;
+    let expected = fill(db1)?;
+    site.features.await_effect_on(connect(db1, 7001)?)?;
+
+    let before = quiet_second(db1)?;
+    for mut primary in primaries(db1)? {
+        primary.expect("FLUSHALL", "+OK\r\n")?;
+        await_history(&mut primary)?;
+    }
+
+    let [restore, swap] = blocks("history.md#a-cluster")?;
+    db1.follow(&restore.with(EXAMPLE_TIME, &before)?)?;
+    db1.follow(&swap.with("--appendonly yes", &options)?)?;
+    for port in PORTS.skip(3) {
+        await_field(&mut connect(db1, port)?, "master_link_status", "up")?;
+    }
+    ensure_same(&expected, &all_keys(db1)?)
 }
 
 pub(crate) fn migrate(site: &Site) -> Result<()> {

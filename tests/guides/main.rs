@@ -12,6 +12,7 @@ mod backup;
 mod cluster;
 mod data;
 mod erasure;
+mod history;
 mod machine;
 mod members;
 mod moving;
@@ -25,7 +26,13 @@ use moving::Peer::{Redis7, Redis8, Valkey8, Valkey9};
 use page::{Block, all_blocks};
 
 /// The pages, or single sections, in which every shell block must be run or exempt.
-const PAGES: &[&str] = &["backup.md", "members.md", "moving.md", "upgrade.md"];
+const PAGES: &[&str] = &[
+    "backup.md",
+    "history.md",
+    "members.md",
+    "moving.md",
+    "upgrade.md",
+];
 
 /// The blocks that no test runs: the section, how the block begins, and the reason.
 const EXEMPT: &[(&str, &str, &str)] = &[(
@@ -74,6 +81,14 @@ scenarios! {
     repair_a_backup: backup::damaged_backup, ["backup.md#checksums", "backup.md#repair-a-truncated-aof"];
     repair_a_value: backup::damaged_value,
         ["backup.md#if-a-value-is-damaged", "tiering.md#check-and-repair-a-checkpoint"] if tiered;
+
+    history_undoes_a_flush: history::undo_a_flush, ["history.md#undo-an-accident", "history.md#leave-out-a-flush"];
+    history_has_some_keys: history::some_keys,
+        ["history.md#bring-back-some-keys", "history.md#keys-that-have-expired-since"];
+    history_outlives_its_machine: history::lost_machine,
+        ["history.md#copy-the-history-off-the-machine", "history.md#restore-on-a-new-machine"];
+    history_of_a_shard: history::shard_of_three, ["history.md#a-shard-of-three"];
+    history_of_a_cluster: cluster::restore, ["history.md#a-cluster"];
 
     erase_deleted_values: erasure::erase, ["partial-resync.md#erase-deleted-values-from-disk"];
 

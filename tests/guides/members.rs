@@ -10,9 +10,9 @@ use crate::page::{Block, blocks};
 use crate::site::{REACHABLE, Site, await_link};
 use crate::upgrade::{ensure_upgraded, install_new, start_old};
 
-const MEMBERS: &str = "quorum-members db1:6379 db2:6379 db3:6379";
+pub(crate) const MEMBERS: &str = "quorum-members db1:6379 db2:6379 db3:6379";
 /// A slow machine must not cause a failover. The exit of a process needs no timeout.
-const PATIENT: &str = "quorum-election-timeout-ms 10000\nrepl-ack-timeout-ms 60000";
+pub(crate) const PATIENT: &str = "quorum-election-timeout-ms 10000\nrepl-ack-timeout-ms 60000";
 
 /// Waits until all servers have a vote, and returns the index of the primary.
 fn primary_among(addresses: &[Address]) -> Result<usize> {
@@ -27,7 +27,7 @@ fn primary_among(addresses: &[Address]) -> Result<usize> {
     })
 }
 
-fn primary(machines: [&Machine; 3]) -> Result<&Machine> {
+pub(crate) fn primary(machines: [&Machine; 3]) -> Result<&Machine> {
     Ok(machines[primary_among(&machines.map(|machine| machine.address(6379)))?])
 }
 

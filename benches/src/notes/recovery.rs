@@ -36,6 +36,14 @@ pub(super) static LESSON: Lesson = Lesson {
         "Redis loads the same data more slowly than Dovetail. In a profile of its AOF replay, much of the time goes \
          into following the pointers of its hash table, and into allocating and freeing an object for each word of \
          each command. Dovetail spends hardly any time on allocation.",
+        "Neither file protects you from a mistake. Suppose that someone runs `FLUSHALL` at 14:03. The replicas copy \
+         it at once, and the only snapshot is replaced by an empty one. The AOF still has the earlier writes, so you \
+         can cut off its end, but only until the next rewrite. The history that makes a log slow to load is also the \
+         only way back.",
+        "The remedy is to keep the files that a rewrite replaces, and to note the time in the log. An old snapshot \
+         plus the log up to 14:02 gives the data of 14:02. This is called **point-in-time recovery**. Redis and \
+         Valkey leave the archiving to you. Dovetail does it if you set `history-retention`, and `dovetail-check \
+         --restore` then brings back any second.",
     ],
     demonstrations: &[&aof::WRITE_DURING_REWRITE, &aof::ON_REPLICA],
     exercise: Exercise {

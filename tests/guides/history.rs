@@ -1,0 +1,200 @@
+//! Follows `history.md` for one server and for a shard of three. The scenario for a cluster is in `cluster`.
+
+use std::io::{self, Write as _};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use dovetail_tests::durable::{contents, field};
+use dovetail_tests::{Client, until};
+
+use crate::backup::{configure_rclone, start_s3};
+use crate::data::{ensure_data, populate, rewrite, write_documents};
+use crate::machine::Machine;
+use crate::members::{MEMBERS, PATIENT, primary};
+use crate::page::{blocks, quoted};
+use crate::site::{Site, await_link};
+
+const UNDO: &str = "history.md#undo-an-accident";
+const UPLOAD: &str = "history.md#copy-the-history-off-the-machine";
+const DOWNLOAD: &str = "history.md#restore-on-a-new-machine";
+/// The time that the guide restores.
+pub(crate) const EXAMPLE_TIME: &str = "2027-01-01 14:03:06";
+
+fn start<'s>(site: &'s Site, number: u8, config: &str) -> Result<&'s Machine> {
+    let [history] = blocks("history.md#turn-the-history-on")?;
+    site.start(number, &format!("{}{config}", history.text))
+}
+
+/// Lets a whole second pass, and returns it as a date and time.
+pub(crate) fn quiet_second(machine: &Machine) -> Result<String> {
+    machine.run(
+        "second=$(($(date +%s) + 1))
+         until [ $(date +%s) -gt $second ]; do sleep 0.05; done
+         date -d @$second '+%F %T'",
+    )
+}
+
+/// Waits until the history has the write that the server has just executed.
+pub(crate) fn await_history(client: &mut Client) -> Result<()> {
+    let now = field(client, "server_time_usec")?.parse::<u64>()? / 1_000_000;
+    until("the history has this second", || {
+        let newest: u64 = field(client, "history_newest_time")?.parse()?;
+        Ok((newest >= now).then_some(()))
+    })
+}
+
+pub(crate) fn undo_a_flush(site: &Site) -> Result<()> {
+    let (db1, db2) = (start(site, 1, "")?, start(site, 2, "replicaof db1 6379")?);
+    let mut expected = populate(db1)?;
+    site.features.await_effect(db1)?;
+    await_link(db2)?;
+    let before = quiet_second(db1)?;
+
+    let mut client = db1.client()?;
+    client.expect("FLUSHALL", "+OK\r\n")?;
+    rewrite(db1)?;
+    rewrite(db1)?;
+    write_documents(&mut client, 0..10, "later")?;
+    await_history(&mut client)?;
+    let old = expected.clone();
+    expected.extend(contents(&mut client)?);
+
+    let [list, restore, swap] = blocks(UNDO)?;
+    let [leave_out] = blocks("history.md#leave-out-a-flush")?;
+    let listed = db1.follow(&list)?;
+    let flush = listed
+        .lines()
+        .find_map(|line| line.strip_suffix("FLUSHALL"));
+    let leave_out = leave_out.with("2027-01-01 14:03:07", flush.context("a flush")?.trim())?;
+
+    // The second restore reaches back into the timeline that the first one has left.
+    for (restore, expected) in [
+        (leave_out, expected),
+        (restore.with(EXAMPLE_TIME, &before)?, old),
+    ] {
+        db1.follow(&restore)?;
+        db1.follow(&quoted(UNDO, "redis-cli -h db2 REPLICAOF NO")?)?;
+        db1.follow(&swap)?;
+        db1.follow(&quoted(UNDO, "redis-cli -h db2 REPLICAOF db1")?)?;
+        await_link(db2)?;
+        ensure_data(&db1.address(6379), &expected)?;
+        ensure_data(&db2.address(6379), &expected)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn some_keys(site: &Site) -> Result<()> {
+    let db1 = start(site, 1, "")?;
+    populate(db1)?;
+    site.features.await_effect(db1)?;
+    let mut client = db1.client()?;
+    client.expect("SET session:7 Ann EX 8", "+OK\r\n")?;
+    let before = quiet_second(db1)?;
+
+    write_documents(&mut client, 10..20, "newer")?;
+    db1.run("until redis-cli EXISTS session:7 | grep 0; do sleep 0.1; done")?;
+    let expected = contents(&mut client)?;
+    client.expect("DEL user:7 user:8", ":2\r\n")?;
+    await_history(&mut client)?;
+
+    let section = "history.md#bring-back-some-keys";
+    let [_, restore, _] = blocks(UNDO)?;
+    let [mut copy] = blocks(section)?;
+    let [rescue] = blocks("history.md#keys-that-have-expired-since")?;
+    if site.features.has_tiering() {
+        copy = copy.with("--daemonize", "--tiering yes --daemonize")?;
+    }
+    db1.change_folder("/var/lib/dovetail")?;
+    for step in [
+        restore.with(EXAMPLE_TIME, &before)?,
+        copy,
+        rescue,
+        quoted(section, "redis-cli")?,
+    ] {
+        db1.follow(&step)?;
+    }
+    client.expect("GETDEL session:7", "$3\r\nAnn\r\n")?;
+    ensure_data(&db1.address(6379), &expected)
+}
+
+fn start_uploads(machine: &Machine) -> Result<()> {
+    let [script, unit] = blocks(UPLOAD)?;
+    configure_rclone(machine)?;
+    machine.save(&script, &quoted(UPLOAD, "/usr/local")?.text)?;
+    machine.save(&unit, &quoted(UPLOAD, "/etc/systemd")?.text)?;
+    machine.follow(&quoted(UPLOAD, "systemctl")?).map(drop)
+}
+
+/// Waits until the bucket has the files that the history has now.
+fn await_uploads(machine: &Machine) -> Result<()> {
+    let script = "ls /var/lib/dovetail/history | grep -v ^temp >wanted
+        while rclone lsf s3:dovetail/shard1 | sort | comm -13 - wanted | grep -q .; do sleep 0.5; done";
+    machine.run(script).map(drop)
+}
+
+pub(crate) fn lost_machine(site: &Site) -> Result<()> {
+    /// The machine may take the writes of this last period with it.
+    const LOSS_MAX: Duration = Duration::from_secs(15);
+
+    start_s3(site.machine(3)?)?;
+    let (db1, db2) = (start(site, 1, "")?, start(site, 2, "")?);
+    start_uploads(db1)?;
+    let expected = populate(db1)?;
+    site.features.await_effect(db1)?;
+    await_uploads(db1)?;
+
+    let mut client = db1.client()?;
+    let began = Instant::now();
+    while began.elapsed() < LOSS_MAX + Duration::from_secs(3) {
+        client.say(&format!("SET clock {}", began.elapsed().as_millis()))?;
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    db1.run("ip link set host0 down")?;
+    let ended = began.elapsed();
+
+    let [download] = blocks(DOWNLOAD)?;
+    let [_, _, swap] = blocks(UNDO)?;
+    configure_rclone(db2)?;
+    db2.follow(&download)?;
+    db2.follow(&swap)?;
+    let kept =
+        db2.run("until redis-cli PING | grep -q PONG; do sleep 0.1; done; redis-cli GETDEL clock")?;
+    let lost = ended.saturating_sub(Duration::from_millis(kept.parse()?));
+    writeln!(io::stderr(), "lost the writes of {lost:.1?}")?;
+    ensure!(lost <= LOSS_MAX, "lost the writes of {lost:?}");
+    ensure_data(&db2.address(6379), &expected)
+}
+
+pub(crate) fn shard_of_three(site: &Site) -> Result<()> {
+    start_s3(site.machine(3)?)?;
+    let config = format!("{PATIENT}\n{MEMBERS}");
+    let machines = [
+        start(site, 1, &config)?,
+        start(site, 2, &config)?,
+        start(site, 3, &config)?,
+    ];
+    machines.into_iter().try_for_each(start_uploads)?;
+    let old = primary(machines)?;
+    let expected = populate(old)?;
+    site.features.await_effect(old)?;
+    let before = quiet_second(old)?;
+
+    old.client()?.expect("FLUSHALL", "+OK\r\n")?;
+    old.run("systemctl restart dovetail-server")?;
+    let new = primary(machines)?;
+    machines.into_iter().try_for_each(await_uploads)?;
+
+    let [download] = blocks(DOWNLOAD)?;
+    let [place] = blocks("history.md#a-shard-of-three")?;
+    let [empty, _, start, wait] = blocks("members.md#restore-a-backup")?;
+    new.follow(&download.with("latest", &format!("'{before}'"))?)?;
+    for machine in machines {
+        machine.follow(&empty)?;
+    }
+    new.follow(&place)?;
+    for machine in machines {
+        machine.follow(&start)?;
+    }
+    new.follow(&wait)?;
+    ensure_data(&primary(machines)?.address(6379), &expected)
+}
