@@ -182,9 +182,11 @@ fn compressed_values_count_with_their_full_length_in_memory(setup: &Setup) -> Re
 
 fn a_log_goes_on_after_a_restart_and_is_replayed_after_a_kill(setup: &Setup) -> Result<()> {
     let launch = with_checkpoints(setup).option("aof-checksum", "yes");
-    // With timestamps, no further checkpoint shortens the replay.
-    let launch = launch.option("aof-timestamp-enabled", "yes");
     let server = restart_from_checkpoint(&launch, start_filled(&launch)?)?;
+    // No further checkpoint ends in time to shorten the replay.
+    server
+        .client()?
+        .expect("CONFIG SET rdb-key-save-delay 1000000", "+OK\r\n")?;
     for_all_ballast(&mut server.client()?, "APPEND", |at| at.to_string())?;
     let expected = contents(&mut server.client()?)?;
 

@@ -18,16 +18,6 @@ use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::{PersistError, PersistResult};
 use std::path::{Path, PathBuf};
 
-/// The errors of a hard link for which a copy is the remedy: the file is on another file system, the file system has no
-/// hard links, or the file has too many.
-const CANNOT_LINK: [i32; 5] = [
-    libc::EXDEV,
-    libc::EPERM,
-    libc::ENOTSUP,
-    libc::ENOSYS,
-    libc::EMLINK,
-];
-
 /// The AOF's share of a backup.
 #[derive(Debug)]
 pub(super) struct AofFiles {
@@ -44,7 +34,7 @@ pub(super) struct AofFiles {
 pub(super) fn verify(files: &Files, path: &Path, entry: &ManifestEntry) -> PersistResult<()> {
     let len = entry.bytes.unwrap_or(0);
     let is_intact = match (entry.checksum, entry.trailer) {
-        (Some(expected), _) => files.checksum(path, len)? == Some(expected),
+        (Some(expected), _) => files.checksum(path, 0..len)? == Some(expected),
         // Only the trailer is read here, because the server and the checker verify the rest when they load the file.
         (None, Some(expected)) => trailer(files, path, len)? == Some(expected),
         (None, None) => true,
@@ -112,13 +102,13 @@ impl Builder<'_> {
             self.expect_empty(&self.root.join(&part.name))?;
         }
 
-        self.make_folder(&request.parent)?;
+        self.files.make_folders(&request.parent)?;
         self.folders.push(self.root.clone());
-        self.make_folder(&self.root)?;
+        self.files.make_folders(&self.root)?;
         for part in parts() {
             let folder = self.root.join(&part.name);
             self.folders.push(folder.clone());
-            self.make_folder(&folder)?;
+            self.files.make_folders(&folder)?;
             for file in &part.files {
                 self.add(folder.join(&file.name), &file.contents)?;
             }
@@ -157,7 +147,7 @@ impl Builder<'_> {
             entry.trailer = trailer(self.files, path, len)?;
         }
         if entry.trailer.is_none() {
-            let checksum = self.files.checksum(path, len)?;
+            let checksum = self.files.checksum(path, 0..len)?;
             entry.checksum = Some(checksum.ok_or_else(|| too_short(path, len))?);
         }
         Ok(())
@@ -172,19 +162,6 @@ impl Builder<'_> {
         Err(SeamError::invalid(format!(
             "{root} already exists. Choose another name, or remove that directory"
         )))
-    }
-
-    /// Creates a directory and its missing ancestors, and makes their names durable.
-    fn make_folder(&self, path: &Path) -> Result<(), DiskError> {
-        let made = self.files.disk().make_folder(path);
-        match (made, path.parent()) {
-            (Err(error), Some(parent)) if error.cause.errno == libc::ENOENT => {
-                self.make_folder(parent)?;
-                self.files.disk().make_folder(path)?;
-            }
-            (made, _) => made?,
-        }
-        self.files.sync_folder(path.parent().unwrap_or(path))
     }
 
     /// Creates the file at `path`. Its bytes are durable afterwards, but its name is not.
@@ -210,13 +187,10 @@ impl Builder<'_> {
     }
 
     fn link_or_copy(&mut self, source: &Path, path: &Path) -> Result<(), DiskError> {
-        let linked = self.files.disk().link(source, path);
-        match linked {
-            Ok(()) => self.sizes.linked_bytes += self.files.len_of(path)?.unwrap_or(0),
-            Err(error) if CANNOT_LINK.contains(&error.cause.errno) => {
-                self.sizes.copied_bytes += self.files.copy(source, path)?;
-            }
-            Err(error) => return Err(error),
+        if self.files.try_link(source, path)? {
+            self.sizes.linked_bytes += self.files.len(path)?;
+        } else {
+            self.sizes.copied_bytes += self.files.copy(source, path)?;
         }
         Ok(())
     }

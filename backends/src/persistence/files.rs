@@ -3,6 +3,7 @@
 use dovetail_aof::FileChecksum;
 use dovetail_seam::disk::{Disk, DiskError, DiskResult, FileId, FinishedSync, Open, Sync};
 use dovetail_seam::poller::SystemError;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,6 +12,16 @@ use std::sync::{Arc, Mutex, MutexGuard};
 const PIECE_BYTES: usize = 256 << 10;
 /// A copy is written back to the disk after this many bytes, so that its sync is short: nothing can cancel a sync.
 const WRITE_BACK_BYTES: u64 = 4 << 20;
+
+/// The errors of a hard link for which a copy is the remedy: the file is on another file system, the file system has no
+/// hard links, or the file has too many.
+const CANNOT_LINK: [i32; 5] = [
+    libc::EXDEV,
+    libc::EPERM,
+    libc::ENOTSUP,
+    libc::ENOSYS,
+    libc::EMLINK,
+];
 
 /// A handle to the disk. Its clones share the open files.
 #[derive(Clone, Debug)]
@@ -103,8 +114,36 @@ impl Files {
         }
     }
 
+    pub(super) fn remove_if_present(&self, path: &Path) -> DiskResult<()> {
+        match self.disk().remove(path) {
+            Err(error) if error.cause.errno == libc::ENOENT => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Makes a hard link. Returns false if the caller has to copy the file instead.
+    pub(super) fn try_link(&self, from: &Path, to: &Path) -> DiskResult<bool> {
+        match self.disk().link(from, to) {
+            Err(error) if CANNOT_LINK.contains(&error.cause.errno) => Ok(false),
+            result => result.map(|()| true),
+        }
+    }
+
+    /// Creates a directory and its missing ancestors, and makes their names durable.
+    pub(super) fn make_folders(&self, path: &Path) -> DiskResult<()> {
+        let made = self.disk().make_folder(path);
+        match (made, path.parent()) {
+            (Err(error), Some(parent)) if error.cause.errno == libc::ENOENT => {
+                self.make_folders(parent)?;
+                self.disk().make_folder(path)?;
+            }
+            (made, _) => made?,
+        }
+        self.sync_folder(path.parent().unwrap_or(path))
+    }
+
     /// Opens a file, runs `work` on it, and closes it.
-    fn with<T>(
+    pub(super) fn with<T>(
         &self,
         path: &Path,
         how: Open,
@@ -116,9 +155,13 @@ impl Files {
         done
     }
 
+    pub(super) fn len(&self, path: &Path) -> DiskResult<u64> {
+        self.with(path, Open::Read, |file| self.disk().len(file))
+    }
+
     /// The length of a file; `None` if it does not exist.
     pub(super) fn len_of(&self, path: &Path) -> DiskResult<Option<u64>> {
-        match self.with(path, Open::Read, |file| self.disk().len(file)) {
+        match self.len(path) {
             Err(error) if error.cause.errno == libc::ENOENT => Ok(None),
             other => other.map(Some),
         }
@@ -136,23 +179,37 @@ impl Files {
         })
     }
 
-    /// The checksum of the first `len` bytes of a file; `None` if it has fewer.
-    pub(super) fn checksum(&self, path: &Path, len: u64) -> DiskResult<Option<u64>> {
+    /// The checksum of the bytes `range` of a file; `None` if it ends earlier.
+    pub(super) fn checksum(&self, path: &Path, range: Range<u64>) -> DiskResult<Option<u64>> {
+        let mut checksum = FileChecksum::default();
+        let end = self.read_pieces(path, range.clone(), |piece| {
+            checksum.add(piece);
+            Ok(())
+        })?;
+        Ok((end == range.end).then(|| checksum.value()))
+    }
+
+    /// Passes the bytes `range` of a file to `take`, as far as the file goes. Returns the offset after the last one.
+    fn read_pieces(
+        &self,
+        path: &Path,
+        range: Range<u64>,
+        mut take: impl FnMut(&[u8]) -> DiskResult<()>,
+    ) -> DiskResult<u64> {
         self.with(path, Open::Read, |file| {
-            let mut checksum = FileChecksum::default();
             let mut piece = vec![0; PIECE_BYTES];
-            let mut at = 0;
-            while at < len {
+            let mut at = range.start;
+            while at < range.end {
                 self.expect_not_cancelled(path)?;
-                piece.truncate(usize::try_from(len - at).unwrap_or(usize::MAX));
+                piece.truncate(usize::try_from(range.end - at).unwrap_or(usize::MAX));
                 let got = self.disk().read(file, at, &mut piece)?;
                 if got == 0 {
-                    return Ok(None);
+                    break;
                 }
-                checksum.add(&piece[..got]);
+                take(&piece[..got])?;
                 at += got as u64;
             }
-            Ok(Some(checksum.value()))
+            Ok(at)
         })
     }
 
@@ -161,7 +218,7 @@ impl Files {
         self.with(path, Open::Read, |file| self.disk().read(file, at, into))
     }
 
-    fn write_whole(&self, file: FileId, mut bytes: &[u8]) -> DiskResult<()> {
+    pub(super) fn write_whole(&self, file: FileId, mut bytes: &[u8]) -> DiskResult<()> {
         while !bytes.is_empty() {
             let taken = self.write(file, bytes)?;
             bytes = &bytes[taken..];
@@ -187,28 +244,33 @@ impl Files {
 
     /// Like [`Self::copy`], but copies at most `limit` bytes.
     pub(super) fn copy_start(&self, from: &Path, to: &Path, limit: u64) -> DiskResult<u64> {
-        let copied = self.with(from, Open::Read, |source| {
-            self.with(to, Open::Create, |copy| {
-                let mut piece = vec![0; PIECE_BYTES];
-                let mut at = 0;
-                loop {
-                    self.expect_not_cancelled(from)?;
-                    piece.truncate(usize::try_from(limit - at).unwrap_or(usize::MAX));
-                    let got = self.disk().read(source, at, &mut piece)?;
-                    if got == 0 {
-                        break;
-                    }
-                    self.write_whole(copy, &piece[..got])?;
-                    at += got as u64;
-                    if at.is_multiple_of(WRITE_BACK_BYTES) {
-                        self.disk().write_back(copy)?;
-                    }
-                }
-                self.sync(copy, Sync::All)?;
-                Ok(at)
-            })
+        let copied = self.with(to, Open::Create, |copy| {
+            let len = self.copy_into(from, 0..limit, copy, |_| {})?;
+            self.sync(copy, Sync::All)?;
+            Ok(len)
         });
         copied.inspect_err(|_| self.discard(to))
+    }
+
+    /// Appends the bytes `range` of `from` to `copy`, and shows them to `observe`. Returns how many there were.
+    pub(super) fn copy_into(
+        &self,
+        from: &Path,
+        range: Range<u64>,
+        copy: FileId,
+        mut observe: impl FnMut(&[u8]),
+    ) -> DiskResult<u64> {
+        let mut len: u64 = 0;
+        self.read_pieces(from, range, |piece| {
+            observe(piece);
+            self.write_whole(copy, piece)?;
+            len += piece.len() as u64;
+            if len.is_multiple_of(WRITE_BACK_BYTES) {
+                self.disk().write_back(copy)?;
+            }
+            Ok(())
+        })?;
+        Ok(len)
     }
 
     /// Opens a file, syncs it, and closes it.

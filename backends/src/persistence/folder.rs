@@ -6,9 +6,9 @@
 //! An empty manifest means that a new AOF was about to start: other files in the directory are leftovers.
 //! Files without any manifest are different: they are an AOF whose manifest was lost, so loading fails.
 
-use super::backlog::KeptFiles;
 use super::backup;
 use super::files::Files;
+use super::retention::{KeptFiles, Retention};
 use dovetail_aof::names::{self, BaseFormat, FileKind as Kind};
 use dovetail_aof::{Manifest, ManifestEntry};
 use dovetail_seam::backup::LastBackup;
@@ -67,8 +67,9 @@ pub(super) struct Folder {
     prefix: String,
     manifest: Manifest,
     has_manifest: bool,
-    /// The replaced files that are kept for replicas.
-    backlog: KeptFiles,
+    retention: Retention,
+    /// The replaced files that have left the manifest, and are still needed.
+    kept: KeptFiles,
     last_backup: Option<LastBackup>,
 }
 
@@ -82,7 +83,11 @@ impl Folder {
             prefix: settings.log.clone(),
             manifest: Manifest::default(),
             has_manifest: false,
-            backlog: KeptFiles::default(),
+            retention: Retention {
+                keeps_all: settings.keeps_replaced_files,
+                ..Retention::default()
+            },
+            kept: KeptFiles::default(),
             last_backup: None,
         }
     }
@@ -109,6 +114,11 @@ impl Folder {
         self.path.join(name)
     }
 
+    /// The path of the base file, if the manifest lists one.
+    pub(super) fn base_file(&self) -> Option<PathBuf> {
+        self.manifest.base.as_ref().map(|base| self.at(&base.name))
+    }
+
     /// The path of the temporary incremental file. No manifest lists it until a new base file is installed.
     pub(super) fn temporary_increment(&self) -> PathBuf {
         self.at(&names::incr_temporary(&self.prefix))
@@ -117,7 +127,7 @@ impl Folder {
     /// Reads the manifest. AOF files without a manifest are an error.
     pub(super) fn load(&mut self) -> PersistResult<()> {
         let found = self.files.names(&self.path)?;
-        self.backlog = KeptFiles::find(&self.path, &self.prefix, &found);
+        self.kept = KeptFiles::find(&self.path, &self.prefix, &found);
         if found.contains(&names::last_backup(&self.prefix)) {
             self.last_backup = self.read_last_backup();
         }
@@ -341,12 +351,11 @@ impl Folder {
     }
 
     /// Lists the finished base file in the manifest in place of the older files, and removes those unless
-    /// `keeps_history`. After an error, the new base file is removed and the older files stay listed.
+    /// they are retained. After an error, the new base file is removed and the older files stay listed.
     pub(super) fn install_base(
         &mut self,
         save: &Save,
         kept: KeptIncrement,
-        keeps_history: bool,
     ) -> PersistResult<InstalledBase> {
         let moved = self.move_base_in(save);
         let (base, len) = moved.inspect_err(|_| self.discard_base(save))?;
@@ -355,8 +364,8 @@ impl Folder {
         let (manifest, renamed_increment) = listed.inspect_err(|_| self.files.discard(&path))?;
         // If the new manifest is not durable, a power loss may bring back one that lists the old files.
         if manifest.synced.is_ok() {
-            self.remove_replaced_files(keeps_history);
-            self.trim_backlog();
+            self.remove_replaced_files();
+            self.trim_kept_files();
         }
         Ok(InstalledBase {
             len,
@@ -433,10 +442,10 @@ impl Folder {
         Ok(listed)
     }
 
-    /// Removes the files that a rewrite has replaced from the disk and the manifest, unless `keeps_history`. A
+    /// Removes the files that a rewrite has replaced from the disk and the manifest, unless they are retained. A
     /// failure is ignored: the next rewrite or start tries again.
-    pub(super) fn remove_replaced_files(&mut self, keeps_history: bool) {
-        if keeps_history || self.manifest.history.is_empty() {
+    pub(super) fn remove_replaced_files(&mut self) {
+        if self.retention.keeps_all || self.manifest.history.is_empty() {
             return;
         }
         for file in self.manifest.history.clone() {
@@ -445,9 +454,8 @@ impl Folder {
             }
             let path = self.at(&file.name);
             let is_kept = self.is_increment(&file)
-                && self
-                    .backlog
-                    .keep(&self.files, &self.prefix, &path, file.seq);
+                && self.retention.wants(file.seq)
+                && self.kept.keep(&self.files, &self.prefix, &path, file.seq);
             if !is_kept {
                 self.files.start_removal(&path);
             }
@@ -468,29 +476,29 @@ impl Folder {
         )
     }
 
-    /// Sets how many bytes of replaced incremental files are kept for replicas from now on. At first, none are.
-    pub(super) const fn limit_backlog(&mut self, bytes: u64) {
-        self.backlog.limit_to(bytes);
+    /// Sets who needs replaced files from now on. At first, only the operator can.
+    pub(super) const fn set_retention(&mut self, retention: Retention) {
+        self.retention = retention;
     }
 
-    /// Whether any replaced files are kept for replicas.
-    pub(super) fn has_backlog(&self) -> bool {
-        !self.backlog.files().is_empty()
+    /// Whether any replaced files are kept outside the manifest.
+    pub(super) fn has_kept_files(&self) -> bool {
+        !self.kept.files().is_empty()
     }
 
-    /// Removes the kept files that lie wholly beyond the limit.
-    pub(super) fn trim_backlog(&mut self) {
-        self.backlog.trim(&self.files);
+    /// Removes the kept files that nobody needs any more.
+    pub(super) fn trim_kept_files(&mut self) {
+        self.kept.trim(&self.files, self.retention);
     }
 
     /// Whether a kept file exceeds the limit, although the later files and `aof_bytes` of changes in the AOF reach it.
     pub(super) fn has_spare_backlog(&self, aof_bytes: u64) -> bool {
-        self.backlog.has_spare_file(aof_bytes)
+        self.kept.has_spare_file(aof_bytes)
     }
 
     /// Removes the kept file that exceeds the limit.
     pub(super) fn remove_spare_backlog(&mut self) {
-        self.backlog.remove_spare_file(&self.files);
+        self.kept.remove_spare_file(&self.files);
     }
 
     /// All incremental files, replaced or not, oldest first.
@@ -502,15 +510,15 @@ impl Folder {
             path: self.at(&file.name),
         });
 
-        let mut files = self.backlog.files().to_vec();
+        let mut files = self.kept.files().to_vec();
         files.extend(listed);
         files.sort_by_key(|file| file.seq);
         files
     }
 
     /// Removes the leftovers of a killed process: unfinished files, and replaced ones unless
-    /// `keeps_history`. Other unlisted files stay, because they may be data of the user.
-    pub(super) fn remove_leftovers(&self, keeps_history: bool) {
+    /// they are retained. Other unlisted files stay, because they may be data of the user.
+    pub(super) fn remove_leftovers(&self) {
         let base_seq = self.manifest.base.as_ref().map_or(0, |file| file.seq);
         let incr_seq = self.manifest.incrs.last().map_or(0, |file| file.seq);
         let is_listed = |name: &str| {
@@ -532,8 +540,10 @@ impl Folder {
                 // started.
                 _ if !self.has_aof() => is_data(part),
                 // The next base is from an unfinished rewrite; lower numbers were replaced.
-                Some(Kind::Base(seq)) => seq == base_seq + 1 || (seq < base_seq && !keeps_history),
-                Some(Kind::Incr(seq)) if seq < incr_seq => !keeps_history,
+                Some(Kind::Base(seq)) => {
+                    seq == base_seq + 1 || (seq < base_seq && !self.retention.keeps_all)
+                }
+                Some(Kind::Incr(seq)) if seq < incr_seq => !self.retention.keeps_all,
                 // An unlisted later file is removed only if it has no data.
                 Some(Kind::Incr(_)) => is_empty(&name),
                 Some(Kind::Manifest) | None => false,

@@ -12,12 +12,13 @@
 
 mod aof;
 mod background_save;
-mod backlog;
 mod backup;
 mod files;
 mod folder;
+mod history;
 mod jobs;
 mod rdb;
+mod retention;
 
 pub use background_save::JobSave;
 

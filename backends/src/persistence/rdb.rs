@@ -110,20 +110,20 @@ impl Rdb {
         let mut folder = self.folder();
         folder.load()?;
         folder.make()?;
-        let base = folder.install_base(save, KeptIncrement::None, self.settings.keeps_history)?;
+        let base = folder.install_base(save, KeptIncrement::None)?;
         Ok(base.manifest.synced?)
     }
 }
 
 impl Persistence for Rdb {
     fn apply(&mut self, settings: &Settings) {
-        let kept_history = self.settings.keeps_history;
+        let kept_files = self.settings.keeps_replaced_files;
         self.settings = settings.clone();
-        if kept_history && !settings.keeps_history {
+        if kept_files && !settings.keeps_replaced_files {
             let mut folder = self.folder();
             // Only the manifest says which files were replaced, so remove nothing if it is unreadable.
             if folder.load().is_ok() {
-                folder.remove_replaced_files(false);
+                folder.remove_replaced_files();
             }
         }
     }

@@ -62,7 +62,7 @@ impl Facility {
                 "replicaof",
                 "quorum-members",
             ],
-            Self::Persistence => &["save", "appendonly"],
+            Self::Persistence => &["save", "appendonly", "history-retention"],
             Self::ColdStore => &["tiering", "tiered-store"],
             Self::ClusterBus => &["cluster-enabled"],
             Self::ReplicationLink => &["replication-log", "replication-link"],

@@ -24,6 +24,7 @@ mod events;
 mod eviction;
 mod facility;
 mod get_set;
+mod history;
 mod lists;
 mod load;
 mod members;
@@ -74,6 +75,7 @@ pub use events::EventClasses;
 pub use eviction::{DatabasePolicies, ParameterSetting, PolicyParameters};
 pub use facility::Facility;
 pub use get_set::{Changes, matching};
+pub use history::{HistoryLimits, HistoryRetention};
 pub use lists::{
     Addresses, ClaimedVersion, ClientClass, MAX_BIND_ADDRESSES, OomScores, OutputLimit,
     OutputLimits, Percentiles, ReplicaOf, SavePoint, SavePoints, ShutdownOptions, SlotStats,

@@ -17,8 +17,8 @@ use crate::evict::{check_memory_limit, evict_in_background, has_eviction_work};
 use crate::memory::{free_memory, has_memory_to_free};
 use crate::modules::{next_module_work, work_for_modules};
 use crate::persistence::{
-    begin_due_save, check_save, continue_backup, flush_aof, next_aof_flush, next_snapshot_step,
-    release_writers, run_scheduled_aof_switch, write_snapshot_slice,
+    begin_due_save, check_save, continue_backup, flush_aof, keep_history, next_aof_flush,
+    next_snapshot_step, release_writers, run_scheduled_aof_switch, write_snapshot_slice,
 };
 use crate::replication::{execute_received, keep_aof_current, next_election_step, write_marker};
 use crate::scripting::{next_relay, relay_to_children, run_script_slice};
@@ -406,6 +406,7 @@ impl Engine {
             if let Some(ended) = check_save(server) {
                 self.replicator.on_save_ended(server, &ended);
             }
+            keep_history(&mut server.ctx());
             begin_due_save(&mut server.ctx());
         }
 

@@ -1,10 +1,12 @@
 //! The seam for persistence backends: RDB snapshots, an AOF, or both.
 //!
-//! Every backend implements [`Persistence`]. One with an AOF adds [`AppendLog`], and may then add [`Backlog`] and [`HotBackup`].
+//! Every backend implements [`Persistence`]. One with an AOF adds [`AppendLog`], and may then add [`Backlog`], [`HotBackup`]
+//! and [`History`].
 
 mod backlog;
 mod error;
 mod files;
+mod history;
 mod hot_backup;
 mod log;
 mod settings;
@@ -12,6 +14,7 @@ mod settings;
 pub use backlog::{Backlog, BacklogFile};
 pub use error::{PersistError, PersistResult};
 pub use files::{FileRole, Format, Save, SaveKind, StoredFile, StoredFiles, unfinished_stem};
+pub use history::{ColdFiles, History, HistoryRequest, HistoryStatus};
 pub use hot_backup::HotBackup;
 pub use log::{AofEnd, AofFailure, AofStart, AppendLog, Progress};
 pub use settings::{Fsync, Settings};

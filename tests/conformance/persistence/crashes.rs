@@ -196,7 +196,7 @@ fn crash_twice(entry: PersistenceEntry, before: InitialState, last: u64, seed: u
     test.fixture.apply(|settings| {
         settings.fsync = fsync;
         settings.checksums = seed % 4 > 1;
-        settings.keeps_history = seed.is_multiple_of(16);
+        settings.keeps_replaced_files = seed.is_multiple_of(16);
     });
     test.put_file(before);
     test.what = format!("{} {before:?} {last} {seed}", entry.name);

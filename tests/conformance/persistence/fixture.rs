@@ -86,7 +86,7 @@ impl<P: TestFolder> Fixture<P> {
             },
             timestamps: false,
             checksums: false,
-            keeps_history: false,
+            keeps_replaced_files: false,
             snapshot_sync_bytes: Some(1 << 20),
             base_sync_bytes: None,
         };

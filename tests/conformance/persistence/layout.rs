@@ -227,7 +227,7 @@ pub(super) fn sizes_are_those_of_the_files<P: TestFolder>(fixture: &mut Fixture<
 }
 
 pub(super) fn replaced_files_are_kept_if_configured<P: TestFolder>(fixture: &mut Fixture<P>) {
-    fixture.apply(|settings| settings.keeps_history = true);
+    fixture.apply(|settings| settings.keeps_replaced_files = true);
     fixture.start(Integrity::Whole).unwrap();
     fixture.append(1);
     fixture.save(SaveKind::Base);
@@ -246,7 +246,7 @@ pub(super) fn replaced_files_are_kept_if_configured<P: TestFolder>(fixture: &mut
         (fixture.log_names().len(), replaced(fixture)),
         (3 + 3 + 1, 4)
     );
-    fixture.apply(|settings| settings.keeps_history = false);
+    fixture.apply(|settings| settings.keeps_replaced_files = false);
     assert_eq!(replaced(fixture), 0);
     fixture.restart();
     let base = fixture.base(3);

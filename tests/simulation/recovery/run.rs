@@ -222,7 +222,7 @@ impl RecoveryRun {
             (this.aof_checksum, "checksum"),
             (this.aof_timestamp_enabled, "timestamps"),
             (this.no_appendfsync_on_rewrite, "no fsync on rewrite"),
-            (this.aof_disable_auto_gc, "history stays"),
+            (this.aof_disable_auto_gc, "replaced files stay"),
             (!this.save.0.is_empty(), "save points"),
             (
                 this.snapshot_method == SnapshotMethod::Slices,

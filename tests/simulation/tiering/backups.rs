@@ -241,8 +241,9 @@ fn closing_the_aof_does_not_wait_for_the_copies_of_a_backup() {
         "SHUTDOWN NOSAVE",
         "DEBUG LOADAOF",
     ] {
-        // With timestamps, the backup copies the whole incremental file.
-        let mut server = Counting::new(1, "appendonly yes\naof-timestamp-enabled yes", LONG);
+        // The backup copies an incremental file of this length.
+        const COPIED: usize = 200_000;
+        let mut server = Counting::new(1, "appendonly yes", COPIED);
         server.node.until("the disk is idle", |node| node.is_idle());
         server.disk.set_job_steps(1_000..=1_000);
         let operator = server.node.connect();
@@ -255,7 +256,7 @@ fn closing_the_aof_does_not_wait_for_the_copies_of_a_backup() {
         server.node.tick();
         let written = server.disk.stats().bytes - written;
         assert!(
-            written < LONG as u64,
+            written < COPIED as u64,
             "{command} has waited for {written} bytes"
         );
         assert!(aof_files(&server.disk, BACKUP).is_empty(), "{command}");
@@ -279,12 +280,14 @@ const KEYS: usize = 150;
 /// A server whose checkpoint is followed by `rounds` tiny writes to each cold value.
 fn with_cold_writes(lines: &str, rounds: usize) -> Rig {
     let mut rig = Rig::new(lines);
-    rig.fill(0..KEYS);
+    // Writes to more of the checkpoint's values would leave enough garbage to start the next checkpoint.
+    let checkpointed = if rounds == 0 { KEYS } else { KEYS / 20 };
+    rig.fill(0..checkpointed);
+    rig.spill_all();
     rig.until("aof_rewrite_in_progress", 0);
     rig.ask("BGREWRITEAOF FAST");
     rig.until("aof_rewrite_in_progress", 0);
-    // Keeps the store's garbage from starting a checkpoint.
-    rig.ask("CONFIG SET aof-timestamp-enabled yes");
+    rig.fill(checkpointed..KEYS);
     for number in (0..rounds * KEYS).map(|number| number % KEYS) {
         assert!(!rig.ask(&format!("APPEND k{number} !")).is_error());
     }
@@ -300,17 +303,17 @@ fn expect_cold_writes(rig: &mut Rig, rounds: usize) {
 
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-fn a_start_after_a_shutdown_replays_nothing_unless_the_history_is_wanted() {
+fn a_start_after_a_shutdown_replays_nothing_unless_checkpoints_are_unwanted() {
     for (commands, replays) in [
-        (["CONFIG SET aof-timestamp-enabled no", "SHUTDOWN"], false),
+        (&["SHUTDOWN"][..], false),
+        (&["SHUTDOWN NOSAVE"], true),
         (
-            ["CONFIG SET aof-timestamp-enabled no", "SHUTDOWN NOSAVE"],
+            &["CONFIG SET auto-aof-rewrite-percentage 0", "SHUTDOWN"],
             true,
         ),
-        (["CONFIG SET aof-timestamp-enabled yes", "SHUTDOWN"], true),
     ] {
         let mut rig = with_cold_writes(AUTOMATIC, 2);
-        rig.send(&commands);
+        rig.send(commands);
         let mut rig = rig.after_power_failure(AUTOMATIC);
         assert_eq!(
             rig.metric("tiered_total_fetches") > 0,
@@ -329,7 +332,7 @@ fn a_power_failure_during_the_final_checkpoint_loses_nothing() {
         let disk = rig.node.disks.files.clone();
         disk.set_job_steps(0..=call % 3);
         disk.crash_at_call(Some(disk.stats().calls + call));
-        rig.send(&["CONFIG SET aof-timestamp-enabled no", "SHUTDOWN"]);
+        rig.send(&["SHUTDOWN"]);
         let has_crashed = disk.is_dead();
 
         expect_cold_writes(&mut rig.after_power_failure(AUTOMATIC), 2);
@@ -347,7 +350,6 @@ fn cold_writes_start_a_checkpoint_although_the_aof_is_short_and_cold_reads_do_no
     // The second checkpoint has nothing to write back, and so is cheap.
     rig.ask("BGREWRITEAOF FAST");
     rig.until("aof_rewrite_in_progress", 0);
-    rig.ask("CONFIG SET aof-timestamp-enabled no");
     let rewrites = rig.metric("aof_rewrites");
     rig.expect_values(0..KEYS);
     rig.pass(Micros::from_secs(1));

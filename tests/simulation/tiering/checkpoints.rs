@@ -253,18 +253,6 @@ fn the_space_of_removed_values_is_freed_without_a_command() {
 
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-fn with_timestamps_a_flush_does_not_end_the_history() {
-    let mut rig = checkpointed();
-    rig.ask("CONFIG SET aof-timestamp-enabled yes");
-    let rewrites = rig.metric("aof_rewrites");
-    rig.ask("FLUSHALL");
-    rig.pass(Micros::from_secs(3));
-    assert!(rig.metric("tiered_checkpoint_bytes") > 500_000);
-    assert_eq!(rig.metric("aof_rewrites"), rewrites);
-}
-
-#[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn deletions_free_a_full_disk() {
     let mut rig = checkpointed();
     rig.cold.set_faults(BlockFaults {

@@ -204,3 +204,21 @@ fn an_erasure_counts_as_a_rewrite_and_says_when_it_was_cancelled() {
     rig.until("aof_rewrite_in_progress", 0);
     assert_eq!(status(&mut rig), "incomplete");
 }
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn an_erasure_is_incomplete_until_the_history_has_expired_or_is_purged() {
+    for is_purged in [false, true] {
+        let mut rig = with_deleted_secrets("appendonly yes\nhistory-retention 8s 1gb");
+        assert_eq!(erase(&mut rig), "incomplete");
+        if is_purged {
+            rig.ask("CONFIG SET history-retention off");
+            rig.pass(Micros::from_secs(1));
+            assert_eq!(status(&mut rig), "incomplete");
+            super::history::purge(&rig.node.disks.files);
+        } else {
+            (0..20).for_each(|_| rig.pass(Micros::from_secs(1)));
+        }
+        assert_eq!(status(&mut rig), "ok");
+    }
+}

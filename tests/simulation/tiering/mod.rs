@@ -31,6 +31,7 @@ mod erasure;
 mod evicting;
 mod external;
 mod fetching;
+mod history;
 mod life;
 mod no_room;
 mod node;

@@ -134,9 +134,8 @@ impl Opener<'_> {
         let base = parts.first().filter(|part| part.role == FileRole::Base);
         opened.base_bytes = base.map_or(0, |base| base.len);
 
-        let keeps_history = self.settings.keeps_history;
-        opened.folder.remove_replaced_files(keeps_history);
-        opened.folder.remove_leftovers(keeps_history);
+        opened.folder.remove_replaced_files();
+        opened.folder.remove_leftovers();
         Ok(opened)
     }
 
@@ -182,9 +181,9 @@ impl Opener<'_> {
     ) -> PersistResult<Opened> {
         self.folder.make()?;
         self.folder.ensure_manifest()?;
-        self.folder.remove_leftovers(self.settings.keeps_history);
+        self.folder.remove_leftovers();
         // The sequence numbers begin again, so files that an earlier AOF has kept for replicas must go.
-        self.folder.trim_backlog();
+        self.folder.trim_kept_files();
 
         let format = snapshot.map_or(self.settings.base_format, |_| Format::Rdb);
         let base = self.folder.next_base(format)?;

@@ -23,8 +23,8 @@ use super::folder::Folder;
 use super::rdb;
 use dovetail_base::Now;
 use dovetail_seam::persistence::{
-    AofStart, AppendLog, Backlog, HotBackup, PersistError, PersistResult, Persistence, Progress,
-    Save, SaveKind, Settings, StoredFile, StoredFiles,
+    AofStart, AppendLog, Backlog, History, HotBackup, PersistError, PersistResult, Persistence,
+    Progress, Save, SaveKind, Settings, StoredFile, StoredFiles,
 };
 use open_aof::OpenAof;
 use std::task::Poll;
@@ -170,6 +170,10 @@ impl AppendLog for Log {
     }
 
     fn backlog(&mut self) -> Option<&mut dyn Backlog> {
+        Some(self.open.as_mut()?)
+    }
+
+    fn history(&mut self) -> Option<&mut dyn History> {
         Some(self.open.as_mut()?)
     }
 

@@ -5,10 +5,12 @@
 //! creates, installs and removes the files. No changes are written while the AOF switches to a new file (a rotation).
 
 mod backup;
+mod history;
 
 use super::super::files::Files;
 use super::super::folder::{Folder, InstalledBase, KeptIncrement};
 use super::super::jobs::Jobs;
+use super::super::retention::Retention;
 use super::begin::Opened;
 use super::rewrite::{FolderChange, NextIncrement, Rotation};
 use super::syncs::Syncs;
@@ -17,10 +19,12 @@ use backup::Backup;
 use dovetail_base::{Micros, Now};
 use dovetail_seam::disk::{DiskError, Sync};
 use dovetail_seam::persistence::{
-    AofFailure, Backlog, BacklogFile, Format, Fsync, PersistError, PersistResult, Progress, Save,
-    Settings, StoredFile,
+    AofFailure, Backlog, BacklogFile, Format, Fsync, History, PersistError, PersistResult,
+    Progress, Save, Settings, StoredFile,
 };
+use history::Archiver;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::task::Poll;
 
 /// If more bytes than this wait for the disk, the event loop waits too: clients that do not read replies could
@@ -57,8 +61,37 @@ enum Rewrite {
 #[derive(Debug, Default)]
 struct HeldChanges {
     records: Vec<u8>,
-    /// The time of the first change, and the offset where the last change ends.
-    since_and_end: Option<(Now, u64)>,
+    /// Each second gets a timestamp of its own, or a restore would include later changes.
+    seconds: Vec<HeldSecond>,
+}
+
+/// The held changes of one second.
+#[derive(Debug)]
+struct HeldSecond {
+    /// The time of the first change.
+    since: Now,
+    /// Where they are in [`HeldChanges::records`].
+    range: Range<usize>,
+    /// The offset where the last change ends.
+    end: u64,
+}
+
+impl HeldChanges {
+    fn push(&mut self, now: Now, records: &[u8], end: u64) {
+        let range = self.records.len()..self.records.len() + records.len();
+        self.records.extend_from_slice(records);
+        match self.seconds.last_mut() {
+            Some(last) if last.since.unix_secs() == now.unix_secs() => {
+                last.range.end = range.end;
+                last.end = end;
+            }
+            _ => self.seconds.push(HeldSecond {
+                since: now,
+                range,
+                end,
+            }),
+        }
+    }
 }
 
 /// An AOF that is open for appending.
@@ -90,6 +123,8 @@ pub(super) struct OpenAof {
     folder_jobs: Jobs<(Folder, FolderChange)>,
     rewrite: Rewrite,
     backup: Backup,
+    /// `None` while no history is kept.
+    archiver: Option<Box<Archiver>>,
     /// The offset at which the last appended change ends.
     appended: u64,
     /// The changes held back for each pending switch to a new incremental file. Several only after aborted rewrites.
@@ -97,10 +132,10 @@ pub(super) struct OpenAof {
     is_rotating: bool,
     /// The offset at which the current incremental file begins, or the error of the last switch to a new file.
     last_rotation: PersistResult<u64>,
-    is_history_removal_due: bool,
+    is_removal_due: bool,
     /// How many bytes of replaced files to keep for replicas. `None` until the engine has said so.
     backlog_bytes: Option<u64>,
-    is_backlog_trim_due: bool,
+    is_trim_due: bool,
 }
 
 impl Drop for OpenAof {
@@ -135,13 +170,14 @@ impl OpenAof {
             folder_jobs: Jobs::new(opened.files.new_handle()),
             rewrite: Rewrite::None,
             backup: Backup::None,
+            archiver: None,
             appended: offset,
             rotations: VecDeque::new(),
             is_rotating: false,
             last_rotation: Err(PersistError::NoPersistence),
-            is_history_removal_due: false,
+            is_removal_due: false,
             backlog_bytes: None,
-            is_backlog_trim_due: false,
+            is_trim_due: false,
             syncs: Syncs::new(offset),
             writer: Writer::new(opened.files.clone(), opened.increment, offset),
             files: opened.files,
@@ -150,7 +186,7 @@ impl OpenAof {
 
     pub(super) fn apply(&mut self, settings: &Settings) {
         self.settings = settings.clone();
-        self.is_history_removal_due = !settings.keeps_history;
+        self.is_removal_due = !settings.keeps_replaced_files;
         if !self.folder_jobs.is_running() {
             self.start_folder_job();
         }
@@ -159,10 +195,7 @@ impl OpenAof {
     pub(super) fn append(&mut self, now: Now, records: &[u8], end: u64) {
         self.appended = end;
         match self.rotations.back_mut() {
-            Some(held) => {
-                held.records.extend_from_slice(records);
-                held.since_and_end.get_or_insert((now, end)).1 = end;
-            }
+            Some(held) => held.push(now, records, end),
             None => self.writer.push(now, records, end, &self.settings),
         }
         self.work(now);
@@ -277,6 +310,7 @@ impl OpenAof {
     pub(super) fn close(&mut self, now: Now) -> PersistResult<()> {
         self.now = now;
         self.cancel_backup();
+        self.finish_history_job();
         self.finish_jobs();
         if self.listing == Listing::NewAof {
             self.files.discard(&self.folder.temporary_increment());
@@ -289,12 +323,14 @@ impl OpenAof {
             self.syncs.on_blocking_sync(result, self.writer.written());
         }
         self.poll_sync();
+        self.close_history();
         to_result(self.syncs.failure())
     }
 
     /// Collects the results of finished jobs and syncs, and starts the ones that are due.
     fn work(&mut self, now: Now) {
         self.now = now;
+        self.poll_history();
         loop {
             if let Some((folder, change)) = self.folder_jobs.take_result() {
                 self.folder = folder;
@@ -354,15 +390,17 @@ impl OpenAof {
         if matches!(self.backup, Backup::Waiting { .. }) {
             return self.start_linking();
         }
-        if let Rewrite::Written(base) = &self.rewrite {
+        if let Rewrite::Written(base) = &self.rewrite
+            && !self.archiver.as_deref().is_some_and(Archiver::holds_base)
+        {
             self.start_installation(base.clone());
             return true;
         }
 
-        if std::mem::take(&mut self.is_backlog_trim_due) && self.folder.has_backlog() {
+        if std::mem::take(&mut self.is_trim_due) && self.folder.has_kept_files() {
             self.change_folder(|folder| {
-                folder.trim_backlog();
-                FolderChange::RemovedHistory
+                folder.trim_kept_files();
+                FolderChange::RemovedFiles
             });
             return true;
         }
@@ -371,20 +409,20 @@ impl OpenAof {
         if self.folder.has_spare_backlog(aof_bytes) {
             self.change_folder(|folder| {
                 folder.remove_spare_backlog();
-                FolderChange::RemovedHistory
+                FolderChange::RemovedFiles
             });
             return true;
         }
 
         // Keep the replaced files after a failed fsync: a power loss may bring back a manifest that lists them.
-        let is_due = std::mem::take(&mut self.is_history_removal_due)
+        let is_due = std::mem::take(&mut self.is_removal_due)
             && !self.folder.manifest().history.is_empty()
             && self.syncs.failure().is_none();
         if is_due {
             self.change_folder(|folder| {
-                folder.remove_replaced_files(false);
-                folder.trim_backlog();
-                FolderChange::RemovedHistory
+                folder.remove_replaced_files();
+                folder.trim_kept_files();
+                FolderChange::RemovedFiles
             });
         }
         is_due
@@ -394,7 +432,14 @@ impl OpenAof {
         let mut folder = self.folder.clone();
         // The files of an earlier AOF do not lead up to a new one, so no replica could resume from them.
         let is_continued = self.listing != Listing::NewAof;
-        folder.limit_backlog(self.backlog_bytes.filter(|_| is_continued).unwrap_or(0));
+        folder.set_retention(Retention {
+            keeps_all: self.settings.keeps_replaced_files,
+            backlog_bytes: self.backlog_bytes.filter(|_| is_continued).unwrap_or(0),
+            unarchived_seq: self
+                .archiver
+                .as_deref()
+                .and_then(Archiver::first_needed_seq),
+        });
         self.folder_jobs.start(move || {
             let change = job(&mut folder);
             (folder, change)
@@ -429,10 +474,9 @@ impl OpenAof {
             Listing::NewAof | Listing::AfterFailedSync(_) => KeptIncrement::Temporary,
         };
         let rotation = self.last_rotation.clone();
-        let keeps_history = self.settings.keeps_history;
         self.change_folder(move |folder| {
             let rotation = rotation.inspect_err(|_| folder.discard_base(&base));
-            let installed = rotation.and_then(|_| folder.install_base(&base, kept, keeps_history));
+            let installed = rotation.and_then(|_| folder.install_base(&base, kept));
             FolderChange::Installed(installed)
         });
     }
@@ -453,7 +497,7 @@ impl OpenAof {
             FolderChange::BackedUp(result) if self.is_linking() => {
                 self.backup = Backup::Ended(result)
             }
-            FolderChange::BackedUp(_) | FolderChange::RemovedHistory => {}
+            FolderChange::BackedUp(_) | FolderChange::RemovedFiles => {}
         }
     }
 
@@ -464,7 +508,11 @@ impl OpenAof {
         if self.listing == Listing::Listed {
             self.earlier_bytes += earlier.len;
             match next.manifest.map(|manifest| manifest.synced) {
-                None => self.listing = Listing::AfterFailedSync(offset),
+                None => {
+                    self.listing = Listing::AfterFailedSync(offset);
+                    // The listed files may have lost changes, so their timeline ends.
+                    self.stop_history();
+                }
                 // The manifest was not synced: a power loss may bring back the old one, without the new file.
                 Some(Err(error)) => self.syncs.fail(error),
                 Some(Ok(())) => {}
@@ -476,10 +524,10 @@ impl OpenAof {
     fn end_rotation(&mut self, result: PersistResult<u64>) {
         self.is_rotating = false;
         self.last_rotation = result;
-        if let Some(held) = self.rotations.pop_front()
-            && let Some((since, end)) = held.since_and_end
-        {
-            self.writer.push(since, &held.records, end, &self.settings);
+        let held = self.rotations.pop_front().unwrap_or_default();
+        for HeldSecond { since, range, end } in held.seconds {
+            self.writer
+                .push(since, &held.records[range], end, &self.settings);
         }
     }
 
@@ -532,7 +580,10 @@ impl OpenAof {
     /// wait for the disk anyway, and handing the write to a thread would delay them further.
     fn is_disk_busy(&self) -> bool {
         self.settings.fsync != Fsync::Always
-            && (self.syncs.is_running() || self.is_saving() || self.folder_jobs.is_running())
+            && (self.syncs.is_running()
+                || self.is_saving()
+                || self.folder_jobs.is_running()
+                || self.archiver.as_deref().is_some_and(Archiver::is_running))
     }
 
     /// The `appendfsync` rule that applies now: `no-appendfsync-on-rewrite` can suspend the configured one.
@@ -577,8 +628,8 @@ impl Backlog for OpenAof {
             return;
         }
         // A running job may be about to keep a file.
-        self.is_backlog_trim_due = self.folder.has_backlog() || self.folder_jobs.is_running();
-        if self.is_backlog_trim_due {
+        self.is_trim_due = self.folder.has_kept_files() || self.folder_jobs.is_running();
+        if self.is_trim_due {
             self.work(self.now);
         }
     }

@@ -23,7 +23,7 @@ pub(super) enum FolderChange {
         next: DiskResult<NextIncrement>,
     },
     Installed(PersistResult<InstalledBase>),
-    RemovedHistory,
+    RemovedFiles,
     BackedUp(Result<BackupSizes, SeamError>),
 }
 

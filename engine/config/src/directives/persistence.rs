@@ -7,6 +7,7 @@ use crate::choice::{
 };
 use crate::directive::group;
 use crate::error::ConfigError;
+use crate::history::HistoryRetention;
 use crate::lists::SavePoints;
 use crate::setting::{Kind, Text};
 
@@ -136,6 +137,17 @@ group! {
         hotbackup_dir: Text = Text::from("backups"),
         "hotbackup-dir", Kind::PlainText, StartOnly, Live;
 
+        /// How much history to keep, so that `dovetail-check --restore` can bring back the dataset of any second: an age in
+        /// s, m, h or d, and the most disk space for it, such as `7d 20gb`. It needs `appendonly yes`. With `off`, the server
+        /// neither adds nor removes files.
+        history_retention: HistoryRetention = HistoryRetention(None),
+        "history-retention", Kind::List { shape: "an age and a size, or off" }, Mutable, Live;
+
+        /// Directory of the history; a relative path is resolved against `dir`. Each server needs its own. Complete files on the
+        /// same file system are linked, and all others are copied. With tiering, choose the file system of `tiered-dir`.
+        history_dir: Text = Text::from("history"),
+        "history-dir", Kind::PlainText, StartOnly, Live;
+
         /// When to fsync the append-only file: once per second (everysec), before any reply confirms or
         /// shows a change (always), or never, leaving it to the operating system (no).
         appendfsync: AppendFsync = AppendFsync::EverySec,
@@ -171,8 +183,8 @@ group! {
         "aof-use-rdb-preamble", Kind::Bool, Mutable, Live;
 
         /// Whether the append-only file contains timestamps, so that `dovetail-check` can restore the
-        /// dataset as of a given time (point-in-time recovery).
-        aof_timestamp_enabled: bool = false,
+        /// dataset as of a given time (point-in-time recovery). With `history-retention`, it always does.
+        aof_timestamp_enabled: bool = true,
         "aof-timestamp-enabled", Kind::Bool, Mutable, Live;
 
         /// Whether to write a checksum after each batch of records in the append-only file. Dovetail verifies

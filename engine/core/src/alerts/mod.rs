@@ -77,6 +77,8 @@ const CHECKS: &[(&str, Check)] = &[
     ("primary-lost", primary_lost),
     ("log-failed", log_failed),
     ("save-failed", save_failed),
+    ("history-failed", history_failed),
+    ("history-short", history_short),
     ("disk-slow", disk_slow),
     ("tiered-keys-fill-memory", tiering::keys_fill_memory),
     ("tiered-slow", tiering::slow),
@@ -249,6 +251,23 @@ fn not_linearizable(view: &CheckInput<'_, '_>) -> Option<String> {
              majority, and acknowledged writes may be lost if one of them is promoted"
         )
     })
+}
+
+/// Holds while `history-retention` is set, and new changes do not reach the history.
+fn history_failed(view: &CheckInput<'_, '_>) -> Option<String> {
+    let status = view.ctx.server.persistence.history_status()?;
+    let why = status.failure.as_ref()?;
+    Some(format!(
+        "New writes cannot be restored, because the history is not being written: {why}"
+    ))
+}
+
+/// Holds while the history lacks the space to reach back as far as `history-retention` says.
+fn history_short(view: &CheckInput<'_, '_>) -> Option<String> {
+    let status = view.ctx.server.persistence.history_status()?;
+    let text = "Old history is dropped before its age for lack of space. Raise the size in history-retention, lower the age, \
+                or free disk space";
+    status.lacks_space.then(|| text.to_owned())
 }
 
 /// Holds while nobody serves some slots, because the target of their migration has not answered.

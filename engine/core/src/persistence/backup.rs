@@ -181,14 +181,17 @@ impl PersistenceState {
         let Some(backup) = &self.backup else {
             return false;
         };
-        // During an installation, it is not known which checkpoint the AOF begins with.
-        let running = self.running_save();
-        let is_installing = running.is_some_and(|save| save.written_at.is_some());
-        !backup.has_begun && !is_installing
+        !backup.has_begun && !self.is_installing()
+    }
+
+    /// Whether a saved file is being installed. Meanwhile, it is not known which checkpoint the AOF begins with.
+    pub(super) fn is_installing(&self) -> bool {
+        self.running_save()
+            .is_some_and(|save| save.written_at.is_some())
     }
 
     /// The cold store's share of a backup. `None` without tiering.
-    fn cold_files(&self, keyspace: &Keyspace) -> Result<Option<BackupPart>, SeamError> {
+    pub(super) fn cold_files(&self, keyspace: &Keyspace) -> Result<Option<BackupPart>, SeamError> {
         let Some(tier) = keyspace.tier() else {
             return Ok(None);
         };

@@ -99,6 +99,7 @@ fn due_save(ctx: &ServerCtx<'_>) -> Option<DueSave> {
     let persistence = &*ctx.server.persistence;
     let due = persistence.due(ctx.now, ctx.keyspace.change_count(), ctx.config);
     let due = due.or_else(|| persistence.checkpoint_due(ctx.now, ctx.keyspace, ctx.config));
+    let due = due.or_else(|| persistence.history_base_due(ctx.now));
     due.filter(|due| match due.purpose {
         SaveKind::Base => !persistence.postpones_rewrites(ctx.keyspace),
         // During a repair, a snapshot would mix discarded writes with newer ones.

@@ -79,9 +79,9 @@ pub(super) fn index_reader(
 }
 
 /// Whether the server may write a checkpoint just to speed up a start or a full resync. It may not if the operator has turned automatic
-/// rewrites off, or keeps timestamps: a checkpoint discards the history that point-in-time recovery needs.
+/// rewrites off.
 pub(super) const fn may_shorten_replay(config: &Config) -> bool {
-    config.persistence.auto_aof_rewrite_percentage > 0 && !config.persistence.aof_timestamp_enabled
+    config.persistence.auto_aof_rewrite_percentage > 0
 }
 
 fn no_checkpoints(config: &Config) -> String {
@@ -187,9 +187,6 @@ impl PersistenceState {
         // A checkpoint that frees less than it writes is not worth it.
         let cost = self.progress.base_size + self.written_back.min(sizes.live_bytes);
         let is_worthwhile = reclaimable_bytes > (sizes.live_bytes / RECLAIMABLE_SHARE).max(cost);
-        // With timestamps, an operator may want to go back to before the deletions that have left this space, unless they are being erased.
-        let keeps_history = config.persistence.aof_timestamp_enabled && !self.is_erasing();
-        let is_worthwhile = is_worthwhile && !keeps_history;
         let is_needed = reclaimable_bytes > 0 && matches!(tier.refusal(), Some(Refusal::Failed(_)));
         let replay_bytes_max = cost
             .max(config.persistence.auto_aof_rewrite_min_size)

@@ -17,6 +17,7 @@ use crate::{AT_ONCE, NEVER};
 use dovetail_base::Micros;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::{Erased, Erasure};
+use dovetail_seam::disk::Open;
 use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
 
@@ -35,7 +36,7 @@ pub(super) enum ErasureStatus {
     #[default]
     None,
     Ok,
-    /// The store cannot erase, the backlog on disk keeps old files, or the rewrite has failed or was cancelled.
+    /// The store cannot erase, the backlog on disk or the history keeps old files, or the rewrite has failed or was cancelled.
     Incomplete,
     /// A step of the erasure itself has failed.
     Failed,
@@ -98,6 +99,22 @@ impl PersistenceState {
             && erasure.stage == Stage::Rewriting
         {
             erasure.stage = Stage::Rewritten;
+        }
+    }
+
+    /// The result of the last erasure. It is incomplete until the history from before it has expired or was purged.
+    pub(super) fn erasure_status(&self) -> ErasureStatus {
+        let exists = |path| {
+            let mut disk = self.disk.borrow_mut();
+            disk.open(path, Open::Read)
+                .map(|file| disk.close(file))
+                .is_ok()
+        };
+        match self.last_erasure {
+            ErasureStatus::Ok if self.unerased_history.as_deref().is_some_and(exists) => {
+                ErasureStatus::Incomplete
+            }
+            status => status,
         }
     }
 
@@ -196,8 +213,16 @@ fn advance(ctx: &mut ServerCtx<'_>, goes_on: &mut dyn FnMut() -> bool) -> Result
     if is_over { start_rewrite(ctx) } else { Ok(()) }
 }
 
-/// Reports the `status` of an erasure that has ended, unless the backlog on disk still has the deleted values.
+/// Reports the `status` of an erasure that has ended, unless the backlog on disk or the history still has the deleted values.
 fn end(ctx: &mut ServerCtx<'_>, status: ErasureStatus) {
+    let persistence = &mut *ctx.server.persistence;
+    persistence.unerased_history = persistence.last_history_base(ctx.config);
+    if persistence.unerased_history.is_some() {
+        let line = "The history still has deleted values. The erasure is complete when they have expired, or when you have \
+                    removed history-dir";
+        ctx.host.log(log_event::TIERED_NOTE, line);
+    }
+
     let keeps_old_files = ctx.server.persistence.keeps_aof()
         && ctx.server.replication.has_stream()
         && ctx.config.replication.repl_backlog_disk_size > 0;

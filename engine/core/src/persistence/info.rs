@@ -20,6 +20,7 @@ pub(crate) fn persistence(view: &View<'_, '_>, out: &mut InfoFields) {
         log(view, out);
         last_backup(view, out);
     }
+    history(view, out);
     if let Some(load) = &persistence.load {
         loading(view, load, out);
     }
@@ -130,7 +131,7 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
     if view.ctx.keyspace.tier().is_some() {
         out.put(
             "aof_last_erasure_status",
-            persistence.last_erasure.keyword(),
+            persistence.erasure_status().keyword(),
         );
     }
 
@@ -194,6 +195,35 @@ fn last_backup(view: &View<'_, '_>, out: &mut InfoFields) {
         .own("hotbackup_last_size_bytes")
         .help("The total length of the files of the last complete hot backup.");
     out.export(size, last.map_or(0, |last| last.bytes));
+}
+
+/// Writes whether the server keeps a history, and if so, its size and the times that can be restored.
+fn history(view: &View<'_, '_>, out: &mut InfoFields) {
+    let is_enabled = view.ctx.config.persistence.history_retention.0.is_some();
+    let enabled = gauge("history_enabled")
+        .own("history_enabled")
+        .help("Whether history-retention is set.");
+    out.export(enabled, u8::from(is_enabled));
+    if !is_enabled {
+        return;
+    }
+
+    let status = view.ctx.server.persistence.history_status();
+    let status = status.cloned().unwrap_or_default();
+    let bytes = gauge("history_bytes")
+        .own("history_bytes")
+        .help("The total length of the files of the history.");
+    out.export(bytes, status.bytes);
+
+    let oldest = gauge("history_oldest_time")
+        .own("history_oldest_timestamp_seconds")
+        .help("The first second that can be restored, or 0 if there is none.");
+    out.export(oldest, status.span.start);
+
+    let newest = gauge("history_newest_time")
+        .own("history_newest_timestamp_seconds")
+        .help("The last second that can be restored, or 0 if there is none.");
+    out.export(newest, status.span.end.saturating_sub(1));
 }
 
 /// Writes the progress of loading the dataset, with an estimate of the remaining time.

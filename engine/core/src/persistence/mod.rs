@@ -22,6 +22,7 @@ pub(crate) mod commands;
 mod erasure;
 mod exit;
 mod forkless;
+mod history;
 pub(crate) mod info;
 mod load;
 mod replay_cost;
@@ -45,6 +46,7 @@ pub(crate) use bgsave::{
 };
 pub(crate) use erasure::erase_slice;
 pub(crate) use exit::{is_all_in_aof, prepare_shutdown};
+pub(crate) use history::keep_history;
 pub(crate) use load::end::record_expired;
 pub(crate) use load::reload::{Reload, request_reload};
 pub use load::snapshot::SnapshotCheck;

@@ -60,7 +60,7 @@ pub(crate) fn obstacle_to_seeding(server: &ServerState, format: &[u8]) -> Option
     } else if tier.is_none_or(|tier| tier.sizes().values == 0) {
         Some("there are no cold values")
     } else if !may_shorten_replay(&server.config) {
-        Some("aof-timestamp-enabled yes or auto-aof-rewrite-percentage 0 forbids the checkpoint")
+        Some("auto-aof-rewrite-percentage 0 forbids the checkpoint")
     } else if server.persistence.progress.failure.is_some() {
         Some("the AOF cannot be written")
     } else {

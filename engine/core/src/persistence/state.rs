@@ -9,6 +9,7 @@
 use super::backup::PendingBackup;
 use super::checkpoint::StoredCheckpoint;
 use super::erasure::{ErasureStatus, RunningErasure};
+use super::history::HistoryState;
 use super::replay_cost::ReplayCost;
 use super::store::Store;
 use super::text_file::with_file;
@@ -211,6 +212,8 @@ pub(crate) struct PersistenceState {
     /// The erasure that `BGREWRITEAOF` has asked for, and the result of the last one.
     pub(super) erasure: Option<RunningErasure>,
     pub(super) last_erasure: ErasureStatus,
+    /// The history has values from before the last erasure for as long as this file exists.
+    pub(super) unerased_history: Option<PathBuf>,
     /// The backend is switched at the end of this iteration.
     pub(super) switch_scheduled: bool,
     /// Results of snapshots.
@@ -249,6 +252,7 @@ pub(crate) struct PersistenceState {
     pub(super) is_aof_held: bool,
     pub(super) replay_cost: ReplayCost,
     pub(super) backup: Option<PendingBackup>,
+    pub(super) history: Option<HistoryState>,
     /// The files to load, if the store for cold values has needed them before loading begins.
     pub(super) found_at_start: Option<Result<StoredFiles, String>>,
 }
@@ -298,6 +302,7 @@ impl PersistenceState {
             written_back: 0,
             erasure: None,
             last_erasure: ErasureStatus::None,
+            unerased_history: None,
             switch_scheduled: false,
             snapshots: SaveHistory::default(),
             rewrites: SaveHistory::default(),
@@ -318,6 +323,7 @@ impl PersistenceState {
             is_aof_held: false,
             replay_cost: ReplayCost::default(),
             backup: None,
+            history: None,
             found_at_start: None,
         })
     }
@@ -837,9 +843,9 @@ pub(super) fn settings(config: &Config, pid: u32) -> Settings {
         },
         no_fsync_on_rewrite: directives.no_appendfsync_on_rewrite,
         base_format: backend::base_format(config),
-        timestamps: directives.aof_timestamp_enabled,
+        timestamps: directives.aof_timestamp_enabled || directives.history_retention.0.is_some(),
         checksums: directives.aof_checksum,
-        keeps_history: directives.aof_disable_auto_gc,
+        keeps_replaced_files: directives.aof_disable_auto_gc,
         snapshot_sync_bytes: sync_bytes(directives.rdb_save_incremental_fsync),
         base_sync_bytes: sync_bytes(directives.aof_rewrite_incremental_fsync),
     }

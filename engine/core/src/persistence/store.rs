@@ -4,7 +4,7 @@ use super::backend::entry_after;
 use dovetail_base::Now;
 use dovetail_dataset::rdb;
 use dovetail_seam::persistence::{
-    AofStart, AppendLog, Backlog, HotBackup, PersistError, PersistResult, Persistence,
+    AofStart, AppendLog, Backlog, History, HotBackup, PersistError, PersistResult, Persistence,
     PersistenceEntry, Progress, Save, SaveKind, Settings, SharedDisk, StoredFiles,
 };
 use std::cell::RefCell;
@@ -79,6 +79,12 @@ impl Store {
     pub(super) fn with_backups<T>(&self, work: impl FnOnce(&mut dyn HotBackup) -> T) -> Option<T> {
         let mut backend = self.0.as_ref()?.backend.borrow_mut();
         Some(work(backend.log()?.backups()?))
+    }
+
+    /// Calls `work` with the backend's history, if it can keep one.
+    pub(super) fn with_history<T>(&self, work: impl FnOnce(&mut dyn History) -> T) -> Option<T> {
+        let mut backend = self.0.as_ref()?.backend.borrow_mut();
+        Some(work(backend.log()?.history()?))
     }
 
     /// Applies `settings`, which may turn the backend into another one of `backends`.

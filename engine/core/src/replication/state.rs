@@ -279,6 +279,24 @@ impl Replication {
         self.primary.is_some()
     }
 
+    /// The last time at which this server is known to have had the current data of its shard. `None` while it is cut off.
+    pub(crate) fn last_known_current(&self, now: Micros) -> Option<Micros> {
+        if self.has_diverged_keys() {
+            return None;
+        }
+        if let Some(primary) = &self.primary {
+            return primary.is_online().then_some(primary.last_heard);
+        }
+        let may_be_replaced = matches!(
+            self.restriction(),
+            ReplicationRestriction::NoQuorum { .. }
+                | ReplicationRestriction::BehindReplica
+                | ReplicationRestriction::AwaitsLog
+                | ReplicationRestriction::Stalled
+        );
+        (!may_be_replaced).then_some(now)
+    }
+
     /// The connection to the primary, if this server is a replica.
     #[must_use]
     pub(crate) fn primary_conn(&self) -> Option<&PrimaryConn> {

@@ -1,6 +1,6 @@
 //! The append-only file (AOF): an optional ability of a persistence backend.
 
-use super::{Backlog, HotBackup, PersistResult, StoredFile};
+use super::{Backlog, History, HotBackup, PersistResult, StoredFile};
 use crate::disk::DiskError;
 use dovetail_base::{Micros, Now};
 use std::fmt;
@@ -96,6 +96,11 @@ pub trait AppendLog {
 
     /// The log's hot backups. Without them, `HOTBACKUP` replies with an error.
     fn backups(&mut self) -> Option<&mut dyn HotBackup> {
+        None
+    }
+
+    /// The log's history. Without it, `history-retention` raises an alert.
+    fn history(&mut self) -> Option<&mut dyn History> {
         None
     }
 }

@@ -27,7 +27,7 @@ pub struct Settings {
     /// Adds a checksum after each batch of changes in the AOF (`aof-checksum`).
     pub checksums: bool,
     /// Keeps the AOF files that a rewrite has replaced, instead of removing them (`aof-disable-auto-gc`).
-    pub keeps_history: bool,
+    pub keeps_replaced_files: bool,
     /// Write a snapshot back to the disk each time this many bytes were written.
     pub snapshot_sync_bytes: Option<u64>,
     /// Write the base file of the AOF back to the disk each time this many bytes were written.

@@ -15,7 +15,8 @@ for way in fork slices; do
 	until ask INFO persistence | grep rdb_bgsave_in_progress:0; do sleep 0.1; done
 	ask INFO persistence | grep rdb_last_bgsave_status:ok
 done
-ask CONFIG SET appendonly yes metrics-port 9121
+until ls /var/lib/dovetail/history/*.base.rdb; do sleep 0.1; done
+ask CONFIG SET metrics-port 9121
 ask CONFIG REWRITE
 
 # The data and the settings survive a restart, and a crash.

@@ -12,6 +12,9 @@ config:
   maxmemory: auto
   maxmemory-policy: noeviction
   appendonly: "yes"
+  # Lets dovetail-check restore any second of the last week. Raise the size together with persistence.size, and
+  # write "off" if you turn appendonly off.
+  history-retention: 7d 1gb
 
 # Name of a secret with the key `password`. Without it, every pod of the cluster that reaches the service can read
 # and change the data.

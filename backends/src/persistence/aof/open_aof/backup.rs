@@ -43,8 +43,7 @@ impl HotBackup for OpenAof {
     fn begin_backup(&mut self, now: Now, request: BackupRequest) -> Result<(), SeamError> {
         self.expect_complete()?;
         let may_rotate = match self.rewrite {
-            // Point-in-time recovery can only truncate the last file, so the history must stay in that one.
-            Rewrite::None => !self.settings.timestamps,
+            Rewrite::None => true,
             // A rewrite keeps only the last incremental file.
             Rewrite::Writing => false,
             Rewrite::Written(_) | Rewrite::Installing | Rewrite::Ended(_) => {
@@ -83,8 +82,7 @@ impl HotBackup for OpenAof {
     }
 
     fn base_file(&self) -> Option<PathBuf> {
-        let base = self.folder.manifest().base.as_ref()?;
-        Some(self.folder.at(&base.name))
+        self.folder.base_file()
     }
 }
 

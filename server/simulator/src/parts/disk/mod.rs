@@ -17,7 +17,9 @@ pub use image::TornWrite;
 use super::meter::Unmeasured;
 use dovetail_backends::persistence::JobSave;
 use dovetail_base::rng::Rng;
-use dovetail_seam::disk::{Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, Open, Sync};
+use dovetail_seam::disk::{
+    Disk, DiskError, DiskJob, DiskResult, DiskSpace, FileId, FinishedSync, Open, Sync,
+};
 use dovetail_seam::persistence::Save;
 use dovetail_seam::poller::{SystemError, Wake};
 use dovetail_seam::save_file::{BackgroundSave, Packer};
@@ -29,6 +31,9 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+
+/// The size that a disk without a capacity reports.
+const UNLIMITED_BYTES: u64 = 1 << 40;
 
 /// A background sync in progress.
 #[derive(Debug)]
@@ -775,6 +780,15 @@ impl Disk for SimDisk {
 
     fn link(&mut self, from: &Path, to: &Path) -> DiskResult<()> {
         self.state().link(from, to)
+    }
+
+    fn space(&mut self, _path: &Path) -> DiskResult<DiskSpace> {
+        let state = self.state();
+        let total_bytes = state.faults.capacity.unwrap_or(UNLIMITED_BYTES);
+        Ok(DiskSpace {
+            free_bytes: total_bytes.saturating_sub(state.used()),
+            total_bytes,
+        })
     }
 
     fn is_linked(&mut self, path: &Path) -> bool {

@@ -1,7 +1,7 @@
-//! Keeps the incremental AOF files that rewrites have replaced, so that replicas can resume from them (decision 0055).
+//! Keeps the AOF files that rewrites have replaced, for replicas, the history or the operator (decisions 0055 and 0069).
 //!
 //! Shape: a kept file gets a name of its own and leaves the manifest, so no server ever loads it. Nothing here needs to be
-//! durable: the engine checks what it reads from these files, and a missing one only costs a full resync.
+//! durable: the engine checks what it reads from these files, and a missing one only costs a full resync or a new timeline.
 //!
 //! A file is kept or removed as a whole, and can be far larger than the limit. The file in which the newest bytes begin
 //! therefore exceeds the limit for a while: until the later files, including those of the AOF, have enough bytes without it.
@@ -11,16 +11,36 @@ use dovetail_aof::names;
 use dovetail_seam::persistence::BacklogFile;
 use std::path::Path;
 
-/// The most files that are kept, however small they are. The engine may have to open each one to find an offset.
+/// The most files that are kept for replicas, however small they are. The engine may have to open each one to find an offset.
 const FILES_MAX: usize = 256;
+
+/// Who still needs the files that a rewrite has replaced. A file is removed when nobody does.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Retention {
+    /// The operator needs all files, under their names and in the manifest (`aof-disable-auto-gc`).
+    pub(super) keeps_all: bool,
+    /// Replicas need this many of the newest bytes (`repl-backlog-disk-size`).
+    pub(super) backlog_bytes: u64,
+    /// The history has yet to archive the incremental files from this number on.
+    pub(super) unarchived_seq: Option<u64>,
+}
+
+impl Retention {
+    /// Whether anybody may need the incremental file `seq`, which has just been replaced.
+    pub(super) fn wants(self, seq: u64) -> bool {
+        self.backlog_bytes > 0 || self.is_unarchived(seq)
+    }
+
+    fn is_unarchived(self, seq: u64) -> bool {
+        self.unarchived_seq.is_some_and(|first| seq >= first)
+    }
+}
 
 /// The kept files in the directory of an AOF.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeptFiles {
     /// Oldest first.
     kept: Vec<BacklogFile>,
-    /// The limit for their total size, in bytes.
-    bytes_max: u64,
     /// Set if the oldest file exceeds the limit: how many bytes the later ones lack to reach it.
     missing_bytes: Option<u64>,
 }
@@ -45,15 +65,10 @@ impl KeptFiles {
         &self.kept
     }
 
-    /// Sets the limit in bytes for later calls of [`Self::keep`] and [`Self::trim`].
-    pub(super) const fn limit_to(&mut self, bytes: u64) {
-        self.bytes_max = bytes;
-    }
-
     /// Keeps the replaced incremental file `seq` at `path`. Returns false if the caller must remove it instead.
     pub(super) fn keep(&mut self, files: &Files, prefix: &str, path: &Path, seq: u64) -> bool {
         let kept_path = path.with_file_name(names::backlog(prefix, seq));
-        if self.bytes_max == 0 || files.rename(path, &kept_path).is_err() {
+        if files.rename(path, &kept_path).is_err() {
             return false;
         }
 
@@ -66,10 +81,10 @@ impl KeptFiles {
         true
     }
 
-    /// Removes the files that have none of the newest bytes, up to the limit.
-    pub(super) fn trim(&mut self, files: &Files) {
+    /// Removes the files that `retention` does not need.
+    pub(super) fn trim(&mut self, files: &Files, retention: Retention) {
         self.missing_bytes = None;
-        let mut room = self.bytes_max;
+        let mut room = retention.backlog_bytes;
         let mut needed = 0;
         for file in self.kept.iter().rev().take(FILES_MAX) {
             if room == 0 {
@@ -84,7 +99,15 @@ impl KeptFiles {
             needed += 1;
         }
 
-        let excess = self.kept.len() - needed;
+        let mut excess = self.kept.len() - needed;
+        let archived = self
+            .kept
+            .partition_point(|file| !retention.is_unarchived(file.seq));
+        if archived <= excess {
+            // The history needs the oldest file that stays, so that one is not spare.
+            excess = archived;
+            self.missing_bytes = None;
+        }
         for file in self.kept.drain(..excess) {
             files.start_removal(&file.path);
         }

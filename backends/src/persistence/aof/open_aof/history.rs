@@ -1,0 +1,272 @@
+//! Decides when an open AOF is archived in the history directory.
+//!
+//! Shape: each call of the engine leaves a [`Mark`]. A later call, which finds the changes before the mark written, may start a
+//! job that archives them. These jobs have a thread of their own, so neither writes nor rotations wait for them.
+//! Invariant: no base file is installed while a job archives the present one.
+
+use super::super::super::files::Files;
+use super::super::super::history::{Archive, BaseFiles, Summary, Update};
+use super::super::super::jobs::Jobs;
+use super::{Listing, OpenAof};
+use dovetail_base::{Micros, Now};
+use dovetail_seam::persistence::{ColdFiles, History, HistoryRequest, HistoryStatus};
+use std::task::Poll;
+
+/// The longest time between two jobs. With an upload every 5 seconds, the loss of the machine costs under 15 seconds of writes.
+const PERIOD: Micros = Micros::from_secs(4);
+
+/// A moment in the AOF.
+#[derive(Clone, Debug)]
+struct Mark {
+    request: HistoryRequest,
+    unix_secs: u64,
+    /// The earlier changes end at this offset, in the incremental file `seq`.
+    end: u64,
+    seq: u64,
+}
+
+/// The event loop's side of the history.
+#[derive(Debug)]
+pub(super) struct Archiver {
+    jobs: Jobs<(Archive, Summary)>,
+    /// Empty while a job has it.
+    archive: Archive,
+    summary: Summary,
+    /// The disk handle of the running job, if that archives a base.
+    base_job: Option<Files>,
+    mark: Option<Mark>,
+    next_job: Micros,
+}
+
+impl Drop for Archiver {
+    /// Waits for the running job: it must not write to the directory while the next archiver reads it.
+    fn drop(&mut self) {
+        self.finish_job();
+    }
+}
+
+impl Archiver {
+    fn new(jobs: Jobs<(Archive, Summary)>) -> Self {
+        Self {
+            jobs,
+            archive: Archive::default(),
+            summary: Summary::default(),
+            base_job: None,
+            mark: None,
+            next_job: Micros(0),
+        }
+    }
+
+    pub(super) const fn is_running(&self) -> bool {
+        self.jobs.is_running()
+    }
+
+    /// Whether the base file and its cold files must stay in place.
+    pub(super) const fn holds_base(&self) -> bool {
+        self.base_job.is_some()
+    }
+
+    /// The first incremental file that must outlive a rewrite. A failing history holds none, because they would fill the disk.
+    pub(super) fn first_needed_seq(&self) -> Option<u64> {
+        self.summary
+            .next_seq
+            .filter(|_| self.summary.status.failure.is_none())
+    }
+
+    /// Whether the next job should get the base that the incremental file `base_seq` follows.
+    fn wants_base(&self, base_seq: u64) -> bool {
+        let is_newer = |seq| seq < base_seq;
+        !self.summary.has_base || self.summary.wants_base_after.is_some_and(is_newer)
+    }
+
+    fn start_job(&mut self, now: Now, update: Update) {
+        self.next_job = now.monotonic.plus(PERIOD);
+        self.base_job = update.base.as_ref().map(|_| update.files.clone());
+        let mut archive = std::mem::take(&mut self.archive);
+        self.jobs.start(move || {
+            let summary = archive.update(&update);
+            (archive, summary)
+        });
+    }
+
+    /// Waits for the running job. One that archives a base is cancelled, because it can take minutes.
+    fn finish_job(&mut self) {
+        if let Some(files) = &self.base_job {
+            files.cancel();
+        }
+        self.jobs.wait();
+    }
+}
+
+impl History for OpenAof {
+    fn keep_history(
+        &mut self,
+        now: Now,
+        request: HistoryRequest,
+        cold_files: &ColdFiles<'_>,
+    ) -> HistoryStatus {
+        self.work(now);
+        if self.listing != Listing::Listed {
+            return HistoryStatus::default();
+        }
+        let new = || Box::new(Archiver::new(Jobs::new(self.folder_jobs.new_handle())));
+        let mut archiver = self.archiver.take().unwrap_or_else(new);
+
+        // During a rotation, it is not known which file the latest changes go to. After a failed fsync, the file may
+        // have lost some.
+        if self.rotations.is_empty()
+            && self.syncs.failure().is_none()
+            && self
+                .use_mark(&mut archiver, &request, cold_files)
+                .is_ready()
+        {
+            archiver.mark = Some(self.mark(request));
+        }
+
+        let mut status = archiver.summary.status.clone();
+        status.needs_rewrite &= !archiver.wants_base(self.base_seq());
+        self.archiver = Some(archiver);
+        status
+    }
+
+    fn stop_history(&mut self) {
+        self.is_trim_due |= self.archiver.take().is_some();
+    }
+}
+
+impl OpenAof {
+    /// Takes the result of the history's job, if it has ended.
+    pub(super) fn poll_history(&mut self) {
+        if let Some(archiver) = &mut self.archiver
+            && let Some((archive, summary)) = archiver.jobs.take_result()
+        {
+            let needed = archiver.first_needed_seq();
+            (archiver.archive, archiver.summary) = (archive, summary);
+            archiver.base_job = None;
+            self.is_trim_due |= archiver.first_needed_seq() != needed;
+        }
+    }
+
+    /// Waits for the history's job, and starts the work that has waited for it.
+    pub(super) fn finish_history_job(&mut self) {
+        if let Some(archiver) = &mut self.archiver {
+            archiver.finish_job();
+            self.work(self.now);
+        }
+    }
+
+    /// Archives the rest of an AOF whose changes are all written, and waits for the disk.
+    pub(super) fn close_history(&mut self) {
+        if self.syncs.failure().is_some() {
+            return;
+        }
+        let is_ready =
+            |archiver: &mut Box<Archiver>| !archiver.is_running() && archiver.summary.has_base;
+        let Some(mut archiver) = self.archiver.take_if(is_ready) else {
+            return;
+        };
+
+        if let Some(Mark {
+            mut request,
+            unix_secs,
+            ..
+        }) = archiver.mark.clone()
+        {
+            // No more changes follow, so the second of the last ones is complete. They came within a second after the mark.
+            if !request.is_replica && request.covers.end == unix_secs {
+                request.covers.end = self.now.unix_secs().min(unix_secs + 1) + 1;
+            }
+            let update = self.history_update(&self.mark(request), true, None);
+            archiver.start_job(self.now, update);
+        }
+        self.archiver = Some(archiver);
+        self.finish_history_job();
+        self.finish_jobs();
+    }
+
+    /// Starts a job for the last mark if one is due. `Pending` if the job has to wait, so that the mark must stay.
+    fn use_mark(
+        &self,
+        archiver: &mut Archiver,
+        next: &HistoryRequest,
+        cold_files: &ColdFiles<'_>,
+    ) -> Poll<()> {
+        let Some(mark) = &archiver.mark else {
+            return Poll::Ready(());
+        };
+        let span = |request: &HistoryRequest| (request.covers.start, request.is_replica);
+        let ends_span = span(&mark.request) != span(next) && !mark.request.covers.is_empty();
+        // A job that ends with a complete file leaves the next one untouched, which can then be linked if it is complete in time.
+        let ends_file = mark.seq < self.current_seq();
+        let takes_base = archiver.wants_base(self.base_seq()) && mark.seq >= self.base_seq();
+        let is_due = self.now.monotonic >= archiver.next_job
+            || (takes_base && archiver.summary.status.failure.is_none());
+
+        if !(ends_span || ends_file || (is_due && !archiver.is_running())) {
+            return Poll::Ready(());
+        }
+        if archiver.is_running() || self.writer.written() < mark.end {
+            return Poll::Pending;
+        }
+
+        let mut base = None;
+        if takes_base {
+            match std::task::ready!(cold_files()) {
+                Ok(cold) => {
+                    let path = self.folder.base_file();
+                    base = Some(BaseFiles { path, cold });
+                }
+                Err(why) => {
+                    archiver.summary.status.failure = Some(why);
+                    return Poll::Ready(());
+                }
+            }
+        }
+        let update = self.history_update(mark, ends_span, base);
+        archiver.start_job(self.now, update);
+        Poll::Ready(())
+    }
+
+    fn mark(&self, request: HistoryRequest) -> Mark {
+        Mark {
+            request,
+            unix_secs: self.now.unix_secs(),
+            end: self.appended,
+            seq: self.current_seq(),
+        }
+    }
+
+    fn history_update(&self, mark: &Mark, ends_span: bool, base: Option<BaseFiles>) -> Update {
+        let mut increments = self.folder.backlog_files();
+        increments.retain(|file| file.seq <= mark.seq);
+        Update {
+            files: Files::new(self.folder_jobs.new_handle()),
+            request: mark.request.clone(),
+            unix_secs: mark.unix_secs,
+            ends_span,
+            prefix: self.settings.log.clone(),
+            increments,
+            last_seq: mark.seq,
+            open_len: (mark.seq == self.current_seq()).then_some(self.writer.increment().len),
+            base_seq: self.base_seq(),
+            base,
+        }
+    }
+
+    /// The number of the incremental file that follows the base.
+    fn base_seq(&self) -> u64 {
+        self.folder
+            .manifest()
+            .incrs
+            .first()
+            .map_or(0, |file| file.seq)
+    }
+
+    fn current_seq(&self) -> u64 {
+        self.folder
+            .manifest()
+            .incrs
+            .last()
+            .map_or(0, |file| file.seq)
+    }
+}

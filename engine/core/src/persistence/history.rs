@@ -1,0 +1,192 @@
+//! `history-retention`: lets the backend archive the AOF, and tells it in which seconds this server had the current data.
+//!
+//! A replica stamps changes when they arrive, and a primary that was cut off may have been replaced. A restore to such a time
+//! would silently give older data, so the history must not cover it.
+//! Not here: the files (`dovetail_seam::persistence::History`).
+
+use super::schedule::DueSave;
+use super::state::{PersistenceState, folder};
+use crate::ctx::ServerCtx;
+use dovetail_aof::history::Catalog;
+use dovetail_base::{Micros, Now};
+use dovetail_config::Config;
+use dovetail_seam::error::SeamError;
+use dovetail_seam::persistence::{HistoryRequest, HistoryStatus, SaveKind};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::task::Poll;
+
+/// A heartbeat of the primary, or a cycle of this server, may be this late without counting as an outage.
+const TOLERANCE: Micros = Micros::from_secs(2);
+/// A replica cannot see how far it is behind. After an outage it gets as long again to catch up, within these limits.
+const CATCH_UP_MIN: Micros = Micros::from_secs(1);
+const CATCH_UP_MAX: Micros = Micros::from_secs(60);
+
+/// The state of a history that is switched on.
+#[derive(Debug)]
+pub(super) struct HistoryState {
+    pub(super) status: HistoryStatus,
+    span: CurrentSpan,
+}
+
+/// The latest span of time in which this server had the current data.
+#[derive(Debug)]
+struct CurrentSpan {
+    /// In unix seconds. It is empty while a replica catches up.
+    secs: Range<u64>,
+    is_replica: bool,
+    /// When the data were last known to be current.
+    confirmed_at: Micros,
+    has_ended: bool,
+}
+
+impl CurrentSpan {
+    const fn none(now: Now) -> Self {
+        Self {
+            secs: 0..0,
+            is_replica: false,
+            confirmed_at: now.monotonic,
+            has_ended: true,
+        }
+    }
+
+    /// Notes that the data were current at the time `at`. A silence of more than `silence_max` before it was an outage.
+    fn confirm(&mut self, now: Now, at: Micros, is_replica: bool, silence_max: Micros) {
+        let unix_time = Micros(now.unix_us).minus(now.monotonic.minus(at));
+        let silence = at.minus(self.confirmed_at);
+        if self.has_ended || is_replica != self.is_replica || silence > silence_max {
+            let catch_up = if is_replica {
+                silence.clamp(CATCH_UP_MIN, CATCH_UP_MAX)
+            } else {
+                Micros(0)
+            };
+            self.secs.start = unix_time.plus(catch_up).as_secs();
+        }
+
+        self.secs.end = unix_time.as_secs();
+        self.is_replica = is_replica;
+        self.confirmed_at = at;
+        self.has_ended = false;
+    }
+
+    fn update(&mut self, ctx: &ServerCtx<'_>) {
+        let replication = &ctx.server.replication;
+        let Some(at) = replication.last_known_current(ctx.now.monotonic) else {
+            self.has_ended = true;
+            return;
+        };
+        let silence_max = if replication.is_replica() {
+            let period = ctx.config.replication.repl_ping_replica_period_secs;
+            Micros::from_secs(period.into()).plus(TOLERANCE)
+        } else if replication.has_stream() {
+            TOLERANCE
+        } else {
+            // No other server can have taken over.
+            crate::NEVER
+        };
+        self.confirm(ctx.now, at, replication.is_replica(), silence_max);
+    }
+}
+
+/// Lets the backend continue the history, or stops it. It runs `hz` times a second, except during a load.
+pub(crate) fn keep_history(ctx: &mut ServerCtx<'_>) {
+    let history = ctx.server.persistence.history.take();
+    let Some(limits) = ctx.config.persistence.history_retention.0 else {
+        if history.is_some() {
+            ctx.server
+                .persistence
+                .store
+                .with_history(|history| history.stop_history());
+        }
+        return;
+    };
+
+    let mut span = history.map_or(CurrentSpan::none(ctx.now), |history| history.span);
+    span.update(ctx);
+    let request = HistoryRequest {
+        dir: history_dir(ctx.config),
+        limits,
+        covers: span.secs.clone(),
+        is_replica: span.is_replica,
+        nonce: ctx.rng.bits(),
+    };
+
+    let persistence = &*ctx.server.persistence;
+    let cold_files = || {
+        if persistence.is_installing() {
+            return Poll::Pending;
+        }
+        let part = persistence.cold_files(ctx.keyspace)?;
+        Poll::Ready(Ok(part.map(|part| part.files).unwrap_or_default()))
+    };
+    let store = &persistence.store;
+    let status = store.with_history(|history| history.keep_history(ctx.now, request, &cold_files));
+    let status = status.unwrap_or_else(|| HistoryStatus {
+        failure: Some(SeamError::unsupported(if store.keeps_aof() {
+            format!("persistence-backend {} keeps none", store.name())
+        } else {
+            "it needs appendonly yes".to_owned()
+        })),
+        ..HistoryStatus::default()
+    });
+    ctx.server.persistence.history = Some(HistoryState { status, span });
+}
+
+fn history_dir(config: &Config) -> PathBuf {
+    folder(config).join(config.persistence.history_dir.to_string())
+}
+
+impl PersistenceState {
+    /// The state of the history, if it is switched on.
+    pub(crate) fn history_status(&self) -> Option<&HistoryStatus> {
+        self.history.as_ref().map(|history| &history.status)
+    }
+
+    /// The AOF rewrite that must start now for the history, if any.
+    pub(super) fn history_base_due(&self, now: Now) -> Option<DueSave> {
+        let is_due = self.history_status()?.needs_rewrite
+            && self.erasure.is_none()
+            && self.may_start_rewrite(now);
+        is_due.then(|| DueSave {
+            purpose: SaveKind::Base,
+            why: Some("Starting to rewrite the AOF, so that older history can expire".to_owned()),
+        })
+    }
+
+    /// The latest base in the history directory, even if the history is switched off. No earlier file outlives it.
+    pub(super) fn last_history_base(&self, config: &Config) -> Option<PathBuf> {
+        let dir = history_dir(config);
+        let mut names = self.disk.borrow_mut().file_names(&dir).ok()?;
+        // Parsing the names of all segments would hold up the event loop.
+        names.retain(|name| name.contains(".base."));
+        Some(dir.join(Catalog::of(&names).bases.last()?.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(secs: u64) -> Now {
+        Now {
+            monotonic: Micros::from_secs(secs),
+            unix_us: Micros::from_secs(1000 + secs).0,
+        }
+    }
+
+    #[test]
+    fn a_replica_covers_neither_a_silence_nor_the_time_to_catch_up() {
+        let mut span = CurrentSpan::none(at(0));
+        let mut hear = |now, heard| {
+            span.confirm(at(now), at(heard).monotonic, true, Micros::from_secs(12));
+            (span.secs.start, span.secs.end)
+        };
+
+        hear(0, 0);
+        assert_eq!(hear(10, 10), (1001, 1010));
+        assert_eq!(hear(24, 10), (1001, 1010));
+        assert_eq!(hear(25, 25), (1040, 1025));
+        hear(35, 35);
+        assert_eq!(hear(45, 45), (1040, 1045));
+    }
+}

@@ -1,0 +1,60 @@
+//! The history for point-in-time recovery: an optional ability of an AOF.
+
+use crate::backup::BackupFile;
+use crate::error::SeamError;
+use dovetail_base::Now;
+use dovetail_config::HistoryLimits;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::task::Poll;
+
+/// Archives the records and some base files of an AOF, so that a past dataset can be restored (`history-retention`).
+///
+/// A log offers it through [`AppendLog::history`](super::AppendLog::history). Closing the log archives its last records.
+pub trait History {
+    /// Starts the work that is due, and returns the state after the last finished work. The engine calls it `hz` times a second.
+    /// It must not wait for the disk.
+    fn keep_history(
+        &mut self,
+        now: Now,
+        request: HistoryRequest,
+        cold_files: &ColdFiles<'_>,
+    ) -> HistoryStatus;
+
+    /// Stops archiving until the next call of [`Self::keep_history`]. The archived files stay.
+    fn stop_history(&mut self);
+}
+
+/// Lists the files of the cold store that the present base file needs. They stay in place until the backend has installed
+/// another base file or is closed. `Pending` while a base file is being installed.
+pub type ColdFiles<'a> = dyn Fn() -> Poll<Result<Vec<BackupFile>, SeamError>> + 'a;
+
+/// What the engine wants in the history.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryRequest {
+    /// The directory of the history. It is created if necessary, and is the same in all requests.
+    pub dir: PathBuf,
+    /// How much to keep.
+    pub limits: HistoryLimits,
+    /// The latest span of unix seconds in which this server had the current data. No other seconds may be offered for a restore.
+    pub covers: Range<u64>,
+    /// Whether the server was a replica during that span.
+    pub is_replica: bool,
+    /// A random number, which tells the files of this server from those of others.
+    pub nonce: u64,
+}
+
+/// The state of a history.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HistoryStatus {
+    /// The total length of its files.
+    pub bytes: u64,
+    /// The unix seconds from the first to the last one that can be restored. There may be gaps between them.
+    pub span: Range<u64>,
+    /// Old files cannot expire until an AOF rewrite has made a new base file.
+    pub needs_rewrite: bool,
+    /// The size limit or the free disk space is too small for the configured age.
+    pub lacks_space: bool,
+    /// Why the last changes could not be archived.
+    pub failure: Option<SeamError>,
+}

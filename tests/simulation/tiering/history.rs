@@ -1,0 +1,335 @@
+//! `history-retention`: what the history covers after rewrites, crashes and failures, and when it expires.
+
+use super::node::{Disks, Node};
+use crate::recovery::server::at;
+use dovetail_aof::FileChecksum;
+use dovetail_aof::history::{Catalog, Segment};
+use dovetail_base::{ConnId, Micros};
+use dovetail_seam::disk::Disk as _;
+use dovetail_tests::Value;
+use dovetail_tests::setup::by_depth;
+use dovetail_tests::sim::SimDisk;
+use dovetail_tests::value::request;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+const HISTORY: &str = "/data/history";
+const CONFIG: &str = "persistence-backend aof\nappendfsync always\nhistory-retention 1h 1gb\n";
+
+/// The names in the history directory.
+fn names(disk: &SimDisk) -> Vec<String> {
+    let names = disk.clone().file_names(Path::new(HISTORY));
+    names.expect("the disk works")
+}
+
+pub(super) fn purge(disk: &SimDisk) {
+    for name in names(disk) {
+        disk.delete_file(&Path::new(HISTORY).join(name));
+    }
+}
+
+/// A server whose client sets a new key `at:<second>` in the middle of some seconds.
+struct Diary {
+    node: Node,
+    conn: ConnId,
+    disk: SimDisk,
+    /// The seconds with an acknowledged write.
+    written: BTreeSet<u64>,
+}
+
+impl Diary {
+    fn new(seed: u64) -> Self {
+        Self::start(SimDisk::new(seed), Micros::from_secs(1), BTreeSet::new())
+    }
+
+    fn start(disk: SimDisk, now: Micros, written: BTreeSet<u64>) -> Self {
+        let mut node = Node::start(&Disks::untiered(disk.clone()), CONFIG, 1, now);
+        let conn = node.connect();
+        Self {
+            node,
+            conn,
+            disk,
+            written,
+        }
+    }
+
+    /// Kills the server, calls `meanwhile`, and starts the next one ten seconds later.
+    fn restart(self, meanwhile: impl FnOnce(&SimDisk)) -> Self {
+        let later = self.node.now.plus(Micros::from_secs(10));
+        self.node.kill();
+        meanwhile(&self.disk);
+        Self::start(self.disk, later, self.written)
+    }
+
+    fn ask(&mut self, command: &str) -> Value {
+        let reply = self.node.ask(self.conn, command);
+        assert!(!reply.is_error(), "{command}: {reply}");
+        reply
+    }
+
+    fn set_retention(&mut self, value: &str) {
+        let mut bytes = request(&["CONFIG", "SET", "history-retention", value]);
+        self.node.deliver(self.conn, &mut bytes);
+        self.node.until("the directive is set", |node| {
+            node.take_replies(self.conn) == [Value::ok()]
+        });
+    }
+
+    fn second(&self) -> u64 {
+        at(self.node.now.0).unix_secs()
+    }
+
+    fn idle(&mut self, secs: u64) {
+        for _ in 0..secs {
+            let middle_ms = (self.second() + 1) * 1000 + 500;
+            let is_over =
+                |node: &mut Node| self.disk.is_dead() || at(node.now.0).unix_ms() >= middle_ms;
+            self.node.until("a second passes", is_over);
+        }
+    }
+
+    fn write(&mut self, secs: u64) {
+        for _ in 0..secs {
+            self.idle(1);
+            let second = self.second();
+            self.ask(&format!("SET at:{second} x"));
+            self.written.insert(second);
+        }
+    }
+
+    /// Writes and deletes a value of 10 kB, once a second.
+    fn churn(&mut self, secs: u64) {
+        for _ in 0..secs {
+            self.ask(&format!("SET padding {}", "x".repeat(10_000)));
+            self.ask("DEL padding");
+            self.write(1);
+        }
+    }
+
+    fn has_alert(&mut self, name: &str) -> bool {
+        self.ask("INFO everything").text().contains(name)
+    }
+
+    fn catalog(&self) -> Catalog {
+        Catalog::of(&names(&self.disk))
+    }
+
+    fn timelines(&self) -> usize {
+        let bases = self.catalog().bases.into_iter();
+        bases
+            .map(|base| base.timeline)
+            .collect::<BTreeSet<_>>()
+            .len()
+    }
+
+    fn aof_files(&self) -> usize {
+        let names = self
+            .disk
+            .clone()
+            .file_names(Path::new("/data/appendonlydir"));
+        names.expect("the disk works").len()
+    }
+
+    fn read(&self, name: &impl ToString, checksum: u64) -> String {
+        let bytes = self.disk.peek(&Path::new(HISTORY).join(name.to_string()));
+        let bytes = bytes.expect("the file exists");
+        assert_eq!(FileChecksum::of(&bytes), checksum, "{}", name.to_string());
+        String::from_utf8(bytes).expect("the file has commands")
+    }
+
+    /// The keys at the end of `second`, by the steps in `docs/formats/history.md`. `None` without a base.
+    fn restore(&self, catalog: &Catalog, last: &Segment, second: u64) -> Option<BTreeSet<u64>> {
+        let mut bases = catalog.bases.iter();
+        let base = bases
+            .rfind(|it| it.timeline == last.timeline && it.time <= second && it.seq <= last.seq)?;
+        let mut text = self.read(base, base.checksum);
+        let mut end = base.start;
+        for segment in &catalog.segments {
+            if segment.timeline == base.timeline
+                && (base.start..last.end()).contains(&segment.start)
+            {
+                assert_eq!(segment.start, end, "the log has a gap or an overlap");
+                text += &self.read(segment, segment.checksum);
+                end = segment.end();
+            }
+        }
+
+        let number = |line: &str, prefix| line.strip_prefix(prefix)?.parse::<u64>().ok();
+        let lines = text
+            .lines()
+            .take_while(|line| number(line, "#TS:") <= Some(second));
+        Some(lines.filter_map(|line| number(line, "at:")).collect())
+    }
+
+    /// Restores each covered second, compares it with the writes, and returns those seconds.
+    fn covered(&self) -> BTreeSet<u64> {
+        let catalog = self.catalog();
+        let mut covered = BTreeSet::new();
+        for segment in &catalog.segments {
+            for second in segment.covers.clone() {
+                if let Some(keys) = self.restore(&catalog, segment, second) {
+                    assert!(
+                        keys.iter().eq(self.written.range(..=second)),
+                        "{second}: {keys:?}"
+                    );
+                    covered.insert(second);
+                }
+            }
+        }
+        covered
+    }
+
+    /// Writes for some seconds, and expects that the last of them can soon be restored.
+    fn expect_progress(&mut self) {
+        self.write(6);
+        let last = self.second();
+        self.idle(5);
+        assert!(self.covered().contains(&last), "{:?}", names(&self.disk));
+    }
+}
+
+#[test]
+fn each_second_survives_rewrites_in_files_that_never_change() {
+    let mut diary = Diary::new(1);
+    diary.disk.set_job_steps(0..=40);
+    diary.ask("CONFIG SET aof-timestamp-enabled no");
+    for secs in [6, 1, 1, 9] {
+        diary.write(secs);
+        diary.ask("BGREWRITEAOF");
+    }
+    diary.expect_progress();
+
+    assert!(diary.covered().is_superset(&diary.written));
+    assert_eq!(diary.timelines(), 1);
+    assert_eq!(diary.aof_files(), 3, "archived files leave the AOF");
+}
+
+#[test]
+fn an_idle_server_covers_its_time_with_few_files() {
+    let mut diary = Diary::new(1);
+    diary.idle(130);
+    let newest = diary.node.metric(diary.conn, "history_newest_time");
+    assert_eq!(diary.covered().last(), Some(&newest));
+    assert!(diary.second() - newest < 70);
+    assert!(diary.catalog().segments.len() <= 4);
+}
+
+#[test]
+fn a_restart_continues_the_timeline_and_does_not_cover_the_downtime() {
+    let mut diary = Diary::new(1);
+    diary.write(6);
+    diary.node.send(diary.conn, &["SHUTDOWN"]);
+    diary.node.tick();
+    let stopped = diary.second();
+
+    let mut diary = diary.restart(|_| {});
+    diary.expect_progress();
+    assert!(diary.covered().is_superset(&diary.written));
+    assert!(!diary.covered().contains(&(stopped + 1)));
+    assert_eq!(diary.timelines(), 1);
+}
+
+#[test]
+fn another_log_or_a_purge_begins_a_new_timeline() {
+    let mut diary = Diary::new(1);
+    diary.expect_progress();
+    let mut diary = diary.restart(|disk| {
+        let path = Path::new("/data/appendonlydir/appendonly.aof.1.incr.aof");
+        let bytes = disk.peek(path).expect("the file exists");
+        disk.put_file(
+            path,
+            String::from_utf8_lossy(&bytes).replace('x', "y").as_bytes(),
+        );
+    });
+    diary.expect_progress();
+    assert_eq!(diary.timelines(), 2);
+
+    diary.ask("CONFIG SET persistence-backend rdb");
+    diary.write(3);
+    assert!(diary.has_alert("history-failed"));
+    diary.ask("CONFIG SET persistence-backend aof");
+    diary.expect_progress();
+    assert_eq!(diary.timelines(), 3);
+
+    diary.ask("CONFIG SET history-retention off");
+    diary.write(1);
+    diary.ask("BGREWRITEAOF");
+    diary.write(1);
+    diary.set_retention("1h 1gb");
+    diary.expect_progress();
+    assert_eq!(diary.timelines(), 4);
+
+    purge(&diary.disk);
+    diary.expect_progress();
+    assert_eq!(diary.timelines(), 1);
+}
+
+#[test]
+fn old_history_expires_quietly() {
+    let mut diary = Diary::new(1);
+    diary.set_retention("20s 1gb");
+    diary.write(60);
+    let age = diary.second() - diary.covered().first().expect("there is a history");
+    assert!((20..35).contains(&age), "{age}");
+    assert!(!diary.has_alert("history-short"));
+}
+
+#[test]
+fn history_that_exceeds_its_size_or_the_disk_is_dropped_with_an_alert() {
+    const BYTES: u64 = 500_000;
+    for (size, capacity) in [(BYTES, None), (BYTES * 100, Some(BYTES))] {
+        let mut diary = Diary::new(1);
+        diary.set_retention(&format!("1h {size}"));
+        diary.disk.set_capacity(capacity);
+        diary.churn(80);
+        diary.expect_progress();
+        assert!(diary.node.metric(diary.conn, "history_bytes") <= BYTES);
+        assert!(diary.has_alert("history-short"));
+    }
+}
+
+#[test]
+fn a_failing_history_raises_an_alert_and_holds_up_nothing() {
+    let mut diary = Diary::new(1);
+    diary.write(2);
+    // A directory with this name can be neither removed nor written.
+    let obstacle = Path::new(HISTORY).join(dovetail_aof::history::TEMPORARY);
+    diary.disk.make_folder(&obstacle).expect("the disk works");
+    diary.write(6);
+    assert!(diary.has_alert("history-failed"));
+    diary.ask("BGREWRITEAOF");
+    diary.write(6);
+    assert_eq!(diary.aof_files(), 3);
+
+    diary.disk.remove_folder(&obstacle).expect("it is empty");
+    diary.expect_progress();
+    assert!(!diary.has_alert("history-failed"));
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_crash_at_any_call_leaves_a_correct_history_that_goes_on() {
+    for call in (1..).step_by(by_depth(5, 1)) {
+        let mut diary = Diary::new(call);
+        diary.set_retention("8s 1gb");
+        diary.disk.set_job_steps(0..=call % 3);
+        diary.write(11);
+        // These seconds have segments, a rewrite, a base and an expiry.
+        diary
+            .disk
+            .crash_at_call(Some(diary.disk.stats().calls + call));
+        diary.idle(5);
+        if !diary.disk.is_dead() {
+            assert!(call > 50, "the history makes more calls than {call}");
+            break;
+        }
+
+        let mut diary = diary.restart(|disk| {
+            if call % 2 == 0 {
+                disk.crash_power();
+            }
+        });
+        assert!(!diary.covered().is_empty(), "call {call}");
+        diary.expect_progress();
+    }
+}
