@@ -21,7 +21,7 @@ use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
 };
 use dovetail_tests::setup::checker;
-use dovetail_tests::{Client, Launch, Server, Value};
+use dovetail_tests::{Client, Launch, Server};
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -59,8 +59,9 @@ fn now() -> Result<u64> {
 }
 
 fn execute(client: &mut Client, commands: &[Vec<String>]) -> Result<()> {
-    let replies = client.pipeline(commands)?;
-    ensure!(!replies.iter().any(Value::is_error), "{replies:?}");
+    for reply in client.pipeline(commands)? {
+        ensure!(!reply.is_error(), "{reply}");
+    }
     Ok(())
 }
 
@@ -230,6 +231,7 @@ fn is_listed(list: &str, second: u64) -> Result<bool> {
 fn with_peers_random_seconds_equal_redis_after_the_same_writes() -> Result<()> {
     let launch = with_little_memory(setup(0)?.launch())
         .option("persistence-backend", "checkpoint")
+        .option("maxmemory", "6mb")
         .option("value-compression", "lz4");
     let random = SmallRng::seed_from_u64(seed()?);
     let mut traffic = Traffic {
