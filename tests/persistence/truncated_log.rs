@@ -172,10 +172,10 @@ fn a_truncated_log_loads_up_to_its_last_complete_record(setup: &Setup) -> Result
     truncate_everywhere(&setup.launch().option("aof-use-rdb-preamble", "no"), &[])
 }
 
-fn a_truncated_log_with_timestamps_loads_up_to_its_last_complete_record(
+fn a_truncated_log_without_timestamps_loads_up_to_its_last_complete_record(
     setup: &Setup,
 ) -> Result<()> {
-    truncate_everywhere(&setup.launch().option("aof-timestamp-enabled", "yes"), &[])
+    truncate_everywhere(&setup.launch().option("aof-timestamp-enabled", "no"), &[])
 }
 
 fn a_truncated_checksummed_log_loads_up_to_its_last_complete_record(setup: &Setup) -> Result<()> {
@@ -198,7 +198,7 @@ one_poller!(
     #[ignore = "needs Redis 7.0"]
     a_truncated_log_loads_up_to_its_last_complete_record,
     #[ignore = "needs Redis 7.0"]
-    a_truncated_log_with_timestamps_loads_up_to_its_last_complete_record,
+    a_truncated_log_without_timestamps_loads_up_to_its_last_complete_record,
     #[ignore = "needs Redis 7.0"]
     a_truncated_checksummed_log_loads_up_to_its_last_complete_record,
     #[ignore = "needs Redis 7.0"]

@@ -389,11 +389,13 @@ fn appendfsync_can_change_at_runtime(setup: &Setup) -> Result<()> {
 }
 
 fn aof_use_rdb_preamble_can_change_at_runtime(setup: &Setup) -> Result<()> {
-    let server = logging(setup).start()?;
+    let server = logging(setup)
+        .option("aof-timestamp-enabled", "yes")
+        .start()?;
     let mut client = server.client()?;
     dovetail_tests::dataset::fill(&mut client)?;
     let expected = contents(&mut client)?;
-    for (preamble, begin) in [("no", &b"*"[..]), ("yes", b"REDIS"), ("no", b"*")] {
+    for (preamble, begin) in [("no", &b"#TS:"[..]), ("yes", b"REDIS"), ("no", b"#TS:")] {
         client.expect(
             &format!("CONFIG SET aof-use-rdb-preamble {preamble}"),
             "+OK\r\n",
@@ -402,7 +404,8 @@ fn aof_use_rdb_preamble_can_change_at_runtime(setup: &Setup) -> Result<()> {
         await_no_child(&mut client)?;
         let base = aof_folder(server.dir()).join(&manifest(server.dir())?[0].0);
         let bytes = fs::read(base)?;
-        let is_right = bytes.starts_with(begin) || begin.len() > 1 && bytes.starts_with(b"VALKEY");
+        let is_right =
+            bytes.starts_with(begin) || preamble == "yes" && bytes.starts_with(b"VALKEY");
         ensure!(is_right, "{}", bytes[..20].escape_ascii());
     }
     let server = start_in_dir(&logging(setup), stop(server)?)?;

@@ -58,7 +58,9 @@ fn a_torn_end_of_the_last_file_is_truncated(setup: &Setup) -> Result<()> {
     for (name, end) in ends() {
         let bytes = [&whole[..], &end].concat();
         let dir = Folder::new(LONE).file(INCR, bytes).make()?;
-        let verdict = loads(&logging(setup), dir, &[("a", "1"), ("b", "2")]);
+        // Without a timestamp, the bytes after the cut are known.
+        let launch = logging(setup).option("aof-timestamp-enabled", "no");
+        let verdict = loads(&launch, dir, &[("a", "1"), ("b", "2")]);
         let verdict = verdict.and_then(|(dir, log)| {
             let file = fs::read(aof_folder(dir.path()).join(INCR))?;
             let tail = &file[whole.len()..];
