@@ -12,6 +12,7 @@ mod damaged_store;
 mod descriptors;
 mod disk_errors;
 mod erasure;
+mod history;
 mod idempotent_ids;
 mod kill_under_load;
 mod payloads;

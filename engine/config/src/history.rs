@@ -54,3 +54,32 @@ fn parse_age(text: &[u8]) -> Option<u64> {
     let (_, secs) = UNITS.into_iter().find(|(unit, _)| *unit == letter)?;
     parse_u64(digits)?.checked_mul(secs)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(value: &str) -> Option<String> {
+        let kind = Kind::List { shape: "" };
+        let argv: Vec<_> = value.split(' ').map(str::as_bytes).collect();
+        let parsed = HistoryRetention(None).parse(&kind, &argv, Source::Client);
+        String::from_utf8(parsed.ok()?.render(&kind)).ok()
+    }
+
+    #[test]
+    fn a_retention_needs_both_limits_and_shows_in_the_largest_units() {
+        assert_eq!(shown("48H 2048mb").as_deref(), Some("2d 2gb"));
+        assert_eq!(shown("OFF").as_deref(), Some("off"));
+        for wrong in [
+            "",
+            "7d",
+            "7 1gb",
+            "0d 1gb",
+            "7d 0",
+            "1gb 7d",
+            "999999999999999999d 1gb",
+        ] {
+            assert_eq!(shown(wrong), None, "{wrong}");
+        }
+    }
+}

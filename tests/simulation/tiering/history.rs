@@ -285,6 +285,11 @@ fn history_that_exceeds_its_size_or_the_disk_is_dropped_with_an_alert() {
         diary.expect_progress();
         assert!(diary.node.metric(diary.conn, "history_bytes") <= BYTES);
         assert!(diary.has_alert("history-short"));
+
+        diary.set_retention("1h 1gb");
+        diary.disk.set_capacity(None);
+        diary.idle(6);
+        assert!(!diary.has_alert("history-short"));
     }
 }
 
@@ -301,7 +306,7 @@ fn a_failing_history_raises_an_alert_and_holds_up_nothing() {
     diary.write(6);
     assert_eq!(diary.aof_files(), 3);
 
-    diary.disk.remove_folder(&obstacle).expect("it is empty");
+    diary.disk.delete_file(&obstacle);
     diary.expect_progress();
     assert!(!diary.has_alert("history-failed"));
 }

@@ -27,6 +27,15 @@ struct Room {
     reserve: u64,
 }
 
+/// The last removal of a base before its age.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Shortage {
+    /// The seconds before this one are lost.
+    time: u64,
+    /// The size that did not fit.
+    bytes: u64,
+}
+
 impl Archive {
     /// Removes the oldest bases with their segments while the history exceeds a limit.
     pub(super) fn expire(&mut self, update: &Update) -> DiskResult<()> {
@@ -41,7 +50,10 @@ impl Archive {
             // The next base must be durable before this one goes.
             update.files.sync_folder(&update.request.dir)?;
             update.remove(oldest)?;
-            self.dropped_at = (!is_expired).then_some(next.time);
+            self.shortage = (!is_expired).then(|| Shortage {
+                time: next.time,
+                bytes: self.bytes(),
+            });
             self.catalog.bases.remove(0);
             self.remove_orphans(update)?;
         }
@@ -101,9 +113,11 @@ impl Archive {
     pub(super) fn summary(&self, update: &Update, failure: Option<SeamError>) -> Summary {
         let bytes = self.bytes();
         let is_overdue = |base| self.blocks_expiry(update, base);
-        let has_dropped = self
-            .dropped_at
-            .is_some_and(|time| time > update.oldest_wanted());
+        let bytes_max = self.bytes_max(update);
+        // Free space varies, so only a clear gain ends a shortage early.
+        let persists = |shortage: Shortage| {
+            shortage.time > update.oldest_wanted() && shortage.bytes > bytes_max - bytes_max / BASES
+        };
         Summary {
             next_seq: self.cursor.map(|cursor| cursor.seq),
             has_base: self.current_base().is_some(),
@@ -112,7 +126,7 @@ impl Archive {
                 bytes,
                 span: self.span().unwrap_or_default(),
                 needs_rewrite: failure.is_none() && self.current_base().is_some_and(is_overdue),
-                lacks_space: has_dropped || bytes > self.bytes_max(update),
+                lacks_space: self.shortage.is_some_and(persists) || bytes > bytes_max,
                 failure,
             },
         }

@@ -89,8 +89,7 @@ pub(super) struct Archive {
     cursor: Option<Cursor>,
     /// The unix second in which the last changes were archived.
     changed_at: u64,
-    /// Set if the seconds before this one were dropped for lack of space.
-    dropped_at: Option<u64>,
+    shortage: Option<expiry::Shortage>,
 }
 
 impl Archive {

@@ -139,6 +139,7 @@ pub(crate) fn restart_aof(ctx: &mut ServerCtx<'_>) {
     persistence.rewrite_scheduled = true;
 
     if restarted.is_err() {
+        persistence.end_timeline();
         // The old AOF has the replaced dataset, so it must not get a position in the new stream.
         ctx.server.replication.stop_describing();
     }

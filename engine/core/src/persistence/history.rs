@@ -91,7 +91,8 @@ impl CurrentSpan {
 /// Lets the backend continue the history, or stops it. It runs `hz` times a second, except during a load.
 pub(crate) fn keep_history(ctx: &mut ServerCtx<'_>) {
     let history = ctx.server.persistence.history.take();
-    let Some(limits) = ctx.config.persistence.history_retention.0 else {
+    let limits = ctx.config.persistence.history_retention.0;
+    let Some(limits) = limits.filter(|_| !ctx.server.persistence.is_aof_mixed) else {
         if history.is_some() {
             ctx.server
                 .persistence
@@ -140,6 +141,12 @@ impl PersistenceState {
     /// The state of the history, if it is switched on.
     pub(crate) fn history_status(&self) -> Option<&HistoryStatus> {
         self.history.as_ref().map(|history| &history.status)
+    }
+
+    /// Suspends the history until the next rewrite, because the changes in the AOF no longer lead to the dataset.
+    pub(super) fn end_timeline(&mut self) {
+        self.is_aof_mixed = true;
+        self.store.with_history(|history| history.stop_history());
     }
 
     /// The AOF rewrite that must start now for the history, if any.

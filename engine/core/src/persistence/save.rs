@@ -388,6 +388,7 @@ impl PersistenceState {
         context.log(log_event::SAVE_ENDED, &line);
         if purpose == SaveKind::Base {
             self.note_rewrite_for_erasure();
+            self.is_aof_mixed = false;
             let line = "Background AOF rewrite finished successfully";
             context.log(log_event::SAVE_ENDED, line);
         }

@@ -253,6 +253,8 @@ pub(crate) struct PersistenceState {
     pub(super) replay_cost: ReplayCost,
     pub(super) backup: Option<PendingBackup>,
     pub(super) history: Option<HistoryState>,
+    /// A full resync could not begin a new AOF, so the old one goes on with another dataset until the next rewrite.
+    pub(super) is_aof_mixed: bool,
     /// The files to load, if the store for cold values has needed them before loading begins.
     pub(super) found_at_start: Option<Result<StoredFiles, String>>,
 }
@@ -324,6 +326,7 @@ impl PersistenceState {
             replay_cost: ReplayCost::default(),
             backup: None,
             history: None,
+            is_aof_mixed: false,
             found_at_start: None,
         })
     }
