@@ -157,6 +157,7 @@ fn time_plan(checked: &Checked, until: i64) -> Result<Option<Plan<'_>>> {
         if logs().next().is_none() {
             bail!("there are no commands to remove");
         }
+        refuse_later_snapshot(&checked.files, until)?;
         if logs().all(|log| log.timestamps == 0) {
             bail!(
                 "there are no timestamps in the log, because it was written with aof-timestamp-enabled no"
