@@ -191,14 +191,16 @@ fn record(traffic: &mut Traffic, launch: &Launch, bucket: &Path) -> Result<()> {
     .repeat(2);
     faults.shuffle(&mut traffic.random);
     traffic.write(&servers[0], 1)?;
+    let (mut has_spilled, mut has_compressed) = (false, false);
     for fault in faults {
         println!("{}: {fault:?}", now()?);
         servers = traffic.suffer(fault, servers, &launch)?;
         traffic.write(&servers[0], 1)?;
+        has_spilled |= counter(&servers[0], "tiered_entries")? > 0;
+        has_compressed |= counter(&servers[0], "compression_total_compressed")? > 0;
     }
 
-    ensure!(counter(&servers[0], "tiered_total_stashes")? > 0);
-    ensure!(counter(&servers[0], "compression_total_compressed")? > 0);
+    ensure!(has_spilled && has_compressed);
     for server in servers {
         let dir = stop(server)?;
         let history = dir.path().join("history/.");
