@@ -308,13 +308,17 @@ pub(crate) fn damaged_value(site: &Site) -> Result<()> {
 }
 
 pub(crate) fn point_in_time(site: &Site) -> Result<()> {
-    let db1 = site.start(1, "aof-timestamp-enabled yes")?;
+    let no_checkpoints = quoted("backup.md#point-in-time-recovery", "auto-aof-rewrite")?;
+    let db1 = site.start(1, &no_checkpoints.text)?;
     let db2 = site.start(2, "replicaof db1 6379")?;
     let expected = populate(db1)?;
     site.features.await_effect(db1)?;
     await_link(db2)?;
     let before = next_second(db1)?;
-    db1.client()?.expect("FLUSHALL", "+OK\r\n")?;
+    // With tiering, a flush starts a checkpoint. `history::undo_a_flush` undoes that one.
+    if !site.features.has_tiering() {
+        db1.client()?.expect("FLUSHALL", "+OK\r\n")?;
+    }
     write_documents(&mut db1.client()?, 0..10, "wrong")?;
 
     let [detach, _, _, attach] = blocks(RESTORE)?;
