@@ -287,6 +287,11 @@ impl ChecksumVerifier {
         // A real checksum line is shorter than this.
         const LINE_BYTES_MAX: usize = 128;
 
+        // Setting up the search below costs more than parsing a small record.
+        if memchr::memchr(CHECKSUM_PREFIX[0], bytes).is_none() {
+            return false;
+        }
+
         // The checksum of the previous candidate line, and the position after that line.
         let mut previous_line: Option<(u64, usize)> = None;
         for start in memchr::memmem::find_iter(bytes, CHECKSUM_PREFIX) {
