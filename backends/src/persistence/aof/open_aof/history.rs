@@ -10,6 +10,7 @@ use super::super::super::jobs::Jobs;
 use super::{Listing, OpenAof};
 use dovetail_base::{Micros, Now};
 use dovetail_seam::persistence::{ColdFiles, History, HistoryRequest, HistoryStatus};
+use std::ops::Range;
 use std::task::Poll;
 
 /// The longest time between two jobs. With an upload every 5 seconds, the loss of the machine costs under 15 seconds of writes.
@@ -79,8 +80,7 @@ impl Archiver {
         !self.summary.has_base || self.summary.wants_base_after.is_some_and(is_newer)
     }
 
-    fn start_job(&mut self, now: Now, update: Update) {
-        self.next_job = now.monotonic.plus(PERIOD);
+    fn start_job(&mut self, update: Update) {
         self.base_job = update.base.as_ref().map(|_| update.files.clone());
         let mut archive = std::mem::take(&mut self.archive);
         self.jobs.start(move || {
@@ -177,7 +177,7 @@ impl OpenAof {
                 request.covers.end = self.now.unix_secs().min(unix_secs + 1) + 1;
             }
             let update = self.history_update(&self.mark(request), true, None);
-            archiver.start_job(self.now, update);
+            archiver.start_job(update);
         }
         self.archiver = Some(archiver);
         self.finish_history_job();
@@ -199,8 +199,8 @@ impl OpenAof {
         // A job that ends with a complete file leaves the next one untouched, which can then be linked if it is complete in time.
         let ends_file = mark.seq < self.current_seq();
         let takes_base = archiver.wants_base(self.base_seq()) && mark.seq >= self.base_seq();
-        let is_due = self.now.monotonic >= archiver.next_job
-            || (takes_base && archiver.summary.status.failure.is_none());
+        let is_time = self.now.monotonic >= archiver.next_job;
+        let is_due = is_time || (takes_base && archiver.summary.status.failure.is_none());
 
         if !(ends_span || ends_file || (is_due && !archiver.is_running())) {
             return Poll::Ready(());
@@ -222,8 +222,17 @@ impl OpenAof {
                 }
             }
         }
-        let update = self.history_update(mark, ends_span, base);
-        archiver.start_job(self.now, update);
+
+        let mut mark = mark.clone();
+        if is_time || ends_span || ends_file || !archiver.summary.has_base {
+            archiver.next_job = self.now.monotonic.plus(PERIOD);
+        } else {
+            // Only the base is due. Copying a part of the open file would keep the rest from being linked.
+            mark.seq -= 1;
+            mark.request.covers = Range::default();
+        }
+        let update = self.history_update(&mark, ends_span, base);
+        archiver.start_job(update);
         Poll::Ready(())
     }
 
