@@ -32,8 +32,9 @@ struct Room {
 pub(super) struct Shortage {
     /// The seconds before this one are lost.
     time: u64,
-    /// The size that did not fit.
+    /// The size that did not fit, and the configured one.
     bytes: u64,
+    limit: u64,
 }
 
 impl Archive {
@@ -53,6 +54,7 @@ impl Archive {
             self.shortage = (!is_expired).then(|| Shortage {
                 time: next.time,
                 bytes: self.bytes(),
+                limit: update.request.limits.bytes,
             });
             self.catalog.bases.remove(0);
             self.remove_orphans(update)?;
@@ -114,9 +116,11 @@ impl Archive {
         let bytes = self.bytes();
         let is_overdue = |base| self.blocks_expiry(update, base);
         let bytes_max = self.bytes_max(update);
-        // Free space varies, so only a clear gain ends a shortage early.
+        // Free space varies with each rewrite, so only twice the room or a higher limit ends a shortage early.
         let persists = |shortage: Shortage| {
-            shortage.time > update.oldest_wanted() && shortage.bytes > bytes_max - bytes_max / BASES
+            shortage.time > update.oldest_wanted()
+                && shortage.bytes > bytes_max / 2
+                && shortage.limit >= update.request.limits.bytes
         };
         Summary {
             next_seq: self.cursor.map(|cursor| cursor.seq),
