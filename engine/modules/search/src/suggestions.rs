@@ -15,7 +15,9 @@ use std::ops::Bound;
 const NAME: TypeName = TypeName::new("trietype0");
 
 /// The type of keys with suggestions.
-pub(crate) static TYPE: ModuleType = ModuleType::new(NAME, 1..=1, load);
+pub(crate) static TYPE: ModuleType = ModuleType::new(NAME, 1..=SINCE_COUNTER, load);
+/// In this version, which Redis writes since 8.8, each entry ends with a number that suggestions do not use.
+const SINCE_COUNTER: u16 = 2;
 
 /// The most characters in a suggestion.
 const CHARACTERS_MAX: usize = 255;
@@ -306,12 +308,16 @@ impl ModuleValue for Suggestions {
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "scores have 32 bits")]
-fn load(_version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Damaged> {
+fn load(version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Damaged> {
     let mut suggestions = Suggestions::default();
     for _ in 0..items.unsigned()? {
         let text = items.text()?;
         let score = items.double()?;
         let payload = items.text()?;
+        if version >= SINCE_COUNTER {
+            items.unsigned()?;
+        }
+
         // Redis does not always set the last byte of a payload.
         match (text.strip_suffix(b"\0"), payload.split_last()) {
             (Some(text), Some((_, payload))) if Suggestions::accepts(text) && !score.is_nan() => {

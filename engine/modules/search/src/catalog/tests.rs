@@ -202,7 +202,7 @@ fn a_newer_version_is_read_if_it_has_the_known_form_and_otherwise_carried() {
     let newer = items("1 'c~ 0 1 'n~ 0 2 0 -1 'HASH~ 1 '~ 0 0 0 0 d1 0 0 -1000 0");
     let server = Server::loading(vec![block("ft_index0", 24, newer.clone())]);
     assert!(server.catalog.has_index(b"c"));
-    for version in [23, 30] {
+    for version in [23, 29, 30] {
         let unread = block("ft_index0", version, newer.clone());
         let id = unread.data.id();
         let foreign = block("othertype", 1, items("7"));
@@ -217,6 +217,52 @@ fn a_newer_version_is_read_if_it_has_the_known_form_and_otherwise_carried() {
         let mut server = Server::loading(blocks.concat());
         assert!(server.catalog.has_index(b"c"));
         assert_eq!(server.saved().len(), 3);
+    }
+}
+
+#[test]
+fn vector_fields_of_redis_8_have_the_settings_of_their_commands() {
+    let hnsw = "M 8 EF_CONSTRUCTION 90 EF_RUNTIME 20 EPSILON 0.5";
+    let vamana =
+        "GRAPH_MAX_DEGREE 40 CONSTRUCTION_WINDOW_SIZE 90 SEARCH_WINDOW_SIZE 20 EPSILON 0.5";
+    let compressed = "COMPRESSION SQ8 TRAINING_THRESHOLD 2048";
+    let commands = |server: &Server| {
+        let mut all = Vec::new();
+        server
+            .catalog
+            .commands(&mut |argv| all.push(String::from_utf8(argv.join(&b' ')).unwrap()));
+        all
+    };
+
+    for (version, saved, algorithm, attributes) in [
+        (24, "0 0 4 2 0 1024 1024", "FLAT 6", ""),
+        (25, "0 0 4 2 0", "FLAT 6", ""),
+        (25, "2 1 0 0 4 2 0 16 200 10 d0", "HNSW 6", ""),
+        (26, "2 1 0 0 4 2 0 8 90 20 d0.5", "HNSW 14", hnsw),
+        (27, "2 1 0 0 4 2 0 8 90 20 d0.5 1", "HNSW 14", hnsw),
+        (28, "2 1 0 0 4 2 0 8 90 20 d0.5 0 0 1", "HNSW 14", hnsw),
+        (28, "2 1 0 0 4 2 0 0 0 0 d0 1 2048 0", "HNSW 10", compressed),
+        (
+            25,
+            "2 3 1024 0 4 2 0 0 40 90 0 20 d0.5",
+            "SVS-VAMANA 14",
+            vamana,
+        ),
+        (
+            28,
+            "2 3 2048 0 4 2 0 8 0 0 2 0 d0",
+            "SVS-VAMANA 10",
+            compressed,
+        ),
+    ] {
+        let saved =
+            format!("1 'i~ 83 1 'v~ 0 16 0 -1 16 {saved} 'HASH~ 1 '~ 0 0 0 0 d1 0 0 -1000 0");
+        let loaded = Server::loading(vec![block("ft_index0", version, items(&saved))]);
+
+        let shape = "TYPE FLOAT32 DIM 4 DISTANCE_METRIC COSINE";
+        let mut created = Server::loading(Vec::new());
+        created.say(format!("FT.CREATE i SCHEMA v VECTOR {algorithm} {shape} {attributes}").trim());
+        assert_eq!(commands(&loaded), commands(&created), "{version}: {saved}");
     }
 }
 

@@ -6,8 +6,8 @@
 
 use super::parse::IDLE_SECONDS_MAX;
 use super::vector::{
-    COMPONENTS, COMPRESSIONS, DIMENSIONS, EFFORTS, FLAT, HNSW, LINKS, METRICS, THRESHOLDS,
-    check_compression, number_of,
+    COMPONENTS, COMPRESSIONS, DIMENSIONS, EFFORTS, FLAT, HNSW, LINKS, METRICS, THRESHOLDS, VAMANA,
+    VAMANA_LINKS, check_compression, number_of,
 };
 use super::{
     Field, FieldKind, KeyType, Members, NARROW_TEXT_FIELDS, Options, Schema, TagOptions,
@@ -22,8 +22,16 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The version of the format that is written.
 pub(crate) const VERSION: u16 = 23;
-/// The versions that are read. Those after [`VERSION`] have one more number, and new types of vector fields.
-pub(crate) const VERSIONS: RangeInclusive<u16> = VERSION..=29;
+/// Redis 8.0 adds a number after the language.
+const SINCE_INDEX_ALL: u16 = 24;
+/// Redis 8.2 adds SVS-VAMANA, and changes the layout of all vector fields.
+const SINCE_VAMANA: u16 = 25;
+/// Redis 8.10 adds a number to HNSW fields.
+const SINCE_RERANK: u16 = 27;
+/// Two more numbers in HNSW fields, presumably since Redis 8.12.
+const SINCE_HNSW_COMPRESSION: u16 = 28;
+/// The versions that are read. Add one only when its layout is known.
+pub(crate) const VERSIONS: RangeInclusive<u16> = VERSION..=SINCE_HNSW_COMPRESSION;
 
 /// The flags of a schema.
 const OFFSETS: u64 = 1;
@@ -65,7 +73,10 @@ const TAG_FLAGS: u64 = 6;
 /// The codes of the algorithms for vectors. HNSW has three numbers. `NAMED_ALGORITHM` is unknown to Redis; the name of
 /// an `IndexType` follows it. `COMPRESSED` is unknown too; a compression and an algorithm follow it.
 const FLAT_ALGORITHM: u64 = 0;
-const GRAPH_ALGORITHM: [u64; 3] = [2, 1, 0];
+const HNSW_ALGORITHM: u64 = 1;
+const TIERED_ALGORITHM: u64 = 2;
+const VAMANA_ALGORITHM: u64 = 3;
+const GRAPH_ALGORITHM: [u64; 3] = [TIERED_ALGORITHM, HNSW_ALGORITHM, 0];
 const NAMED_ALGORITHM: u64 = 1000;
 const COMPRESSED: u64 = 1001;
 /// The default of INITIAL_CAP and BLOCK_SIZE.
@@ -250,7 +261,7 @@ impl Schema {
     ) -> Result<Self, Damaged> {
         let mut schema = Self::new(&string(items)?);
         let flags = items.unsigned()?;
-        let fields = list(items, |items| Field::load(items, members))?;
+        let fields = list(items, |items| Field::load(items, version, members))?;
         schema.key_type = KeyType::from_name(&string(items)?).ok_or(INVALID)?;
         for field in fields {
             schema.add(field).map_err(|_| INVALID)?;
@@ -264,7 +275,7 @@ impl Schema {
         schema.payload_field = optional(items)?;
         schema.score = items.double()?;
         schema.language = Language::from_number(items.unsigned()?).ok_or(INVALID)?;
-        if version > VERSION {
+        if version >= SINCE_INDEX_ALL {
             // INDEXALL: whether to keep the set of all documents, which is always kept here.
             items.unsigned()?;
         }
@@ -352,7 +363,7 @@ impl Field {
     }
 
     /// Reads a field. Options that do not apply to its type are dropped.
-    fn load(items: &mut ItemReader, members: &Members) -> Result<Self, Damaged> {
+    fn load(items: &mut ItemReader, version: u16, members: &Members) -> Result<Self, Damaged> {
         let name = string(items)?;
         let path = optional(items)?.unwrap_or_else(|| name.clone());
         let kind = items.unsigned()?;
@@ -385,6 +396,7 @@ impl Field {
             SHAPE => FieldKind::Shape {
                 is_spherical: items.unsigned()? != 0,
             },
+            VECTOR if version >= SINCE_VAMANA => load_newer_vector(items, version, members)?,
             VECTOR => load_vector(items, members)?,
             _ => return Err(INVALID),
         };
@@ -477,14 +489,10 @@ fn load_vector(items: &mut ItemReader, members: &Members) -> Result<FieldKind, D
     };
     let algorithm = members.algorithm(&name).ok_or(INVALID)?;
 
-    let component = COMPONENTS[within(items, 0..=COMPONENTS.len() - 1)?].0;
-    let dimension = within(items, DIMENSIONS)?;
-    let metric = METRICS[within(items, 0..=METRICS.len() - 1)?].0;
-    let mut settings = VectorSettings::new(component, dimension, metric);
+    let mut settings = load_vector_shape(items)?;
     settings.compression = compression;
     check_compression(&settings).map_err(|_| INVALID)?;
 
-    let _has_several = items.unsigned()?;
     let _capacity = items.unsigned()?;
     if algorithm == FLAT {
         // BLOCK_SIZE, which has no effect here.
@@ -495,4 +503,93 @@ fn load_vector(items: &mut ItemReader, members: &Members) -> Result<FieldKind, D
         settings.ef_runtime = within(items, EFFORTS)?;
     }
     Ok(FieldKind::Vector(algorithm, settings))
+}
+
+/// Reads the four numbers that all algorithms have in all versions.
+fn load_vector_shape(items: &mut ItemReader) -> Result<VectorSettings, Damaged> {
+    let component = COMPONENTS[within(items, 0..=COMPONENTS.len() - 1)?].0;
+    let dimension = within(items, DIMENSIONS)?;
+    let metric = METRICS[within(items, 0..=METRICS.len() - 1)?].0;
+    let _has_several = items.unsigned()?;
+    Ok(VectorSettings::new(component, dimension, metric))
+}
+
+/// Reads a vector field in the layout that begins with [`SINCE_VAMANA`].
+fn load_newer_vector(
+    items: &mut ItemReader,
+    version: u16,
+    members: &Members,
+) -> Result<FieldKind, Damaged> {
+    let _bytes = items.unsigned()?;
+    let (name, settings) = match items.unsigned()? {
+        FLAT_ALGORITHM => (FLAT, load_vector_shape(items)?),
+        TIERED_ALGORITHM => match items.unsigned()? {
+            HNSW_ALGORITHM => (HNSW, load_hnsw(items, version)?),
+            VAMANA_ALGORITHM => (VAMANA, load_vamana(items)?),
+            _ => return Err(INVALID),
+        },
+        _ => return Err(INVALID),
+    };
+
+    check_compression(&settings).map_err(|_| INVALID)?;
+    let algorithm = members.algorithm(name.as_bytes()).ok_or(INVALID)?;
+    Ok(FieldKind::Vector(algorithm, settings))
+}
+
+fn load_hnsw(items: &mut ItemReader, version: u16) -> Result<VectorSettings, Damaged> {
+    let _swap_threshold = items.unsigned()?;
+    let mut settings = load_vector_shape(items)?;
+    settings.links = parameter(items, LINKS)?.unwrap_or(settings.links);
+    settings.ef_construction = parameter(items, EFFORTS)?.unwrap_or(settings.ef_construction);
+    settings.ef_runtime = parameter(items, EFFORTS)?.unwrap_or(settings.ef_runtime);
+    settings.epsilon = epsilon(items)?.unwrap_or(settings.epsilon);
+
+    if version >= SINCE_HNSW_COMPRESSION {
+        let code = items.unsigned()?;
+        settings.compression = compression_of(code, parameter(items, THRESHOLDS)?);
+    }
+    if version >= SINCE_RERANK {
+        // Distances are always exact here.
+        let _reranks = items.unsigned()?;
+    }
+    Ok(settings)
+}
+
+fn load_vamana(items: &mut ItemReader) -> Result<VectorSettings, Damaged> {
+    let training_threshold = parameter(items, THRESHOLDS)?;
+    let mut settings = load_vector_shape(items)?;
+    settings.compression = compression_of(items.unsigned()?, training_threshold);
+    settings.links = parameter(items, LINKS)?.unwrap_or(VAMANA_LINKS);
+    settings.ef_construction = parameter(items, EFFORTS)?.unwrap_or(settings.ef_construction);
+    let _reduced_dimension = items.unsigned()?;
+    settings.ef_runtime = parameter(items, EFFORTS)?.unwrap_or(settings.ef_runtime);
+    settings.epsilon = epsilon(items)?.unwrap_or(settings.epsilon);
+    Ok(settings)
+}
+
+/// Reads a parameter of a graph. `None` for 0, which stands for the default.
+fn parameter(
+    items: &mut ItemReader,
+    bounds: RangeInclusive<usize>,
+) -> Result<Option<usize>, Damaged> {
+    match items.number()? {
+        0 => Ok(None),
+        number if bounds.contains(&number) => Ok(Some(number)),
+        _ => Err(INVALID),
+    }
+}
+
+/// Like [`parameter`], for EPSILON.
+fn epsilon(items: &mut ItemReader) -> Result<Option<f64>, Damaged> {
+    let share = items.double()?;
+    Ok((share > 0.0).then_some(share))
+}
+
+/// Every compression of Redis becomes SQ8, which the built-in backends use for all of them.
+fn compression_of(code: u64, training_threshold: Option<usize>) -> Option<Compression> {
+    (code != 0).then_some(Compression {
+        name: COMPRESSIONS[0],
+        reduce: None,
+        training_threshold,
+    })
 }

@@ -45,7 +45,7 @@ pub(super) const LINKS: RangeInclusive<usize> = 1..=4096;
 pub(super) const EFFORTS: RangeInclusive<usize> = 1..=1_000_000;
 pub(super) const THRESHOLDS: RangeInclusive<usize> = 0..=1_000_000_000;
 /// The default of GRAPH_MAX_DEGREE.
-const VAMANA_LINKS: usize = 32;
+pub(super) const VAMANA_LINKS: usize = 32;
 
 const UNKNOWN: &str = "Unknown argument";
 
