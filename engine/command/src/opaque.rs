@@ -148,6 +148,15 @@ pub(crate) fn needs_feature(modules: &[&Module], name: &[u8]) -> bool {
     foreign_with_command(modules, name).is_some_and(|foreign| foreign.feature.is_some())
 }
 
+/// The name under which this server knows a propagated command. Redis 8 runs each change of a search index as an internal
+/// command, such as `_FT.SYNUPDATE`, and propagates that. Its arguments are those of the command without the underscore.
+pub(crate) fn public_name(name: &[u8]) -> &[u8] {
+    match name.first_chunk::<4>() {
+        Some(prefix) if prefix.eq_ignore_ascii_case(b"_FT.") => &name[1..],
+        _ => name,
+    }
+}
+
 /// For a command `name` that a server with `modules` does not know, a text such as "the module 'graph', which this
 /// server does not have". `None` if the name does not look like that of a missing module's command.
 #[must_use]
@@ -157,6 +166,7 @@ pub fn module_of_command(modules: &[&Module], name: &[u8]) -> Option<String> {
     }
 
     // By convention, the commands of a module share a prefix that ends with a dot.
+    let name = public_name(name);
     let prefix = &name[..=name.iter().position(|byte| *byte == b'.')?];
     let families = modules.iter().flat_map(|module| module.families);
     let mut specs = families.copied().flatten();

@@ -4,7 +4,7 @@
 //! over lower-case names.
 
 use super::not_yet::is_missing_in_rule;
-use super::opaque::needs_feature;
+use super::opaque::{needs_feature, public_name};
 use super::options::is;
 use super::spec::{Flags, Run, Spec, Traits};
 use super::{Module, is_not_yet_here};
@@ -312,10 +312,17 @@ impl CommandTable {
     /// As [`Self::resolve`].
     pub fn resolve_record(&self, args: &Args<'_>) -> Result<CommandId, LookupError> {
         let name = args.get(0);
+        let id = self
+            .find_recorded(name)
+            .or_else(|| self.find_recorded(public_name(name)));
+        self.resolve_sub(id.ok_or(LookupError::Command)?, args)
+    }
+
+    #[inline]
+    fn find_recorded(&self, name: &[u8]) -> Option<CommandId> {
         let is_original = |id: &CommandId| is(name, self.row(*id).spec.name);
         let original = self.renamed.iter().copied().find(is_original);
-        let id = original.or_else(|| self.find(name));
-        self.resolve_sub(id.ok_or(LookupError::Command)?, args)
+        original.or_else(|| self.find(name))
     }
 
     #[inline(always)]

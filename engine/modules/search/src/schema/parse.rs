@@ -97,6 +97,12 @@ impl Schema {
             "SKIPINITIALSCAN" => self.options.skip_initial_scan = true,
             // Existing keys are always indexed in the background, so this option changes nothing.
             "ASYNC" => {}
+            // The set of all documents is always kept, so this option of Redis 8 changes nothing either.
+            "INDEXALL" => {
+                if !options.take("ENABLE") && !options.take("DISABLE") {
+                    return Err(bad("Use ENABLE or DISABLE"));
+                }
+            }
             _ => return Err(format!("Unknown argument `{}`", utf8_lossy(option))),
         }
         Ok(())
