@@ -5,7 +5,7 @@ use dovetail_base::number::parse_u64;
 /// The format of a base file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BaseFormat {
-    /// An RDB snapshot (`aof-use-rdb-preamble yes`).
+    /// An RDB snapshot (`aof-use-rdb-preamble yes`), which Valkey may have compressed as a whole.
     Rdb,
     /// Commands.
     Commands,
@@ -17,7 +17,8 @@ impl BaseFormat {
     /// Detects the format of a base file from its first `bytes`, because the name of the file may be misleading.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
-        if bytes.starts_with(b"REDIS") || bytes.starts_with(b"VALKEY") {
+        if bytes.starts_with(b"REDIS") || bytes.starts_with(b"VALKEY") || bytes.starts_with(b"VCS")
+        {
             Self::Rdb
         } else if bytes.starts_with(b"DOVETAIL") {
             Self::Checkpoint

@@ -14,6 +14,7 @@ mod grisu;
 pub mod hash_slot;
 pub mod ids;
 pub mod long_double;
+pub mod lz4;
 pub mod lzf;
 pub mod map;
 pub mod murmur;
@@ -24,6 +25,7 @@ pub mod rng;
 pub mod slot_set;
 pub mod time;
 pub mod varint;
+pub mod xxh32;
 
 pub use endpoint::Endpoint;
 pub use ids::{ConnId, DbIndex, ListenerId, ListenerPurpose};

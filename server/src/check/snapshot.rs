@@ -10,8 +10,8 @@ use dovetail_config::{Encodings, RdbVersionCheck};
 use dovetail_core::SnapshotCheck;
 use dovetail_dataset::keyspace::cold::CheckpointField;
 use dovetail_dataset::rdb::{
-    Batch, CACHE_FIELD_PREFIX, ChecksumStatus, Event, RdbError, ReadError, ReadOptions, Reader,
-    Source as _, VerifyChecksum, value_types,
+    Batch, CACHE_FIELD_PREFIX, COMPRESSED_MAGIC, ChecksumStatus, Event, RdbError, ReadError,
+    ReadOptions, Reader, Source as _, VerifyChecksum, value_types,
 };
 use dovetail_dataset::value::ElementHasher;
 use dovetail_dataset::value::module::ModuleTypes;
@@ -85,7 +85,7 @@ impl Database {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
-    /// Magic and version, as in the file.
+    /// Magic and version, as in the file, or a remark that the file is compressed.
     pub(crate) magic: String,
     /// Metadata fields, in the order of the file.
     pub(crate) aux: Vec<(Excerpt, Excerpt)>,
@@ -167,8 +167,14 @@ pub(crate) fn read(
     args: &Arguments,
 ) -> io::Result<(Snapshot, Result<SourceFile, RdbError>)> {
     let head = source.head();
-    let magic = head[..head.len().min(MAGIC_BYTES)].escape_ascii();
-    let mut counter = Counter::new(magic.to_string(), args.top);
+    let magic = if head.starts_with(COMPRESSED_MAGIC) {
+        "compressed by Valkey".to_owned()
+    } else {
+        head[..head.len().min(MAGIC_BYTES)]
+            .escape_ascii()
+            .to_string()
+    };
+    let mut counter = Counter::new(magic, args.top);
     let mut check = SnapshotCheck::new(args.databases as usize, Some(secret_seed()));
 
     // Read one key at a time, so that all keys before a damaged one are counted.
@@ -307,7 +313,9 @@ impl Counter {
     #[inline]
     fn record_large_key(&mut self, end: u64) {
         if let Some((bytes, key)) = self.unplaced.take() {
-            self.snapshot.biggest.add(bytes, end - bytes, key);
+            self.snapshot
+                .biggest
+                .add(bytes, end.saturating_sub(bytes), key);
         }
     }
 
@@ -334,7 +342,9 @@ pub(crate) fn library_name(source: &[u8]) -> &[u8] {
 /// Whether the last bytes of a snapshot file are the right checksum of everything before; `None` if there is no
 /// checksum. This shows whether a file has changed, even if this version cannot read all of it.
 pub(crate) fn is_checksum_right(mut source: SourceFile) -> io::Result<Option<bool>> {
-    if BaseFormat::of(source.head()) == BaseFormat::Commands {
+    if BaseFormat::of(source.head()) == BaseFormat::Commands
+        || source.head().starts_with(COMPRESSED_MAGIC)
+    {
         return Ok(None);
     }
     let Some(mut left) = source.len().checked_sub(SUM_BYTES) else {

@@ -1,27 +1,22 @@
 //! LZ4 with a dictionary: it saves less memory than Zstandard, but decompresses about twice as fast and needs no C library.
 //!
 //! Shape: `lz4_flex` cannot train a dictionary, indexes it again for each value, and calls `memcpy` for each match in it.
-//! So `trainer`, `encoder` and `decoder` do these jobs, and the tests compare them with that library.
+//! So `trainer`, `encoder` and `dovetail_base::lz4` do these jobs, and the tests compare them with that library.
 //! Format: one LZ4 block, whose matches can reach back into the dictionary.
 
-mod decoder;
 mod encoder;
+#[cfg(test)]
+mod tests;
 mod trainer;
 
 pub use trainer::train;
 
 use super::Training;
+use dovetail_base::lz4::{self, DISTANCE_MAX, LENGTH_CONTINUES, MATCH_BYTES_MIN};
 use dovetail_seam::compression::{Compressor, Samples};
 use dovetail_seam::error::SeamError;
 use encoder::Encoder;
 use std::task::Poll;
-
-/// A match can begin at most this many bytes back.
-const DISTANCE_MAX: usize = u16::MAX as usize;
-/// The shortest match that the format can express.
-const MATCH_BYTES_MIN: usize = 4;
-/// The token of a sequence has four bits for each of two lengths. This value says that more bytes of the length follow.
-const LENGTH_CONTINUES: u8 = 15;
 
 #[derive(Debug)]
 struct Lz4 {
@@ -52,11 +47,10 @@ impl Compressor for Lz4 {
 
     fn decompress(&mut self, compressed: &[u8], into: &mut [u8]) -> Result<(), SeamError> {
         // The encoder's copy of the dictionary serves both directions, so the CPU caches only one.
-        let (window, start) = self
-            .encoder
-            .window_with_room(into.len() + decoder::SPARE_BYTES);
+        let (window, start) = self.encoder.window_with_room(into.len() + lz4::SPARE_BYTES);
         let output = start..start + into.len();
-        decoder::decode(compressed, window, output.clone())
+        lz4::decode(compressed, window, output.clone())
+            .filter(|end| *end == output.end)
             .ok_or_else(|| SeamError::damaged("not an LZ4 block of the expected length"))?;
         into.copy_from_slice(&window[output]);
         Ok(())

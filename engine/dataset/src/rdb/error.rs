@@ -26,6 +26,8 @@ pub enum RdbErrorKind {
     StringEncoding(u8),
     /// A compressed string is damaged.
     Compression,
+    /// The LZ4 frame around a compressed snapshot is damaged in this way.
+    Frame(&'static str),
     /// The compressed strings of a payload expand to more bytes than its command may store.
     ExpandsTooFar,
     /// The data is not a valid value.
@@ -97,6 +99,7 @@ impl fmt::Display for RdbErrorKind {
             Self::Length => out.write_str("a length has an invalid encoding"),
             Self::StringEncoding(form) => write!(out, "a string has the unknown encoding {form}"),
             Self::Compression => out.write_str("a compressed string is damaged"),
+            Self::Frame(why) => write!(out, "the LZ4 frame is damaged: {why}"),
             Self::ExpandsTooFar => out.write_str("the compressed strings expand beyond the limit"),
             Self::InvalidValue(invalid) => out.write_str(invalid_value_text(*invalid)),
             Self::LegacyEncoding(what) => out.write_str(what),

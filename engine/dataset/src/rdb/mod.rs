@@ -6,6 +6,7 @@
 //! Invariant: the reader does not trust its input. It checks every length, count, order and number, and
 //! allocates memory for bytes that have arrived, not for a length that the input announces.
 
+mod compressed;
 pub mod dump;
 mod error;
 mod expire_times;
@@ -22,6 +23,7 @@ mod tests;
 mod values;
 mod write;
 
+pub use compressed::COMPRESSED_MAGIC;
 pub use error::{RdbError, RdbErrorKind, ReadError};
 pub use format::{Format, Omission};
 pub use input::Source;

@@ -4,7 +4,8 @@ mod decoder;
 
 pub(super) use decoder::Decoder;
 
-use super::error::ReadError;
+use super::compressed::Expanding;
+use super::error::{RdbError, ReadError, StepResult};
 use super::input::{Buffered, Source};
 use super::module::ModuleBlock;
 use crate::keyspace::cold::Tier;
@@ -288,7 +289,7 @@ impl<S: Source> Source for CheckedSource<S> {
 /// Reads a snapshot.
 #[derive(Debug)]
 pub struct Reader<S: Source> {
-    input: Buffered<CheckedSource<S>>,
+    input: Buffered<Expanding<CheckedSource<S>>>,
     decoder: Decoder,
 }
 
@@ -297,7 +298,8 @@ impl<S: Source> Reader<S> {
     pub fn new(source: S, options: ReadOptions) -> Self {
         let decoder = Decoder::new(options);
         let error = None;
-        let input = Buffered::new(CheckedSource { source, error }, decoder.new_checksum());
+        let source = Expanding::new(CheckedSource { source, error });
+        let input = Buffered::new(source, decoder.new_checksum());
         Self { input, decoder }
     }
 
@@ -315,10 +317,11 @@ impl<S: Source> Reader<S> {
         self
     }
 
-    /// The number of bytes that have been read.
+    /// The number of bytes that have been read from the source. In a compressed file, it grows by whole blocks.
     #[must_use]
     pub fn offset(&self) -> u64 {
-        self.input.offset()
+        let compressed = self.input.source.compressed_offset();
+        compressed.unwrap_or_else(|| self.input.offset())
     }
 
     /// The RDB version of the file; 0 before the first event.
@@ -336,8 +339,8 @@ impl<S: Source> Reader<S> {
     /// Returns the source, and the buffered bytes that have not been read. After [`Event::End`], these are
     /// the first bytes of the data that follows the snapshot.
     pub fn into_rest(self) -> (S, Vec<u8>) {
-        let rest = self.input.unread().to_vec();
-        (self.input.source.source, rest)
+        let rest = [self.input.unread(), &self.input.source.file.unread].concat();
+        (self.input.source.file.source.source, rest)
     }
 
     /// Reads up to the next event. Do not call it again after [`Event::End`] or an error.
@@ -350,10 +353,34 @@ impl<S: Source> Reader<S> {
         reason = "an event borrows from the reader"
     )]
     pub fn next(&mut self) -> Result<Event<'_>, ReadError<S::Error>> {
-        let step = self.decoder.advance(&mut self.input);
-        if let Some(error) = self.input.source.error.take() {
+        let mut step = self.decoder.advance(&mut self.input);
+        let frame = match &mut step {
+            Ok(EventKind::Other(Event::End(checksum))) => self.finish_frame(checksum),
+            Ok(_) => Ok(()),
+            Err(_) => self.input.source.check(),
+        };
+
+        // The first failure on the way from the source to the decoder is the cause of the others.
+        if let Some(error) = self.input.source.file.source.error.take() {
             return Err(ReadError::Source(error));
         }
+        if let Err(reason) = frame {
+            return Err(ReadError::Rdb(RdbError {
+                offset: self.offset(),
+                key: None,
+                value_type: None,
+                reason,
+            }));
+        }
         Ok(self.decoder.data.event(step.map_err(ReadError::Rdb)?))
+    }
+
+    /// In a compressed file, the checksums of the frame take the place of that of the snapshot.
+    fn finish_frame(&mut self, checksum: &mut ChecksumStatus) -> StepResult<()> {
+        let unused = self.input.unread().len();
+        if self.input.source.finish(unused)? {
+            *checksum = ChecksumStatus::Valid;
+        }
+        Ok(())
     }
 }

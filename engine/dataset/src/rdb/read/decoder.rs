@@ -4,6 +4,7 @@ use super::{
     BATCH_BYTES, BatchBody, BatchKey, ChecksumStatus, Event, EventData, EventKind, ReadOptions,
     Usage, VerifyChecksum,
 };
+use crate::rdb::compressed::{self, COMPRESSED_MAGIC};
 use crate::rdb::error::{RdbError, RdbErrorKind, StepResult};
 use crate::rdb::foreign::unreadable;
 use crate::rdb::input::{Buffered, Input};
@@ -180,6 +181,8 @@ impl Decoder {
             (digits, Dialect::Redis)
         } else if let Some(digits) = magic.strip_prefix(b"VALKEY") {
             (digits, Dialect::Valkey)
+        } else if magic.starts_with(COMPRESSED_MAGIC) {
+            return Err(compressed::unsupported(&magic));
         } else {
             return Err(RdbErrorKind::NotRdb);
         };

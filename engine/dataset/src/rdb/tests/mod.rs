@@ -1,5 +1,6 @@
 //! Helpers for the tests of snapshots: small stores, hand-written files, and contents to compare.
 
+mod compressed;
 mod damage;
 mod examples;
 mod expire_times;

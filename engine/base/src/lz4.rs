@@ -3,9 +3,14 @@
 //! A value of 1 KB consists of a hundred short pieces, most of them from the dictionary. With both in one buffer, each
 //! short piece is one copy of a fixed size. It may write past the piece, where the next one overwrites it.
 
-use super::{LENGTH_CONTINUES, MATCH_BYTES_MIN};
 use std::ops::Range;
 
+/// A match can begin at most this many bytes back.
+pub const DISTANCE_MAX: usize = u16::MAX as usize;
+/// The shortest match that the format can express.
+pub const MATCH_BYTES_MIN: usize = 4;
+/// The token of a sequence has four bits for each of two lengths. This value says that more bytes of the length follow.
+pub const LENGTH_CONTINUES: u8 = 15;
 /// A *short* sequence has all its literal length in the token, and a match of at most this many bytes.
 const SHORT_MATCH_BYTES: usize = 32;
 /// The literals of a short sequence are copied with this size.
@@ -13,11 +18,12 @@ const SHORT_LITERALS_BYTES: usize = 16;
 /// The bytes of a block that are read for a short sequence: its token, literals, distance, and one more byte of length.
 const SHORT_SEQUENCE_BYTES: usize = 1 + SHORT_LITERALS_BYTES + 3;
 /// The bytes that the window must have after the output.
-pub(super) const SPARE_BYTES: usize = SHORT_LITERALS_BYTES + SHORT_MATCH_BYTES;
+pub const SPARE_BYTES: usize = SHORT_LITERALS_BYTES + SHORT_MATCH_BYTES;
 
-/// Decodes `block` into the range `output` of `window`, which has the dictionary before that range. Returns `None` if
-/// the block is damaged, or does not fill the range exactly.
-pub(super) fn decode(mut block: &[u8], window: &mut [u8], output: Range<usize>) -> Option<()> {
+/// Decodes `block` into the range `output` of `window`, which has the dictionary before that range. Returns where
+/// the decoded bytes end, or `None` if the block is damaged or does not fit into the range.
+#[must_use]
+pub fn decode(mut block: &[u8], window: &mut [u8], output: Range<usize>) -> Option<usize> {
     let window = &mut window[..output.end + SPARE_BYTES];
     let mut at = output.start;
     loop {
@@ -31,7 +37,7 @@ pub(super) fn decode(mut block: &[u8], window: &mut [u8], output: Range<usize>) 
 
         // The last sequence has no match.
         let Some((distance, rest)) = block.split_first_chunk() else {
-            return (block.is_empty() && at == output.end).then_some(());
+            return (block.is_empty() && at <= output.end).then_some(at);
         };
         block = rest;
         let distance = usize::from(u16::from_le_bytes(*distance));
@@ -100,72 +106,5 @@ fn copy_long_match(window: &mut [u8], from: usize, mut target: Range<usize>) {
         let len = target.len().min(target.start - from);
         window.copy_within(from..from + len, target.start);
         target.start += len;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::open;
-    use dovetail_base::rng::Rng;
-    use lz4_flex::block::{compress_with_dict, decompress_with_dict};
-
-    const DICTIONARY: &[u8] =
-        br#"{"name":"Ann","email":"ann@example.com","roles":["reader","writer"],"visits":0}"#;
-
-    /// Pieces of the dictionary, runs of one byte, and noise.
-    fn value(rng: &mut Rng) -> Vec<u8> {
-        let mut value = Vec::new();
-        for _ in 0..rng.below(12) {
-            let [kind, start, len, ..] = rng.bits().to_le_bytes().map(usize::from);
-            match kind % 3 {
-                0 => value.extend(DICTIONARY.iter().skip(start % 60).take(len % 70)),
-                1 => value.extend(DICTIONARY[..1 + start % 5].repeat(len)),
-                _ => value.extend((0..len % 40).map(|_| rng.bits().to_le_bytes()[0])),
-            }
-        }
-        value
-    }
-
-    #[test]
-    fn blocks_cross_between_this_codec_and_lz4_flex() {
-        let mut lz4 = open(DICTIONARY).unwrap();
-        let mut rng = Rng::new(1);
-        for _ in 0..500 {
-            let value = value(&mut rng);
-            let mut ours = Vec::new();
-            lz4.compress(&value, &mut ours).unwrap();
-            assert_eq!(
-                decompress_with_dict(&ours, value.len(), DICTIONARY).unwrap(),
-                value
-            );
-
-            for block in [ours, compress_with_dict(&value, DICTIONARY)] {
-                let mut restored = vec![0; value.len()];
-                lz4.decompress(&block, &mut restored).unwrap();
-                assert_eq!(restored, value);
-            }
-        }
-    }
-
-    #[test]
-    fn damaged_blocks_decode_as_in_lz4_flex_or_fail() {
-        let mut lz4 = open(DICTIONARY).unwrap();
-        let mut rng = Rng::new(2);
-        for _ in 0..2000 {
-            let value = value(&mut rng);
-            let mut block = Vec::new();
-            lz4.compress(&value, &mut block).unwrap();
-            let [at, byte, ..] = rng.bits().to_le_bytes();
-            let at = usize::from(at) % block.len();
-            block[at] = byte;
-
-            let mut restored = vec![0; value.len()];
-            if lz4.decompress(&block, &mut restored).is_ok() {
-                assert_eq!(
-                    decompress_with_dict(&block, value.len(), DICTIONARY).unwrap(),
-                    restored
-                );
-            }
-        }
     }
 }
