@@ -305,6 +305,13 @@ impl Config {
                 "replicaof directive not allowed in cluster mode",
             ));
         }
+        if self.startup.cluster_bus_port_protected_mode
+            && self.cluster.cluster_enabled
+            && !self.tls.tls_cluster
+        {
+            let why = "cluster-bus-port-protected-mode needs 'tls-cluster yes'. Turn that on, or set the mode to no";
+            return Some(("cluster-bus-port-protected-mode", why));
+        }
         if !self.security.users.0.is_empty() && !self.security.aclfile.is_empty() {
             let why = "There are users in 'user' lines and in the file that aclfile names. Define all of them in one place: \
                        remove the lines, or aclfile";
@@ -315,6 +322,16 @@ impl Config {
             return Some(("replicaof", why));
         }
         self.tiering_conflict().or_else(|| self.member_conflict())
+    }
+}
+
+/// Translates a value that only another server has. Valkey 9.2 names a codec where Dovetail has a switch.
+fn own_spelling<'v>(row: &Directive, values: &'v [&'v [u8]]) -> &'v [&'v [u8]] {
+    const CODECS: [&[u8]; 3] = [b"lzf", b"lz4", b"zstd"];
+    let is_codec = |value: &[u8]| CODECS.iter().any(|codec| codec.eq_ignore_ascii_case(value));
+    match (row.name, values) {
+        ("rdbcompression", [value]) if is_codec(value) => &[b"yes"],
+        _ => values,
     }
 }
 
@@ -359,7 +376,8 @@ impl Loader<'_> {
         } else {
             Source::FirstLine
         };
-        row.set(self.config, &values, origin).map_err(refuse)?;
+        row.set(self.config, own_spelling(row, &values), origin)
+            .map_err(refuse)?;
 
         self.already_set.push(row.name);
         if self.depth > 0 && row.visibility != Visibility::FileOnly {

@@ -78,7 +78,8 @@ group! {
         rdb_save_module_data: bool = true,
         "rdb-save-module-data", Kind::Bool, Mutable, Live;
 
-        /// Whether to compress strings in snapshots and DUMP payloads.
+        /// Whether to compress strings in snapshots and DUMP payloads. In a configuration file, Valkey's
+        /// `lzf`, `lz4` and `zstd` mean `yes`.
         rdbcompression: bool = true,
         "rdbcompression", Kind::Bool, Mutable, Live;
 

@@ -136,8 +136,13 @@ group! {
         /// differently, or apply only to commands that Dovetail does not have.
         foreign: Declarations = Declarations::default(),
         "off-cpu-tracking" | "hash-min-template-entries" | "hash-max-template-entries" | "maxmemory-scripts"
-            | "priority-subnets" | "priority-preemptive-poll-interval-us" | "backupdirname" | "backup-sealed-ttl", ANY_ARGUMENTS,
+            | "priority-subnets" | "priority-preemptive-poll-interval-us" | "backupdirname" | "backup-sealed-ttl"
+            | "hash-rdb-load-*" | "bitmap-default-roaring" | "repl-compression" | "repl-throttling-*" | "forkless-*", ANY_ARGUMENTS,
         StartOnly, Later("Dovetail does not need these directives"), FileOnly;
+
+        /// As in Redis 8.12, `yes` keeps a cluster node from starting without `tls-cluster yes`.
+        cluster_bus_port_protected_mode: bool = false,
+        "cluster-bus-port-protected-mode", Kind::Bool, StartOnly, Live, Hidden;
 
         /// In Redis 8.10, a file to load at startup. Only an empty value is accepted.
         preload_file: Text = Text::default(),
