@@ -44,10 +44,45 @@ pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<Loaded> {
         Config::default()
     };
     backends.register(&mut config)?;
+    let commands = command_table(backends);
+    load_into(config, sources, commands.catalog(), commands, &mut |_| {})
+}
+
+fn command_table(backends: &Backends) -> CommandTable {
     // If `enable-test-commands` is off, the engine refuses the lines that name these commands.
     let families = [SERVER_FAMILIES, &[TEST]].concat();
-    let commands = CommandTable::new(&families, FAMILIES, backends.modules());
-    load_into(config, sources, commands.catalog(), commands, &mut |_| {})
+    CommandTable::new(&families, FAMILIES, backends.modules())
+}
+
+/// All reasons why a server with `backends` refuses the configuration file at `path`, each in one line.
+/// Like a server, it enters the directory that `dir` names. It returns to the working directory afterwards.
+///
+/// # Errors
+/// When the file or the working directory cannot be read.
+pub fn config_problems(path: &Path, backends: &Backends) -> io::Result<Vec<String>> {
+    let mut config = Config::default();
+    backends.register(&mut config).map_err(io::Error::other)?;
+    let commands = command_table(backends);
+    let mut included = SourceFiles {
+        catalog: commands.catalog(),
+        commands,
+        read: Vec::new(),
+        dropped: None,
+    };
+
+    let start = std::env::current_dir()?;
+    let problems = config.problems(&fs::read(path)?, &mut included);
+    std::env::set_current_dir(start)?;
+
+    let describe = |error: &LoadError| {
+        if let LoadError::Line { number, line, .. } = error
+            && let Some(file) = included.file_with_line(*number, line)
+        {
+            return format!("{}, {}", String::from_utf8_lossy(file), error.summary());
+        }
+        error.summary()
+    };
+    Ok(problems.iter().map(describe).collect())
 }
 
 /// Like [`load`], but starts with other defaults, and checks ACL rules against `catalog` and `rename-command` against

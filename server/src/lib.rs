@@ -72,6 +72,7 @@ mod tls;
 mod watchdog;
 
 pub use backends::{BackendError, Backends, OpenSink, SinkEntry};
+pub use config_file::config_problems;
 pub use dovetail_backends::sys::alloc::Counting as CountingAllocator;
 pub use dovetail_seam::error::ErrorKind;
 pub use dovetail_seam::replication::LinkEntry;

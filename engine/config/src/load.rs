@@ -12,6 +12,8 @@ use std::fmt;
 
 /// The maximum number of levels of included files.
 const MAX_INCLUDE_DEPTH: usize = 16;
+/// A list of problems ends here. Otherwise a file that includes itself several times would give an endless one.
+const PROBLEMS_MAX: usize = 200;
 
 /// The loader's access to the process: files, the working directory, and the command table.
 ///
@@ -146,6 +148,29 @@ impl fmt::Display for LoadError {
 
 impl std::error::Error for LoadError {}
 
+impl LoadError {
+    /// The error in one line, for a list of problems.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        match self {
+            Self::Line {
+                number,
+                line,
+                reason,
+            } => {
+                let text = format!("line {number}, '{}': {reason}", redacted(line, reason));
+                match advice(line, reason) {
+                    Some(advice) => format!("{text}. {advice}"),
+                    None => text,
+                }
+            }
+            Self::Open { .. } => self.to_string().trim_end().to_owned(),
+            Self::Conflict(reason) => (*reason).to_owned(),
+            Self::BusPort(reason) => reason.to_string(),
+        }
+    }
+}
+
 /// The text of `line` for an error message, cut before anything that may be a password.
 fn redacted(line: &[u8], reason: &ConfigError) -> String {
     let line = String::from_utf8_lossy(line);
@@ -240,6 +265,24 @@ impl Config {
     /// At the first invalid line. The lines before it have been applied. A line that needs a missing feature
     /// is an error only if no later line sets the directive back to its default.
     pub fn load(&mut self, text: &[u8], source: &mut dyn ConfigSource) -> Result<(), LoadError> {
+        match self.load_until(1, text, source).into_iter().next() {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
+    }
+
+    /// Like [`Self::load`], but skips invalid lines, and returns all reasons why `text` cannot be loaded.
+    pub fn problems(&mut self, text: &[u8], source: &mut dyn ConfigSource) -> Vec<LoadError> {
+        self.load_until(PROBLEMS_MAX, text, source)
+    }
+
+    /// Applies lines until `errors_max` of them have failed.
+    fn load_until(
+        &mut self,
+        errors_max: usize,
+        text: &[u8],
+        source: &mut dyn ConfigSource,
+    ) -> Vec<LoadError> {
         let mut loader = Loader {
             config: self,
             source,
@@ -247,16 +290,22 @@ impl Config {
             included: Vec::new(),
             missing: Vec::new(),
             depth: 0,
+            errors: Vec::new(),
+            errors_max,
         };
-        loader.apply_text(text)?;
+        loader.apply_text(text);
 
         debug_assert_eq!(loader.depth, 0, "no included file is open");
         let Loader {
             already_set,
             included,
-            missing,
+            mut missing,
+            mut errors,
             ..
         } = loader;
+        if errors.len() >= errors_max {
+            return errors;
+        }
 
         // These defaults depend on other directives.
         if !already_set.contains(&"bind") {
@@ -281,20 +330,17 @@ impl Config {
         }
 
         if let Some((_, why)) = self.conflict() {
-            return Err(LoadError::Conflict(why));
+            errors.push(LoadError::Conflict(why));
         }
         if self.cluster.cluster_enabled {
-            self.bus_port().map_err(LoadError::BusPort)?;
+            errors.extend(self.bus_port().err().map(LoadError::BusPort));
         }
 
         // A line that needs a missing feature is an error only if its value is still in force.
-        let missing = missing.into_iter();
-        let missing = missing.filter(|(row, _)| row.check_feature(self).is_err());
-        let first = missing.min_by_key(|(row, _)| row.name);
-        match first {
-            Some((_, error)) => Err(error),
-            None => Ok(()),
-        }
+        missing.retain(|(row, _)| row.check_feature(self).is_err());
+        missing.sort_by_key(|(row, _)| row.name);
+        errors.extend(missing.into_iter().map(|(_, error)| error));
+        errors
     }
 
     /// A directive that contradicts another one, and why.
@@ -346,12 +392,21 @@ struct Loader<'a> {
     /// error counts only if the directive still needs the feature at the end.
     missing: Vec<(&'static Directive, LoadError)>,
     depth: usize,
+    errors: Vec<LoadError>,
+    errors_max: usize,
 }
 
 impl Loader<'_> {
-    fn apply_text(&mut self, text: &[u8]) -> Result<(), LoadError> {
-        let mut lines = text::lines(text).filter(|(_, line)| !text::is_blank_or_comment(line));
-        lines.try_for_each(|(number, line)| self.apply_line(number, line))
+    fn apply_text(&mut self, text: &[u8]) {
+        for (number, line) in text::lines(text).filter(|(_, line)| !text::is_blank_or_comment(line))
+        {
+            if self.errors.len() >= self.errors_max {
+                return;
+            }
+            if let Err(error) = self.apply_line(number, line) {
+                self.errors.push(error);
+            }
+        }
     }
 
     /// Sets the directive of one line, and carries out those that act at once: `include`, `loadmodule` and `dir`.
@@ -392,7 +447,10 @@ impl Loader<'_> {
             ("include", [_]) if self.depth == MAX_INCLUDE_DEPTH => {
                 Err(ConfigError::Invalid("too many levels of include"))
             }
-            ("include", [path]) => return self.include(path),
+            ("include", [path]) => {
+                self.include(path);
+                Ok(())
+            }
             ("loadmodule", [path, argv @ ..]) => self.apply_module_arguments(path, argv),
             ("dir", [path]) => self
                 .source
@@ -440,7 +498,7 @@ impl Loader<'_> {
         }
     }
 
-    fn include(&mut self, path: &[u8]) -> Result<(), LoadError> {
+    fn include(&mut self, path: &[u8]) {
         let files = if glob::is_pattern(path) {
             self.source.expand(path)
         } else {
@@ -448,10 +506,11 @@ impl Loader<'_> {
         };
         self.depth += 1;
         for path in files {
-            let text = self.source.read(&path);
-            self.apply_text(&text.map_err(|reason| LoadError::Open { path, reason })?)?;
+            match self.source.read(&path) {
+                Ok(text) => self.apply_text(&text),
+                Err(reason) => self.errors.push(LoadError::Open { path, reason }),
+            }
         }
         self.depth -= 1;
-        Ok(())
     }
 }

@@ -2,14 +2,15 @@
 
 use super::report::{Checked, Damage, FileReport, Role, Unreadable, Verdict};
 use super::source::SourceFile;
+use super::text_report::plural;
 use super::{backup, checkpoint, folder, log, snapshot};
 use dovetail_aof::names::BaseFormat;
 use dovetail_aof::{Manifest, Tail};
 use dovetail_command::opaque::module_of_command;
 use dovetail_dataset::rdb::{RdbError, RdbErrorKind};
 use dovetail_resp::split_args;
-use dovetail_server::Backends;
 use dovetail_server::command_line::check::Arguments;
+use dovetail_server::{Backends, config_problems};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -39,6 +40,7 @@ enum Place {
 pub(crate) fn check(path: &Path, args: &Arguments) -> Checked {
     let file = match manifest_at(path) {
         Ok(Some(manifest)) => return check_manifest(path, manifest, args),
+        Ok(None) if has_suffix(path, "conf") => check_config(path),
         Ok(None) => check_file(path.to_owned(), Role::Alone, Place::Last, args),
         Err(why) => FileReport::new(path.to_owned(), Role::Alone, Verdict::Unreadable(why)),
     };
@@ -91,6 +93,21 @@ pub(crate) fn detect_type(head: &[u8], path: &Path) -> Option<FileType> {
         _ if has_suffix(path, "rdb") => Some(FileType::Snapshot),
         _ => (has_suffix(path, "aof") || first_line.is_none()).then_some(FileType::Log),
     }
+}
+
+/// Checks the configuration file of a server, with the files that it includes.
+fn check_config(path: &Path) -> FileReport {
+    let mut report = FileReport::new(path.to_owned(), Role::Alone, Verdict::Whole);
+    report.bytes = path.metadata().map_or(0, |file| file.len());
+    match config_problems(path, &Backends::default()) {
+        Ok(problems) if problems.is_empty() => {}
+        Ok(problems) => {
+            report.verdict = Verdict::Refused(plural(problems.len() as u64, "problem"));
+            report.problems = problems;
+        }
+        Err(error) => report.verdict = Verdict::Unreadable(Unreadable::reading(error)),
+    }
+    report
 }
 
 /// Checks a manifest, and each file that a server would load from it. `path` is as the user gave it.

@@ -91,6 +91,7 @@ fn file(file: &FileReport) -> Value {
         "verdict": file.verdict.as_str(),
         "message": file.verdict.to_string(),
         "damage": damage(&file.verdict),
+        "problems": file.problems,
         "tail": tail(file),
         "unused_bytes": file.unused,
         "whole_file_checksum_right": file.is_checksum_right,

@@ -43,7 +43,7 @@ pub(crate) enum Unreadable {
 impl Unreadable {
     pub(crate) const NO_FILE: Self = Self::because("it is not a regular file");
     pub(crate) const UNKNOWN_TYPE: Self = Self::because(
-        "neither its content nor its name is that of a snapshot, a log or a manifest",
+        "neither its content nor its name is that of a snapshot, a log, a manifest or a configuration (*.conf)",
     );
 
     pub(crate) const fn because(why: &'static str) -> Self {
@@ -223,6 +223,8 @@ pub(crate) struct FileReport {
     /// For a snapshot that could not be read to its end: whether the checksum at the end of the file is right,
     /// which means that the file is unchanged. `None` if there is no checksum to compare.
     pub(crate) is_checksum_right: Option<bool>,
+    /// The lines of a configuration that a server refuses, or the keys and indexes that it cannot use.
+    pub(crate) problems: Vec<String>,
     pub(crate) verdict: Verdict,
 }
 
@@ -238,6 +240,7 @@ impl FileReport {
             log: None,
             unused: 0,
             is_checksum_right: None,
+            problems: Vec::new(),
             verdict,
         }
     }

@@ -78,6 +78,9 @@ fn describe(out: &mut String, file: &FileReport) {
 
 /// Appends the remarks that explain the verdict on `file`.
 fn notes(out: &mut String, file: &FileReport) {
+    for problem in &file.problems {
+        put!(out, "  {problem}");
+    }
     if file.unused > 0 {
         let unused = grouped(file.unused);
         put!(

@@ -32,6 +32,7 @@ File types (detected from the content):
   manifest     the list of a log's files, which are all checked in order
   directory    a directory that contains a manifest, such as appendonlydir
   checkpoint   a log's base file under `persistence-backend checkpoint`
+  *.conf       a server's configuration, detected by its name; all refused lines are listed
 
 Checking:
   A file counts as intact only if a server can load it. The commands in a log are therefore
@@ -79,7 +80,7 @@ Exit status (the highest for any file):
 #[command(name = "dovetail-check", version, max_term_width = 100, after_help = MORE)]
 #[command(long_about = ABOUT, after_long_help = MORE)]
 pub struct Arguments {
-    /// Snapshot, log, manifest, or directory that contains a manifest
+    /// Snapshot, log, manifest, directory that contains a manifest, or configuration file
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// Number of largest keys to show
