@@ -105,6 +105,7 @@ pub(crate) fn restart(site: &Site, peer: Peer, appendonly: &str) -> Result<()> {
     let expected = populate(db1)?;
     let [_, check] = peer.blocks(CHECK)?;
     db1.follow(&check)?;
+    db1.follow(&peer.adapt(quoted(CHECK, "sudo dovetail-check /etc")?))?;
     if appendonly == "yes" {
         db1.follow(&peer.adapt(quoted(CHECK, "sudo dovetail-check")?))?;
     }

@@ -97,6 +97,12 @@ pub fn module_name(modules: &[&Module], name: TypeName) -> Option<&'static str> 
         .or_else(|| Some(FOREIGN.iter().find(has_type)?.name))
 }
 
+/// Whether data of the type `stored` is opaque although its module is among `modules`. Clients expect such data to work.
+#[must_use]
+pub fn has_unreadable_format(modules: &[&Module], stored: StoredType) -> bool {
+    stored.opaque_version.is_some() && module_with_type(modules, stored.name).is_some()
+}
+
 /// Names an opaque type, and says why a server with `modules` cannot read it. The text begins with "the type".
 #[must_use]
 pub fn describe(modules: &[&Module], carried: StoredType) -> String {

@@ -143,7 +143,7 @@ fn damage(verdict: &Verdict) -> Value {
         Verdict::Damaged(other) => json!({ "reason": other.to_string() }),
         Verdict::Unreadable(why) => json!({ "reason": why.to_string() }),
         Verdict::Refused(why) => json!({ "reason": why }),
-        Verdict::Module { .. } => json!({ "reason": verdict.to_string() }),
+        Verdict::Unusable | Verdict::Module { .. } => json!({ "reason": verdict.to_string() }),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::counts::{Count, Tally};
 use super::source::SourceFile;
+use super::unusable::Unusable;
 use dovetail_aof::{AofError, AofItem, Reader, Tail};
 use dovetail_dataset::rdb::Source as _;
 use dovetail_resp::Args;
@@ -60,6 +61,7 @@ pub(crate) struct Log {
     /// The number and size of the batches of commands that have a valid checksum.
     pub(crate) checksums: Count,
     pub(crate) largest: Largest,
+    pub(crate) unusable: Unusable,
     /// Offset up to which the AOF is intact.
     pub(crate) whole_to: u64,
 }
@@ -185,6 +187,11 @@ impl Counter {
                 self.is_in_transaction = false;
             }
             (b"SELECT", 2) => self.select(args.get(1)),
+            (b"RESTORE" | b"RESTORE-ASKING", 4..) => {
+                let (key, payload) = (args.get(1), args.get(3));
+                self.log.unusable.check_payload(self.db, key, payload);
+                self.database.merge(count);
+            }
             _ => self.database.merge(count),
         }
     }

@@ -10,6 +10,7 @@
 //! | `checkpoint`, `salvage` | verify the cold values of a checkpoint; give up the damaged ones, after asking |
 //! | `backup` | verifies the checksums in the manifest of a hot backup, and updates them for a truncation |
 //! | `trial` | loads an AOF as a server does |
+//! | `unusable` | finds keys and indexes in formats that a server cannot read |
 //! | `counts` | counters of bounded size |
 //! | `report` | the results |
 //! | `text_report`, `json_report` | print the results |
@@ -37,6 +38,7 @@ mod snapshot;
 mod source;
 mod text_report;
 mod trial;
+mod unusable;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser as _};
@@ -127,6 +129,7 @@ fn run(args: &Arguments) -> Status {
 fn examine(path: &Path, args: &Arguments) -> Checked {
     let mut checked = check::check(path, args);
     trial::load(&mut checked, args);
+    unusable::judge(&mut checked);
     checked
 }
 

@@ -87,7 +87,7 @@ fn damage(file: &FileReport) -> Error {
     let path = file.path.display();
     let verdict = &file.verdict;
     match verdict {
-        Verdict::Unreadable(_) => anyhow!("{path} is {verdict}"),
+        Verdict::Unusable | Verdict::Unreadable(_) => anyhow!("{path} is {verdict}"),
         _ => anyhow!("{path} has other damage than a torn tail: {verdict}"),
     }
 }

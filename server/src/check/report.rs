@@ -136,6 +136,8 @@ pub(crate) enum Verdict {
     Refused(String),
     /// The file has a newer format, or a type of value that this version does not support.
     Unsupported(RdbError),
+    /// A server loads the file, but cannot use the keys and indexes in [`FileReport::problems`].
+    Unusable,
     /// The AOF contains a command of a module that Dovetail does not have.
     Module {
         command: String,
@@ -150,7 +152,9 @@ impl Verdict {
         match self {
             Self::Whole => Status::Whole,
             Self::Torn { .. } | Self::Damaged(_) | Self::Refused(_) => Status::Damaged,
-            Self::Unsupported(_) | Self::Module { .. } | Self::Unreadable(_) => Status::Unreadable,
+            Self::Unsupported(_) | Self::Module { .. } | Self::Unusable | Self::Unreadable(_) => {
+                Status::Unreadable
+            }
         }
     }
 
@@ -161,6 +165,7 @@ impl Verdict {
             Self::Torn { .. } => "torn",
             Self::Damaged(_) => "damaged",
             Self::Refused(_) | Self::Unsupported(_) | Self::Module { .. } => "refused",
+            Self::Unusable => "unusable",
             Self::Unreadable(_) => "unreadable",
         }
     }
@@ -174,6 +179,9 @@ impl fmt::Display for Verdict {
             Self::Damaged(damage) => write!(out, "damaged: {damage}"),
             Self::Refused(why) => write!(out, "refused by a server: {why}"),
             Self::Unsupported(error) => write!(out, "not readable by this version: {error}"),
+            Self::Unusable => out.write_str(
+                "not fully readable by this version: a server keeps some data that it cannot use",
+            ),
             Self::Module { command, module } => write!(
                 out,
                 "not readable by this version: it has the command {command} of {module}; {LOG_ADVICE}"

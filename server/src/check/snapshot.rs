@@ -3,6 +3,7 @@
 use super::counts::{Biggest, Count};
 use super::modules::{ModuleCounts, ModuleData, known_types};
 use super::source::SourceFile;
+use super::unusable::Unusable;
 use dovetail_aof::names::BaseFormat;
 use dovetail_backends::sys::clock;
 use dovetail_base::crc64::Crc64;
@@ -99,6 +100,7 @@ pub(crate) struct Snapshot {
     /// The number and size of the keys, for each RDB type byte that occurs, in ascending order of that byte.
     pub(crate) kinds: Vec<(u8, Count)>,
     pub(crate) modules: ModuleCounts,
+    pub(crate) unusable: Unusable,
     /// Keys with an empty collection, which a server does not load.
     pub(crate) skipped: u64,
     pub(crate) biggest: Biggest<Key>,
@@ -263,6 +265,7 @@ impl Counter {
             Event::ModuleBlock(block) => {
                 let data = ModuleData::of_block(&block);
                 self.snapshot.modules.add(data, block.file_bytes);
+                self.snapshot.unusable.check_block(&block);
             }
             Event::Select(db) => {
                 self.leave_database();
@@ -294,6 +297,7 @@ impl Counter {
             if let Some(of) = module_type {
                 let data = ModuleData { of, position: None };
                 self.snapshot.modules.add(data, bytes);
+                self.snapshot.unusable.check_key(self.db, key.key, of);
             }
             if self.snapshot.biggest.wants(bytes) {
                 let candidate = Key {

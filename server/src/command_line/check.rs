@@ -39,6 +39,8 @@ Checking:
   replayed, which takes as much memory as a server with the same data. Checking a snapshot takes
   enough memory for its largest value, plus up to 60 bytes per key.
 
+  Keys and search indexes of built-in modules in an unknown format are listed, and fail the check.
+
 Repairing:
   A crash can leave a torn tail: the last file of a log ends in the middle of a record or a
   transaction, or ends with zeros. --fix removes it. It never removes damage from a snapshot, from

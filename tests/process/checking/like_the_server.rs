@@ -1,4 +1,4 @@
-//! `dovetail-check` calls files intact exactly if the server starts with them.
+//! `dovetail-check` calls files intact exactly if the server starts with them, and can read their formats.
 
 use std::fs;
 
@@ -28,8 +28,9 @@ fn verdict(setup: &Setup, dir: TempDir) -> Result<bool> {
         Start::Up(server) => (true, server.log()),
         Start::Refused(refusal) => (false, refusal.log),
     };
+    let is_usable = starts && !log.contains("which this server cannot read");
     ensure!(
-        starts == (answer.code == 0),
+        is_usable == (answer.code == 0),
         "{}\nthe server:\n{}",
         answer.shown(),
         tail(&log)

@@ -3,6 +3,7 @@
 mod converting;
 mod like_the_server;
 mod logs;
+mod newer_servers;
 mod snapshots;
 mod truncating;
 

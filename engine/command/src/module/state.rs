@@ -86,6 +86,12 @@ pub trait ModuleState: Any {
     /// Whether the state reads the blocks with this type and version. All others are opaque to the server.
     fn reads_block(&self, id: ModuleId) -> bool;
 
+    /// If `block` belongs to this module but cannot be read, names what clients would miss, such as `the index "books"`.
+    /// It lets `dovetail-check` judge a block without loading it.
+    fn unreadable_parts(&self, _block: &ModuleBlock) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Makes the blocks that a snapshot gets besides [`Keyspace::module_blocks`]. They are made only for that, so a change
     /// of the state need not copy all of it. The state first removes the blocks of the keyspace that these replace.
     fn blocks(&self) -> Vec<ModuleBlock> {

@@ -22,8 +22,11 @@ use crate::server_state::ServerState;
 use crate::stats::{Counter, Job};
 use dovetail_base::Micros;
 use dovetail_command::module::report::Condition;
+use dovetail_command::opaque::{describe, has_unreadable_format};
+use dovetail_dataset::value::module::StoredType;
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
+use dovetail_seam::value_type::ModuleValue as _;
 use history::{Alert, Counters};
 
 /// The operator is warned about a TLS certificate that expires within this many seconds.
@@ -68,6 +71,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("tiered-failed", tiering::failed),
     ("tiered-read-errors", tiering::read_errors),
     ("tiered-full", tiering::full),
+    ("unreadable-data", unreadable_data),
     ("memory-full", memory_full),
     ("memory-exceeded", memory_exceeded),
     ("cluster-incomplete", cluster_incomplete),
@@ -320,6 +324,24 @@ fn writes_refused(view: &CheckInput<'_, '_>) -> Option<String> {
         _ => return None,
     };
     Some(format!("Writes get errors: {why}"))
+}
+
+/// Holds once the dataset has got values or blocks of a built-in module in a format that the module cannot read.
+fn unreadable_data(view: &CheckInput<'_, '_>) -> Option<String> {
+    let ctx = view.ctx;
+    let blocks = ctx.keyspace.module_blocks();
+    let ids = blocks.iter().map(|block| block.data.id());
+    let unread = ids.filter(|id| !ctx.modules.reads_block(*id));
+    let mut types = unread
+        .map(StoredType::carried)
+        .chain(ctx.keyspace.stored_module_types());
+
+    let modules = ctx.commands.modules();
+    let first = types.find(|stored| has_unreadable_format(modules, *stored))?;
+    Some(format!(
+        "Some keys or indexes are kept but cannot be used. They have {}. Run dovetail-check on a snapshot to list them",
+        describe(modules, first)
+    ))
 }
 
 /// Holds for a minute after an OOM error, and above 95% of `maxmemory` if nothing can be evicted or

@@ -19,6 +19,7 @@ use dovetail_base::crc64::{Crc64, checksum};
 use dovetail_config::RdbVersionCheck;
 use dovetail_memory::{EntryRef, NewBody};
 use dovetail_seam::cold::{ColdResult, Handle};
+use dovetail_seam::value_type::ModuleId;
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::fmt;
@@ -429,6 +430,14 @@ pub fn restore_functions(
         sources.push(source.to_vec());
     }
     Ok(sources)
+}
+
+/// The type and version of the value in `payload`, if that is a module value. The payload is not validated.
+#[must_use]
+pub fn module_id(payload: &[u8]) -> Option<ModuleId> {
+    let value = payload.strip_prefix(&[value_types::MODULE])?;
+    let input: &mut Input<'_> = &mut Buffered::of_known_len(value, value.len());
+    input.length().ok().map(ModuleId)
 }
 
 /// Strips the version and checksum from a payload. Returns the rest, and whether Redis or Valkey wrote it; `None` if

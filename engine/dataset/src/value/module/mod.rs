@@ -122,6 +122,14 @@ impl ModuleTypes {
         }
     }
 
+    /// The type that loads values with `id`. Without one, they are kept as [`Opaque`].
+    #[must_use]
+    pub fn reader_of(&self, id: ModuleId) -> Option<&'static ModuleType> {
+        let (name, version) = (id.name(), id.version());
+        let mut types = self.0.iter().copied();
+        types.find(|candidate| candidate.name == name && candidate.versions.contains(&version))
+    }
+
     /// Makes the value that a snapshot stores as `id` and `items`. A packed value is appended to `out`.
     pub(crate) fn load(
         &self,
@@ -129,16 +137,11 @@ impl ModuleTypes {
         items: Vec<ModuleItem>,
         out: &mut Vec<u8>,
     ) -> Result<BuiltValue, Damaged> {
-        let name = id.name();
-        let version = id.version();
-        let mut types = self.0.iter();
-        let module_type =
-            types.find(|candidate| candidate.name == name && candidate.versions.contains(&version));
-        let value = match module_type {
+        let value = match self.reader_of(id) {
             None => Box::new(Opaque::new(id, items)),
             Some(module_type) => {
                 let mut items = ItemReader::new(items);
-                let value = (module_type.load)(version, &mut items)?;
+                let value = (module_type.load)(id.version(), &mut items)?;
                 if items.left() > 0 {
                     return Err(Damaged("there are items after its end"));
                 }

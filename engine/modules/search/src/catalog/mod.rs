@@ -464,6 +464,10 @@ impl ModuleState for Catalog {
         self.owns(id)
     }
 
+    fn unreadable_parts(&self, block: &ModuleBlock) -> Vec<String> {
+        self.lost_with(block)
+    }
+
     fn blocks(&self) -> Vec<ModuleBlock> {
         self.own_ids().map(|id| self.block(id)).collect()
     }

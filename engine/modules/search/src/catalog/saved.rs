@@ -12,12 +12,16 @@ use dovetail_command::module::CachePart;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{BlockPosition, ModuleBlock};
 use dovetail_dataset::value::module::Opaque;
-use dovetail_seam::value_type::{Damaged, ItemReader, ModuleId, ModuleValue as _, TypeName};
+use dovetail_seam::value_type::{
+    Damaged, ItemReader, ModuleId, ModuleItem, ModuleValue as _, TypeName,
+};
 use std::collections::BTreeSet;
 
 /// The blocks, in the versions that are written.
 const INDEXES: ModuleId = ModuleId::new(TypeName::new("ft_index0"), VERSION);
 const DICTIONARIES: ModuleId = ModuleId::new(TypeName::new("scdtype00"), 1);
+/// The block in which the search module of Valkey saves its indexes. Its format is not read.
+const VALKEY_INDEXES: TypeName = TypeName::new("Vk-Search");
 /// The most terms in one FT.DICTADD of a rewritten AOF.
 const TERMS_IN_COMMAND: usize = 64;
 
@@ -108,13 +112,38 @@ impl Catalog {
         }
     }
 
-    /// Defines the indexes of a block. If any part of it is damaged, it defines none.
-    fn load_indexes(
-        &mut self,
-        keyspace: &Keyspace,
+    /// What is missing after loading `block`, because it cannot be read.
+    pub(super) fn lost_with(&self, block: &ModuleBlock) -> Vec<String> {
+        let id = block.data.id();
+        let items = || ItemReader::new(block.data.items().to_vec());
+        if id.name() == VALKEY_INDEXES {
+            return vec!["all search indexes of Valkey".to_owned()];
+        }
+        if id.name() == DICTIONARIES.name() {
+            let is_read = is_known(id) && read_dictionaries(&mut items()).is_ok();
+            return Vec::from_iter((!is_read).then(|| "all spelling dictionaries".to_owned()));
+        }
+        if !is_ours(block)
+            || (is_known(id) && self.read_indexes(&mut items(), id.version()).is_ok())
+        {
+            return Vec::new();
+        }
+
+        let names = index_names(block.data.items()).into_iter();
+        let mut lost: Vec<_> = names
+            .map(|name| format!("the index \"{}\"", name.escape_ascii()))
+            .collect();
+        if lost.is_empty() || items().number() != Ok(lost.len()) {
+            lost.push("search indexes whose names cannot be read".to_owned());
+        }
+        lost
+    }
+
+    fn read_indexes(
+        &self,
         items: &mut ItemReader,
         version: u16,
-    ) -> Result<(), Damaged> {
+    ) -> Result<Vec<Definition>, Damaged> {
         let mut names = BTreeSet::new();
         let indexes = list(items, |items| {
             let definition = Definition::read_from(items, version, &self.members)?;
@@ -125,8 +154,17 @@ impl Catalog {
             Ok(definition)
         })?;
         check_end(items)?;
+        Ok(indexes)
+    }
 
-        for Definition { schema, aliases } in indexes {
+    /// Defines the indexes of a block. If any part of it is damaged, it defines none.
+    fn load_indexes(
+        &mut self,
+        keyspace: &Keyspace,
+        items: &mut ItemReader,
+        version: u16,
+    ) -> Result<(), Damaged> {
+        for Definition { schema, aliases } in self.read_indexes(items, version)? {
             let name = schema.name.clone();
             for alias in aliases {
                 self.aliases.insert(alias, name.clone());
@@ -140,10 +178,7 @@ impl Catalog {
     }
 
     fn load_dictionaries(&mut self, items: &mut ItemReader) -> Result<(), Damaged> {
-        let term = |items: &mut ItemReader| Ok((string(items)?, items.double()?).0);
-        let dictionaries = list(items, |items| Ok((string(items)?, list(items, term)?)))?;
-        check_end(items)?;
-        for (name, terms) in dictionaries
+        for (name, terms) in read_dictionaries(items)?
             .into_iter()
             .filter(|(_, terms)| !terms.is_empty())
         {
@@ -151,6 +186,36 @@ impl Catalog {
         }
         Ok(())
     }
+}
+
+/// The name of a dictionary, and its terms.
+type SavedDictionary = (Vec<u8>, Vec<Vec<u8>>);
+
+fn read_dictionaries(items: &mut ItemReader) -> Result<Vec<SavedDictionary>, Damaged> {
+    let term = |items: &mut ItemReader| Ok((string(items)?, items.double()?).0);
+    let dictionaries = list(items, |items| Ok((string(items)?, list(items, term)?)))?;
+    check_end(items)?;
+    Ok(dictionaries)
+}
+
+/// Finds the names of the indexes in a block of an unknown layout, for messages. It relies on what all versions have had
+/// so far: a schema begins with its name, its flags, a count and a field, and later has its type of keys and its score.
+fn index_names(items: &[ModuleItem]) -> Vec<&[u8]> {
+    use ModuleItem::{Double, Text, Unsigned};
+
+    let mut names = Vec::new();
+    let mut windows = items.windows(5);
+    while let Some(window) = windows.next() {
+        if let [Text(name), Unsigned(_), Unsigned(1..), Text(_), Unsigned(_)] = window {
+            names.push(name.strip_suffix(b"\0").unwrap_or(name));
+            // Before the score, a field or a prefix can look like the beginning of a schema.
+            windows.find(
+                |next| matches!(&next[0], Text(text) if text == b"HASH\0" || text == b"JSON\0"),
+            );
+            windows.find(|next| matches!(next[0], Double(_)));
+        }
+    }
+    names
 }
 
 /// The caches of the fields of an index. They end early if it is dropped.

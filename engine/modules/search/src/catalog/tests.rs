@@ -267,6 +267,23 @@ fn vector_fields_of_redis_8_have_the_settings_of_their_commands() {
 }
 
 #[test]
+fn the_contents_of_an_unreadable_block_are_named() {
+    let catalog = Server::loading(Vec::new()).catalog;
+    let lost = |name, version, text| catalog.unreadable_parts(&block(name, version, items(text)));
+    assert!(lost("ft_index0", 23, REAL_INDEXES).is_empty());
+    assert!(lost("scdtype00", 1, REAL_DICTIONARIES).is_empty());
+    assert!(lost("othertype", 1, "7").is_empty());
+
+    let all = ["a", "b", "c"].map(|name| format!("the index \"{name}\""));
+    for version in [20, 26, 99] {
+        assert_eq!(lost("ft_index0", version, REAL_INDEXES), all);
+    }
+    for name in ["ft_index0", "scdtype00", "Vk-Search"] {
+        assert_eq!(lost(name, 99, "7").len(), 1, "{name}");
+    }
+}
+
+#[test]
 fn a_damaged_block_is_carried_or_gives_valid_indexes() {
     let whole = items(REAL_INDEXES);
     for at in 0..whole.len() {
