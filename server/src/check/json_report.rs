@@ -93,6 +93,7 @@ fn file(file: &FileReport) -> Value {
         "verdict": file.verdict.as_str(),
         "message": file.verdict.to_string(),
         "damage": damage(&file.verdict),
+        "problems": file.problems,
         "tail": tail(file),
         "unused_bytes": file.unused,
         "whole_file_checksum_right": file.is_checksum_right,
@@ -144,7 +145,7 @@ fn damage(verdict: &Verdict) -> Value {
         Verdict::Damaged(other) => json!({ "reason": other.to_string() }),
         Verdict::Unreadable(why) => json!({ "reason": why.to_string() }),
         Verdict::Refused(why) => json!({ "reason": why }),
-        Verdict::Module { .. } => json!({ "reason": verdict.to_string() }),
+        Verdict::Unusable | Verdict::Module { .. } => json!({ "reason": verdict.to_string() }),
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) enum Unreadable {
 impl Unreadable {
     pub(crate) const NO_FILE: Self = Self::because("it is not a regular file");
     pub(crate) const UNKNOWN_TYPE: Self = Self::because(
-        "neither its content nor its name is that of a snapshot, a log or a manifest",
+        "neither its content nor its name is that of a snapshot, a log, a manifest or a configuration (*.conf)",
     );
 
     pub(crate) const fn because(why: &'static str) -> Self {
@@ -136,6 +136,8 @@ pub(crate) enum Verdict {
     Refused(String),
     /// The file has a newer format, or a type of value that this version does not support.
     Unsupported(RdbError),
+    /// A server loads the file, but cannot use the keys and indexes in [`FileReport::problems`].
+    Unusable,
     /// The AOF contains a command of a module that Dovetail does not have.
     Module {
         command: String,
@@ -150,7 +152,9 @@ impl Verdict {
         match self {
             Self::Whole => Status::Whole,
             Self::Torn { .. } | Self::Damaged(_) | Self::Refused(_) => Status::Damaged,
-            Self::Unsupported(_) | Self::Module { .. } | Self::Unreadable(_) => Status::Unreadable,
+            Self::Unsupported(_) | Self::Module { .. } | Self::Unusable | Self::Unreadable(_) => {
+                Status::Unreadable
+            }
         }
     }
 
@@ -161,6 +165,7 @@ impl Verdict {
             Self::Torn { .. } => "torn",
             Self::Damaged(_) => "damaged",
             Self::Refused(_) | Self::Unsupported(_) | Self::Module { .. } => "refused",
+            Self::Unusable => "unusable",
             Self::Unreadable(_) => "unreadable",
         }
     }
@@ -174,6 +179,9 @@ impl fmt::Display for Verdict {
             Self::Damaged(damage) => write!(out, "damaged: {damage}"),
             Self::Refused(why) => write!(out, "refused by a server: {why}"),
             Self::Unsupported(error) => write!(out, "not readable by this version: {error}"),
+            Self::Unusable => out.write_str(
+                "not fully readable by this version: a server keeps some data that it cannot use",
+            ),
             Self::Module { command, module } => write!(
                 out,
                 "not readable by this version: it has the command {command} of {module}; {LOG_ADVICE}"
@@ -223,6 +231,8 @@ pub(crate) struct FileReport {
     /// For a snapshot that could not be read to its end: whether the checksum at the end of the file is right,
     /// which means that the file is unchanged. `None` if there is no checksum to compare.
     pub(crate) is_checksum_right: Option<bool>,
+    /// The lines of a configuration that a server refuses, or the keys and indexes that it cannot use.
+    pub(crate) problems: Vec<String>,
     pub(crate) verdict: Verdict,
 }
 
@@ -238,6 +248,7 @@ impl FileReport {
             log: None,
             unused: 0,
             is_checksum_right: None,
+            problems: Vec::new(),
             verdict,
         }
     }

@@ -36,11 +36,14 @@ File types (detected from the content):
   manifest     the list of a log's files, which are all checked in order
   directory    a directory that contains a manifest, such as appendonlydir
   checkpoint   a log's base file under `persistence-backend checkpoint`
+  *.conf       a server's configuration, detected by its name; all refused lines are listed
 
 Checking:
   A file counts as intact only if a server can load it. The commands in a log are therefore
   replayed, which takes as much memory as a server with the same data. Checking a snapshot takes
   enough memory for its largest value, plus up to 60 bytes per key.
+
+  Keys and search indexes of built-in modules in an unknown format are listed, and fail the check.
 
 Repairing:
   A crash can leave a torn tail: the last file of a log ends in the middle of a record or a
@@ -91,7 +94,7 @@ Exit status (the highest for any file):
 #[command(name = "dovetail-check", version, max_term_width = 100, after_help = MORE)]
 #[command(long_about = ABOUT, after_long_help = MORE)]
 pub struct Arguments {
-    /// Snapshot, log, manifest, or directory that contains a manifest
+    /// Snapshot, log, manifest, directory that contains a manifest, or configuration file
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// Number of largest keys to show

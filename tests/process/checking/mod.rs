@@ -4,6 +4,7 @@ mod converting;
 mod like_the_server;
 mod logs;
 mod restoring;
+mod newer_servers;
 mod snapshots;
 mod truncating;
 
