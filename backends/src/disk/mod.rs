@@ -13,7 +13,9 @@ pub use worker::DiskWaker;
 
 use crate::persistence::JobSave;
 use crate::sys::{file, process, retry_interrupted, system_error};
-use dovetail_seam::disk::{Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, Open, Sync};
+use dovetail_seam::disk::{
+    Disk, DiskError, DiskJob, DiskResult, DiskSpace, FileId, FinishedSync, Open, Sync,
+};
 use dovetail_seam::persistence::Save;
 use dovetail_seam::poller::SystemError;
 use dovetail_seam::save_file::{BackgroundSave, Packer};
@@ -226,6 +228,10 @@ impl Disk for SystemDisk {
 
     fn stamp(&mut self, path: &Path) -> DiskResult<u64> {
         run_at(path, || file::status_changed(path))
+    }
+
+    fn space(&mut self, path: &Path) -> DiskResult<DiskSpace> {
+        run_at(path, || file::space(path))
     }
 
     fn remove(&mut self, path: &Path) -> DiskResult<()> {

@@ -4,6 +4,7 @@ pub use super::os::file::{bypass_cache, evict_from_cache};
 pub(crate) use super::os::file::{expect_sequential, write_back};
 
 use super::{failed, os, retry_interrupted};
+use dovetail_seam::disk::DiskSpace;
 use dovetail_seam::poller::SystemError;
 use rustix::fs::{Mode, OFlags};
 use std::fs::{self, DirBuilder, File, Metadata, Permissions, TryLockError};
@@ -40,6 +41,15 @@ pub(crate) enum Purpose {
 /// with a zero byte.
 fn converted<T>(op: &'static str, result: std::io::Result<T>) -> Result<T, SystemError> {
     result.map_err(|error| SystemError::new(op, error.raw_os_error().unwrap_or(libc::EINVAL)))
+}
+
+/// The space of the file system that has `path`.
+pub(crate) fn space(path: &Path) -> Result<DiskSpace, SystemError> {
+    let stats = rustix::fs::statvfs(path).map_err(failed("statvfs"))?;
+    Ok(DiskSpace {
+        free_bytes: stats.f_bavail.saturating_mul(stats.f_frsize),
+        total_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
+    })
 }
 
 /// Opens the file at `path` without blocking, even if it is a named pipe.

@@ -58,6 +58,15 @@ pub struct FinishedSync {
     pub result: Result<(), SystemError>,
 }
 
+/// The size of a file system, and how much of it is free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// The bytes that a process without privileges can still write.
+    pub free_bytes: u64,
+    /// The size of the file system.
+    pub total_bytes: u64,
+}
+
 /// Work for a background thread. It gets its own handle to the file system ([`Disk::new_handle`]).
 pub type DiskJob = Box<dyn FnOnce() + Send>;
 
@@ -224,6 +233,13 @@ pub trait Disk: fmt::Debug {
     /// Those of the system.
     fn stamp(&mut self, _path: &Path) -> DiskResult<u64> {
         Ok(0)
+    }
+    /// The space of the file system that has `path`.
+    ///
+    /// # Errors
+    /// Those of the system. The default always fails.
+    fn space(&mut self, path: &Path) -> DiskResult<DiskSpace> {
+        NullDisk::unsupported(path)
     }
     /// Removes a file.
     ///
