@@ -88,6 +88,33 @@ fn a_rewrite_keeps_writes_made_during_it(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+fn a_flush_is_reported_with_its_client_but_its_replay_is_not(setup: &Setup) -> Result<()> {
+    let mut server = logging(setup).start()?;
+    let mut client = server.client()?;
+    for command in [
+        "CLIENT SETNAME deploy",
+        "MSET a 1 b 1 c 1",
+        "SELECT 3",
+        "MSET a 1 b 1",
+        "FLUSHDB",
+    ] {
+        client.expect(command, "+OK\r\n")?;
+    }
+    client.call(&["EVAL", "return redis.call('FLUSHALL')", "0"])?;
+
+    let from = format!(
+        "(request from 'addr={} name=deploy user=default')",
+        client.local_address()?
+    );
+    server.wait_log(&format!("FLUSHDB of database 3 removes 2 keys {from}"))?;
+    server.wait_log(&format!("FLUSHALL removes 3 keys {from}"))?;
+
+    client.expect("DEBUG LOADAOF", "+OK\r\n")?;
+    server.wait_log("DB loaded from append only file")?;
+    ensure!(server.log().matches("keys (request from").count() == 2);
+    Ok(())
+}
+
 /// With `appendonly no`, BGREWRITEAOF creates a log that a server can load.
 fn bgrewriteaof_works_without_a_log(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
@@ -531,6 +558,7 @@ one_poller!(
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_rewrite_keeps_writes_made_during_it,
     bgrewriteaof_works_without_a_log,
+    a_flush_is_reported_with_its_client_but_its_replay_is_not,
     a_log_that_has_grown_is_rewritten_automatically,
     no_appendfsync_on_rewrite_delays_syncs_until_the_rewrite_ends,
     automatic_rewrites_pause_after_three_failures,

@@ -1,11 +1,11 @@
 //! FLUSHALL, FLUSHDB, SWAPDB and DBSIZE.
 
 use super::row;
-use crate::ctx::{ServerCtx, ServerSpec};
+use crate::ctx::{Caller as _, ServerCtx, ServerSpec};
 use crate::memory::{free_all_now, is_worth_waiting_for};
 use crate::persistence::save_empty_snapshot;
 use dovetail_base::DbIndex;
-use dovetail_base::ids::PRIMARY;
+use dovetail_base::ids::{LOADER, PRIMARY};
 use dovetail_command::ctx::BlockedOn;
 use dovetail_command::options::{existing_db, is, is_flush_mode, parse_as};
 use dovetail_command::rows::{ALL_SHARDS, FAST_READ, FAST_WRITE, PER_KEY};
@@ -13,7 +13,7 @@ use dovetail_command::spec::{Categories, Databases, Traits};
 use dovetail_command::{CmdError, Flags, Outcome, Server as _, Wait, module, refuse};
 use dovetail_dataset::keyspace::{Db, Keyspace};
 use dovetail_resp::Args;
-use dovetail_seam::log_event;
+use dovetail_seam::log_event::{self, LogLevel, LogValue};
 
 pub(crate) const SPECS: &[ServerSpec] = &[
     row("dbsize", 1, "1.0.0", FAST_READ, dbsize)
@@ -64,6 +64,7 @@ fn refuse_if_keys_may_return(ctx: &ServerCtx<'_>) -> Outcome {
 fn flushall(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_lazy = is_lazy(ctx, args)?;
     refuse_if_keys_may_return(ctx)?;
+    log_flush(ctx, None);
     module::drop_blocks(ctx);
     ctx.keyspace.flush_all();
     module::dataset_replaced(ctx);
@@ -79,6 +80,7 @@ fn flushall(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 fn flushdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_lazy = is_lazy(ctx, args)?;
     refuse_if_keys_may_return(ctx)?;
+    log_flush(ctx, Some(ctx.db));
     ctx.keyspace.flush(ctx.db);
     if ctx.db == DbIndex(0) {
         module::drop_blocks(ctx);
@@ -89,6 +91,50 @@ fn flushdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         "FLUSHDB leaves no key"
     );
     finish(ctx, is_lazy)
+}
+
+/// Logs who is about to flush `db`, or all databases.
+fn log_flush(ctx: &mut ServerCtx<'_>, db: Option<DbIndex>) {
+    let keys = match db {
+        Some(db) => ctx.keyspace.peek_db(db).len(),
+        None => ctx.keyspace.iter().map(Db::len).sum(),
+    };
+    // Test suites flush empty databases all the time.
+    let event = match keys {
+        0 => log_event::FLUSHED.at(LogLevel::Verbose),
+        _ => log_event::FLUSHED,
+    };
+    if ctx.conn == LOADER || !event.level.is_logged_at(ctx.config.logging.loglevel) {
+        return;
+    }
+
+    let command = match db {
+        Some(DbIndex(db)) => format!("FLUSHDB of database {db}"),
+        None => "FLUSHALL".to_owned(),
+    };
+    let client = describe_caller(ctx);
+    let line = format!("{command} removes {keys} keys (request from '{client}')");
+    let fields = [
+        ("keys", LogValue::Number(keys as u64)),
+        ("client", LogValue::Text(&client)),
+    ];
+    ctx.host.log_with(event, &line, &fields);
+}
+
+fn describe_caller(ctx: &mut ServerCtx<'_>) -> String {
+    if ctx.replays_records() {
+        return "the primary".to_owned();
+    }
+
+    let hides_names = ctx.config.logging.hide_user_data_from_log;
+    let session = ctx.session();
+    let address = session.peer_text();
+    if hides_names {
+        return format!("addr={address}");
+    }
+    let name = session.name().escape_ascii();
+    let user = session.user_name().escape_ascii();
+    format!("addr={address} name={name} user={user}")
 }
 
 /// SWAPDB index1 index2: swaps the contents of two databases.
