@@ -76,6 +76,31 @@ pub(crate) fn start(launch: &Launch) -> Result<(Server, u16)> {
     Ok((launch.start()?, port))
 }
 
+fn the_alerting_rules_use_metrics_and_conditions_that_exist(setup: &Setup) -> Result<()> {
+    let (_server, port) = start(&setup.launch().option("appendonly", "yes"))?;
+    let (_, metrics) = Visitor::connect(port)?.get("/metrics")?;
+    let rules = include_str!("../../docs/prometheus-alerts.yml");
+    let conditions = include_str!("../../docs/operations/messages.md");
+
+    let expressions = rules.lines().filter(|line| line.contains("expr:"));
+    for word in expressions.flat_map(|line| line.split([' ', '(', '{', '"', '|'])) {
+        if word.starts_with("dovetail_") || word.starts_with("redis_") {
+            ensure!(metrics.contains(&format!("# TYPE {word} ")), "{word}");
+        } else if word.contains('-') && word != "-" {
+            ensure!(conditions.contains(&format!("| `{word}` |")), "{word}");
+        }
+    }
+
+    let value = |name: &str| -> Result<u64> {
+        let text = metrics.lines().find_map(|line| line.strip_prefix(name));
+        Ok(text.context(name.to_owned())?.trim().parse()?)
+    };
+    let free = value("dovetail_disk_free_bytes{directive=\"dir\"}")?;
+    ensure!(0 < free && free <= value("dovetail_disk_size_bytes{directive=\"dir\"}")?);
+    ensure!(value("redis_memory_used_rss_bytes")? < value("dovetail_memory_limit_bytes")?);
+    Ok(())
+}
+
 fn documents_are_served_beside_the_clients(setup: &Setup) -> Result<()> {
     let (server, port) = start(&setup.launch())?;
     let mut client = server.client()?;
@@ -373,6 +398,7 @@ fn visitors_stay_connected_when_the_poller_changes(setup: &Setup) -> Result<()> 
 
 each_poller!(
     each_figure_of_a_cluster_has_a_metric,
+    the_alerting_rules_use_metrics_and_conditions_that_exist,
     health_checks_work_while_a_script_is_running,
     visitors_stay_connected_when_the_poller_changes,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]

@@ -1,4 +1,4 @@
-//! Programs from Debian's packages: nutcracker, prometheus-redis-exporter, ccache, and PHP with phpredis and Symfony
+//! Programs from Debian's packages: nutcracker, prometheus-redis-exporter, promtool, ccache, and PHP with phpredis and Symfony
 //! Messenger.
 
 use std::collections::BTreeSet;
@@ -96,6 +96,12 @@ fn metrics(port: u16) -> Result<Option<String>> {
     let mut page = String::new();
     stream.read_to_string(&mut page)?;
     Ok(Some(page))
+}
+
+#[test]
+fn the_alerting_rules_fire_only_for_their_problems() -> Result<()> {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/programs/alerts.yml");
+    run(tool("promtool")?.args(["test", "rules"]).arg(tests), b"").map(drop)
 }
 
 fn prometheus_exporter_reads_metrics(setup: &Setup) -> Result<()> {

@@ -228,6 +228,7 @@ const DEBIAN: &[(&str, &str)] = &[
     ("nutcracker", "nutcracker"),
     ("php", "php-cli"),
     ("prometheus-redis-exporter", "prometheus-redis-exporter"),
+    ("promtool", "prometheus"),
 ];
 
 /// The libraries for PHP: an expression that is true when a library is installed, and its Debian package.

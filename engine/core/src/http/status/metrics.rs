@@ -8,6 +8,7 @@ use super::{readiness, reports};
 use crate::admin::{MetricKind, Sample, SampleValue, View, samples};
 use crate::ctx::ServerCtx;
 use crate::memory::Usage;
+use crate::persistence::folder;
 use crate::replication::{Replica, replica_address};
 use crate::stats::{CommandStats, Histogram};
 use crate::tiering::{STATES, state};
@@ -99,6 +100,7 @@ pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
     slow_events(&view, &mut out);
     replicas(&view, &mut out);
     own(&view, &mut out);
+    disks(view.ctx, &mut out);
     tiering(view.ctx, &mut out);
     for report in reports(view.ctx) {
         module(&report, &mut out);
@@ -427,12 +429,45 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
         out.sample(&[("purpose", purpose)], bytes);
     }
 
+    let help = "The memory that the process may use: the limit of its container, or else the machine's memory.";
+    out.gauge(
+        "dovetail_memory_limit_bytes",
+        help,
+        view.facts.available_memory,
+    );
+
     let percent = ctx.server.stats.hot_keys().hottest_percent();
     let help = "The part of all uses of keys that the hottest key gets. HOTKEYS LIST names it.";
     let ratio = format!("{}.{:02}", percent / 100, percent % 100);
     out.gauge("dovetail_hottest_key_ratio", help, ratio);
 
     certificates(view, out);
+}
+
+/// Writes the free space and the size of the file systems that the server writes to.
+fn disks(ctx: &ServerCtx<'_>, out: &mut MetricText) {
+    let dir = folder(ctx.config);
+    let tiered_dir = ctx
+        .keyspace
+        .tier()
+        .map(|_| dir.join(ctx.config.tiered.dir.to_string()));
+    let disk = ctx.server.persistence.disk();
+    let spaces: Vec<_> = [("dir", Some(dir)), ("tiered-dir", tiered_dir)]
+        .into_iter()
+        .filter_map(|(directive, path)| Some((directive, disk.borrow_mut().space(&path?).ok()?)))
+        .collect();
+
+    let help = "Free space in the file system of the directory that this directive names.";
+    out.metric("dovetail_disk_free_bytes", "gauge", help);
+    for (directive, space) in &spaces {
+        out.sample(&[("directive", directive)], space.free_bytes);
+    }
+
+    let help = "The size of that file system.";
+    out.metric("dovetail_disk_size_bytes", "gauge", help);
+    for (directive, space) in &spaces {
+        out.sample(&[("directive", directive)], space.total_bytes);
+    }
 }
 
 /// Writes the name and the state of the store for cold values, if the server has one.
