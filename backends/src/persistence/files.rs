@@ -211,6 +211,16 @@ impl Files {
         copied.inspect_err(|_| self.discard(to))
     }
 
+    /// Makes `to` a link to `from`, or else a copy, unless it exists. The caller syncs the directory.
+    pub(super) fn keep_as(&self, from: &Path, to: &Path) -> DiskResult<()> {
+        if self.len_of(to)?.is_some() || self.disk().link(from, to).is_ok() {
+            return Ok(());
+        }
+        let temporary = to.with_added_extension("tmp");
+        self.copy(from, &temporary)?;
+        self.rename(&temporary, to)
+    }
+
     /// Opens a file, syncs it, and closes it.
     pub(super) fn sync_file(&self, path: &Path) -> DiskResult<()> {
         self.with(path, Open::Append, |file| self.sync(file, Sync::All))

@@ -4,6 +4,7 @@
 
 use super::files::{self, Files};
 use super::folder::{Folder, KeptIncrement};
+use dovetail_aof::names;
 use dovetail_base::Now;
 use dovetail_seam::persistence::{
     FileRole, Format, PersistResult, Persistence, Save, SaveKind, Settings, StoredFile,
@@ -153,6 +154,31 @@ impl Persistence for Rdb {
 
         let files = Vec::from_iter(snapshot);
         Ok(StoredFiles { files, notes })
+    }
+
+    fn find_ignored(&mut self) -> PersistResult<Vec<StoredFile>> {
+        let mut folder = self.folder();
+        folder.load()?;
+        folder.stored_files()
+    }
+
+    fn keep_ignored(&mut self, suffix: &str) -> PersistResult<()> {
+        let listed = self.find_ignored()?.into_iter().map(|file| file.name);
+        let Settings {
+            dir,
+            aof_folder,
+            log,
+            ..
+        } = &self.settings;
+        let from = dir.join(aof_folder);
+        let to = dir.join(format!("{aof_folder}{suffix}"));
+
+        self.files.disk().make_folder(&to)?;
+        for name in listed.chain([names::manifest(log)]) {
+            self.files.keep_as(&from.join(&name), &to.join(&name))?;
+        }
+        self.files.sync_folder(&to)?;
+        Ok(self.files.sync_folder(dir)?)
     }
 
     fn begin_save(&mut self, _now: Now, purpose: SaveKind) -> PersistResult<Save> {

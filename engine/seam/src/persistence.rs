@@ -77,6 +77,24 @@ pub trait Persistence: fmt::Debug {
     /// When files are damaged or missing, or cannot be read.
     fn find_files(&mut self) -> PersistResult<StoredFiles>;
 
+    /// Finds the copy of the dataset that [`Self::find_files`] passes over, without changing any file: the snapshot beside an
+    /// AOF, or the AOF in [`Settings::aof_folder`] for a backend without a log. The engine refuses to start if that copy is newer.
+    ///
+    /// # Errors
+    /// As [`Self::find_files`].
+    fn find_ignored(&mut self) -> PersistResult<Vec<StoredFile>> {
+        Ok(Vec::new())
+    }
+
+    /// Keeps the copy of [`Self::find_ignored`] durably under a second name, which is its own followed by `suffix`. An earlier
+    /// start may have done so already.
+    ///
+    /// # Errors
+    /// Those of the disk. The default always fails.
+    fn keep_ignored(&mut self, _suffix: &str) -> PersistResult<()> {
+        Err(PersistError::NoPersistence)
+    }
+
     /// Names the file for the present dataset: a snapshot (`SAVE`, `BGSAVE`), or the base file of an AOF (`BGREWRITEAOF`).
     ///
     /// # Errors

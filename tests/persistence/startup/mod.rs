@@ -7,6 +7,7 @@ mod records;
 mod renamed;
 mod scripts;
 mod torn_logs;
+mod two_copies;
 
 use std::fs;
 use std::ops::Range;

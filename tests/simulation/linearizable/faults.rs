@@ -4,8 +4,9 @@ use super::options::Durability;
 use super::run::{Run, Setting, WRITERS};
 use super::shard::Server;
 use dovetail_base::Micros;
-use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{CrashKind, NodeId, ServerProgram};
+use dovetail_tests::sim::{SimDisk, Traffic};
+use std::path::Path;
 
 /// A shard has at most so many servers.
 const SERVERS_MAX: usize = 5;
@@ -190,6 +191,11 @@ impl Run<'_> {
             self.pause(MOMENT);
         }
         self.cluster.kill(node, CrashKind::Power);
+        if name == "appendonly" {
+            // If its configuration file says `appendonly no` by now, the server refuses to start from an older snapshot.
+            let snapshot = Path::new(SimDisk::HOME).join("dump.rdb");
+            self.shards[shard].disk(node).delete_file(&snapshot);
+        }
         self.cluster.start(node);
         // A CONFIG REWRITE from a failover may have saved the change. Later crashes would then lose data, too.
         let repair = [&["CONFIG", "SET", name, on][..], &["CONFIG", "REWRITE"]];

@@ -243,6 +243,7 @@ impl RecoveryRun {
             let this = &mut self.config.persistence;
             this.appendonly = !this.appendonly;
         }
+        let mut was_refused = false;
         loop {
             self.us += 1 + self.rng.below(3_000_000);
             self.pid += 1;
@@ -255,6 +256,13 @@ impl RecoveryRun {
                 Err(why) if self.disk.stats().faults > faults || self.disk.is_dead() => {
                     self.log_event(format!("does not start: {why}"));
                     self.die();
+                    continue;
+                }
+                // The other copy is newer, so a start from that one must succeed.
+                Err(why) if why.contains("would ignore it") && !was_refused => {
+                    self.log_event(format!("does not start: {why}"));
+                    was_refused = true;
+                    self.config.persistence.appendonly ^= true;
                     continue;
                 }
                 // The server must refuse damaged files, so the run ends here.

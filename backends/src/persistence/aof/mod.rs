@@ -81,6 +81,21 @@ impl Persistence for Log {
         Ok(stored)
     }
 
+    fn find_ignored(&mut self) -> PersistResult<Vec<StoredFile>> {
+        let snapshot = rdb::find(&self.files, &self.settings)?;
+        let loaded = self.loaded_files.as_deref().unwrap_or_default();
+        Ok(Vec::from_iter(
+            snapshot.filter(|file| !loaded.contains(file)),
+        ))
+    }
+
+    fn keep_ignored(&mut self, suffix: &str) -> PersistResult<()> {
+        let Settings { dir, snapshot, .. } = &self.settings;
+        let kept = dir.join(format!("{snapshot}{suffix}"));
+        self.files.keep_as(&dir.join(snapshot), &kept)?;
+        Ok(self.files.sync_folder(dir)?)
+    }
+
     fn begin_save(&mut self, now: Now, purpose: SaveKind) -> PersistResult<Save> {
         match (purpose, &mut self.open) {
             (SaveKind::Snapshot, _) => {

@@ -215,6 +215,8 @@ fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
     ctx.propagation.force_select();
 
     if !wants_aof {
+        let (persistence, context) = save_context(ctx);
+        persistence.note_stopped_aof(&context);
         return Ok(());
     }
     if ctx.server.persistence.running_save().is_some() {

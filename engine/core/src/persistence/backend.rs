@@ -10,6 +10,7 @@ use super::store::{Store, name_of};
 use super::text_file::{read_text, replace_text};
 use dovetail_base::Now;
 use dovetail_config::{BackendName, Config};
+use dovetail_dataset::value::restore::Limits;
 use dovetail_seam::disk::{Disk, DiskResult};
 use dovetail_seam::persistence::{
     AofFailure, AofStart, Format, PersistError, PersistResult, PersistenceEntry, Progress, Save,
@@ -214,8 +215,12 @@ impl PersistenceState {
     /// The files to load at the start: those of the backend that the marker names, or else of the configured one.
     ///
     /// # Errors
-    /// When the files are damaged or cannot be read, or this program lacks the backend that has written them.
-    pub(super) fn stored_at_start(&mut self, config: &Config) -> Result<StoredFiles, String> {
+    /// When the files are damaged or cannot be read, this program lacks the backend that has written them, or newer files would be ignored.
+    pub(super) fn stored_at_start(
+        &mut self,
+        limits: Limits,
+        config: &Config,
+    ) -> Result<StoredFiles, String> {
         if let Some(found) = self.found_at_start.take() {
             return found;
         }
@@ -228,6 +233,7 @@ impl PersistenceState {
 
         self.switches_after_load = note.is_some();
         let mut stored = self.stored().map_err(|error| error.to_string())?;
+        self.compare_copies(&stored.files, limits, config)?;
         stored.notes.extend(note);
         Ok(stored)
     }

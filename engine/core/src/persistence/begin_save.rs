@@ -200,6 +200,7 @@ impl PersistenceState {
             persistence::Format::Commands => options.prefer_commands(context.modules),
             persistence::Format::Checkpoint => {}
         }
+        self.mark_file(save, &mut options, context);
         options
     }
 

@@ -228,6 +228,7 @@ pub(crate) fn save_context<'c>(
         host: ctx.host,
         now: ctx.now,
         replication: ctx.server.replication,
+        propagated: Some(ctx.propagation.end_offset()),
     };
     (ctx.server.persistence, context)
 }
@@ -240,6 +241,7 @@ pub(crate) fn save_empty_snapshot(ctx: &mut ServerCtx<'_>) {
     // Save an empty snapshot over the old one, but not while the append-only file is being loaded: the
     // existing snapshot may have later changes.
     if !persistence.is_loading() && !persistence.save_points(context.config).is_empty() {
+        context.propagated = None;
         drop(persistence.save_blocking(&mut context));
     }
 }

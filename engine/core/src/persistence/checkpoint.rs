@@ -107,7 +107,7 @@ impl PersistenceState {
             .map_err(ColdError::unsupported)?;
         self.check_store_of_backup(config)?;
 
-        let stored = self.stored_at_start(config);
+        let stored = self.stored_at_start(limits.clone(), config);
         let first = stored.as_ref().ok().and_then(|stored| stored.files.first());
         let base = first.filter(|file| file.role == FileRole::Base).cloned();
         let problem = stored.as_ref().err().cloned();

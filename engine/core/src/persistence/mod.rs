@@ -19,6 +19,7 @@ mod bgsave;
 mod caches;
 mod checkpoint;
 pub(crate) mod commands;
+mod copies;
 mod erasure;
 mod exit;
 mod forkless;

@@ -46,6 +46,8 @@ pub(crate) struct SaveContext<'w> {
     pub(super) now: Now,
     /// The position of the dataset in the replication stream, and the backlog before it.
     pub(super) replication: &'w Replication,
+    /// The offset at which the propagated changes end. `None` if the running command has a change to add.
+    pub(super) propagated: Option<u64>,
 }
 
 /// The result of a save in the background.
@@ -125,6 +127,7 @@ impl SaveContext<'_> {
             backlog: SavedBacklog::default(),
             marker: self.replication.marker().map(ToString::to_string),
             is_emptied: false,
+            mark: None,
             cold: None,
             key_names: if self.config.logging.hide_user_data_from_log {
                 KeyNames::Hidden
@@ -224,7 +227,8 @@ impl PersistenceState {
         let save = self.store.begin_save(context.now, SaveKind::Snapshot);
         let save = save.map_err(|error| error.to_string())?;
 
-        let options = context.snapshot_options();
+        let mut options = context.snapshot_options();
+        self.mark_file(&save, &mut options, context);
         self.report_format(context, options.format);
         let mut reporter = BlockingReporter(context.host);
         let keyspace = &mut *context.keyspace;
@@ -256,6 +260,7 @@ impl PersistenceState {
         // A new base file either is a checkpoint, or replaces the previous checkpoint.
         if end == ChildEnd::Done && running.purpose() == SaveKind::Base {
             self.replay_cost.on_base_installed();
+            self.note_installed_base(context);
             if running.end_checkpoint_as(CheckpointEnd::Committed) {
                 self.checkpoint = StoredCheckpoint::Committed;
             } else if self.checkpoint != StoredCheckpoint::None {

@@ -8,6 +8,7 @@
 
 use super::backup::PendingBackup;
 use super::checkpoint::StoredCheckpoint;
+use super::copies::Copies;
 use super::erasure::{ErasureStatus, RunningErasure};
 use super::replay_cost::ReplayCost;
 use super::store::Store;
@@ -247,6 +248,7 @@ pub(crate) struct PersistenceState {
     pub(super) is_pinned: bool,
     /// Set while rewrites wait for a replica.
     pub(super) is_aof_held: bool,
+    pub(super) copies: Copies,
     pub(super) replay_cost: ReplayCost,
     pub(super) backup: Option<PendingBackup>,
     /// The files to load, if the store for cold values has needed them before loading begins.
@@ -316,6 +318,7 @@ impl PersistenceState {
             checkpoint: StoredCheckpoint::None,
             is_pinned: false,
             is_aof_held: false,
+            copies: Copies::default(),
             replay_cost: ReplayCost::default(),
             backup: None,
             found_at_start: None,

@@ -5,7 +5,7 @@ use dovetail_base::Now;
 use dovetail_dataset::rdb;
 use dovetail_seam::persistence::{
     AofStart, AppendLog, Backlog, HotBackup, PersistError, PersistResult, Persistence,
-    PersistenceEntry, Progress, Save, SaveKind, Settings, SharedDisk, StoredFiles,
+    PersistenceEntry, Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
 };
 use std::cell::RefCell;
 use std::task::Poll;
@@ -94,6 +94,16 @@ impl Store {
             Some(backend) => backend.find_files(),
             None => Ok(StoredFiles::default()),
         }
+    }
+
+    pub(super) fn find_ignored(&mut self) -> PersistResult<Vec<StoredFile>> {
+        self.backend()
+            .map_or(Ok(Vec::new()), Persistence::find_ignored)
+    }
+
+    pub(super) fn keep_ignored(&mut self, suffix: &str) -> PersistResult<()> {
+        let backend = self.backend().ok_or(PersistError::NoPersistence)?;
+        backend.keep_ignored(suffix)
     }
 
     /// Puts the backend to use, for all changes from `offset` on.

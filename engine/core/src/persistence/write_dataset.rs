@@ -4,6 +4,7 @@
 //! complete even after a power failure. It runs in a forked child, or blocking in the server's process.
 
 use super::caches::Caches;
+use super::copies::{MARK_FIELD, Mark};
 use super::save::{BlockingReporter, SaveContext};
 use crate::replication::{SavedBacklog, SnapshotParts, StreamPosition};
 use dovetail_aof::{ChecksumWriter, write as log};
@@ -58,6 +59,8 @@ pub(super) struct SnapshotOptions {
     pub(super) marker: Option<String>,
     /// The file is a base without keys that replaces an AOF with changes. A start must not take it for a new, blank AOF.
     pub(super) is_emptied: bool,
+    /// How the file relates to the other copy of the dataset in its directory.
+    pub(super) mark: Option<Mark>,
     /// The format of an RDB file. What it cannot store is left out.
     pub(super) format: RdbFormat,
     /// Whether the snapshot includes the function libraries, the keys, or both.
@@ -393,8 +396,10 @@ fn aux_fields(purpose: SaveKind, options: &SnapshotOptions) -> Vec<(&'static str
         ("redis-bits", usize::BITS.to_string()),
         ("ctime", options.unix_secs.to_string()),
         ("used-mem", options.used_memory.to_string()),
-        ("aof-base", is_base.to_string()),
     ];
+    // The search for the mark ends at `aof-base`.
+    fields.extend(options.mark.map(|mark| (MARK_FIELD, mark.to_string())));
+    fields.push(("aof-base", is_base.to_string()));
 
     if let Some(position) = &options.position {
         fields.push(("repl-stream-db", position.db.0.to_string()));
@@ -571,6 +576,9 @@ fn write_head_as_commands(
     if options.timestamps {
         let time = i64::try_from(options.unix_secs).unwrap_or(i64::MAX);
         log::timestamp(&mut out.bytes, time);
+    }
+    if let Some(mark) = options.mark {
+        log::annotation(&mut out.bytes, &format!("{MARK_FIELD} {mark}"));
     }
     if options.is_emptied {
         log::annotation(&mut out.bytes, EMPTIED);

@@ -3,6 +3,7 @@
 use super::opaque::install_blocks;
 use super::{LoadReason, Loaded, Loading, cancel_obsolete_save, seconds};
 use crate::dispatch::update_recording;
+use crate::persistence::save_context;
 use crate::replication::StreamPosition;
 use crate::server_state::ServerState;
 use crate::shutdown::Shutdown;
@@ -58,6 +59,7 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
         fail_loading(&mut server.shutdown, &error.to_string());
         return None;
     }
+    adopt_copies(server);
     if let Some(note) = loading.stream.closing_note()
         && server.persistence.keeps_aof()
     {
@@ -100,6 +102,12 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
             None
         },
     })
+}
+
+fn adopt_copies(server: &mut ServerState) {
+    let mut ctx = server.ctx();
+    let (persistence, mut context) = save_context(&mut ctx);
+    persistence.adopt_copies(&mut context);
 }
 
 /// The replication position at which the loaded AOF ends. It comes from the annotations in the AOF, or from the file that

@@ -207,7 +207,8 @@ pub(crate) struct Loader {
 impl Loader {
     /// Begins to load the stored dataset when the server starts. If nothing is stored, loading ends at once.
     pub(crate) fn begin_loading(&mut self, server: &mut ServerState) -> Option<Loaded> {
-        let stored = server.persistence.stored_at_start(&server.config);
+        let limits = server.keyspace.limits(&server.config.encodings);
+        let stored = server.persistence.stored_at_start(limits, &server.config);
         let stored = match stored {
             Ok(stored) => stored,
             Err(why) => {

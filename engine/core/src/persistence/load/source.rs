@@ -27,6 +27,11 @@ impl FileSource {
         Ok(Self { disk, file, at: 0 })
     }
 
+    /// Makes the next read begin at `offset`.
+    pub(in crate::persistence) const fn seek(&mut self, offset: u64) {
+        self.at = offset;
+    }
+
     /// The format with which the file begins.
     ///
     /// # Errors

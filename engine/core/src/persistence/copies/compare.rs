@@ -1,0 +1,178 @@
+//! Compares a snapshot with an AOF, without loading either. What cannot be read counts as unknown.
+
+use super::mark::{Header, Lead, MARK_FIELD, Mark};
+use crate::persistence::load::source::FileSource;
+use dovetail_aof::names::BaseFormat;
+use dovetail_aof::{AofItem, Reader};
+use dovetail_base::number::parse_u64;
+use dovetail_config::Config;
+use dovetail_dataset::rdb::{self, Event, ReadOptions, Source as _, VerifyChecksum};
+use dovetail_dataset::value::restore::Limits;
+use dovetail_seam::persistence::{FileRole, SharedDisk, StoredFile};
+use std::cmp::Ordering;
+
+/// The annotations at the beginning of a base file of commands have the mark within this many bytes.
+const ANNOTATION_BYTES: usize = 512;
+/// The commands in an AOF that change no data.
+const NO_WRITES: [&[u8]; 4] = [b"select", b"ping", b"multi", b"exec"];
+
+/// Whether a copy of the dataset has writes that the other one lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OwnWrites {
+    No,
+    Yes,
+    Maybe,
+}
+
+/// The result of a comparison, for each copy.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Comparison {
+    pub(super) snapshot: OwnWrites,
+    pub(super) aof: OwnWrites,
+}
+
+impl Comparison {
+    pub(super) const UNKNOWN: Self = Self {
+        snapshot: OwnWrites::Maybe,
+        aof: OwnWrites::Maybe,
+    };
+}
+
+/// Reads the few parts of stored files that a comparison needs.
+pub(super) struct Inspector {
+    disk: SharedDisk,
+    options: ReadOptions,
+}
+
+impl Inspector {
+    pub(super) fn new(disk: SharedDisk, limits: Limits, config: &Config) -> Self {
+        let options = ReadOptions {
+            limits,
+            verify: VerifyChecksum::No,
+            versions: config.persistence.rdb_version_check,
+            batch: 1,
+        };
+        Self { disk, options }
+    }
+
+    /// `None` if a copy is missing, or neither names the other.
+    pub(super) fn compare(
+        &self,
+        snapshot: &[StoredFile],
+        aof: &[StoredFile],
+    ) -> Option<Comparison> {
+        let (snapshot, base) = snapshot.first().zip(aof.first())?;
+        let snapshot_header = self.header(snapshot)?;
+        let base_header = self.header(base)?;
+
+        // The AOF was begun or rewritten after the snapshot.
+        let stamp = snapshot_header.stamp();
+        let is_copied = base_header.stamp() == stamp && base.len == snapshot.len;
+        let base_mark = base_header.mark.filter(|mark| mark.stamp == stamp);
+        if is_copied || base_mark.is_some() {
+            let aof = match (
+                base_mark.map(|mark| mark.lead),
+                self.writes_after(aof, base.len),
+            ) {
+                (Some(Lead::Ahead), _) => OwnWrites::Yes,
+                (Some(_), OwnWrites::No) => OwnWrites::Maybe,
+                (_, appended) => appended,
+            };
+            return Some(Comparison {
+                snapshot: OwnWrites::No,
+                aof,
+            });
+        }
+
+        // The snapshot was written after the base file.
+        let mark = snapshot_header
+            .mark
+            .filter(|mark| mark.stamp == base_header.stamp())?;
+        let (snapshot, aof) = match (total_len(aof).cmp(&mark.aof_bytes), mark.lead) {
+            // A power failure or an operator has cut off the end of the AOF. Neither may prevent a start.
+            (Ordering::Less, _) => (OwnWrites::Maybe, OwnWrites::Maybe),
+            (Ordering::Equal, Lead::Unknown) => (OwnWrites::Maybe, OwnWrites::No),
+            (Ordering::Equal, Lead::Ahead) => (OwnWrites::Yes, OwnWrites::No),
+            (Ordering::Equal, Lead::Level | Lead::Pending) => (OwnWrites::No, OwnWrites::No),
+            (Ordering::Greater, Lead::Level) => {
+                (OwnWrites::No, self.writes_after(aof, mark.aof_bytes))
+            }
+            (Ordering::Greater, Lead::Pending) => (OwnWrites::No, OwnWrites::Maybe),
+            // A server has continued the AOF that was turned off.
+            (Ordering::Greater, Lead::Ahead | Lead::Unknown) => return None,
+        };
+        Some(Comparison { snapshot, aof })
+    }
+
+    /// The header of a snapshot, or of the first file of an AOF.
+    pub(super) fn header(&self, file: &StoredFile) -> Option<Header> {
+        let mut source = FileSource::open(self.disk.clone(), &file.path).ok()?;
+        if file.role != FileRole::Snapshot && source.format().ok()? == BaseFormat::Commands {
+            return header_of_commands(source);
+        }
+
+        let mut reader = rdb::Reader::new(source, self.options.clone()).accepting_checkpoint();
+        let mut header = Header::default();
+        while let Event::Aux { name, value } = reader.next().ok()? {
+            match name {
+                b"ctime" => header.unix_secs = parse_u64(value)?,
+                b"used-mem" => header.used_memory = parse_u64(value)?,
+                // The fields after this one can be large.
+                b"aof-base" => break,
+                _ if name == MARK_FIELD.as_bytes() => header.mark = Mark::parse(value),
+                _ => {}
+            }
+        }
+        Some(header)
+    }
+
+    /// Whether `aof` has a write after its first `skipped` bytes.
+    fn writes_after(&self, aof: &[StoredFile], mut skipped: u64) -> OwnWrites {
+        for file in aof {
+            if skipped < file.len {
+                match self.has_write(file, skipped) {
+                    Some(false) => {}
+                    Some(true) => return OwnWrites::Yes,
+                    None => return OwnWrites::Maybe,
+                }
+            }
+            skipped = skipped.saturating_sub(file.len);
+        }
+        OwnWrites::No
+    }
+
+    fn has_write(&self, file: &StoredFile, offset: u64) -> Option<bool> {
+        let mut source = FileSource::open(self.disk.clone(), &file.path).ok()?;
+        source.seek(offset);
+        let mut reader = Reader::new(offset).with_file_len(file.len);
+        while let read @ 1.. = source.fill(reader.room()).ok()? {
+            reader.mark_filled(read);
+            while let Some(item) = reader.next_item().ok()? {
+                if let AofItem::Command { args, .. } = item
+                    && !NO_WRITES
+                        .iter()
+                        .any(|name| name.eq_ignore_ascii_case(args.get(0)))
+                {
+                    return Some(true);
+                }
+            }
+        }
+        Some(false)
+    }
+}
+
+fn header_of_commands(mut source: FileSource) -> Option<Header> {
+    let mut start = [0; ANNOTATION_BYTES];
+    let len = source.fill(&mut start).ok()?;
+    let lines = start[..len].split(|byte| *byte == b'\n');
+    let mut annotations = lines.map_while(|line| line.strip_prefix(b"#"));
+    let mark = annotations.find_map(|text| text.strip_prefix(MARK_FIELD.as_bytes()));
+    Some(Header {
+        mark: mark.and_then(Mark::parse),
+        ..Header::default()
+    })
+}
+
+pub(super) fn total_len(files: &[StoredFile]) -> u64 {
+    files.iter().map(|file| file.len).sum()
+}

@@ -1,0 +1,273 @@
+//! Protects the copy of the dataset that a start ignores: the snapshot with `appendonly yes`, and otherwise the AOF.
+//!
+//! Shape: each snapshot and base file names the other copy in its header ([`mark`]). A start reads both headers ([`compare`]).
+//!
+//! Invariants (decision 0007):
+//! - A start is refused only if the contents of the files prove that the ignored copy has writes of its own. No times are compared.
+//! - Without proof either way, the ignored copy gets a second name before anything can replace it.
+//! - Marking a file takes no call to the disk.
+
+mod compare;
+mod mark;
+
+pub(super) use mark::{MARK_FIELD, Mark};
+
+use super::save::SaveContext;
+use super::state::{PersistenceState, folder};
+use super::write_dataset::SnapshotOptions;
+use compare::{Comparison, Inspector, OwnWrites, total_len};
+use dovetail_config::Config;
+use dovetail_dataset::value::restore::Limits;
+use dovetail_seam::log_event;
+use dovetail_seam::persistence::{FileRole, Format, Save, SaveKind, StoredFile};
+use mark::{Header, Lead, Stamp};
+use std::path::Path;
+
+/// What the server knows about the copies in its directory.
+#[derive(Debug, Default)]
+pub(super) struct Copies {
+    /// Set from the comparison at the start until the dataset is loaded.
+    found: Option<Found>,
+    /// The last snapshot that has begun. If it has failed, marks name no file, and the next start keeps the older one.
+    snapshot: Option<KnownCopy>,
+    aof: Option<KnownCopy>,
+    /// The base file that is being written.
+    next_base: Option<KnownCopy>,
+}
+
+#[derive(Debug)]
+struct Found {
+    comparison: Comparison,
+    snapshot: Option<Stamp>,
+    /// The suffix for the second name of the ignored copy, if it needs one.
+    kept_suffix: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct KnownCopy {
+    stamp: Stamp,
+    /// The length of an AOF that is turned off.
+    aof_bytes: u64,
+    /// The dataset's change counter, as far as the copy may have the changes. `None` if it was behind at the start.
+    changes: Option<u64>,
+}
+
+impl KnownCopy {
+    /// The mark of a file that is saved when the change counter is `changes`.
+    fn mark(self, changes: u64) -> Mark {
+        let is_unchanged = self.changes == Some(changes);
+        Mark {
+            stamp: self.stamp,
+            aof_bytes: self.aof_bytes,
+            lead: if is_unchanged {
+                Lead::Unknown
+            } else {
+                Lead::Ahead
+            },
+        }
+    }
+}
+
+impl PersistenceState {
+    /// Compares the files that are about to be `loaded` with those that the start ignores. Changes no file.
+    ///
+    /// # Errors
+    /// When the ignored copy has writes that the other one lacks.
+    pub(super) fn compare_copies(
+        &mut self,
+        loaded: &[StoredFile],
+        limits: Limits,
+        config: &Config,
+    ) -> Result<(), String> {
+        // A server must start beside files that it neither needs nor could load.
+        let ignored = self.store.find_ignored().unwrap_or_default();
+        let loads_aof = loaded
+            .first()
+            .is_some_and(|file| file.role != FileRole::Snapshot);
+        let (snapshot, aof) = if loads_aof {
+            (&*ignored, loaded)
+        } else {
+            (loaded, &*ignored)
+        };
+
+        let inspector = Inspector::new(self.disk(), limits, config);
+        let comparison = inspector
+            .compare(snapshot, aof)
+            .unwrap_or(Comparison::UNKNOWN);
+        let stamp_of = |files: &[StoredFile]| Some(inspector.header(files.first()?)?.stamp());
+        // The name depends on the contents, so that repeated starts keep a copy only once.
+        let tag = format!(
+            "{}-{}",
+            stamp_of(&ignored).unwrap_or_default(),
+            total_len(&ignored)
+        );
+
+        let own_writes = if loads_aof {
+            comparison.snapshot
+        } else {
+            comparison.aof
+        };
+        if own_writes == OwnWrites::Yes {
+            return Err(explain_choices(config, &tag));
+        }
+        let is_in_doubt = own_writes == OwnWrites::Maybe && total_len(&ignored) > 0;
+        self.copies.found = Some(Found {
+            comparison,
+            snapshot: stamp_of(snapshot),
+            kept_suffix: is_in_doubt.then(|| format!(".ignored-{tag}")),
+        });
+        Ok(())
+    }
+
+    /// After loading at the start: keeps the ignored copy if it is in doubt, and notes both copies for later marks.
+    pub(super) fn adopt_copies(&mut self, context: &mut SaveContext<'_>) {
+        let Some(found) = self.copies.found.take() else {
+            return;
+        };
+        if let Some(suffix) = &found.kept_suffix {
+            self.keep_ignored(suffix, context);
+        }
+
+        let changes = context.keyspace.change_count();
+        let unless_behind = |other: OwnWrites| (other != OwnWrites::Yes).then_some(changes);
+        self.copies.snapshot = found.snapshot.map(|stamp| KnownCopy {
+            stamp,
+            aof_bytes: 0,
+            changes: unless_behind(found.comparison.aof),
+        });
+        self.copies.aof = self.find_aof(unless_behind(found.comparison.snapshot), context);
+    }
+
+    fn keep_ignored(&mut self, suffix: &str, context: &mut SaveContext<'_>) {
+        let directives = &context.config.persistence;
+        let (name, appendonly) = if self.keeps_aof() {
+            (&directives.dbfilename, "yes")
+        } else {
+            (&directives.appenddirname, "no")
+        };
+        let outcome = match self.store.keep_ignored(suffix) {
+            Ok(()) => format!("It is kept as {name}{suffix}. Remove that if no data are missing"),
+            Err(error) => {
+                format!("Copy it now, because it cannot be kept under another name: {error}")
+            }
+        };
+        let line = format!(
+            "{name} is ignored because appendonly is {appendonly}, and the server cannot tell whether it has \
+             writes that the loaded data lack. {outcome}"
+        );
+        context.log(log_event::LOAD_NOTE, &line);
+    }
+
+    /// Notes where the AOF ends, after it was turned off.
+    pub(super) fn note_stopped_aof(&mut self, context: &SaveContext<'_>) {
+        self.copies.aof = self.find_aof(Some(context.keyspace.change_count()), context);
+    }
+
+    /// Notes that the AOF begins with the base file that was marked last.
+    pub(super) fn note_installed_base(&mut self, context: &SaveContext<'_>) {
+        self.copies.aof = match self.copies.next_base.take() {
+            // Nothing is appended to this base file, so its length is needed.
+            Some(base) if !self.keeps_aof() => self.find_aof(base.changes, context),
+            base => base,
+        };
+    }
+
+    fn find_aof(&mut self, changes: Option<u64>, context: &SaveContext<'_>) -> Option<KnownCopy> {
+        let files = if self.keeps_aof() {
+            self.stored().ok()?.files
+        } else {
+            self.store.find_ignored().ok()?
+        };
+        let limits = context.keyspace.limits(&context.config.encodings);
+        let inspector = Inspector::new(self.disk(), limits, context.config);
+        Some(KnownCopy {
+            stamp: inspector.header(files.first()?)?.stamp(),
+            aof_bytes: total_len(&files),
+            changes,
+        })
+    }
+
+    /// Puts the mark into the `options` of a save that begins now, and notes the new file.
+    pub(super) fn mark_file(
+        &mut self,
+        save: &Save,
+        options: &mut SnapshotOptions,
+        context: &SaveContext<'_>,
+    ) {
+        let changes = context.keyspace.change_count();
+        options.mark = match (save.purpose, self.keeps_aof()) {
+            (SaveKind::Snapshot, true) => self.mark_of_open_aof(context),
+            (SaveKind::Snapshot, false) => self.copies.aof.map(|aof| aof.mark(changes)),
+            (SaveKind::Base, true) => self.copies.snapshot.map(|snapshot| snapshot.mark(changes)),
+            // BGREWRITEAOF with `appendonly no` must not prevent a restart with the same configuration.
+            (SaveKind::Base, false) => None,
+        };
+
+        let mut header = Header {
+            mark: options.mark,
+            ..Header::default()
+        };
+        if save.format != Format::Commands {
+            header.unix_secs = options.unix_secs;
+            header.used_memory = options.used_memory;
+        }
+        let known = Some(KnownCopy {
+            stamp: header.stamp(),
+            aof_bytes: 0,
+            changes: Some(changes),
+        });
+        match save.purpose {
+            SaveKind::Snapshot => self.copies.snapshot = known,
+            SaveKind::Base => self.copies.next_base = known,
+        }
+    }
+
+    fn mark_of_open_aof(&self, context: &SaveContext<'_>) -> Option<Mark> {
+        let progress = self.progress();
+        if progress.needs_base || progress.failure.is_some() {
+            return None;
+        }
+
+        let is_written = context
+            .propagated
+            .is_some_and(|end| progress.released >= end);
+        Some(Mark {
+            stamp: self.copies.aof?.stamp,
+            aof_bytes: progress.size,
+            lead: if is_written {
+                Lead::Level
+            } else {
+                Lead::Pending
+            },
+        })
+    }
+}
+
+/// Why the server does not start, with the command for each choice. `tag` makes the new names unique.
+fn explain_choices(config: &Config, tag: &str) -> String {
+    let snapshot = config.persistence.dbfilename.to_text();
+    let aof = config.persistence.appenddirname.to_text();
+    let move_aside = |name: &str| {
+        let path = shell_word(&folder(config).join(name));
+        format!("mv {path} {path}.old-{tag}")
+    };
+
+    if config.persistence.appendonly {
+        format!(
+            "{snapshot} has writes that the AOF lacks, but appendonly yes would ignore it, and the next save would \
+             replace it. To start with the newer data, run `{}`. To give up those writes, run `{}`",
+            move_aside(&aof),
+            move_aside(&snapshot)
+        )
+    } else {
+        format!(
+            "the AOF has writes that {snapshot} lacks, but appendonly no would ignore it. To start with the newer \
+             data, add `--appendonly yes`. To give up those writes, run `{}`",
+            move_aside(&aof)
+        )
+    }
+}
+
+fn shell_word(path: &Path) -> String {
+    format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"))
+}

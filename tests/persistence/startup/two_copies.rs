@@ -1,0 +1,188 @@
+//! A directory has a snapshot and an AOF, and the start ignores one of them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use dovetail_tests::durable::{
+    await_no_child, copy_with, last_increment, refused, start_in_dir, stop,
+};
+use dovetail_tests::oracle::launch_redis7;
+use dovetail_tests::process::TempDir;
+use dovetail_tests::{Launch, Setup, one_poller};
+
+use super::{listing, loads, logging, refuses};
+
+const OFF: &str = "CONFIG SET appendonly no";
+const ON: &str = "CONFIG SET appendonly yes";
+const OLD: &str = "SET a old";
+const NEW: &str = "SET a new";
+const REWRITE: &str = "BGREWRITEAOF";
+const NO_PREAMBLE: &str = "CONFIG SET aof-use-rdb-preamble no";
+
+/// Starts a server in `dir`, runs the commands one by one, and kills it.
+fn run_in(launch: &Launch, dir: TempDir, commands: &[&str]) -> Result<TempDir> {
+    let mut server = start_in_dir(launch, dir)?;
+    let mut client = server.client()?;
+    for command in commands {
+        ensure!(!client.say(command)?.is_error(), "{command}");
+        await_no_child(&mut client)?;
+    }
+    server.signal("KILL")?;
+    server.wait_exit()?;
+    Ok(server.into_dir())
+}
+
+fn run(launch: &Launch, commands: &[&str]) -> Result<TempDir> {
+    run_in(launch, TempDir::new()?, commands)
+}
+
+/// The copies that starts have kept under another name.
+fn kept(dir: &Path) -> Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        paths.push(entry?.path());
+    }
+    paths.retain(|path| path.to_string_lossy().contains(".ignored-"));
+    Ok(paths)
+}
+
+/// Expects a refusal, and runs the command that its message gives after `choice`.
+fn choose(launch: &Launch, dir: TempDir, choice: &str) -> Result<TempDir> {
+    let before = listing(dir.path())?;
+    let refusal = refused(launch, dir)?;
+    ensure!(listing(refusal.dir.path())? == before, "a file has changed");
+
+    let (_, rest) = refusal.log.rsplit_once(choice).context("the choice")?;
+    let command = rest.split('`').nth(1).context("its command")?;
+    ensure!(Command::new("sh").args(["-c", command]).status()?.success());
+    Ok(refusal.dir)
+}
+
+/// Checks that a server loads `a` from the AOF, and that the snapshot outlives further starts and saves.
+fn ensure_snapshot_is_kept(setup: &Setup, dir: TempDir, a: &str) -> Result<()> {
+    let snapshot = fs::read(dir.path().join("dump.rdb"))?;
+    let (dir, log) = loads(&logging(setup), dir, &[("a", a)])?;
+    ensure!(log.contains("It is kept as dump.rdb.ignored-"), "{log}");
+
+    let dir = run_in(&logging(setup), dir, &["SAVE"])?;
+    let dir = run_in(&logging(setup), dir, &[])?;
+    let kept = kept(dir.path())?;
+    ensure!(
+        kept.len() == 1 && fs::read(&kept[0])? == snapshot,
+        "{kept:?}"
+    );
+    Ok(())
+}
+
+fn a_stale_aof_is_refused_and_both_choices_work(setup: &Setup) -> Result<()> {
+    for (choice, value) in [("the newer data", "new"), ("give up", "old")] {
+        let dir = run(&logging(setup), &[OLD, OFF, NEW, "SAVE"])?;
+        let dir = choose(&logging(setup), dir, choice)?;
+        let (dir, _) = loads(&logging(setup), dir, &[("a", value)])?;
+        ensure!(kept(dir.path())?.is_empty());
+    }
+    Ok(())
+}
+
+fn an_aof_stays_stale_across_restarts_and_copies(setup: &Setup) -> Result<()> {
+    let dir = run(&logging(setup), &[OLD, "SAVE"])?;
+    let dir = run_in(&setup.launch(), dir, &[NEW, "BGSAVE"])?;
+    let dir = run_in(&setup.launch(), dir, &["SAVE"])?;
+    ensure!(kept(dir.path())?.is_empty());
+
+    let copy = copy_with(dir.path(), "unrelated", b"")?;
+    refuses(
+        &logging(setup),
+        copy,
+        &["dump.rdb has writes that the AOF lacks"],
+    )
+    .map(drop)
+}
+
+fn a_stale_snapshot_is_refused(setup: &Setup) -> Result<()> {
+    for commands in [
+        &[OLD, "SAVE", ON, NEW][..],
+        &[OLD, "SAVE", NEW, ON],
+        &[ON, OLD, "SAVE", NEW],
+        &[NO_PREAMBLE, ON, OLD, "SAVE", NEW, REWRITE],
+    ] {
+        let dir = run(&setup.launch(), commands)?;
+        let dir = choose(&setup.launch(), dir, "give up").context(commands.join(", "))?;
+        let server = start_in_dir(&setup.launch(), dir)?;
+        server.client()?.expect("GET a", "$3\r\nold\r\n")?;
+    }
+    Ok(())
+}
+
+fn ordinary_restarts_neither_refuse_nor_keep(setup: &Setup) -> Result<()> {
+    for commands in [
+        &[OLD, "BGSAVE", NEW][..],
+        &[OLD, "SAVE", REWRITE, NEW, REWRITE],
+        &[OLD, REWRITE, NEW, "SAVE"],
+        &[NO_PREAMBLE, OLD, "SAVE", REWRITE, "SAVE", NEW],
+        &[OLD, OFF, NEW, "SAVE", ON],
+    ] {
+        let dir = run(&logging(setup), commands)?;
+        let (dir, log) = loads(&logging(setup), dir, &[("a", "new")])?;
+        ensure!(kept(dir.path())?.is_empty(), "{commands:?}: {log}");
+    }
+    Ok(())
+}
+
+/// These writes reach the AOF after the snapshot that has them.
+fn writes_on_their_way_to_the_aof_do_not_count_as_newer(setup: &Setup) -> Result<()> {
+    let dir = run(&logging(setup).option("save", "3600 1"), &[OLD, "FLUSHALL"])?;
+    run_in(&setup.launch(), dir, &[])?;
+
+    let server = logging(setup).start()?;
+    let mut client = server.client()?;
+    client.send_raw(b"SET a new\r\nSAVE\r\n")?;
+    client.read_many(2)?;
+    run_in(&setup.launch(), stop(server)?, &[]).map(drop)
+}
+
+fn a_snapshot_is_kept_if_the_aof_has_lost_its_end(setup: &Setup) -> Result<()> {
+    let dir = run(&logging(setup), &[OLD])?;
+    let increment = last_increment(dir.path())?;
+    let synced = fs::read(&increment)?;
+    let dir = run_in(&logging(setup), dir, &[NEW, "SAVE"])?;
+    fs::write(increment, synced)?;
+    ensure_snapshot_is_kept(setup, dir, "old")
+}
+
+fn the_snapshot_of_another_server_is_kept(setup: &Setup) -> Result<()> {
+    let other = run(&setup.launch(), &[NEW, "SAVE"])?;
+    let dir = run(&logging(setup), &[OLD])?;
+    fs::rename(other.path().join("dump.rdb"), dir.path().join("dump.rdb"))?;
+    ensure_snapshot_is_kept(setup, dir, "old")
+}
+
+fn the_snapshot_of_redis_is_kept(setup: &Setup) -> Result<()> {
+    let redis = launch_redis7()?.option("appendonly", "yes");
+    ensure_snapshot_is_kept(setup, run(&redis, &[OLD, OFF, NEW, "SAVE"])?, "old")
+}
+
+fn an_ignored_aof_outlives_the_next_one(setup: &Setup) -> Result<()> {
+    let dir = run(&logging(setup), &[OLD])?;
+    let dir = run_in(&setup.launch(), dir, &[ON, NEW])?;
+
+    let folder = kept(dir.path())?.pop().context("the kept AOF")?;
+    let name = folder.file_name().context("its name")?.to_string_lossy();
+    let launch = logging(setup).option("appenddirname", &name);
+    loads(&launch, dir, &[("a", "old")]).map(drop)
+}
+
+one_poller!(
+    a_stale_aof_is_refused_and_both_choices_work,
+    an_aof_stays_stale_across_restarts_and_copies,
+    a_stale_snapshot_is_refused,
+    ordinary_restarts_neither_refuse_nor_keep,
+    writes_on_their_way_to_the_aof_do_not_count_as_newer,
+    a_snapshot_is_kept_if_the_aof_has_lost_its_end,
+    the_snapshot_of_another_server_is_kept,
+    #[ignore = "needs Redis 7.0"]
+    the_snapshot_of_redis_is_kept,
+    an_ignored_aof_outlives_the_next_one,
+);
