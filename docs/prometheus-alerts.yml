@@ -80,6 +80,15 @@ groups:
           summary: "A replica of {{ $labels.instance }} is silent, or does not finish its resync"
           description: INFO conditions names the replica.
 
+      - alert: DovetailHistoryTooOld
+        expr: time() - dovetail_history_newest_timestamp_seconds > 300 and dovetail_history_enabled == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The history of {{ $labels.instance }} lacks the last minutes"
+          description: Recent writes cannot be restored. Check the log and the disk.
+
       # For daily backups. The age is -1 on a server that has never made one.
       - alert: DovetailBackupTooOld
         expr: dovetail_hotbackup_last_age_seconds > 26 * 3600

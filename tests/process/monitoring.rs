@@ -77,7 +77,8 @@ pub(crate) fn start(launch: &Launch) -> Result<(Server, u16)> {
 }
 
 fn the_alerting_rules_use_metrics_and_conditions_that_exist(setup: &Setup) -> Result<()> {
-    let (_server, port) = start(&setup.launch().option("appendonly", "yes"))?;
+    let launch = setup.launch().option("appendonly", "yes");
+    let (_server, port) = start(&launch.option("history-retention", "1h 1gb"))?;
     let (_, metrics) = Visitor::connect(port)?.get("/metrics")?;
     let rules = include_str!("../../docs/prometheus-alerts.yml");
     let conditions = include_str!("../../docs/operations/messages.md");

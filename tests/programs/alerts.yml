@@ -121,6 +121,17 @@ tests:
         exp_samples:
           - { labels: '{alertname="DovetailReplicaNotInSync", severity="warning"}', value: 1 }
 
+  - name: a history that has stopped
+    interval: 1m
+    input_series:
+      - { series: 'dovetail_history_enabled', values: '1x30' }
+      - { series: 'dovetail_history_newest_timestamp_seconds', values: '60x30' }
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="DovetailHistoryTooOld", severity="warning"}', value: 1 }
+
   - name: a missed backup
     interval: 1m
     input_series:
