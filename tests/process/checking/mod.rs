@@ -3,8 +3,8 @@
 mod converting;
 mod like_the_server;
 mod logs;
-mod restoring;
 mod newer_servers;
+mod restoring;
 mod snapshots;
 mod truncating;
 

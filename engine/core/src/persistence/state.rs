@@ -8,6 +8,7 @@
 
 use super::backup::PendingBackup;
 use super::checkpoint::StoredCheckpoint;
+use super::copies::Copies;
 use super::erasure::{ErasureStatus, RunningErasure};
 use super::history::HistoryState;
 use super::replay_cost::ReplayCost;
@@ -250,6 +251,7 @@ pub(crate) struct PersistenceState {
     pub(super) is_pinned: bool,
     /// Set while rewrites wait for a replica.
     pub(super) is_aof_held: bool,
+    pub(super) copies: Copies,
     pub(super) replay_cost: ReplayCost,
     pub(super) backup: Option<PendingBackup>,
     pub(super) history: Option<HistoryState>,
@@ -323,6 +325,7 @@ impl PersistenceState {
             checkpoint: StoredCheckpoint::None,
             is_pinned: false,
             is_aof_held: false,
+            copies: Copies::default(),
             replay_cost: ReplayCost::default(),
             backup: None,
             history: None,
