@@ -136,7 +136,13 @@ impl<'a> Pairs<'a> {
             return (len, end);
         }
 
-        let (mut rank, mut at) = (0, self.0.begin());
+        // A sliding window is trimmed at its front, where there is often nothing to remove.
+        let (first, second) = self.pair(self.0.begin());
+        if !is_before(first) {
+            return (0, self.0.begin());
+        }
+
+        let (mut rank, mut at) = (1, second);
         for stride in [STRIDE, 1] {
             while rank + stride < len {
                 let last = (1..stride).fold(at, |at, _| self.0.next(self.0.next(at)));
