@@ -3,8 +3,11 @@
 use super::{Content, dataset_of, file_of, limits, load, load_bytes, new_store, options, put};
 use crate::rdb::dump::{FooterCheck, dump, restore};
 use crate::rdb::{Compression, Source, VerifyChecksum};
+use crate::value::Value;
+use crate::value::list::StoredNode;
 use crate::value::restore::Limits;
 use crate::value::stream::StreamId;
+use dovetail_memory::Body;
 use dovetail_test_depth::by_depth;
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::prelude::*;
@@ -107,6 +110,32 @@ impl Source for Trickle<'_> {
     fn fill(&mut self, into: &mut [u8]) -> Result<usize, Infallible> {
         let piece = self.piece.min(into.len());
         self.rest.fill(&mut into[..piece])
+    }
+}
+
+#[test]
+fn compressed_nodes_of_a_list_are_copied_only_into_compressed_files() {
+    let limits = tight();
+    let mut store = new_store();
+    let elements = (0..50).map(|byte| vec![byte; 100]).collect();
+    put(&mut store, b"k", &Content::List(elements), &limits);
+
+    let entry = store.find(limits.hash.hasher.hash_one(b"k".as_slice()), b"k");
+    let Body::Object(Value::List(list)) = entry.unwrap().body() else {
+        panic!("the list has several nodes");
+    };
+    let Some(StoredNode::Compressed { bytes, .. }) = list.stored_nodes(1).next() else {
+        panic!("an inner node is compressed");
+    };
+    let lzf = bytes.as_lzf().unwrap();
+
+    for (compression, is_copied) in [(Compression::On, true), (Compression::Off, false)] {
+        let file = file_of(&store, compression);
+        assert_eq!(file.windows(lzf.len()).any(|part| part == lzf), is_copied);
+
+        let mut options = options();
+        options.limits = tight();
+        assert_eq!(load(file.as_slice(), options).unwrap(), dataset_of(&store));
     }
 }
 

@@ -30,7 +30,7 @@ const _: () = assert!(
     "a string that is compressed is longer than what compression must save"
 );
 /// The last byte of a listpack in a file.
-const PACK_END: u8 = 0xff;
+pub(super) const PACK_END: u8 = 0xff;
 
 impl Encoder<'_> {
     pub(super) fn aux(&mut self, name: &[u8], value: &[u8]) {
@@ -348,7 +348,7 @@ impl Encoder<'_> {
 }
 
 /// The four-byte total length that begins a listpack in a snapshot, for a listpack of `len` bytes in memory.
-fn file_length(len: usize) -> [u8; 4] {
+pub(super) fn file_length(len: usize) -> [u8; 4] {
     let len = u32::try_from(len + FILE_EXTRA_BYTES);
     len.expect("a listpack has less than 4 GiB").to_le_bytes()
 }
@@ -393,7 +393,7 @@ fn push_integer(out: &mut Vec<u8>, number: i64) -> bool {
 }
 
 /// Writes the header of a compressed string. `packed`: compressed length; `len`: original length.
-fn push_compressed(out: &mut Vec<u8>, packed: usize, len: usize) {
+pub(super) fn push_compressed(out: &mut Vec<u8>, packed: usize, len: usize) {
     out.push(0xc3);
     push_length(out, packed as u64);
     push_length(out, len as u64);

@@ -1,7 +1,7 @@
 //! Writes long values in parts, so that the server can handle clients between them. The bytes are the same as when a
 //! value is written at once.
 
-use super::encoder::PLAIN_BYTES_MAX;
+use super::encoder::{PACK_END, PLAIN_BYTES_MAX, file_length, push_compressed};
 use super::{Encoder, LongTexts, WriteOptions, Writer, module};
 use crate::rdb::Format;
 use crate::rdb::read::Usage;
@@ -13,6 +13,7 @@ use crate::value::write_position::PartStart;
 use crate::value::{TAG_MODULE, Value};
 use dovetail_base::crc64::Crc64;
 use dovetail_base::lzf::Compressor;
+use dovetail_memory::listpack::FILE_EXTRA_BYTES;
 use dovetail_memory::{Body, EntryRef};
 use dovetail_seam::save_file::{LongText, Pieces};
 use dovetail_seam::value_type::{LONG_STRING_BYTES, Position};
@@ -167,7 +168,7 @@ impl Encoder<'_> {
                     if self.written() >= until {
                         break;
                     }
-                    self.with_hot_node(node, Self::node);
+                    self.node(node);
                     next += 1;
                 }
                 list.nodes()
@@ -244,6 +245,36 @@ impl Encoder<'_> {
     }
 
     fn node(&mut self, node: StoredNode<'_>) {
+        if let StoredNode::Compressed { bytes, is_plain } = node
+            && let Some(lzf) = bytes.as_lzf()
+            && !is_plain
+            && !matches!(self.long_texts, LongTexts::Plain)
+        {
+            self.length(NODE_LISTPACK);
+            self.lzf_listpack(lzf, bytes.plain_len());
+        } else {
+            self.with_hot_node(node, Self::hot_node);
+        }
+    }
+
+    /// Writes a compressed listpack of `plain_len` bytes without decompressing it.
+    ///
+    /// LZF data refers to earlier bytes by distance, not by position. So it stays valid when literal bytes
+    /// are added before and after it: here the total length and the end mark of the listpack.
+    fn lzf_listpack(&mut self, lzf: &[u8], plain_len: usize) {
+        // A run of literals begins with its length minus 1.
+        let mut front = [3, 0, 0, 0, 0];
+        front[1..].copy_from_slice(&file_length(plain_len));
+        let back = [0, PACK_END];
+
+        let packed_len = front.len() + lzf.len() + back.len();
+        push_compressed(&mut self.buffer, packed_len, plain_len + FILE_EXTRA_BYTES);
+        self.raw(&front);
+        self.raw(lzf);
+        self.raw(&back);
+    }
+
+    fn hot_node(&mut self, node: StoredNode<'_>) {
         let is_plain = matches!(node, StoredNode::Plain(_));
         self.length(if is_plain { NODE_PLAIN } else { NODE_LISTPACK });
         match node {

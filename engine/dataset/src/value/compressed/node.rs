@@ -2,7 +2,8 @@
 //!
 //! Shape: a node has enough similar elements to compress well without a dictionary. So it needs only the backend that has
 //! compressed it, and stays readable wherever its value goes, however the configuration changes.
-//! Invariant: compressed nodes never leave memory. Snapshots and the cold store get the uncompressed bytes.
+//! Invariant: no file depends on a backend. Snapshots and the cold store get the uncompressed bytes, except that a snapshot
+//! can take LZF, which is part of its format.
 //! Not here: which nodes are compressed (`list::large`, `stream::compression`).
 
 use super::saves_enough;
@@ -89,6 +90,11 @@ pub struct CompressedNode {
 impl CompressedNode {
     pub(crate) const fn codec(&self) -> NodeCodec {
         self.codec
+    }
+
+    /// The compressed bytes, if they are in the format that snapshots use.
+    pub(crate) fn as_lzf(&self) -> Option<&[u8]> {
+        (self.codec == NodeCodec::lzf()).then_some(&self.bytes)
     }
 
     /// Shows the heap block to active defrag.
