@@ -174,6 +174,20 @@ fn an_ignored_aof_outlives_the_next_one(setup: &Setup) -> Result<()> {
     loads(&launch, dir, &[("a", "old")]).map(drop)
 }
 
+fn a_copy_that_cannot_be_kept_prevents_the_start(setup: &Setup) -> Result<()> {
+    let dir = run(&logging(setup), &[OLD])?;
+    let dir = run_in(&setup.launch(), dir, &[])?;
+    let folder = kept(dir.path())?.pop().context("the kept AOF")?;
+    fs::remove_dir_all(&folder)?;
+    fs::write(&folder, "in the way")?;
+
+    let refusal = refused(&setup.launch(), dir)?;
+    ensure!(refusal.log.contains("cannot be kept"), "{}", refusal.log);
+    let launch = setup.launch().option("appenddirname", "unused");
+    let dir = run_in(&launch, refusal.dir, &[])?;
+    loads(&logging(setup), dir, &[("a", "old")]).map(drop)
+}
+
 one_poller!(
     a_stale_aof_is_refused_and_both_choices_work,
     an_aof_stays_stale_across_restarts_and_copies,
@@ -185,4 +199,5 @@ one_poller!(
     #[ignore = "needs Redis 7.0"]
     the_snapshot_of_redis_is_kept,
     an_ignored_aof_outlives_the_next_one,
+    a_copy_that_cannot_be_kept_prevents_the_start,
 );

@@ -3,8 +3,8 @@
 //! Shape: each snapshot and base file names the other copy in its header ([`mark`]). A start reads both headers ([`compare`]).
 //!
 //! Invariants (decision 0007):
-//! - A start is refused only if the contents of the files prove that the ignored copy has writes of its own. No times are compared.
-//! - Without proof either way, the ignored copy gets a second name before anything can replace it.
+//! - A comparison refuses a start only if the contents of the files prove that the ignored copy has writes of its own. No times are compared.
+//! - Without proof either way, the ignored copy gets a second name before anything can replace it, or the start fails.
 //! - Marking a file takes no call to the disk.
 
 mod compare;
@@ -119,14 +119,11 @@ impl PersistenceState {
         Ok(())
     }
 
-    /// After loading at the start: keeps the ignored copy if it is in doubt, and notes both copies for later marks.
-    pub(super) fn adopt_copies(&mut self, context: &mut SaveContext<'_>) {
+    /// After loading at the start: notes both copies for later marks.
+    pub(super) fn adopt_copies(&mut self, context: &SaveContext<'_>) {
         let Some(found) = self.copies.found.take() else {
             return;
         };
-        if let Some(suffix) = &found.kept_suffix {
-            self.keep_ignored(suffix, context);
-        }
 
         let changes = context.keyspace.change_count();
         let unless_behind = |other: OwnWrites| (other != OwnWrites::Yes).then_some(changes);
@@ -138,24 +135,37 @@ impl PersistenceState {
         self.copies.aof = self.find_aof(unless_behind(found.comparison.snapshot), context);
     }
 
-    fn keep_ignored(&mut self, suffix: &str, context: &mut SaveContext<'_>) {
+    /// After loading at the start, and before any file changes: gives the ignored copy a second name if it is in doubt.
+    ///
+    /// # Errors
+    /// When that fails, so that a later save could replace the only copy of some writes.
+    pub(super) fn keep_ignored(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
+        let found = self.copies.found.as_mut();
+        let Some(suffix) = found.and_then(|found| found.kept_suffix.take()) else {
+            return Ok(());
+        };
+
         let directives = &context.config.persistence;
-        let (name, appendonly) = if self.keeps_aof() {
-            (&directives.dbfilename, "yes")
+        let (name, directive, appendonly) = if self.keeps_aof() {
+            (&directives.dbfilename, "dbfilename", "yes")
         } else {
-            (&directives.appenddirname, "no")
+            (&directives.appenddirname, "appenddirname", "no")
         };
-        let outcome = match self.store.keep_ignored(suffix) {
-            Ok(()) => format!("It is kept as {name}{suffix}. Remove that if no data are missing"),
-            Err(error) => {
-                format!("Copy it now, because it cannot be kept under another name: {error}")
-            }
-        };
-        let line = format!(
+        let doubt = format!(
             "{name} is ignored because appendonly is {appendonly}, and the server cannot tell whether it has \
-             writes that the loaded data lack. {outcome}"
+             writes that the loaded data lack"
         );
+
+        if let Err(error) = self.store.keep_ignored(&suffix) {
+            return Err(format!(
+                "{doubt}. It cannot be kept under another name: {error}. Remove the cause, move {name} away, or set \
+                 {directive} to an unused name"
+            ));
+        }
+        let line =
+            format!("{doubt}. It is kept as {name}{suffix}. Remove that if no data are missing");
         context.log(log_event::LOAD_NOTE, &line);
+        Ok(())
     }
 
     /// Notes where the AOF ends, after it was turned off.

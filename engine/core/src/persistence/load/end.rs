@@ -48,6 +48,11 @@ pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> 
 
 /// After loading at startup, prepares the AOF so that new changes are appended after the loaded data.
 fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded> {
+    if let Err(why) = keep_ignored_copy(server) {
+        fail_loading(&mut server.shutdown, &why);
+        return None;
+    }
+
     let position_in_aof = position_in_aof(server, &loading);
     let begun = server.persistence.begin(
         server.now,
@@ -104,10 +109,16 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     })
 }
 
-fn adopt_copies(server: &mut ServerState) {
+fn keep_ignored_copy(server: &mut ServerState) -> Result<(), String> {
     let mut ctx = server.ctx();
     let (persistence, mut context) = save_context(&mut ctx);
-    persistence.adopt_copies(&mut context);
+    persistence.keep_ignored(&mut context)
+}
+
+fn adopt_copies(server: &mut ServerState) {
+    let mut ctx = server.ctx();
+    let (persistence, context) = save_context(&mut ctx);
+    persistence.adopt_copies(&context);
 }
 
 /// The replication position at which the loaded AOF ends. It comes from the annotations in the AOF, or from the file that
