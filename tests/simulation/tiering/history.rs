@@ -265,6 +265,23 @@ fn another_log_or_a_purge_begins_a_new_timeline() {
 }
 
 #[test]
+fn an_erasure_without_tiering_is_incomplete_until_the_purge() {
+    for retention in ["1h 1gb", "off"] {
+        let mut diary = Diary::new(1);
+        diary.write(2);
+        diary.set_retention(retention);
+        diary.ask("BGREWRITEAOF");
+        diary.idle(2);
+        let info = diary.ask("INFO persistence").text();
+        assert!(info.contains("erasure_status:incomplete"), "{info}");
+
+        purge(&diary.disk);
+        let info = diary.ask("INFO persistence").text();
+        assert!(info.contains("erasure_status:ok"), "{info}");
+    }
+}
+
+#[test]
 fn old_history_expires_quietly() {
     let mut diary = Diary::new(1);
     diary.set_retention("20s 1gb");

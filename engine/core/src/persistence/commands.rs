@@ -2,7 +2,7 @@
 
 use super::backup::hotbackup;
 use super::bgsave::{cancel_running_save, save_context, start_rewrite, start_save};
-use super::erasure::start_erasure;
+use super::erasure::{schedule_erasure, start_erasure};
 use super::state::RunningSave;
 use crate::admin::row;
 use crate::ctx::{ServerCtx, ServerSpec};
@@ -62,7 +62,7 @@ fn bgrewriteaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if running == Some(SaveKind::Base) || ctx.server.persistence.is_erasing() {
         return refuse("ERR Background append only file rewriting already in progress");
     }
-    let erases = !is_fast && ctx.server.persistence.schedule_erasure(ctx.keyspace);
+    let erases = !is_fast && schedule_erasure(ctx);
 
     // A save must not begin in the middle of a transaction.
     let must_wait = ctx.server.persistence.postpones_rewrites(ctx.keyspace);

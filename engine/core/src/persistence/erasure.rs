@@ -1,6 +1,7 @@
 //! `BGREWRITEAOF` with tiering: erases deleted values from the cold store and the dictionaries, and then rewrites the AOF.
 //!
 //! Shape: an erasure pauses for each save. Checkpoints thus go on, and release the files that it has emptied so far.
+//! Without tiering, the rewrite is the whole erasure, and only its status is kept here.
 //! Not here: the steps themselves (`dovetail_dataset::keyspace::cold::Erasure`).
 //!
 //! Invariants:
@@ -9,13 +10,14 @@
 //! - The status is `ok` only if a rewrite has begun after the preparation, and the emptied files are gone.
 
 use super::bgsave::start_rewrite;
+use super::save::SaveContext;
+use super::save_context;
 use super::state::PersistenceState;
 use crate::ctx::ServerCtx;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::Micros;
-use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::{Erased, Erasure};
 use dovetail_seam::disk::Open;
 use dovetail_seam::error::SeamError;
@@ -75,18 +77,6 @@ pub(super) struct RunningErasure {
 }
 
 impl PersistenceState {
-    /// Schedules an erasure with its rewrite. Returns false if there is no cold store, so that a rewrite alone erases everything.
-    pub(super) fn schedule_erasure(&mut self, keyspace: &Keyspace) -> bool {
-        self.last_erasure = ErasureStatus::None;
-        self.erasure = Erasure::begin(keyspace).map(|steps| RunningErasure {
-            steps,
-            stage: Stage::Scheduled,
-            status: ErasureStatus::Ok,
-            next_step: AT_ONCE,
-        });
-        self.erasure.is_some()
-    }
-
     /// Whether an erasure has begun and not ended. For clients, that is a running AOF rewrite.
     pub(super) fn is_erasing(&self) -> bool {
         let erasure = self.erasure.as_ref();
@@ -94,11 +84,23 @@ impl PersistenceState {
     }
 
     /// Notes that an AOF rewrite has succeeded.
-    pub(super) fn note_rewrite_for_erasure(&mut self) {
+    pub(super) fn note_rewrite_for_erasure(&mut self, context: &mut SaveContext<'_>) {
         if let Some(erasure) = &mut self.erasure
             && erasure.stage == Stage::Rewriting
         {
             erasure.stage = Stage::Rewritten;
+        }
+        if let Some(status) = self.erasure_after_rewrite.take() {
+            self.last_erasure = status;
+            self.note_unerased_history(context);
+        }
+    }
+
+    fn note_unerased_history(&mut self, context: &mut SaveContext<'_>) {
+        self.unerased_history = self.last_history_base(context.config);
+        if self.unerased_history.is_some() {
+            let line = "The history keeps deleted values until they have expired, or until you remove history-dir";
+            context.log(log_event::SAVE_ENDED, line);
         }
     }
 
@@ -123,6 +125,33 @@ impl PersistenceState {
             self.last_erasure = ErasureStatus::Incomplete;
         }
     }
+}
+
+/// Schedules an erasure with its rewrite. Returns false if there is no cold store, so that the caller only has to rewrite.
+pub(super) fn schedule_erasure(ctx: &mut ServerCtx<'_>) -> bool {
+    let status_after_rewrite = if has_backlog_on_disk(ctx) {
+        ErasureStatus::Incomplete
+    } else {
+        ErasureStatus::Ok
+    };
+    let erasure = Erasure::begin(ctx.keyspace).map(|steps| RunningErasure {
+        steps,
+        stage: Stage::Scheduled,
+        status: ErasureStatus::Ok,
+        next_step: AT_ONCE,
+    });
+
+    let persistence = &mut *ctx.server.persistence;
+    persistence.last_erasure = ErasureStatus::None;
+    persistence.erasure_after_rewrite = erasure.is_none().then_some(status_after_rewrite);
+    persistence.erasure = erasure;
+    persistence.erasure.is_some()
+}
+
+fn has_backlog_on_disk(ctx: &ServerCtx<'_>) -> bool {
+    ctx.server.persistence.keeps_aof()
+        && ctx.server.replication.has_stream()
+        && ctx.config.replication.repl_backlog_disk_size > 0
 }
 
 /// Takes the first steps of the scheduled erasure. No save may be running.
@@ -215,19 +244,11 @@ fn advance(ctx: &mut ServerCtx<'_>, goes_on: &mut dyn FnMut() -> bool) -> Result
 
 /// Reports the `status` of an erasure that has ended, unless the backlog on disk or the history still has the deleted values.
 fn end(ctx: &mut ServerCtx<'_>, status: ErasureStatus) {
-    let persistence = &mut *ctx.server.persistence;
-    persistence.unerased_history = persistence.last_history_base(ctx.config);
-    if persistence.unerased_history.is_some() {
-        let line = "The history still has deleted values. The erasure is complete when they have expired, or when you have \
-                    removed history-dir";
-        ctx.host.log(log_event::TIERED_NOTE, line);
-    }
+    let (persistence, mut context) = save_context(ctx);
+    persistence.note_unerased_history(&mut context);
 
-    let keeps_old_files = ctx.server.persistence.keeps_aof()
-        && ctx.server.replication.has_stream()
-        && ctx.config.replication.repl_backlog_disk_size > 0;
-
-    ctx.server.persistence.last_erasure = if status == ErasureStatus::Ok && keeps_old_files {
+    ctx.server.persistence.last_erasure = if status == ErasureStatus::Ok && has_backlog_on_disk(ctx)
+    {
         let line = "The backlog on disk may still have deleted values. To erase them too, set repl-backlog-disk-size 0 \
                     before BGREWRITEAOF";
         ctx.host.log(log_event::TIERED_NOTE, line);

@@ -128,7 +128,8 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
         record.failure.is_none() && persistence.last_erasure != ErasureStatus::Failed,
         out,
     );
-    if view.ctx.keyspace.tier().is_some() {
+    let has_history = persistence.history.is_some() || persistence.unerased_history.is_some();
+    if has_history || view.ctx.keyspace.tier().is_some() {
         out.put(
             "aof_last_erasure_status",
             persistence.erasure_status().keyword(),

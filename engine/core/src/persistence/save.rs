@@ -392,7 +392,7 @@ impl PersistenceState {
         let line = format!("{activity} terminated with success");
         context.log(log_event::SAVE_ENDED, &line);
         if purpose == SaveKind::Base {
-            self.note_rewrite_for_erasure();
+            self.note_rewrite_for_erasure(context);
             self.is_aof_mixed = false;
             let line = "Background AOF rewrite finished successfully";
             context.log(log_event::SAVE_ENDED, line);

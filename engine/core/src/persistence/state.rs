@@ -213,6 +213,8 @@ pub(crate) struct PersistenceState {
     /// The erasure that `BGREWRITEAOF` has asked for, and the result of the last one.
     pub(super) erasure: Option<RunningErasure>,
     pub(super) last_erasure: ErasureStatus,
+    /// Without tiering: the result that the requested erasure has when the next rewrite has succeeded.
+    pub(super) erasure_after_rewrite: Option<ErasureStatus>,
     /// The history has values from before the last erasure for as long as this file exists.
     pub(super) unerased_history: Option<PathBuf>,
     /// The backend is switched at the end of this iteration.
@@ -306,6 +308,7 @@ impl PersistenceState {
             written_back: 0,
             erasure: None,
             last_erasure: ErasureStatus::None,
+            erasure_after_rewrite: None,
             unerased_history: None,
             switch_scheduled: false,
             snapshots: SaveHistory::default(),
