@@ -73,11 +73,12 @@ fn ensure_snapshot_is_kept(setup: &Setup, dir: TempDir, a: &str) -> Result<()> {
         kept.len() == 1 && fs::read(&kept[0])? == snapshot,
         "{kept:?}"
     );
+    ensure!(log.contains("move appendonlydir away"), "{log}");
     Ok(())
 }
 
 fn a_stale_aof_is_refused_and_both_choices_work(setup: &Setup) -> Result<()> {
-    for (choice, value) in [("the newer data", "new"), ("give up", "old")] {
+    for (choice, value) in [("To load it", "new"), ("give up", "old")] {
         let dir = run(&logging(setup), &[OLD, OFF, NEW, "SAVE"])?;
         let dir = choose(&logging(setup), dir, choice)?;
         let (dir, _) = loads(&logging(setup), dir, &[("a", value)])?;

@@ -162,8 +162,16 @@ impl PersistenceState {
                  {directive} to an unused name"
             ));
         }
-        let line =
-            format!("{doubt}. It is kept as {name}{suffix}. Remove that if no data are missing");
+
+        let how_to_load = if self.keeps_aof() {
+            format!("move {} away", directives.appenddirname)
+        } else {
+            "set appendonly yes".to_owned()
+        };
+        let line = format!(
+            "{doubt}. It is kept as {name}{suffix}. Remove that if no data are missing. To load it instead, stop the \
+             server, put it in the place of {name}, and {how_to_load}"
+        );
         context.log(log_event::LOAD_NOTE, &line);
         Ok(())
     }
@@ -265,7 +273,7 @@ fn explain_choices(config: &Config, tag: &str) -> String {
     if config.persistence.appendonly {
         format!(
             "{snapshot} has writes that the AOF lacks, but appendonly yes would ignore it, and the next save would \
-             replace it. To start with the newer data, run `{}`. To give up those writes, run `{}`",
+             replace it. To load it and set the AOF aside, run `{}`. To give up those writes, run `{}`",
             move_aside(&aof),
             move_aside(&snapshot)
         )
