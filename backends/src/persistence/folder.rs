@@ -203,9 +203,7 @@ impl Folder {
 
     /// Returns the AOF files in loading order, the base file first. Fails if one is missing or too short.
     pub(super) fn stored_files(&self) -> PersistResult<Vec<StoredFile>> {
-        let base = self.manifest.base.iter().map(|file| (file, FileRole::Base));
-        let incrs = self.manifest.incrs.iter();
-        let all = base.chain(incrs.map(|file| (file, FileRole::Increment)));
+        let all = self.entries_to_load();
         all.map(|(file, role)| {
             let path = self.at(&file.name);
             let Some(len) = self.files.len_of(&path)? else {
@@ -223,6 +221,30 @@ impl Folder {
             })
         })
         .collect()
+    }
+
+    /// Like [`Self::stored_files`], but returns what is left of an AOF with missing or truncated files.
+    pub(super) fn remaining_files(&self) -> PersistResult<Vec<StoredFile>> {
+        let mut remaining = Vec::new();
+        for (file, role) in self.entries_to_load() {
+            let path = self.at(&file.name);
+            if let Some(len) = self.files.len_of(&path)? {
+                let name = file.name.clone();
+                remaining.push(StoredFile {
+                    path,
+                    name,
+                    role,
+                    len,
+                });
+            }
+        }
+        Ok(remaining)
+    }
+
+    fn entries_to_load(&self) -> impl Iterator<Item = (&ManifestEntry, FileRole)> {
+        let base = self.manifest.base.iter().map(|file| (file, FileRole::Base));
+        let incrs = self.manifest.incrs.iter();
+        base.chain(incrs.map(|file| (file, FileRole::Increment)))
     }
 
     /// Moves a single-file AOF of Redis 6 or older into this directory and lists it as the base. Returns

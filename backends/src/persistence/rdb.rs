@@ -159,7 +159,7 @@ impl Persistence for Rdb {
     fn find_ignored(&mut self) -> PersistResult<Vec<StoredFile>> {
         let mut folder = self.folder();
         folder.load()?;
-        folder.stored_files()
+        folder.remaining_files()
     }
 
     fn keep_ignored(&mut self, suffix: &str) -> PersistResult<()> {

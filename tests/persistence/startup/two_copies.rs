@@ -175,6 +175,19 @@ fn an_ignored_aof_outlives_the_next_one(setup: &Setup) -> Result<()> {
     loads(&launch, dir, &[("a", "old")]).map(drop)
 }
 
+fn the_rest_of_an_incomplete_aof_is_kept(setup: &Setup) -> Result<()> {
+    let dir = run(&logging(setup), &[OLD, REWRITE])?;
+    let increment = last_increment(dir.path())?;
+    fs::remove_file(&increment)?;
+    let dir = run_in(&setup.launch(), dir, &[ON, NEW])?;
+
+    let folder = kept(dir.path())?.pop().context("the kept AOF")?;
+    fs::write(folder.join(increment.file_name().context("its name")?), "")?;
+    let name = folder.file_name().context("its name")?.to_string_lossy();
+    let launch = logging(setup).option("appenddirname", &name);
+    loads(&launch, dir, &[("a", "old")]).map(drop)
+}
+
 fn a_copy_that_cannot_be_kept_prevents_the_start(setup: &Setup) -> Result<()> {
     let dir = run(&logging(setup), &[OLD])?;
     let dir = run_in(&setup.launch(), dir, &[])?;
@@ -200,5 +213,6 @@ one_poller!(
     #[ignore = "needs Redis 7.0"]
     the_snapshot_of_redis_is_kept,
     an_ignored_aof_outlives_the_next_one,
+    the_rest_of_an_incomplete_aof_is_kept,
     a_copy_that_cannot_be_kept_prevents_the_start,
 );
