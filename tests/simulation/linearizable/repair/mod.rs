@@ -5,9 +5,11 @@ mod random_tails;
 
 use super::script::say;
 use dovetail_base::Micros;
+use dovetail_simulator::parts::NetworkQuality;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 use members::{Kind, Members};
+use std::cell::Cell;
 
 const MILLISECOND: Micros = Micros::from_millis(1);
 
@@ -130,6 +132,61 @@ fn keys_that_make_each_other_diverge_are_restated_together() {
     });
     assert_eq!(members.repairs(), 1);
     members.await_equality();
+}
+
+/// The size of a list that does not fit into one slice of restatements.
+const QUEUE_BYTES: u64 = 1_500_000;
+
+/// Repairs the large list `a` while the primary keeps running `work`, which gets the numbers from 1 on. Returns how often
+/// the list was restated, and the number of full resyncs.
+fn repair_busy_queue(work: fn(u64) -> String) -> (u64, u64) {
+    let cluster = &mut Cluster::new(0);
+    let members = &mut Members::start(cluster, Kind::Plain, &[]);
+    members.cluster.set_quality(NetworkQuality {
+        late: 0,
+        whole: 256,
+        pipe_bytes: 4 << 20,
+        ..NetworkQuality::default()
+    });
+    let primary = members.await_equality();
+    let jobs = QUEUE_BYTES / 100;
+    let fill = format!("for i = 1, {jobs} do redis.call('RPUSH', 'a', ('x'):rep(100)) end");
+    members.cluster.ask(primary, &["EVAL", &fill, "0"]);
+
+    let [old, new] = depose(members, "SET c 1", "LMOVE a b LEFT LEFT", "SET c 2");
+    let offset = |members: &mut Members<'_>| -> u64 {
+        let offset = members.info(new, "replication", "master_repl_offset");
+        offset.parse().expect("a number")
+    };
+    let (start, full_resyncs) = (offset(members), members.full_resyncs());
+    stall_repair(members, [old, new]);
+    members.cluster.set_traffic(old, new, Traffic::Flows);
+
+    let job = Cell::new(1);
+    members.until("it has rejoined", MILLISECOND, &|members| {
+        members.say(new, &work(job.replace(job.get() + 1)));
+        !members.has_diverged(old)
+    });
+    members.await_equality();
+    let copies = (offset(members) - start) / QUEUE_BYTES;
+    (copies, members.full_resyncs() - full_resyncs)
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_busy_queue_is_restated_once() {
+    let work = |_| "LMOVE a b LEFT LEFT, LMOVE b a LEFT RIGHT".to_owned();
+    assert_eq!(repair_busy_queue(work), (1, 0));
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_repair_gives_up_on_a_queue_that_keeps_diverging() {
+    // Each job comes back from a list that is newer than the last request of the repair.
+    let work = |job: u64| format!("LMOVE a b{job} LEFT LEFT, LMOVE b{} a LEFT RIGHT", job - 1);
+    let (copies, full_resyncs) = repair_busy_queue(work);
+    assert!(copies <= 3, "the list was restated {copies} times");
+    assert_eq!(full_resyncs, 1);
 }
 
 #[test]

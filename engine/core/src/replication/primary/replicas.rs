@@ -1,5 +1,6 @@
 //! The replicas of this server and the progress of their synchronization.
 
+use crate::replication::quorum::repair::Grouping;
 use crate::replication::quorum::{Ballot, Progress};
 use crate::replication::seeding::{SEED_CAPA, SEED_PART_CAPA};
 use crate::replication::stream::backlog::Backlog;
@@ -192,7 +193,7 @@ pub(crate) struct Replica {
     /// The vote of the replica. `None` if it does not take part in a linearizable shard.
     pub(in crate::replication) ballot: Option<Ballot>,
     /// The names of the keys that the replica repairs, and still needs the values of.
-    pub(in crate::replication) keys_to_restate: VecDeque<Box<[u8]>>,
+    pub(in crate::replication) keys_to_restate: VecDeque<(Box<[u8]>, Grouping)>,
     /// When the replica last sent something.
     pub(in crate::replication) last_heard: Micros,
     /// How it advances in a linearizable shard.

@@ -3,7 +3,7 @@
 //! Shape: a name stands for the keys with that name in all databases. So it does not matter which database a command has
 //! used, and MOVE and COPY need no special care.
 
-use super::restate::write_request;
+use super::restate::{Grouping, write_request};
 use crate::ctx::ServerCtx;
 use crate::dispatch::shown;
 use crate::replication::has_arg;
@@ -43,6 +43,8 @@ const PLAIN_MODULES: [&str; 3] = ["ReJSON", "bf", "vectorset"];
 
 /// A repair may handle half of the keys, or this many if that is more. Beyond that, a full resync costs less.
 const CREDIT_MIN: usize = 20_000;
+/// Entangled keys can be restated more than once. They may take half the size of the dataset, or this many bytes if that is more.
+const ENTANGLED_BYTES_MIN: u64 = 4 << 20;
 /// A request counts as this many keys, so that a repair ends even if a few keys diverge again and again.
 const REQUEST_COST: usize = 200;
 /// A request ends after this many names, or once it has this many bytes of names.
@@ -123,8 +125,8 @@ fn may_have_links(ctx: &ServerCtx<'_>) -> bool {
 struct NameState {
     has_diverged: bool,
     is_requested: bool,
-    /// A skipped command has used it together with another key. Such keys make each other diverge again unless they are
-    /// restated at once, so each request has all of them.
+    /// An undone or skipped command has used it together with another key. Such keys make each other diverge again unless
+    /// they are restated at once, so each request has all of them.
     is_entangled: bool,
 }
 
@@ -139,17 +141,20 @@ pub(super) struct DivergedKeys {
     is_database_known: bool,
     /// How many more keys the repair may handle.
     credit: usize,
+    /// How many more bytes of entangled keys it may receive before it stops asking for them.
+    byte_credit: u64,
 }
 
 impl DivergedKeys {
-    /// An empty set, for a dataset with `dataset_keys` keys.
-    pub(super) fn new(dataset_keys: usize) -> Self {
+    /// An empty set, for a dataset with `dataset_keys` keys in about `dataset_bytes` bytes.
+    pub(super) fn new(dataset_keys: usize, dataset_bytes: u64) -> Self {
         Self {
             names: BTreeMap::new(),
             diverged: 0,
             requested: 0,
             is_database_known: true,
             credit: CREDIT_MIN.max(dataset_keys / 2),
+            byte_credit: ENTANGLED_BYTES_MIN.max(dataset_bytes / 2),
         }
     }
 
@@ -176,7 +181,10 @@ impl DivergedKeys {
                 }
                 Ok(())
             }
-            Effect::Overwrites(keys) | Effect::Uses(keys) => keys
+            Effect::Uses(keys) => keys
+                .iter()
+                .try_for_each(|key| self.add(args.get(key.index), keys.len() > 1)),
+            Effect::Overwrites(keys) => keys
                 .iter()
                 .try_for_each(|key| self.add(args.get(key.index), false)),
         }
@@ -228,8 +236,8 @@ impl DivergedKeys {
         Ok(())
     }
 
-    /// Notes that the stream restates `name` here. Returns whether it has diverged, and so needs that value.
-    pub(super) fn restate(&mut self, name: &[u8]) -> bool {
+    /// Notes that the stream restates `name` here, in `bytes` bytes. Returns whether it has diverged, and so needs that value.
+    pub(super) fn restate(&mut self, name: &[u8], bytes: usize) -> bool {
         let Some(state) = self.names.get_mut(name) else {
             return false;
         };
@@ -238,7 +246,9 @@ impl DivergedKeys {
         self.requested -= usize::from(std::mem::take(&mut state.is_requested));
         self.is_database_known |= had_diverged;
 
-        if !state.is_entangled {
+        if state.is_entangled {
+            self.byte_credit = self.byte_credit.saturating_sub(bytes as u64);
+        } else {
             self.names.remove(name);
         }
         had_diverged
@@ -264,6 +274,10 @@ impl DivergedKeys {
 
         // The entangled names come last, when the others no longer keep them from being restated at once.
         let has_others = self.names.values().any(|state| !state.is_entangled);
+        if !has_others && self.byte_credit == 0 {
+            return Err("sending the diverged keys again would cost more".to_owned());
+        }
+
         let (mut names, mut bytes, mut cost) = (Vec::new(), 0, REQUEST_COST);
         for (name, state) in self.names.iter_mut() {
             if has_others && state.is_entangled {
@@ -278,7 +292,12 @@ impl DivergedKeys {
             }
         }
 
-        write_request(&mut request, &names);
+        let grouping = if has_others {
+            Grouping::Separate
+        } else {
+            Grouping::Together
+        };
+        write_request(&mut request, &names, grouping);
         self.requested = names.len();
 
         // If they do not fit into one request, the next one must not have the same names again.

@@ -10,7 +10,7 @@
 mod keys;
 mod restate;
 
-pub(in crate::replication) use restate::{on_restate_request, restate_keys};
+pub(in crate::replication) use restate::{Grouping, on_restate_request, restate_keys};
 
 use super::{Stage, follower};
 use crate::ctx::ServerCtx;
@@ -208,7 +208,10 @@ fn read_tail(server: &mut ServerState, fork: u64) -> Result<Repair, String> {
 
     let mut keys = match &replication.repair {
         Some(running) => running.keys.clone(),
-        None => DivergedKeys::new(server.keyspace.iter().map(Db::len).sum()),
+        None => DivergedKeys::new(
+            server.keyspace.iter().map(Db::len).sum(),
+            server.used_memory(),
+        ),
     };
     keys.forget_requests();
 
@@ -329,7 +332,8 @@ pub(in crate::replication) fn take_restatement(
         return Some(Vec::new());
     };
 
-    let restated = Restatement::parse(text).filter(|restated| repair.keys.restate(&restated.name));
+    let restated =
+        Restatement::parse(text).filter(|restated| repair.keys.restate(&restated.name, text.len()));
     match restated.map(|restated| restated.commands(ctx.keyspace)) {
         Some(Ok(commands)) if repair.failure.is_none() => return Some(commands),
         Some(Err(why)) => repair.failure = Some(why),

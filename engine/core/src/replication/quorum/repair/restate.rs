@@ -2,7 +2,8 @@
 //!
 //! Shape: the replica asks with `REPLCONF RESTATE name [RESTATE name ...]`. Each answer is a `PING`, whose argument has the
 //! name and the commands that restore its keys. Its place in the stream says which changes the values include. All other
-//! servers ignore it, so a repair never changes their data.
+//! servers ignore it, so a repair never changes their data. `WITH` in place of a later `RESTATE` asks that no change
+//! comes between that name and the one before it.
 
 use super::keys::REQUEST_NAMES_MAX;
 use crate::ctx::ServerCtx;
@@ -28,10 +29,45 @@ const PREFIX: &[u8] = b"restated:";
 const VALUE_BYTES_MAX: u64 = 32 << 20;
 /// About this many bytes are restated in one iteration.
 const SLICE_BYTES: u64 = 1 << 20;
+/// Names that belong together extend a slice up to this size.
+const GROUP_BYTES_MAX: u64 = VALUE_BYTES_MAX;
 /// All clients wait for the read of a cold value, so it counts as this many more bytes.
 const COLD_READ_BYTES: u64 = 16 << 10;
 /// A replica gets answers only while it lacks less of the stream than this.
 const LAG_BYTES_MAX: u64 = 4 << 20;
+
+/// Whether changes may come between the restatement of a name and that of the name before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::replication) enum Grouping {
+    Separate,
+    Together,
+}
+
+impl Grouping {
+    /// The word before the name in a request.
+    const fn word(self) -> &'static [u8] {
+        match self {
+            Self::Separate => b"RESTATE",
+            Self::Together => b"WITH",
+        }
+    }
+
+    fn of(word: &[u8]) -> Self {
+        if word.eq_ignore_ascii_case(Self::Together.word()) {
+            Self::Together
+        } else {
+            Self::Separate
+        }
+    }
+
+    /// The size from which a slice leaves the name to the next one.
+    const fn slice_bytes(self) -> u64 {
+        match self {
+            Self::Separate => SLICE_BYTES,
+            Self::Together => GROUP_BYTES_MAX,
+        }
+    }
+}
 
 /// The answer of the primary for one name.
 #[derive(Debug)]
@@ -98,16 +134,21 @@ fn databases_with(keyspace: &Keyspace, key: &Key<'_>) -> Vec<DbIndex> {
 }
 
 /// Writes the request for `names`.
-pub(super) fn write_request(out: &mut Vec<u8>, names: &[&[u8]]) {
+pub(super) fn write_request(out: &mut Vec<u8>, names: &[&[u8]], grouping: Grouping) {
     write::header(out, 1 + 2 * names.len());
     write::bulk(out, b"REPLCONF");
-    for name in names {
-        write::bulk(out, b"RESTATE");
+    for (index, name) in names.iter().enumerate() {
+        let grouping = if index == 0 {
+            Grouping::Separate
+        } else {
+            grouping
+        };
+        write::bulk(out, grouping.word());
         write::bulk(out, name);
     }
 }
 
-/// Handles `REPLCONF RESTATE name [RESTATE name ...]`, which has no reply.
+/// Handles `REPLCONF RESTATE name [RESTATE|WITH name ...]`, which has no reply.
 pub(in crate::replication) fn on_restate_request(
     ctx: &mut ServerCtx<'_>,
     argv: &[&[u8]],
@@ -121,7 +162,9 @@ pub(in crate::replication) fn on_restate_request(
         return refuse("ERR Too many keys are requested");
     }
 
-    let names = argv.chunks(2).map(|pair| Box::from(pair[1]));
+    let names = argv
+        .chunks(2)
+        .map(|pair| (Box::from(pair[1]), Grouping::of(pair[0])));
     row.keys_to_restate.extend(names);
     Ok(())
 }
@@ -157,10 +200,15 @@ fn restate_slice(server: &mut ServerState) -> bool {
         row.stage == Stage::Online && end.saturating_sub(row.sent_offset) < LAG_BYTES_MAX
     };
     let mut cost = 0;
-    while cost < SLICE_BYTES {
+    loop {
         let mut rows = replication.replicas.iter_mut().filter(is_ready);
-        let Some(name) = rows.find_map(|row| row.keys_to_restate.pop_front()) else {
+        let Some(row) = rows.find(|row| !row.keys_to_restate.is_empty()) else {
             return false;
+        };
+        let names = &mut row.keys_to_restate;
+        let Some((name, _)) = names.pop_front_if(|(_, grouping)| cost < grouping.slice_bytes())
+        else {
+            return true;
         };
 
         let mut text = PREFIX.to_vec();
@@ -177,7 +225,6 @@ fn restate_slice(server: &mut ServerState) -> bool {
         server.propagation.skip_bytes(ping.len());
         cost += ping.len() as u64;
     }
-    true
 }
 
 /// Writes the commands that restore the keys with this `name`, and adds the reads of cold values to `cost`.
