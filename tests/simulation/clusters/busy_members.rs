@@ -20,6 +20,7 @@ struct Shard {
     cluster: Cluster,
     primary: NodeId,
     replicas: Vec<NodeId>,
+    /// The disk of the primary comes first.
     disks: Vec<SimDisk>,
     epoch: String,
 }
@@ -28,8 +29,9 @@ impl Shard {
     fn start(count: usize, lines: &[&str]) -> Self {
         let mut cluster = Cluster::new(1);
         let lines = [&SOON[..], lines].concat();
-        let Group { servers, disks, .. } =
-            Group::new(&mut cluster, count, Topology::Elected, &lines);
+        let Group {
+            servers, mut disks, ..
+        } = Group::new(&mut cluster, count, Topology::Elected, &lines);
         let all_vote = cluster.run_until(SECOND.times(15), LOOK, &mut |cluster| {
             let mut servers = servers.iter();
             servers.all(|server| field(cluster, *server, "quorum_has_vote") == "1")
@@ -38,6 +40,8 @@ impl Shard {
         cluster.run_for(SECOND);
 
         let primary = find_primary(&mut cluster, &servers).expect("a member is elected");
+        let index = servers.iter().position(|server| *server == primary);
+        disks.swap(0, index.expect("it is a member"));
         Self {
             epoch: field(&mut cluster, primary, "quorum_epoch"),
             replicas: servers
@@ -104,6 +108,14 @@ impl Shard {
         self.cluster.run_until(limit, LOOK, &mut |cluster| {
             find_primary(cluster, replicas).is_some()
         })
+    }
+
+    /// Sends the primary a few writes in each of these `seconds`, without waiting for the replies.
+    fn keep_writing(&mut self, seconds: u64) {
+        for _ in 0..seconds * 4 {
+            let _client = self.cluster.post(self.primary, &["SET", "key", "1"]);
+            self.cluster.run_for(Micros::from_millis(250));
+        }
     }
 
     /// Limits the links from the primary to about 1.5 MB/s.
@@ -196,6 +208,67 @@ fn slow_fsyncs_cause_no_failover() {
         disk.set_sync_steps(2000..=2000);
     }
     shard.assert_undisturbed();
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_primary_whose_disk_keeps_stalling_hands_over_and_says_why() {
+    // Short stalls must add up.
+    for (steps, seconds) in [(5000, 3), (1000, 10)] {
+        let mut shard = Shard::start(3, &[]);
+        shard.disks[0].set_sync_steps(steps..=steps);
+        shard.keep_writing(seconds);
+
+        let log = shard.cluster.event_log();
+        assert!(
+            log.contains("The disk of this primary is too slow"),
+            "{log}"
+        );
+        let successor = find_primary(&mut shard.cluster, &shard.replicas).expect(&log);
+        let mut client = shard.cluster.connect(successor).expect("it listens");
+        let reply = shard.exchange(&mut client, &mut &writes(1, 1)[..], OK.len(), FAILOVER_MAX);
+        assert_eq!(reply, OK, "{log}");
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_primary_stays_unless_a_majority_has_much_faster_disks() {
+    for steps in [
+        [3000, 2500, 2000],
+        [3000, 3000, 1],
+        [1, 3000, 1],
+        [100, 1, 1],
+    ] {
+        let mut shard = Shard::start(3, &[]);
+        for (disk, steps) in shard.disks.iter().zip(steps) {
+            disk.set_sync_steps(steps..=steps);
+        }
+        shard.keep_writing(6);
+
+        for disk in &shard.disks {
+            disk.set_sync_steps(1..=1);
+        }
+        shard.assert_undisturbed();
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_snapshot_or_a_rewrite_does_not_fork_and_may_slow_down_the_disk() {
+    for command in ["BGSAVE", "BGREWRITEAOF"] {
+        let mut shard = Shard::start(3, &["snapshot-method auto"]);
+        shard.disks[0].set_sync_steps(4000..=4000);
+        shard.disks[0].set_job_steps(4000..=4000);
+        let _client = shard.cluster.post(shard.primary, &[command]);
+        shard.keep_writing(1);
+
+        shard.disks[0].set_sync_steps(1..=1);
+        shard.disks[0].set_job_steps(1..=1);
+        shard.assert_undisturbed();
+        let log = shard.cluster.event_log();
+        assert!(log.contains("the pause of a fork"), "{log}");
+    }
 }
 
 #[test]

@@ -285,6 +285,24 @@ impl Replication {
         self.confirmed_offset() > 0 && self.term().is_some_and(|term| !term.has_lost_majority())
     }
 
+    /// Whether this server leads an epoch, and a majority without it has stored the changes up to `offset`.
+    pub(super) fn is_stored_by_others(&self, offset: u64) -> bool {
+        let (Some(marker), Some(term)) = (self.marker(), self.term()) else {
+            return false;
+        };
+        // Changes from before this epoch are stored along with its first marker.
+        let Some(start) = term.first_marker_end else {
+            return false;
+        };
+
+        let end = self.stream_offset(offset.max(start));
+        marker.members.has_majority(|id| {
+            let rows = self.replicas.iter();
+            let mut votes = rows.filter_map(|row| vote_of(row, marker.position.epoch));
+            votes.any(|(voter, stored)| voter == id && stored >= end)
+        })
+    }
+
     /// Makes the next marker one with all fields, for a replica that begins to follow.
     pub(in crate::replication) fn repeat_marker(&mut self) {
         if let Some(term) = self.term_mut() {

@@ -9,6 +9,7 @@
 mod addresses;
 mod cluster;
 mod discovery;
+mod disk_lag;
 mod founding;
 mod info;
 mod lookup;
@@ -32,6 +33,7 @@ use crate::replication::reconnect_to_primary;
 use crate::replication::state::Replication;
 use crate::server_state::ServerState;
 use cluster::{ClusterElectionState, ClusterIdentity};
+use disk_lag::DiskLag;
 use dovetail_base::{Endpoint, Micros};
 use dovetail_config::{Changes, Config, MemberAddress, SetError};
 use dovetail_quorum::{Health, ServerId, Status, VoteState};
@@ -68,6 +70,7 @@ pub(crate) struct Election {
     /// Since when this server has had a problem that would keep it from serving.
     degraded_since: Option<Micros>,
     load: OwnLoad,
+    disk_lag: DiskLag,
     /// When [`Self::advance`] must run next.
     due: Micros,
 }
@@ -99,6 +102,7 @@ impl Election {
             claim_until: Micros(0),
             degraded_since: None,
             load: OwnLoad::default(),
+            disk_lag: DiskLag::default(),
             due: AT_ONCE,
         })
     }
@@ -122,6 +126,7 @@ impl Election {
         }
 
         self.load.observe(server);
+        self.disk_lag.observe(server, self.load.disk_wait());
         self.schedule_notice(server);
 
         let Some(mut status) = self.observe(server) else {
@@ -228,8 +233,9 @@ impl Election {
         // A failover costs more than a problem that passes quickly.
         self.degraded_since = has_problem.then(|| self.degraded_since.unwrap_or(now));
         let has_lasted = |since| now.minus(since) >= timeout(&server.config);
-        let is_degraded =
-            self.degraded_since.is_some_and(has_lasted) || self.load.has_endless_script(server);
+        let is_degraded = self.degraded_since.is_some_and(has_lasted)
+            || self.load.has_endless_script(server)
+            || self.disk_lag.is_excessive();
         let is_unresponsive = has_lasted(self.load.replies_held_since());
 
         if is_degraded && has_disk_failed {

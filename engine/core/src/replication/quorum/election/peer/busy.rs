@@ -35,14 +35,20 @@ const STRETCH_GAP_MAX: Micros = Micros::from_millis(10);
 /// The user name in a notice. No ACL user has a space in its name.
 const NOTICE_USER: &[u8] = b"busy member";
 
+/// Replies have waited `since` this time for the AOF to reach the offset `end`.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::replication::quorum::election) struct DiskWait {
+    pub(in crate::replication::quorum::election) since: Micros,
+    pub(in crate::replication::quorum::election) end: u64,
+}
+
 /// What keeps this server from answering heartbeats or clients, and since when.
 #[derive(Debug, Default)]
 pub(in crate::replication::quorum::election) struct OwnLoad {
     /// The start and the end of the last stretch of long iterations.
     stretch_start: Micros,
     stretch_end: Micros,
-    /// Replies have waited since this time for the AOF to reach this offset.
-    disk_wait: Option<(Micros, u64)>,
+    disk_wait: Option<DiskWait>,
     paused_since: Option<Micros>,
     /// The start of the iteration that has suspended a slow script, which is about when the script began.
     script_since: Option<Micros>,
@@ -54,9 +60,9 @@ impl OwnLoad {
         let since = |holds: bool, before: Option<Micros>| holds.then(|| before.unwrap_or(now));
 
         let is_unsynced = |offset| server.persistence.delays_until(offset, 0).is_some();
-        if !self.disk_wait.is_some_and(|(_, end)| is_unsynced(end)) {
+        if !self.disk_wait.is_some_and(|wait| is_unsynced(wait.end)) {
             let end = server.propagation.last_record_end();
-            self.disk_wait = is_unsynced(end).then_some((now, end));
+            self.disk_wait = is_unsynced(end).then_some(DiskWait { since: now, end });
         }
 
         let pause = server.clients.pause();
@@ -66,9 +72,13 @@ impl OwnLoad {
         self.script_since = since(has_script, self.script_since);
     }
 
+    pub(in crate::replication::quorum::election) const fn disk_wait(&self) -> Option<DiskWait> {
+        self.disk_wait
+    }
+
     /// Since when the replies to heartbeats wait for a slow disk or for CLIENT PAUSE ALL. [`NEVER`] if they do not.
     pub(in crate::replication::quorum::election) fn replies_held_since(&self) -> Micros {
-        let disk_wait_since = self.disk_wait.map_or(NEVER, |(since, _)| since);
+        let disk_wait_since = self.disk_wait.map_or(NEVER, |wait| wait.since);
         disk_wait_since.min(self.paused_since.unwrap_or(NEVER))
     }
 
