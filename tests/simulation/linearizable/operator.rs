@@ -390,6 +390,66 @@ fn a_copy_of_a_member_confirms_no_write_in_its_name() {
 }
 
 #[test]
+fn a_copy_outside_the_list_confirms_no_write_of_a_primary_that_has_never_met_the_original() {
+    with_site(|site| {
+        site.start_shard();
+        (0..3).for_each(|member| site.stop(member));
+        (0..2).for_each(|member| site.restart(member, MEMBERS));
+        let primary = site.primary(&[0, 1]);
+
+        let promise = site.file(2, "quorum.conf");
+        site.add("");
+        site.replace_files(3, &[("quorum.conf", &promise)]);
+        let follow = format!("replication-mode quorum\nreplicaof s{primary} 6379");
+        site.restart(3, &follow);
+        site.until("the copy follows", |site| {
+            site.info(3, "quorum_durable") == "1"
+        });
+
+        site.stop(1 - primary);
+        assert_ne!(site.say(primary, "SET owner ann"), "OK");
+    });
+}
+
+#[test]
+fn a_listed_copy_of_a_member_claims_no_vote_until_it_is_emptied() {
+    with_site(|site| {
+        let primary = site.start_shard();
+        let (original, copy) = ((primary + 1) % 3, (primary + 2) % 3);
+        let promise = site.file(original, "quorum.conf");
+        site.replace_files(copy, &[("quorum.conf", &promise)]);
+        site.restart(copy, MEMBERS);
+        site.until("the copy follows", |site| {
+            site.info(copy, "quorum_durable") == "1"
+        });
+        assert_eq!(site.info(copy, "quorum_has_vote"), "0");
+
+        site.replace_files(copy, &[]);
+        site.restart(copy, MEMBERS);
+        site.primary(&[0, 1, 2]);
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn members_that_leave_the_list_confirm_their_own_removal() {
+    with_site(|site| {
+        (0..6).for_each(|_| site.add(&format!("{MEMBERS} s3:6379 s4:6379 s5:6379")));
+        let primary = site.primary(&[0, 1, 2, 3, 4, 5]);
+
+        // Three are no majority of six.
+        let staying = [0, 1, 2].map(|step| (primary + step) % 6);
+        let list = staying.map(|member| format!("s{member}:6379")).join(" ");
+        let reply = site.call(primary, &["CONFIG", "SET", "quorum-members", &list]);
+        assert_eq!(reply, "OK");
+        site.until("three members are left", |site| {
+            site.info(primary, "quorum_members").split(',').count() == 3
+        });
+        site.primary(&staying);
+    });
+}
+
+#[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_member_that_leaves_the_election_and_returns_is_no_copy() {
     with_site(|site| {

@@ -72,6 +72,14 @@ impl Replication {
         runs.is_some_and(|(voting, listed)| voting != listed)
     }
 
+    /// Whether the votes and acknowledgements of a replica count. With `quorum-members`, its process must have answered a
+    /// heartbeat at a listed address. Its ID proves nothing, because every copy of a member's files has it.
+    pub(super) fn is_identified(&self, row: &Replica) -> bool {
+        let election = self.election.as_deref();
+        row.ballot
+            .is_some_and(|ballot| election.is_none_or(|election| election.has_met(&ballot)))
+    }
+
     /// Whether `report` may start or decide a campaign. With `quorum-members`, its sender must have answered at a listed
     /// address. A server that was taken off the list votes until it is replaced, but only if there is nothing to copy from it.
     pub(super) fn heeds(&self, report: &Report, config: &Config) -> bool {

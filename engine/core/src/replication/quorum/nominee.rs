@@ -120,7 +120,9 @@ fn waiting_replicas(server: &ServerState) -> Vec<(&Replica, Ballot)> {
     let oldest = server.now.monotonic.minus(REPORT_VALID_FOR);
     let rows = server.replication.replicas.in_handshake();
     let mut rows: Vec<_> = rows.filter_map(|row| Some((row, row.ballot?))).collect();
-    rows.retain(|(row, ballot)| ballot.received_at >= oldest && !server.replication.is_copy(row));
+    rows.retain(|(row, ballot)| {
+        ballot.received_at >= oldest && server.replication.is_identified(row)
+    });
     rows.retain(|(_, ballot)| server.replication.heeds(&ballot.report, &server.config));
     if let Some(bus) = &server.cluster {
         // A replica may follow this node from the time when it was in another shard. Its keys belong to other slots.

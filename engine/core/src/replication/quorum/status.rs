@@ -1,6 +1,6 @@
 //! Quorum status for operators: INFO, conditions, and why a primary does not serve.
 
-use super::{Quorum, Stage};
+use super::{Election, Quorum, Stage};
 use crate::admin::InfoFields;
 use crate::client::Clients;
 use crate::replication::roles::replica_name;
@@ -37,8 +37,8 @@ pub(crate) fn info(replication: &Replication, now: Micros, out: &mut InfoFields)
     super::election::info(replication, now, out);
 }
 
-/// Whether the shard could count on this server if another one failed now: it is a member, has forgotten nothing, and leads or
-/// follows.
+/// Whether the shard could count on this server if another one failed now: it is a member with an ID of its own, has
+/// forgotten nothing, and leads or follows.
 fn has_vote(replication: &Replication, quorum: &Quorum) -> bool {
     let is_connected = match quorum.stage {
         Stage::Following(_) => replication
@@ -50,7 +50,10 @@ fn has_vote(replication: &Replication, quorum: &Quorum) -> bool {
     let members = quorum.voter.marker().map(|marker| &marker.members);
     let is_member =
         members.is_some_and(|members| members.is_settled() && members.contains(quorum.voter.id()));
-    is_connected && is_member && quorum.voter.is_complete() && !replication.has_diverged_keys()
+    let election = replication.election.as_deref();
+    let has_own_id = !election.is_some_and(Election::has_twin);
+    let has_all_data = quorum.voter.is_complete() && !replication.has_diverged_keys();
+    is_connected && is_member && has_own_id && has_all_data
 }
 
 /// The members that follow this replica, as after FAILOVER. Their acknowledgements do not reach the primary.

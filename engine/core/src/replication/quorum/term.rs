@@ -447,7 +447,7 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
             let mut votes = replication
                 .replicas
                 .iter()
-                .filter(|row| !replication.is_copy(row))
+                .filter(|row| replication.is_identified(row))
                 .filter_map(|row| vote_of(row, epoch));
             (id == epoch.primary && stored >= Some(round.records_end))
                 || votes.any(|(voter, offset)| voter == id && offset >= end)
@@ -479,7 +479,8 @@ fn is_worth_waiting_for(server: &ServerState, round: Round, stored: Option<u64>)
 
     let mut expected = Vec::new();
     let mut is_any_working = false;
-    for row in replication.replicas.iter() {
+    let rows = replication.replicas.iter();
+    for row in rows.filter(|row| replication.is_identified(row)) {
         let Some((id, offset)) = vote_of(row, epoch) else {
             continue;
         };
@@ -617,10 +618,11 @@ fn check_members(server: &mut ServerState) {
     let ids = replication
         .replicas
         .iter()
+        .filter(|row| replication.is_identified(row))
         .filter_map(|row| Some(row.ballot?.id()));
     let ids: Vec<_> = ids.collect();
-    let (mut outsiders, mut busy) = (ids.clone(), ids);
-    outsiders.retain(|id| !replication.is_eligible(*id));
+    let (mut listed, mut busy) = (ids.clone(), ids);
+    listed.retain(|id| replication.is_eligible(*id));
     busy.retain(|id| replication.is_member_busy(*id, now));
     let Some(quorum) = replication.quorum.as_deref_mut() else {
         return;
@@ -651,7 +653,7 @@ fn check_members(server: &mut ServerState) {
         };
         let is_alive = now.minus(row.last_heard) <= SILENCE_MAX || busy.contains(&id);
         let has_caught_up = required_offset.is_some_and(|required| offset >= required);
-        let is_wanted = !outsiders.contains(&id) && (marker.members.contains(id) || has_caught_up);
+        let is_wanted = listed.contains(&id) && (marker.members.contains(id) || has_caught_up);
         if is_alive && is_wanted && !working.contains(&id) {
             working.push(id);
         }

@@ -25,7 +25,7 @@ pub(crate) use peer::busy::{is_busy_notice, on_busy_notice};
 pub(in crate::replication) use peer::on_heartbeat;
 pub(crate) use peer::on_member_event;
 
-use super::{Quorum, lineage};
+use super::{Ballot, Quorum, lineage};
 use crate::AT_ONCE;
 use crate::ctx::ServerCtx;
 use crate::persistence::PersistenceRestriction;
@@ -57,6 +57,8 @@ pub(crate) struct Election {
     /// All entries of `quorum-members`. This server finds its own by connecting to it. In a cluster, the other nodes of
     /// the shard.
     peers: Vec<Peer>,
+    /// The last heartbeats of the members that were taken off the list. Replacing them can need their own votes.
+    leaving: Vec<Heartbeat>,
     own_entry: OwnEntry,
     in_cluster: Option<ClusterElectionState>,
     /// The latest status of this server.
@@ -94,6 +96,7 @@ impl Election {
 
         Some(Self {
             peers: Vec::new(),
+            leaving: Vec::new(),
             own_entry: OwnEntry::default(),
             in_cluster: server.cluster.is_some().then(ClusterElectionState::default),
             own: Heartbeat::first(busy::draw_run(server), ClusterIdentity::of(server), status),
@@ -194,6 +197,12 @@ impl Election {
             });
         }
         former.iter_mut().for_each(|peer| peer.close(server));
+
+        let members = self.own.status.members.as_ref();
+        let removed = former.iter().filter_map(Peer::heartbeat);
+        self.leaving.extend(removed.cloned());
+        self.leaving
+            .retain(|last| members.is_some_and(|members| members.contains(last.status.id())));
     }
 
     /// The present status of this server, with its last vote state.
@@ -257,6 +266,23 @@ impl Election {
     /// The name of the process that has last answered as the member `id`.
     pub(super) fn run_of(&self, id: ServerId) -> Option<u64> {
         Some(self.peer(id)?.heartbeat()?.run)
+    }
+
+    /// Whether `ballot` is from the process that has last answered with its ID at a listed address. A cluster has no
+    /// such list.
+    pub(super) fn has_met(&self, ballot: &Ballot) -> bool {
+        let mut leaving = self.leaving.iter();
+        let run = self.run_of(ballot.id()).or_else(|| {
+            let last = leaving.rfind(|last| last.status.id() == ballot.id())?;
+            Some(last.run)
+        });
+        self.in_cluster.is_some() || (run.is_some() && run == ballot.run)
+    }
+
+    /// Whether another listed server has the ID of this one. The two share one vote, and cannot elect each other.
+    pub(super) fn has_twin(&self) -> bool {
+        let mut problems = self.peers.iter().filter_map(Peer::problem);
+        problems.any(|problem| problem == peer::SAME_ID)
     }
 
     /// The other members that have answered in time, with their statuses.

@@ -44,6 +44,8 @@ const FOREIGN_PAUSE: Micros = Micros::from_secs(1);
 /// The replies of such a node: one of Dovetail, and one of Redis or Valkey.
 const OTHER_MODE: &str = "ERR This node has another replication-mode";
 const OTHER_PROGRAM: &str = "ERR Unrecognized REPLCONF option";
+/// Why a member is down whose files are a copy of this server's, or their original.
+pub(super) const SAME_ID: &str = "it has the same quorum ID as this server, so one of the two has a copy of the other's quorum-config-file";
 /// How often the result of a DNS lookup is checked.
 const LOOKUP_PERIOD: Micros = Micros::from_millis(10);
 
@@ -469,9 +471,7 @@ fn check_identity(
     if other.identity != expected {
         Err("the server at that address is not a node of this shard")
     } else if other.status.id() == own.status.id() && other.run != own.run {
-        Err(
-            "it has the same quorum ID as this server, so one of the two has a copy of the other's quorum-config-file",
-        )
+        Err(SAME_ID)
     } else if others.contains(&other.status.id()) {
         Err(
             "it has the same quorum ID as the member at another address: it is listed twice, or has a copy of that member's files",
