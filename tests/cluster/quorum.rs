@@ -258,7 +258,9 @@ fn a_shard_that_restarts_from_older_snapshots_does_not_take_its_slots_back() -> 
         let source = cluster.members[from].id()?;
         until("the slot moves", || {
             let request = format!("CLUSTER SETSLOT {SLOT} IMPORTING {source}");
-            Ok((!cluster.members[to].client()?.say(&request)?.is_error()).then_some(()))
+            // If the replicas are slow to confirm it, the node closes the connection.
+            let reply = cluster.members[to].client()?.say(&request);
+            Ok(reply.is_ok_and(|reply| !reply.is_error()).then_some(()))
         })?;
         cluster.await_owner(SLOT, to)
     };

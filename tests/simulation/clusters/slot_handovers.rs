@@ -295,6 +295,8 @@ fn setslot_importing_succeeds_only_when_a_majority_has_the_receipt() {
         let shards = Shards::new(cluster)?;
         shards.delay_offer(cluster);
         let id = ask(cluster, shards.source[0], "MYID");
+        let errors = "CONFIG SET quorum-uncertain-errors yes";
+        await_reply(cluster, &shards.target[..1], errors, "OK")?;
         let request = ["CLUSTER", "SETSLOT", SLOT, "IMPORTING", &id];
         let mut client = cluster.post(shards.target[0], &request).ok_or("refused")?;
         shards.await_state(cluster, "failover-granted")?;

@@ -52,7 +52,7 @@ fn a_former_primary_closes_the_refused_connections_that_came_after_its_demotion(
         await_write(cluster, &[one, other], DETECTION)?;
         cluster.run_for(HEARTBEATS);
 
-        for refused in ["INCR counter", "GET key", "PUBLISH news 1"] {
+        for refused in ["INCR counter", "GET key", "WATCH key", "PUBLISH news 1"] {
             let mut pooled = Connection::open(cluster, old, "PING");
             assert_sent_away(&pooled.say(cluster, refused), "-READONLY ");
         }
@@ -60,6 +60,81 @@ fn a_former_primary_closes_the_refused_connections_that_came_after_its_demotion(
         // A client that asks only for what a replica offers stays.
         let mut reader = Connection::open(cluster, old, "READONLY");
         assert_eq!(reader.say(cluster, "EXISTS key"), ":1\r\n");
+        Ok(())
+    });
+}
+
+/// What a writer, a blocked worker and a caller of WAIT receive from a primary that is cut off while they wait.
+fn interrupt_clients(cluster: &mut Cluster, [primary, others @ ..]: [NodeId; 3]) -> [String; 3] {
+    let mut clients = ["PING", "BRPOP jobs 0", "WAIT 3 0"]
+        .map(|command| Connection::open(cluster, primary, command));
+    cluster.run_for(HEARTBEATS);
+    for client in &mut clients {
+        client.received();
+    }
+
+    cluster.partition(&[primary], &others, Traffic::Held);
+    assert_eq!(clients[0].say(cluster, "INCR counter, PING"), "");
+    cluster.run_for(DETECTION);
+    clients.map(|mut client| client.received())
+}
+
+#[test]
+fn a_cut_off_member_closes_the_connections_of_waiting_clients_without_a_reply() {
+    with_three(|cluster, members| {
+        assert_eq!(interrupt_clients(cluster, members), ["<closed>"; 3]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_directive_gives_the_waiting_clients_errors_instead() {
+    with_three(|cluster, members| {
+        let errors = "CONFIG SET quorum-uncertain-errors yes";
+        assert_eq!(say(cluster, members[0], errors), "+OK");
+
+        let [writer, worker, waiter] = interrupt_clients(cluster, members);
+        assert!(writer.starts_with("-UNCERTAIN "), "{writer}");
+        assert!(writer.ends_with("+PONG\r\n"), "{writer}");
+        assert_sent_away(&worker, "-READONLY ");
+        assert_sent_away(&waiter, "-UNCERTAIN ");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_slow_reader_gets_its_confirmed_replies_before_the_connection_closes() {
+    with_three(|cluster, [primary, others @ ..]| {
+        assert_eq!(say(cluster, primary, "SETRANGE long 999999 x"), ":1000000");
+        let mut client = cluster.post(primary, &["GET", "long"]).ok_or("refused")?;
+        cluster.run_for(HEARTBEATS);
+        cluster.partition(&[primary], &others, Traffic::Held);
+        client.write(b"INCR counter\r\n");
+        cluster.run_for(DETECTION);
+
+        let mut received = Vec::new();
+        let is_closed = &mut |_: &mut Cluster| client.read(&mut received).is_none();
+        assert!(cluster.run_until(Micros::from_secs(60), Micros::from_millis(1), is_closed));
+        assert!(received.ends_with(b"x\r\n"), "{} bytes", received.len());
+        Ok(())
+    });
+}
+
+#[test]
+fn a_planned_failover_closes_the_connections_of_blocked_clients_and_idle_writers_without_a_reply() {
+    with_three(|cluster, [old, others @ ..]| {
+        let mut clients = ["BRPOP jobs 0", "INCR counter", "PING"]
+            .map(|command| Connection::open(cluster, old, command));
+        cluster.run_for(HEARTBEATS);
+        for client in &mut clients {
+            client.received();
+        }
+
+        assert_eq!(say(cluster, old, "SENTINEL FAILOVER mymaster"), "+OK");
+        await_write(cluster, &others, DETECTION)?;
+        cluster.run_for(HEARTBEATS);
+        let received = clients.map(|mut client| client.received());
+        assert_eq!(received, ["<closed>", "<closed>", ""]);
         Ok(())
     });
 }

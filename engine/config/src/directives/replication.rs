@@ -204,6 +204,13 @@ group! {
         quorum_replica_reads: bool = false,
         "quorum-replica-reads", Kind::Bool, Mutable, Live;
 
+        /// Whether a shard that elects its primary replies UNCERTAIN if the outcome of a write is unknown, and
+        /// ends blocked commands with an error in a failover. Otherwise, it closes the connection, as a crash
+        /// would. Celery and RQ stop on these errors, but a client that retries after a closed connection can
+        /// write twice. See docs/retries.md.
+        quorum_uncertain_errors: bool = false,
+        "quorum-uncertain-errors", Kind::Bool, Mutable, Live;
+
         /// File in `dir` where the server stores its ID and its vote, in the replication modes quorum and
         /// all. Each server needs its own file. Do not edit it, copy it, or restore it from a backup.
         quorum_config_file: Text = Text::from("quorum.conf"),

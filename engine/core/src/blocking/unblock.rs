@@ -224,7 +224,11 @@ fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Ou
         (WaitEnd::Unblocked(UnblockReason::NoMajority), _) => return Err(dismiss(ctx, on)),
         (WaitEnd::Unblocked(UnblockReason::RoleChange), _) | (_, BlockedOn::Flush) => {
             // Close the connection, so that a client with a connection pool searches for the new primary.
-            ctx.server.clients.close_after_reply(ctx.conn);
+            if ctx.server.replication.hangs_up(ctx.config) {
+                ctx.server.clients.hang_up(ctx.conn);
+            } else {
+                ctx.server.clients.close_after_reply(ctx.conn);
+            }
             return Err(ROLE_CHANGED);
         }
         (_, BlockedOn::Keys { .. }) => reply.null_array(),
@@ -247,8 +251,16 @@ fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Ou
 /// Sends away a client that waits on a primary without a majority, and returns its error.
 fn dismiss(ctx: &mut ServerCtx<'_>, on: &BlockedOn) -> CmdError {
     ctx.server.replication.note_refused_client(ctx.conn);
+
+    // The clients of a cluster know CLUSTERDOWN, and retry by themselves.
+    let is_in_cluster = ctx.server.cluster.is_some();
+    let is_retried = is_in_cluster && matches!(on, BlockedOn::Keys { .. });
+    if !is_retried && ctx.server.replication.hangs_up(ctx.config) {
+        ctx.server.clients.hang_up(ctx.conn);
+    }
+
     match on {
-        BlockedOn::Keys { .. } => CmdError::fixed(no_quorum_error(ctx.server.cluster.is_some())),
+        BlockedOn::Keys { .. } => CmdError::fixed(no_quorum_error(is_in_cluster)),
         // After READONLY, a library might repeat the whole pipeline, with the write before the WAIT.
         _ => WAIT_WITHOUT_MAJORITY,
     }

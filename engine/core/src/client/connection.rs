@@ -118,7 +118,7 @@ impl Conn {
 
     /// Whether the connection is closed without sending the rest of its output.
     pub(crate) const fn drops_output(&self) -> bool {
-        self.closing || self.session.flags.intersects(SessionFlags::CLOSE_ASAP)
+        self.closing || self.session.flags.intersects(SessionFlags::NO_OUTPUT)
     }
 
     /// Length of all output that was not sent: new, delayed, behind a streamed reply, or held by the poller.

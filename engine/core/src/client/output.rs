@@ -87,7 +87,7 @@ impl ServerState {
     pub(crate) fn has_output_room(&self, id: ConnId, most: usize) -> bool {
         let conn = self.clients.get(id);
         conn.is_some_and(|conn| {
-            conn.output_bytes() < most && !conn.session.flags.intersects(SessionFlags::CLOSE_ASAP)
+            conn.output_bytes() < most && !conn.session.flags.intersects(SessionFlags::NO_OUTPUT)
         })
     }
 

@@ -41,8 +41,12 @@ fn abandon_replies(server: &mut ServerState) {
     };
     for id in [&server.outputs.delayed[..], &server.clients.with_replies].concat() {
         if let Some(conn) = server.clients.get_mut(id) {
+            let is_uncertain = conn.delayed.has_changes();
             conn.refuse_replies(|conn| conn.delayed.abandon(&mut conn.output, errors));
             server.clients.update_memory(id);
+            if is_uncertain && server.replication.hangs_up(&server.config) {
+                server.clients.hang_up(id);
+            }
         }
     }
 }
@@ -82,16 +86,23 @@ fn send_delayed_replies(
                 write: UNCERTAIN,
                 read: read.as_bytes(),
             };
+            let mut is_uncertain = false;
             conn.refuse_replies(|conn| {
-                if conn.delayed.time_out(overdue_before, reached, errors) {
-                    server.stats.add(Counter::AckTimeouts, 1);
-                }
+                is_uncertain = conn.delayed.time_out(overdue_before, reached, errors);
                 if let Some(error) = &aof_error {
                     let write = error.as_bytes();
                     conn.delayed
                         .refuse_unlogged(reached.logged, Errors { write, ..errors });
                 }
             });
+
+            if is_uncertain {
+                server.stats.add(Counter::AckTimeouts, 1);
+                if server.replication.hangs_up(&server.config) {
+                    server.clients.hang_up(*id);
+                    return false;
+                }
+            }
         }
 
         let ready = conn
@@ -103,7 +114,7 @@ fn send_delayed_replies(
             server.clients.update_memory(*id);
         }
 
-        if flags.intersects(SessionFlags::CLOSE_ASAP) {
+        if flags.intersects(SessionFlags::NO_OUTPUT) {
             return false;
         }
         if !ready.is_empty() {
@@ -249,6 +260,7 @@ fn prepare_delays(server: &mut ServerState) -> Option<ReadRound> {
 /// Whether this connection has delayed or streamed replies, which must be sent before it is closed.
 pub(super) fn is_close_delayed(server: &ServerState, id: ConnId) -> bool {
     let conn = server.clients.get(id);
+    let conn = conn.filter(|conn| !conn.session.has(SessionFlags::HUNG_UP));
     // In a linearizable shard, only `send_all_replies` knows. It marks the connection again if nothing is delayed.
     let may_be_delayed = || {
         server.replication.is_linearizable()
@@ -339,7 +351,7 @@ fn send_or_delay_replies(
     let Some(conn) = server.clients.get_mut(id) else {
         return;
     };
-    if conn.session.flags.intersects(SessionFlags::CLOSE_ASAP) {
+    if conn.session.flags.intersects(SessionFlags::NO_OUTPUT) {
         return;
     }
 

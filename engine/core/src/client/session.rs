@@ -49,6 +49,8 @@ impl SessionFlags {
     pub(crate) const CLOSE_AFTER_REPLY: Self = Self(1 << 11);
     /// The connection is closed at the end of the iteration, without sending its replies.
     pub(crate) const CLOSE_ASAP: Self = Self(1 << 12);
+    /// With [`Self::CLOSE_AFTER_REPLY`]: a reply was left out, so the client would take any later one for it.
+    pub(crate) const HUNG_UP: Self = Self(1 << 41);
     /// The request of the client is postponed. [`Session::awaited`] says what it waits for.
     pub(crate) const PAUSED: Self = Self(1 << 13);
     /// The client runs a transaction or a script.
@@ -138,6 +140,8 @@ impl SessionFlags {
     pub(crate) const WAITING: Self = Self(Self::BLOCKED.0 | Self::PAUSED.0);
     /// The connection runs no further requests.
     pub(crate) const CLOSING: Self = Self(Self::CLOSE_AFTER_REPLY.0 | Self::CLOSE_ASAP.0);
+    /// The poller gets no further output of the connection.
+    pub(crate) const NO_OUTPUT: Self = Self(Self::CLOSE_ASAP.0 | Self::HUNG_UP.0);
     /// The input of the connection is not run as client requests.
     pub(crate) const NO_REQUESTS: Self = Self(Self::CLOSING.0 | Self::SLOT_PEER.0);
     /// The flags that stay fixed from the start to the end of a transaction or script. Otherwise some of its

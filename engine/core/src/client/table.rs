@@ -625,6 +625,11 @@ impl Clients {
         self.mark_to_close(id, SessionFlags::CLOSE_ASAP);
     }
 
+    /// Closes a connection after the replies that the poller already has. It gets no others, and runs no further requests.
+    pub(crate) fn hang_up(&mut self, id: ConnId) {
+        self.mark_to_close(id, SessionFlags::CLOSE_AFTER_REPLY | SessionFlags::HUNG_UP);
+    }
+
     /// Handles the end of a client's input: closes the connection once all its requests are answered.
     pub(super) fn half_close(&mut self, id: ConnId) {
         self.mark_to_close(id, SessionFlags::HALF_CLOSED);

@@ -290,7 +290,7 @@ pub(crate) fn close_unconfirmed_writers(clients: &mut Clients) {
     let unsure = clients.in_order().into_iter();
     let unsure = unsure.filter(|conn| conn.delayed().has_changes());
     for conn in unsure.map(|conn| conn.id()).collect::<Vec<_>>() {
-        clients.close_now(conn);
+        clients.hang_up(conn);
     }
 }
 

@@ -425,7 +425,9 @@ fn check_linearizable(
     args: &Args<'_>,
     request: RequestFlags,
 ) -> Result<(), CmdError> {
-    if !uses_data(ctx, command, args, request) {
+    // Refuse WATCH too. redis-py takes any refusal after it for a conflict, and would retry on this server for ever.
+    let is_watch = || ctx.config.has_members() && ctx.commands.row(command).spec.name == "watch";
+    if !uses_data(ctx, command, args, request) && !is_watch() {
         check_role(ctx, request)?;
         let row = ctx.commands.row(command);
         if row.spec.group == Group::Pubsub && row.flags.intersects(Flags::MAY_REPLICATE) {

@@ -12,11 +12,15 @@
 //! With `quorum-members`, it does not matter when the client connected. A pool reconnects to the former primary before it
 //! hears of the new one, and keeps every connection that stays open.
 //!
+//! A shard that elects its primary leaves out the error if a client is blocked or its write is unconfirmed
+//! ([`Replication::hangs_up`]). Job workers reconnect after a crash, but take an error for a bug, and stop.
+//!
 //! In a cluster, `CLUSTERDOWN` and `MOVED` make clients reload the slots, so a client that gets an error stays connected.
 //!
 //! Invariant: only what a client asks for gets it disconnected. Connections that use no data, such as those of operators
 //! and other servers, stay open. An idle client stays too: if its connection closed while a write was on its
-//! way, it could not know that the write was never run.
+//! way, it could not know that the write was never run. The exception is a client that has written to one of the
+//! `quorum-members` that hangs up.
 
 use super::{Stage, is_discovery_channel};
 use crate::NEVER;
@@ -30,6 +34,7 @@ use crate::server_state::ServerState;
 use dovetail_base::{ConnId, Micros};
 use dovetail_command::CmdError;
 use dovetail_command::ctx::BlockedOn;
+use dovetail_config::Config;
 use std::collections::BTreeSet;
 
 /// How often a primary that is cut off looks for clients that have begun to wait or to listen since the last time.
@@ -90,6 +95,11 @@ impl Dismissal {
 }
 
 impl Replication {
+    /// Whether a client whose request is interrupted by a failover loses its connection instead of getting an error.
+    pub(crate) const fn hangs_up(&self, config: &Config) -> bool {
+        self.has_election() && !config.replication.quorum_uncertain_errors
+    }
+
     /// Notes that the client `conn` was refused because this server is not a confirmed primary.
     pub(crate) fn note_refused_client(&mut self, conn: ConnId) {
         if let Some(quorum) = &mut self.quorum {
@@ -151,6 +161,9 @@ pub(super) fn advance(server: &mut ServerState) {
     }
     if is_sweep_due || (is_demoted && !is_in_cluster) {
         disconnect_listeners(server);
+        if !is_in_cluster && server.replication.hangs_up(&server.config) {
+            disconnect_idle_writers(server);
+        }
     }
     if !is_in_cluster {
         for conn in refused {
@@ -216,10 +229,7 @@ fn end_waits(server: &mut ServerState) {
 ///
 /// A new subscriber is disconnected too, rather than refused: ioredis ends the process if it cannot subscribe again.
 fn disconnect_listeners(server: &mut ServerState) {
-    let Some(quorum) = server.replication.quorum.as_deref() else {
-        return;
-    };
-    let is_listener = |session: &Session| {
+    disconnect_misled(server, |session| {
         let mut channels = session.subscriptions().names(Topic::Channel);
         let subscriptions = session.subscriptions();
         // Clients need the discovery channels most while a primary is cut off. They are no excuse for other subscriptions.
@@ -227,14 +237,30 @@ fn disconnect_listeners(server: &mut ServerState) {
             || subscriptions.count(Topic::Pattern) + subscriptions.count(Topic::Shard) > 0
             || !channels.all(|channel| is_discovery_channel(channel));
         needs_primary && !session.has(SessionFlags::CLOSING)
+    });
+}
+
+/// Disconnects the idle clients that have written. A pool replaces a closed connection before it uses it, whereas a refusal
+/// reaches the application: RQ would stop after each job during which the primary has changed.
+fn disconnect_idle_writers(server: &mut ServerState) {
+    let busy = SessionFlags::MULTI | SessionFlags::WAITING | SessionFlags::CLOSING;
+    disconnect_misled(server, |session| {
+        session.last_write_offset() > 0 && !session.has(busy)
+    });
+}
+
+/// Disconnects the clients that take this server for a working primary, and for which `is_affected` holds.
+fn disconnect_misled(server: &mut ServerState, is_affected: impl Fn(&Session) -> bool) {
+    let Some(quorum) = server.replication.quorum.as_deref() else {
+        return;
     };
 
     let conns = (0..server.clients.slots()).filter_map(|slot| server.clients.at(slot));
-    let listeners: Vec<ConnId> = conns
-        .filter(|conn| is_listener(conn.session()) && quorum.dismissal.misleads(conn.session()))
+    let misled: Vec<ConnId> = conns
+        .filter(|conn| is_affected(conn.session()) && quorum.dismissal.misleads(conn.session()))
         .map(|conn| conn.id())
         .collect();
-    for conn in listeners {
+    for conn in misled {
         server.clients.close_after_reply(conn);
     }
 }
