@@ -626,7 +626,7 @@ pub(crate) const SUITES: &[Suite] = &[
         "do the test suites of clients for PHP, Ruby, Perl and Go pass, as far as they do with Redis, and do clients follow a failover?",
         one!(XtaskAsDebianRoot, "client-suites"),
     )
-    .needs(SERVERS)
+    .needs(&["build", "setup", "setup-programs"])
     .long()
     .waits(),
     suite(

@@ -3,6 +3,7 @@
 //! Shape: each row of [`CLIENTS`] has a script and a list of expected failures in `tests/client_suites`. This module
 //! installs what the script needs and runs it in namespaces of its own. `results` judges its output.
 //! The row `failover` runs the programs of the guide for clients instead, and also needs `cargo x setup`.
+//! The row `workers` runs job workers through failovers, and needs `cargo x setup --programs`.
 
 mod results;
 mod sources;
@@ -89,6 +90,14 @@ const CLIENTS: &[Client] = &[
         ],
         format: results::TAP,
         tests_min: 30,
+    },
+    // Celery, RQ and BullMQ, each with three kinds of fault.
+    Client {
+        name: "workers",
+        packages: "nodejs python3 python3-async-timeout",
+        sources: &[],
+        format: results::TAP,
+        tests_min: 9,
     },
 ];
 
