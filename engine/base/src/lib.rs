@@ -25,7 +25,6 @@ pub mod rng;
 pub mod slot_set;
 pub mod time;
 pub mod varint;
-pub mod xxh32;
 
 pub use endpoint::Endpoint;
 pub use ids::{ConnId, DbIndex, ListenerId, ListenerPurpose};

@@ -3,12 +3,12 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use dovetail_base::xxh32;
 use dovetail_seam::value_type::{ModuleId, TypeName};
 use dovetail_tests::durable::{aof_folder, records, start_in_dir, write_aof};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::setup::ShortError;
 use dovetail_tests::{Setup, one_poller, until};
+use xxhash_rust::xxh32::xxh32;
 
 use super::{check, file_of};
 
@@ -161,7 +161,7 @@ fn a_compressed_snapshot_loads_alone_and_as_the_base_of_a_log(setup: &Setup) -> 
     file.extend((u32::try_from(plain.len())? | (1 << 31)).to_le_bytes());
     file.extend(&plain);
     file.extend([0; 4]);
-    file.extend(xxh32::checksum(&plain).to_le_bytes());
+    file.extend(xxh32(&plain, 0).to_le_bytes());
 
     let (alone, path) = file_of("dump.rdb", &file)?;
     check(&[], &path)?.expect(0, &["its checksum is correct"])?;

@@ -8,9 +8,10 @@ use super::error::{RdbErrorKind, StepResult};
 use super::input::Source;
 use bytes::Bytes;
 use dovetail_base::lz4;
-use dovetail_base::xxh32::{Xxh32, checksum};
 use std::convert::Infallible;
+use std::fmt;
 use std::ops::Range;
+use xxhash_rust::xxh32::{Xxh32, xxh32};
 
 /// The first bytes of a compressed snapshot, whatever its codec is.
 pub const COMPRESSED_MAGIC: &[u8] = b"VCS";
@@ -184,7 +185,6 @@ impl<S: Source<Error = Infallible>> RawFile<S> {
 }
 
 /// An LZ4 frame that is being read.
-#[derive(Debug)]
 struct Frame {
     flags: u8,
     block_bytes_max: usize,
@@ -196,6 +196,12 @@ struct Frame {
     has_ended: bool,
 }
 
+impl fmt::Debug for Frame {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Frame").finish_non_exhaustive()
+    }
+}
+
 impl Frame {
     fn open(file: &mut RawFile<impl Source<Error = Infallible>>) -> StepResult<Self> {
         let magic = file.word()?;
@@ -204,7 +210,7 @@ impl Frame {
         if flags & CONTENT_SIZE != 0 {
             descriptor.extend(file.bytes(size_of::<u64>())?);
         }
-        let [_, expected, ..] = checksum(&descriptor).to_le_bytes();
+        let [_, expected, ..] = xxh32(&descriptor, 0).to_le_bytes();
         if magic != FRAME_MAGIC || flags & !OPTIONS != VERSION_1 || file.bytes(1)? != [expected] {
             return Err(BAD_DESCRIPTOR);
         }
@@ -221,7 +227,7 @@ impl Frame {
             block_bytes_max,
             window: vec![0; lz4::DISTANCE_MAX + block_bytes_max + lz4::SPARE_BYTES],
             ready: 0..0,
-            content: Xxh32::default(),
+            content: Xxh32::new(0),
             has_ended: false,
         })
     }
@@ -248,7 +254,7 @@ impl Frame {
         let prefix = file.word()?;
         if prefix == 0 {
             self.has_ended = true;
-            if self.flags & CONTENT_CHECKSUM != 0 && file.word()? != self.content.value() {
+            if self.flags & CONTENT_CHECKSUM != 0 && file.word()? != self.content.digest() {
                 return Err(BAD_CHECKSUM);
             }
             return Ok(());
@@ -259,7 +265,7 @@ impl Frame {
             return Err(BAD_BLOCK);
         }
         let block = file.bytes(len)?;
-        if self.flags & BLOCK_CHECKSUMS != 0 && file.word()? != checksum(&block) {
+        if self.flags & BLOCK_CHECKSUMS != 0 && file.word()? != xxh32(&block, 0) {
             return Err(BAD_CHECKSUM);
         }
 
