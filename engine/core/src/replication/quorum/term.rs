@@ -297,7 +297,7 @@ impl Replication {
 
         let end = self.stream_offset(offset.max(start));
         marker.members.has_majority(|id| {
-            let rows = self.replicas.iter();
+            let rows = self.replicas.iter().filter(|row| self.is_identified(row));
             let mut votes = rows.filter_map(|row| vote_of(row, marker.position.epoch));
             votes.any(|(voter, stored)| voter == id && stored >= end)
         })
