@@ -26,6 +26,9 @@ from fakeredis import FakeRedis
 def test_is_dovetail():
     assert FakeRedis().eval("return cmsgpack.pack(1)", 0) == b"\\x01"
 
+def test_asks_what_it_can_expect():
+    assert fakeredis.__version__.startswith("2.") and not hasattr(fakeredis, "FakeValkey")
+
 def test_leaves_a_client_open():
     assert asyncio.run(fakeredis.aioredis.FakeRedis().ping())
     gc.collect()
@@ -221,7 +224,7 @@ def test_dovetail_refuses_what_it_lacks():
     for options in [{"version": 6}, {"version": (7, 2)}, {"server_type": "valkey"}, {"lua_modules": {"socket"}}]:
         with pytest.raises(NotImplementedError, match="Dovetail"):
             FakeRedis(**options)
-    with pytest.raises(NotImplementedError, match="TcpFakeServer"):
+    with pytest.raises(AttributeError, match="TcpFakeServer"):
         _ = fakeredis.TcpFakeServer
     with pytest.raises(AttributeError, match="stand-in"):
         _ = FakeServer().dbs

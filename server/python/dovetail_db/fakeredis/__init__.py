@@ -16,6 +16,9 @@ from ._server import FakeServer
 from .aioredis import FakeConnection as FakeAsyncConnection
 from .aioredis import FakeRedis as FakeAsyncRedis
 
+# The version of fakeredis that this module imitates. Tests read it to decide what they can expect.
+__version__ = "2.42.1"
+
 FakeRedisConnection = FakeConnection
 FakeAsyncRedisConnection = FakeAsyncConnection
 
@@ -42,6 +45,4 @@ def install() -> None:
 
 
 def __getattr__(name: str) -> NoReturn:
-    # `from fakeredis import ...` would replace the message of an AttributeError.
-    kind = NotImplementedError if "Fake" in name else AttributeError
-    raise kind(f"Dovetail's stand-in for fakeredis has no {name}. For a server with a URL, use dovetail_db.Server")
+    raise AttributeError(f"Dovetail's stand-in for fakeredis has no {name}. For a server with a URL, use dovetail_db.Server")
