@@ -43,7 +43,8 @@ class Server(Node):
         call_before_requests(_follow_fake_time)
         self.faults = Faults(self)
         self.clock = clock
-        super().__init__(directives, has_config_file=has_config_file)
+        # A test that depends on the order of keys should pass always or never.
+        super().__init__({"hash-seed": "test", **directives}, has_config_file=has_config_file)
         try:
             clock._add(self)
         except BaseException:

@@ -220,6 +220,23 @@ def test_dovetail_reuses_a_process_without_its_subscribers():
     assert server.dovetail.pid == pid and FakeRedis(server=server).publish("news", "hello") == 0
 
 
+def test_new_and_reused_processes_return_the_same_order():
+    def orders(server):
+        client, names = FakeRedis(server=server), [f"user:{number}" for number in range(600)]
+        client.mset(dict.fromkeys(names, 1))
+        client.sadd("set", *names)
+        client.hset("hash", mapping=dict.fromkeys(names, 1))
+        return client.keys(), list(client.scan_iter()), list(client.sscan_iter("set")), client.hkeys("hash")
+
+    one, other = FakeServer(), FakeServer()
+    expected = orders(one)
+    assert orders(other) == expected
+
+    FakeRedis(server=other).mset(dict.fromkeys(range(5000), 1))
+    other.dovetail.reset()
+    assert orders(other) == expected
+
+
 def test_dovetail_refuses_what_it_lacks():
     for options in [{"version": 6}, {"version": (7, 2)}, {"server_type": "valkey"}, {"lua_modules": {"socket"}}]:
         with pytest.raises(NotImplementedError, match="Dovetail"):
