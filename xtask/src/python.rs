@@ -17,6 +17,7 @@ const LIBRARIES: &[&str] = &[
     "freezegun==1.5.5",
     "hiredis==3.5.0",
     "limits==5.8.0",
+    "pyfakefs==6.3.2",
     "pytest==9.2.0",
     "pytest-xdist==3.9.0",
     "redis==8.1.0",

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import socket
-import threading
 from typing import Any
 
 from . import _resp
 from ._time import TIMEOUT
+from ._unpatched import connect, socket, threading
 
 
 class ServerError(RuntimeError):
@@ -60,7 +59,7 @@ class Control:
             return self._socket
 
         self.close()
-        self._socket = socket.create_connection(self._address, TIMEOUT)
+        self._socket = connect(*self._address, TIMEOUT)
         if self._password:
             # If the password has changed, the error of the command itself says so.
             _exchange(self._socket, "AUTH", self._password)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import atexit
+import functools
 import importlib
-import os
 import shutil
 import signal
 from collections.abc import Mapping, Sequence
@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Any, Union
 from urllib.parse import quote
 
 from ._control import Control, ServerError
-from ._process import KeptFolder, Process
+from ._process import KeptFolder, Process, Surroundings
 from ._resp import Argument
+from ._unpatched import os
 
 if TYPE_CHECKING:
     import redis
@@ -102,7 +103,7 @@ class Node:
         self._process.kill()
         self._control.close()
         if self._kept is None and self._has_private_folder():
-            self._kept = KeptFolder(self._process.dir)
+            self._kept = KeptFolder(Path(self._process.dir))
 
     def restart(self) -> None:
         """Kills the process if it is alive, and starts it on the same port with the same files.
@@ -163,9 +164,12 @@ class Node:
             else:
                 args += [f"--{name}", *words]
 
-        self._process = Process(args, variables)
+        self._process = Process(self._surroundings(), args, variables)
         self._control = Control(self.host, self.port, self._password)
         self._is_paused = False
+
+    def _surroundings(self) -> Surroundings:
+        return Surroundings.read()
 
     def _variables(self) -> dict[str, str]:
         """The environment variables of a new process. The empty values keep the user's own away from a test server."""
@@ -187,7 +191,7 @@ class Node:
             shutil.rmtree(self._process.dir, ignore_errors=True)
 
     def _has_private_folder(self) -> bool:
-        return "dir" not in map(str.lower, self._directives) and self._process.dir.is_dir()
+        return "dir" not in map(str.lower, self._directives) and Path(self._process.dir).is_dir()
 
     def _new_client(self, module: str, options: dict[str, Any]) -> Any:
         return import_redis(module).Redis.from_url(self._url_for(options), **with_driver_info(for_pool(options)))
@@ -225,6 +229,7 @@ def with_driver_info(options: dict[str, Any]) -> dict[str, Any]:
     return options
 
 
+@functools.cache
 def import_redis(module: str) -> Any:
     """Imports a module of redis-py, which is an optional dependency."""
     try:

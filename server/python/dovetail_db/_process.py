@@ -3,53 +3,70 @@
 from __future__ import annotations
 
 import fcntl
-import json
-import os
-import selectors
 import signal
 import subprocess
 import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from ._control import ServerError
 from ._programs import find_program
 from ._time import TIMEOUT
+from ._unpatched import io, json, os, selectors
+
+
+class Surroundings(NamedTuple):
+    """What the start of a server takes from the file system and the environment."""
+
+    program: str
+    environment: Mapping[str, str]
+    temporary_folder: str
+
+    @classmethod
+    def read(cls) -> Surroundings:
+        return cls(str(find_program("dovetail-server")), dict(os.environ), tempfile.gettempdir())
 
 
 class Process:
     """One run of `dovetail-server --test-server`. It ends by itself when this Python process does."""
 
-    def __init__(self, args: Sequence[str], variables: Mapping[str, str]) -> None:
-        command = [str(find_program("dovetail-server")), *args, "--test-server"]
+    def __init__(self, surroundings: Surroundings, args: Sequence[str], variables: Mapping[str, str]) -> None:
         self._parent = os.getpid()
+        self._has_exited = False
+        self._status: int | None = None
 
-        # A pipe that nobody reads would fill up and block the server. This file has no name, so it cannot be left behind.
-        self._log = tempfile.TemporaryFile()
-        self._child = subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._log, env={**os.environ, **variables}
-        )
+        its_input, self._input = _pipe()
+        self._output, its_output = _pipe()
+        # A pipe that nobody reads would fill up and block the server.
+        self._log = _file_without_name(surroundings.temporary_folder)
+        with its_input, its_output:
+            streams = enumerate([its_input, its_output, self._log])
+            self.pid = os.posix_spawn(
+                surroundings.program,
+                [surroundings.program, *args, "--test-server"],
+                {**surroundings.environment, **variables},
+                file_actions=[(os.POSIX_SPAWN_DUP2, file.fileno(), number) for number, file in streams],
+            )
+
         try:
             ready = self._read_ready_line()
         except BaseException:
             self.close()
             raise
 
-        self.pid = self._child.pid
         self.host: str = ready["host"]
         self.port: int = ready["port"]
         self.url: str = ready["url"]
         self.cluster_port: int | None = ready["cluster_port"]
-        self.dir = Path(ready["dir"])
+        self.dir: str = ready["dir"]
 
     def is_alive(self) -> bool:
-        if os.getpid() == self._parent:
-            return self._child.poll() is None
-
         # Only the parent can wait for the process, so a forked child relies on what it has inherited.
-        return self._child.returncode is None
+        if not self._has_exited and os.getpid() == self._parent:
+            self._wait(os.WNOHANG)
+        return not self._has_exited
 
     def log(self) -> str:
         file = self._log.fileno()
@@ -57,36 +74,55 @@ class Process:
 
     def signal(self, number: signal.Signals) -> None:
         if self.is_alive():
-            os.kill(self._child.pid, number)
+            os.kill(self.pid, number)
 
     def kill(self) -> None:
         """Kills the server and any child that writes a snapshot, and waits for the server's end."""
         if self.is_alive():
-            # The group does not exist yet early in the start. macOS refuses to signal a group that has just exited.
-            with suppress(ProcessLookupError, PermissionError):
-                os.killpg(self._child.pid, signal.SIGKILL)
-            self._child.kill()
-            self._child.wait()
+            for kill in (os.killpg, os.kill):
+                # The group does not exist yet early in the start. macOS refuses to signal a group that has just exited.
+                with suppress(ProcessLookupError, PermissionError):
+                    kill(self.pid, signal.SIGKILL)
+            self._wait()
 
     def close(self) -> None:
         self.kill()
-        for file in (self._child.stdin, self._child.stdout, self._log):
-            if file is not None:
-                file.close()
+        for file in (self._input, self._output, self._log):
+            file.close()
+
+    def _wait(self, options: int = 0) -> None:
+        # Another thread, or the application's handler of SIGCHLD, may have taken the status.
+        with suppress(ChildProcessError):
+            pid, status = os.waitpid(self.pid, options)
+            if pid == 0:
+                return
+            self._status = os.waitstatus_to_exitcode(status)
+        self._has_exited = True
 
     def _read_ready_line(self) -> Any:
-        output = self._child.stdout
-        assert output is not None
         with selectors.DefaultSelector() as selector:
-            selector.register(output, selectors.EVENT_READ)
+            selector.register(self._output, selectors.EVENT_READ)
             if not selector.select(TIMEOUT):
                 raise ServerError(f"dovetail-server has not started within {TIMEOUT:.0f} seconds:\n{self.log()}")
 
-        line = output.readline()
+        line = self._output.readline()
         if not line:
-            status = self._child.wait()
-            raise ServerError(f"dovetail-server has exited with status {status}:\n{self.log()}")
+            self._wait()
+            raise ServerError(f"dovetail-server has exited with status {self._status}:\n{self.log()}")
         return json.loads(line)
+
+
+def _pipe() -> tuple[io.FileIO, io.FileIO]:
+    reader, writer = os.pipe()
+    return io.FileIO(reader), io.FileIO(writer, "w")
+
+
+def _file_without_name(folder: str) -> io.FileIO:
+    """Returns a new file that cannot be left behind."""
+    path = f"{folder}/{os.urandom(16).hex()}.log"
+    file = io.FileIO(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600), "r+")
+    os.unlink(path)
+    return file
 
 
 class KeptFolder:

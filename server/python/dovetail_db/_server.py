@@ -40,7 +40,7 @@ class Server(Node):
         return server
 
     def _launch(self, directives: Mapping[str, Directive], clock: Clock, *, has_config_file: bool) -> None:
-        call_before_requests(_follow_fake_time)
+        call_before_requests(follow_fake_time)
         self.faults = Faults(self)
         self.clock = clock
         # A test that depends on the order of keys should pass always or never.
@@ -95,7 +95,7 @@ class Server(Node):
         self.clock._follow()
 
 
-def _follow_fake_time(connection: Any) -> None:
+def follow_fake_time(connection: Any) -> None:
     """Brings the clock of a test server up to date before a client sends it a request."""
     for node in nodes_on(getattr(connection, "port", None)):
         if isinstance(node, Server):

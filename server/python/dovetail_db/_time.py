@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 import select
-import time
 from collections.abc import Iterator
 from datetime import timedelta
 from typing import Union
+
+from ._unpatched import time
 
 Duration = Union[timedelta, float]
 

@@ -34,6 +34,47 @@ def test_leaves_a_client_open():
     gc.collect()
 """
 
+PATCHING_TESTS = """
+import asyncio, os, sys
+from unittest import mock
+import fakeredis, pytest
+
+FUNCTIONS = '''
+    asyncio.get_running_loop asyncio.open_connection builtins.open json.loads os.open os.pipe os.posix_spawn os.stat os.waitpid
+    selectors.DefaultSelector socket.getaddrinfo socket.socket socket.socket.connect subprocess.Popen.__init__ tempfile.gettempdir
+    time.clock_gettime time.sleep
+'''
+in_use = []  # So each test needs a new process.
+
+@pytest.fixture(scope="module")
+def loop():
+    loop = asyncio.new_event_loop()
+    yield loop
+    loop.close()
+
+def use_a_new_server(loop):
+    in_use.append(server := fakeredis.FakeServer())
+    assert fakeredis.FakeRedis(server=server).incr("visits") == 1
+    assert loop.run_until_complete(fakeredis.FakeAsyncRedis(server=server).incr("visits")) == 2
+
+def test_fake_files(loop, fs):
+    use_a_new_server(loop)
+
+def test_other_environment_and_modules(loop):
+    with mock.patch.dict(os.environ, TMPDIR="/nowhere", clear=True), mock.patch.dict(sys.modules, redis=None):
+        use_a_new_server(loop)
+
+@pytest.mark.parametrize("name", FUNCTIONS.split())
+def test_mock(loop, name):
+    with mock.patch(name, side_effect=AssertionError) as function:
+        use_a_new_server(loop)
+    function.assert_not_called()
+
+def test_a_start_does_not_read_the_time():
+    with mock.patch("time.time", side_effect=AssertionError):
+        fakeredis.FakeServer()
+"""
+
 
 def with_pool(url):
     return redis.Redis(connection_pool=redis.ConnectionPool.from_url(url, connection_class=FakeConnection))
@@ -43,6 +84,12 @@ def test_three_lines_replace_fakeredis(run_pytest, tmp_path):
     (tmp_path / "conftest.py").write_text(CONFTEST)
     (tmp_path / "test_unchanged.py").write_text(UNCHANGED_TESTS)
     run_pytest("-Werror::ResourceWarning", "-Werror::pytest.PytestUnraisableExceptionWarning")
+
+
+def test_patches_neither_break_nor_see_the_stand_in(run_pytest, tmp_path):
+    (tmp_path / "conftest.py").write_text(CONFTEST)
+    (tmp_path / "test_patching.py").write_text(PATCHING_TESTS)
+    run_pytest()
 
 
 def test_clients_share_data_by_server_or_by_address():

@@ -12,7 +12,7 @@ from typing import NoReturn
 
 from . import aioredis
 from ._client import FakeConnection, FakeRedis, FakeStrictRedis
-from ._server import FakeServer
+from ._server import FakeServer, prepare
 from .aioredis import FakeConnection as FakeAsyncConnection
 from .aioredis import FakeRedis as FakeAsyncRedis
 
@@ -37,7 +37,11 @@ __all__ = [
 
 
 def install() -> None:
-    """Makes `import fakeredis` import this module. Raises `RuntimeError` if the real one has been imported already."""
+    """Makes `import fakeredis` import this module.
+
+    Raises `RuntimeError` if the real one has been imported already, and `FileNotFoundError` if `dovetail-server` is missing.
+    """
+    prepare()
     this = sys.modules[__name__]
     if sys.modules.setdefault("fakeredis", this) is not this:
         raise RuntimeError("fakeredis has been imported already: call install() earlier, at the top of the first conftest.py")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import socket
 from typing import Any
 
 from redis import Connection, ConnectionPool, Redis
@@ -10,6 +11,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from .._node import with_driver_info
+from .._unpatched import connect
 from ._server import FakeServer, anonymous_server, is_subscription, redirect, server_at, take_kind
 
 
@@ -20,6 +22,12 @@ class FakeConnection(Connection):
         self._fake_server = redirect(options)
         self._has_subscribed = False
         super().__init__(**with_driver_info(options))  # type: ignore[no-untyped-call]
+
+    def _connect(self) -> Any:
+        # With an unpatched socket, a blocking command would stop all green threads.
+        if socket.socket.__module__.startswith(("gevent.", "eventlet.")):
+            return super()._connect()  # type: ignore[no-untyped-call]
+        return connect(self.host, self.port, self.socket_timeout)
 
     # With fakeredis, a subscription is in effect at once, and `get_message()` finds a message without a timeout.
     def send_command(self, *args: Any, **options: Any) -> None:

@@ -2,20 +2,41 @@
 
 from __future__ import annotations
 
+import functools
 import gc
-import os
-import threading
-import uuid
 import weakref
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from .._server import Server
+from .._fake_time import call_before_requests
+from .._node import Node, import_redis
+from .._process import Surroundings
+from .._server import Server, follow_fake_time
+from .._unpatched import os, threading
 
 _LUA_MODULES = {"bit", "cjson", "cmsgpack", "struct"}
 
 # How many more processes are started before the garbage collector looks for unused ones.
 _STARTS_PER_COLLECTION = 8
+
+
+@functools.cache
+def prepare() -> Surroundings:
+    """Does once what depends on files, the environment and `sys.modules`, which a test may fake later."""
+    import_redis("redis")
+    call_before_requests(follow_fake_time)
+    return Surroundings.read()
+
+
+class _HiddenServer(Server):
+    """A server whose start neither depends on the running test nor shows in it."""
+
+    def _surroundings(self) -> Surroundings:
+        return prepare()
+
+    def _variables(self) -> dict[str, str]:
+        # Only a restart has keys to load, and so a reason to call a mock of `time.time`.
+        return super()._variables() if self._kept else Node._variables(self)
 
 
 class _Processes:
@@ -41,7 +62,7 @@ class _Processes:
             return server
 
         self._starts_left -= 1
-        return Server()
+        return _HiddenServer()
 
 
 _processes = _Processes()
@@ -119,7 +140,7 @@ def take_kind(options: dict[str, Any]) -> None:
 
 def anonymous_server() -> dict[str, Any]:
     """Returns the arguments for a new server. Code that copies the `host` of its client reaches it too."""
-    host, server = uuid.uuid4().hex, FakeServer()
+    host, server = os.urandom(16).hex(), FakeServer()
     _anonymous[host] = server
     return {"host": host, "server": server}
 

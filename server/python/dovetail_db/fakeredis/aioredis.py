@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import weakref
-from asyncio import sleep  # Tests often replace `asyncio.sleep`.
+from asyncio import AbstractEventLoop, get_running_loop, open_connection, sleep  # Tests often replace these in `asyncio`.
 from collections.abc import Callable
 from typing import Any
 
@@ -12,6 +11,8 @@ from redis.asyncio import Connection, ConnectionPool, Redis
 from redis.asyncio.retry import Retry
 
 from .._node import with_driver_info
+from .._time import TIMEOUT
+from .._unpatched import connect
 from ._client import ClientMixin
 from ._server import FakeServer, is_subscription, redirect
 
@@ -21,7 +22,7 @@ __all__ = ["FakeAsyncConnection", "FakeAsyncRedisConnection", "FakeConnection", 
 class FakeConnection(Connection):
     """Like `fakeredis.FakeConnection`. It also works in one event loop after another, and need not be closed."""
 
-    _loop: asyncio.AbstractEventLoop | None = None
+    _loop: AbstractEventLoop | None = None
     _close_socket: Callable[[], object] | None = None
 
     def __init__(self, **options: Any) -> None:
@@ -33,7 +34,7 @@ class FakeConnection(Connection):
         """Does not warn of an open connection, unlike redis-py."""
 
     async def _connect(self) -> None:
-        await super()._connect()  # type: ignore[no-untyped-call]
+        self._reader, self._writer = await open_connection(sock=connect(self.host, self.port, TIMEOUT))
         if self._close_socket:
             self._close_socket()
         # In `__del__`, the transport could have been collected first, with a warning.
@@ -64,7 +65,7 @@ class FakeConnection(Connection):
 
     def _enter_running_loop(self) -> None:
         """Drops the socket if it belongs to another event loop. redis-py then opens a new one."""
-        loop = asyncio.get_running_loop()
+        loop = get_running_loop()
         if loop is not self._loop and self._close_socket:
             self._close_socket()
             self._reader = self._writer = None
