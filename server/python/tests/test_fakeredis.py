@@ -3,6 +3,8 @@
 import asyncio
 import copy
 import gc
+import threading
+from concurrent.futures import ThreadPoolExecutor, wait
 from unittest import mock
 
 import pytest
@@ -243,6 +245,23 @@ def test_a_message_is_there_at_once():
         subscriber.subscribe(channel)
         assert client.publish(channel, "hello") == 1
         assert [subscriber.get_message()["type"] for _ in range(2)] == ["subscribe", "message"]
+
+
+def test_a_listening_thread_does_not_overtake_the_thread_that_unsubscribes():
+    server = FakeServer()
+    subscriber = FakeRedis(server=server).pubsub()
+    subscriber.subscribe("news")
+    assert subscriber.get_message()["type"] == "subscribe"
+
+    def give_the_listener_a_chance():
+        if threading.current_thread() is sender:
+            assert not wait([message], timeout=0.2).done
+
+    sender = threading.current_thread()
+    with ThreadPoolExecutor() as listener, mock.patch.object(server, "_catch_up", give_the_listener_a_chance):
+        message = listener.submit(subscriber.get_message, timeout=60)
+        subscriber.unsubscribe()
+        assert message.result()["type"] == "unsubscribe"
 
 
 def test_dovetail_reuses_its_processes_but_not_their_data():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import socket
+import threading
 from typing import Any
 
 from redis import Connection, ConnectionPool, Redis
@@ -21,6 +22,7 @@ class FakeConnection(Connection):
     def __init__(self, **options: Any) -> None:
         self._fake_server = redirect(options)
         self._has_subscribed = False
+        self._subscribing = threading.RLock()
         super().__init__(**with_driver_info(options))  # type: ignore[no-untyped-call]
 
     def _connect(self) -> Any:
@@ -31,15 +33,24 @@ class FakeConnection(Connection):
 
     # With fakeredis, a subscription is in effect at once, and `get_message()` finds a message without a timeout.
     def send_command(self, *args: Any, **options: Any) -> None:
-        super().send_command(*args, **options)  # type: ignore[no-untyped-call]
-        if is_subscription(args[0]):
+        if not is_subscription(args[0]):
+            super().send_command(*args, **options)  # type: ignore[no-untyped-call]
+            return
+
+        with self._subscribing:
+            super().send_command(*args, **options)  # type: ignore[no-untyped-call]
             self._has_subscribed = True
             self._fake_server._catch_up()
 
     def can_read(self, timeout: float = 0) -> bool:
         if self._has_subscribed:
             self._fake_server._catch_up()
-        return super().can_read(timeout)
+        has_input = super().can_read(timeout)
+
+        # RQ unsubscribes, and then tells its listening thread to stop. A thread that got the reply in between would wait for
+        # another minute. fakeredis does no I/O, so there the sender keeps running.
+        with self._subscribing:
+            return has_input
 
 
 class ClientMixin:
