@@ -12,7 +12,7 @@ from collections import Counter
 from pathlib import Path
 from xml.etree import ElementTree
 
-# The only change to a project: a new conftest.py in its top folder.
+# The only difference between the two runs: a new conftest.py in the top folder.
 CONFTEST = """\
 import dovetail_db.fakeredis
 
@@ -23,9 +23,12 @@ dovetail_db.fakeredis.install()
 PROJECTS = {
     # That test allows 0.2 seconds of real time, so it fails on a busy machine, also with fakeredis.
     "celery-redbeat": "tests -k 'not test_due_next_just_ran'",
+    "django-tasks-rq": "tests/tests.py --ds tests.settings",
     "hishel": "tests/_core/_sync/test_redis_storage.py tests/_core/_async/test_redis_storage.py tests/test_sync_httpx.py "
     "tests/test_async_httpx.py tests/test_sync_httpx2.py tests/test_async_httpx2.py -k redis",
     "opentelemetry-instrumentation-redis": "tests",
+    # Its tests for clusters use no fakeredis and disturb the others. Those for arq import a module that fakeredis no longer has.
+    "sentry-sdk": "tests/integrations/redis tests/integrations/rq --ignore-glob=*/cluster* -o addopts=",
 }
 
 
@@ -47,6 +50,8 @@ def run_tests(name, server, folder):
     shutil.rmtree(copy, ignore_errors=True)
     copy.mkdir(parents=True)
     subprocess.run(["tar", "-xf", download(name, folder), "--strip-components=1", "-C", copy], check=True)
+    if (missing_files := Path(__file__).with_name(name)).is_dir():
+        shutil.copytree(missing_files, copy, dirs_exist_ok=True)
     if server == "dovetail":
         with open(copy / "conftest.py", "x") as conftest:
             conftest.write(CONFTEST)
