@@ -43,11 +43,13 @@ class Process:
         self._log = _file_without_name(surroundings.temporary_folder)
         with its_input, its_output:
             streams = enumerate([its_input, its_output, self._log])
+            redirections = [(os.POSIX_SPAWN_DUP2, file.fileno(), number) for number, file in streams]
+            closings = [(os.POSIX_SPAWN_CLOSE, number) for number in _inheritable_descriptors()]
             self.pid = os.posix_spawn(
                 surroundings.program,
                 [surroundings.program, *args, "--test-server"],
                 {**surroundings.environment, **variables},
-                file_actions=[(os.POSIX_SPAWN_DUP2, file.fileno(), number) for number, file in streams],
+                file_actions=[*redirections, *closings],
             )
 
         try:
@@ -110,6 +112,17 @@ class Process:
             self._wait()
             raise ServerError(f"dovetail-server has exited with status {self._status}:\n{self.log()}")
         return json.loads(line)
+
+
+def _inheritable_descriptors() -> list[int]:
+    """Returns what a server would inherit beyond its standard streams. It must not keep a test's pipe open."""
+    numbers = []
+    for number in map(int, os.listdir("/dev/fd")):
+        # The descriptor of the listing itself is closed by now.
+        with suppress(OSError):
+            if number > 2 and os.get_inheritable(number):
+                numbers.append(number)
+    return numbers
 
 
 def _pipe() -> tuple[io.FileIO, io.FileIO]:

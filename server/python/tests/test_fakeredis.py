@@ -3,6 +3,7 @@
 import asyncio
 import copy
 import gc
+import os
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
 from unittest import mock
@@ -11,7 +12,7 @@ import pytest
 import redis
 from freezegun import freeze_time
 
-from dovetail_db import fakeredis
+from dovetail_db import Server, fakeredis
 from dovetail_db.fakeredis import FakeAsyncRedis, FakeConnection, FakeRedis, FakeServer, FakeStrictRedis
 
 CONFTEST = """
@@ -311,3 +312,12 @@ def test_dovetail_refuses_what_it_lacks():
         _ = fakeredis.TcpFakeServer
     with pytest.raises(AttributeError, match="stand-in"):
         _ = FakeServer().dbs
+
+
+def test_dovetail_keeps_no_pipe_of_the_test_open():
+    reader, writer = os.pipe()
+    os.set_inheritable(writer, True)
+    os.set_blocking(reader, False)
+    with open(reader, "rb", buffering=0) as pipe, Server():
+        os.close(writer)
+        assert pipe.read() == b""

@@ -27,7 +27,7 @@ class FakeConnection(Connection):
 
     def _connect(self) -> Any:
         # With an unpatched socket, a blocking command would stop all green threads.
-        if socket.socket.__module__.startswith(("gevent.", "eventlet.")):
+        if getattr(socket.socket, "__module__", "").startswith(("gevent.", "eventlet.")):
             return super()._connect()  # type: ignore[no-untyped-call]
         return connect(self.host, self.port, self.socket_timeout)
 
