@@ -46,7 +46,7 @@ pub(crate) struct CommandLine {
 pub(crate) enum Task {
     /// Compare Dovetail's backends with each other and with other servers, and write an HTML report
     Compare(Box<CompareArgs>),
-    /// Watch a running Redis, Valkey or Dovetail, and predict its hit ratio with other memory limits and eviction policies
+    /// Watch a running Redis, Valkey or Dovetail, and predict how many values must be recomputed with other memory limits and eviction policies
     Advise(Box<AdviseArgs>),
     /// List the suites, benchmarks, workloads, pollers and servers, or show the parameters of a benchmark or suite
     List {

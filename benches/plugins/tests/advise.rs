@@ -110,7 +110,7 @@ fn recording_gets_advice_and_a_miss_ratio() {
     );
     let row = text
         .lines()
-        .find(|line| line.starts_with("allkeys-lru (now)"));
+        .rfind(|line| line.starts_with("allkeys-lru (now)"));
     assert!(row.expect(&text).ends_with("100.0"), "{text}");
 
     let mut replay = Command::new(PROGRAM);
@@ -128,7 +128,11 @@ fn recording_gets_advice_and_a_miss_ratio() {
 
 #[test]
 fn options_that_would_have_no_effect_and_servers_that_cannot_be_simulated_are_refused() {
-    let (server, _client) = start("--maxmemory-policy-db 1 allkeys-lru");
+    let (server, mut client) =
+        start("--maxmemory-policy allkeys-lfu --maxmemory-policy-db 1 allkeys-lru");
+    for line in ["SET key value", "SELECT 1", "SET key value"] {
+        client.expect(line, "+OK\r\n").unwrap();
+    }
     let url = format!("redis://127.0.0.1:{}", server.port());
     let folder = TempDir::new().unwrap();
     fs::write(folder.path().join("m.txt"), "OK\n").unwrap();

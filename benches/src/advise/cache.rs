@@ -30,22 +30,37 @@ const CENSUS_KEYS: u64 = 1000;
 /// `MEMORY USAGE` leaves out a key's share of the hash tables, which is never more than this.
 const OVERHEAD_MAX: f64 = 64.0;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Directive {
+    /// `maxmemory-policy`.
+    ForServer,
+    /// `maxmemory-policy-db`, at least for some databases.
+    PerDatabase,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Cache {
     /// Such as "Redis 8.8.0 at redis://host:6379".
     pub(crate) name: String,
-    pub(super) is_dovetail: bool,
+    pub(crate) is_dovetail: bool,
     /// 0 for no limit.
     pub(crate) maxmemory: u64,
-    /// The value of `maxmemory-policy`.
+    /// The directive that sets `policy`.
+    pub(crate) directive: Directive,
+    /// The databases that evict nothing, although others do.
+    pub(crate) protected: Vec<u32>,
+    /// The policy of the other databases.
     pub(crate) policy: String,
     /// The values that it can take.
     pub(super) known_policies: Vec<String>,
     pub(super) settings: Settings,
     /// The memory that the other sizes are compared with: `maxmemory` if the cache is full, or else the memory in use.
     pub(crate) memory: u64,
+    /// The memory that counts towards `maxmemory`, and by how many bytes a second it has grown during the observation.
+    pub(crate) used: u64,
+    pub(crate) growth: f64,
     /// The part of the memory that does not hold keys that may be evicted.
-    pub(super) fixed: u64,
+    pub(crate) fixed: u64,
     /// The bytes that each key takes beyond its `MEMORY USAGE`.
     pub(super) overhead: u32,
     /// Whether the server has ever evicted a key.
@@ -78,6 +93,8 @@ impl Cache {
             name: "The recorded server".to_owned(),
             is_dovetail,
             maxmemory,
+            directive: Directive::ForServer,
+            protected: Vec::new(),
             policy: policy.to_owned(),
             known_policies: if is_dovetail {
                 all
@@ -86,6 +103,8 @@ impl Cache {
             },
             settings: Settings::DEFAULT,
             memory: maxmemory,
+            used: maxmemory,
+            growth: 0.0,
             fixed: TYPICAL_FIXED_BYTES,
             overhead: 0,
             has_evicted: true,
@@ -98,12 +117,7 @@ impl Cache {
     /// Asks the server at `address`, and measures some random keys. Fails if the simulation cannot model the server.
     pub(super) fn inspect(client: &mut Client, address: &str) -> Result<Self> {
         let info = client.info("default")?;
-        let policy = info.field("maxmemory_policy");
-        let policy = policy.context("the server does not report a maxmemory-policy")?;
-        ensure!(
-            !info.0.contains("maxmemory_policy_db"),
-            "the server has a policy for each database (maxmemory-policy-db), which advise does not simulate"
-        );
+        let (policy, protected) = evicting_policy(&info)?;
         ensure!(
             info.field("mem_tiered_index").is_none(),
             "the server moves values to disk (tiering), which advise does not simulate"
@@ -118,10 +132,18 @@ impl Cache {
             ),
             is_dovetail,
             maxmemory,
+            directive: if info.0.contains("maxmemory_policy_db") {
+                Directive::PerDatabase
+            } else {
+                Directive::ForServer
+            },
+            protected,
             policy: policy.to_owned(),
             known_policies: known_policies(client, &info)?,
             settings: Settings::DEFAULT,
             memory: maxmemory,
+            used: maxmemory,
+            growth: 0.0,
             fixed: 0,
             overhead: 0,
             has_evicted: info.integer("evicted_keys")? > 0,
@@ -156,7 +178,7 @@ impl Cache {
         ensure!(
             refused == 0 || self.policy.starts_with(Scope::AllKeys.prefix()),
             "the server is full and has refused {refused} writes (OOM), because {} leaves it no key to evict. Raise maxmemory, \
-             or set maxmemory-policy to allkeys-lru if the server is a pure cache. Then run advise again",
+             or delete keys that you no longer need. Then run advise again",
             self.policy
         );
         Ok(())
@@ -195,12 +217,13 @@ impl Cache {
     fn account_for_memory(&mut self, client: &mut Client, info: &Fields) -> Result<()> {
         let field = |name| info.integer(name).unwrap_or(0) as f64;
         let used = info.integer("used_memory")? as f64 - field("mem_not_counted_for_evict");
+        self.used = bytes(used);
         // The keys of a full cache can have expired since the last eviction, so half of the limit is enough.
         if self.maxmemory == 0 || !self.has_evicted || used < 0.5 * self.maxmemory as f64 {
             self.memory = bytes(used);
         }
 
-        let census = Census::take(client, info, self.scope() == Scope::Volatile)?;
+        let census = Census::take(client, info, self)?;
         let clients = if self.is_dovetail {
             0.0
         } else {
@@ -236,6 +259,14 @@ impl Cache {
         }
     }
 
+    /// Whether the baseline evicts in the order of the idle times.
+    pub(super) fn is_lru(&self) -> bool {
+        matches!(
+            self.baseline().split_once('-'),
+            Some((_, "lru" | "exact-lru"))
+        )
+    }
+
     /// The policies to compare, starting with the baseline. None of them evicts keys that the present one protects.
     pub(super) fn candidates(&self) -> Vec<String> {
         let is_comparable = |name: &&String| {
@@ -269,6 +300,30 @@ pub(super) fn bytes(amount: f64) -> u64 {
     amount as u64
 }
 
+/// The policy of the databases that evict, and the numbers of those that have keys and do not.
+fn evicting_policy(info: &Fields) -> Result<(&str, Vec<u32>)> {
+    let default = info.field("maxmemory_policy");
+    let default = default.context("the server does not report a maxmemory-policy")?;
+    let (mut policies, mut protected) = (Vec::new(), Vec::new());
+    for db in databases(info) {
+        let own = info.field(&format!("maxmemory_policy_db{}", db.number));
+        match own.unwrap_or(default) {
+            NO_EVICTION => protected.push(db.number),
+            policy => policies.push(policy),
+        }
+    }
+
+    policies.dedup();
+    match policies[..] {
+        [] if protected.is_empty() => Ok((default, Vec::new())),
+        [] => Ok((NO_EVICTION, Vec::new())),
+        [policy] => Ok((policy, protected)),
+        _ => bail!(
+            "the databases evict with different policies (maxmemory-policy-db), and advise can simulate only one"
+        ),
+    }
+}
+
 fn known_policies(client: &mut Client, info: &Fields) -> Result<Vec<String>> {
     if info.field("dovetail_version").is_some() {
         let reply = client.ask(&["CONFIG", "INFO", "maxmemory-policy"])?;
@@ -293,7 +348,7 @@ fn known_policies(client: &mut Client, info: &Fields) -> Result<Vec<String>> {
 
 /// A line of `INFO keyspace`.
 pub(super) struct Database {
-    number: u32,
+    pub(super) number: u32,
     pub(super) keys: u64,
     expiring: u64,
 }
@@ -324,54 +379,75 @@ pub(super) struct Measurement {
     pub(super) ttl_ms: Option<i64>,
 }
 
+impl Measurement {
+    /// Whether the key is known to have no TTL.
+    pub(super) fn is_permanent(self) -> bool {
+        self.ttl_ms == Some(-1)
+    }
+}
+
+/// Sends requests to one database. The pipelines are short, because their buffers take memory from the cache.
+pub(super) fn ask_each(
+    client: &mut Client,
+    db: u32,
+    requests: &[Vec<&[u8]>],
+) -> Result<Vec<Value>> {
+    // A cluster refuses SELECT in some versions, and has only database 0.
+    if db != 0 {
+        client.call(&["SELECT", &db.to_string()])?;
+    }
+    let mut replies = Vec::new();
+    for chunk in requests.chunks(256) {
+        let mut pipeline = Vec::new();
+        for request in chunk {
+            write_request(request, &mut pipeline);
+        }
+        client.send_requests(&pipeline)?;
+        for _ in chunk {
+            replies.push(client.answer()?);
+        }
+    }
+    if db != 0 {
+        client.call(&["SELECT", "0"])?;
+    }
+    Ok(replies)
+}
+
 /// Measures keys of one database, each with or without its TTL. This does not count as a use of them for eviction.
 pub(super) fn measure(
     client: &mut Client,
     db: u32,
     keys: &[(&[u8], bool)],
 ) -> Result<Vec<Measurement>> {
-    // A cluster refuses SELECT in some versions, and has only database 0.
-    if db != 0 {
-        client.call(&["SELECT", &db.to_string()])?;
-    }
-    let mut all = Vec::new();
-    for chunk in keys.chunks(256) {
-        let mut requests = Vec::new();
-        for &(name, wants_ttl) in chunk {
-            write_request(&[b"MEMORY", &b"USAGE"[..], name], &mut requests);
-            if wants_ttl {
-                write_request(&[b"PTTL", name], &mut requests);
-            }
+    let mut requests = Vec::new();
+    for &(name, wants_ttl) in keys {
+        requests.push(vec![&b"MEMORY"[..], b"USAGE", name]);
+        if wants_ttl {
+            requests.push(vec![&b"PTTL"[..], name]);
         }
-        client.send_requests(&requests)?;
+    }
 
-        let mut number = || match client.answer()? {
-            // The slot of the key has moved to another node of the cluster.
-            reply
-                if reply.is_error()
-                    && ["MOVED ", "ASK "]
-                        .iter()
-                        .any(|code| reply.text().starts_with(code)) =>
-            {
-                Ok(None)
-            }
-            // The message is cut, because it may repeat the name of the key.
-            reply if reply.is_error() => bail!(
-                "advise needs MEMORY USAGE and PTTL: {}",
-                reply.text().split(['\'', ',']).next().unwrap_or_default()
-            ),
-            reply => Ok(reply.integer()),
-        };
-        for &(_, wants_ttl) in chunk {
-            let bytes = u32::try_from(number()?.unwrap_or(0)).unwrap_or(u32::MAX);
-            let ttl_ms = if wants_ttl { number()? } else { None };
-            all.push(Measurement { bytes, ttl_ms });
-        }
+    let replies = ask_each(client, db, &requests)?;
+    for error in replies
+        .iter()
+        .filter(|reply| reply.is_error())
+        .map(Value::text)
+    {
+        // A key whose slot has moved counts as missing. Other messages are cut, because they may repeat its name.
+        ensure!(
+            error.starts_with("MOVED ") || error.starts_with("ASK "),
+            "advise needs MEMORY USAGE and PTTL: {}",
+            error.split(['\'', ',']).next().unwrap_or_default()
+        );
     }
-    if db != 0 {
-        client.call(&["SELECT", "0"])?;
-    }
-    Ok(all)
+
+    let mut replies = replies.iter();
+    let mut number = || replies.next()?.integer();
+    let measurements = keys.iter().map(|&(_, wants_ttl)| Measurement {
+        bytes: u32::try_from(number().unwrap_or(0)).unwrap_or(u32::MAX),
+        ttl_ms: if wants_ttl { number() } else { None },
+    });
+    Ok(measurements.collect())
 }
 
 /// The sizes of the keys in the cache, from a random sample.
@@ -380,20 +456,30 @@ struct Census {
     mean: f64,
     /// Twice the standard error of `mean`.
     margin: f64,
-    /// The keys that a `volatile-` policy protects; 0 under other policies.
+    /// The keys that a `volatile-` policy or their database protects.
     permanent_keys: f64,
     permanent_mean: f64,
 }
 
 impl Census {
-    fn take(client: &mut Client, info: &Fields, is_volatile: bool) -> Result<Self> {
+    fn take(client: &mut Client, info: &Fields, cache: &Cache) -> Result<Self> {
+        let is_volatile = cache.scope() == Scope::Volatile;
         let databases = databases(info);
         let keys: u64 = databases.iter().map(|db| db.keys).sum();
         let mut all = Vec::new();
+        let (mut permanent, mut permanent_keys) = (Vec::new(), 0);
         for db in &databases {
             let names = random_keys(client, db.number, CENSUS_KEYS * db.keys / keys.max(1))?;
             let asked = Vec::from_iter(names.iter().map(|name| (name.as_slice(), is_volatile)));
-            all.extend(measure(client, db.number, &asked)?);
+            let measured = measure(client, db.number, &asked)?;
+            if cache.protected.contains(&db.number) {
+                permanent_keys += db.keys;
+                permanent.extend_from_slice(&measured);
+            } else if is_volatile {
+                permanent_keys += db.keys.saturating_sub(db.expiring);
+                permanent.extend(measured.iter().filter(|key| key.is_permanent()));
+            }
+            all.extend(measured);
         }
         all.retain(|key| key.bytes > 0);
 
@@ -401,32 +487,21 @@ impl Census {
         let size = |key: &Measurement| f64::from(key.bytes);
         let mean = mean_of(all.iter().map(size).collect());
         let variance = mean_of(all.iter().map(|key| (size(key) - mean).powi(2)).collect());
-        let permanent = all.iter().filter(|key| key.ttl_ms == Some(-1));
-        let without_ttl: u64 = databases
-            .iter()
-            .map(|db| db.keys.saturating_sub(db.expiring))
-            .sum();
         Ok(Self {
             keys: keys as f64,
             mean,
             margin: 2.0 * (variance / all.len().max(1) as f64).sqrt(),
-            permanent_keys: if is_volatile { without_ttl as f64 } else { 0.0 },
-            permanent_mean: mean_of(permanent.map(size).collect()),
+            permanent_keys: permanent_keys as f64,
+            permanent_mean: mean_of(permanent.iter().map(size).collect()),
         })
     }
 }
 
-fn random_keys(client: &mut Client, db: u32, count: u64) -> Result<Vec<Vec<u8>>> {
-    if db != 0 {
-        client.call(&["SELECT", &db.to_string()])?;
-    }
-    let mut requests = Vec::new();
-    (0..count).for_each(|_| write_request(&["RANDOMKEY"], &mut requests));
-    client.send_requests(&requests)?;
-
+pub(super) fn random_keys(client: &mut Client, db: u32, count: u64) -> Result<Vec<Vec<u8>>> {
+    let requests = vec![vec![&b"RANDOMKEY"[..]]; usize::try_from(count)?];
     let mut names = Vec::new();
-    for _ in 0..count {
-        match client.answer()? {
+    for reply in ask_each(client, db, &requests)? {
+        match reply {
             Value::Bulk(name) => names.push(name),
             reply if reply.is_error() => bail!("RANDOMKEY: {}", reply.text()),
             _ => {}

@@ -1,22 +1,27 @@
 //! Simulates the observed traffic with each policy and size, estimates the error, and chooses the settings to recommend.
 //!
-//! The first half of the reads warms up the simulated caches, and the second half counts. A miss ratio is the number of
-//! sampled misses, scaled up, divided by the reads of *all* keys. So it hardly matters whether the few hottest keys are in
-//! the sample (the correction of SHARDS, Waldspurger et al., FAST 2015).
+//! The first half of the reads warms up the simulated caches, and the second half counts. Only a miss after which the
+//! application stores the value counts as one. A miss ratio is the number of sampled misses, scaled up, divided by the
+//! lookups of *all* keys. So it hardly matters whether the few hottest keys are in the sample (the correction of SHARDS,
+//! Waldspurger et al., FAST 2015).
+//!
+//! The only change that is ever recommended is from one evicting policy to another, and only if no state is at risk.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use dovetail_engine::core::KeyAccess;
-use dovetail_seam::eviction::Scope;
+use dovetail_seam::eviction::{NO_EVICTION, Scope};
 
-pub(crate) use super::cache::Cache;
 use super::cache::bytes;
+pub(crate) use super::cache::{Cache, Directive};
+use super::idle::{self, Resident};
 use super::observation::Observation;
+use super::traffic::{self, StateKeys, Work};
 use crate::benchmarks::eviction::replay::{Outcome, Settings};
 use crate::parameters::rounded_down;
-use crate::trace::monitor::{Fills, Observed};
+use crate::trace::monitor::Observed;
 use crate::trace::{Op, Trace};
 
 /// The simulated sizes, as multiples of the present one.
@@ -29,7 +34,7 @@ const GROUPS: u32 = 8;
 /// The 97.5th percentile of Student's t for [`GROUPS`] values.
 const STUDENT_T: f64 = 2.365;
 /// The fewest sampled reads that must count.
-const FEWEST_READS: u64 = 1000;
+const FEWEST_READS: usize = 200;
 /// The fewest sampled keys that a simulated cache must have room for.
 const FEWEST_KEYS: f64 = 100.0;
 /// How far off [`Cache::fixed`] can be, because of buffers that come and go. It matters only in a cache of a few MB.
@@ -39,8 +44,14 @@ const FIXED_BYTES_ERROR: f64 = 256.0 * 1024.0;
 const LEAST_ERROR: f64 = 0.5;
 /// The most that a short observation may leave open in a figure that is shown.
 const OPEN_MAX: f64 = 2.0;
+/// The same as a share of the present misses, because two points are a lot for a cache that hardly misses.
+const OPEN_SHARE_MAX: f64 = 0.2;
 /// If the simulation of the present settings is further than this from the server's own figure, there is no advice.
 const MISFIT_MAX: f64 = 5.0;
+/// If more than this share of the values is stored after a hit instead of a miss, there are no figures.
+const UPDATES_MAX: f64 = 1.0 / 3.0;
+/// What the idle times get wrong, because the server's LRU is approximate and its clock is coarse.
+const IDLE_ERROR: f64 = 1.5;
 /// A difference between two miss ratios matters if it is at least this large, and at least [`RELATIVE_GAIN`] of them.
 const LEAST_GAIN: f64 = 0.1;
 const RELATIVE_GAIN: f64 = 0.03;
@@ -73,14 +84,31 @@ pub(crate) struct Curve {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Verdict {
-    /// Use the policy and the size with these indexes.
-    Change { curve: usize, size: usize },
-    /// No other policy is clearly better, and less memory would be worse or is not known.
+    /// Use the policy of the curve with this index.
+    Change(usize),
+    /// No other policy is clearly better.
     Keep,
+    /// Another policy might evict keys that the application cannot recompute.
+    Risky,
+    /// The sample has too few reads of keys that may be evicted.
+    FewReads,
+    /// No miss was followed by a write.
+    NothingRecomputed,
+    /// Many writes follow a hit, so a key is not what the application recomputes.
+    Updates,
     /// The observation was too short to compare the policies.
     TooShort,
     /// The simulation of the present settings has this miss ratio, which is far from the real one.
     Misfit(f64),
+}
+
+/// The keys that the application has written without a preceding miss, such as sessions and jobs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct State {
+    /// The most memory that those have taken which could be told from cache entries.
+    pub(crate) bytes: u64,
+    /// Whether the scope of the policy includes any of them.
+    pub(crate) is_in_scope: bool,
 }
 
 #[derive(Debug)]
@@ -92,6 +120,10 @@ pub(crate) struct Forecast {
     pub(crate) one_in: u64,
     /// The server's own miss ratio in percent, for the reads that count; `None` for a recording.
     pub(crate) real_misses: Option<f64>,
+    /// The lookups per second, to which all miss ratios refer.
+    pub(crate) lookup_rate: f64,
+    pub(crate) state: Option<State>,
+    /// Empty if the verdict allows no figures, like `curves`.
     pub(crate) sizes: Vec<Size>,
     /// The first is that of [`Cache::baseline`].
     pub(crate) curves: Vec<Curve>,
@@ -123,14 +155,15 @@ struct Model<'a> {
     /// The requests up to this time only warm up the caches.
     warm_up_end: u64,
     one_in: u64,
-    /// The reads of all keys after the warm-up.
-    reads: f64,
+    /// The memory of all keys that the requests stand for, after each request.
+    live_bytes: Vec<f64>,
+    /// The lookups of all keys after the warm-up.
+    lookups: f64,
     /// The miss ratio that the keys add which are never evicted.
     permanent_misses: f64,
     seconds: f64,
 }
 
-/// Fails if too few reads were observed.
 pub(super) fn of(mut cache: Cache, observation: &Observation) -> Result<Forecast> {
     let totals = &observation.totals;
     let first = totals.first().copied().unwrap_or_default();
@@ -141,40 +174,92 @@ pub(super) fn of(mut cache: Cache, observation: &Observation) -> Result<Forecast
         .copied()
         .unwrap_or_default();
 
-    let accesses = observation
-        .accesses
-        .iter()
-        .take_while(|access| access.micros <= last.micros);
-    let model = Model::new(
-        &cache,
-        observation,
-        accesses,
-        middle.micros,
-        last.reads - middle.reads,
-    )?;
-    let real_misses = last.misses.zip(middle.misses);
-    let real_misses =
-        real_misses.map(|(last, middle)| 100.0 * last.saturating_sub(middle) as f64 / model.reads);
+    let one_in = observation.one_in;
+    let mut requests = traffic::requests(observation, cache.overhead);
+    let whole = Work::between(first, last, &requests, one_in);
+    let counted = Work::between(middle, last, &requests, one_in);
+    let state_keys = StateKeys::among(&requests);
+    let updates = whole.hidden_updates + (state_keys.updates * one_in) as f64;
 
-    let (mut sizes, mut curves) = model.simulate()?;
-    let misfit = calibrate(&mut sizes, &mut curves, real_misses);
-    let verdict = match misfit {
-        Some(simulated) => Verdict::Misfit(simulated),
-        None => model.verdict(&sizes, &curves)?,
+    cache.notes.extend(observation.notes.iter().cloned());
+    let lookups = counted.lookups.max(1.0);
+    let mut forecast = Forecast {
+        seconds: traffic::span(&requests) as f64 / 1e6,
+        reads: last.reads - first.reads,
+        one_in,
+        real_misses: last.misses.map(|_| 100.0 * counted.recomputed / lookups),
+        lookup_rate: 1e6 * lookups / last.micros.saturating_sub(middle.micros).max(1) as f64,
+        state: State::of(&state_keys, &requests, whole, cache.scope(), one_in),
+        sizes: Vec::new(),
+        curves: Vec::new(),
+        verdict: Verdict::Keep,
+        cache,
     };
 
-    let seconds = model.seconds;
-    cache.notes.extend(observation.notes.iter().cloned());
-    Ok(Forecast {
-        cache,
-        seconds,
-        reads: last.reads - first.reads,
-        one_in: observation.one_in,
-        real_misses,
-        sizes,
-        curves,
-        verdict,
-    })
+    // The trace does not show databases. State is taken to be in the protected ones, whose memory is in `Cache::fixed`.
+    if !forecast.cache.protected.is_empty() {
+        requests.retain(|request| !state_keys.contains(request));
+    }
+    let model = Model::new(&forecast.cache, requests, one_in, middle.micros, lookups);
+    let counted_reads = model.requests[model.warm_up()..]
+        .iter()
+        .filter(|request| request.op == Op::Get);
+    forecast.verdict = if counted_reads.count() < FEWEST_READS {
+        Verdict::FewReads
+    } else if whole.recomputed < 1.0 {
+        Verdict::NothingRecomputed
+    } else if updates > UPDATES_MAX * (updates + whole.recomputed) {
+        Verdict::Updates
+    } else {
+        let (mut sizes, mut curves) = model.simulate(&forecast.policies())?;
+        if let Some(simulated) = calibrate(&mut sizes, &mut curves, forecast.real_misses) {
+            Verdict::Misfit(simulated)
+        } else {
+            model.use_idle_times(&observation.residents, whole, &mut sizes, &mut curves)?;
+            (forecast.sizes, forecast.curves) = (sizes, curves);
+            model.verdict(&forecast)?
+        }
+    };
+    Ok(forecast)
+}
+
+impl Forecast {
+    /// State can be needed long after the observation, so no simulation shows that another policy would keep it.
+    fn may_compare_policies(&self) -> bool {
+        let has_state = self.state.is_some_and(|state| state.is_in_scope);
+        self.cache.policy != NO_EVICTION && (!has_state || !self.cache.protected.is_empty())
+    }
+
+    /// The policies to simulate, starting with the baseline. A risky one must not tempt the user with its hit ratio.
+    fn policies(&self) -> Vec<String> {
+        if !self.may_compare_policies() {
+            return vec![self.cache.baseline().to_owned()];
+        }
+        self.cache.candidates()
+    }
+}
+
+impl State {
+    /// `None` if there is no sign of state.
+    fn of(
+        keys: &StateKeys,
+        requests: &[Observed],
+        work: Work,
+        scope: Scope,
+        one_in: u64,
+    ) -> Option<Self> {
+        let is_hidden = work.hidden_updates > 0.0;
+        if keys.has_ttl.is_empty() && !is_hidden {
+            return None;
+        }
+        let bytes = traffic::live_bytes(requests.iter().filter(|request| keys.contains(request)));
+        Some(Self {
+            bytes: one_in * bytes.into_iter().max().unwrap_or(0),
+            is_in_scope: is_hidden
+                || scope == Scope::AllKeys
+                || keys.has_ttl.values().any(|&has_ttl| has_ttl),
+        })
+    }
 }
 
 /// Scales all miss ratios so that the present settings get the server's own. This removes most of the error of the sample
@@ -212,62 +297,66 @@ fn calibrate(sizes: &mut [Size], curves: &mut [Curve], real: Option<f64>) -> Opt
 }
 
 impl<'a> Model<'a> {
-    fn new<'b>(
+    fn new(
         cache: &'a Cache,
-        observation: &Observation,
-        accesses: impl Iterator<Item = &'b KeyAccess>,
+        mut requests: Vec<Observed>,
+        one_in: u64,
         warm_up_end: u64,
-        reads: u64,
-    ) -> Result<Self> {
-        let mut fills = Fills::new(observation.misses);
-        let mut requests = Vec::new();
-        for &access in accesses {
-            requests.extend(fills.push(access));
-        }
-        requests.extend(fills.finish());
-        for request in requests.iter_mut().filter(|request| request.bytes > 0) {
-            request.bytes = request.bytes.saturating_add(cache.overhead);
-        }
-
-        let is_counted =
-            |request: &&Observed| request.op == Op::Get && request.micros > warm_up_end;
-        let sampled_reads = requests.iter().filter(is_counted).count() as u64;
-        ensure!(
-            reads > 0 && sampled_reads >= FEWEST_READS,
-            "the observation was too short: the sample has {sampled_reads} reads after the warm-up, and needs {FEWEST_READS}. \
-             Observe for longer, while the application is running"
-        );
-        let span = requests[requests.len() - 1]
-            .micros
-            .saturating_sub(requests[0].micros);
+        lookups: f64,
+    ) -> Self {
+        // A miss without a fill costs the application the same at any size.
+        requests.retain(|request| request.op != Op::Get || request.bytes > 0);
 
         // A `volatile-` policy keeps the keys without a TTL at any size, and their memory is part of `Cache::fixed`.
         let mut permanent_misses = 0;
         if cache.scope() == Scope::Volatile {
             let with_ttl = requests.iter().filter(|request| request.ttl_ms > 0);
             let evictable: HashSet<u64> = with_ttl.map(|request| request.id).collect();
-            let counted = requests.iter().filter(is_counted);
+            let counted = requests
+                .iter()
+                .filter(|request| request.micros > warm_up_end);
             permanent_misses = counted
                 .filter(|read| read.has_missed && !evictable.contains(&read.id))
                 .count();
             requests.retain(|request| evictable.contains(&request.id));
-            ensure!(
-                requests.iter().any(|request| is_counted(&request)),
-                "no key with a TTL was read, and {} evicts no other key",
-                cache.policy
-            );
         }
 
-        Ok(Self {
+        let live_bytes = traffic::live_bytes(&requests).into_iter();
+        Self {
             cache,
-            requests,
             warm_up_end,
-            one_in: observation.one_in,
-            reads: reads as f64,
-            permanent_misses: 100.0 * permanent_misses as f64 * observation.one_in as f64
-                / reads as f64,
-            seconds: span as f64 / 1e6,
-        })
+            one_in,
+            live_bytes: live_bytes.map(|bytes| (bytes * one_in) as f64).collect(),
+            lookups,
+            permanent_misses: 100.0 * permanent_misses as f64 * one_in as f64 / lookups,
+            seconds: traffic::span(&requests) as f64 / 1e6,
+            requests,
+        }
+    }
+
+    /// The number of requests that only warm up the caches.
+    fn warm_up(&self) -> usize {
+        self.requests
+            .partition_point(|request| request.micros <= self.warm_up_end)
+    }
+
+    /// The number of requests before an empty cache of `room` bytes is full.
+    fn requests_to_fill(&self, room: f64) -> usize {
+        self.live_bytes
+            .iter()
+            .take_while(|&&bytes| bytes < room)
+            .count()
+    }
+
+    /// See [`Size::seconds_needed`]. Infinite if the keys expire as fast as they come.
+    fn seconds_needed(&self, room: f64) -> Option<f64> {
+        let warm_up = self.warm_up();
+        if self.requests_to_fill(room) < warm_up {
+            return None;
+        }
+        // The popular keys all appear at once, so only the second half shows how fast the rest of the cache fills.
+        let (middle, end) = (self.live_bytes[warm_up], *self.live_bytes.last()?);
+        Some(self.seconds * (1.0 + (room - middle).max(1.0) / (end - middle).max(0.0)))
     }
 
     /// The bytes for keys and for the policy's own data, at the size with this index.
@@ -315,7 +404,7 @@ impl<'a> Model<'a> {
 
     /// The miss ratio of all keys, in percent, that the outcome of a miniature stands for.
     fn misses(&self, miniature: &Miniature, outcome: &Outcome) -> f64 {
-        100.0 * (outcome.reads - outcome.hits) as f64 * miniature.one_in / self.reads
+        100.0 * outcome.fills as f64 * miniature.one_in / self.lookups
     }
 
     /// The share of the room that a policy leaves to the keys. The rest holds its queues and sketches.
@@ -365,33 +454,21 @@ impl<'a> Model<'a> {
         STUDENT_T * (variance / count * unsampled_share).sqrt()
     }
 
-    /// Also returns the bytes of all keys that the warm-up has seen.
-    fn first_reads(&self, size: usize) -> (FirstReads, f64) {
-        let one_in = self.one_in as f64;
+    fn first_reads(&self, size: usize) -> FirstReads {
+        let percent = 100.0 * self.one_in as f64 / self.lookups;
+        let until_full = &self.requests[..self.requests_to_fill(self.room(size))];
+        let counted = until_full.iter().skip(self.warm_up());
         let mut reads = FirstReads::default();
-        let (mut seen_bytes, mut warm_up_bytes) = (0.0, 0.0);
-        for request in self.requests.iter().filter(|request| request.is_first) {
-            let is_full = seen_bytes >= self.room(size);
-            seen_bytes += f64::from(request.bytes) * one_in;
-            if request.micros <= self.warm_up_end {
-                warm_up_bytes = seen_bytes;
-                continue;
-            }
-            if request.op != Op::Get || is_full {
-                continue;
-            }
-
-            let percent = 100.0 * one_in / self.reads;
-            match request.has_missed {
+        for read in counted.filter(|request| request.is_first && request.op == Op::Get) {
+            match read.has_missed {
                 false if size >= PRESENT => reads.hits += percent,
                 false => reads.open += percent,
-                // A larger cache might not have evicted the key before the observation began. That holds without a fill
-                // too, because the writes of some applications do not follow their reads.
+                // A larger cache might not have evicted the key before the observation began.
                 true if size > PRESENT && self.cache.has_evicted => reads.open += percent,
                 true => {}
             }
         }
-        (reads, warm_up_bytes)
+        reads
     }
 
     /// The error that comes from the sample and from the estimate of the memory that holds no keys.
@@ -404,35 +481,40 @@ impl<'a> Model<'a> {
         Ok(LEAST_ERROR.hypot(sampling).hypot(both[0] - both[1]))
     }
 
-    fn simulate(&self) -> Result<(Vec<Size>, Vec<Curve>)> {
+    fn simulate(&self, policies: &[String]) -> Result<(Vec<Size>, Vec<Curve>)> {
         let whole = self
             .miniature(0, 1)?
             .context("no read follows the warm-up")?;
         let groups = self.groups()?;
         let mean_bytes = whole.trace.footprint() as f64 / whole.trace.distinct() as f64;
 
+        let misses = self.requests[self.warm_up()..]
+            .iter()
+            .filter(|read| read.has_missed);
+        let misses = 100.0 * misses.count() as f64 * whole.one_in / self.lookups;
+        let open_max = OPEN_MAX.min(OPEN_SHARE_MAX * misses);
+
         let mut sizes = Vec::new();
         let mut first_reads = Vec::new();
         for (size, factor) in FACTORS.into_iter().enumerate() {
             let room = self.room(size);
-            let (first, warm_up_bytes) = self.first_reads(size);
+            let first = self.first_reads(size);
             let certainty = if room < FEWEST_KEYS * mean_bytes * whole.one_in {
                 Certainty::TooSmall
-            } else if first.open / 2.0 > OPEN_MAX {
+            } else if first.open / 2.0 > open_max {
                 Certainty::TooShort
             } else {
                 Certainty::Within(self.error(&whole, &groups, room)? + first.open / 2.0)
             };
-            let seconds_needed = self.seconds * room / warm_up_bytes.max(1.0);
             sizes.push(Size {
                 maxmemory: bytes(factor * self.cache.memory as f64),
                 certainty,
-                seconds_needed: (warm_up_bytes < room).then_some(seconds_needed),
+                seconds_needed: self.seconds_needed(room),
             });
             first_reads.push(first);
         }
 
-        let curves = in_parallel(&self.cache.candidates(), |policy| {
+        let curves = in_parallel(policies, |policy| {
             // Another policy would have kept other keys from before the observation.
             let shares_hits = policy == self.cache.baseline() || !self.cache.has_evicted;
             let share = self.share_for_keys(&whole, policy)?;
@@ -453,43 +535,82 @@ impl<'a> Model<'a> {
         Ok((sizes, curves))
     }
 
-    /// Prefers less memory if that adds hardly any misses, and another policy only if it is clearly better.
-    fn verdict(&self, sizes: &[Size], curves: &[Curve]) -> Result<Verdict> {
-        let is_warm = |size: usize| sizes[size].seconds_needed.is_none();
-        let present =
-            best_at(curves, PRESENT).filter(|_| is_warm(PRESENT) || !self.cache.has_evicted);
-        let Some((_, fewest)) = present else {
-            return Ok(Verdict::TooShort);
+    /// Predicts the baseline at the smaller sizes that the warm-up has not filled, from the `whole` observation. The idle
+    /// times tell how many first reads of a key would miss, and the simulation tells that for the later reads.
+    fn use_idle_times(
+        &self,
+        residents: &[Resident],
+        whole: Work,
+        sizes: &mut [Size],
+        curves: &mut [Curve],
+    ) -> Result<()> {
+        let Some((present, mut miniature)) = curves[0].misses[PRESENT].zip(self.miniature(0, 1)?)
+        else {
+            return Ok(());
         };
+        miniature.settings.warm_up = 0;
+        let fills = |size| {
+            let outcome = self.replay(&miniature, self.cache.baseline(), self.room(size))?;
+            anyhow::Ok(outcome.fills as f64)
+        };
+        let first_hits = self
+            .requests
+            .iter()
+            .filter(|one| one.is_first && one.op == Op::Get && !one.has_missed);
+        let first_hits = first_hits.count() as f64;
+        let used_bytes = self.live_bytes.last().copied().unwrap_or(0.0);
+        let percent = 100.0 * self.one_in as f64 / whole.lookups;
 
-        let is_enough = |&size: &usize| {
-            is_warm(size)
-                && best_at(curves, size).is_some_and(|(_, misses)| !matters(misses, fewest))
-        };
-        let size = (0..PRESENT).find(is_enough).unwrap_or(PRESENT);
-        let mut curve = 0;
-        if let Some(((best, misses), baseline)) = best_at(curves, size).zip(curves[0].misses[size])
-            && matters(baseline, misses)
-            && baseline - misses > self.margin_of_difference(&curves[best].policy, size)?
+        for (index, size) in sizes[..PRESENT].iter_mut().enumerate() {
+            if size.seconds_needed.is_some()
+                && size.certainty != Certainty::TooSmall
+                && let Some((share, margin)) =
+                    idle::missing_share(residents, self.room(index), used_bytes)
+            {
+                let added = share * first_hits + fills(index)? - fills(PRESENT)?;
+                let sampling = (margin * first_hits).hypot(2.0 * share * first_hits.sqrt());
+                size.certainty = Certainty::Within(IDLE_ERROR.hypot(percent * sampling));
+                for curve in &mut curves[1..] {
+                    curve.misses[index] = None;
+                }
+                curves[0].misses[index] = Some((present + percent * added).clamp(0.0, 100.0));
+            }
+        }
+        Ok(())
+    }
+
+    /// Prefers another policy only if it is safe and clearly better.
+    fn verdict(&self, forecast: &Forecast) -> Result<Verdict> {
+        // The trace does not show whether the state is in a protected database, so that only allows a comparison.
+        if !forecast.may_compare_policies() || forecast.state.is_some_and(|state| state.is_in_scope)
         {
-            curve = best;
+            return Ok(Verdict::Risky);
+        }
+        // A cache that is not full evicts nothing, so its policy makes no difference.
+        if self.cache.memory != self.cache.maxmemory {
+            return Ok(Verdict::Keep);
         }
 
-        let is_as_good = curves[curve].misses[size].is_some_and(|misses| !matters(misses, fewest));
-        Ok(match (curve, size) {
-            (0, PRESENT) => Verdict::Keep,
-            // A cache that is not full evicts nothing, so its policy makes no difference.
-            (_, PRESENT) if self.cache.memory != self.cache.maxmemory => Verdict::Keep,
-            (0, _) if !is_as_good => Verdict::Keep,
-            _ => Verdict::Change { curve, size },
+        let curves = &forecast.curves;
+        let is_warm = forecast.sizes[PRESENT].seconds_needed.is_none();
+        let compared = best_at(curves, PRESENT).zip(curves[0].misses[PRESENT]);
+        let Some(((best, fewest), baseline)) = compared.filter(|_| is_warm) else {
+            return Ok(Verdict::TooShort);
+        };
+        let is_better = matters(baseline, fewest)
+            && baseline - fewest > self.margin_of_difference(&curves[best].policy)?;
+        Ok(if is_better {
+            Verdict::Change(best)
+        } else {
+            Verdict::Keep
         })
     }
 
     /// The sampling error of the difference between the baseline and `policy`. It is smaller than that of either.
-    fn margin_of_difference(&self, policy: &str, size: usize) -> Result<f64> {
+    fn margin_of_difference(&self, policy: &str) -> Result<f64> {
         let groups = self.groups()?;
-        let baseline = self.misses_by_group(&groups, self.cache.baseline(), self.room(size))?;
-        let other = self.misses_by_group(&groups, policy, self.room(size))?;
+        let baseline = self.misses_by_group(&groups, self.cache.baseline(), self.room(PRESENT))?;
+        let other = self.misses_by_group(&groups, policy, self.room(PRESENT))?;
         Ok(self.margin(&Vec::from_iter(
             baseline
                 .iter()

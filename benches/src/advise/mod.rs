@@ -1,15 +1,17 @@
-//! `dovetail-bench advise`: predicts the hit ratio of a running cache with more or less memory, and with other policies.
+//! `dovetail-bench advise`: predicts how many values an application must recompute if its cache gets another size or policy.
 //!
 //! It observes all uses of a sample of the keys, and replays them through caches that are smaller by the same factor. These
 //! are the miniature simulations of Waldspurger et al. (USENIX ATC 2017). See `docs/decisions/0067-advice.md`.
 
 mod cache;
 pub(crate) mod forecast;
+mod idle;
 mod observation;
 mod peer_policies;
 mod recording;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod watch;
 
 use std::path::{Path, PathBuf};

@@ -2,6 +2,7 @@
 
 use dovetail_engine::core::KeyAccess;
 
+use super::idle::Resident;
 use crate::trace::monitor::Misses;
 
 /// The sample is thinned out as long as the cache has at least this many of its keys.
@@ -29,6 +30,8 @@ pub(super) struct Observation {
     pub(super) one_in: u64,
     /// The totals at intervals, from the beginning to the end.
     pub(super) totals: Vec<Totals>,
+    /// Random keys that were cached at the beginning, from the most recently used; empty if their order is unknown.
+    pub(super) residents: Vec<Resident>,
     /// What the user should know about the observation.
     pub(super) notes: Vec<String>,
 }
@@ -40,6 +43,7 @@ impl Observation {
             misses,
             one_in: 1,
             totals: Vec::new(),
+            residents: Vec::new(),
             notes: Vec::new(),
         }
     }

@@ -1,6 +1,6 @@
 //! Compares forecasts with a plain LRU cache that serves the same traffic.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use dovetail_base::DbIndex;
 use dovetail_engine::core::{KeyAccess, KeyUse};
@@ -8,8 +8,9 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::cache::Cache;
+use super::cache::{Cache, Directive};
 use super::forecast::{self, Certainty, Forecast, PRESENT, Verdict};
+use super::idle::{Fate, Resident};
 use super::observation::Observation;
 use crate::report::advice;
 use crate::trace::monitor::Misses;
@@ -54,6 +55,31 @@ impl Traffic {
         100.0 * counted.iter().filter(|&&is_hit| !is_hit).count() as f64 / counted.len() as f64
     }
 
+    /// Reads 500 keys in turn. In a cache of 400, LIRS is far better than LRU.
+    fn looping() -> Self {
+        Self {
+            keys: (0..500).cycle().take(6000).collect(),
+            unobserved: 1000,
+        }
+    }
+
+    /// What the idle times would show in a cache of `capacity` keys.
+    fn residents(&self, capacity: usize) -> Vec<Resident> {
+        let (before, observed) = self.keys.split_at(self.unobserved);
+        let used: HashSet<_> = observed.iter().collect();
+        let mut seen = HashSet::new();
+        let cached = before.iter().rev().filter(|&key| seen.insert(key));
+        let resident = |key| Resident {
+            bytes: KEY_BYTES.into(),
+            fate: if used.contains(key) {
+                Fate::Used
+            } else {
+                Fate::Idle
+            },
+        };
+        cached.take(capacity).map(resident).collect()
+    }
+
     /// What Dovetail would report about one in `one_in` keys, in a cache of `capacity` keys.
     fn observe(&self, capacity: usize, one_in: u64) -> Observation {
         let mut observation = Observation::new(Misses::Reported);
@@ -93,6 +119,25 @@ fn cache(capacity: u64, others: &[&str]) -> Cache {
     cache
 }
 
+/// Replaces each fill with some accesses, as another application would make them.
+fn rewrite_fills(observation: &mut Observation, rewrite: impl Fn(KeyAccess) -> Vec<KeyAccess>) {
+    let accesses = observation
+        .accesses
+        .iter()
+        .flat_map(|&access| match access.kind {
+            KeyUse::Write => rewrite(access),
+            _ => vec![access],
+        });
+    observation.accesses = accesses.collect();
+}
+
+/// The advice in one line. Panics if it has a command.
+fn text_without_command(forecast: &Forecast) -> String {
+    let text = advice::text(forecast, None).replace('\n', " ");
+    assert!(!text.contains("CONFIG SET"), "{text}");
+    text
+}
+
 fn last_line(forecast: &Forecast) -> String {
     let text = advice::text(forecast, None);
     text.lines().last().unwrap_or_default().trim().to_owned()
@@ -122,11 +167,7 @@ fn sample_predicts_other_sizes_within_its_stated_error() {
 
 #[test]
 fn loop_gets_a_policy_that_survives_it() {
-    let keys = (0..500).cycle().take(6000).collect();
-    let traffic = Traffic {
-        keys,
-        unobserved: 1000,
-    };
+    let traffic = Traffic::looping();
     let cache = cache(400, &["allkeys-lirs", "allkeys-clock", "volatile-lirs"]);
     let forecast = forecast::of(cache, &traffic.observe(400, 1)).unwrap();
     assert_eq!(
@@ -141,7 +182,7 @@ fn loop_gets_a_policy_that_survives_it() {
 }
 
 #[test]
-fn cache_full_of_dead_keys_may_shrink() {
+fn cache_full_of_dead_keys_gets_figures_but_no_lower_limit() {
     // Every other read is for one of 50 keys, and the others never repeat.
     let keys = (0..8000).map(|at| if at % 2 == 0 { at % 100 } else { 100 + at });
     let traffic = Traffic {
@@ -149,17 +190,14 @@ fn cache_full_of_dead_keys_may_shrink() {
         unobserved: 2000,
     };
     let forecast = forecast::of(cache(800, &[]), &traffic.observe(800, 1)).unwrap();
-    assert_eq!(last_line(&forecast), "CONFIG SET maxmemory 13mb");
-    let text = advice::text(&forecast, None).replace('\n', " ");
-    assert!(text.contains("evict keys at once"), "{text}");
+    let misses = &forecast.curves[0].misses;
+    assert!((misses[0].unwrap() - misses[PRESENT].unwrap()).abs() < 0.1);
+    assert!(text_without_command(&forecast).contains(" 50/s "));
 }
 
 #[test]
 fn cache_that_is_not_full_keeps_its_policy() {
-    let traffic = Traffic {
-        keys: (0..500).cycle().take(6000).collect(),
-        unobserved: 1000,
-    };
+    let traffic = Traffic::looping();
     let mut cache = cache(400, &["allkeys-lirs"]);
     cache.maxmemory *= 10;
     let forecast = forecast::of(cache, &traffic.observe(400, 1)).unwrap();
@@ -167,19 +205,150 @@ fn cache_that_is_not_full_keeps_its_policy() {
 }
 
 #[test]
-fn miss_without_a_fill_might_hit_in_a_larger_cache() {
-    // Every other read is for a key that another client may have written before the observation.
-    let keys = (0..4000).map(|at| if at % 2 == 0 { at % 400 } else { 400 + at });
-    let traffic = Traffic {
-        keys: keys.collect(),
-        unobserved: 1000,
-    };
-    let mut observation = traffic.observe(800, 1);
-    observation
-        .accesses
-        .retain(|access| access.kind == KeyUse::Read);
+fn server_that_stores_nothing_after_a_miss_is_no_cache() {
+    let mut observation = Traffic::skewed(5000, 2000, 4000).observe(800, 1);
+    rewrite_fills(&mut observation, |fill| {
+        vec![KeyAccess {
+            id: fill.micros,
+            ..fill
+        }]
+    });
     let forecast = forecast::of(cache(800, &[]), &observation).unwrap();
-    assert_eq!(forecast.sizes[PRESENT + 1].certainty, Certainty::TooShort);
+    assert_eq!(forecast.verdict, Verdict::NothingRecomputed);
+    assert!(text_without_command(&forecast).contains("sessions or jobs"));
+}
+
+#[test]
+fn better_policy_is_recommended_only_if_it_cannot_evict_sessions() {
+    let with_sessions = |ttl_ms| {
+        let mut observation = Traffic::looping().observe(400, 1);
+        rewrite_fills(&mut observation, |fill| {
+            let session = KeyAccess {
+                id: fill.id % 4,
+                ttl_ms,
+                ..fill
+            };
+            vec![
+                KeyAccess {
+                    ttl_ms: 3_600_000,
+                    ..fill
+                },
+                session,
+            ]
+        });
+        let mut cache = cache(400, &["volatile-lirs"]);
+        cache.policy = "volatile-exact-lru".to_owned();
+        forecast::of(cache, &observation).unwrap()
+    };
+    assert_eq!(with_sessions(0).verdict, Verdict::Change(1));
+
+    let text = text_without_command(&with_sessions(3_600_000));
+    assert!(
+        text.contains("0.25 MB, or 1% of the memory") && text.contains("protected database"),
+        "{text}"
+    );
+}
+
+#[test]
+fn no_command_takes_noeviction_from_a_database() {
+    let observation = Traffic::skewed(5000, 2000, 8000).observe(400, 1);
+    for (policy, directive, verdict) in [
+        ("noeviction", Directive::ForServer, Verdict::Risky),
+        (POLICY, Directive::PerDatabase, Verdict::Change(1)),
+    ] {
+        let mut cache = cache(400, &["allkeys-lirs"]);
+        (cache.policy, cache.directive) = (policy.to_owned(), directive);
+        let forecast = forecast::of(cache, &observation).unwrap();
+        assert_eq!(forecast.verdict, verdict);
+        text_without_command(&forecast);
+    }
+}
+
+#[test]
+fn growth_towards_the_limit_gets_a_warning_even_without_reads() {
+    let text = |used, growth| {
+        let mut cache = cache(400, &[]);
+        cache.policy = "noeviction".to_owned();
+        (cache.maxmemory, cache.used, cache.growth) = (1000, used, growth);
+        text_without_command(&forecast::of(cache, &Observation::new(Misses::Reported)).unwrap())
+    };
+    assert!(text(400, 1.0).contains("within 10 minutes. Then writes will fail"));
+    assert!(text(950, 0.0).contains("95% of maxmemory"));
+    assert!(!text(400, 0.0).contains("Warning") && !text(400, -1.0).contains("Warning"));
+}
+
+#[test]
+fn expired_keys_do_not_warm_up_a_cache() {
+    let mut observation = Traffic::skewed(100_000, 30_000, 3000).observe(10_000, 1);
+    rewrite_fills(&mut observation, |fill| {
+        vec![
+            fill,
+            KeyAccess {
+                id: fill.micros,
+                bytes: 30 * KEY_BYTES,
+                ttl_ms: 20,
+                ..fill
+            },
+        ]
+    });
+    let forecast = forecast::of(cache(10_000, &[]), &observation).unwrap();
+    assert_eq!(forecast.curves[0].misses[..PRESENT], [None, None]);
+}
+
+#[test]
+fn idle_times_predict_smaller_sizes_without_a_warm_up() {
+    for observed in [2000, 6000, 14_000] {
+        let traffic = Traffic::skewed(40_000, 50_000, observed);
+        let mut observation = traffic.observe(10_000, 1);
+        observation.residents = traffic.residents(10_000);
+        let forecast = forecast::of(cache(10_000, &[]), &observation).unwrap();
+        assert_eq!(forecast.verdict, Verdict::TooShort);
+        for (size, capacity) in [(0, 2500), (1, 5000)] {
+            let gap = forecast.curves[0].misses[size].unwrap() - traffic.misses(capacity);
+            assert!(gap.abs() < 3.0, "{observed} reads, {capacity} keys: {gap}");
+        }
+    }
+}
+
+#[test]
+fn second_miss_and_read_back_are_no_lookups() {
+    let traffic = Traffic::skewed(5000, 2000, 8000);
+    let mut observation = traffic.observe(400, 1);
+    rewrite_fills(&mut observation, |fill| {
+        let read = |bytes| KeyAccess {
+            kind: KeyUse::Read,
+            bytes,
+            ..fill
+        };
+        vec![read(0), fill, read(KEY_BYTES)]
+    });
+    for totals in &mut observation.totals {
+        let fills = totals.misses.unwrap();
+        (totals.reads, totals.misses) = (totals.reads + 2 * fills, Some(2 * fills));
+    }
+
+    let forecast = forecast::of(cache(400, &[]), &observation).unwrap();
+    assert_eq!(forecast.verdict, Verdict::Keep);
+    assert!((forecast.lookup_rate - 100.0).abs() < 1.0);
+    assert!((forecast.curves[0].misses[1].unwrap() - traffic.misses(200)).abs() < 1.0);
+}
+
+#[test]
+fn hashes_that_are_filled_field_by_field_get_no_figures() {
+    for misses in [Misses::Reported, Misses::Inferred] {
+        let mut observation = Traffic::looping().observe(400, 1);
+        observation.misses = misses;
+        rewrite_fills(&mut observation, |fill| {
+            let read = KeyAccess {
+                kind: KeyUse::Read,
+                ..fill
+            };
+            vec![KeyAccess { bytes: 100, ..fill }, read, read, fill]
+        });
+        let forecast = forecast::of(cache(400, &[]), &observation).unwrap();
+        assert_eq!(forecast.verdict, Verdict::Updates);
+        assert!(!text_without_command(&forecast).contains("(now)"));
+    }
 }
 
 #[test]
@@ -199,9 +368,9 @@ fn short_observation_gives_no_advice_and_no_guess() {
         last_line(&forecast)
     );
 
-    let few_reads = Traffic::skewed(100, 0, 1500).observe(400, 1);
-    let error = forecast::of(cache(400, &[]), &few_reads).unwrap_err();
-    assert!(error.to_string().contains("too short"), "{error}");
+    let few_reads = Traffic::skewed(100, 0, 200).observe(400, 1);
+    let forecast = forecast::of(cache(400, &[]), &few_reads).unwrap();
+    assert_eq!(forecast.verdict, Verdict::FewReads);
 }
 
 #[test]

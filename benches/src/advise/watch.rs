@@ -12,6 +12,7 @@ use dovetail_testkit::Value;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::cache::{Cache, databases, measure};
+use super::idle::IdleTimes;
 use super::observation::Observation;
 use crate::load::{Client, Endpoint};
 use crate::report::print_text;
@@ -23,8 +24,13 @@ const TRACE_PAUSE: Duration = Duration::from_millis(100);
 /// The pause after MONITOR has had little to show. It is short, because unread output uses the memory of the cache.
 const MONITOR_PAUSE: Duration = Duration::from_millis(5);
 const LITTLE_BYTES: usize = 32 << 10;
-/// If this much output of MONITOR has piled up, the observation ends, to protect the server.
-const BACKLOG_MAX: usize = 32 << 20;
+/// The bounds of [`Backlog::limit`].
+const BACKLOG_LIMIT_MIN: u64 = 256 << 10;
+const BACKLOG_LIMIT_MAX: u64 = 32 << 20;
+/// The time between two checks of the backlog.
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(20);
+/// Buffers that come and go can add fewer bytes than this to the memory.
+const LEAST_GROWTH: u64 = 512 << 10;
 /// The time between two readings of the server's totals.
 const TOTALS_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -32,7 +38,7 @@ const TOTALS_INTERVAL: Duration = Duration::from_millis(100);
 const MARKER_PREFIX: &str = "dovetail-bench advise ";
 
 const MONITOR_WARNING: &str = "This uses MONITOR, which can halve the throughput of a busy server, and sends all values over this \
-    connection. No key name or value is stored.";
+    connection. No key name or value is written anywhere.";
 
 /// Watches the server for `time`, or until a signal arrives.
 pub(super) fn run(remote: &Remote, time: Duration) -> Result<(Cache, Observation)> {
@@ -57,6 +63,8 @@ fn observe(remote: &Remote, time: Duration) -> Result<(Cache, Observation)> {
     let mut client = Client::connect(&endpoint)?;
     // If the server cannot be advised, the user should hear that now.
     let cache = Cache::inspect(&mut client, &address)?;
+    let inspected_at = Instant::now();
+    let idle_times = IdleTimes::read(&mut client, &cache)?;
 
     let seconds = time.as_secs_f64();
     print_text(&format!(
@@ -67,7 +75,7 @@ fn observe(remote: &Remote, time: Duration) -> Result<(Cache, Observation)> {
         Source::Trace
     } else {
         print_text(MONITOR_WARNING);
-        Source::monitor(&endpoint)?
+        Source::monitor(&endpoint, backlog_limit(&cache))?
     };
 
     signal::install(&Arc::new(Waker::new()?))?;
@@ -81,11 +89,18 @@ fn observe(remote: &Remote, time: Duration) -> Result<(Cache, Observation)> {
         began.elapsed() < time && signal::arrived() == signal::Arrived::default()
     });
     drop(bar);
-    let observation = observation.context("the observation has failed, so there is no advice")?;
+    let mut observation =
+        observation.context("the observation has failed, so there is no advice")?;
 
     // The cache may have filled meanwhile. The watcher's connections are closed, so their buffers no longer count.
-    let at_end = Cache::inspect(&mut Client::connect(&endpoint)?, &address)?;
+    let mut client = Client::connect(&endpoint)?;
+    let mut at_end = Cache::inspect(&mut client, &address)?;
+    let added = at_end.used.saturating_sub(cache.used);
+    if added >= LEAST_GROWTH {
+        at_end.growth = added as f64 / inspected_at.elapsed().as_secs_f64();
+    }
     at_end.ensure_no_refusals_since(&cache)?;
+    observation.residents = idle_times.residents(&mut client)?;
     Ok((at_end, observation))
 }
 
@@ -96,6 +111,7 @@ enum Source {
 
 struct Monitor {
     stream: Client,
+    backlog: Backlog,
     decoder: Decoder,
     /// The argument of the ECHO that marks how far the stream must be read.
     marker: String,
@@ -103,12 +119,55 @@ struct Monitor {
     own_address: Option<String>,
 }
 
+/// Watches the output of MONITOR that waits in the server, where it counts towards `maxmemory`.
+struct Backlog {
+    client_id: String,
+    /// With more bytes than this, the observation ends.
+    limit: u64,
+    check_due: Instant,
+}
+
+/// A quarter of the free memory, which leaves time to react. A full cache has none, and must spare a thousandth of its size.
+fn backlog_limit(cache: &Cache) -> u64 {
+    if cache.maxmemory == 0 {
+        return BACKLOG_LIMIT_MAX;
+    }
+    let free = cache.maxmemory.saturating_sub(cache.used);
+    (free / 4)
+        .max(cache.maxmemory / 1000)
+        .clamp(BACKLOG_LIMIT_MIN, BACKLOG_LIMIT_MAX)
+}
+
+impl Backlog {
+    /// Asks the server, because the bytes that have arrived over a slow link say nothing about those that wait.
+    fn is_too_large(&mut self, client: &mut Client) -> Result<bool> {
+        if Instant::now() < self.check_due {
+            return Ok(false);
+        }
+        let line = client
+            .call(&["CLIENT", "LIST", "ID", &self.client_id])?
+            .text();
+        self.check_due = Instant::now() + BACKLOG_INTERVAL;
+
+        let bytes = line
+            .split(' ')
+            .find_map(|field| field.strip_prefix("omem=")?.parse::<u64>().ok());
+        Ok(bytes.context("CLIENT LIST does not show the output buffer of MONITOR")? > self.limit)
+    }
+}
+
 impl Source {
-    fn monitor(endpoint: &Endpoint) -> Result<Self> {
+    fn monitor(endpoint: &Endpoint, backlog_limit: u64) -> Result<Self> {
         let mut stream = Client::connect(endpoint)?;
+        let backlog = Backlog {
+            client_id: stream.call_for_number(&["CLIENT", "ID"])?.to_string(),
+            limit: backlog_limit,
+            check_due: Instant::now(),
+        };
         stream.call(&["MONITOR"])?;
         Ok(Self::Monitor(Box::new(Monitor {
             stream,
+            backlog,
             decoder: Decoder::new(),
             marker: format!("{MARKER_PREFIX}{}", UNIX_EPOCH.elapsed()?.as_nanos()),
             own_address: None,
@@ -205,8 +264,10 @@ impl Watcher {
         };
 
         self.client.call(&["ECHO", &monitor.marker])?;
-        let Some((mentions, bytes)) = monitor.read_to_marker(self.observation.highest_id())? else {
-            let note = "The observation ended early, because the output of MONITOR piled up in the server.";
+        let highest_id = self.observation.highest_id();
+        let Some((mentions, bytes)) = monitor.read_to_marker(&mut self.client, highest_id)? else {
+            let note = "The observation ended early, because the output of MONITOR piled up in the server, where it \
+                takes memory from the keys. Run advise closer to the server.";
             self.observation.notes.push(note.to_owned());
             return Ok(Next::Stop);
         };
@@ -248,11 +309,15 @@ impl Watcher {
 type KeysToMeasure<'a> = BTreeMap<u32, BTreeMap<u64, (&'a Mention, bool)>>;
 
 impl Monitor {
-    /// The sampled keys up to the next marker, and the bytes that were read. `None` if there are too many.
-    fn read_to_marker(&mut self, highest_id: u64) -> Result<Option<(Vec<Mention>, usize)>> {
+    /// The sampled keys up to the next marker, and the bytes that were read. `None` if the backlog is too large.
+    fn read_to_marker(
+        &mut self,
+        client: &mut Client,
+        highest_id: u64,
+    ) -> Result<Option<(Vec<Mention>, usize)>> {
         let mut mentions = Vec::new();
         let mut bytes = 0;
-        while bytes < BACKLOG_MAX {
+        while !self.backlog.is_too_large(client)? {
             let reply = self
                 .stream
                 .answer()
@@ -310,6 +375,7 @@ mod tests {
     use dovetail_server::TestServer;
 
     use super::*;
+    use crate::advise::idle::Fate;
     use crate::trace::monitor::Fills;
 
     #[test]
@@ -331,7 +397,7 @@ mod tests {
         let server = TestServer::start().unwrap();
         let endpoint = Endpoint::from(server.address());
         let watcher = || {
-            let source = Source::monitor(&endpoint).unwrap();
+            let source = Source::monitor(&endpoint, BACKLOG_LIMIT_MAX).unwrap();
             Watcher::new(Client::connect(&endpoint).unwrap(), source)
         };
         let (mut first, mut second) = (watcher(), watcher());
@@ -342,6 +408,71 @@ mod tests {
                 .is_err_and(|error| error.to_string().contains("another advise"))
         );
         first.fetch().unwrap();
+    }
+
+    #[test]
+    fn watcher_stops_if_output_waits_in_the_server() {
+        let server = TestServer::start().unwrap();
+        let endpoint = Endpoint::from(server.address());
+        let source = Source::monitor(&endpoint, BACKLOG_LIMIT_MIN).unwrap();
+        let mut client = Client::connect(&endpoint).unwrap();
+        let most_waiting = |client: &mut Client| {
+            let list = client.call(&["CLIENT", "LIST"]).unwrap().text();
+            let sizes = list
+                .split(' ')
+                .filter_map(|field| field.strip_prefix("omem="));
+            sizes
+                .map(|size| size.parse::<u64>().unwrap())
+                .max()
+                .unwrap()
+        };
+        let value = "v".repeat(1 << 20);
+        while most_waiting(&mut client) < BACKLOG_LIMIT_MAX / 2 {
+            client.call(&["SET", "key", &value]).unwrap();
+        }
+
+        let observation = Watcher::new(client, source).watch(|| false).unwrap();
+        assert!(observation.accesses.is_empty());
+        assert!(observation.notes[0].contains("piled up"));
+    }
+
+    #[test]
+    fn idle_times_give_the_order_of_the_keys_outside_of_protected_databases() {
+        let server = TestServer::start().unwrap();
+        let mut client = Client::connect(server.address()).unwrap();
+        client
+            .configure("maxmemory-policy-db", "1 allkeys-lru")
+            .unwrap();
+        let mut application = Client::connect(server.address()).unwrap();
+        application
+            .repeat_command(50, "SET job:__key__ data", 0)
+            .unwrap();
+        application.call(&["SELECT", "1"]).unwrap();
+        application
+            .repeat_command(50, "SET old:__key__ page", 0)
+            .unwrap();
+        server.advance_clock(Duration::from_secs(1000)).unwrap();
+        application
+            .repeat_command(50, "SET new:__key__ page", 0)
+            .unwrap();
+
+        let cache = Cache::inspect(&mut client, "test").unwrap();
+        assert_eq!(
+            (&cache.policy[..], &cache.protected[..]),
+            ("allkeys-lru", &[0][..])
+        );
+        let idle_times = IdleTimes::read(&mut client, &cache).unwrap();
+        application
+            .repeat_command(50, "GET old:__key__", 0)
+            .unwrap();
+        application
+            .repeat_command(50, "DEL new:__key__", 0)
+            .unwrap();
+
+        let residents = idle_times.residents(&mut client).unwrap();
+        let mut fates = Vec::from_iter(residents.iter().map(|key| key.fate));
+        fates.dedup();
+        assert_eq!(fates, [Fate::Gone, Fate::Used]);
     }
 
     #[test]
@@ -409,6 +540,9 @@ mod tests {
         let traced = observe(|_| Ok(Source::Trace));
         let ttls = Vec::from_iter(traced.iter().map(|request| request.2));
         assert_eq!(ttls, [90_000, 60_000, 30_000, 0, 0, 0, 0, 0]);
-        assert_eq!(observe(Source::monitor), traced);
+        assert_eq!(
+            observe(|endpoint| Source::monitor(endpoint, BACKLOG_LIMIT_MAX)),
+            traced
+        );
     }
 }

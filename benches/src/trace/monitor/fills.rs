@@ -11,7 +11,9 @@ use dovetail_engine::core::{KeyAccess, KeyUse};
 use crate::trace::Op;
 
 /// A write is a fill only if it follows the read within this many microseconds.
-const FILL_MICROS: u64 = 5_000_000;
+pub(crate) const FILL_MICROS: u64 = 5_000_000;
+/// A read only checks a write if it is the next access, and follows within this many microseconds.
+const READ_BACK_MICROS: u64 = 100_000;
 
 /// How a read is known to have missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +39,15 @@ pub(crate) struct Observed {
     pub(crate) is_first: bool,
     /// Whether this is a read that has missed in the observed cache.
     pub(crate) has_missed: bool,
+    /// Whether this is a read of what was just written.
+    pub(crate) is_read_back: bool,
+}
+
+impl Observed {
+    /// Whether this is a miss after which the application has stored the value.
+    pub(crate) const fn is_recomputed(&self) -> bool {
+        self.has_missed && self.bytes > 0
+    }
 }
 
 /// Holds requests back until no fill can follow them.
@@ -49,6 +60,7 @@ pub(crate) struct Fills {
     /// For each key whose last request is a waiting read that may have missed: the number of that request.
     open_reads: HashMap<u64, usize>,
     seen: HashSet<u64>,
+    previous: Option<KeyAccess>,
 }
 
 impl Fills {
@@ -59,6 +71,7 @@ impl Fills {
             released: 0,
             open_reads: HashMap::new(),
             seen: HashSet::new(),
+            previous: None,
         }
     }
 
@@ -67,6 +80,7 @@ impl Fills {
         if !self.complete_read(access) {
             self.add_request(access);
         }
+        self.previous = Some(access);
         let oldest_open = access.micros.saturating_sub(FILL_MICROS);
         std::iter::from_fn(move || self.release_before(oldest_open))
     }
@@ -77,17 +91,25 @@ impl Fills {
     }
 
     /// If `access` is a fill, or a part of one such as the EXPIRE after an HSET, adds it to its read and returns true.
+    /// A miss that is repeated before the fill also belongs to the first one.
     fn complete_read(&mut self, access: KeyAccess) -> bool {
         let Some(&number) = self.open_reads.get(&access.id) else {
             return false;
         };
         let read = &mut self.waiting[number - self.released];
+        if access.micros > read.micros + FILL_MICROS {
+            return false;
+        }
+        if access.kind == KeyUse::Read && access.bytes == 0 && read.bytes == 0 {
+            return true;
+        }
+
         let is_fill = match access.kind {
             KeyUse::Write => true,
             KeyUse::Change => read.has_missed,
             KeyUse::Read | KeyUse::Remove => false,
         };
-        if !is_fill || access.bytes == 0 || access.micros > read.micros + FILL_MICROS {
+        if !is_fill || access.bytes == 0 {
             return false;
         }
 
@@ -108,7 +130,12 @@ impl Fills {
             (KeyUse::Write | KeyUse::Change, false) => return,
         };
 
-        if op == Op::Get && (!exists || self.misses == Misses::Inferred) {
+        let follows_write = self.previous.is_some_and(|previous| {
+            (previous.id, previous.kind) == (access.id, KeyUse::Write)
+                && access.micros <= previous.micros + READ_BACK_MICROS
+        });
+        let is_read_back = op == Op::Get && exists && follows_write;
+        if op == Op::Get && !is_read_back && (!exists || self.misses == Misses::Inferred) {
             let number = self.released + self.waiting.len();
             self.open_reads.insert(access.id, number);
         } else {
@@ -126,6 +153,7 @@ impl Fills {
             ttl_ms: if has_ttl { access.ttl_ms } else { 0 },
             is_first,
             has_missed: op == Op::Get && !exists,
+            is_read_back,
         });
     }
 

@@ -9,7 +9,7 @@ use std::io::BufRead;
 use anyhow::Result;
 
 pub(crate) use self::decoder::{Decoder, KeyState, Mention};
-pub(crate) use self::fills::{Fills, Misses, Observed};
+pub(crate) use self::fills::{FILL_MICROS, Fills, Misses, Observed};
 pub(crate) use self::lines::{Line, Lines};
 use super::Trace;
 use super::builder::{Builder, Record};
