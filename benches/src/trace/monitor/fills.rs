@@ -12,8 +12,8 @@ use crate::trace::Op;
 
 /// A write is a fill only if it follows the read within this many microseconds.
 pub(crate) const FILL_MICROS: u64 = 5_000_000;
-/// A read only checks a write if it is the next access, and follows within this many microseconds.
-const READ_BACK_MICROS: u64 = 100_000;
+/// The most microseconds between two accesses that a library makes for one lookup.
+const AT_ONCE_MICROS: u64 = 100_000;
 
 /// How a read is known to have missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,11 +96,15 @@ impl Fills {
         let Some(&number) = self.open_reads.get(&access.id) else {
             return false;
         };
+        let repeats_read = self.follows(KeyUse::Read, access);
         let read = &mut self.waiting[number - self.released];
         if access.micros > read.micros + FILL_MICROS {
             return false;
         }
-        if access.kind == KeyUse::Read && access.bytes == 0 && read.bytes == 0 {
+        // With MONITOR, a new key can be measured after its fill, so its first misses look like hits.
+        let may_repeat_miss = (access.bytes == 0 && read.bytes == 0)
+            || (repeats_read && read.is_first && !read.has_missed);
+        if access.kind == KeyUse::Read && may_repeat_miss {
             return true;
         }
 
@@ -119,6 +123,14 @@ impl Fills {
         true
     }
 
+    /// Whether `access` comes right after a use of this `kind` of the same key.
+    fn follows(&self, kind: KeyUse, access: KeyAccess) -> bool {
+        self.previous.is_some_and(|previous| {
+            (previous.id, previous.kind) == (access.id, kind)
+                && access.micros <= previous.micros + AT_ONCE_MICROS
+        })
+    }
+
     fn add_request(&mut self, access: KeyAccess) {
         let exists = access.bytes > 0;
         let op = match (access.kind, exists) {
@@ -130,11 +142,7 @@ impl Fills {
             (KeyUse::Write | KeyUse::Change, false) => return,
         };
 
-        let follows_write = self.previous.is_some_and(|previous| {
-            (previous.id, previous.kind) == (access.id, KeyUse::Write)
-                && access.micros <= previous.micros + READ_BACK_MICROS
-        });
-        let is_read_back = op == Op::Get && exists && follows_write;
+        let is_read_back = op == Op::Get && exists && self.follows(KeyUse::Write, access);
         if op == Op::Get && !is_read_back && (!exists || self.misses == Misses::Inferred) {
             let number = self.released + self.waiting.len();
             self.open_reads.insert(access.id, number);
@@ -217,6 +225,14 @@ mod tests {
             requests(Misses::Inferred, &accesses),
             [(Op::Get, 70, 0, true)]
         );
+    }
+
+    #[test]
+    fn repeated_miss_is_one_request() {
+        for (misses, bytes) in [(Misses::Reported, 0), (Misses::Inferred, 70)] {
+            let accesses = [(0, Read, bytes, 0), (0, Read, bytes, 0), (0, Write, 70, 0)];
+            assert_eq!(requests(misses, &accesses), [(Op::Get, 70, 0, true)]);
+        }
     }
 
     #[test]
