@@ -6,6 +6,7 @@
     reason = "a tool prints for its user"
 )]
 
+mod advised_applications;
 mod arm64;
 mod audit;
 mod book;
@@ -106,6 +107,9 @@ enum Task {
     /// Run the tests of public projects with fakeredis and with its stand-in. This builds nothing: it tests the server in
     /// target/ci.
     FakeredisProjects,
+    /// Compare the predictions of `advise` with what real cache libraries recompute (needs root on Debian 12). This builds
+    /// nothing: it tests the programs in target/ci.
+    AdvisedApplications,
     /// Run scenarios with Python libraries in the simulator and on Redis 8.8, and compare them (needs root on Debian 12). This
     /// builds nothing.
     SimulatorScenarios {
@@ -195,6 +199,7 @@ fn run(task: Task) -> Result<()> {
         Task::Setup { .. } => setup::install(&workspace),
         Task::Python { programs } => python::test(&workspace, programs),
         Task::FakeredisProjects => fakeredis_projects::test(&workspace),
+        Task::AdvisedApplications => advised_applications::test(&workspace),
         Task::SimulatorScenarios { programs } => simulator_scenarios::run(&workspace, programs),
         Task::ClientSuites { clients } => client_suites::run(&workspace, &clients),
         Task::Wheel(args) => wheel::make(&workspace, &args),

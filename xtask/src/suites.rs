@@ -622,6 +622,20 @@ pub(crate) const SUITES: &[Suite] = &[
     .long()
     .waits(),
     suite(
+        "advised-applications",
+        "does `advise` predict what Django, cacheops, dogpile.cache, Rails and Laravel recompute with half the memory?",
+        &[
+            (
+                Program::Cargo,
+                concat!("build ", optimized!(), " ", tools!(), " --bin dovetail-bench"),
+            ),
+            (Program::XtaskAsDebianRoot, "advised-applications"),
+        ],
+    )
+    .needs(SERVERS)
+    .long()
+    .waits(),
+    suite(
         "client-suites",
         "do the test suites of clients for PHP, Ruby, Perl and Go pass, as far as they do with Redis, and do clients follow a failover?",
         one!(XtaskAsDebianRoot, "client-suites"),
