@@ -21,7 +21,7 @@ use super::observation::Observation;
 use super::traffic::{self, StateKeys, Work};
 use crate::benchmarks::eviction::replay::{Outcome, Settings};
 use crate::parameters::rounded_down;
-use crate::trace::monitor::Observed;
+use crate::trace::monitor::{Misses, Observed};
 use crate::trace::{Op, Trace};
 
 /// The simulated sizes, as multiples of the present one.
@@ -90,6 +90,8 @@ pub(crate) enum Verdict {
     Keep,
     /// Another policy might evict keys that the application cannot recompute.
     Risky,
+    /// Another policy would hit more often, but MONITOR cannot show whether the cache holds state.
+    StateUnknown,
     /// The sample has too few reads of keys that may be evicted.
     FewReads,
     /// No miss was followed by a write.
@@ -217,7 +219,12 @@ pub(super) fn of(mut cache: Cache, observation: &Observation) -> Result<Forecast
         } else {
             model.use_idle_times(&observation.residents, whole, &mut sizes, &mut curves)?;
             (forecast.sizes, forecast.curves) = (sizes, curves);
-            model.verdict(&forecast)?
+
+            let may_hide_state = observation.misses == Misses::Inferred && whole.has_spare_misses;
+            match model.verdict(&forecast)? {
+                Verdict::Change(_) if may_hide_state => Verdict::StateUnknown,
+                verdict => verdict,
+            }
         }
     };
     Ok(forecast)

@@ -334,6 +334,21 @@ fn second_miss_and_read_back_are_no_lookups() {
 }
 
 #[test]
+fn monitor_recommends_no_policy_if_spare_misses_can_hide_state() {
+    let mut observation = Traffic::looping().observe(400, 1);
+    observation.misses = Misses::Inferred;
+    for totals in &mut observation.totals {
+        let spare = totals.reads / 10;
+        totals.reads += spare;
+        totals.misses = totals.misses.map(|misses| misses + spare);
+    }
+
+    let forecast = forecast::of(cache(400, &["allkeys-lirs"]), &observation).unwrap();
+    assert_eq!(forecast.verdict, Verdict::StateUnknown);
+    assert!(text_without_command(&forecast).contains("no sessions"));
+}
+
+#[test]
 fn hashes_that_are_filled_field_by_field_get_no_figures() {
     for misses in [Misses::Reported, Misses::Inferred] {
         let mut observation = Traffic::looping().observe(400, 1);

@@ -44,6 +44,8 @@ pub(super) struct Work {
     pub(super) recomputed: f64,
     /// The writes that look like fills in the output of MONITOR, but for which the server has counted no miss.
     pub(super) hidden_updates: f64,
+    /// Whether the server has counted more misses than there are fills. Each of them can cover up a hidden update.
+    pub(super) has_spare_misses: bool,
 }
 
 impl Work {
@@ -78,6 +80,7 @@ impl Work {
             lookups: (hits - read_backs).max(0.0) + recomputed,
             recomputed,
             hidden_updates: (fills - misses - tolerance).max(0.0),
+            has_spare_misses: to.misses.is_some() && misses > fills + tolerance,
         }
     }
 }
