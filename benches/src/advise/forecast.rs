@@ -220,7 +220,8 @@ pub(super) fn of(mut cache: Cache, observation: &Observation) -> Result<Forecast
             model.use_idle_times(&observation.residents, whole, &mut sizes, &mut curves)?;
             (forecast.sizes, forecast.curves) = (sizes, curves);
 
-            let may_hide_state = observation.misses == Misses::Inferred && whole.has_spare_misses;
+            let may_hide_state =
+                observation.misses == Misses::Inferred && whole.may_have_spare_misses;
             match model.verdict(&forecast)? {
                 Verdict::Change(_) if may_hide_state => Verdict::StateUnknown,
                 verdict => verdict,

@@ -346,6 +346,13 @@ fn monitor_recommends_no_policy_if_spare_misses_can_hide_state() {
     let forecast = forecast::of(cache(400, &["allkeys-lirs"]), &observation).unwrap();
     assert_eq!(forecast.verdict, Verdict::StateUnknown);
     assert!(text_without_command(&forecast).contains("no sessions"));
+
+    // A recording has no count of the misses at all.
+    for totals in &mut observation.totals {
+        totals.misses = None;
+    }
+    let forecast = forecast::of(cache(400, &["allkeys-lirs"]), &observation).unwrap();
+    assert_eq!(forecast.verdict, Verdict::StateUnknown);
 }
 
 #[test]

@@ -44,8 +44,9 @@ pub(super) struct Work {
     pub(super) recomputed: f64,
     /// The writes that look like fills in the output of MONITOR, but for which the server has counted no miss.
     pub(super) hidden_updates: f64,
-    /// Whether the server has counted more misses than there are fills. Each of them can cover up a hidden update.
-    pub(super) has_spare_misses: bool,
+    /// Whether the server has counted more misses than there are fills, or their number is unknown. Each spare
+    /// miss can cover up a hidden update.
+    pub(super) may_have_spare_misses: bool,
 }
 
 impl Work {
@@ -80,7 +81,7 @@ impl Work {
             lookups: (hits - read_backs).max(0.0) + recomputed,
             recomputed,
             hidden_updates: (fills - misses - tolerance).max(0.0),
-            has_spare_misses: to.misses.is_some() && misses > fills + tolerance,
+            may_have_spare_misses: to.misses.is_none() || misses > fills + tolerance,
         }
     }
 }

@@ -297,8 +297,8 @@ fn conclusion(forecast: &Forecast) -> String {
             "Keep the policy: another one might evict more of the state.".to_owned() + &with_more_memory(forecast, 0)
         }
         Verdict::StateUnknown => {
-            "Keep the policy, unless you know that the cache holds no sessions or other state. Some misses are not followed \
-             by a write, so MONITOR cannot tell an updated session from a recomputed value.".to_owned()
+            "Keep the policy, unless you know that the cache holds no sessions or other state. In this traffic, \
+             MONITOR cannot tell an updated session from a recomputed value.".to_owned()
         }
         Verdict::TooShort if forecast.sizes[PRESENT].certainty == Certainty::TooSmall => {
             "No advice: the cache holds too few keys that may be evicted.".to_owned()
