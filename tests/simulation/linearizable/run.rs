@@ -166,7 +166,11 @@ impl<'a> Run<'a> {
             }
         }
         self.repair(setting);
-        self.check_liveness(setting)
+        self.check_liveness(setting)?;
+
+        // The check may have nominated a primary within a majority, without telling the other servers.
+        setting.on_repair(self);
+        Ok(())
     }
 
     fn add_clients<S: Setting>(&mut self) {

@@ -17,6 +17,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("metrics-bind", "127.0.0.2"),
     ("bind-source-addr", "127.0.0.2"),
     ("client-output-buffer-limit", "normal 1mb 512kb 5"),
+    ("history-retention", "7d 20gb"),
     ("maxmemory-policy-db", "0 allkeys-lfu 1 volatile-random"),
     ("maxmemory-policy-parameters", "sieve.mark=2"),
     ("oom-score-adj-values", "1 2 3"),
