@@ -468,6 +468,10 @@ impl TlsState {
         let mut transmitted = std::mem::take(&mut self.transmitted);
         transmitted.sort_unstable();
         transmitted.dedup();
+
+        // Newer output has not been tried yet, so it would look as if the kernel had taken it.
+        self.tried
+            .retain(|conn| transmitted.binary_search(conn).is_err());
         std::mem::replace(&mut self.tried, transmitted)
     }
 
