@@ -17,7 +17,6 @@ const SAMPLES: &[(&str, &str)] = &[
     ("metrics-bind", "127.0.0.2"),
     ("bind-source-addr", "127.0.0.2"),
     ("client-output-buffer-limit", "normal 1mb 512kb 5"),
-    ("history-retention", "7d 20gb"),
     ("maxmemory-policy-db", "0 allkeys-lfu 1 volatile-random"),
     ("maxmemory-policy-parameters", "sieve.mark=2"),
     ("oom-score-adj-values", "1 2 3"),
@@ -231,7 +230,8 @@ fn each_directive_has_the_same_effect_at_the_start_and_through_config_set() {
 
     // These engines have no disk. The tests of persistence and replication set these directives in both ways.
     let is_tried = |row: &&Directive| {
-        let needs_disk = ["appendonly", "save", "quorum-members"].contains(&row.name);
+        let needs_disk =
+            ["appendonly", "save", "history-retention", "quorum-members"].contains(&row.name);
         row.mutability != Mutability::StartOnly && !needs_disk
     };
 
@@ -269,6 +269,7 @@ fn an_engine_refuses_the_directives_that_its_options_cannot_carry_out() {
         ("maxmemory 5mb", "cannot measure its memory"),
         ("appendonly yes", "has no persistence"),
         ("save \"5 5\"", "has no persistence"),
+        ("history-retention \"7d 20gb\"", "has no persistence"),
         ("cluster-enabled yes", "no cluster bus"),
         ("tiered-store log", "no store for cold values"),
         ("replication-log nats://host:4222", "no replication link"),
