@@ -173,7 +173,9 @@ fn log<'o>(stats: &'o mut Stats, arg: &[u8]) -> Result<&'o mut SlowLog, CmdError
 /// Replies with the `count` newest entries of `log`.
 fn show(reply: &mut Reply<'_>, log: &SlowLog, count: usize) -> Outcome {
     debug_assert!(
-        log.iter().is_sorted_by(|one, next| one.id > next.id),
+        log.iter()
+            .take(count)
+            .is_sorted_by(|one, next| one.id > next.id),
         "the newest entry comes first"
     );
     reply.array(log.len().min(count));
