@@ -143,7 +143,7 @@ impl Traffic {
                 replica = start_replica(launch, dir, &primary)?;
             }
             Fault::ReplicaOutage => {
-                // Nobody listens on this port. After the kill, only the replica can claim the last seconds.
+                // Port 1 is closed, so the replica stays cut off. After the kill, only the replica can claim the last seconds.
                 replicate_from(&replica, 1)?;
                 self.write(&primary, 0)?;
                 primary = start_in_dir(launch, kill(primary)?)?;

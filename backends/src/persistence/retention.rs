@@ -14,7 +14,7 @@ use std::path::Path;
 /// The most files that are kept for replicas, however small they are. The engine may have to open each one to find an offset.
 const FILES_MAX: usize = 256;
 
-/// Who still needs the files that a rewrite has replaced. A file is removed when nobody does.
+/// The reasons to keep the files that a rewrite has replaced. The backend removes a file once none of them applies.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Retention {
     /// The operator needs all files, under their names and in the manifest (`aof-disable-auto-gc`).

@@ -17,7 +17,7 @@ const SLICES: usize = 100;
 /// Redis advances its LRU clock only ten times a second.
 const CLOCK_LAG: Duration = Duration::from_millis(200);
 
-/// What has happened to a key during the observation.
+/// The state of a sampled key at the end of the observation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Idle,

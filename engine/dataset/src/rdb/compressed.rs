@@ -145,7 +145,7 @@ impl<S: Source<Error = Infallible>> Source for Expanding<S> {
 #[derive(Debug)]
 pub(super) struct RawFile<S> {
     pub(super) source: S,
-    /// What is left of the bytes that came with the header.
+    /// The first read can return more than the header. Later reads take these bytes first.
     pub(super) unread: Bytes,
     offset: u64,
 }

@@ -112,7 +112,7 @@ impl Catalog {
         }
     }
 
-    /// What is missing after loading `block`, because it cannot be read.
+    /// Names the data in `block` that this module cannot read, and that a load therefore leaves out.
     pub(super) fn lost_with(&self, block: &ModuleBlock) -> Vec<String> {
         let id = block.data.id();
         let items = || ItemReader::new(block.data.items().to_vec());
