@@ -54,7 +54,7 @@ pub fn request_input(args: &Args<'_>) -> u64 {
     args.extent() as u64 + args.len() as u64 * ELEMENT_BYTES
 }
 
-/// The bytes of input that a key with its value counts as. O(1).
+/// The bytes of input that a key with its value counts as. O(1); for a list or a stream, O(nodes).
 #[must_use]
 pub fn value_input(entry: Entry<'_>) -> u64 {
     let outside =
@@ -209,7 +209,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         }
     }
 
-    /// The bytes of input of the running command: its request, and the value of each key once. O(keys).
+    /// The bytes of input of the running command: its request, and the [`value_input`] of each key once.
     #[must_use]
     pub fn input(&self, args: &Args<'_>) -> u64 {
         let spec = self.commands.row(self.command).spec;
@@ -233,11 +233,14 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         if names_all {
             return self.input(args);
         }
-        let data = self
-            .host
-            .used_memory()
-            .saturating_sub(self.transient_memory());
-        self.input(args).max(data)
+        self.input(args).max(self.dataset_input())
+    }
+
+    /// The bytes of input that all keys together count as. It visits none of them.
+    #[must_use]
+    pub fn dataset_input(&mut self) -> u64 {
+        let used = self.host.used_memory();
+        used.saturating_sub(self.transient_memory())
     }
 
     fn input_of_key(&self, key: &[u8]) -> u64 {

@@ -5,7 +5,7 @@ use super::row;
 use crate::common::overwrites::Overwrite;
 use dovetail_base::double::{after_space, parse_score};
 use dovetail_base::hash_slot::slot_of;
-use dovetail_command::budget::{Budget, GROWS_TOO_MUCH};
+use dovetail_command::budget::{Budget, ELEMENT_BYTES, GROWS_TOO_MUCH};
 use dovetail_command::cold::{await_values, with_fields};
 use dovetail_command::collections::{
     has_elements, notify_key_miss, notify_write, propagate_stored, remove_if_exists, reply_item,
@@ -218,9 +218,9 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
     request.check_slots(ctx, args.get(1))?;
     request.check_acl(ctx, args)?;
     // The work budget grows with the input. BY and GET can read any key, so all data count then.
-    let budget = Budget::new(ctx.limits());
+    let budget = ctx.budget(args);
     if request.by.is_some() || !request.gets.is_empty() {
-        budget.add_input(ctx.input_with_unnamed_keys(args));
+        budget.add_input(ctx.dataset_input());
     }
 
     let key = ctx.key(args.get(1));
@@ -228,6 +228,7 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
         Some(Output::Few(members)) => {
             // Waiting for the values of GET would lose the result, so they are read while all clients wait.
             let wanted: Vec<Element> = members.into_iter().map(|(name, _)| name).collect();
+            budget.add_input(input_of(&wanted));
             charge_lookups(&budget, &wanted, &request.gets)?;
             wanted
         }
@@ -381,11 +382,13 @@ fn sorted_elements(
     if request.keeps_order()
         && let Some(selected) = select_by_position(entry, request)
     {
+        budget.add_input(input_of(&selected));
         let all = 0..selected.len();
         return Ok((selected, all));
     }
 
     let elements = elements_of(entry, request, request.orders_sets(ctx))?;
+    budget.add_input(input_of(&elements));
 
     // Charge the lookups of BY to the budget, and wait for those values that are on disk.
     charge_lookups(budget, &elements, request.by.as_slice())?;
@@ -395,6 +398,12 @@ fn sorted_elements(
     let sorted = order(ctx, budget, elements, request)?;
     debug_assert_eq!(sorted.len(), count, "sorting loses no element");
     Ok((sorted, request.range(count)))
+}
+
+/// The bytes of input that `elements` count as. Measuring the whole value instead would visit all nodes of a list.
+fn input_of(elements: &[Element]) -> u64 {
+    let input = |element: &Element| ELEMENT_BYTES + element.len() as u64;
+    elements.iter().map(input).sum()
 }
 
 /// Copies the elements that LIMIT selects from a list or sorted set in its own order. `None` for other types.
