@@ -20,7 +20,7 @@ use std::any::Any;
 use std::fmt;
 use std::ops::Range;
 
-/// If the strings have at most this many bytes in total, the result is computed at once. That takes about 0.1 ms.
+/// The default of [`Steps::at_once_bytes`].
 pub const AT_ONCE_BYTES: usize = 256 << 10;
 /// A computation restarts if an input string changes (its key expires, or a script writes it undeclared). After this
 /// many attempts it runs to its end at once, blocking other clients.
@@ -70,7 +70,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             self.may_block()
         };
         let may_wait = may_wait && attempt <= ATTEMPTS_MAX;
-        if bytes <= AT_ONCE_BYTES || !may_wait {
+        if bytes <= steps.at_once_bytes() || !may_wait {
             while !steps.advance(&strings) {}
             return Ok(steps);
         }
@@ -150,6 +150,11 @@ pub trait Steps: Any {
     /// Computes the next part of the result from about [`STEP_BYTES`] of the strings. Returns whether the result is
     /// complete.
     fn advance(&mut self, strings: &[Bytes]) -> bool;
+
+    /// If the strings have at most this many bytes in total, the result is computed at once. That should take about 0.1 ms.
+    fn at_once_bytes(&self) -> usize {
+        AT_ONCE_BYTES
+    }
 
     /// A copy of the complete result, for other clients that wait with the same request. `None` if a copy is not cheap.
     fn share(&self) -> Option<Box<dyn Steps>> {

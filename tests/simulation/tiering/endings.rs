@@ -15,7 +15,7 @@ use dovetail_tests::value::request;
 const CONFIG: &str = "appendonly yes\nbusy-reply-threshold 1\nrepl-timeout 2\n";
 const KEYS: usize = 8;
 /// A string that is so long that BITOP and BITCOUNT take several iterations.
-const LONG: &str = "SETBIT long 2400000 1";
+const LONG: &str = "SETBIT long 8800000 1";
 
 /// What holds the writes back, besides their cold values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

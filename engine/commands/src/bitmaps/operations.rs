@@ -28,8 +28,11 @@ use std::collections::BTreeMap;
 /// cache.
 const BLOCK_BYTES: usize = 4096;
 
-/// When BITOP runs in several steps, each step reads at least this many bytes of each source.
-const PART_BYTES_MIN: usize = 256;
+/// When BITOP runs in several steps, each step reads a multiple of this many bytes of each source, so that they stay aligned.
+const PART_BYTES: usize = 256;
+
+/// BITOP combines sources of up to this size in total at once. Letting the request wait would cost about as much as the work.
+const AT_ONCE_BYTES: usize = 1 << 20;
 
 const _: () = assert!(
     INLINE_BYTES_MAX <= BLOCK_BYTES,
@@ -315,7 +318,9 @@ struct Combination {
 impl Steps for Combination {
     fn advance(&mut self, strings: &[Bytes]) -> bool {
         self.result.reserve_exact(self.len - self.result.len());
-        let step = (STEP_BYTES / strings.len()).max(PART_BYTES_MIN);
+        let step = (STEP_BYTES / strings.len())
+            .max(1)
+            .next_multiple_of(PART_BYTES);
         let end = self.len.min(self.result.len() + step);
         let mut block = [0; BLOCK_BYTES];
         while self.result.len() < end {
@@ -325,6 +330,10 @@ impl Steps for Combination {
             self.result.extend_from_slice(block);
         }
         end == self.len
+    }
+
+    fn at_once_bytes(&self) -> usize {
+        AT_ONCE_BYTES
     }
 }
 

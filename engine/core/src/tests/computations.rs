@@ -14,8 +14,8 @@ use dovetail_resp::{OwnedArgs, ReplyBuf};
 /// The output of a client that waits: nothing.
 const WAITS: &str = "";
 /// The bits that are set in `a`, and in `b`. The strings are 300,001 bytes long.
-const BITS: [&str; 2] = ["2400000", "2400001"];
-const LEN: &str = ":300001\r\n";
+const BITS: [&str; 2] = ["8800000", "8800001"];
+const LEN: &str = ":1100001\r\n";
 
 /// An engine that computes one step in each iteration, with two long strings and three clients.
 fn rig_with(pairs: &[(&[u8], &[u8])]) -> (Rig, [usize; 3]) {
@@ -96,18 +96,18 @@ fn bits_of_long_strings_are_counted_and_found() {
     for (request, reply) in [
         ("BITCOUNT a", ":1\r\n"),
         ("BITCOUNT a 1 -1 BIT", ":1\r\n"),
-        ("BITCOUNT a 0 2399999 BIT", ":0\r\n"),
+        ("BITCOUNT a 0 8799999 BIT", ":0\r\n"),
         ("BITPOS far 1", ":4000000\r\n"),
         ("BITPOS far 1 0 499999", ":-1\r\n"),
     ] {
         assert_eq!(rig.run(one, &[request]), WAITS, "{request}");
         assert_eq!(rig.wait_for(one).0, reply, "{request}");
     }
-    rig.run(one, &["SETRANGE ones 499999 x", "BITOP NOT ones ones"]);
+    rig.run(one, &["SETRANGE ones 1099999 x", "BITOP NOT ones ones"]);
     rig.wait_for(one);
     for (request, reply) in [
-        ("BITPOS ones 0", ":3999993\r\n"),
-        ("BITPOS ones 0 0 499998", ":-1\r\n"),
+        ("BITPOS ones 0", ":8799993\r\n"),
+        ("BITPOS ones 0 0 1099998", ":-1\r\n"),
     ] {
         assert_eq!(rig.run(one, &[request]), WAITS, "{request}");
         assert_eq!(rig.wait_for(one).0, reply, "{request}");
@@ -189,7 +189,7 @@ fn a_result_is_computed_again_if_a_string_has_changed() {
     }
     assert_eq!(reply, LEN);
     assert_eq!(
-        rig.run(one, &["GETBIT d 0", "GETBIT d 2400001"]),
+        rig.run(one, &["GETBIT d 0", "GETBIT d 8800001"]),
         ":0\r\n:0\r\n"
     );
 }
@@ -319,7 +319,7 @@ fn a_replica_answers_clients_while_it_computes_a_change_of_the_primary() {
     let watcher = rig.connect();
     rig.run(watcher, &["MONITOR"]);
     rig.engine.server.clock_ns = ticking;
-    let value = vec![b'x'; 1_000_000];
+    let value = vec![b'x'; 1_100_000];
     rig.send(primary, &wire(&[b"SET", b"a", &value]));
     rig.end_iteration();
     let executed = rig.engine.server.replication.backlog().end();
@@ -340,7 +340,7 @@ fn a_replica_answers_clients_while_it_computes_a_change_of_the_primary() {
     }
     assert_eq!(
         rig.run(one, &["STRLEN d", "GET k"]),
-        ":1000000\r\n$1\r\nv\r\n"
+        ":1100000\r\n$1\r\nv\r\n"
     );
     assert_eq!(rig.received(watcher).matches("BITOP").count(), 1);
     // A promotion does not wait for the slices.

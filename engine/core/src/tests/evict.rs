@@ -260,13 +260,13 @@ fn a_long_result_is_stored_even_if_it_took_the_last_memory() {
     let (mut rig, conn, scale) = rig("noeviction");
     rig.limit(conn, LIMIT);
     rig.engine.server.clock_ns = expiry::ticking;
-    rig.run(conn, &["SETBIT a 4000000 1"]);
+    rig.run(conn, &["SETBIT a 8800000 1"]);
     assert_eq!(rig.run(conn, &["BITOP NOT d a"]), "");
     rig.set_excess(&scale, FAR);
     while rig.engine.is_busy() {
         rig.end_iteration();
     }
-    assert_eq!(rig.received(conn), ":500001\r\n");
+    assert_eq!(rig.received(conn), ":1100001\r\n");
     assert_eq!(rig.run(conn, &["BITOP NOT d a"]), OOM);
 }
 

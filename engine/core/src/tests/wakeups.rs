@@ -10,7 +10,7 @@ fn rig() -> (Rig, usize) {
     let mut rig = Rig::new();
     rig.engine.server.clock_ns = ticking;
     let client = rig.connect();
-    rig.run(client, &["SETBIT long 2400000 1"]);
+    rig.run(client, &["SETBIT long 8800000 1"]);
     (rig, client)
 }
 
@@ -96,7 +96,7 @@ fn computations_that_change_their_own_string_run_a_few_times_each() {
     rig.finish_work();
 
     for client in clients {
-        assert_eq!(rig.received(client), ":300001\r\n");
+        assert_eq!(rig.received(client), ":1100001\r\n");
     }
     assert!(rig.take_reruns() <= 3 * CLIENTS);
 }
@@ -105,14 +105,14 @@ fn computations_that_change_their_own_string_run_a_few_times_each() {
 fn a_computation_that_writes_keeps_its_place_between_readers() {
     let (mut rig, first) = rig();
     let (writer, last) = (rig.connect(), rig.connect());
-    rig.run(writer, &["SETBIT other 2400000 1"]);
+    rig.run(writer, &["SETBIT other 8800000 1"]);
 
     rig.send(first, b"BITCOUNT other\r\n");
     rig.send(last, b"BITCOUNT long\r\nBITCOUNT long\r\n");
     rig.run(writer, &["BITOP NOT long long"]);
     rig.finish_work();
 
-    assert_eq!(rig.received(last), ":1\r\n:2400007\r\n");
+    assert_eq!(rig.received(last), ":1\r\n:8800007\r\n");
 }
 
 #[test]
