@@ -15,6 +15,7 @@ use crate::replication::reconnect_to_primary;
 use crate::scripting::end_debug_child;
 use crate::server_state::ServerState;
 use crate::tracking::forget_caching_client;
+use crate::transaction::forget_watched_keys;
 use dovetail_base::ConnId;
 use dovetail_base::ids::PRIMARY;
 use dovetail_command::ctx::BlockedOn;
@@ -41,6 +42,7 @@ pub(crate) fn remove_client(server: &mut ServerState, id: ConnId) -> Option<Sess
     }
 
     cancel_waits_and_subscriptions(server, id);
+    forget_watched_keys(&mut server.ctx(), id);
     let conn = server.clients.remove(id)?;
     debug_assert!(
         !conn.session.flags.intersects(SessionFlags::EXECUTING),
@@ -50,9 +52,7 @@ pub(crate) fn remove_client(server: &mut ServerState, id: ConnId) -> Option<Sess
     if let Some(testing) = server.clients.testing_mut() {
         testing.forget(id);
     }
-    for watched in conn.session.transaction().watched() {
-        server.keyspace.db(watched.db).unwatch(&watched.key, id);
-    }
+    server.clients.active.remove(conn.session.counted_in);
     if conn.session.flags.intersects(SessionFlags::TRACKING) {
         forget_caching_client(&mut server.ctx(), id);
     }

@@ -3,28 +3,10 @@
 use super::pause::PauseScope;
 use crate::admin::{InfoFields, View, gauge};
 use crate::stats::Gauge;
-use dovetail_base::Micros;
 use dovetail_cluster::ClusterBus;
 
-/// A client counts as active for this time after it has sent something.
-const ACTIVE_FOR: Micros = Micros(512_000);
-
-/// Writes the `clients` section of INFO, including the fields that iterate over all connections.
+/// Writes the `clients` section of INFO.
 pub(crate) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
-    counts(view, out);
-
-    let now = view.ctx.now.monotonic;
-    let (mut watching, mut active) = (0, 0);
-    for conn in view.ctx.server.clients.all() {
-        watching += usize::from(!conn.session.transaction().watched().is_empty());
-        active += usize::from(now.minus(conn.session.last_active) < ACTIVE_FOR);
-    }
-    out.put("watching_clients", watching);
-    out.put("active_clients", active);
-}
-
-/// Writes the client counters that are available without iterating over the connections.
-pub(crate) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     let ctx = view.ctx;
     let stats = &ctx.server.stats;
     let watched: usize = ctx.keyspace.iter().map(|db| db.watched_keys()).sum();
@@ -63,6 +45,10 @@ pub(crate) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     let blocking_on_removal: usize = dbs.map(|db| db.keys_watched_for_removal()).sum();
     out.put("total_blocking_keys_on_nokey", blocking_on_removal);
     pause(view, out);
+
+    out.put("watching_clients", ctx.server.clients.watching);
+    let active = ctx.server.clients.active.count(ctx.now.monotonic);
+    out.put("active_clients", active);
 }
 
 /// Writes the `paused_*` fields of INFO, which describe the current CLIENT PAUSE.

@@ -7,6 +7,7 @@
 //! - An idle connection owns no buffer.
 
 mod accept;
+mod active;
 mod adopt;
 mod batch;
 mod check;

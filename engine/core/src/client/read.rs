@@ -100,6 +100,7 @@ impl Requests {
             self.run_cross_client_batch(server);
         }
 
+        server.clients.count_as_active(id, now.monotonic);
         let Some(conn) = server.clients.get_mut(id) else {
             return Origin::Other;
         };

@@ -1,5 +1,6 @@
 //! The client table, which holds all connections.
 
+use super::active::ActiveClients;
 use super::computation::Computations;
 use super::connection::Conn;
 use super::detached::Detached;
@@ -45,6 +46,9 @@ pub(crate) struct Clients {
     pub(super) awaiting_store: usize,
     /// The number of blocked connections that have a timeout.
     pub(super) with_timeout: usize,
+    /// The number of connections that watch keys.
+    pub(crate) watching: usize,
+    pub(super) active: ActiveClients,
     /// The running CLIENT PAUSE.
     pub(super) pause: Option<Pause>,
     /// The clients whose next request is postponed, for example by CLIENT PAUSE.
@@ -92,6 +96,8 @@ impl Clients {
             blocked: 0,
             awaiting_store: 0,
             with_timeout: 0,
+            watching: 0,
+            active: ActiveClients::default(),
             pause: None,
             postponed: Postponed::default(),
             continuations: Continuations::default(),
@@ -131,6 +137,16 @@ impl Clients {
         match self.testing() {
             Some(testing) => testing.ages(now),
             None => Ages::by_real_clock(now),
+        }
+    }
+
+    /// Notes for `INFO` that the client `id` has sent something.
+    #[inline]
+    pub(super) fn count_as_active(&mut self, id: ConnId, now: Micros) {
+        if let Some(Some(conn)) = self.rows.get_mut(id.index())
+            && conn.id == id
+        {
+            self.active.note_input(&mut conn.session.counted_in, now);
         }
     }
 

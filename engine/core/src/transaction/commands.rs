@@ -183,6 +183,9 @@ fn watch(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("ERR WATCH inside MULTI is not allowed");
     }
 
+    if ctx.session().transaction().watched().is_empty() {
+        ctx.server.clients.watching += 1;
+    }
     for arg in args.iter_from(1) {
         let db = ctx.db;
         let conn = ctx.conn;

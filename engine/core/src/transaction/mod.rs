@@ -5,4 +5,6 @@ mod exec;
 mod state;
 
 pub(crate) use exec::{InterruptedTransaction, begin_unit, end_unit, queue_command};
-pub(crate) use state::{Multi, QueuedCommand, Transaction, check, discard_transaction, fail_watch};
+pub(crate) use state::{
+    Multi, QueuedCommand, Transaction, check, discard_transaction, fail_watch, forget_watched_keys,
+};

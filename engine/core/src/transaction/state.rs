@@ -136,7 +136,8 @@ pub(crate) fn fail_watch(ctx: &mut ServerCtx<'_>, conn: ConnId) {
     forget_watched_keys(ctx, conn);
 }
 
-fn forget_watched_keys(ctx: &mut ServerCtx<'_>, conn: ConnId) {
+/// Removes `conn` from the watchers of its keys.
+pub(crate) fn forget_watched_keys(ctx: &mut ServerCtx<'_>, conn: ConnId) {
     let Some(session) = ctx.server.clients.session_mut(conn) else {
         return;
     };
@@ -148,11 +149,20 @@ fn forget_watched_keys(ctx: &mut ServerCtx<'_>, conn: ConnId) {
     for watched in std::mem::take(&mut transaction.watched) {
         ctx.keyspace.db(watched.db).unwatch(&watched.key, conn);
     }
+    ctx.server.clients.watching -= 1;
     ctx.server.clients.update_memory(conn);
 }
 
 /// Asserts that flags and sizes agree with the state of each client.
 pub(crate) fn check(clients: &Clients) {
+    let transactions = clients.all().map(|conn| conn.session().transaction());
+    let watching = transactions.filter(|transaction| !transaction.watched.is_empty());
+    assert_eq!(
+        clients.watching,
+        watching.count(),
+        "the number of clients that watch keys"
+    );
+
     for conn in clients.all() {
         let id = conn.id();
         let transaction = conn.session().transaction();

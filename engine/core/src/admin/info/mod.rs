@@ -192,11 +192,11 @@ pub fn sections(ctx: &mut ServerCtx<'_>, args: &Args<'_>, is_offered: fn(&str) -
     out.into_text()
 }
 
-/// The metrics that the sections export. It leaves out what would iterate over clients or keys.
+/// The metrics that the sections export. It leaves out what would iterate over keys.
 pub(crate) fn samples(view: &View<'_, '_>) -> Samples {
     let sections = [
         server::server,
-        client::info::counts,
+        client::info::clients,
         memory::info::memory,
         persistence::info::persistence,
         stats::info::stats,
