@@ -130,16 +130,19 @@ impl<'a> Pairs<'a> {
     /// The rank and the position of the first member for which `is_before` is false. It must be false for all later ones.
     #[inline]
     pub(super) fn search(self, is_before: impl Fn((Item<'a>, f64)) -> bool) -> (usize, usize) {
-        // Members are often added in ascending order, and ranges often end at infinity.
         let (len, end) = (self.len(), self.0.end());
-        if len == 0 || is_before(self.pair_before(end).0) {
-            return (len, end);
+        if len == 0 {
+            return (0, end);
         }
 
         // A sliding window is trimmed at its front, where there is often nothing to remove.
         let (first, second) = self.pair(self.0.begin());
         if !is_before(first) {
             return (0, self.0.begin());
+        }
+        // Members are often added in ascending order, and ranges often end at infinity.
+        if is_before(self.pair_before(end).0) {
+            return (len, end);
         }
 
         let (mut rank, mut at) = (1, second);
