@@ -7,6 +7,9 @@ use dovetail_seam::host::Host;
 const FREED_ON_LOOP_PIECES_MAX: usize = 4096;
 /// How many allocations of deleted values are freed in an iteration.
 const FREE_PER_ITERATION: u32 = 512;
+/// If more deleted values than this wait, the background thread takes all of them. Clients can delete far more in an
+/// iteration than the event loop frees, so the backlog would grow without a limit.
+const BACKLOG_MAX: usize = 64;
 /// Bytes of empty pages that are returned to the system in an iteration.
 const RETURNED_BYTES_PER_ITERATION: usize = 128 << 10;
 
@@ -15,6 +18,9 @@ const RETURNED_BYTES_PER_ITERATION: usize = 128 << 10;
 pub(crate) fn free_memory(keyspace: &mut Keyspace, host: &mut dyn Host) {
     if keyspace.pending_free() > 0 {
         free_discarded(keyspace, host, FREE_PER_ITERATION);
+        if keyspace.pending_free() > BACKLOG_MAX && host.has_lazy_free() {
+            keyspace.offload_discarded(0, &mut |value| host.lazy_free(value));
+        }
     }
     keyspace.return_pages(RETURNED_BYTES_PER_ITERATION);
 }

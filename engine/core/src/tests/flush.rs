@@ -120,6 +120,23 @@ fn few_keys_are_freed_at_once_unless_their_values_are_large() {
 }
 
 #[test]
+fn the_thread_takes_over_when_clients_delete_faster_than_the_event_loop_frees() {
+    let (mut rig, [one, _], thread) = rig();
+    let members: String = (0..2000).map(|nth| format!(" member:{nth}")).collect();
+    rig.run(one, &[&format!("SADD set{members}")]);
+
+    rig.run(one, &["COPY set copy", "DEL copy"]);
+    rig.end_iteration();
+    assert_eq!(thread.lazy_free_pending(), 0);
+
+    let churn = "for n = 1, 200 do redis.call('COPY', 'set', 'copy', 'REPLACE') end";
+    rig.run(one, &[&format!("EVAL \"{churn}\" 0")]);
+    rig.end_iteration();
+    assert_eq!(rig.engine.server.keyspace.pending_free(), 0);
+    assert!(thread.lazy_free_pending() > 100);
+}
+
+#[test]
 fn transactions_and_scripts_free_the_memory_before_they_go_on() {
     for (requests, replies) in [
         (
