@@ -295,7 +295,8 @@ impl ValueType for Table {
     }
 
     fn free_effort(&self) -> usize {
-        self.fields.len() + self.pages.as_deref().map_or(0, Pages::len)
+        // The tree of expire times packs its elements too, so it changes this estimate only by a small factor.
+        self.fields.allocations() + self.pages.as_deref().map_or(0, Pages::len)
     }
 
     fn elements(&self) -> Option<usize> {

@@ -95,6 +95,11 @@ impl PackedTable {
         self.table.bytes() + self.block_bytes + self.longs.bytes()
     }
 
+    /// About how many allocations hold the fields. It is 0 only if there is no field.
+    pub fn allocations(&self) -> usize {
+        self.buckets().min(self.len()) + self.longs.len()
+    }
+
     /// A histogram: how many buckets have 0, 1, 2, ... fields. Cost: a pass over the table.
     pub fn bucket_fill(&self) -> Vec<usize> {
         self.table.bucket_fill(bucket_len(self.shape))
