@@ -8,8 +8,9 @@ use super::Shape;
 use crate::long_strings::LongStrings;
 use crate::mover::Mover;
 
-/// The largest field or value that is stored in the block, in bytes.
-pub(super) const INLINE_MAX: usize = 511;
+/// The largest field or value that is stored in the block, in bytes. In a block, a long one costs a cache miss for
+/// each lookup that skips it, and is copied by each insertion. Outside, it needs about 20 bytes more: 5% of this size.
+pub(super) const INLINE_MAX: usize = 384;
 
 /// A first byte of this value or more starts a two-byte length, and holds the upper bits of that length.
 const TWO_BYTES: u8 = 0xf0;

@@ -23,7 +23,7 @@ fn op() -> impl Strategy<Value = Op> {
     let len = prop_oneof![
         6 => 0_usize..20,
         2 => 235_usize..260,
-        2 => 500_usize..530,
+        2 => 370_usize..400,
         1 => Just(70_000_usize),
     ];
     prop_oneof![
