@@ -33,13 +33,7 @@ impl Stream {
     ) {
         for (_, node) in self.nodes_between(from, to).rev() {
             let node = node.readable();
-            let mut inside = Vec::with_capacity(usize::try_from(node.len()).unwrap_or(0));
-            for entry in node.entries().take_while(|entry| entry.id <= to) {
-                if entry.id >= from {
-                    inside.push(entry);
-                }
-            }
-            if !inside.into_iter().rev().all(&mut visit) {
+            if !node.entries_back(from, to).all(&mut visit) {
                 return;
             }
         }

@@ -411,6 +411,32 @@ impl Node {
         live.map(|stored| stored.entry)
     }
 
+    /// The entries with ids from `from` to `to`, both included, highest first.
+    pub(super) fn entries_back(
+        &self,
+        from: StreamId,
+        to: StreamId,
+    ) -> impl Iterator<Item = Entry<'_>> {
+        // Entries can only be found from the front. Most callers want few of them, so note only where each one begins.
+        let mut starts = Vec::with_capacity(self.live.into());
+        for stored in self.stored() {
+            let id = stored.entry.id;
+            if id > to {
+                break;
+            }
+            if id >= from && !stored.is_deleted {
+                starts.push((id, stored.at));
+            }
+        }
+
+        let mut reader = self.stored();
+        starts.into_iter().rev().filter_map(move |(id, at)| {
+            reader.first = Some(id);
+            reader.rest = &self.data[at..];
+            Some(reader.next()?.entry)
+        })
+    }
+
     /// Deletes an entry. Returns whether there was one. Like the other changes, it leaves the node uncompressed.
     pub(super) fn delete(&mut self, id: StreamId) -> bool {
         if id < self.first {
@@ -732,7 +758,7 @@ impl IdStep {
 }
 
 /// Decodes an entry's id from `bytes` and advances past it. `last`: the id of the previous entry.
-#[inline]
+#[inline(always)]
 fn take_id(head: u8, last: StreamId, bytes: &mut &[u8]) -> StreamId {
     let StreamId { ms, seq } = last;
     // Wrap instead of panicking: for the first entry of a node, the result is meaningless and is ignored.
@@ -852,7 +878,7 @@ pub(super) struct StoredEntries<'a> {
 impl<'a> Iterator for StoredEntries<'a> {
     type Item = StoredEntry<'a>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<StoredEntry<'a>> {
         let at = self.end - self.rest.len();
         let (head, mut rest) = self.rest.split_first()?;
