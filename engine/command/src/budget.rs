@@ -150,11 +150,19 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
     pub fn check_repeated_keys<'k>(
         &self,
         args: &Args<'_>,
-        keys: impl ExactSizeIterator<Item = &'k [u8]>,
+        keys: impl ExactSizeIterator<Item = &'k [u8]> + Clone,
     ) -> Outcome {
         if keys.len() as u64 <= REPEATS {
             return Ok(());
         }
+
+        // Measuring a value costs a lookup, and for a stream a pass over its nodes. Most requests repeat no key.
+        let mut hashes: Vec<u64> = keys.clone().map(|key| self.key(key).hash).collect();
+        hashes.sort_unstable();
+        if hashes.windows(2).all(|pair| pair[0] != pair[1]) {
+            return Ok(());
+        }
+
         let passes: u64 = keys.map(|key| self.input_of_key(key)).sum();
         self.check_work_budget(args, passes / REPEATS)
     }
