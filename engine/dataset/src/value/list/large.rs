@@ -172,10 +172,11 @@ impl List {
         }
 
         let mut before = self.len;
-        for (at, node) in self.nodes.iter().enumerate().rev() {
+        // `enumerate().rev()` would compute the remaining length for each node.
+        for (skipped, node) in self.nodes.iter().rev().enumerate() {
             before -= node.len();
             if index >= before {
-                return (at, index - before);
+                return (self.nodes.len() - 1 - skipped, index - before);
             }
         }
         unreachable!("the index is below the length")
