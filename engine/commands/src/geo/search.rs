@@ -231,6 +231,43 @@ pub(super) fn for_each_range(
     }
 }
 
+/// A sorted set in which several ranges of scores are searched.
+enum ByScore<'z> {
+    Stored(ZsetRef<'z>),
+    /// The members of a listpack, which would otherwise be decoded from its start for each range.
+    Decoded(Vec<(Item<'z>, f64)>),
+}
+
+impl<'z> ByScore<'z> {
+    fn new(zset: ZsetRef<'z>) -> Self {
+        if zset.len() <= FEW_MEMBERS || matches!(zset, ZsetRef::Large(_)) {
+            return Self::Stored(zset);
+        }
+
+        let mut members = Vec::with_capacity(zset.len());
+        zset.visit(&mut |member, score| {
+            members.push((member, score));
+            true
+        });
+        Self::Decoded(members)
+    }
+
+    /// See [`ZsetRef::visit_from`].
+    fn visit_from(&self, lowest: f64, mut visit: impl FnMut(Item<'z>, f64) -> bool) {
+        match self {
+            Self::Stored(zset) => zset.visit_from(lowest, visit),
+            Self::Decoded(members) => {
+                let first = members.partition_point(|(_, score)| *score < lowest);
+                for &(member, score) in &members[first..] {
+                    if !visit(member, score) {
+                        break;
+                    }
+                }
+            }
+        }
+    }
+}
+
 /// The geo points of `zset` that lie in `shape`; with ANY, only the first COUNT. Their distances are not computed yet.
 fn collect_hits<'z>(
     zset: ZsetRef<'z>,
@@ -247,10 +284,12 @@ fn collect_hits<'z>(
     budget.add_input(zset.len() as u64 * ELEMENT_BYTES);
     let mut within_budget = Ok(());
 
+    let by_score = ByScore::new(zset);
+
     // Each area is a rectangle of grid cells around the shape: a cheap test before the exact one,
     // which is charged to the budget. The visitor returns false to end a range of scores.
     let mut visit_scores = |scores: RangeInclusive<f64>, areas: &[Area], hits_max: usize| {
-        zset.visit_from(*scores.start(), |member, score| {
+        by_score.visit_from(*scores.start(), |member, score| {
             if score > *scores.end() || hits.len() >= hits_max {
                 return false;
             }
