@@ -271,6 +271,7 @@ pub(super) fn intersect(sets: &[Option<SetRef<'_>>], mut visit: impl FnMut(Item<
     let present: Option<Vec<SetRef<'_>>> = sets.iter().copied().collect();
     let Some(mut sets) = present else { return };
     sets.sort_by_key(|set| set.len());
+    sets.dedup_by(|set, previous| set.is_same_table(*previous));
     let Some((smallest, others)) = sets.split_first() else {
         return;
     };
@@ -326,6 +327,10 @@ pub(super) fn subtract<'l>(sets: &[Option<SetRef<'_>>], limits: &'l Limits) -> S
     };
 
     let mut others: Vec<SetRef<'_>> = others.iter().flatten().copied().collect();
+    if others.iter().any(|other| other.is_same_table(*first)) {
+        return result;
+    }
+
     let others_len: usize = others.iter().map(|set| set.len()).sum();
     if first.len().saturating_mul(others.len()) <= first.len() + others_len {
         // Probe the largest set first: it most likely has the member.

@@ -191,6 +191,10 @@ fn sdiffcard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         };
 
         let mut others: Vec<SetRef<'_>> = others.iter().flatten().copied().collect();
+        if others.iter().any(|other| other.is_same_table(*first)) {
+            return;
+        }
+
         let others_len: usize = others.iter().map(|set| set.len()).sum();
         let lookups = first.len().saturating_mul(others.len());
         // If looking up each member in all other sets is more work, build the difference.

@@ -562,6 +562,13 @@ fn subtract<'a>(inputs: &[Option<Input<'a>>], mut positions: Positions<'a>) -> M
 
     let others = others.iter().flatten().map(|input| input.members);
     let mut others: Vec<ScoredMembers<'a>> = others.collect();
+    if others
+        .iter()
+        .any(|other| other.is_same_table(first.members))
+    {
+        return result;
+    }
+
     let others_len: usize = others.iter().map(|other| other.len()).sum();
     let first = first.members;
     if first.len().saturating_mul(others.len()) <= first.len() + others_len {

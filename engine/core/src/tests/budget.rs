@@ -102,3 +102,28 @@ fn a_usual_pattern_may_read_any_number_of_keys() {
         "*1\r\n$4\r\nTypo\r\n"
     );
 }
+
+#[test]
+fn a_large_operand_that_is_named_twice_differs_from_another_of_its_size() {
+    let mut rig = Rig::new();
+    let client = rig.connect();
+    for (key, numbers) in [("a", 0..300), ("b", 1..301)] {
+        let members: String = numbers.map(|nth| format!(" m{nth}")).collect();
+        rig.run(client, &[&format!("SADD {key}{members}")]);
+        rig.run(client, &[&format!("ZUNIONSTORE z{key} 1 {key}")]);
+    }
+
+    for (request, count) in [
+        ("SINTERCARD 2 a a", 300),
+        ("SINTERCARD 3 a a b", 299),
+        ("SDIFFCARD 3 a b a", 0),
+        ("SDIFFCARD 3 a b b", 1),
+        ("SDIFFSTORE out a b a", 0),
+        ("SDIFFSTORE out a b b", 1),
+        ("ZDIFFSTORE out 3 za zb za", 0),
+        ("ZDIFFSTORE out 3 za zb zb", 1),
+    ] {
+        let reply = rig.run(client, &[request]);
+        assert_eq!(reply, format!(":{count}\r\n"), "{request}");
+    }
+}

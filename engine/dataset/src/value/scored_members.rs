@@ -43,6 +43,18 @@ impl<'a> ScoredMembers<'a> {
         self.len() == 0
     }
 
+    /// Like [`SetRef::is_same_table`], also for large sorted sets.
+    #[must_use]
+    pub fn is_same_table(self, other: ScoredMembers<'_>) -> bool {
+        match (self, other) {
+            (Self::Zset(ZsetRef::Large(one)), ScoredMembers::Zset(ZsetRef::Large(other))) => {
+                std::ptr::eq(one, other)
+            }
+            (Self::Set(one), ScoredMembers::Set(other)) => one.is_same_table(other),
+            _ => false,
+        }
+    }
+
     /// The score of `member`.
     #[must_use]
     pub fn score(self, member: Item<'_>) -> Option<f64> {

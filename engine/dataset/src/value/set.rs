@@ -74,6 +74,12 @@ impl<'a> SetRef<'a> {
         }
     }
 
+    /// Whether both are the same hash table, as when a command names the key of a large set twice.
+    #[must_use]
+    pub fn is_same_table(self, other: SetRef<'_>) -> bool {
+        matches!((self, other), (Self::Large(one), SetRef::Large(other)) if std::ptr::eq(one, other))
+    }
+
     #[cold]
     fn with_ttls(entry: EntryRef<'a, Value>) -> Option<Self> {
         Some(match expiring::shown(entry, Kind::Set)? {
