@@ -72,7 +72,9 @@ fn bitop_combines_more_compressed_strings_than_it_can_at_once(setup: &Setup) -> 
         Value::Integer(..1000)
     ));
 
-    client.expect("BITOP OR all k0 k1 k2 k3 k4", ":60000\r\n")?;
+    // BITOP runs in steps if its sources have more than 1 MB in total.
+    let sources = " k0 k1 k2 k3 k4".repeat(4);
+    client.expect(&format!("BITOP OR all{sources}"), ":60000\r\n")?;
     client.expect("BITCOUNT all", ":300000\r\n")
 }
 

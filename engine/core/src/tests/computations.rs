@@ -13,7 +13,7 @@ use dovetail_resp::{OwnedArgs, ReplyBuf};
 
 /// The output of a client that waits: nothing.
 const WAITS: &str = "";
-/// The bits that are set in `a`, and in `b`. The strings are 300,001 bytes long.
+/// The bits that are set in `a`, and in `b`. The strings are 1,100,001 bytes long.
 const BITS: [&str; 2] = ["8800000", "8800001"];
 const LEN: &str = ":1100001\r\n";
 
