@@ -450,6 +450,35 @@ pub(super) fn measure(
     Ok(measurements.collect())
 }
 
+/// Random keys of the databases that evict. A key can be drawn more than once.
+pub(super) struct KeySample {
+    /// The names, by database.
+    pub(super) names: Vec<(u32, Vec<Vec<u8>>)>,
+    /// The number of keys that each name stands for.
+    pub(super) weight: f64,
+}
+
+impl KeySample {
+    pub(super) fn draw(client: &mut Client, cache: &Cache) -> Result<Self> {
+        const DRAWS_MAX: u64 = 16_000;
+        let mut evicting = databases(&client.info("keyspace")?);
+        evicting.retain(|db| !cache.protected.contains(&db.number));
+        let keys: u64 = evicting.iter().map(|db| db.keys).sum();
+        // RANDOMKEY can repeat itself, so a small cache needs more draws than it has keys.
+        let draws = DRAWS_MAX.min(4 * keys);
+
+        let mut names = Vec::new();
+        for db in evicting {
+            let count = draws * db.keys / keys.max(1);
+            names.push((db.number, random_keys(client, db.number, count)?));
+        }
+        Ok(Self {
+            names,
+            weight: keys as f64 / draws.max(1) as f64,
+        })
+    }
+}
+
 /// The sizes of the keys in the cache, from a random sample.
 struct Census {
     keys: f64,
@@ -497,7 +526,7 @@ impl Census {
     }
 }
 
-pub(super) fn random_keys(client: &mut Client, db: u32, count: u64) -> Result<Vec<Vec<u8>>> {
+fn random_keys(client: &mut Client, db: u32, count: u64) -> Result<Vec<Vec<u8>>> {
     let requests = vec![vec![&b"RANDOMKEY"[..]]; usize::try_from(count)?];
     let mut names = Vec::new();
     for reply in ask_each(client, db, &requests)? {

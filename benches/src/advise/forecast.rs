@@ -92,6 +92,8 @@ pub(crate) enum Verdict {
     Risky,
     /// Another policy would hit more often, but MONITOR cannot show whether the cache holds state.
     StateUnknown,
+    /// Another policy would hit more often, but the present one has spared this share of the keys, which may be state.
+    Spared(f64),
     /// The sample has too few reads of keys that may be evicted.
     FewReads,
     /// No miss was followed by a write.
@@ -224,6 +226,9 @@ pub(super) fn of(mut cache: Cache, observation: &Observation) -> Result<Forecast
                 observation.misses == Misses::Inferred && whole.may_have_spare_misses;
             match model.verdict(&forecast)? {
                 Verdict::Change(_) if may_hide_state => Verdict::StateUnknown,
+                Verdict::Change(_) if observation.spared_share > 0.0 => {
+                    Verdict::Spared(observation.spared_share)
+                }
                 verdict => verdict,
             }
         }
@@ -568,6 +573,9 @@ impl<'a> Model<'a> {
         let first_hits = first_hits.count() as f64;
         let used_bytes = self.live_bytes.last().copied().unwrap_or(0.0);
         let percent = 100.0 * self.one_in as f64 / whole.lookups;
+        let unexpired = idle::unexpired_share(residents);
+        let expiring = residents.iter().filter(|key| key.lifetime < 1.0);
+        let expiring = expiring.count() as f64 / residents.len().max(1) as f64;
 
         for (index, size) in sizes[..PRESENT].iter_mut().enumerate() {
             if size.seconds_needed.is_some()
@@ -575,9 +583,12 @@ impl<'a> Model<'a> {
                 && let Some((share, margin)) =
                     idle::missing_share(residents, self.room(index), used_bytes)
             {
-                let added = share * first_hits + fills(index)? - fills(PRESENT)?;
+                let added = unexpired * share * first_hits + fills(index)? - fills(PRESENT)?;
                 let sampling = (margin * first_hits).hypot(2.0 * share * first_hits.sqrt());
-                size.certainty = Certainty::Within(IDLE_ERROR.hypot(percent * sampling));
+                // A smaller cache has stored some of the expiring keys again, and nothing shows their later expire times.
+                let expired = expiring * share * first_hits;
+                size.certainty =
+                    Certainty::Within(IDLE_ERROR.hypot(percent * sampling.hypot(expired)));
                 for curve in &mut curves[1..] {
                     curve.misses[index] = None;
                 }

@@ -8,10 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use dovetail_seam::eviction::Scope;
 
-use super::cache::{Cache, ask_each, databases, measure, random_keys};
+use super::cache::{Cache, KeySample, ask_each, measure};
 use crate::load::Client;
 
-const SAMPLE_KEYS: u64 = 16_000;
 /// Neighbors in the LRU order are taken to be equally popular. The sample is cut into this many slices of them.
 const SLICES: usize = 100;
 /// Redis advances its LRU clock only ten times a second.
@@ -31,12 +30,15 @@ pub(super) struct Resident {
     /// The memory of all the keys that this one stands for.
     pub(super) bytes: f64,
     pub(super) fate: Fate,
+    /// The share of the observation that the TTL of the key covered at the beginning; at most 1.
+    pub(super) lifetime: f64,
 }
 
 struct SampledKey {
     name: Vec<u8>,
     bytes: f64,
     idle_secs: u64,
+    ttl: Duration,
 }
 
 /// The first reading of the idle times.
@@ -46,37 +48,32 @@ pub(super) struct IdleTimes {
 }
 
 impl IdleTimes {
-    /// Samples the keys that may be evicted. The sample is empty unless the policy is LRU and the server reports idle times.
-    pub(super) fn read(client: &mut Client, cache: &Cache) -> Result<Self> {
-        let mut evicting = databases(&client.info("keyspace")?);
-        evicting.retain(|db| cache.is_lru() && !cache.protected.contains(&db.number));
-        let keys: u64 = evicting.iter().map(|db| db.keys).sum();
-        // RANDOMKEY can repeat itself, so a small cache needs more draws than it has keys.
-        let draws = SAMPLE_KEYS.min(4 * keys);
+    /// Measures the `keys` that may be evicted. There are none unless the policy is LRU and the server reports idle times.
+    pub(super) fn read(client: &mut Client, cache: &Cache, keys: &KeySample) -> Result<Self> {
         let is_volatile = cache.scope() == Scope::Volatile;
+        let by_database = if cache.is_lru() { &keys.names[..] } else { &[] };
 
         let mut databases = Vec::new();
-        for db in evicting {
-            let names = random_keys(client, db.number, draws * db.keys / keys.max(1))?;
-            let asked = Vec::from_iter(names.iter().map(|name| (name.as_slice(), is_volatile)));
-            let measurements = measure(client, db.number, &asked)?;
-            let idle_times = idle_secs(client, db.number, names.iter())?;
+        for (db, names) in by_database {
+            let asked = Vec::from_iter(names.iter().map(|name| (name.as_slice(), true)));
+            let measurements = measure(client, *db, &asked)?;
+            let idle_times = idle_secs(client, *db, names.iter())?;
 
             let mut sample = Vec::new();
-            for ((name, key), idle_secs) in names.into_iter().zip(measurements).zip(idle_times) {
+            for ((name, key), idle_secs) in names.iter().zip(measurements).zip(idle_times) {
                 if let Some(idle_secs) = idle_secs
-                    && !key.is_permanent()
+                    && !(is_volatile && key.is_permanent())
                 {
-                    let bytes = f64::from(key.bytes) + f64::from(cache.overhead);
-                    let bytes = bytes * keys as f64 / draws as f64;
+                    let ttl_ms = key.ttl_ms.and_then(|ttl| u64::try_from(ttl).ok());
                     sample.push(SampledKey {
-                        name,
-                        bytes,
+                        name: name.clone(),
+                        bytes: keys.weight * (f64::from(key.bytes) + f64::from(cache.overhead)),
                         idle_secs,
+                        ttl: ttl_ms.map_or(Duration::MAX, Duration::from_millis),
                     });
                 }
             }
-            databases.push((db.number, sample));
+            databases.push((*db, sample));
         }
         Ok(Self {
             databases,
@@ -86,7 +83,8 @@ impl IdleTimes {
 
     /// Reads the idle times again. Returns the keys in the order of the first reading, from the most recently used.
     pub(super) fn residents(self, client: &mut Client) -> Result<Vec<Resident>> {
-        let elapsed = self.read_at.elapsed().saturating_sub(CLOCK_LAG).as_secs();
+        let observed = self.read_at.elapsed();
+        let elapsed = observed.saturating_sub(CLOCK_LAG).as_secs();
         let mut all = Vec::new();
         for (db, sample) in self.databases {
             let idle_times = idle_secs(client, db, sample.iter().map(|key| &key.name))?;
@@ -96,11 +94,13 @@ impl IdleTimes {
                     Some(_) => Fate::Idle,
                     None => Fate::Gone,
                 };
+                let lifetime = key.ttl.div_duration_f64(observed).min(1.0);
                 all.push((
                     key.idle_secs,
                     Resident {
                         bytes: key.bytes,
                         fate,
+                        lifetime,
                     },
                 ));
             }
@@ -151,4 +151,13 @@ pub(super) fn missing_share(
 
     let share = (1.0 - found / used).max(0.0);
     (used >= FEWEST_USED).then(|| (share, 2.0 * (share * (1.0 - share) / used).sqrt()))
+}
+
+/// The `residents` that are unexpired in the second half of the observation, relative to the whole of it. An expired key
+/// misses at any size, so it no longer makes a smaller cache worse.
+pub(super) fn unexpired_share(residents: &[Resident]) -> f64 {
+    let lifetimes = residents.iter().map(|key| key.lifetime);
+    let whole: f64 = lifetimes.clone().sum();
+    let second_half: f64 = lifetimes.map(|share| (2.0 * share - 1.0).max(0.0)).sum();
+    second_half / whole.max(f64::MIN_POSITIVE)
 }

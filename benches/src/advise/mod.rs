@@ -9,6 +9,7 @@ mod idle;
 mod observation;
 mod peer_policies;
 mod recording;
+mod survivors;
 #[cfg(test)]
 mod tests;
 mod traffic;

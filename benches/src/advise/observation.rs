@@ -32,6 +32,8 @@ pub(super) struct Observation {
     pub(super) totals: Vec<Totals>,
     /// Random keys that were cached at the beginning, from the most recently used; empty if their order is unknown.
     pub(super) residents: Vec<Resident>,
+    /// The share of the keys that may be state although nobody has written them; see [`super::survivors`].
+    pub(super) spared_share: f64,
     /// What the user should know about the observation.
     pub(super) notes: Vec<String>,
 }
@@ -44,6 +46,7 @@ impl Observation {
             one_in: 1,
             totals: Vec::new(),
             residents: Vec::new(),
+            spared_share: 0.0,
             notes: Vec::new(),
         }
     }

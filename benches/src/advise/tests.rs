@@ -71,6 +71,7 @@ impl Traffic {
         let cached = before.iter().rev().filter(|&key| seen.insert(key));
         let resident = |key| Resident {
             bytes: KEY_BYTES.into(),
+            lifetime: 1.0,
             fate: if used.contains(key) {
                 Fate::Used
             } else {
@@ -308,6 +309,29 @@ fn idle_times_predict_smaller_sizes_without_a_warm_up() {
             assert!(gap.abs() < 3.0, "{observed} reads, {capacity} keys: {gap}");
         }
     }
+}
+
+#[test]
+fn keys_that_expire_early_cost_a_smaller_cache_nothing() {
+    let traffic = Traffic::skewed(40_000, 50_000, 2000);
+    let added_misses = |lifetime| {
+        let mut observation = traffic.observe(10_000, 1);
+        let residents = traffic.residents(10_000).into_iter();
+        observation.residents = residents.map(|key| Resident { lifetime, ..key }).collect();
+        let forecast = forecast::of(cache(10_000, &[]), &observation).unwrap();
+        let misses = &forecast.curves[0].misses;
+        misses[1].unwrap() - misses[PRESENT].unwrap()
+    };
+    assert!(added_misses(1.0) > 10.0);
+    assert!(added_misses(0.5) < 0.5);
+}
+
+#[test]
+fn no_policy_is_recommended_if_the_present_one_spares_a_kind_of_keys() {
+    let mut observation = Traffic::looping().observe(400, 1);
+    observation.spared_share = 0.02;
+    let forecast = forecast::of(cache(400, &["allkeys-lirs"]), &observation).unwrap();
+    assert!(text_without_command(&forecast).contains("2% of the keys"));
 }
 
 #[test]

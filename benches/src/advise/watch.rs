@@ -11,9 +11,10 @@ use dovetail_engine::core::{KeyAccess, KeyUse};
 use dovetail_testkit::Value;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
-use super::cache::{Cache, databases, measure};
+use super::cache::{Cache, KeySample, databases, measure};
 use super::idle::IdleTimes;
 use super::observation::Observation;
+use super::survivors::spared_share;
 use crate::load::{Client, Endpoint};
 use crate::report::print_text;
 use crate::server::Remote;
@@ -64,7 +65,8 @@ fn observe(remote: &Remote, time: Duration) -> Result<(Cache, Observation)> {
     // If the server cannot be advised, the user should hear that now.
     let cache = Cache::inspect(&mut client, &address)?;
     let inspected_at = Instant::now();
-    let idle_times = IdleTimes::read(&mut client, &cache)?;
+    let sample = KeySample::draw(&mut client, &cache)?;
+    let idle_times = IdleTimes::read(&mut client, &cache, &sample)?;
 
     let seconds = time.as_secs_f64();
     print_text(&format!(
@@ -99,8 +101,14 @@ fn observe(remote: &Remote, time: Duration) -> Result<(Cache, Observation)> {
     if added >= LEAST_GROWTH {
         at_end.growth = added as f64 / inspected_at.elapsed().as_secs_f64();
     }
+    // A cache that was full needs its memory, even if most of its keys have just expired.
+    if cache.memory == at_end.maxmemory {
+        at_end.memory = cache.memory;
+    }
     at_end.ensure_no_refusals_since(&cache)?;
+
     observation.residents = idle_times.residents(&mut client)?;
+    observation.spared_share = spared_share(&mut client, &cache, &sample)?;
     Ok((at_end, observation))
 }
 
@@ -461,7 +469,8 @@ mod tests {
             (&cache.policy[..], &cache.protected[..]),
             ("allkeys-lru", &[0][..])
         );
-        let idle_times = IdleTimes::read(&mut client, &cache).unwrap();
+        let sample = KeySample::draw(&mut client, &cache).unwrap();
+        let idle_times = IdleTimes::read(&mut client, &cache, &sample).unwrap();
         application
             .repeat_command(50, "GET old:__key__", 0)
             .unwrap();

@@ -300,6 +300,11 @@ fn conclusion(forecast: &Forecast) -> String {
             "Keep the policy, unless you know that the cache holds no sessions or other state. In this traffic, \
              MONITOR cannot tell an updated session from a recomputed value.".to_owned()
         }
+        Verdict::Spared(share) => format!(
+            "Keep the policy, unless you know that the cache holds no sessions or other state. {}% of the keys have prefixes \
+             that it has hardly evicted, so nothing shows that the application can recompute them.",
+            short_number(100.0 * share)
+        ),
         Verdict::TooShort if forecast.sizes[PRESENT].certainty == Certainty::TooSmall => {
             "No advice: the cache holds too few keys that may be evicted.".to_owned()
         }
