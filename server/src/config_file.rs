@@ -6,7 +6,7 @@ use crate::backends::Backends;
 use crate::invocation::Sources;
 use crate::resources::Resources;
 use crate::test_server::harmless::{OWN_FILE, keep_harmless};
-use anyhow::{Result, anyhow};
+use anyhow::{Context as _, Result, anyhow};
 use dovetail_acl::Catalog;
 use dovetail_backends::sys::file::{is_device_or_pipe, write_to_device};
 use dovetail_base::glob::{self, CaseFold};
@@ -122,8 +122,12 @@ pub(crate) fn load_into(
         .load(&lines, &mut source)
         .map_err(|error| with_place(&error, &source))?;
 
+    // The test that starts a server may have deleted its working directory. The server gets a folder of its own anyway.
+    if sources.is_test_server && working_directory().is_err() {
+        std::env::set_current_dir("/")?;
+    }
     // Make `dir` absolute: relative names in later changes refer to it.
-    config.process.dir = working_directory()?;
+    config.process.dir = working_directory().context("cannot find the working directory")?;
     Ok(Loaded {
         config,
         file,

@@ -63,6 +63,11 @@ def use_a_new_server(loop):
 def test_fake_files(loop, fs):
     use_a_new_server(loop)
 
+def test_deleted_working_directory(loop, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    tmp_path.rmdir()
+    use_a_new_server(loop)
+
 def test_other_environment_and_modules(loop):
     with mock.patch.dict(os.environ, TMPDIR="/nowhere", clear=True), mock.patch.dict(sys.modules, redis=None):
         use_a_new_server(loop)
