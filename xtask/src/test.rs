@@ -112,7 +112,7 @@ impl Progress {
 fn list() {
     for suite in SUITES {
         let long = if suite.is_long { " (with --long)" } else { "" };
-        println!("{:<20}{}{long}", suite.name, suite.question);
+        println!("{:<21}{}{long}", suite.name, suite.question);
     }
 }
 
