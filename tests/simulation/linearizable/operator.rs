@@ -46,6 +46,11 @@ fn config(line: &str) -> String {
     format!("{common}\n{line}\n")
 }
 
+fn list_of(members: &[usize]) -> String {
+    let addresses: Vec<_> = members.iter().map(|it| format!("s{it}:6379")).collect();
+    addresses.join(" ")
+}
+
 impl Site<'_> {
     /// Starts another server with this line in its configuration.
     fn add(&mut self, line: &str) {
@@ -141,6 +146,14 @@ impl Site<'_> {
     fn ask_shard(&mut self, request: &str) -> String {
         let primary = self.primary(&[0, 1, 2]);
         self.say(primary, request)
+    }
+
+    /// Sends `server` a new list of members, and returns the reply.
+    fn set_members(&mut self, server: usize, members: &[usize]) -> String {
+        self.call(
+            server,
+            &["CONFIG", "SET", "quorum-members", &list_of(members)],
+        )
     }
 
     fn start_shard(&mut self) -> usize {
@@ -408,6 +421,51 @@ fn a_copy_outside_the_list_confirms_no_write_of_a_primary_that_has_never_met_the
 
         site.stop(1 - primary);
         assert_ne!(site.say(primary, "SET owner ann"), "OK");
+    });
+}
+
+#[test]
+fn an_unlisted_replica_counts_for_neither_wait_nor_min_replicas() {
+    with_site(|site| {
+        let primary = site.start_shard();
+        site.add(&format!(
+            "replication-mode quorum\nreplicaof s{primary} 6379"
+        ));
+        site.until("the outsider follows", |site| {
+            site.info(3, "quorum_durable") == "1"
+        });
+        site.cluster.run_for(ELECTION);
+
+        assert_eq!(site.say(primary, "WAIT 3 100"), "2");
+        let node = site.servers[primary].0;
+        let on_disk = site.cluster.ask(node, &["WAITAOF", "0", "3", "100"]);
+        let expected = vec![Value::Integer(1), Value::Integer(2)];
+        assert_eq!(on_disk, Some(Value::Array(expected)));
+
+        site.say(primary, "CONFIG SET min-replicas-to-write 3");
+        site.await_reply(primary, "SET owner ann", "NOREPLICAS");
+    });
+}
+
+#[test]
+fn a_member_that_leaves_the_list_is_one_of_all_copies_only_until_it_is_replaced() {
+    with_site(|site| {
+        (0..3).for_each(|_| site.add(&format!("{MEMBERS}\nreplication-mode all")));
+        let primary = site.primary(&[0, 1, 2]);
+        let (staying, leaving) = ((primary + 1) % 3, (primary + 2) % 3);
+        let members = [primary, staying, 3];
+        assert_eq!(site.set_members(primary, &members), "OK");
+        site.cluster.run_for(ELECTION);
+        assert_eq!(site.say(primary, "SET owner ann"), "OK");
+
+        let list = list_of(&members);
+        site.add(&format!("quorum-members {list}\nreplication-mode all"));
+        assert_eq!(site.primary(&members), primary);
+        site.cluster.run_for(ELECTION);
+        assert_eq!(site.info(leaving, "master_link_status"), "up");
+
+        site.stop(staying);
+        assert_ne!(site.say(primary, "SET owner bob"), "OK");
     });
 }
 

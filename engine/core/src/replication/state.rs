@@ -261,13 +261,17 @@ impl Replication {
             self.replicas.counts_only_voters = self.needs_majority;
 
             // The new policy has seen no acknowledgement yet.
-            for replica in self
-                .replicas
-                .servers()
-                .filter(|row| row.stage == Stage::Online)
-            {
-                let offset = replica.counted_offset(self.needs_majority);
-                self.ack_policy.on_ack(replica.conn, offset);
+            self.recount_acks();
+        }
+    }
+
+    /// Tells the acknowledgement policy which replicas count, and how far they are.
+    pub(super) fn recount_acks(&mut self) {
+        let rows = self.replicas.servers();
+        for row in rows.filter(|row| row.stage == Stage::Online) {
+            match row.counted_offset(self.needs_majority) {
+                Some(offset) => self.ack_policy.on_ack(row.conn, offset),
+                None => self.ack_policy.on_replica_gone(row.conn),
             }
         }
     }
@@ -488,8 +492,9 @@ impl Replication {
                     "a replica has acknowledged offset {}, which the stream has not reached",
                     row.acked_offset
                 );
-                let offset = row.counted_offset(self.needs_majority);
-                self.ack_policy.on_ack(conn, offset);
+                if let Some(offset) = row.counted_offset(self.needs_majority) {
+                    self.ack_policy.on_ack(conn, offset);
+                }
             }
         }
     }

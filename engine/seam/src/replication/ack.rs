@@ -63,7 +63,7 @@ pub trait AckPolicy: fmt::Debug {
     }
     /// Notes that the replica has everything before `offset`. The offset never falls for one connection.
     fn on_ack(&mut self, replica: ConnId, offset: u64);
-    /// Forgets a replica that has disconnected; its acknowledgements no longer count.
+    /// Forgets a replica that has disconnected, or is no member of the shard; its acknowledgements no longer count.
     fn on_replica_gone(&mut self, replica: ConnId);
     /// The client may get the replies to all writes before this offset.
     fn released_offset(&self) -> u64;

@@ -290,12 +290,18 @@ impl Replica {
         };
     }
 
-    /// The offset that counts for the acknowledgement policy. In a linearizable shard, that is the one of the vote.
-    pub(in crate::replication) fn counted_offset(&self, is_linearizable: bool) -> u64 {
+    /// Whether the replica counts as a copy in a linearizable shard.
+    pub(in crate::replication) fn is_identified(&self) -> bool {
+        self.ballot.is_some_and(|ballot| ballot.is_identified)
+    }
+
+    /// The offset that counts for the acknowledgement policy, if any. In a linearizable shard, that is the one of the vote.
+    pub(in crate::replication) fn counted_offset(&self, is_linearizable: bool) -> Option<u64> {
         if is_linearizable {
-            self.ballot.map_or(0, |ballot| ballot.offset)
+            let ballot = self.ballot.filter(|ballot| ballot.is_identified)?;
+            Some(ballot.offset)
         } else {
-            self.acked_offset
+            Some(self.acked_offset)
         }
     }
 
@@ -340,7 +346,7 @@ impl Replica {
 #[derive(Debug, Default)]
 pub(crate) struct Replicas {
     rows: Vec<Replica>,
-    /// The shard is linearizable, so a replica without a ballot is not one of its copies.
+    /// The shard is linearizable, so only the identified replicas are its copies.
     pub(in crate::replication) counts_only_voters: bool,
 }
 
@@ -375,7 +381,7 @@ impl Replicas {
     /// Those of [`Self::servers`] that count as copies of the data.
     pub(crate) fn counted(&self) -> impl Iterator<Item = &Replica> {
         self.servers()
-            .filter(|row| row.ballot.is_some() || !self.counts_only_voters)
+            .filter(|row| row.is_identified() || !self.counts_only_voters)
     }
 
     /// All replicas and replication links that have requested a sync.
@@ -402,6 +408,11 @@ impl Replicas {
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Replica> {
         let is_replica = |row: &&mut Replica| row.stage != Stage::Handshaking;
         self.rows.iter_mut().filter(is_replica)
+    }
+
+    /// All ballots, including those of replicas in the handshake.
+    pub(in crate::replication) fn ballots_mut(&mut self) -> impl Iterator<Item = &mut Ballot> {
+        self.rows.iter_mut().filter_map(|row| row.ballot.as_mut())
     }
 
     /// Number of servers that have requested a sync.

@@ -72,12 +72,22 @@ impl Replication {
         runs.is_some_and(|(voting, listed)| voting != listed)
     }
 
-    /// Whether the votes and acknowledgements of a replica count. With `quorum-members`, its process must have answered a
-    /// heartbeat at a listed address. Its ID proves nothing, because every copy of a member's files has it.
-    pub(super) fn is_identified(&self, row: &Replica) -> bool {
+    /// Decides whose votes and acknowledgements count. Call it when a ballot or the election has changed.
+    ///
+    /// With `quorum-members`, a replica's process must have answered a heartbeat at a listed address. Its ID proves
+    /// nothing, because every copy of a member's files has it.
+    pub(super) fn identify_replicas(&mut self) {
         let election = self.election.as_deref();
-        row.ballot
-            .is_some_and(|ballot| election.is_none_or(|election| election.has_met(&ballot)))
+        let mut has_changed = false;
+        for ballot in self.replicas.ballots_mut() {
+            let is_identified = election.is_none_or(|election| election.has_met(ballot));
+            has_changed |= ballot.is_identified != is_identified;
+            ballot.is_identified = is_identified;
+        }
+
+        if has_changed {
+            self.recount_acks();
+        }
     }
 
     /// Whether `report` may start or decide a campaign. With `quorum-members`, its sender must have answered at a listed

@@ -34,6 +34,8 @@ pub(crate) struct Ballot {
     node: Option<NodeId>,
     /// The random name of its process in the election, with `quorum-members`.
     pub(super) run: Option<u64>,
+    /// Whether its votes and acknowledgements count. See `identity`.
+    pub(in crate::replication) is_identified: bool,
     pub(super) received_at: Micros,
     /// The replica has confirmed the rounds up to this offset of the stream.
     pub(crate) offset: u64,
@@ -108,9 +110,11 @@ pub(crate) fn on_report(
         report,
         node: node.and_then(NodeId::parse),
         run,
+        is_identified: false,
         received_at: now,
         offset: 0,
     });
+    replication.identify_replicas();
     ctx.reply.simple(&reply);
     Ok(())
 }
@@ -120,9 +124,7 @@ fn waiting_replicas(server: &ServerState) -> Vec<(&Replica, Ballot)> {
     let oldest = server.now.monotonic.minus(REPORT_VALID_FOR);
     let rows = server.replication.replicas.in_handshake();
     let mut rows: Vec<_> = rows.filter_map(|row| Some((row, row.ballot?))).collect();
-    rows.retain(|(row, ballot)| {
-        ballot.received_at >= oldest && server.replication.is_identified(row)
-    });
+    rows.retain(|(_, ballot)| ballot.received_at >= oldest && ballot.is_identified);
     rows.retain(|(_, ballot)| server.replication.heeds(&ballot.report, &server.config));
     if let Some(bus) = &server.cluster {
         // A replica may follow this node from the time when it was in another shard. Its keys belong to other slots.

@@ -297,7 +297,7 @@ impl Replication {
 
         let end = self.stream_offset(offset.max(start));
         marker.members.has_majority(|id| {
-            let rows = self.replicas.iter().filter(|row| self.is_identified(row));
+            let rows = self.replicas.iter().filter(|row| row.is_identified());
             let mut votes = rows.filter_map(|row| vote_of(row, marker.position.epoch));
             votes.any(|(voter, stored)| voter == id && stored >= end)
         })
@@ -447,7 +447,7 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
             let mut votes = replication
                 .replicas
                 .iter()
-                .filter(|row| replication.is_identified(row))
+                .filter(|row| row.is_identified())
                 .filter_map(|row| vote_of(row, epoch));
             (id == epoch.primary && stored >= Some(round.records_end))
                 || votes.any(|(voter, offset)| voter == id && offset >= end)
@@ -480,7 +480,7 @@ fn is_worth_waiting_for(server: &ServerState, round: Round, stored: Option<u64>)
     let mut expected = Vec::new();
     let mut is_any_working = false;
     let rows = replication.replicas.iter();
-    for row in rows.filter(|row| replication.is_identified(row)) {
+    for row in rows.filter(|row| row.is_identified()) {
         let Some((id, offset)) = vote_of(row, epoch) else {
             continue;
         };
@@ -618,7 +618,7 @@ fn check_members(server: &mut ServerState) {
     let ids = replication
         .replicas
         .iter()
-        .filter(|row| replication.is_identified(row))
+        .filter(|row| row.is_identified())
         .filter_map(|row| Some(row.ballot?.id()));
     let ids: Vec<_> = ids.collect();
     let (mut listed, mut busy) = (ids.clone(), ids);

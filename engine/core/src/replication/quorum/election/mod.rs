@@ -155,6 +155,7 @@ impl Election {
         // While a primary is elected, positions change with every write and matter to nobody.
         let is_news = self.own.update(status, self.obeyed.is_none());
         self.own.kept = rollback::Kept::of(server);
+        self.forget_replaced();
         if self.in_cluster.is_some() {
             cluster::obey(self, server);
         } else {
@@ -198,9 +199,13 @@ impl Election {
         }
         former.iter_mut().for_each(|peer| peer.close(server));
 
-        let members = self.own.status.members.as_ref();
         let removed = former.iter().filter_map(Peer::heartbeat);
         self.leaving.extend(removed.cloned());
+    }
+
+    /// Stops counting the servers that were taken off the list, once they are no longer members.
+    fn forget_replaced(&mut self) {
+        let members = self.own.status.members.as_ref();
         self.leaving
             .retain(|last| members.is_some_and(|members| members.contains(last.status.id())));
     }
@@ -428,6 +433,7 @@ pub(super) fn tick(server: &mut ServerState) {
             .for_each(|peer| peer.close(server));
         server.host.schedule_notice(BusyNotice::default());
     }
+    server.replication.identify_replicas();
 }
 
 /// When [`tick`] must run next, if no event comes before.
