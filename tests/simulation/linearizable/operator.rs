@@ -17,6 +17,7 @@ const MEMBERS: &str = "quorum-members s0:6379 s1:6379 s2:6379";
 const FOLLOW_FIRST: &str = "replicaof s0 6379";
 const LIBRARY: &str = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
 const CONFLICT: &str = "READONLY The members have different data";
+const TOO_FEW_STAY: &str = "must be a majority before and after the change";
 
 /// Servers with the host names `s0`, `s1` and so on.
 struct Site<'a> {
@@ -340,22 +341,24 @@ fn a_restored_backup_is_kept_and_is_served_once_the_other_members_are_empty() {
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn old_command_lines_do_not_shrink_the_shard() {
     with_site(|site| {
-        let primary = site.start_shard();
-        let absent = (primary + 1) % 3;
+        let old = format!("{MEMBERS} s3:6379");
+        (0..4).for_each(|_| site.add(&old));
+        let primary = site.primary(&[0, 1, 2, 3]);
+        let absent = (primary + 1) % 4;
         site.stop(absent);
         let list = "s0:6379 s1:6379 s2:6379 s3:6379 s4:6379";
-        (0..2).for_each(|_| site.add(&format!("quorum-members {list}")));
+        site.add(&format!("quorum-members {list}"));
         let reply = site.call(primary, &["CONFIG", "SET", "quorum-members", list]);
         assert_eq!(reply, "OK");
 
         // It has missed the change.
-        site.restart(absent, MEMBERS);
+        site.restart(absent, &old);
         let all = [0, 1, 2, 3, 4];
         site.primary(&all);
         let members = site.info(primary, "quorum_members");
 
         all.iter().for_each(|it| site.stop(*it));
-        all.iter().for_each(|it| site.restart(*it, MEMBERS));
+        all.iter().for_each(|it| site.restart(*it, &old));
         site.primary(&all);
         site.cluster.run_for(ELECTION);
         for server in all {
@@ -495,15 +498,87 @@ fn members_that_leave_the_list_confirm_their_own_removal() {
         (0..6).for_each(|_| site.add(&format!("{MEMBERS} s3:6379 s4:6379 s5:6379")));
         let primary = site.primary(&[0, 1, 2, 3, 4, 5]);
 
+        let listed = [0, 1, 2, 3].map(|step| (primary + step) % 6);
+        assert_eq!(site.set_members(primary, &listed), "OK");
+
         // Three are no majority of six.
-        let staying = [0, 1, 2].map(|step| (primary + step) % 6);
-        let list = staying.map(|member| format!("s{member}:6379")).join(" ");
-        let reply = site.call(primary, &["CONFIG", "SET", "quorum-members", &list]);
-        assert_eq!(reply, "OK");
-        site.until("three members are left", |site| {
-            site.info(primary, "quorum_members").split(',').count() == 3
+        site.stop(listed[3]);
+        site.until("four members are left", |site| {
+            site.info(primary, "quorum_members").split(',').count() == 4
         });
-        site.primary(&staying);
+        site.primary(&listed[..3]);
+    });
+}
+
+#[test]
+fn two_of_three_members_are_replaced_only_one_after_the_other() {
+    with_site(|site| {
+        let primary = site.start_shard();
+        let staying = (primary + 1) % 3;
+        let (halfway, target) = ([staying, primary, 3], [staying, 3, 4]);
+        site.cluster.run_for(ELECTION);
+        for server in 0..3 {
+            assert!(site.set_members(server, &target).contains(TOO_FEW_STAY));
+        }
+
+        // The first new member has no vote yet.
+        assert_eq!(site.set_members(staying, &halfway), "OK");
+        assert!(site.set_members(staying, &target).contains(TOO_FEW_STAY));
+
+        site.add(&format!("quorum-members {}", list_of(&halfway)));
+        site.add(&format!("quorum-members {}", list_of(&target)));
+        site.until("the second change is accepted", |site| {
+            site.set_members(staying, &target) == "OK"
+        });
+        site.primary(&target);
+    });
+}
+
+#[test]
+fn a_shard_grows_only_as_far_as_its_members_stay_a_majority() {
+    with_site(|site| {
+        let primary = site.start_shard();
+        let reply = site.set_members(primary, &[0, 1, 2, 3, 4, 5]);
+        assert!(reply.contains(TOO_FEW_STAY), "{reply}");
+        assert_eq!(site.say(primary, "SET owner ann"), "OK");
+
+        let five = [0, 1, 2, 3, 4];
+        assert_eq!(site.set_members(primary, &five), "OK");
+        assert_eq!(site.say(primary, "SET owner bob"), "OK");
+        (0..2).for_each(|_| site.add(&format!("quorum-members {}", list_of(&five))));
+        site.primary(&five);
+    });
+}
+
+#[test]
+fn a_working_member_is_not_replaced_while_the_majority_needs_it() {
+    with_site(|site| {
+        let primary = site.start_shard();
+        let (working, down) = ((primary + 1) % 3, (primary + 2) % 3);
+        site.stop(down);
+        site.cluster.run_for(ELECTION);
+
+        let reply = site.set_members(primary, &[primary, down, 3]);
+        assert!(reply.contains(TOO_FEW_STAY), "{reply}");
+        site.restart(working, MEMBERS);
+        site.primary(&[primary, working]);
+    });
+}
+
+#[test]
+fn a_member_without_a_majority_accepts_new_addresses_for_the_others() {
+    with_site(|site| {
+        site.start_shard();
+        for server in [1, 2] {
+            site.stop(server);
+            let ip = site.cluster.address(site.servers[server].0).ip();
+            site.dns.set(&format!("s1{server}"), ip);
+        }
+        site.cluster.run_for(ELECTION);
+
+        assert_eq!(site.set_members(0, &[0, 11, 12]), "OK");
+        (1..3).for_each(|server| site.restart(server, MEMBERS));
+        site.primary(&[0, 1, 2]);
     });
 }
 

@@ -351,6 +351,34 @@ impl Replication {
         election.is_none_or(|election| election.peer(id).is_some())
     }
 
+    /// Whether this server is connected to a majority, but would not be with the members in `config`. The shard would
+    /// stall: unlisted members elect nobody, and new ones confirm nothing until an elected primary has sent them the data.
+    fn would_lose_majority(&self, config: &Config, now: Micros) -> bool {
+        let (Some(election), Some(marker)) = (&self.election, self.marker()) else {
+            return false;
+        };
+        let (own, voters) = (&election.own.status, &marker.members);
+
+        let others = election.answering(now).map(|(_, status)| status);
+        let mut working: Vec<_> = others
+            .filter(|status| own.is_connected_to(status))
+            .chain([own])
+            .filter(|status| status.health != Health::DiskFailed)
+            .map(Status::id)
+            .collect();
+        // There is nothing to lose, and the new list may have the addresses to which the voters have moved.
+        if !voters.has_majority(|id| working.contains(&id)) {
+            return false;
+        }
+
+        let settings = &config.replication;
+        let stays = |peer: &Peer| settings.quorum_members.0.contains(peer.address());
+        working.retain(|id| election.peer(*id).is_none_or(stays));
+        let can_elect = voters.has_majority(|id| working.contains(&id));
+        let can_confirm = working.len() > settings.replication_copies as usize / 2;
+        !(can_elect && can_confirm)
+    }
+
     /// Whether the server `id` has said that it does not want to be elected.
     pub(in crate::replication) fn declines_election(&self, id: ServerId) -> bool {
         let peer = self
@@ -454,7 +482,7 @@ pub(crate) fn due(server: &ServerState) -> Micros {
 /// Checks the `changes` of CONFIG SET against the election.
 ///
 /// # Errors
-/// When they contradict `quorum-members`, or set it on a server that has started without it.
+/// When they contradict `quorum-members`, set it on a server that has started without it, or leave too few voters in it.
 pub(in crate::replication) fn check_member_changes(
     ctx: &mut ServerCtx<'_>,
     changes: &Changes,
@@ -468,11 +496,6 @@ pub(in crate::replication) fn check_member_changes(
         return Err(SetError::refused("quorum-members", why.to_owned()));
     }
 
-    // The file must have a new list before the operator gets the reply.
-    if let Some(election) = &mut ctx.server.replication.election {
-        election.due = AT_ONCE;
-    }
-
     // The number of copies follows the list, unless the operator has chosen to have spare members.
     let before = &changes.before().replication;
     let had_spares = before.replication_copies < before.quorum_members.copies();
@@ -481,10 +504,23 @@ pub(in crate::replication) fn check_member_changes(
         settings.replication_copies = settings.quorum_members.copies();
     }
 
-    match ctx.config.member_conflict() {
-        Some((directive, why)) => Err(SetError::refused(directive, why.to_owned())),
-        None => Ok(()),
+    if let Some((directive, why)) = ctx.config.member_conflict() {
+        return Err(SetError::refused(directive, why.to_owned()));
     }
+
+    let replication = &mut *ctx.server.replication;
+    let is_new_list = ctx.config.replication.quorum_members != before.quorum_members;
+    if is_new_list && replication.would_lose_majority(ctx.config, ctx.now.monotonic) {
+        let why = "The members that stay and are up must be a majority before and after the change. Change one \
+            member at a time, begin with those that are down, and wait until each new one has a vote";
+        return Err(SetError::refused("quorum-members", why.to_owned()));
+    }
+
+    // The file must have a new list before the operator gets the reply.
+    if let Some(election) = &mut replication.election {
+        election.due = AT_ONCE;
+    }
+    Ok(())
 }
 
 fn timeout(config: &Config) -> Micros {
