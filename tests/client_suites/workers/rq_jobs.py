@@ -1,4 +1,4 @@
-"""The settings and the job of an RQ worker. As a program, it adds a job every two seconds."""
+"""The settings and the job of an RQ worker. As a program, it keeps adding jobs."""
 
 import os
 import time
@@ -7,13 +7,15 @@ from pathlib import Path
 from redis import RedisError, Sentinel
 from rq import Queue
 
+JOB_SECS, PERIOD_SECS = (0, 0.5) if os.environ.get("DOVETAIL_INSTANT_JOBS") else (1, 2)
+
 addresses = (address.split(":") for address in os.environ["SENTINELS"].split())
 SENTINEL = {"INSTANCES": [(host, int(port)) for host, port in addresses], "MASTER_NAME": "mymaster"}
 
 
 def job():
     # The worker's connections are idle meanwhile, so it can miss a whole failover.
-    time.sleep(1)
+    time.sleep(JOB_SECS)
     Path("rq.done").touch()
 
 
@@ -24,4 +26,4 @@ if __name__ == "__main__":
             queue.enqueue("rq_jobs.job")
         except RedisError as error:
             print(error)
-        time.sleep(2)
+        time.sleep(PERIOD_SECS)
