@@ -1,6 +1,6 @@
-//! Counting bits (popcount).
+//! Counts the bits of strings (popcount), and combines them.
 //!
-//! Source: Harley and Seal's method. Carry-save adders reduce seven words to three, and only those are counted.
+//! Source of the count: Harley and Seal's method. Carry-save adders reduce seven words to three, and only those are counted.
 
 use crate::prefetch::line;
 
@@ -86,6 +86,42 @@ fn harley_seal(bytes: &[u8]) -> usize {
     let words = words.iter().map(|word| count(u64::from_ne_bytes(*word)));
     let rest = rest.iter().map(|byte| count(u64::from(*byte)));
     lanes.iter().sum::<usize>() + words.sum::<usize>() + rest.sum::<usize>()
+}
+
+/// How [`merge`] combines two bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Merge {
+    /// `to & from`
+    And,
+    /// `to | from`
+    Or,
+    /// `to ^ from`
+    Xor,
+    /// `to & !from`
+    AndNot,
+}
+
+vectorized! {
+    /// Combines each byte of `to` with the byte of `from` at the same index, as far as both reach.
+    pub fn merge(to: &mut [u8], from: &[u8], how: Merge) {
+        let pairs = to.iter_mut().zip(from);
+        match how {
+            Merge::And => pairs.for_each(|(to, from)| *to &= from),
+            Merge::Or => pairs.for_each(|(to, from)| *to |= from),
+            Merge::Xor => pairs.for_each(|(to, from)| *to ^= from),
+            Merge::AndNot => pairs.for_each(|(to, from)| *to &= !from),
+        }
+    }
+}
+
+vectorized! {
+    /// Adds the bits of `from` to a tally: `once` has the bits that were seen once so far, and `repeated` those seen more often.
+    pub fn tally(once: &mut [u8], repeated: &mut [u8], from: &[u8]) {
+        for ((once, repeated), from) in once.iter_mut().zip(repeated).zip(from) {
+            *repeated |= *once & from;
+            *once = (*once | from) & !*repeated;
+        }
+    }
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ use dovetail_dataset::value::string::{
     body_of_paged, body_of_shared, len_of,
 };
 use dovetail_memory::NewBody;
+use dovetail_memory::bits::{Merge, merge, tally};
 use dovetail_resp::Args;
 use std::collections::BTreeMap;
 
@@ -322,12 +323,10 @@ impl Steps for Combination {
             .max(1)
             .next_multiple_of(PART_BYTES);
         let end = self.len.min(self.result.len() + step);
-        let mut block = [0; BLOCK_BYTES];
         while self.result.len() < end {
             let at = self.result.len();
-            let block = &mut block[..BLOCK_BYTES.min(end - at)];
-            combine(self.operator, strings, at, block);
-            self.result.extend_from_slice(block);
+            self.result.resize(end.min(at + BLOCK_BYTES), 0);
+            combine(self.operator, strings, at, &mut self.result[at..]);
         }
         end == self.len
     }
@@ -367,15 +366,15 @@ fn combine<S: AsRef<[u8]>>(operator: Operator, sources: &[S], offset: usize, out
             others.iter().for_each(|other| and(out, part(other)));
         }
         Operator::Or => unite(out, sources.iter().map(part)),
-        Operator::Xor => fold(out, sources.iter().map(part), |to, from| *to ^= from),
+        Operator::Xor => fold(out, sources.iter().map(part), Merge::Xor),
         Operator::Not => {
-            load(out, part(first));
-            out.iter_mut().for_each(|byte| *byte = !*byte);
+            out.fill(u8::MAX);
+            merge(out, part(first), Merge::Xor);
         }
-        Operator::Diff => fold(out, sources.iter().map(part), |to, from| *to &= !from),
+        Operator::Diff => fold(out, sources.iter().map(part), Merge::AndNot),
         Operator::Diff1 => {
             unite(out, others.iter().map(part));
-            each(out, part(first), |to, from| *to &= !from);
+            merge(out, part(first), Merge::AndNot);
         }
         Operator::AndOr => {
             unite(out, others.iter().map(part));
@@ -383,14 +382,9 @@ fn combine<S: AsRef<[u8]>>(operator: Operator, sources: &[S], offset: usize, out
         }
         Operator::One => {
             load(out, part(first));
-            // `out` has the bits that were seen once so far, and `repeated` those seen more often.
             let mut repeated = [0; BLOCK_BYTES];
             for other in others {
-                let pairs = out.iter_mut().zip(&mut repeated);
-                for ((once, repeated), from) in pairs.zip(part(other)) {
-                    *repeated |= *once & from;
-                    *once = (*once | from) & !*repeated;
-                }
+                tally(out, &mut repeated, part(other));
             }
         }
     }
@@ -411,33 +405,19 @@ fn load(out: &mut [u8], part: &[u8]) {
 
 /// Sets the bits in `out` that are set in any of `parts`.
 fn unite<'a>(out: &mut [u8], parts: impl Iterator<Item = &'a [u8]>) {
-    fold(out, parts, |to, from| *to |= from);
+    fold(out, parts, Merge::Or);
 }
 
-/// Copies the first of `parts` to `out`, and then merges each further part into it with `change`.
-fn fold<'a>(
-    out: &mut [u8],
-    mut parts: impl Iterator<Item = &'a [u8]>,
-    change: impl Fn(&mut u8, u8) + Copy,
-) {
+/// Copies the first of `parts` to `out`, and then merges each further part into it.
+fn fold<'a>(out: &mut [u8], mut parts: impl Iterator<Item = &'a [u8]>, how: Merge) {
     load(out, parts.next().unwrap_or_default());
-    // Not `&change`: a call through a reference may not be inlined, and then the loop is not vectorized.
-    parts.for_each(|part| each(out, part, change));
+    parts.for_each(|part| merge(out, part, how));
 }
 
 /// Clears the bits in `out` that are not set in `part`, and all bits after the end of `part`.
 fn and(out: &mut [u8], part: &[u8]) {
-    each(out, part, |to, from| *to &= from);
+    merge(out, part, Merge::And);
     out[part.len()..].fill(0);
-}
-
-/// Calls `change` with each byte of `out` and the byte of `part` at the same index. The compiler vectorizes the
-/// loop.
-#[inline(always)]
-fn each(out: &mut [u8], part: &[u8], change: impl Fn(&mut u8, u8)) {
-    for (to, from) in out.iter_mut().zip(part) {
-        change(to, *from);
-    }
 }
 
 #[cfg(test)]
