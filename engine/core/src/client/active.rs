@@ -6,13 +6,15 @@ const PERIOD: Micros = Micros(1 << 17);
 /// A client is active in the period of its last input, and in the following ones up to this number in total.
 const PERIODS: usize = 4;
 
-/// A span of [`PERIOD`] on the monotonic clock. They are numbered from 1, so the default is none.
+/// A span of [`PERIOD`] on the monotonic clock. They are numbered from 1, so the default is none. The numbers repeat
+/// after 17 years.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Period(u64);
+pub(super) struct Period(u32);
 
 impl Period {
-    const fn of(time: Micros) -> Self {
-        Self(time.0 / PERIOD.0 + 1)
+    fn of(time: Micros) -> Self {
+        let number = time.0 / PERIOD.0 % u64::from(u32::MAX) + 1;
+        Self(u32::try_from(number).unwrap_or(u32::MAX))
     }
 }
 
@@ -47,7 +49,7 @@ impl ActiveClients {
     /// The number of clients that are active at `now`.
     pub(super) fn count(&self, now: Micros) -> usize {
         let current = Period::of(now);
-        let is_recent = |period: Period| period.0 + PERIODS as u64 > current.0;
+        let is_recent = |period: Period| (current.0.wrapping_sub(period.0) as usize) < PERIODS;
         let recent = self.0.iter().filter(|(period, _)| is_recent(*period));
         recent.map(|(_, clients)| clients).sum()
     }

@@ -52,7 +52,7 @@ pub(crate) fn remove_client(server: &mut ServerState, id: ConnId) -> Option<Sess
     if let Some(testing) = server.clients.testing_mut() {
         testing.forget(id);
     }
-    server.clients.active.remove(conn.session.counted_in);
+    server.clients.active.remove(conn.counted_in);
     if conn.session.flags.intersects(SessionFlags::TRACKING) {
         forget_caching_client(&mut server.ctx(), id);
     }

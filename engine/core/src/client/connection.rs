@@ -3,6 +3,7 @@
 //! Shape: the client table (`table`) is indexed by the poller's slots. A row is a boxed [`Conn`], with frequently
 //! used fields first. An idle connection has no buffers.
 
+use super::active::Period;
 use super::delayed_replies::DelayedReplies;
 use super::input::Input;
 use super::memory::ClientMemory;
@@ -33,6 +34,8 @@ pub(crate) struct Conn {
     pub(super) has_replies: bool,
     /// Whether the poller was told to close it.
     pub(super) closing: bool,
+    /// The period in which `INFO` counts the client as active.
+    pub(super) counted_in: Period,
     /// Replies that were not passed to the poller yet.
     pub(super) output: ReplyBuf,
     /// The settings and statistics of the client.
@@ -65,6 +68,7 @@ impl Conn {
             over_soft_limit_since: Micros::NEVER,
             has_replies: false,
             closing: false,
+            counted_in: Period::default(),
             counted_memory: ClientMemory::default(),
             streaming: None,
         }

@@ -1,6 +1,5 @@
 //! The settings, modes and statistics of a connection.
 
-use super::active::Period;
 use super::postponed::Awaited;
 use crate::pubsub::Subscriptions;
 use crate::transaction::Transaction;
@@ -255,8 +254,6 @@ pub(crate) struct Session {
     pub(super) last_command: u16,
     /// When the client last sent something.
     pub(super) last_active: Micros,
-    /// The period in which `INFO` counts the client as active.
-    pub(super) counted_in: Period,
     /// Number of bytes received.
     pub(super) bytes_in: u64,
     /// Number of bytes passed to the poller.
@@ -303,7 +300,6 @@ impl Session {
             last_command: NO_COMMAND,
             client_id,
             last_active: now,
-            counted_in: Period::default(),
             bytes_in: 0,
             bytes_out: 0,
             commands: 0,

@@ -146,7 +146,7 @@ impl Clients {
         if let Some(Some(conn)) = self.rows.get_mut(id.index())
             && conn.id == id
         {
-            self.active.note_input(&mut conn.session.counted_in, now);
+            self.active.note_input(&mut conn.counted_in, now);
         }
     }
 
