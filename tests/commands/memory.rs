@@ -401,16 +401,6 @@ fn client_buffers_are_counted_and_released(setup: &Setup) -> Result<()> {
     })
 }
 
-fn memory_purge_frees_the_garbage_of_scripts(setup: &Setup) -> Result<()> {
-    let server = setup.start()?;
-    let mut client = server.client()?;
-    client.expect("EVAL return#string.rep('x',4000000) 0", ":4000000\r\n")?;
-    client.expect("MEMORY PURGE", "+OK\r\n")?;
-    let lua = info(&mut client, "memory", "used_memory_lua")?;
-    ensure!(lua < 1_000_000, "{lua} bytes");
-    Ok(())
-}
-
 fn memory_purge_returns_memory_to_the_system(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let mut client = server.client()?;
@@ -494,6 +484,5 @@ each_poller!(
     maxmemory_clients_closes_the_largest_clients_first_except_no_evict,
     maxmemory_clients_closes_a_client_that_does_not_read,
     client_buffers_are_counted_and_released,
-    memory_purge_frees_the_garbage_of_scripts,
     memory_purge_returns_memory_to_the_system,
 );

@@ -149,20 +149,11 @@ impl Scripts {
 
     /// Frees the garbage of the VMs that have not worked since the last call.
     pub fn trim(&mut self) {
-        self.for_each_stopped_vm(LuaVm::trim);
-    }
-
-    /// Frees the garbage of all VMs, unless a script is running.
-    pub fn collect_garbage(&mut self) {
-        self.for_each_stopped_vm(LuaVm::collect_garbage);
-    }
-
-    fn for_each_stopped_vm(&mut self, visit: fn(&mut LuaVm)) {
         if self.is_running {
             return;
         }
         for vm in [&mut self.vm, &mut self.functions.vm].into_iter().flatten() {
-            visit(vm);
+            vm.trim();
         }
     }
 

@@ -101,13 +101,9 @@ impl LuaVm {
     /// Collects garbage if the VM has not worked since the last call. Lua collects only while it allocates, so an idle
     /// VM would keep its garbage for ever. No script may be running.
     pub(super) fn trim(&mut self) {
-        if !std::mem::take(&mut self.was_used) {
-            self.collect_garbage();
+        if std::mem::take(&mut self.was_used) {
+            return;
         }
-    }
-
-    /// Frees the buffers, and the garbage if there is enough of it. No script may be running.
-    pub(super) fn collect_garbage(&mut self) {
         self.buffers.clear_and_shrink();
 
         // A collection visits all that is alive, so the garbage must be a fair part of that.

@@ -330,7 +330,6 @@ fn malloc_stats(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 fn purge(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
-    ctx.server.scripts.collect_garbage();
     ctx.keyspace.return_pages(usize::MAX);
     ctx.host.purge_memory();
     ctx.reply.ok();
