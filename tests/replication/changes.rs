@@ -9,6 +9,7 @@ use dovetail_tests::value::Value;
 use dovetail_tests::{Client, Server, one_poller, until};
 
 one_poller! {
+    a_replica_trims_the_same_entries_behind_a_pending_one,
     #[ignore = "needs Redis 7.0"]
     a_replica_hides_expired_keys_until_the_primary_deletes_them,
     #[ignore = "needs Redis 7.0"]
@@ -183,4 +184,23 @@ fn a_script_decides_who_gets_its_changes(setup: &Setup) -> Result<()> {
         findings.row(name, verdict);
     }
     findings.verdict()
+}
+
+fn a_replica_trims_the_same_entries_behind_a_pending_one(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(setup.launch()).option("stream-node-max-entries", "10");
+    let servers = start_chain(&[launch.clone(), launch])?;
+    let mut client = servers[0].client()?;
+
+    for id in 1..=100 {
+        client.say(&format!("XADD jobs {id} a b"))?;
+    }
+    client.expect("XGROUP CREATE jobs workers 0", "+OK\r\n")?;
+    client.say("XREADGROUP GROUP workers one STREAMS jobs >")?;
+    for id in 2..=100 {
+        client.expect(&format!("XACK jobs workers {id}"), ":1\r\n")?;
+    }
+
+    client.expect("XTRIM jobs MINID ~ 91 ACKED", ":89\r\n")?;
+    ensure_same_data(&[&servers[0], &servers[1]])?;
+    servers[1].client()?.expect("XLEN jobs", ":11\r\n")
 }

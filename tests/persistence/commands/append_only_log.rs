@@ -360,6 +360,27 @@ fn attempts_to_begin_a_log_are_mentioned_in_the_output(setup: &Setup) -> Result<
     server.wait_log(&format!("Killing running AOF rewrite child: {}", child.pid))
 }
 
+fn a_persisted_field_survives_a_restart_after_its_old_expiry_time(setup: &Setup) -> Result<()> {
+    let server = logging(setup).start()?;
+    let mut client = server.client()?;
+    client.expect("HSET user name ann plan trial", ":2\r\n")?;
+
+    // The time stands still in a transaction, so HPERSIST is never too late.
+    client.say("MULTI")?;
+    client.say("HPEXPIRE user 20 FIELDS 1 plan")?;
+    client.say("HPERSIST user FIELDS 1 plan")?;
+    client.say("SET timer running PX 20")?;
+    client.expect("EXEC", "*3\r\n*1\r\n:1\r\n*1\r\n:1\r\n+OK\r\n")?;
+    until("the old expiry time", || {
+        Ok(client.say("GET timer")?.is_null().then_some(()))
+    })?;
+
+    let server = start_in_dir(&logging(setup), stop(server)?)?;
+    let mut client = server.client()?;
+    client.expect("HGET user plan", "$5\r\ntrial\r\n")?;
+    client.expect("HTTL user FIELDS 1 plan", "*1\r\n:-1\r\n")
+}
+
 /// With `aof-disable-auto-gc` a backup can copy the folder in peace. Later the files must go.
 fn replaced_files_are_listed_until_they_may_be_removed(setup: &Setup) -> Result<()> {
     let launch = logging(setup).option("aof-disable-auto-gc", "yes");
@@ -558,6 +579,7 @@ fn waitaof_ends_when_the_log_is_switched_off(setup: &Setup) -> Result<()> {
 
 one_poller!(
     replies_are_correct,
+    a_persisted_field_survives_a_restart_after_its_old_expiry_time,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_rewrite_keeps_writes_made_during_it,
     bgrewriteaof_works_without_a_log,
