@@ -28,6 +28,14 @@ const ZIZMOR: Tool = Tool {
     version: "1.23.1",
 };
 
+/// Crates that may stay although nobody maintains them. A vulnerability in one of them still fails the audit.
+const UNMAINTAINED: [&str; 2] = [
+    // A macro that runs at build time, for dependencies of the tests and the benchmarks.
+    "paste",
+    // It reads only the fonts that are compiled into `dovetail-bench`.
+    "ttf-parser",
+];
+
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(crate) enum Subject {
     /// Check the licences and sources of the dependencies against .cargo/deny.toml.
@@ -40,15 +48,24 @@ pub(crate) enum Subject {
 
 pub(crate) fn run(workspace: &Workspace, subject: Subject) -> Result<()> {
     match subject {
-        Subject::Dependencies => cargo_deny(workspace, &["licenses", "bans", "sources"]),
-        Subject::Advisories => cargo_deny(workspace, &["advisories"]),
+        Subject::Dependencies => cargo_deny(workspace, "check licenses bans sources"),
+        Subject::Advisories => check_advisories(workspace),
         Subject::Workflows => lint_workflows(workspace),
     }
 }
 
-fn cargo_deny(workspace: &Workspace, checks: &[&str]) -> Result<()> {
-    let mut deny = program(CARGO_DENY.find(workspace)?, "--workspace --locked check");
-    run_visibly(deny.args(checks).current_dir(&workspace.root))
+fn check_advisories(workspace: &Workspace) -> Result<()> {
+    cargo_deny(workspace, "check --allow unmaintained advisories")?;
+
+    let exempt = UNMAINTAINED
+        .map(|name| format!("--exclude {name}"))
+        .join(" ");
+    cargo_deny(workspace, &format!("{exempt} check advisories"))
+}
+
+fn cargo_deny(workspace: &Workspace, arguments: &str) -> Result<()> {
+    let mut deny = program(CARGO_DENY.find(workspace)?, "--workspace --locked");
+    run_visibly(deny.args(arguments.split(' ')).current_dir(&workspace.root))
 }
 
 fn lint_workflows(workspace: &Workspace) -> Result<()> {
