@@ -18,6 +18,7 @@ pub mod module_differences;
 pub mod nats;
 pub mod oracle;
 pub mod own_network;
+pub mod preload;
 pub mod programs;
 pub mod replicas;
 pub mod scope;

@@ -3,7 +3,6 @@
 //! A run has [rounds](round), whose choices cover every pair of features, directives and topologies ([`plan`]). In a round,
 //! each client of the [`traffic`] owns some keys, and compares every reply with a model of them. Meanwhile, the scenario of the
 //! topology ([`replication`], [`election`] or [`migration`]) injects one fault after another ([`schedule`]), and checks the [`limits`].
-//! A separate run, [`sizing`], checks the promise of the sizing guide with large values and stalled readers.
 //!
 //! | variable | default | meaning |
 //! | --- | --- | --- |
@@ -26,7 +25,6 @@ mod replication;
 mod round;
 mod schedule;
 mod shard;
-mod sizing;
 mod tables;
 mod traffic;
 mod worker;

@@ -1,0 +1,58 @@
+//! The stress suite: does a saturated server stay useful while it has a background job and a troubled peer?
+//!
+//! ```text
+//! cargo x test --only stress
+//! DOVETAIL_STRESS='snapshot slow-disk' cargo test --test stress     # the rounds of the plan that have both
+//! ```
+//!
+//! A [`round`] combines a [`load`], a background [`job`] and a [`trouble`], on a release build with more than 512 MB of
+//! [`data`]. The [`plan`] covers every pair. No round has checks of its own: all are judged by the same five
+//! [`Check`](verdict::Check)s, so the suite finds faults for which nobody has written a test.
+
+mod data;
+mod job;
+mod load;
+mod plan;
+mod round;
+mod servers;
+mod trouble;
+mod verdict;
+mod visitor;
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::env;
+use std::io::{self, Write as _};
+
+use anyhow::{Context as _, Result};
+use dovetail_tests::setup::ShortError;
+
+use verdict::Verdict;
+
+const MB: u64 = 1 << 20;
+
+/// Prints a line, even if the test's output is captured.
+fn report(line: &str) -> Result<()> {
+    Ok(writeln!(io::stderr(), "stress: {line}")?)
+}
+
+#[test]
+fn the_server_stays_useful() -> Result<(), ShortError> {
+    let selection = env::var("DOVETAIL_STRESS").unwrap_or_default();
+    let mut quiet_times = BTreeMap::new();
+    let mut verdict = Verdict::default();
+
+    for round in plan::select(&selection)? {
+        let quiet_time = match quiet_times.entry(round.job) {
+            Entry::Occupied(known) => *known.get(),
+            Entry::Vacant(new) => {
+                let time = round::quiet_time(round.job);
+                *new.insert(time.with_context(|| format!("{:?} on a quiet server", round.job))?)
+            }
+        };
+        verdict.add(round, round::run(round, quiet_time))?;
+    }
+
+    let is_whole_plan = selection.trim().is_empty();
+    Ok(verdict.conclude(is_whole_plan)?)
+}

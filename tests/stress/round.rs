@@ -1,0 +1,304 @@
+//! One round: the load and the trouble begin, the job runs, all of them end, and the server must recover.
+//!
+//! The bounds are counts, or CPU time of the executor, so that a slow or busy machine does not fail a round. Elapsed time
+//! only ends waits that would otherwise last forever.
+
+use std::sync::OnceLock;
+use std::thread::{self, ScopedJoinHandle};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use dovetail_tests::replicas::await_same_offset;
+use dovetail_tests::{Server, until};
+
+use crate::job::{Job, RunningJob};
+use crate::plan::Round;
+use crate::servers::{self, Info, MACHINE_MEMORY, MAXMEMORY, Servers, executor_time};
+use crate::trouble::{DISK_RATE, LINK_RATE, Pace, Trouble};
+use crate::verdict::{Check, Outcome};
+use crate::visitor::{Experience, Visitor};
+use crate::{MB, data};
+
+/// How often the clients with a fixed pace act.
+pub(crate) const TICK: Duration = Duration::from_millis(10);
+/// How often the round looks at the job and the memory.
+const WATCH_PERIOD: Duration = Duration::from_millis(100);
+/// The load and the trouble begin this long before the job.
+const HEAD_START: Duration = Duration::from_secs(1);
+/// Even if the job is quick, the stress lasts long enough for buffers to reach their limits.
+const SHORTEST_STRESS: Duration = Duration::from_secs(5);
+const LONGEST_STRESS: Duration = Duration::from_secs(180);
+
+/// A job may take this many times as long as on a quiet server, plus [`JOB_SLACK`].
+const JOB_SLOWDOWN: u32 = 5;
+const JOB_SLACK: Duration = Duration::from_secs(3);
+/// The longest wait of a healthy reader, in CPU time of the executor.
+const LONGEST_WAIT: Duration = Duration::from_secs(1);
+/// What clients may still hold once the stress is over.
+const IDLE_CLIENT_MEMORY: u64 = 8 * MB;
+
+/// Tells the threads of a round to end.
+#[derive(Default)]
+pub(crate) struct Stop(OnceLock<()>);
+
+impl Stop {
+    fn request(&self) {
+        self.0.get_or_init(|| ());
+    }
+
+    pub(crate) fn is_requested(&self) -> bool {
+        self.0.get().is_some()
+    }
+
+    pub(crate) fn wait(&self) {
+        self.0.wait();
+    }
+}
+
+/// How long a job takes on this machine, without load and trouble.
+pub(crate) fn quiet_time(job: Job) -> Result<Duration> {
+    let servers = Servers::start(job, Trouble::None)?;
+    thread::sleep(HEAD_START);
+
+    let start = Instant::now();
+    await_job(&mut job.start(&servers, Trouble::None)?).with_context(|| servers.log())?;
+    Ok(start.elapsed())
+}
+
+/// Runs a round. An error means that it could not be judged, for example because the server has crashed.
+pub(crate) fn run(round: Round, quiet_time: Duration) -> Result<Outcome> {
+    let servers = Servers::start(round.job, round.trouble)?;
+    round.load.prepare(&mut servers.primary.client()?)?;
+
+    let mut run = Run {
+        round,
+        servers: &servers,
+        job_budget: quiet_time * JOB_SLOWDOWN + JOB_SLACK + transfer_time(round),
+        peak_memory: 0,
+        outcome: Outcome::default(),
+    };
+    run.stress_and_judge().with_context(|| servers.log())?;
+    Ok(run.outcome.with_log(servers.log()))
+}
+
+/// The time for which the trouble would hold up the job on any server.
+fn transfer_time(round: Round) -> Duration {
+    let rate = match (round.job, round.trouble) {
+        (Job::FullSync, Trouble::Replica(Pace::Slow)) => LINK_RATE,
+        (Job::Snapshot | Job::Rewrite | Job::Spilling, Trouble::SlowDisk) => DISK_RATE,
+        _ => return Duration::ZERO,
+    };
+    Duration::from_secs(MAXMEMORY / rate)
+}
+
+/// The bytes per second that the load may write. No server can finish a copy if the writes outrun its receiver or its disk.
+fn write_rate(round: Round) -> u64 {
+    if round.job.has_receiver() || round.trouble == Trouble::SlowDisk {
+        3 * MB
+    } else {
+        100 * MB
+    }
+}
+
+/// The fewest writes that must succeed for each 100 reads.
+fn least_write_percent(round: Round) -> u64 {
+    // To bound its memory, the server makes writers wait for a slow disk (decision 0016).
+    if round.trouble == Trouble::SlowDisk {
+        10
+    } else {
+        75
+    }
+}
+
+struct Run<'a> {
+    round: Round,
+    servers: &'a Servers,
+    /// The job must be done before the executor has used this much CPU time.
+    job_budget: Duration,
+    peak_memory: u64,
+    outcome: Outcome,
+}
+
+impl<'a> Run<'a> {
+    fn stress_and_judge(&mut self) -> Result<()> {
+        let (mut job, visits) = self.stress()?;
+
+        let recovery = self.await_recovery(&mut job);
+        self.outcome.judge(Check::Recovers, recovery);
+
+        for server in self.holders_of_documents(&mut job) {
+            let documents = data::check_documents(&mut server.client()?, visits);
+            self.outcome.judge(Check::KeepsKeys, documents);
+        }
+
+        self.sample_memory()?;
+        let resident = format!(
+            "{} of {} MB resident",
+            self.peak_memory / MB,
+            MACHINE_MEMORY / MB
+        );
+        self.outcome.measure(
+            Check::FitsMemory,
+            resident,
+            self.peak_memory <= MACHINE_MEMORY,
+        );
+        Ok(())
+    }
+
+    /// Runs the job under the load and the trouble. Returns it, and the number of acknowledged writes to documents.
+    fn stress(&mut self) -> Result<(RunningJob, u64)> {
+        let Self { round, servers, .. } = *self;
+        let address = &servers.primary.address();
+        let pid = servers.primary.pid();
+        let stop = &Stop::default();
+
+        thread::scope(|scope| {
+            let load = scope.spawn(|| {
+                let outcome = round.load.run(address, write_rate(round), stop);
+                outcome.context("a client of the load")
+            });
+            let trouble = scope.spawn(|| round.trouble.run(servers, stop));
+            thread::sleep(HEAD_START);
+            let reader = scope.spawn(|| Visitor::Reader.run(address, pid, stop));
+            let writer = scope.spawn(|| Visitor::Writer.run(address, pid, stop));
+
+            let job = self.run_job();
+            stop.request();
+
+            self.join(load);
+            self.join(trouble);
+            let reader = self.join(reader);
+            let writer = self.join(writer);
+            self.judge_service(reader, writer)?;
+            Ok((job?, writer.served))
+        })
+    }
+
+    /// Waits for a thread with healthy clients. If it has failed, one of them was disconnected or got no reply.
+    fn join<T: Default>(&mut self, thread: ScopedJoinHandle<'_, Result<T>>) -> T {
+        let result = thread.join().expect("a client does not panic");
+        result.unwrap_or_else(|error| {
+            self.outcome.judge(Check::ServesClients, Err(error));
+            T::default()
+        })
+    }
+
+    /// Starts the job, and watches the server until the job is done or out of time.
+    fn run_job(&mut self) -> Result<RunningJob> {
+        let pid = self.servers.primary.pid();
+        let start = Instant::now();
+        let cpu_at_start = executor_time(pid)?;
+        let mut job = self.round.job.start(self.servers, self.round.trouble)?;
+
+        let mut used = Duration::ZERO;
+        let mut state = Ok(false);
+        while matches!(state, Ok(false))
+            && used < self.job_budget
+            && start.elapsed() < LONGEST_STRESS
+        {
+            thread::sleep(WATCH_PERIOD);
+            self.sample_memory()?;
+            state = job.is_done();
+            used = executor_time(pid)? - cpu_at_start;
+        }
+
+        match state {
+            Ok(is_done) => {
+                let state = if is_done { "done" } else { "unfinished" };
+                let figure = format!("job {state} after {used:.1?} of {:.1?}", self.job_budget);
+                self.outcome.measure(Check::FinishesJob, figure, is_done);
+            }
+            Err(error) => self.outcome.judge(Check::FinishesJob, Err(error)),
+        }
+
+        while start.elapsed() < SHORTEST_STRESS {
+            thread::sleep(WATCH_PERIOD);
+            self.sample_memory()?;
+        }
+        let busy = (executor_time(pid)? - cpu_at_start).div_duration_f64(start.elapsed());
+        self.outcome.note(format!("{:.0}% busy", 100.0 * busy));
+        Ok(job)
+    }
+
+    fn sample_memory(&mut self) -> Result<()> {
+        self.peak_memory = self.peak_memory.max(self.servers.peak_memory()?);
+        Ok(())
+    }
+
+    fn judge_service(&mut self, reader: Experience, writer: Experience) -> Result<()> {
+        let wait = format!("longest wait {} ms", reader.longest_wait.as_millis());
+        self.outcome.measure(
+            Check::ServesClients,
+            wait,
+            reader.longest_wait <= LONGEST_WAIT,
+        );
+
+        let percent = 100 * writer.served / reader.served.max(1);
+        let share = format!("{percent} writes per 100 reads");
+        self.outcome.measure(
+            Check::ServesClients,
+            share,
+            percent >= least_write_percent(self.round),
+        );
+
+        // All requests are valid. Redirections begin when a slot migration is done.
+        let info = Info::of(&mut self.servers.primary.client()?)?;
+        for error in info.errors().filter(|error| !error.starts_with("MOVED")) {
+            self.outcome.measure(
+                Check::ServesClients,
+                format!("error replies {error}"),
+                false,
+            );
+        }
+        Ok(())
+    }
+
+    /// Waits until the server is as it would be without the stress. Nobody helps it.
+    fn await_recovery(&self, job: &mut RunningJob) -> Result<()> {
+        await_job(job)?;
+
+        let mut primary = self.servers.primary.client()?;
+        until("the release of buffers", || {
+            thread::sleep(WATCH_PERIOD);
+            let info = Info::of(&mut primary)?;
+            let is_released = info.number("mem_clients_normal")? <= IDLE_CLIENT_MEMORY
+                && info.number("used_memory")? <= MAXMEMORY + MAXMEMORY / 10;
+            Ok(is_released.then_some(()))
+        })?;
+
+        let owner = self.holders_of_documents(job)[0];
+        servers::run(&mut owner.client()?, "SET recovered yes")?;
+        await_same_offset(&self.primary_and_replicas())?;
+
+        let info = Info::of(&mut primary)?;
+        for status in ["rdb_last_bgsave_status", "aof_last_write_status"] {
+            ensure!(info.text(status)? == "ok", "{status} is not ok");
+        }
+        Ok(())
+    }
+
+    fn primary_and_replicas(&self) -> Vec<&'a Server> {
+        let mut all = vec![&self.servers.primary];
+        all.extend(&self.servers.replica);
+        if self.round.job == Job::FullSync {
+            all.push(self.servers.receiver());
+        }
+        all
+    }
+
+    /// The servers that must have all documents in the end. The first one accepts writes.
+    fn holders_of_documents(&self, job: &mut RunningJob) -> Vec<&'a Server> {
+        match (self.round.job, job.is_done()) {
+            (Job::SlotMigration, Ok(true)) => vec![self.servers.receiver()],
+            (Job::SlotMigration, _) => vec![&self.servers.primary],
+            _ => self.primary_and_replicas(),
+        }
+    }
+}
+
+fn await_job(job: &mut RunningJob) -> Result<()> {
+    until("the end of the job", || {
+        thread::sleep(TICK);
+        Ok(job.is_done()?.then_some(()))
+    })
+}
