@@ -1,5 +1,7 @@
 //! The suites of `cargo x test`: plain `cargo test`, and the checks that need more than it may ask for.
 
+use crate::package::shipped_features;
+
 /// The program that runs a command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Program {
@@ -133,17 +135,18 @@ macro_rules! tools {
     () => {
         concat!(
 "--package dovetail-bench --package dovetail-plugins --package dovetail-embedded-stores",
-" --package dovetail-simulator",
+" --package dovetail-simulator --package dovetail-log",
 " --package dovetail-tests --package dovetail-testkit --package dovetail-history --package xtask")
     };
 }
 
-/// Selects the packages for clippy. `dovetail-module-tests` has no code of its own.
+/// Selects all packages for clippy, with the features that we ship. `dovetail-module-tests` has no code of its own.
 macro_rules! linted {
     () => {
         concat!(
             optimized!(),
-            " --features slow-tests --workspace --exclude dovetail-log --exclude dovetail-jetstream --exclude dovetail-module-tests"
+            " --workspace --exclude dovetail-module-tests --features slow-tests,",
+            shipped_features!()
         )
     };
 }
@@ -197,6 +200,15 @@ const SPILLED: &str = "do clients notice nothing when each value is in a cold st
 
 /// The suites that must pass before a suite can compare the built server with a real Redis.
 const SERVERS: &[&str] = &["build", "setup"];
+
+/// Builds the server for the suites with brokers. Like the packages, it has both links.
+const BUILD_WITH_LINKS: Line = (
+    Program::Cargo,
+    concat!(
+        "build --profile ci --package dovetail-server --bin dovetail-server-log --features ",
+        shipped_features!()
+    ),
+);
 
 /// The table, in the order in which the suites run.
 pub(crate) const SUITES: &[Suite] = &[
@@ -258,7 +270,7 @@ pub(crate) const SUITES: &[Suite] = &[
     // The second line has the doctests of the libraries whose other tests `cargo test` runs through another package.
     suite(
         "tools",
-        "do the benchmarks, their plugins, the test harness and `cargo x` pass their tests?",
+        "do the benchmarks, their plugins, the replication log, the test harness and `cargo x` pass their tests?",
         &[
             (
                 Program::Cargo,
@@ -286,7 +298,7 @@ pub(crate) const SUITES: &[Suite] = &[
     // `--all-targets` leaves out the targets with `test = false`.
     suite(
         "clippy",
-        "are there warnings?",
+        "does everything compile without warnings, with the features of the packages?",
         &[
             (
                 Program::Cargo,
@@ -294,7 +306,7 @@ pub(crate) const SUITES: &[Suite] = &[
             ),
             (
                 Program::Cargo,
-                concat!("clippy ", linted!(), " ", unselected!(), " --test guides --test portable --test programs --test replication-log -- -D warnings"),
+                concat!("clippy ", linted!(), " ", unselected!(), " --test guides --test portable --test programs --test replication-log --test stress -- -D warnings"),
             ),
         ],
     ),
@@ -440,20 +452,11 @@ pub(crate) const SUITES: &[Suite] = &[
     .needs(&["build", "setup", "setup-peers"])
     .long()
     .waits(),
-    // The client of NATS is large: only this suite builds it, and the server with it.
     suite(
         "replication-log",
         "do followers get every change through the log, whatever happens to it?",
         &[
-            (
-                Program::Cargo,
-                concat!("build ", optimized!(), " --package dovetail-server --features jetstream --bin dovetail-server-log"),
-            ),
-            (Program::Cargo, "test --profile ci --package dovetail-log"),
-            (
-                Program::Cargo,
-                "clippy --package dovetail-log --package dovetail-jetstream --all-targets -- -D warnings",
-            ),
+            BUILD_WITH_LINKS,
             (
                 Program::Cargo,
                 concat!(test_optimized!(), " --test replication-log -- --skip on_kafka --skip on_own_kafka"),
@@ -463,21 +466,12 @@ pub(crate) const SUITES: &[Suite] = &[
     .needs(&["build", "setup", "setup-programs"])
     .long()
     .waits(),
-    // Only this suite compiles librdkafka. Its server has the same name as that of `replication-log`: both suites wait, so
-    // they never run at the same time.
     suite(
         "kafka",
         "do followers, Flink and Pathway get every change through Kafka?",
         &[
-            (
-                Program::Cargo,
-                concat!("build ", optimized!(), " --package dovetail-server --features kafka --bin dovetail-server-log"),
-            ),
+            BUILD_WITH_LINKS,
             (Program::Cargo, "test --profile ci --package dovetail-kafka --all-features"),
-            (
-                Program::Cargo,
-                "clippy --package dovetail-kafka --all-features --all-targets -- -D warnings",
-            ),
             (
                 Program::Cargo,
                 concat!(test_optimized!(), " --test replication-log -- on_kafka on_own_kafka --test-threads 2"),
@@ -667,6 +661,16 @@ pub(crate) const SUITES: &[Suite] = &[
         "arm64",
         "does the packaged server work on arm64, with pages of 16 and 64 KiB?",
         one!(Xtask, "arm64"),
+    )
+    .long(),
+    // It needs two cores to saturate the server, so it comes last.
+    suite(
+        "stress",
+        "does a saturated server stay useful, with a background job and a slow peer or disk?",
+        &[
+            (Program::Cargo, "build --release"),
+            (Program::Cargo, "test --test stress"),
+        ],
     )
     .long(),
 ];

@@ -30,8 +30,14 @@ pub(crate) const PROGRAMS: [&str; 2] = ["dovetail-server", "dovetail-check"];
 
 /// The features that these programs have besides the default ones. `redb` is left out, because a damaged file of that
 /// store can crash the server.
-const FEATURES: &str = "dovetail-server/chinese,dovetail-server/phonetic,dovetail-server/jetstream,\
-                        dovetail-server/kafka,dovetail-server/zstd";
+macro_rules! shipped_features {
+    () => {
+        "dovetail-server/chinese,dovetail-server/phonetic,dovetail-server/jetstream,dovetail-server/kafka,dovetail-server/zstd"
+    };
+}
+pub(crate) use shipped_features;
+
+const FEATURES: &str = shipped_features!();
 
 /// Options of `cargo x package`.
 #[derive(Args, Debug)]

@@ -1,0 +1,60 @@
+# The suites that take too long for CI. Each has its own machine, so that one failure does not hide another.
+name: Long suites
+
+on:
+  schedule:
+    - cron: "43 2 * * 6"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  list:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    outputs:
+      suites: ${{ steps.list.outputs.suites }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      # The three named suites also run in CI, but with fewer seeds and requests. Those that only install or build run as prerequisites.
+      - name: List the long suites
+        id: list
+        shell: bash
+        run: |
+          suites=$(cargo x test --list | awk '/with --long/ && !/^(setup|build)-/ { print $1 }' |
+            jq --raw-input --null-input --compact-output '[inputs, "full-depth", "differential", "fuzz"]')
+          echo "suites=$suites" >>"$GITHUB_OUTPUT"
+
+  suite:
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: ${{ fromJSON(needs.list.outputs.suites) }}
+    runs-on: ubuntu-24.04
+    # Several suites need root on Debian 12, namespaces or io_uring.
+    container:
+      image: rust:bookworm
+      options: --privileged --init
+    timeout-minutes: 300
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: apt-get update && apt-get install --yes iproute2 npm procps python3-pip python3-venv valgrind
+      - run: rustup toolchain install
+      - name: Install a nightly compiler, for AddressSanitizer and Miri
+        run: rustup toolchain install nightly --profile minimal --component miri,rust-src
+      - uses: mamba-org/setup-micromamba@v2
+      - run: cargo x test --long --only "$SUITE"
+        env:
+          SUITE: ${{ matrix.suite }}
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs-${{ matrix.suite }}
+          path: target/x
