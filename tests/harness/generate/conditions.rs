@@ -18,7 +18,8 @@ pub(super) const ROWS: &[Row] = &[
         6,
         "SET {k} (x|y) IFEQ (x|y|1) [GET] (EX 1000|PX 1000000|EXAT 4000000000|KEEPTTL)",
     ),
-    anywhere(Conditions, 2, "SET {k} x IFEQ x (NX|XX|IFEQ x|{junk})"),
+    // Valkey also refuses a second IFEQ. There we follow Redis, as the transcript `newer/strings.txt` checks.
+    anywhere(Conditions, 2, "SET {k} x IFEQ x (NX|XX|{junk})"),
     anywhere(Conditions, 8, "DELIFEQ {k} (x|y|1|01|{v})"),
     valid(Conditions, 6, "MSETEX 1 {k} (x|y|1) [NX|XX]"),
     valid(
