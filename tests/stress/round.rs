@@ -32,8 +32,9 @@ const LONGEST_STRESS: Duration = Duration::from_secs(180);
 /// A job may take this many times as long as on a quiet server, plus [`JOB_SLACK`].
 const JOB_SLOWDOWN: u32 = 5;
 const JOB_SLACK: Duration = Duration::from_secs(3);
-/// The longest wait of a healthy reader, in CPU time of the executor.
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
+/// The longest wait of a healthy reader, in CPU time of the executor. On a slow core, an iteration in which 50 clients
+/// evict or spill takes up to half of it.
+const LONGEST_WAIT: Duration = Duration::from_secs(2);
 /// What clients may still hold once the stress is over.
 const IDLE_CLIENT_MEMORY: u64 = 8 * MB;
 
