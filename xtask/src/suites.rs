@@ -145,6 +145,7 @@ macro_rules! linted {
     () => {
         concat!(
             optimized!(),
+            " --config .cargo/without-librdkafka.toml",
             " --workspace --exclude dovetail-module-tests --features slow-tests,",
             shipped_features!()
         )
