@@ -4,6 +4,8 @@
 #![forbid(unsafe_code)]
 
 mod budget;
+mod data;
+mod requests;
 
 use std::time::{Duration, Instant};
 

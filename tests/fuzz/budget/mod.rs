@@ -3,10 +3,9 @@
 //! The requests come from the syntax in the rows of the commands, so a new command takes part at once. A run with `--nocapture` prints
 //! the longest waits and the highest peaks; in a long run it has the default limits, and more and larger requests.
 
-mod data;
 mod named;
-mod requests;
 
+use crate::{data, requests};
 use anyhow::{Context, Result, ensure};
 use dovetail_engine::command::table::Row;
 use dovetail_engine::command::{CommandTable, Flags, Group};
@@ -26,11 +25,11 @@ const UNGUARDED: Duration = Duration::from_secs(5);
 
 /// The sizes of the data, the requests and the limits.
 #[derive(Clone, Copy, Debug)]
-struct Scale {
+pub(crate) struct Scale {
     /// The elements of a large collection, and the repetitions of an argument.
-    many: usize,
+    pub(crate) many: usize,
     /// The bytes of a long value or argument.
-    long: usize,
+    pub(crate) long: usize,
     /// The requests for each command.
     rounds: usize,
     maxmemory: u64,

@@ -1,7 +1,7 @@
 //! Generates a request from the syntax of a command. Most arguments are plausible, so that the handler runs. A few are large numbers
 //! or long texts, and one may be repeated many times.
 
-use super::Scale;
+use crate::budget::Scale;
 use anyhow::{Result, anyhow};
 use dovetail_engine::command::Group;
 use dovetail_engine::command::docs::arguments_of;

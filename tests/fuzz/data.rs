@@ -1,6 +1,6 @@
 //! The data of each group of commands. The key `many` has many small elements, `long` has a long one, and `odd` an unusual shape.
 
-use super::Scale;
+use crate::budget::Scale;
 use anyhow::{Result, ensure};
 use dovetail_engine::command::Group;
 use dovetail_tests::Client;
