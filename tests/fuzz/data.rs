@@ -1,32 +1,40 @@
 //! The data of each group of commands. The key `many` has many small elements, `long` has a long one, and `odd` an unusual shape.
 
-use crate::budget::Scale;
 use anyhow::{Result, ensure};
 use dovetail_engine::command::Group;
 use dovetail_tests::Client;
 
+/// How large the values are.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sizes {
+    /// The elements of a large collection.
+    pub(super) many: usize,
+    /// The bytes of a long element.
+    pub(super) long: usize,
+}
+
 /// The requests that create the data.
 struct Writes {
     requests: Vec<Vec<String>>,
-    scale: Scale,
+    sizes: Sizes,
 }
 
 impl Writes {
     /// Adds `line`, whose arguments are separated by spaces. `LONG` stands for a long text, and `~` for a space.
     fn one(&mut self, line: &str) {
-        let long = "a".repeat(self.scale.long);
+        let long = "a".repeat(self.sizes.long);
         let argument = |text: &str| text.replace('~', " ").replace("LONG", &long);
         self.requests.push(line.split(' ').map(argument).collect());
     }
 
-    /// Adds `count` lines. In each, `#` is its number.
+    /// Adds `count` lines, but no more than a large collection has elements. In each, `#` is its number.
     fn each(&mut self, line: &str, count: usize) {
-        (1..=count).for_each(|n| self.one(&line.replace('#', &n.to_string())));
+        (1..=count.min(self.sizes.many)).for_each(|n| self.one(&line.replace('#', &n.to_string())));
     }
 
     /// Adds `start` with many copies of `element`, in requests that no limit refuses.
     fn many(&mut self, start: &str, element: &str) {
-        let elements: Vec<_> = (1..=self.scale.many)
+        let elements: Vec<_> = (1..=self.sizes.many)
             .map(|n| element.replace('#', &n.to_string()))
             .collect();
         for part in elements.chunks(50) {
@@ -35,7 +43,7 @@ impl Writes {
     }
 
     fn add_collections(&mut self, group: Group) {
-        let many = self.scale.many;
+        let many = self.sizes.many;
         match group {
             Group::Hash => {
                 self.many("HSET many", "# #");
@@ -104,18 +112,18 @@ impl Writes {
                 self.each("CF.ADD odd 1", 100);
             }
             Group::CountMin => {
-                self.one(&format!("CMS.INITBYDIM many {} 5", self.scale.many * 4));
+                self.one(&format!("CMS.INITBYDIM many {} 5", self.sizes.many * 4));
                 self.one("CMS.INITBYDIM long 10 2000");
             }
             Group::TopK => {
-                self.one(&format!("TOPK.RESERVE many {}", self.scale.many));
+                self.one(&format!("TOPK.RESERVE many {}", self.sizes.many));
                 self.one("TOPK.RESERVE long 1 2 2000 0.999");
                 self.one("TOPK.ADD long a");
             }
             _ => {
                 self.one(&format!(
                     "TDIGEST.CREATE many COMPRESSION {}",
-                    self.scale.many * 10
+                    self.sizes.many * 10
                 ));
                 self.many("TDIGEST.ADD many", "#");
                 self.one("TDIGEST.CREATE long");
@@ -124,7 +132,7 @@ impl Writes {
     }
 
     fn add_documents(&mut self) {
-        let objects = (0..self.scale.many / 4).map(|n| format!(r#"{{"a":{n},"b":[true,"a"]}}"#));
+        let objects = (0..self.sizes.many / 4).map(|n| format!(r#"{{"a":{n},"b":[true,"a"]}}"#));
         self.one(&format!(
             "JSON.SET many $ [{}]",
             objects.collect::<Vec<_>>().join(",")
@@ -141,8 +149,12 @@ impl Writes {
         self.one("TS.CREATE many LABELS a 1");
         self.one("TS.CREATE long CHUNK_SIZE 1048576 DUPLICATE_POLICY LAST LABELS a LONG");
         self.one("TS.CREATE odd DUPLICATE_POLICY LAST LABELS a 1");
-        self.each("TS.CREATE # LABELS a 1 b #", self.scale.many / 10);
-        self.each("TS.CREATERULE odd # AGGREGATION avg 100000000#", 50);
+        let small_series = self.sizes.many / 10;
+        self.each("TS.CREATE # LABELS a 1 b #", small_series);
+        self.each(
+            "TS.CREATERULE odd # AGGREGATION avg 100000000#",
+            small_series.min(50),
+        );
         for key in ["many", "long", "odd"] {
             self.many("TS.MADD", &format!("{key} #000 1"));
         }
@@ -152,22 +164,22 @@ impl Writes {
         self.one("FT.CREATE 1 PREFIX 1 doc SCHEMA t TEXT SORTABLE g TAG n NUMERIC v VECTOR FLAT 6 TYPE INT8 DIM 4 DISTANCE_METRIC L2");
         self.each(
             "HSET doc# t a~word#~a~b g a,# n # v abcd",
-            self.scale.many / 2,
+            self.sizes.many / 2,
         );
         self.one(&format!(
             "HSET doc t {} g LONG",
-            "a~b~".repeat(self.scale.long / 40)
+            "a~b~".repeat(self.sizes.long / 40)
         ));
         self.many("FT.DICTADD 1", "word#");
-        self.each("FT.SUGADD many word# 1", self.scale.many / 2);
+        self.each("FT.SUGADD many word# 1", self.sizes.many / 2);
         self.one("FT.SUGADD long a 1 PAYLOAD LONG");
     }
 }
 
-/// Replaces all data by those for the commands of `group`.
-pub(super) fn load(client: &mut Client, group: Group, scale: Scale) -> Result<()> {
+/// The requests that create the data for the commands of `group`.
+pub(super) fn writes(group: Group, sizes: Sizes) -> Vec<Vec<String>> {
     let requests = Vec::new();
-    let mut writes = Writes { requests, scale };
+    let mut writes = Writes { requests, sizes };
     match group {
         Group::Json => writes.add_documents(),
         Group::TimeSeries => writes.add_series(),
@@ -177,13 +189,17 @@ pub(super) fn load(client: &mut Client, group: Group, scale: Scale) -> Result<()
         }
         Group::Module => {
             let line = r#"VADD many VALUES 2 # 1 # SETATTR {"a":#} EF 10"#;
-            writes.each(line, scale.many / 4);
+            writes.each(line, sizes.many / 4);
             writes.one(r#"VADD long VALUES 2 1 1 LONG SETATTR {"a":"LONG"}"#);
         }
         _ => writes.add_collections(group),
     }
-    client.expect("FLUSHALL SYNC", "+OK\r\n")?;
-    for part in writes.requests.chunks(500) {
+    writes.requests
+}
+
+/// Sends requests that must all succeed.
+pub(super) fn send(client: &mut Client, requests: &[Vec<String>]) -> Result<()> {
+    for part in requests.chunks(500) {
         for (request, reply) in part.iter().zip(client.pipeline(part)?) {
             ensure!(!reply.is_error(), "{} {}: {reply}", request[0], request[1]);
         }

@@ -4,6 +4,7 @@
 //! the longest waits and the highest peaks; in a long run it has the default limits, and more and larger requests.
 
 mod named;
+mod values;
 
 use crate::{data, requests};
 use anyhow::{Context, Result, ensure};
@@ -25,11 +26,11 @@ const UNGUARDED: Duration = Duration::from_secs(5);
 
 /// The sizes of the data, the requests and the limits.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Scale {
+struct Scale {
     /// The elements of a large collection, and the repetitions of an argument.
-    pub(crate) many: usize,
+    many: usize,
     /// The bytes of a long value or argument.
-    pub(crate) long: usize,
+    long: usize,
     /// The requests for each command.
     rounds: usize,
     maxmemory: u64,
@@ -136,14 +137,18 @@ fn measure(server: &Server, other: &mut Client, args: &[Vec<u8>]) -> Result<Cost
 fn takes_part(row: &Row) -> bool {
     let is_for_operators = row.flags.intersects(Flags::ADMIN);
     let connects = &*row.full_name == "migrate";
-    let only = std::env::var("DOVETAIL_COMMANDS").unwrap_or_default();
     !is_for_operators
         && !connects
         && row.subcommands.is_empty()
         && !matches!(row.spec.group, Group::Cluster | Group::Sentinel)
-        && only
-            .split(',')
-            .any(|prefix| row.full_name.starts_with(prefix))
+        && requests::is_selected(row)
+}
+
+/// Replaces all data by those for the commands of `group`.
+fn load(client: &mut Client, group: Group, scale: Scale) -> Result<()> {
+    let Scale { many, long, .. } = scale;
+    client.expect("FLUSHALL SYNC", "+OK\r\n")?;
+    data::send(client, &data::writes(group, data::Sizes { many, long }))
 }
 
 fn start(scale: Scale) -> Result<Server> {
@@ -195,10 +200,10 @@ fn no_request_ends_the_server_takes_its_memory_or_holds_other_clients() -> Resul
     for (_, row) in table.rows().filter(|(_, row)| takes_part(row)) {
         for round in 0..scale.rounds {
             if round % 4 == 0 && intact != Some(row.spec.group) {
-                data::load(&mut other, row.spec.group, scale)?;
+                load(&mut other, row.spec.group, scale)?;
                 intact = Some(row.spec.group);
             }
-            let args = requests::generate(row, scale, &mut rng)?;
+            let args = values::demanding_request(row, scale, &mut rng)?;
             let cost = measure(&server, &mut other, &args);
             let cost = cost.with_context(|| format!("seed {seed}: {}", summary(&args)))?;
             if !row.flags.intersects(Flags::READONLY) && !cost.reply.starts_with('-') {

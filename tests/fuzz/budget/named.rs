@@ -1,6 +1,6 @@
 //! Each guard by itself: what it refuses under small limits, that a refusal changes nothing, and what it must allow.
 
-use super::{SMALL, Scale, data, start};
+use super::{SMALL, Scale, load, start};
 use anyhow::{Result, ensure};
 use dovetail_engine::command::Group;
 use dovetail_tests::value::Value;
@@ -11,7 +11,7 @@ const SCALE: Scale = Scale {
     ..SMALL
 };
 
-/// Requests for the data of [`data`]. `(x)*` stands for 1,000 times `x`, and `~` for a space inside an argument.
+/// Requests for the data of [`load`]. `(x)*` stands for 1,000 times `x`, and `~` for a space inside an argument.
 type Table = &'static [(Group, &'static [&'static str])];
 
 const REFUSED: Table = &[
@@ -222,7 +222,7 @@ fn a_command_over_its_budget_gets_an_error_and_changes_nothing() -> Result<()> {
     let mut client = server.client()?;
     let mut wrong = Vec::new();
     for (group, requests) in REFUSED {
-        data::load(&mut client, *group, SCALE)?;
+        load(&mut client, *group, SCALE)?;
         let digest = client.say("DEBUG DIGEST")?;
         for request in *requests {
             let reply = send(&mut client, request)?;
@@ -245,7 +245,7 @@ fn a_few_passes_over_the_input_are_allowed_whatever_the_limits() -> Result<()> {
     let mut wrong = Vec::new();
     for (group, requests) in ALLOWED {
         client.say("CONFIG SET command-max-steps 0 command-max-memory 0")?;
-        data::load(&mut client, *group, SCALE)?;
+        load(&mut client, *group, SCALE)?;
         client.say("CONFIG SET command-max-steps 1000 command-max-memory 10000")?;
         for request in *requests {
             let reply = send(&mut client, request)?.to_string();
@@ -368,7 +368,7 @@ fn a_script_cannot_multiply_a_string_in_the_log_or_in_a_library() -> Result<()> 
 fn all_pending_entries_of_a_usual_consumer_can_be_listed() -> Result<()> {
     let server = start(SCALE)?;
     let mut client = server.client()?;
-    data::load(&mut client, Group::Stream, SCALE)?;
+    load(&mut client, Group::Stream, SCALE)?;
     send(&mut client, "XREADGROUP GROUP 1 worker STREAMS many >")?;
     client.expect("CONFIG SET command-max-steps 1000", "+OK\r\n")?;
     ensure!(!client.say("XINFO STREAM many FULL COUNT 0")?.is_error());
@@ -379,7 +379,7 @@ fn all_pending_entries_of_a_usual_consumer_can_be_listed() -> Result<()> {
 fn a_long_consumer_name_is_not_repeated_beyond_the_budget() -> Result<()> {
     let server = start(SCALE)?;
     let mut client = server.client()?;
-    data::load(&mut client, Group::Stream, SCALE)?;
+    load(&mut client, Group::Stream, SCALE)?;
     send(&mut client, "XREADGROUP GROUP 1 (cccc)* STREAMS many >")?;
     for request in ["XINFO STREAM many FULL COUNT 0", "XPENDING many 1 - + 1000"] {
         let reply = client.say(request)?;
@@ -472,7 +472,7 @@ fn a_replica_gets_exactly_the_items_that_the_budget_has_paid_for() -> Result<()>
         (Group::Bloom, "BF.INSERT new CAPACITY 1 EXPANSION 1 ITEMS"),
         (Group::Cuckoo, "CF.INSERT long ITEMS"),
     ] {
-        data::load(&mut writer, group, SCALE)?;
+        load(&mut writer, group, SCALE)?;
         await_replica(&mut writer)?;
         let replies = writer.say(&format!("{command}{items}{items}"))?.items();
         let last = replies.as_ref().and_then(|it| it[1..].last());
