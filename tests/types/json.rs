@@ -1,12 +1,13 @@
-//! JSON commands that Dovetail refuses from clients, and that older versions of Redis accept and propagate.
+//! JSON commands that need special care from other features, such as the AOF and tracking.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use dovetail_tests::durable::start_in_dir;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::{Setup, Value, one_poller};
 
 one_poller! {
     an_aof_of_redis_with_overflows_and_trailing_text_loads,
+    debug_without_a_key_works_with_tracking_and_tiering,
 }
 
 /// The values are those that Redis 8.2 has after these commands.
@@ -35,4 +36,17 @@ fn an_aof_of_redis_with_overflows_and_trailing_text_loads(setup: &Setup) -> Resu
     )?;
     client.expect("JSON.NUMINCRBY k $[0] -1", "-ERR numeric overflow\r\n")?;
     client.expect("JSON.NUMPOWBY k $[1] -1", "-ERR numeric overflow\r\n")
+}
+
+fn debug_without_a_key_works_with_tracking_and_tiering(setup: &Setup) -> Result<()> {
+    let server = setup.launch().option("tiered-store", "log").start()?;
+    let mut client = server.client()?;
+    client.expect("CLIENT TRACKING ON", "+OK\r\n")?;
+
+    let help = client.say("JSON.DEBUG HELP")?;
+    ensure!(help.elements().len() == 2, "{help}");
+    client.expect(
+        "JSON.DEBUG MEMORY",
+        "-ERR wrong number of arguments for 'json.debug' command\r\n",
+    )
 }

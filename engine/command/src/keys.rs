@@ -31,12 +31,15 @@ pub(crate) fn fixed_first_key(spec: &CommandInfo) -> u16 {
     }
 }
 
-/// The index of the key in a request, if the command has exactly one key at a fixed position.
+/// The index of the key in a request, if the command has exactly one key at a fixed position. Every request that passes the
+/// arity check has this argument, so a command whose key is optional gets `None`.
 #[must_use]
 pub const fn only_key(spec: &CommandInfo) -> Option<u16> {
     let [keys] = spec.keys else { return None };
     match (keys.begin, keys.find) {
-        (Begin::Index(index), Find::Range { last: 0, .. }) => Some(index),
+        (Begin::Index(index), Find::Range { last: 0, .. }) if index < spec.arity.unsigned_abs() => {
+            Some(index)
+        }
         _ => None,
     }
 }

@@ -42,7 +42,7 @@ pub struct Row {
     pub subcommands: Vec<CommandId>,
     /// The index of the first key in a request, if that index is fixed; otherwise 0.
     pub first_key: u16,
-    /// The index of the key in a request, if the command has exactly one key at a fixed position; otherwise 0.
+    /// The index of the key in a request, if the command always has exactly one key, at a fixed position; otherwise 0.
     pub only_key: u16,
     /// The index of the `member` or `field` argument in a request without options, such as 2 for HGET; 0 if the
     /// command has none. Used for prefetching.
