@@ -122,6 +122,7 @@ struct Popped<'a> {
 pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 2);
     let expand = pop_format(ctx, &mut options)?;
+    let has_format = options.left() < args.len() - 2;
     let path = options.next().unwrap_or(DEFAULT_PATH);
     let index = options.next().and_then(parse_i64).unwrap_or(-1);
     if expand.is_some() && is_legacy(path) {
@@ -154,7 +155,18 @@ pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         None => reply.null(),
     })?;
     commit(ctx, &key, plan.edits, "json.arrpop");
+    if has_format {
+        propagate_plain_pop(ctx, key.bytes, path, index);
+    }
     Ok(())
+}
+
+/// Propagates `JSON.ARRPOP` without FORMAT. Changes are replayed in RESP2, where Redis refuses that option.
+fn propagate_plain_pop(ctx: &mut Ctx<'_>, key: &[u8], path: &[u8], index: i64) {
+    // Without a dot, a member with this name would be taken for the option.
+    let dot: &[u8] = if is(path, "format") { b"." } else { b"" };
+    let path = [dot, path].concat();
+    ctx.propagate_as(&[b"JSON.ARRPOP", key, &path, index.to_string().as_bytes()]);
 }
 
 /// Appends the packed form of `value`, which is `depth` levels below the root, without the descendants at the
@@ -220,6 +232,8 @@ fn pop_format(ctx: &Ctx<'_>, options: &mut Options<'_>) -> Result<Option<WriteVa
         return Ok(None);
     }
     match options.value()? {
+        // Redis propagates the option. It affects only the reply, which a replay discards.
+        _ if ctx.replays_records() => Ok(None),
         _ if !ctx.reply.is_resp3() => Err(FORMAT_NEEDS_RESP3),
         name if is(name, "strings") => Ok(None),
         name => expanded_format(name).map(Some),
