@@ -46,13 +46,63 @@ pub enum CmdError {
     NoAuth,
     /// Not a failure: the request is [`Waiting`](crate::Waiting), and gets its reply later.
     Waits,
+    /// Another error of the kind [`CmdErrorKind::DependsOnData`], including its prefix.
+    Conflict(&'static str),
+    /// Like [`Self::Conflict`], for a text that is made at run time. See [`Self::into_conflict`].
+    ConflictBytes(Box<[u8]>),
     /// Any other error text, including its prefix, such as `ERR`.
     Text(Cow<'static, str>),
     /// Any other error, as bytes because it quotes the request. Includes the prefix.
     Bytes(Box<[u8]>),
 }
 
+/// What has caused a [`CmdError`]. Branch on this, never on the text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CmdErrorKind {
+    /// The request conflicts with what its keys hold, and could succeed with other data. A replica whose data may differ
+    /// skips such a write. Commands that only read need not use this kind.
+    DependsOnData,
+    /// Anything else, such as an invalid argument or a limit of this server.
+    Other,
+}
+
 impl CmdError {
+    /// What has caused the error.
+    #[must_use]
+    pub const fn kind(&self) -> CmdErrorKind {
+        match self {
+            Self::WrongType
+            | Self::Overflow
+            | Self::NanOrInfinity
+            | Self::NoSuchKey
+            | Self::IndexOutOfRange
+            | Self::Conflict(_)
+            | Self::ConflictBytes(_) => CmdErrorKind::DependsOnData,
+            Self::Syntax
+            | Self::NotInteger
+            | Self::NotFloat
+            | Self::NotPositive
+            | Self::OffsetOutOfRange
+            | Self::StringTooLong
+            | Self::InvalidExpire(_)
+            | Self::DbOutOfRange
+            | Self::SameObject
+            | Self::InvalidCursor
+            | Self::Arity(_)
+            | Self::NoAuth
+            | Self::Waits
+            | Self::Text(_)
+            | Self::Bytes(_) => CmdErrorKind::Other,
+        }
+    }
+
+    /// The same reply, with the kind [`CmdErrorKind::DependsOnData`].
+    #[cold]
+    #[must_use]
+    pub fn into_conflict(self) -> Self {
+        Self::ConflictBytes(self.line().into())
+    }
+
     /// Returns the value, or WRONGTYPE for `None`. For hot paths: `ok_or` would build and drop the error in each call.
     ///
     /// # Errors
@@ -108,7 +158,7 @@ impl CmdError {
     #[must_use]
     pub fn line(&self) -> Cow<'_, [u8]> {
         match self {
-            Self::Bytes(line) => Cow::Borrowed(line),
+            Self::Bytes(line) | Self::ConflictBytes(line) => Cow::Borrowed(line),
             _ => Cow::Owned(self.to_string().into_bytes()),
         }
     }
@@ -170,8 +220,11 @@ impl fmt::Display for CmdError {
             Self::Arity(command) => {
                 return write!(out, "ERR wrong number of arguments for '{command}' command");
             }
+            Self::Conflict(text) => text,
             Self::Text(text) => text,
-            Self::Bytes(line) => return out.write_str(&String::from_utf8_lossy(line)),
+            Self::Bytes(line) | Self::ConflictBytes(line) => {
+                return out.write_str(&String::from_utf8_lossy(line));
+            }
         };
         out.write_str(text)
     }

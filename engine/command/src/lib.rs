@@ -38,7 +38,7 @@ pub mod unsynced;
 mod waiting;
 
 pub use ctx::{Ctx, Wait};
-pub use error::{CmdError, refuse};
+pub use error::{CmdError, CmdErrorKind, refuse};
 pub use module::Module;
 pub use not_yet::is_not_yet_here;
 pub use options::Options;

@@ -2,7 +2,6 @@
 
 use super::collections::{has_elements, notify_write, remove_if_exists};
 use super::{CmdError, Ctx, Outcome};
-use crate::refuse;
 use dovetail_dataset::keyspace::{Entry, EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::zset::{self, Limits, Zset, ZsetRef};
@@ -79,7 +78,9 @@ impl AddOptions {
         };
         if score.is_nan() {
             debug_assert!(self.is_increment, "the given score was not checked");
-            return refuse("ERR resulting score is not a number (NaN)");
+            return Err(CmdError::Conflict(
+                "ERR resulting score is not a number (NaN)",
+            ));
         }
 
         let is_kept = self.only_greater && score <= old || self.only_less && score >= old;

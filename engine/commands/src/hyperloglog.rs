@@ -7,7 +7,7 @@ use dovetail_command::collections::{notify_key_miss, notify_write};
 use dovetail_command::rows::{FAST_GROW, GROW, INSERT, READ};
 use dovetail_command::spec::Handler;
 use dovetail_command::string_edits::text_of;
-use dovetail_command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, refuse};
+use dovetail_command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Edited, EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::hyperloglog::{
@@ -159,7 +159,7 @@ fn pfmerge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn pfdebug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));
     let db = ctx.keyspace.db(ctx.db);
-    let missing = CmdError::fixed("ERR The specified key does not exist");
+    let missing = CmdError::Conflict("ERR The specified key does not exist");
     let mut entry = db.edit(&key).ok_or(missing)?;
     let text = text_of(entry.as_ref())?;
     let value = read(text.as_bytes())?;
@@ -172,7 +172,7 @@ fn pfdebug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             let runs: Vec<String> = value.runs().map(|run| run.to_string()).collect();
             ctx.reply.bulk(runs.join(" ").as_bytes());
         }
-        b"decode" => return refuse("ERR HLL encoding is not sparse"),
+        b"decode" => return Err(CmdError::Conflict("ERR HLL encoding is not sparse")),
         b"getreg" | b"todense" => {
             let dense = if is_sparse {
                 Some(value.to_dense().map_err(corrupted)?)
@@ -211,12 +211,14 @@ fn pfselftest(ctx: &mut Ctx<'_>, _: &Args<'_>) -> Outcome {
 }
 
 const fn corrupted(_: Corrupted) -> CmdError {
-    CmdError::fixed("INVALIDOBJ Corrupted HLL object detected")
+    CmdError::Conflict("INVALIDOBJ Corrupted HLL object detected")
 }
 
 /// Interprets the string `bytes` as a HyperLogLog; an error if it is not one.
 fn read(bytes: &[u8]) -> Result<HyperLogLog<'_>, CmdError> {
-    Ok(HyperLogLog::new(bytes).ok_or("WRONGTYPE Key is not a valid HyperLogLog string value.")?)
+    Ok(HyperLogLog::new(bytes).ok_or(CmdError::Conflict(
+        "WRONGTYPE Key is not a valid HyperLogLog string value.",
+    ))?)
 }
 
 fn sparse_bytes_max(ctx: &Ctx<'_>) -> usize {

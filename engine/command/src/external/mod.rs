@@ -37,7 +37,7 @@ const ATTEMPTS_MAX: u8 = 3;
 
 /// The error of SORT for an element that is not a number.
 pub const NOT_A_NUMBER: CmdError =
-    CmdError::fixed("ERR One or more scores can't be converted into double");
+    CmdError::Conflict("ERR One or more scores can't be converted into double");
 
 /// Describes the operation for the running command. `None` if the command can run in memory, or will fail.
 type Planner<'p> = dyn Fn(&mut Ctx<'_>) -> Option<Plan> + 'p;

@@ -157,7 +157,7 @@ fn arinsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut written = 0..0;
     write(ctx, args, "arinsert", |array, limits| {
         let Some(end) = array.cursor.checked_add(values.len() as u64) else {
-            return refuse("ERR insert index overflow");
+            return Err(CmdError::Conflict("ERR insert index overflow"));
         };
         written = array.cursor..end;
         set_all(array, written.clone().zip(values), limits);

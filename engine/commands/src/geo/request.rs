@@ -235,7 +235,7 @@ impl<'a> Reader<'a, '_> {
 
     fn read_member(&mut self) -> Result<(), CmdError> {
         let member = self.options.value()?;
-        let unknown = "ERR could not decode requested zset member";
+        let unknown = CmdError::Conflict("ERR could not decode requested zset member");
         let score = self.zset.map(|zset| zset.score(member).ok_or(unknown));
         let point = score.transpose()?.map(Point::of_score);
         self.origin = Some(Origin::Member(point));

@@ -88,7 +88,9 @@ fn hincrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let old = match field_of(ctx, &key, field)? {
         None => 0,
         Some(Item::Int(old)) => old,
-        Some(Item::Bytes(text)) => parse_i64(text).ok_or("ERR hash value is not an integer")?,
+        Some(Item::Bytes(text)) => {
+            parse_i64(text).ok_or(CmdError::Conflict("ERR hash value is not an integer"))?
+        }
     };
     let sum = old.checked_add(by).ok_or(CmdError::Overflow)?;
     let digits = Digits::of(sum);
@@ -109,9 +111,8 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let field = args.get(2);
     let old = match field_of(ctx, &key, field)? {
         None => LongDouble::ZERO,
-        Some(value) => {
-            with_text(value, LongDouble::parse).ok_or("ERR hash value is not a float")?
-        }
+        Some(value) => with_text(value, LongDouble::parse)
+            .ok_or(CmdError::Conflict("ERR hash value is not a float"))?,
     };
 
     let sum = old.plus(by).ok_or(CmdError::NanOrInfinity)?;

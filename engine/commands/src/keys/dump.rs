@@ -200,7 +200,9 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let exists = ctx.keyspace.peek_db(ctx.db).find(&key).is_some();
     if exists && !options.replaces {
-        return refuse("BUSYKEY Target key name already exists.");
+        return Err(CmdError::Conflict(
+            "BUSYKEY Target key name already exists.",
+        ));
     }
 
     let ttl = integer(args.get(2))?;

@@ -80,7 +80,7 @@ enum NewId {
     Given(StreamId),
 }
 
-const TOO_SMALL: CmdError = CmdError::fixed(
+const TOO_SMALL: CmdError = CmdError::Conflict(
     "ERR The ID specified in XADD is equal or smaller than the target stream top item",
 );
 
@@ -98,9 +98,9 @@ impl NewId {
 
     /// Computes the id of the new entry, which must be greater than `last`, the last id of the stream.
     fn after(self, last: StreamId, now_ms: u64) -> Result<StreamId, CmdError> {
-        let next = last
-            .next()
-            .ok_or("ERR The stream has exhausted the last possible ID, unable to add more items")?;
+        let next = last.next().ok_or(CmdError::Conflict(
+            "ERR The stream has exhausted the last possible ID, unable to add more items",
+        ))?;
         let id = match self {
             Self::Auto if now_ms > last.ms => StreamId { ms: now_ms, seq: 0 },
             Self::Auto => next,
@@ -424,20 +424,22 @@ fn xsetid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     if last_id < stream.max_deleted_id() {
         if !is_replayed {
-            return refuse(
+            return Err(CmdError::Conflict(
                 "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
-            );
+            ));
         }
         // Redis 7.0 accepts this. Lower the highest deleted id too, as the loader of snapshots does.
         max_deleted_id = max_deleted_id.or(Some(last_id));
     }
     if last_id < stream.last_id() && stream.last_entry_id().is_some_and(|last| last_id < last) {
-        return refuse("ERR The ID specified in XSETID is smaller than the target stream top item");
+        return Err(CmdError::Conflict(
+            "ERR The ID specified in XSETID is smaller than the target stream top item",
+        ));
     }
     if entries_added.is_some_and(|added| added < stream.len()) {
-        return refuse(
+        return Err(CmdError::Conflict(
             "ERR The entries_added specified in XSETID is smaller than the target stream length",
-        );
+        ));
     }
 
     stream_mut(&mut entry)?.set_counters(last_id, entries_added, max_deleted_id);

@@ -57,7 +57,7 @@ pub(crate) const SPECS: &[Spec] = &[container("xgroup", Group::Stream, "5.0.0")
             .history(&[("7.0.0", "`ENTRIESREAD`.")]),
     ])];
 
-const NEEDS_KEY: CmdError = CmdError::fixed(
+const NEEDS_KEY: CmdError = CmdError::Conflict(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the \
      MKSTREAM option to create an empty stream automatically.",
 );
@@ -69,7 +69,7 @@ fn existing<'c>(ctx: &'c Ctx<'_>, key: &Key<'_>) -> Result<&'c Stream, CmdError>
 
 pub(super) fn no_such_group(group: &[u8], key: &[u8]) -> CmdError {
     let names = [group, b"' for key name '", key].concat();
-    CmdError::quoting("NOGROUP No such consumer group '", &names, "'")
+    CmdError::quoting("NOGROUP No such consumer group '", &names, "'").into_conflict()
 }
 
 /// The options of CREATE and SETID.
@@ -154,7 +154,9 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_taken = stream.is_some_and(|stream| stream.groups().get(name).is_some());
     let last = group_id(args.get(4), stream)?;
     if is_taken {
-        return refuse("BUSYGROUP Consumer Group name already exists");
+        return Err(CmdError::Conflict(
+            "BUSYGROUP Consumer Group name already exists",
+        ));
     }
 
     let needs_stream = stream.is_none();

@@ -276,14 +276,16 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut found = db.edit(&key).ok_or(CmdError::NoSuchKey)?;
     let stream = stream_mut(&mut found)?;
     if needs_entry && !stream.contains(entry) {
-        return refuse("ERR No such message in stream");
+        return Err(CmdError::Conflict("ERR No such message in stream"));
     }
 
     let producers = stream.producers_mut(retention);
     match producers.find(producer, name, now_ms) {
         Some(recorded) if recorded == entry => {}
         Some(_) if needs_entry => {
-            return refuse("ERR IID already exists for this producer with a different stream ID");
+            return Err(CmdError::Conflict(
+                "ERR IID already exists for this producer with a different stream ID",
+            ));
         }
         _ => {
             producers.remember(producer, name, entry, now_ms);

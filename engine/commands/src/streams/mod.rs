@@ -162,7 +162,7 @@ fn record_progress(ctx: &mut Ctx<'_>, key: &[u8], group: &[u8], last: StreamId, 
 /// themselves.
 fn no_group(key: &[u8], group: &[u8], suffix: &str) -> CmdError {
     let names = [key, b"' or consumer group '", group, b"'"].concat();
-    CmdError::quoting("NOGROUP No such key '", &names, suffix)
+    CmdError::quoting("NOGROUP No such key '", &names, suffix).into_conflict()
 }
 
 /// The limits `stream-node-max-bytes` and `stream-node-max-entries`.

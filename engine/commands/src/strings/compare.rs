@@ -91,7 +91,7 @@ fn delex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let comparison = comparison.ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?;
     delete_if(ctx, args, Some(comparison)).map_err(|error| match error {
         CmdError::WrongType => {
-            CmdError::fixed("ERR Key should be of string type if conditions are specified")
+            CmdError::Conflict("ERR Key should be of string type if conditions are specified")
         }
         other => other,
     })

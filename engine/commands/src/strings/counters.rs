@@ -70,7 +70,9 @@ fn incrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let stored = match db.edit(&key) {
         Some(mut entry) => {
             let old = LongDouble::parse(digits_in(entry.as_ref())?.as_bytes());
-            let sum = old.ok_or(CmdError::NotFloat)?.plus(by()?);
+            let sum = old
+                .ok_or_else(|| CmdError::NotFloat.into_conflict())?
+                .plus(by()?);
             sum.ok_or(CmdError::NanOrInfinity)?.write(&mut text);
             entry.set(TAG_STRING, text_body_of(&text));
             db.changed(key.bytes);
@@ -104,7 +106,8 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, by: i64) -> Outcome {
         Some(mut entry) => {
             let old = match entry.body() {
                 Body::Int(old) => old,
-                _ => integer(digits_in(entry.as_ref())?.as_bytes())?,
+                _ => integer(digits_in(entry.as_ref())?.as_bytes())
+                    .map_err(CmdError::into_conflict)?,
             };
             let sum = old.checked_add(by).ok_or(CmdError::Overflow)?;
             entry.set(TAG_STRING, NewBody::Int(sum));

@@ -285,11 +285,15 @@ impl Counter {
         };
         Ok(match (self, entry.body()) {
             (Self::Int { .. }, Body::Int(number)) => Number::Int(number),
-            (Self::Int { .. }, _) => Number::Int(integer(digits_in(entry)?.as_bytes())?),
+            (Self::Int { .. }, _) => {
+                Number::Int(integer(digits_in(entry)?.as_bytes()).map_err(CmdError::into_conflict)?)
+            }
             (Self::Float { .. }, _) => {
-                let number =
-                    LongDouble::parse(digits_in(entry)?.as_bytes()).ok_or(CmdError::NotFloat)?;
-                Number::Float(finite(number).ok_or("ERR value cannot be Infinity")?)
+                let number = LongDouble::parse(digits_in(entry)?.as_bytes())
+                    .ok_or_else(|| CmdError::NotFloat.into_conflict())?;
+                Number::Float(
+                    finite(number).ok_or(CmdError::Conflict("ERR value cannot be Infinity"))?,
+                )
             }
         })
     }
@@ -306,7 +310,8 @@ impl Counter {
                 }
 
                 let narrow = |number| {
-                    i64::try_from(number).map_err(|_| "ERR applied increment would overflow")
+                    i64::try_from(number)
+                        .map_err(|_| CmdError::Conflict("ERR applied increment would overflow"))
                 };
                 Ok(Some(Addition {
                     sum: Number::Int(narrow(sum)?),

@@ -8,7 +8,7 @@ use crate::pubsub::pass_on_changes;
 use crate::scripting::ScriptEnd;
 use crate::tiering::fetch_now;
 use dovetail_command::table::LookupError;
-use dovetail_command::{CmdError, CommandId, Group};
+use dovetail_command::{CmdError, CmdErrorKind, CommandId, Group};
 use dovetail_resp::Args;
 
 /// Replayed commands write their replies to a scratch buffer, which is freed if it grows larger than this.
@@ -54,6 +54,8 @@ fn blaming_store(
     let read_errors =
         |ctx: &ServerCtx<'_>| ctx.keyspace.tier().map(|tier| tier.stats().read_errors);
     let before = read_errors(&dispatcher.ctx);
+    // Forget the error of an earlier command, so that `discard_reply` does not take its kind.
+    dispatcher.ctx.server.stats.take_error_kind();
     let outcome = replay(dispatcher);
 
     if before.is_none() || read_errors(&dispatcher.ctx) == before {
@@ -141,7 +143,11 @@ fn discard_reply(ctx: &mut ServerCtx<'_>, has_failed: bool) -> Result<(), Replay
         .strip_prefix(b"-")
         .unwrap_or_default()
         .trim_ascii_end();
-    Err(ReplayError::Failed(CmdError::Bytes(line.into())))
+    let error = match ctx.server.stats.take_error_kind() {
+        Some(CmdErrorKind::DependsOnData) => CmdError::ConflictBytes(line.into()),
+        Some(CmdErrorKind::Other) | None => CmdError::Bytes(line.into()),
+    };
+    Err(ReplayError::Failed(error))
 }
 
 /// An argument of a propagated command, for a log line.

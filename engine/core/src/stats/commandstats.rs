@@ -171,6 +171,7 @@ pub(crate) fn reply_with_error(ctx: &mut ServerCtx<'_>, error: &CmdError) {
     ctx.server
         .stats
         .count_error(&String::from_utf8_lossy(&line));
+    ctx.server.stats.last_error_kind = Some(error.kind());
     ctx.reply.error(&line);
 }
 

@@ -15,7 +15,7 @@ use crate::ctx::ServerCtx;
 use crate::tiering::TieredRequests;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::{ConnId, Micros, Now};
-use dovetail_command::CommandId;
+use dovetail_command::{CmdErrorKind, CommandId};
 use dovetail_config::Config;
 
 /// All statistics and logs.
@@ -27,6 +27,8 @@ pub(crate) struct Stats {
     gauges: Gauges,
     pub(super) rates: Rates,
     pub(super) errors: ErrorCounts,
+    /// The kind of the last error reply, which its text does not show.
+    pub(super) last_error_kind: Option<CmdErrorKind>,
     pub(super) event_loop: LoopStats,
     pub(super) iteration: IterationStats,
     /// Time spent on background work.
@@ -79,6 +81,7 @@ impl Stats {
             gauges: Gauges::default(),
             rates: Rates::default(),
             errors: ErrorCounts::default(),
+            last_error_kind: None,
             event_loop: LoopStats::default(),
             iteration: IterationStats::default(),
             jobs: JobTimes::default(),
@@ -187,6 +190,11 @@ impl Stats {
     /// Counts a call that was refused before it ran.
     pub(crate) fn count_rejected(&mut self, command: CommandId) {
         self.commands[usize::from(command)].rejected += 1;
+    }
+
+    /// The kind of the last error reply, if there was one since the previous call.
+    pub(crate) const fn take_error_kind(&mut self) -> Option<CmdErrorKind> {
+        self.last_error_kind.take()
     }
 
     /// Counts `failures` of a command that has run.

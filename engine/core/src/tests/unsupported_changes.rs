@@ -110,6 +110,19 @@ fn a_replica_whose_data_may_differ_stops_before_a_change_that_it_does_not_unders
 }
 
 #[test]
+fn a_replica_skips_a_change_by_the_kind_of_its_error_and_not_by_the_text() {
+    let (mut rig, client) = rig_with(&DIFFERING);
+    let primary = follow_primary(&mut rig, client);
+    change(&mut rig, primary, "SET text value");
+
+    // Both fail with "value is not an integer or out of range", but only the first because of the data.
+    change(&mut rig, primary, "INCRBY text 1");
+    assert!(!rig.is_closed(primary));
+    change(&mut rig, primary, "INCRBY counter one");
+    assert!(rig.is_closed(primary));
+}
+
+#[test]
 fn a_replica_applies_an_xsetid_of_redis_7_0_below_the_highest_deleted_id() {
     let (mut rig, client) = rig_with(&[]);
     let primary = follow_primary(&mut rig, client);

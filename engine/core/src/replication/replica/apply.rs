@@ -24,9 +24,8 @@ use dovetail_aof::{AofItem, Reader};
 use dovetail_base::Micros;
 use dovetail_base::ids::PRIMARY;
 use dovetail_base::number::parse_u64;
-use dovetail_command::error::UNSUPPORTED;
 use dovetail_command::spec::Traits;
-use dovetail_command::{CmdError, CommandId, Flags, Group, opaque};
+use dovetail_command::{CmdError, CmdErrorKind, CommandId, Flags, Group, opaque};
 use dovetail_config::PropagationError;
 use dovetail_quorum::Marker;
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
@@ -38,16 +37,6 @@ use dovetail_seam::replication::Boundary;
 const SKIP_LOG_PAUSE: Micros = Micros::from_secs(10);
 /// The commands in a stream that leave the data as they are, whatever their arguments.
 const WITHOUT_DATA: [&[u8]; 4] = [b"ping", b"publish", b"spublish", b"select"];
-/// An error with one of these phrases says that a command cannot be parsed.
-const PARSE_ERRORS: [&str; 7] = [
-    "syntax",
-    "argument",
-    "option",
-    "unknown",
-    "unsupported",
-    "invalid expire",
-    "compiling",
-];
 
 /// Why no more changes of the primary can be executed.
 #[derive(Debug)]
@@ -502,20 +491,10 @@ fn apply_command(
 fn may_skip(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>, error: &CmdError) -> bool {
     let settings = &ctx.config.replication;
     let may_differ = !settings.replica_read_only || !settings.replica_ignore_maxmemory;
-    let line = error.line();
-    // A quoted argument, such as the name of a key, says nothing about the kind of error.
-    let unquoted = line.split(|byte| *byte == b'\'').next().unwrap_or_default();
-    let text = String::from_utf8_lossy(unquoted).to_ascii_lowercase();
-    // Neither does the advice in a second sentence.
-    let text = text.split(". ").next().unwrap_or_default();
 
     may_differ
         && settings.propagation_error_behavior == PropagationError::Ignore
-        && !ctx.commands.row(command).spec.keys.is_empty()
-        && !PARSE_ERRORS.iter().any(|phrase| text.contains(phrase))
-        && !UNSUPPORTED
-            .iter()
-            .any(|unsupported| unsupported.line() == line)
+        && error.kind() == CmdErrorKind::DependsOnData
         && opaque::reason_for_error(ctx, command, args, error).is_none()
 }
 

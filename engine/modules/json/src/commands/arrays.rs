@@ -64,7 +64,7 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
             None => len,
             Some(index) => position_of(index, len)
                 .filter(|position| *position <= len)
-                .ok_or(error("ERR index out of bounds"))?,
+                .ok_or(CmdError::Conflict("ERR index out of bounds"))?,
         };
         found.location.push(position);
         edits.push(found.edit(Action::Insert(elements.as_slice().into())));

@@ -9,15 +9,17 @@ pub(super) const fn error(text: &'static str) -> CmdError {
     CmdError::Text(Cow::Borrowed(text))
 }
 
-pub(super) const WRONG_KEY_TYPE: CmdError = error("Existing key has wrong Redis type");
+pub(super) const WRONG_KEY_TYPE: CmdError = CmdError::Conflict("Existing key has wrong Redis type");
 pub(super) const NO_KEY: CmdError =
-    error("ERR could not perform this operation on a key that doesn't exist");
-pub(super) const NO_PATH: CmdError = error("ERR Path does not exist");
-pub(super) const NO_ARRAY: CmdError = error("ERR Path does not exist or not an array");
-pub(super) const NO_OBJECT: CmdError = error("ERR Path does not exist or not an object");
+    CmdError::Conflict("ERR could not perform this operation on a key that doesn't exist");
+pub(super) const NO_PATH: CmdError = CmdError::Conflict("ERR Path does not exist");
+pub(super) const NO_ARRAY: CmdError = CmdError::Conflict("ERR Path does not exist or not an array");
+pub(super) const NO_OBJECT: CmdError =
+    CmdError::Conflict("ERR Path does not exist or not an object");
 pub(super) const EXPECTED_STRING: CmdError =
-    error("WRONGTYPE wrong type of path value - expected string");
-pub(super) const NOT_AT_ROOT: CmdError = error("ERR new objects must be created at the root");
+    CmdError::Conflict("WRONGTYPE wrong type of path value - expected string");
+pub(super) const NOT_AT_ROOT: CmdError =
+    CmdError::Conflict("ERR new objects must be created at the root");
 pub(super) const NOT_INTEGER: CmdError = error("Couldn't parse as integer");
 pub(super) const NOT_UTF8: CmdError = error("Couldn't parse as UTF-8 string");
 pub(super) const WRONG_REPLY_FORMAT: CmdError = error("ERR wrong reply format");

@@ -25,13 +25,13 @@ impl Operation {
     fn apply(&self, left: Number, right: Number, wraps: bool) -> Result<Number, CmdError> {
         if let (Number::Signed(left), Number::Signed(right)) = (left, right) {
             return match (self.on_integers)(left, right) {
-                (_, true) if !wraps => Err(error("ERR numeric overflow")),
+                (_, true) if !wraps => Err(CmdError::Conflict("ERR numeric overflow")),
                 (result, _) => Ok(Number::Signed(result)),
             };
         }
         match (self.on_floats)(left.float(), right.float()) {
             result if result.is_finite() => Ok(Number::Float(result)),
-            _ => Err(error("ERR result is not a number")),
+            _ => Err(CmdError::Conflict("ERR result is not a number")),
         }
     }
 }
@@ -61,7 +61,8 @@ pub(super) const POWER: Operation = Operation {
 /// Applies `operation` to the matched numbers, as in `JSON.NUMINCRBY key path number`. Replies: the
 /// new numbers. In RESP3 they are an array for either dialect of paths, in RESP2 they are JSON text.
 pub(super) fn calculate(ctx: &mut Ctx<'_>, args: &Args<'_>, operation: &Operation) -> Outcome {
-    const NO_NUMBER: CmdError = error("ERR Path does not exist or does not contains a number");
+    const NO_NUMBER: CmdError =
+        CmdError::Conflict("ERR Path does not exist or does not contains a number");
     let key = ctx.key(args.get(1));
     let targets = Targets::find(ctx, args, &key, args.get(2))?;
 
@@ -133,7 +134,7 @@ pub(super) fn toggle(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Ok(Some(new))
     })?;
 
-    let no_bool = error("ERR Path does not exist or not a bool");
+    let no_bool = CmdError::Conflict("ERR Path does not exist or not a bool");
     plan.reply(&mut ctx.reply, no_bool, |reply, new| {
         if plan.is_legacy {
             reply.bulk(if *new { b"true" } else { b"false" })
@@ -175,7 +176,7 @@ pub(super) fn strappend(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Ok(Some(len))
     })?;
 
-    let no_string = error("ERR Path does not exist or not a string");
+    let no_string = CmdError::Conflict("ERR Path does not exist or not a string");
     plan.reply(&mut ctx.reply, no_string, |reply, len| reply.count(*len))?;
     commit(ctx, &key, plan.edits, "json.strappend");
     Ok(())

@@ -176,9 +176,11 @@ fn add_member<'v>(
     path: &Path<'_>,
     value: &Parsed,
 ) -> Result<Write<'v>, CmdError> {
-    let steps = path.steps().ok_or(error("Err wrong static path"))?;
+    let steps = path
+        .steps()
+        .ok_or(CmdError::Conflict("Err wrong static path"))?;
     let Some((parent_count, PathStep::Name(name))) = steps.clone().enumerate().last() else {
-        return Err(error("ERR array index out of range"));
+        return Err(CmdError::Conflict("ERR array index out of range"));
     };
 
     let mut parent = Match::root(root);

@@ -18,8 +18,8 @@ use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_resp::{Args, Reply};
 
-const NOT_FOUND: CmdError = CmdError::fixed("ERR not found");
-const EXISTS: CmdError = CmdError::fixed("ERR item exists");
+const NOT_FOUND: CmdError = CmdError::Conflict("ERR not found");
+const EXISTS: CmdError = CmdError::Conflict("ERR item exists");
 const BAD_CAPACITY: CmdError = CmdError::fixed("Bad capacity");
 const UNKNOWN_ARGUMENT: CmdError = CmdError::fixed("Unknown argument received");
 

@@ -28,7 +28,7 @@ impl From<TooLarge> for Refused {
     }
 }
 
-pub(super) const TOO_MANY_TABLES: CmdError = CmdError::fixed("Maximum expansions reached");
+pub(super) const TOO_MANY_TABLES: CmdError = CmdError::Conflict("Maximum expansions reached");
 
 /// The limits for the growth of a filter.
 #[derive(Clone, Copy, Debug)]

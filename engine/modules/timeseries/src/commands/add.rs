@@ -21,8 +21,8 @@ use dovetail_dataset::value::module::{Opaque, boxed};
 use dovetail_resp::Args;
 use std::collections::BTreeMap;
 
-const NOT_A_SERIES: CmdError = CmdError::fixed("ERR TSDB: the key is not a TSDB key");
-const NOT_THE_NEWEST: CmdError = CmdError::fixed(
+const NOT_A_SERIES: CmdError = CmdError::Conflict("ERR TSDB: the key is not a TSDB key");
+const NOT_THE_NEWEST: CmdError = CmdError::Conflict(
     "TSDB: timestamp must be equal to or higher than the maximum existing timestamp",
 );
 
@@ -62,6 +62,7 @@ fn refusal(why: Refused) -> CmdError {
             "Error at upsert, the policies MIN, MAX and SUM cannot combine NaN with a number"
         }
     })
+    .into_conflict()
 }
 
 /// Adds a sample to the series at `key`, updates the destinations of its rules, and counts the change. `policy`
@@ -324,7 +325,7 @@ pub(super) fn increase(
         return Err(NOT_THE_NEWEST);
     }
     if before.value.is_nan() {
-        return Err(error("cannot increment/decrement NaN value"));
+        return Err(error("cannot increment/decrement NaN value").into_conflict());
     }
     // Fetch any cold chunks before the first change: after a wait, the command runs again.
     await_for_samples(ctx, &[(key.bytes, time)])?;
@@ -359,7 +360,7 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(error(
             "When a series has compactions, deleting samples or compaction buckets beyond the series retention \
              period is not possible",
-        ));
+        ).into_conflict());
     }
 
     // Only the chunks and buckets at both ends are computed again. Charge the budget for those, and

@@ -156,7 +156,7 @@ pub(super) fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let argv = args.iter_from(2).collect::<Vec<_>>();
     let settings = Settings::parse(ctx, &argv)?;
     if ctx.keyspace.peek_db(ctx.db).peek(&key).is_some() {
-        return Err(error("key already exists"));
+        return Err(error("key already exists").into_conflict());
     }
     settings.create(ctx, &key);
     ctx.notify(EventClasses::MODULE, "ts.create", key.bytes);

@@ -170,14 +170,14 @@ pub(super) fn createrule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let links = Links::of(ctx);
     let series = peek_series(db, &source)?;
     if links.rule_into(source.bytes, series).is_some() {
-        return Err(error("the source key already has a source rule"));
+        return Err(error("the source key already has a source rule").into_conflict());
     }
     let series = peek_series(db, &destination)?;
     if links.rules_of(destination.bytes, series).next().is_some() {
-        return Err(error("the destination key already has a dst rule"));
+        return Err(error("the destination key already has a dst rule").into_conflict());
     }
     if links.rule_into(destination.bytes, series).is_some() {
-        return Err(error("the destination key already has a src rule"));
+        return Err(error("the destination key already has a src rule").into_conflict());
     }
 
     link(ctx, &source, &destination, aggregation);
@@ -192,7 +192,7 @@ pub(super) fn deleterule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let destination = ctx.key(args.get(2));
     let rule = peek_series(ctx.keyspace.peek_db(ctx.db), &source)?.rule_for(destination.bytes);
     if rule.is_none() || !Links::of(ctx).accepts(destination.bytes, source.bytes) {
-        return Err(error("compaction rule does not exist"));
+        return Err(error("compaction rule does not exist").into_conflict());
     }
     for (key, other) in [(&source, &destination), (&destination, &source)] {
         change_links(ctx, key, &mut |series| {

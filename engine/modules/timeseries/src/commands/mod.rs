@@ -23,10 +23,10 @@ use dovetail_dataset::keyspace::{Db, Key, Keyspace};
 use dovetail_dataset::value::module::{boxed, boxed_mut};
 use dovetail_resp::Reply;
 
-const NO_KEY: CmdError = CmdError::fixed("ERR TSDB: the key does not exist");
+const NO_KEY: CmdError = CmdError::Conflict("ERR TSDB: the key does not exist");
 /// The time series module of Redis puts `ERR` before the usual text.
 const WRONG_TYPE: CmdError =
-    CmdError::fixed("ERR WRONGTYPE Operation against a key holding the wrong kind of value");
+    CmdError::Conflict("ERR WRONGTYPE Operation against a key holding the wrong kind of value");
 
 const TS: Family = Family(Group::TimeSeries, "1.0.0");
 

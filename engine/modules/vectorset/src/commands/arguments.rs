@@ -59,6 +59,7 @@ pub(super) fn wrong_dimension(got: usize, format: VectorFormat) -> CmdError {
     CmdError::text(format!(
         "ERR Vector dimension mismatch - got {got} but set has {has}"
     ))
+    .into_conflict()
 }
 
 /// The error for a vector with `got` components, which does not fit a projection that expects `input`.
@@ -66,4 +67,5 @@ pub(super) fn wrong_input(got: usize, input: usize) -> CmdError {
     CmdError::text(format!(
         "ERR Input dimension mismatch for projection - got {got} but projection expects {input}"
     ))
+    .into_conflict()
 }

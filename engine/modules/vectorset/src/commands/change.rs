@@ -100,19 +100,19 @@ impl<'a> Addition<'a> {
         let format = set.format();
         let given = self.components.len();
         if self.quantization != format.quantization {
-            return Err(CmdError::fixed(
+            return Err(CmdError::Conflict(
                 "ERR asked quantization mismatch with existing vector set",
             ));
         }
         if self.m != set.m() {
-            return Err(CmdError::fixed(
+            return Err(CmdError::Conflict(
                 "ERR asked M value mismatch with existing vector set",
             ));
         }
 
         match set.projection() {
             None if given != format.dimension => Err(wrong_dimension(given, format)),
-            None if self.reduced.is_some() => Err(CmdError::fixed(
+            None if self.reduced.is_some() => Err(CmdError::Conflict(
                 "ERR cannot add projection to existing set without projection",
             )),
             None => Ok(format.encode(&self.components)),
@@ -133,7 +133,7 @@ impl<'a> Addition<'a> {
             return Err(INVALID_VECTOR);
         }
         if set.len() == ELEMENTS_MAX && set.find(self.name).is_none() {
-            return Err(CmdError::fixed("ERR the vector set is full"));
+            return Err(CmdError::Conflict("ERR the vector set is full"));
         }
 
         // Each candidate is compared with the links that were chosen before it.

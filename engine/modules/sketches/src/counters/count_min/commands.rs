@@ -14,12 +14,12 @@ use dovetail_command::rows::{GROW, READ, UPDATE};
 use dovetail_command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_resp::Args;
 
-const EXISTS: CmdError = CmdError::fixed("CMS: key already exists");
+const EXISTS: CmdError = CmdError::Conflict("CMS: key already exists");
 const SINCE: &str = "2.0.0";
 const PER_ITEM: &str = "O(D) for each item, where D is the depth";
 
 impl Reserved for CountMin {
-    const MISSING: CmdError = CmdError::fixed("CMS: key does not exist");
+    const MISSING: CmdError = CmdError::Conflict("CMS: key does not exist");
 }
 
 const CMS: Family = Family(Group::CountMin, SINCE);
@@ -160,14 +160,14 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let weight = weight.ok_or(CmdError::fixed("CMS: invalid weight value"))?;
         let sketch: &CountMin = source(ctx, args.get(index))?;
         if sketch.shape() != (width, depth) {
-            return Err(CmdError::fixed("CMS: width/depth is not equal"));
+            return Err(CmdError::Conflict("CMS: width/depth is not equal"));
         }
         sum.add(sketch, weight);
     }
 
     edit(ctx, args, "cms.merge", |sketch, reply| {
         let has_changed = sum.write_to(sketch);
-        let has_changed = has_changed.ok_or(CmdError::fixed("CMS: MERGE overflow"))?;
+        let has_changed = has_changed.ok_or(CmdError::Conflict("CMS: MERGE overflow"))?;
         reply.ok();
         Ok(has_changed)
     })

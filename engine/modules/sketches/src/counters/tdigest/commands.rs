@@ -23,12 +23,12 @@ const MERGE_STEPS: u64 = 3;
 const WRONG_KEYWORD: &str = "wrong keyword";
 
 impl Reserved for Digest {
-    const MISSING: CmdError = CmdError::fixed("ERR T-Digest: key does not exist");
+    const MISSING: CmdError = CmdError::Conflict("ERR T-Digest: key does not exist");
 }
 
 impl From<Overflow> for CmdError {
     fn from(_: Overflow) -> Self {
-        error("overflow detected")
+        error("overflow detected").into_conflict()
     }
 }
 
@@ -143,7 +143,7 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let key = ctx.key(args.get(1));
     if peek::<Digest>(ctx, &key)?.is_some() {
-        return Err(error("key already exists"));
+        return Err(error("key already exists").into_conflict());
     }
     let compression = match args.try_get(2) {
         None => DEFAULT_COMPRESSION,

@@ -20,7 +20,7 @@ const BAD_INCREMENT: &[u8] =
     and smaller or equal to 100,000";
 
 impl Reserved for TopK {
-    const MISSING: CmdError = CmdError::fixed("TopK: key does not exist");
+    const MISSING: CmdError = CmdError::Conflict("TopK: key does not exist");
 }
 
 const TOPK: Family = Family(Group::TopK, "2.0.0");
@@ -62,7 +62,7 @@ fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !matches!(args.len(), 3 | 6) {
         return Err(ctx.arity_error());
     }
-    let key = free_key(ctx, args, CmdError::fixed("TopK: key already exists"))?;
+    let key = free_key(ctx, args, CmdError::Conflict("TopK: key already exists"))?;
 
     let k = positive(args.get(2), "TopK: invalid k")?;
     let width = positive(args.try_get(3).unwrap_or(b"8"), "TopK: invalid width")?;

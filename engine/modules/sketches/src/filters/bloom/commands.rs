@@ -252,8 +252,10 @@ fn loadchunk(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         bad_header: BAD_DATA,
         misplaced: |reason| match reason {
             Misplaced::LowCursor => BAD_DATA,
-            Misplaced::Outside => CmdError::fixed("ERR invalid offset - no link found"),
-            Misplaced::TooLong => CmdError::fixed("ERR invalid chunk - Too big for current filter"),
+            Misplaced::Outside => CmdError::Conflict("ERR invalid offset - no link found"),
+            Misplaced::TooLong => {
+                CmdError::Conflict("ERR invalid chunk - Too big for current filter")
+            }
         },
     };
     let cursor =
@@ -264,7 +266,7 @@ fn loadchunk(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn load(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    let busy = CmdError::fixed("BUSYKEY Target key name already exists.");
+    let busy = CmdError::Conflict("BUSYKEY Target key name already exists.");
     check_missing(ctx, &key, busy)?;
     let filter = ValkeyBloom::decode(args.get(2));
     let filter = filter.map_err(|_| CmdError::fixed("ERR bloom object decoding failed"))?;

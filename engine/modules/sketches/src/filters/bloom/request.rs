@@ -24,7 +24,7 @@ const UNUSED_EXPANSION: u32 = 2;
 /// The error for an item or a new filter that was refused.
 pub(super) fn refusal(reason: Refused, format: BloomFormat) -> CmdError {
     match (reason, format) {
-        (Refused::Full, _) => CmdError::fixed("ERR non scaling filter is full"),
+        (Refused::Full, _) => CmdError::Conflict("ERR non scaling filter is full"),
         (Refused::TooLarge, BloomFormat::Redis) => TooLarge.into(),
         (Refused::TooLarge, BloomFormat::Valkey) => OVER_VALKEY_LIMIT,
         (Refused::TooManyTables, _) => TOO_MANY_TABLES,

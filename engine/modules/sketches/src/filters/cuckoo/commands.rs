@@ -336,7 +336,7 @@ fn add_to_existing(
         let insertion = match result {
             Ok(()) => Insertion::Added,
             Err(Refused::Full) if items.is_array => Insertion::Full,
-            Err(Refused::Full) => return Err(CmdError::fixed("Filter is full")),
+            Err(Refused::Full) => return Err(CmdError::Conflict("Filter is full")),
             Err(Refused::TooLarge) => return Err(TooLarge.into()),
             Err(Refused::TooManyTables) => return Err(TOO_MANY_TABLES),
         };
@@ -448,7 +448,7 @@ fn edit(
 fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let item = Item::of(args.get(2));
     let is_found = edit(ctx, args, "cuckoo.del", &|filter| filter.remove(item));
-    let is_found = is_found.ok_or(CmdError::fixed("Not found"))?;
+    let is_found = is_found.ok_or(CmdError::Conflict("Not found"))?;
     ctx.reply.boolean(is_found);
     Ok(())
 }
@@ -465,7 +465,7 @@ fn compact(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let done = edit(ctx, args, "cuckoo.compact", &|filter| {
         filter.whole().compact(Compaction::AllTables)
     });
-    done.ok_or(CmdError::fixed("Cuckoo filter was not found"))?;
+    done.ok_or(CmdError::Conflict("Cuckoo filter was not found"))?;
     ctx.reply.ok();
     Ok(())
 }
@@ -533,7 +533,7 @@ fn scandump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn loadchunk(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    const BAD_CHUNK: CmdError = CmdError::fixed("Couldn't load chunk!");
+    const BAD_CHUNK: CmdError = CmdError::Conflict("Couldn't load chunk!");
     static TEXTS: Loading = Loading {
         event: "cuckoo.loadchunk",
         bad_header: CmdError::fixed("Invalid header"),
