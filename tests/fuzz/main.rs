@@ -5,6 +5,7 @@
 
 mod budget;
 mod data;
+mod features;
 mod requests;
 
 use std::time::{Duration, Instant};
