@@ -15,6 +15,7 @@ mod limits;
 mod memory;
 mod observe;
 mod script_replies;
+mod streams;
 
 use anyhow::Result;
 use dovetail_tests::oracle::NewerServer;

@@ -662,3 +662,15 @@ fn trimming_acknowledged_entries_reads_only_the_oldest_pages() {
     );
     assert!(rig.metric("tiered_total_fetches") <= fetches + 6);
 }
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn limited_trimming_reads_the_pages_behind_pending_entries() {
+    let mut rig = with_big(BIG_TYPES[1][0]);
+    rig.ask("XGROUP CREATE big group 0");
+    rig.ask("XREADGROUP GROUP group dead COUNT 50 STREAMS big >");
+    rig.ask("XGROUP SETID big group $");
+
+    let trimmed = rig.ask("XTRIM big MAXLEN ~ 0 ACKED LIMIT 20");
+    assert_eq!(trimmed, Value::Integer(20));
+}

@@ -206,7 +206,7 @@ impl TrimOptions {
             Some(limit) if self.is_approximate && limit > 0 => limit,
             _ => u64::MAX,
         };
-        let limited = |count: u64| usize::try_from(count.min(limit)).unwrap_or(usize::MAX);
+        let removable = usize::try_from(surplus.min(limit)).unwrap_or(usize::MAX);
 
         // With these policies, trimming lists the entries before it removes them.
         if stream.groups().is_empty() || surplus == 0 {
@@ -214,7 +214,7 @@ impl TrimOptions {
         }
         match self.references {
             Some(References::Delete) => {
-                stream.page_in_range(StreamId::MIN..=last, limited(surplus), from);
+                stream.page_in_range(StreamId::MIN..=last, removable, from);
             }
             Some(References::Acknowledged) => {
                 let read = stream.groups().read_by_all().min(last);
@@ -222,8 +222,8 @@ impl TrimOptions {
                 let pending = stream
                     .groups()
                     .iter()
-                    .map(|(_, group)| group.pending().len() as u64);
-                let count = limited(surplus.saturating_add(pending.sum()));
+                    .map(|(_, group)| group.pending().len());
+                let count = removable.saturating_add(pending.sum());
                 stream.page_in_range(StreamId::MIN..=read, count, from);
                 stream.page_in_range(read..=last, 1, from);
             }
@@ -329,8 +329,10 @@ impl Trim {
 
     /// Trims with ACKED: removes only entries that no group needs. If an old entry must stay, a newer entry may be
     /// removed instead, so that the stream still reaches its MAXLEN.
+    ///
+    /// Entries that stay do not count towards LIMIT. Otherwise, enough old pending entries would stop all trimming.
     fn remove_free(&self, stream: &mut Stream) -> Trimmed {
-        let surplus = self.surplus(stream);
+        let surplus = self.surplus(stream).min(self.limit());
         let mut free = Vec::new();
         let (mut seen, mut free_at_start) = (0, 0);
         if surplus > 0 {
@@ -345,7 +347,7 @@ impl Trim {
                 if free.len() == seen && entry.id < StreamId::MAX {
                     free_at_start = seen;
                 }
-                seen < self.limit() && free.len() < surplus
+                free.len() < surplus
             });
         }
 
