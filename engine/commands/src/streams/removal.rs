@@ -70,7 +70,7 @@ impl Removed {
         id: StreamId,
         policy: References,
     ) -> i64 {
-        if policy == References::Acknowledged && stream.groups().need(id) {
+        if policy == References::Acknowledged && !stream.groups_mut().are_done_with(id) {
             return NEEDED;
         }
         if policy == References::Delete {

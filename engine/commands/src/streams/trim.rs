@@ -322,7 +322,6 @@ impl Trim {
 
         let count = stream.trim(self.threshold, self.accuracy);
         ids.truncate(usize::try_from(count).unwrap_or(usize::MAX));
-        ids.retain(|id| *id >= stream.groups_mut().progress().first_pending);
         ids.iter().for_each(|id| removed.forget(stream, *id));
         count
     }
@@ -341,7 +340,7 @@ impl Trim {
             let last = self.last_candidate().min(progress.read_by_all);
             stream.visit(StreamId::MIN, last, |entry| {
                 seen += 1;
-                if entry.id < progress.first_pending || !stream.groups().need(entry.id) {
+                if !stream.groups().need(entry.id) {
                     free.push(entry.id);
                 }
                 if free.len() == seen && entry.id < StreamId::MAX {

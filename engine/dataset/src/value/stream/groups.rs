@@ -23,6 +23,29 @@ pub struct Progress {
     pub read_by_all: StreamId,
     /// No lower id is pending in any group.
     pub first_pending: StreamId,
+    /// No higher id is pending in any group.
+    last_pending: StreamId,
+}
+
+impl Progress {
+    const WITHOUT_GROUPS: Self = Self {
+        read_by_all: StreamId::MAX,
+        first_pending: StreamId::MAX,
+        last_pending: StreamId::MIN,
+    };
+
+    fn including(mut self, group: &Group) -> Self {
+        self.read_by_all = self.read_by_all.min(group.last_delivered);
+        if let (Some(first), Some(last)) = (group.pending.first(), group.pending.last()) {
+            self.first_pending = self.first_pending.min(first);
+            self.last_pending = self.last_pending.max(last);
+        }
+        self
+    }
+
+    fn may_be_pending(self, id: StreamId) -> bool {
+        (self.first_pending..=self.last_pending).contains(&id)
+    }
 }
 
 impl Groups {
@@ -81,8 +104,23 @@ impl Groups {
     /// Whether a group still needs the entry `id`: it is pending there, or was not delivered yet.
     #[must_use]
     pub fn need(&self, id: StreamId) -> bool {
+        if let Some(progress) = self.progress
+            && !progress.may_be_pending(id)
+        {
+            return progress.read_by_all < id;
+        }
+
         let mut groups = self.by_name.values();
         groups.any(|group| group.last_delivered < id || group.pending.get(id).is_some())
+    }
+
+    /// The opposite of [`Self::need`]. A yes takes a visit to each group, so it remembers their progress for the next id.
+    pub fn are_done_with(&mut self, id: StreamId) -> bool {
+        if self.need(id) {
+            return false;
+        }
+        self.progress();
+        true
     }
 
     /// The id up to which every group has read the stream; `StreamId::MAX` if there are no groups.
@@ -92,31 +130,30 @@ impl Groups {
         read.min().unwrap_or(StreamId::MAX)
     }
 
-    /// How far all groups have come. It is remembered, so that an XADD that trims does not visit each group.
+    /// How far all groups have come. It is remembered, so that trimming and deleting need not visit each group.
     pub fn progress(&mut self) -> Progress {
-        let progress = self.progress.unwrap_or_else(|| {
-            let firsts = self
-                .by_name
-                .values()
-                .filter_map(|group| group.pending.first());
-            Progress {
-                read_by_all: self.read_by_all(),
-                first_pending: firsts.min().unwrap_or(StreamId::MAX),
-            }
-        });
-        *self.progress.insert(progress)
+        let groups = self.by_name.values();
+        *self
+            .progress
+            .get_or_insert_with(|| groups.fold(Progress::WITHOUT_GROUPS, Progress::including))
     }
 
     /// Acknowledges `id` in all groups. Returns the names of the groups in which it was pending.
     pub fn forget(&mut self, id: StreamId) -> Vec<&[u8]> {
-        self.progress = None;
-        let groups = self.by_name.iter_mut();
-        let pending = groups.filter(|(_, group)| group.pending.get(id).is_some());
-        let forgotten = pending.map(|(name, group)| {
-            group.acknowledge(id);
-            &**name
-        });
-        forgotten.collect()
+        if self.progress.is_some_and(|known| !known.may_be_pending(id)) {
+            return Vec::new();
+        }
+
+        let mut names = Vec::new();
+        let mut progress = Progress::WITHOUT_GROUPS;
+        for (name, group) in &mut self.by_name {
+            if group.acknowledge(id).is_some() {
+                names.push(&**name);
+            }
+            progress = progress.including(group);
+        }
+        self.progress = Some(progress);
+        names
     }
 
     pub(super) fn memory(&self) -> usize {
