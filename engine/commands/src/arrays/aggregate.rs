@@ -60,7 +60,10 @@ fn arop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let elements = array.into_iter().flat_map(|array| array.between(from, to));
         let texts = elements.map(|(_, text)| text);
         match operation {
-            Operation::Used => reply.count(texts.count()),
+            Operation::Used => {
+                let (low, high) = (from.min(to), from.max(to));
+                reply.count(array.map_or(0, |array| array.count_in(low, high)));
+            }
             Operation::Match => {
                 reply.count(texts.filter(|text| text.as_bytes() == args.get(5)).count())
             }

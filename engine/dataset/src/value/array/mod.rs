@@ -266,20 +266,38 @@ impl Array {
         }
     }
 
-    /// The elements from `low` to `high`, both included, with their indexes.
-    pub fn range(&self, low: u64, high: u64) -> impl DoubleEndedIterator<Item = (u64, Text<'_>)> {
+    /// The slices from index `low` to `high`, each with the first and the last of its offsets in that range.
+    fn slices_in(
+        &self,
+        low: u64,
+        high: u64,
+    ) -> impl DoubleEndedIterator<Item = (&Slice, u16, u16)> {
         debug_assert!(low <= high, "the range is reversed");
         let (low_id, low_offset) = self.split(low);
         let (high_id, high_offset) = self.split(high);
-        self.directory
-            .range(low_id..high_id + 1)
-            .flat_map(move |slice| {
-                let first = if slice.id == low_id { low_offset } else { 0 };
-                let last = if slice.id == high_id {
-                    high_offset
-                } else {
-                    u16::MAX
-                };
+        self.directory.range(low_id..high_id + 1).map(move |slice| {
+            let first = if slice.id == low_id { low_offset } else { 0 };
+            let last = if slice.id == high_id {
+                high_offset
+            } else {
+                u16::MAX
+            };
+            (slice, first, last)
+        })
+    }
+
+    /// The number of elements from `low` to `high`, both included. Cost: O(slices in the range).
+    #[must_use]
+    pub fn count_in(&self, low: u64, high: u64) -> usize {
+        self.slices_in(low, high)
+            .map(|(slice, first, last)| slice.count_in(first, last))
+            .sum()
+    }
+
+    /// The elements from `low` to `high`, both included, with their indexes.
+    pub fn range(&self, low: u64, high: u64) -> impl DoubleEndedIterator<Item = (u64, Text<'_>)> {
+        self.slices_in(low, high)
+            .flat_map(move |(slice, first, last)| {
                 let elements = slice.range(first, last);
                 elements.map(move |(offset, text)| (self.index(slice, offset), text))
             })

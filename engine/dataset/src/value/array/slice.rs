@@ -153,17 +153,28 @@ impl Dense {
         });
     }
 
-    fn range(&self, low: u16, high: u16) -> impl DoubleEndedIterator<Item = (u16, Text<'_>)> {
+    /// The groups from offset `low` to `high`, each with its first offset and the bits of its elements in that range.
+    fn groups_in(
+        &self,
+        low: u16,
+        high: u16,
+    ) -> impl DoubleEndedIterator<Item = (&Group, u16, Bits)> {
         let end = u16::try_from(self.groups.len()).map_or(0, |len| self.first + len);
         let numbers = (low / GROUP).max(self.first)..(high / GROUP + 1).min(end);
-        numbers.flat_map(move |number| {
+        numbers.map(move |number| {
             let base = number * GROUP;
             let group = &self.groups[self.position(base)];
             let from_low = u64::MAX << low.saturating_sub(base);
             let to_high = u64::MAX >> (base + (GROUP - 1)).saturating_sub(high);
-            let offsets = Bits(group.present & from_low & to_high);
-            offsets.map(move |at| (base + at, group.cells.get(group.rank(at))))
+            (group, base, Bits(group.present & from_low & to_high))
         })
+    }
+
+    fn range(&self, low: u16, high: u16) -> impl DoubleEndedIterator<Item = (u16, Text<'_>)> {
+        self.groups_in(low, high)
+            .flat_map(|(group, base, offsets)| {
+                offsets.map(move |at| (base + at, group.cells.get(group.rank(at))))
+            })
     }
 }
 
@@ -230,6 +241,21 @@ impl Slice {
         match &self.encoding {
             SliceEncoding::Sparse(sparse) => sparse.0.len(),
             SliceEncoding::Dense(dense) => dense.count as usize,
+        }
+    }
+
+    /// The number of elements from the offset `low` to `high`, both included.
+    pub(super) fn count_in(&self, low: u16, high: u16) -> usize {
+        if (low, high) == (0, u16::MAX) {
+            return self.count();
+        }
+
+        match &self.encoding {
+            SliceEncoding::Sparse(sparse) => sparse.range(low, high).count(),
+            SliceEncoding::Dense(dense) => {
+                let groups = dense.groups_in(low, high);
+                groups.map(|(.., bits)| bits.0.count_ones() as usize).sum()
+            }
         }
     }
 

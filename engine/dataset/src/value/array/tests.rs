@@ -59,6 +59,7 @@ fn compare_with_model(limits: Limits, (base, stride, places): (u64, u64, u64)) {
                     .map(|(at, text)| (*at, text.clone()));
                 let mut expected: Vec<_> = expected.collect();
                 assert_eq!(listed(array.between(index, high)), expected);
+                assert_eq!(array.count_in(index, high), expected.len());
                 expected.reverse();
                 assert_eq!(listed(array.between(high, index)), expected);
                 array.check();
