@@ -220,6 +220,27 @@ fn memory_usage_of_every_type() -> Result<(), setup::ShortError> {
     )
 }
 
+fn memory_usage_visits_all_nodes_only_with_samples_0(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("list-max-listpack-size", "1");
+    let server = launch.option("stream-node-max-entries", "1").start()?;
+    let mut client = server.client()?;
+
+    for add in ["RPUSH k", "XADD k * field"] {
+        // The only long element is in a node that is not among the samples.
+        for index in 0..64 {
+            let len = if index == 33 { 4000 } else { 1 };
+            client.say(&format!("{add} {}", "x".repeat(len)))?;
+        }
+
+        let mut usage = |request| client.say(request)?.integer().context("a number");
+        let estimate = usage("MEMORY USAGE k")?;
+        ensure!(usage("MEMORY USAGE k SAMPLES 5")? == estimate, "{add}");
+        ensure!(usage("MEMORY USAGE k SAMPLES 0")? > estimate, "{add}");
+        client.say("DEL k")?;
+    }
+    Ok(())
+}
+
 /// Redis 8.8 and Valkey 9.1 need 300 bytes or more for such a hash.
 fn a_hash_with_one_long_value_and_a_ttl_is_small(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
@@ -477,6 +498,7 @@ fn flushall_frees_in_the_background_before_it_replies(setup: &Setup) -> Result<(
 }
 
 each_poller!(
+    memory_usage_visits_all_nodes_only_with_samples_0,
     flushall_frees_in_the_background_before_it_replies,
     flushall_releases_all_memory_of_the_data,
     a_hash_with_one_long_value_and_a_ttl_is_small,

@@ -8,6 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+/// The bytes of a group in a B-tree that is two thirds full.
+const TREE_ENTRY_BYTES: usize = (size_of::<Box<[u8]>>() + size_of::<Group>()) * 3 / 2;
+
 /// The consumer groups of a stream, by name.
 #[derive(Clone, Debug, Default)]
 pub struct Groups {
@@ -158,17 +161,16 @@ impl Groups {
 
     pub(super) fn memory(&self) -> usize {
         let groups = self.by_name.iter();
-        let in_tree = (size_of::<Box<[u8]>>() + size_of::<Group>()) * 3 / 2;
         groups
-            .map(|(name, group)| heap_bytes(name.len()) + group.memory() + in_tree)
+            .map(|(name, group)| heap_bytes(name.len()) + group.memory() + TREE_ENTRY_BYTES)
             .sum()
     }
 
-    /// Like [`Self::memory`] in O(1). It leaves out the names.
+    /// Like [`Self::memory`] in O(1).
     pub(super) fn estimated_memory(&self) -> usize {
-        let sizes = self.by_name.values().map(|group| {
-            let consumers = group.consumers.capacity() * size_of::<Option<Consumer>>();
-            size_of::<Group>() + consumers + group.pending.estimated_memory()
+        let groups = self.by_name.iter();
+        let sizes = groups.map(|(name, group)| {
+            heap_bytes(name.len()) + group.estimated_memory() + TREE_ENTRY_BYTES
         });
         estimate::total(self.by_name.len(), sizes)
     }
@@ -397,13 +399,22 @@ impl Group {
     }
 
     fn memory(&self) -> usize {
-        let names = self
-            .consumers()
-            .map(|(_, consumer)| heap_bytes(consumer.name.len()));
+        self.name_sizes().sum::<usize>() + self.table_memory() + self.pending.memory()
+    }
+
+    fn estimated_memory(&self) -> usize {
+        let names = estimate::total(self.by_name.len(), self.name_sizes());
+        names + self.table_memory() + self.pending.estimated_memory()
+    }
+
+    fn name_sizes(&self) -> impl Iterator<Item = usize> {
+        self.by_name.keys().map(|name| heap_bytes(name.len()))
+    }
+
+    fn table_memory(&self) -> usize {
         let in_tree = (size_of::<Arc<[u8]>>() + size_of::<u32>()) * 3 / 2;
-        let tables = heap_bytes(self.consumers.capacity() * size_of::<Option<Consumer>>())
-            + self.by_name.len() * in_tree;
-        names.sum::<usize>() + tables + self.pending.memory()
+        heap_bytes(self.consumers.capacity() * size_of::<Option<Consumer>>())
+            + self.by_name.len() * in_tree
     }
 
     fn check(&self) {
