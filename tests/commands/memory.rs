@@ -241,6 +241,58 @@ fn memory_usage_visits_all_nodes_only_with_samples_0(setup: &Setup) -> Result<()
     Ok(())
 }
 
+/// Passes batches of new names to `add`, and fails if one batch takes much more memory than its share. That shows a table
+/// that doubles, which stalls the server while it moves all its entries.
+fn ensure_even_growth(
+    observer: &mut Client,
+    mut add: impl FnMut(&[String]) -> Result<()>,
+) -> Result<()> {
+    const BATCH: usize = 200;
+    const SHARE_PERCENT_MAX: i64 = 8;
+
+    let names: Vec<_> = (0..15_000).map(|number| format!("name:{number}")).collect();
+    let mut used = Vec::new();
+    for batch in names.chunks(BATCH) {
+        add(batch)?;
+        used.push(info(observer, "memory", "used_memory")?);
+    }
+
+    // The server may free unrelated buffers meanwhile.
+    let steps: Vec<_> = used
+        .windows(2)
+        .map(|pair| (pair[1] - pair[0]).max(0))
+        .collect();
+    let step_max = steps.iter().sum::<i64>() * SHARE_PERCENT_MAX / 100;
+    ensure!(steps.iter().all(|step| *step <= step_max), "{steps:?}");
+    Ok(())
+}
+
+fn the_tables_of_channels_grow_in_small_steps(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut gateway = server.client()?;
+
+    ensure_even_growth(&mut server.client()?, |names| {
+        gateway.send_raw(format!("SUBSCRIBE {}\r\n", names.join(" ")).as_bytes())?;
+        names.iter().try_for_each(|_| gateway.read().map(drop))
+    })
+}
+
+fn the_table_of_blocking_keys_grows_in_small_steps(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut observer = server.client()?;
+    let mut workers = Vec::new();
+
+    ensure_even_growth(&mut server.client()?, |names| {
+        let mut worker = server.client()?;
+        worker.send_raw(format!("BLPOP {} 0\r\n", names.join(" ")).as_bytes())?;
+        workers.push(worker);
+        until("the worker is blocked", || {
+            let blocked = info(&mut observer, "clients", "blocked_clients")?;
+            Ok((usize::try_from(blocked)? == workers.len()).then_some(()))
+        })
+    })
+}
+
 /// Redis 8.8 and Valkey 9.1 need 300 bytes or more for such a hash.
 fn a_hash_with_one_long_value_and_a_ttl_is_small(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
@@ -498,6 +550,8 @@ fn flushall_frees_in_the_background_before_it_replies(setup: &Setup) -> Result<(
 }
 
 each_poller!(
+    the_tables_of_channels_grow_in_small_steps,
+    the_table_of_blocking_keys_grows_in_small_steps,
     memory_usage_visits_all_nodes_only_with_samples_0,
     flushall_frees_in_the_background_before_it_replies,
     flushall_releases_all_memory_of_the_data,

@@ -1,4 +1,6 @@
 //! Hash maps and sets whose iteration order depends only on a seed, so that simulations can be repeated.
+//!
+//! They move all their entries when they grow. If clients can add entries without a limit, use a B-tree or `NameMap`.
 
 use ahash::RandomState;
 use std::hash::Hash;
@@ -52,12 +54,5 @@ const fn is_sparse(len: usize, capacity: usize) -> bool {
 pub fn shrink_map<K: Eq + Hash, V>(map: &mut Map<K, V>) {
     if is_sparse(map.len(), map.capacity()) {
         map.shrink_to(2 * map.len());
-    }
-}
-
-/// Like [`shrink_map`], for a set.
-pub fn shrink_set<K: Eq + Hash>(set: &mut Set<K>) {
-    if is_sparse(set.len(), set.capacity()) {
-        set.shrink_to(2 * set.len());
     }
 }

@@ -258,10 +258,9 @@ fn confirm(ctx: &mut ServerCtx<'_>, topic: Topic, subscribes: bool, name: Option
 
 fn add_all(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
     debug_assert!(args.len() > 1, "the client would wait for a confirmation");
-    let seed = ctx.rng.bits();
     for index in 1..args.len() {
         let name = args.keep(index);
-        subscriber::subscribe(ctx, topic, &name, seed);
+        subscriber::subscribe(ctx, topic, &name);
         debug_assert!(
             total(ctx, topic) > 0,
             "the confirmation says that there is no subscription"
@@ -273,7 +272,13 @@ fn add_all(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
 
 /// Unsubscribes from the names in `args`, or without names from everything of the kind `topic`. Confirms each one.
 fn remove_named(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
-    let all = (args.len() == 1).then(|| ctx.session().subscriptions().sorted_names(topic));
+    let all: Option<Vec<_>> = (args.len() == 1).then(|| {
+        ctx.session()
+            .subscriptions()
+            .names(topic)
+            .cloned()
+            .collect()
+    });
     if all.as_ref().is_some_and(Vec::is_empty) {
         confirm(ctx, topic, false, None);
     }

@@ -5,7 +5,7 @@ use crate::client::{Clients, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
 use bytes::Bytes;
 use dovetail_base::ConnId;
-use dovetail_base::map::{self, Set};
+use std::collections::BTreeSet;
 
 const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::Shard];
 /// The memory of a subscription outside its client, in bytes: its entry in the table of [`Pubsub`], and the
@@ -13,21 +13,23 @@ const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::Shard];
 const TABLE_ENTRY_BYTES: usize = 144;
 /// The further memory of a pattern, in bytes: its entry in the index, with a prefix of a usual length.
 const INDEX_ENTRY_BYTES: usize = 144;
+/// The memory of a name in its client, in a B-tree that is half full.
+const TREE_ENTRY_BYTES: usize = 2 * size_of::<Bytes>();
 
 /// The channels, patterns and shard channels of a client. Without any, it takes no memory.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions(Option<Box<Names>>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Names {
-    /// Indexed by [`Topic`].
-    sets: [Set<Bytes>; 3],
+    /// Indexed by [`Topic`]. A gateway may have millions of names, and a hash set would stall the server when it doubles.
+    sets: [BTreeSet<Bytes>; 3],
     /// The length of all these names.
     bytes: usize,
 }
 
 impl Subscriptions {
-    /// The names of one kind, in no order.
+    /// The names of one kind, sorted.
     pub(crate) fn names(&self, topic: Topic) -> impl Iterator<Item = &Bytes> + Clone {
         self.0
             .iter()
@@ -44,35 +46,20 @@ impl Subscriptions {
     /// Their memory in bytes.
     pub(crate) fn memory(&self) -> usize {
         self.0.as_ref().map_or(0, |names| {
-            let capacity: usize = names.sets.iter().map(Set::capacity).sum();
-            let count: usize = names.sets.iter().map(Set::len).sum();
-
-            // The hash set needs one more byte for each entry.
-            let sets = size_of::<Names>() + capacity * (size_of::<Bytes>() + 1);
+            let count: usize = names.sets.iter().map(BTreeSet::len).sum();
+            let sets = size_of::<Names>() + count * TREE_ENTRY_BYTES;
             let index = self.count(Topic::Pattern) * INDEX_ENTRY_BYTES;
             sets + count * TABLE_ENTRY_BYTES + index + names.bytes
         })
     }
-
-    /// The names of one kind, sorted, so that the order of replies does not depend on hashes.
-    pub(super) fn sorted_names(&self, topic: Topic) -> Vec<Bytes> {
-        let mut names: Vec<Bytes> = self.names(topic).cloned().collect();
-        names.sort();
-        names
-    }
 }
 
-/// Subscribes the client to `name`, unless it is subscribed already. `seed` is for hashing.
-pub(super) fn subscribe(ctx: &mut ServerCtx<'_>, topic: Topic, name: &Bytes, seed: u64) {
+/// Subscribes the client to `name`, unless it is subscribed already.
+pub(super) fn subscribe(ctx: &mut ServerCtx<'_>, topic: Topic, name: &Bytes) {
     let session = ctx.session();
     let is_first = !session.has(SessionFlags::PUBSUB);
     session.set_flags(SessionFlags::PUBSUB);
-    let names = session.subscriptions_mut().0.get_or_insert_with(|| {
-        Box::new(Names {
-            sets: TOPICS.map(|_| map::set(seed)),
-            bytes: 0,
-        })
-    });
+    let names = session.subscriptions_mut().0.get_or_insert_default();
     if names.sets[topic as usize].insert(name.clone()) {
         names.bytes += name.len();
         ctx.server.pubsub.subscribe(topic, name, ctx.conn);
@@ -84,9 +71,8 @@ pub(super) fn subscribe(ctx: &mut ServerCtx<'_>, topic: Topic, name: &Bytes, see
 /// Gives the client the subscriptions that it had before TEST.RESET, without a reply.
 pub(crate) fn subscribe_again(ctx: &mut ServerCtx<'_>, former: &Subscriptions) {
     for topic in TOPICS {
-        for name in former.sorted_names(topic) {
-            let seed = ctx.rng.bits();
-            subscribe(ctx, topic, &name, seed);
+        for name in former.names(topic) {
+            subscribe(ctx, topic, name);
         }
     }
 }
@@ -100,8 +86,7 @@ pub(crate) fn unsubscribe(ctx: &mut ServerCtx<'_>, topic: Topic, name: &[u8]) {
         return;
     }
     names.bytes -= name.len();
-    map::shrink_set(&mut names.sets[topic as usize]);
-    let is_last = names.sets.iter().all(Set::is_empty);
+    let is_last = names.sets.iter().all(BTreeSet::is_empty);
     ctx.server.pubsub.unsubscribe(topic, name, ctx.conn);
     if is_last {
         drop_subscriptions(ctx.server.clients, ctx.server.pubsub, ctx.conn);
@@ -140,7 +125,7 @@ pub(crate) fn check(pubsub: &Pubsub, clients: &Clients) {
         );
         if let Some(names) = names {
             assert!(
-                !names.sets.iter().all(Set::is_empty),
+                !names.sets.iter().all(BTreeSet::is_empty),
                 "{id:?} is in subscribed mode without a subscription"
             );
             assert_eq!(

@@ -2,13 +2,13 @@
 
 use ahash::RandomState;
 use dovetail_base::ConnId;
-use dovetail_base::map::{Map, shrink_map};
+use dovetail_memory::NameMap;
 use std::collections::BTreeMap;
 
 /// The blocked clients of one database.
 #[derive(Debug)]
 pub(super) struct Waiters {
-    queues: Map<Box<[u8]>, Queue>,
+    queues: NameMap<Box<[u8]>, Queue, RandomState>,
     /// The number of keys whose deletion would unblock a client.
     watching_removal: usize,
 }
@@ -27,13 +27,13 @@ struct Queue {
 impl Waiters {
     pub(super) fn new(hasher: RandomState) -> Self {
         Self {
-            queues: Map::with_hasher(hasher),
+            queues: NameMap::new(hasher),
             watching_removal: 0,
         }
     }
 
     pub(super) fn has(&self, key: &[u8]) -> bool {
-        self.queues.contains_key(key)
+        self.queues.get(key).is_some()
     }
 
     /// The number of keys that clients wait for.
@@ -44,14 +44,17 @@ impl Waiters {
 
     /// The keys that clients wait for, sorted.
     pub(super) fn sorted_keys(&self) -> Vec<&[u8]> {
-        let mut keys: Vec<_> = self.queues.keys().map(AsRef::as_ref).collect();
+        let mut keys: Vec<_> = self.queues.iter().map(|(key, _)| &**key).collect();
         keys.sort();
         keys
     }
 
     /// The number of pairs of a key and a client that waits for it.
     pub(super) fn pairs(&self) -> usize {
-        self.queues.values().map(|queue| queue.clients.len()).sum()
+        self.queues
+            .iter()
+            .map(|(_, queue)| queue.clients.len())
+            .sum()
     }
 
     /// The number of keys whose deletion would unblock a client.
@@ -60,7 +63,11 @@ impl Waiters {
     }
 
     pub(super) fn add(&mut self, key: &[u8], ticket: u64, conn: ConnId, group: Option<u64>) {
-        let queue = self.queues.entry(key.into()).or_default();
+        if !self.has(key) {
+            self.queues.insert_new(key.into(), Queue::default());
+        }
+        let queue = self.queues.get_mut(key).expect("the key has a queue");
+
         let before = queue.clients.insert(ticket, (conn, group));
         // The client may be in this queue already, because a command may name the same key twice.
         debug_assert!(
@@ -107,7 +114,6 @@ impl Waiters {
 
         if queue.clients.is_empty() {
             self.queues.remove(key);
-            shrink_map(&mut self.queues);
         }
     }
 
@@ -127,7 +133,9 @@ impl Waiters {
     /// Asserts that only keys with blocked clients have a queue. Empty queues would make every change slower.
     pub(super) fn check(&self) {
         assert!(
-            self.queues.values().all(|queue| !queue.clients.is_empty()),
+            self.queues
+                .iter()
+                .all(|(_, queue)| !queue.clients.is_empty()),
             "a queue without clients is left"
         );
     }
