@@ -43,8 +43,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-const SIGSEGV: i32 = 11;
-
 #[derive(Debug)]
 pub(crate) enum StopSource {
     Signals {
@@ -360,13 +358,8 @@ impl ProcessHost for ServerHost {
 
     fn crash(&mut self, how: &str) {
         if how == "segfault" {
-            let version = env!("CARGO_PKG_VERSION");
-            let line = format!("Dovetail {version} crashed by signal: {SIGSEGV}");
-            self.log.line(log_event::CRASHED, &line);
-            // The first signal may only remove Rust's handler for stack overflows, so raise it twice.
-            for _ in 0..2 {
-                let _ignored = signal::raise(SIGSEGV);
-            }
+            let _ignored = signal::raise(signal::SIGSEGV);
+            // A program that embeds the server may have a handler that returns.
             std::process::abort();
         }
 

@@ -28,7 +28,7 @@
 //! | `resources` | how much memory and CPU time the server may use |
 //! | `cdc` | opens the sink for change data capture |
 //! | `restart` | starts the program again in the same process |
-//! | `panic` | writes a bug report when the program panics |
+//! | `panic` | writes a bug report when the program panics or gets a fatal signal |
 //! | `sentinel` | the same program as a sentinel |
 //! | `in_process` | a server in a thread of another program |
 //! | `error` | the typed errors that such a program gets |

@@ -199,9 +199,9 @@ fn prepare(loaded: Loaded, test: Option<Arc<Launch>>) -> Result<(Settings, Launc
         Launcher::default()
     };
 
-    // If syslog cannot be opened, the report of a panic is in the server's log only.
+    // If syslog cannot be opened, the report of a crash is in the server's log only.
     let syslog = Syslog::open(&config).unwrap_or_default();
-    panic::install(log.path().map(PathBuf::from), syslog, test.is_some());
+    panic::install(log.path().map(PathBuf::from), syslog, test.is_some())?;
     let settings = Settings {
         config,
         config_file: file,

@@ -1,6 +1,7 @@
 //! Tests of stopping the server with signals and with SHUTDOWN.
 
 use std::net::TcpStream;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::Command;
 
@@ -9,7 +10,7 @@ use dovetail_tests::durable::children;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::programs::write_script;
 use dovetail_tests::setup::subject;
-use dovetail_tests::{Launch, Setup, each_poller, until};
+use dovetail_tests::{Launch, Setup, each_poller, one_poller, until};
 
 fn sigterm_and_sigint_shut_the_server_down(setup: &Setup) -> Result<()> {
     for name in ["TERM", "INT"] {
@@ -28,6 +29,40 @@ fn sigterm_and_sigint_shut_the_server_down(setup: &Setup) -> Result<()> {
     }
     Ok(())
 }
+
+fn a_fatal_signal_is_reported_and_ends_the_server(setup: &Setup) -> Result<()> {
+    for name in ["SEGV", "BUS", "ABRT", "ILL", "FPE"] {
+        let mut server = setup.start()?;
+        server.signal(name)?;
+        let status = until("the server has ended", || server.poll_exit())?;
+
+        let number = status.signal().context("a signal has ended the server")?;
+        let log = server.log();
+        let cause = format!("crashed by signal: {number} (SIG{name})");
+        ensure!(log.contains(&cause), "SIG{name}:\n{log}");
+    }
+    Ok(())
+}
+
+fn each_kind_of_crash_writes_one_report(setup: &Setup) -> Result<()> {
+    for how in ["SEGFAULT", "OOM", "PANIC"] {
+        let mut server = setup.start()?;
+        let mut client = server.client()?;
+        client.send(&["DEBUG", how])?;
+        server.wait_exit()?;
+
+        let log = server.log();
+        for part in ["BUG REPORT START", "STACK TRACE", "BUG REPORT END"] {
+            ensure!(log.matches(part).count() == 1, "{how}: {part}\n{log}");
+        }
+    }
+    Ok(())
+}
+
+one_poller!(
+    a_fatal_signal_is_reported_and_ends_the_server,
+    each_kind_of_crash_writes_one_report,
+);
 
 /// The second signal does not wait for the shutdown to finish.
 fn a_second_sigint_ends_the_server_at_once(setup: &Setup) -> Result<()> {

@@ -23,6 +23,7 @@ pub mod cpus;
 pub(crate) mod direct;
 pub mod entropy;
 pub mod eventfd;
+pub mod fatal_signal;
 pub mod file;
 pub mod file_ring;
 pub(crate) mod inherited;

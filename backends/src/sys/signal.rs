@@ -4,7 +4,7 @@
 //!
 //! The handler uses only atomics, write(2) and _exit(2), which are safe in signal handlers.
 
-pub use libc::SIGSTOP;
+pub use libc::{SIGABRT, SIGSEGV, SIGSTOP};
 
 use super::eventfd::Waker;
 use super::{checked, native};
@@ -59,14 +59,22 @@ pub(super) fn set_handler(
     signal: libc::c_int,
     handler: libc::sighandler_t,
 ) -> Result<(), SystemError> {
+    set_handler_with(signal, handler, libc::SA_RESTART)
+}
+
+pub(super) fn set_handler_with(
+    signal: libc::c_int,
+    handler: libc::sighandler_t,
+    flags: libc::c_int,
+) -> Result<(), SystemError> {
     // SAFETY: all-zero bytes are a valid value of this plain structure.
     let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
     action.sa_sigaction = handler;
-    action.sa_flags = libc::SA_RESTART;
+    action.sa_flags = flags;
     // SAFETY: the pointer refers to the mask of the structure above.
     let done = unsafe { libc::sigemptyset(&raw mut action.sa_mask) };
     checked("sigemptyset", done)?;
-    // SAFETY: the handler is one that may interrupt anything; the pointers are valid or null.
+    // SAFETY: the handler is one that may interrupt anything, or never returns; the pointers are valid or null.
     let done = unsafe { libc::sigaction(signal, &raw const action, std::ptr::null_mut()) };
     checked("sigaction", done).map(drop)
 }

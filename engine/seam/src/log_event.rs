@@ -131,7 +131,6 @@ log_events! {
     STOP_FORCED Warning "stop-forced" "The server is exiting without having saved its data.";
     STOPPED Warning "stopped" "The process shut down cleanly.";
     RESTART_FAILED Warning "restart-failed" "DEBUG RESTART could not restart the server.";
-    CRASHED Warning "crashed" "DEBUG SEGFAULT terminated the process.";
     DEBUG_LOG Warning "debug-log" "A message written with DEBUG LOG.";
 
     // Clients and scripts.
