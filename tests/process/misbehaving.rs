@@ -133,7 +133,27 @@ fn a_slow_reader_gets_every_byte(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+fn strangers_cannot_flood_the_log(setup: &Setup) -> Result<()> {
+    const ATTEMPTS: usize = 20;
+    let server = setup.start()?;
+    let mut admin = server.client()?;
+    admin.expect("CONFIG SET requirepass secret", "+OK\r\n")?;
+
+    for _ in 0..ATTEMPTS {
+        let mut stranger = server.client()?;
+        stranger.send_raw(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n")?;
+        stranger.read_to_close()?;
+    }
+
+    // On a slow machine, each minute adds a line.
+    let log = server.log();
+    let warnings = log.matches("Possible SECURITY ATTACK").count();
+    ensure!((1..ATTEMPTS / 2).contains(&warnings), "{log}");
+    Ok(())
+}
+
 each_poller!(
+    strangers_cannot_flood_the_log,
     disconnected_clients_leave_nothing_behind,
     clients_disconnected_with_unread_replies_leave_nothing_behind,
     a_client_that_never_reads_does_not_slow_others_down,

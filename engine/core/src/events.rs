@@ -2,8 +2,8 @@
 
 use crate::Engine;
 use crate::client::{
-    Origin, SessionFlags, on_accept_failed, on_drained, on_end_of_input, on_filling, on_stalled,
-    remove_client,
+    Origin, SessionFlags, on_accept_failed, on_accepted, on_drained, on_end_of_input, on_filling,
+    on_stalled, remove_client,
 };
 use crate::cluster::is_for_bus;
 use crate::outbound::{ConnectionEvent, Purpose, outbound_event};
@@ -102,8 +102,7 @@ impl Engine {
         let server = &mut self.server;
         match purpose {
             ListenerPurpose::Clients | ListenerPurpose::TlsClients => {
-                self.acceptor
-                    .on_accepted(server, conn, socket_info, purpose.uses_tls(), users);
+                on_accepted(server, conn, socket_info, purpose.uses_tls(), users);
             }
             ListenerPurpose::Monitoring => {
                 self.http_clients.on_accepted(server, conn, &socket_info)

@@ -68,7 +68,7 @@ pub mod psync {
 }
 
 use crate::cdc::Cdc;
-use crate::client::{Acceptor, Requests, send_all_replies};
+use crate::client::{Requests, send_all_replies};
 use crate::cluster::Fanouts;
 use crate::compression::CompressionJob;
 use crate::http::HttpClients;
@@ -166,7 +166,6 @@ impl std::fmt::Debug for EngineOptions {
 /// A whole server except for its sockets.
 pub struct Engine {
     server: ServerState,
-    acceptor: Acceptor,
     requests: Requests,
     expiry: Expiry,
     defrag: Defrag,
@@ -238,7 +237,6 @@ impl Engine {
             http_clients,
             cdc: Cdc::new(change_sink, &mut server),
             server,
-            acceptor: Acceptor::default(),
             requests: Requests::default(),
             expiry: Expiry::default(),
             defrag: Defrag::default(),

@@ -140,9 +140,9 @@ log_events! {
     CLIENT_EVICTED Notice "client-evicted" "A client was disconnected to stay within `maxmemory-clients`.";
     CLIENT_CLOSED Verbose "client-closed" "A client disconnected.";
     CLIENT_IDLE Verbose "client-idle" "A client was disconnected after being idle for longer than `timeout`.";
-    CLIENT_DROPPED Warning "client-dropped" "A client was disconnected for exceeding a limit.";
-    CLIENT_USES_TLS Warning "client-uses-tls" "A client tried to use TLS on a plaintext port.";
-    HTTP_REFUSED Warning "http-refused" "An HTTP request arrived on the client port.";
+    CLIENT_DROPPED Warning "client-dropped" "A client was disconnected for exceeding a limit. For unauthenticated clients, logged at most once a minute.";
+    CLIENT_USES_TLS Warning "client-uses-tls" "A client tried to use TLS on a plaintext port. Logged at most once a minute.";
+    HTTP_REFUSED Warning "http-refused" "An HTTP request arrived on the client port. Logged at most once a minute.";
     TLS_REFUSED Warning "tls-refused" "A TLS connection could not be established.";
     CERTIFICATE_WITHOUT_USER Verbose "certificate-without-user" "A client could not be logged in with its certificate.";
     CERTIFICATES_CHANGED Notice "certificates-changed" "New TLS certificates are in use.";

@@ -10,7 +10,7 @@ use crate::replication::has_member_login;
 use crate::server_state::ServerState;
 use crate::stats::{Counter, Stats};
 use dovetail_acl::{Acl, Denied, DeniedFor, DeniedIn};
-use dovetail_base::{ConnId, Micros};
+use dovetail_base::ConnId;
 use dovetail_config::Config;
 use dovetail_resp::Reply;
 use dovetail_seam::host::Host;
@@ -22,108 +22,98 @@ const PROTECTED_MODE_ERROR: &str = "DENIED Redis is running in protected mode be
     enabled and no password is set for the default user. In this mode connections are only accepted \
     from the loopback interface. If you want to connect from external computers, either set a \
     password with 'requirepass', or turn this protection off with 'protected-mode no'.";
-/// The minimum time between two warnings in the server's log that `maxclients` is reached.
-const FULL_WARNING_INTERVAL: Micros = Micros::from_secs(60);
 
-/// Accepts clients.
-#[derive(Debug, Default)]
-pub(crate) struct Acceptor {
-    /// The earliest time for the next warning that `maxclients` is reached. It keeps clients from flooding the
-    /// server's log.
-    next_warning: Micros,
+/// Adds a new client, or refuses it with an error because of `maxclients` or protected mode.
+pub(crate) fn on_accepted(
+    server: &mut ServerState,
+    id: ConnId,
+    socket_info: SocketInfo,
+    is_encrypted: bool,
+    certificate_users: Option<&CertificateUsers>,
+) {
+    let client_id = server.clients.take_client_id();
+    let mut conn = Box::new(Conn::new(id, client_id, socket_info, server.now.monotonic));
+    // A new client starts as the default user, and may still have to authenticate.
+    conn.session.log_out(server.acl.default_user());
+    conn.session
+        .flags
+        .put(SessionFlags::ENCRYPTED, is_encrypted);
+    conn.session
+        .flags
+        .put(SessionFlags::IN_CLUSTER, server.cluster.is_some());
+    conn.session
+        .flags
+        .put(SessionFlags::TESTED, server.clients.testing().is_some());
+    if is_discovery_port(&server.config, &conn.session.socket_info.local) {
+        conn.session.flags.set(SessionFlags::DISCOVERY);
+    }
+
+    let is_full = !find_room(server, &mut conn);
+
+    // A refused client is added too: it needs a connection on which to get the error.
+    let is_protected = is_refused_by_protected_mode(&server.config, &server.acl, &conn);
+    server.clients.add(conn);
+    if is_full || is_protected {
+        let text = if is_full {
+            "ERR max number of clients reached"
+        } else {
+            PROTECTED_MODE_ERROR
+        };
+        server.stats.add(Counter::RejectedConnections, 1);
+        refuse_connection(&mut server.stats, &mut server.clients, id, text);
+    } else {
+        server.stats.add(Counter::Connections, 1);
+        if let Some(users) = certificate_users {
+            log_in_by_certificate(server, id, users);
+        }
+    }
 }
 
-impl Acceptor {
-    /// Adds a new client, or refuses it with an error because of `maxclients` or protected mode.
-    pub(crate) fn on_accepted(
-        &mut self,
-        server: &mut ServerState,
-        id: ConnId,
-        socket_info: SocketInfo,
-        is_encrypted: bool,
-        certificate_users: Option<&CertificateUsers>,
-    ) {
-        let client_id = server.clients.take_client_id();
-        let mut conn = Box::new(Conn::new(id, client_id, socket_info, server.now.monotonic));
-        // A new client starts as the default user, and may still have to authenticate.
-        conn.session.log_out(server.acl.default_user());
-        conn.session
-            .flags
-            .put(SessionFlags::ENCRYPTED, is_encrypted);
-        conn.session
-            .flags
-            .put(SessionFlags::IN_CLUSTER, server.cluster.is_some());
-        conn.session
-            .flags
-            .put(SessionFlags::TESTED, server.clients.testing().is_some());
-        if is_discovery_port(&server.config, &conn.session.socket_info.local) {
-            conn.session.flags.set(SessionFlags::DISCOVERY);
-        }
+/// Returns whether `maxclients` leaves room for `conn`. Marks a client that takes one of the
+/// connections reserved for operators.
+fn find_room(server: &mut ServerState, conn: &mut Conn) -> bool {
+    // Clients that have disconnected, and whose requests still wait, make room for new ones.
+    let max_clients = server.clients.places(server.config.limits.maxclients);
+    close_abandoned(&mut server.clients, &mut server.out, max_clients);
+    if server.clients.counted() < max_clients {
+        return true;
+    }
+    warn_of_maxclients(server);
 
-        let is_full = !self.find_room(server, &mut conn);
-
-        // A refused client is added too: it needs a connection on which to get the error.
-        let is_protected = is_refused_by_protected_mode(&server.config, &server.acl, &conn);
-        server.clients.add(conn);
-        if is_full || is_protected {
-            let text = if is_full {
-                "ERR max number of clients reached"
-            } else {
-                PROTECTED_MODE_ERROR
-            };
-            server.stats.add(Counter::RejectedConnections, 1);
-            refuse_connection(&mut server.stats, &mut server.clients, id, text);
-        } else {
-            server.stats.add(Counter::Connections, 1);
-            if let Some(users) = certificate_users {
-                log_in_by_certificate(server, id, users);
-            }
-        }
+    // A few more connections are reserved for local operators, so that they can still inspect a
+    // full server, and for the members of its shard, so that it can still take part in a failover.
+    let mut reserved = server
+        .replication
+        .places_for_members(&conn.session.socket_info.peer);
+    let may_be_member = reserved > 0;
+    if may_be_member || conn.session.is_local() {
+        reserved += server.config.limits.maxclients_reserved as usize;
     }
 
-    /// Returns whether `maxclients` leaves room for `conn`. Marks a client that takes one of the
-    /// connections reserved for operators.
-    fn find_room(&mut self, server: &mut ServerState, conn: &mut Conn) -> bool {
-        // Clients that have disconnected, and whose requests still wait, make room for new ones.
-        let max_clients = server.clients.places(server.config.limits.maxclients);
-        close_abandoned(&mut server.clients, &mut server.out, max_clients);
-        if server.clients.counted() < max_clients {
-            return true;
-        }
-        self.warn_of_maxclients(server);
+    let is_operator = server.clients.counted() < max_clients + reserved
+        || (may_be_member && free_reserved_place(server));
+    if is_operator {
+        conn.session.flags.set(SessionFlags::OPERATOR);
+    }
+    is_operator
+}
 
-        // A few more connections are reserved for local operators, so that they can still inspect a
-        // full server, and for the members of its shard, so that it can still take part in a failover.
-        let mut reserved = server
-            .replication
-            .places_for_members(&conn.session.socket_info.peer);
-        let may_be_member = reserved > 0;
-        if may_be_member || conn.session.is_local() {
-            reserved += server.config.limits.maxclients_reserved as usize;
-        }
-
-        let is_operator = server.clients.counted() < max_clients + reserved
-            || (may_be_member && free_reserved_place(server));
-        if is_operator {
-            conn.session.flags.set(SessionFlags::OPERATOR);
-        }
-        is_operator
+/// Logs that new clients are refused, once a minute at most.
+fn warn_of_maxclients(server: &mut ServerState) {
+    if !server
+        .clients
+        .may_warn(log_event::CLIENTS_LIMIT, server.now)
+    {
+        return;
     }
 
-    /// Logs that new clients are refused, once a minute at most.
-    fn warn_of_maxclients(&mut self, server: &mut ServerState) {
-        if server.now.monotonic < self.next_warning {
-            return;
-        }
-        self.next_warning = server.now.monotonic.plus(FULL_WARNING_INTERVAL);
-        let clients = server.clients.counted();
-        let reserved = server.config.limits.maxclients_reserved;
-        let line = format!(
-            "{clients} clients are connected, as many as maxclients allows. New connections are refused, except for \
-             {reserved} local ones that can run commands such as INFO, CLIENT and CONFIG (maxclients-reserved)"
-        );
-        server.host.log(log_event::CLIENTS_LIMIT, &line);
-    }
+    let clients = server.clients.counted();
+    let reserved = server.config.limits.maxclients_reserved;
+    let line = format!(
+        "{clients} clients are connected, as many as maxclients allows. New connections are refused, except for \
+         {reserved} local ones that can run commands such as INFO, CLIENT and CONFIG (maxclients-reserved)"
+    );
+    server.host.log(log_event::CLIENTS_LIMIT, &line);
 }
 
 /// Closes the oldest client that has a reserved place and has not logged in as a member. Returns whether there is one.

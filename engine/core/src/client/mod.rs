@@ -36,7 +36,7 @@ mod streamed_reply;
 mod table;
 mod users;
 
-pub(crate) use accept::{Acceptor, on_accept_failed};
+pub(crate) use accept::{on_accept_failed, on_accepted};
 pub(crate) use adopt::{adopt_client, can_adopt};
 pub(crate) use check::check;
 pub(crate) use close::{close_marked_connections, kill_client, on_end_of_input, remove_client};

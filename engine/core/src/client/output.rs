@@ -6,7 +6,7 @@ use crate::server_state::ServerState;
 use crate::stats::Counter;
 use dovetail_base::ConnId;
 use dovetail_resp::{ReplyBuf, SpareBuffers};
-use dovetail_seam::log_event::{self, LogEvent, LogValue};
+use dovetail_seam::log_event::{self, LogEvent, LogLevel, LogValue};
 
 /// Empty output buffers larger than this are freed.
 const SPARE_BYTES_MAX: usize = 64 * 1024;
@@ -55,18 +55,24 @@ impl ServerState {
 
     /// Logs why and closes a connection at the end of the iteration, without sending its replies.
     pub(super) fn log_and_close(&mut self, id: ConnId, event: LogEvent, reason: &str) {
-        if let Some(conn) = self.clients.get(id) {
-            if self.is_level_logged(event.level) {
-                let peer = conn.session.peer_text();
-                let line = format!("Closing client addr={peer}: {reason}");
-                let fields = [
-                    ("client", LogValue::Text(&peer)),
-                    ("reason", LogValue::Text(reason)),
-                ];
-                self.host.log_with(event, &line, &fields);
-            }
-            self.clients.close_now(id);
+        let Some(conn) = self.clients.get(id) else {
+            return;
+        };
+
+        let is_rate_limited =
+            event.level == LogLevel::Warning && conn.session.has(SessionFlags::UNAUTHENTICATED);
+        if self.is_level_logged(event.level)
+            && (!is_rate_limited || self.clients.may_warn(event, self.now))
+        {
+            let peer = self.clients.peer_text(id);
+            let line = format!("Closing client addr={peer}: {reason}");
+            let fields = [
+                ("client", LogValue::Text(&peer)),
+                ("reason", LogValue::Text(reason)),
+            ];
+            self.host.log_with(event, &line, &fields);
         }
+        self.clients.close_now(id);
     }
 
     /// Adds bytes to the output of a connection, if it exists.

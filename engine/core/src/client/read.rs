@@ -16,7 +16,7 @@ use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::{Counter, Job, begin_fetched_requests, begin_late_requests, end_late_requests};
 use crate::tiering::Fetching;
 use bytes::Bytes;
-use dovetail_base::{ConnId, Micros};
+use dovetail_base::ConnId;
 use dovetail_resp::{Parser, ProtocolError, ReplyBuf, Stop};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
@@ -77,8 +77,6 @@ pub(crate) struct Requests {
     parser: Parser,
     /// Small requests of several connections, which run together later in this iteration.
     cross_client_batch: CrossClientBatch,
-    /// The earliest time for the next warning that a client speaks TLS to a plain-text port.
-    next_tls_warning: Micros,
 }
 
 impl Requests {
@@ -554,25 +552,23 @@ impl Requests {
 
         server.stats.count_error("ERR");
         if error == ProtocolError::Encrypted {
-            self.log_tls_client(server, id);
+            log_tls_client(server, id);
         }
         server.clients.close_after_reply(id);
     }
+}
 
-    /// Logs that a client speaks TLS to a plain-text port. At most once a second, because clients retry.
-    fn log_tls_client(&mut self, server: &mut ServerState, id: ConnId) {
-        let Some(conn) = server.clients.get(id) else {
-            return;
-        };
-        let now = conn.session.last_active;
-        if now >= self.next_tls_warning {
-            self.next_tls_warning = now.plus(Micros::from_secs(1));
-            let peer = conn.session.peer_text();
-            let line = format!(
-                "Client {peer} uses TLS on a port without it. Let it connect to tls-port, or without TLS"
-            );
-            server.host.log(log_event::CLIENT_USES_TLS, &line);
-        }
+/// Logs that a client speaks TLS to a plain-text port.
+fn log_tls_client(server: &mut ServerState, id: ConnId) {
+    if server
+        .clients
+        .may_warn(log_event::CLIENT_USES_TLS, server.now)
+    {
+        let peer = server.clients.peer_text(id);
+        let line = format!(
+            "Client {peer} uses TLS on a port without it. Let it connect to tls-port, or without TLS"
+        );
+        server.host.log(log_event::CLIENT_USES_TLS, &line);
     }
 }
 

@@ -15,8 +15,9 @@ use dovetail_base::{ConnId, Micros, Now};
 use dovetail_command::continuation::Continuations;
 use dovetail_memory::prefetch;
 use dovetail_resp::ReplyBuf;
+use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::poller::SocketInfo;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 /// The capacity that the list `write_replies` keeps between iterations; more is freed.
@@ -24,6 +25,8 @@ const WRITE_REPLIES_KEPT: usize = 4096;
 /// This many closed clients may wait for their requests to run without counting towards `maxclients`. Further ones
 /// count, so their memory is bounded although no request is dropped.
 const GONE_MAX: usize = 10_000;
+/// The minimum time between two warnings of one kind; see [`Clients::may_warn`].
+const WARNING_INTERVAL: Micros = Micros::from_secs(60);
 
 /// All client connections, indexed by the poller's slots.
 #[derive(Debug)]
@@ -73,6 +76,8 @@ pub(crate) struct Clients {
     pub(super) totals: MemoryTotals,
     /// The slot that the cron has checked last.
     pub(super) cron_slot: usize,
+    /// The earliest time for the next warning, by the name of its event.
+    next_warnings: BTreeMap<&'static str, Micros>,
     /// The number of connections that the current poller supports.
     supported: usize,
     /// The clock and the faults of a server with `enable-test-commands`.
@@ -110,11 +115,23 @@ impl Clients {
             abandoned: VecDeque::new(),
             totals: MemoryTotals::default(),
             cron_slot: 0,
+            next_warnings: BTreeMap::new(),
             // No limit until the poller says how many connections it supports.
             supported: usize::MAX,
             testing: None,
             next_reading_ns: 0,
         }
+    }
+
+    /// Whether to log a warning that anybody can cause without a password. Each `event` gets one line a minute, so that a
+    /// stranger cannot fill the disk.
+    pub(crate) fn may_warn(&mut self, event: LogEvent, now: Now) -> bool {
+        let next = self.next_warnings.entry(event.name).or_default();
+        let is_due = now.monotonic >= *next;
+        if is_due {
+            *next = now.monotonic.plus(WARNING_INTERVAL);
+        }
+        is_due
     }
 
     /// Puts all future clients under the control of the test commands.

@@ -136,7 +136,10 @@ pub(super) fn refuse_malformed(
 /// Closes a connection that speaks HTTP, without a reply: a web page may abuse a user's browser to send
 /// commands.
 fn close_http(ctx: &mut ServerCtx<'_>) -> Flow {
-    ctx.host.log(log_event::HTTP_REFUSED, HTTP_WARNING);
+    let now = ctx.now;
+    if ctx.server.clients.may_warn(log_event::HTTP_REFUSED, now) {
+        ctx.host.log(log_event::HTTP_REFUSED, HTTP_WARNING);
+    }
     ctx.server.clients.close_now(ctx.conn);
     Flow::Halt
 }
