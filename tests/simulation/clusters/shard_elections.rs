@@ -426,3 +426,34 @@ fn a_shard_with_data_keeps_its_primary_when_it_becomes_linearizable() {
         await_service(cluster, &nodes[..1], "b", Micros::from_secs(10)).map(drop)
     });
 }
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn all_nodes_list_shards_and_replicas_in_the_same_order() {
+    with_shards(|cluster, shards: [Shard; 3]| {
+        let nodes = shards.concat();
+        let ids: Vec<_> = nodes
+            .iter()
+            .map(|node| ask(cluster, *node, "MYID"))
+            .collect();
+        // CLUSTER SLOTS lists a replica only when its offset has become known.
+        cluster.run_for(Micros::from_secs(3));
+
+        let replicas = format!("CLUSTER REPLICAS {}", ids[0]);
+        for request in ["CLUSTER SLOTS", "CLUSTER SHARDS", &replicas] {
+            let words: Vec<_> = request.split(' ').collect();
+            let order_at = |node: &NodeId| {
+                let text = cluster.ask(*node, &words).expect("it answers").encode();
+                let text = String::from_utf8_lossy(&text);
+                let mut order = ids.clone();
+                order.sort_by_key(|id| text.find(id));
+                order
+            };
+
+            let mut orders: Vec<_> = nodes.iter().map(order_at).collect();
+            orders.dedup();
+            assert_eq!(orders.len(), 1, "{request}: {orders:?}");
+        }
+        Ok(())
+    });
+}

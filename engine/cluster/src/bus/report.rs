@@ -55,7 +55,7 @@ pub struct Shard {
     pub id: Option<NodeId>,
     /// The slots as ranges, each with its first and its last slot.
     pub slots: Vec<(u16, u16)>,
-    /// The primary, and then its replicas.
+    /// The primary, and then its replicas by ID.
     pub nodes: Vec<ShardNode>,
 }
 
@@ -100,7 +100,7 @@ impl ClusterBus {
         text
     }
 
-    /// CLUSTER REPLICAS: a line for each replica of a primary.
+    /// CLUSTER REPLICAS: a line for each replica of a primary, by ID.
     ///
     /// # Errors
     /// When the node is unknown, or is no primary.
@@ -113,7 +113,10 @@ impl ClusterBus {
         if !self.state.table.is(key, Node::is_primary) {
             return Err(Refused("The specified node is not a master".to_owned()));
         }
-        let lines = self.state.table.replicas_of(primary).map(|(key, node)| {
+
+        let mut replicas: Vec<_> = self.state.table.replicas_of(primary).collect();
+        replicas.sort_by_key(|(_, node)| node.id);
+        let lines = replicas.into_iter().map(|(key, node)| {
             let mut line = String::new();
             self.describe(key, node, client, &mut line);
             line.truncate(line.trim_end().len());
@@ -318,6 +321,13 @@ impl ClusterBus {
                 offset: node.offset,
             });
         }
-        shards.into_values().collect()
+
+        // The table is in the order in which this node has met the others, but all nodes should give the same reply.
+        let mut shards: Vec<Shard> = shards.into_values().collect();
+        for shard in &mut shards {
+            shard.nodes[1..].sort_by_key(|replica| replica.node.id);
+        }
+        shards.sort_by_key(|shard| shard.nodes[0].node.id);
+        shards
     }
 }

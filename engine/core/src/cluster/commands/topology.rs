@@ -167,6 +167,10 @@ pub(super) fn slots(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
             replicas.entry(primary).or_default().push(node);
         }
     }
+    // Tools compare the replies of several nodes to see whether they agree.
+    for of_primary in replicas.values_mut() {
+        of_primary.sort_by_key(|node| node.id);
+    }
 
     let reply = &mut ctx.reply;
     let start = reply.position();
