@@ -239,6 +239,7 @@ log_events! {
 
     // Sentinel. Events that begin with + or - are also messages on the channel of their name.
     SENTINEL_VOTE Notice "sentinel-vote" "Another sentinel cast a vote.";
+    LATE_CLIENTS_CLOSED Notice "late-clients-closed" "After a failover, the clients that had reconnected to the former primary were disconnected.";
     INSTANCE_LINK_FAILED Warning "instance-link-failed" "A protocol error occurred on the connection to a monitored server.";
     INSTANCE_REFUSES Warning "instance-refuses" "A monitored server rejected a command, usually because of a wrong password.";
     LOOKUP_FAILED Verbose "lookup-failed" "A host name could not be resolved.";

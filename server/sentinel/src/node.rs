@@ -54,6 +54,8 @@ pub(crate) struct Node {
     pub(crate) hello_sent_at: Option<Micros>,
     /// Whether INFO was sent and has no reply yet.
     awaits_info: bool,
+    /// Whether `server_info` has come over an earlier connection, so that it may describe a process that has ended.
+    has_reconnected: bool,
     /// The last INFO reply, parsed, and when it arrived.
     pub(crate) server_info: ServerInfo,
     pub(crate) info_received_at: Option<Micros>,
@@ -102,6 +104,7 @@ impl Node {
             last_reply_at: now,
             hello_sent_at: None,
             awaits_info: false,
+            has_reconnected: false,
             server_info: ServerInfo::default(),
             info_received_at: None,
             info_text: Vec::new(),
@@ -237,6 +240,7 @@ impl Node {
         if lacks_commands {
             self.command_connection = open(ConnectionKind::Commands);
             self.awaits_info = false;
+            self.has_reconnected = true;
         }
         if lacks_pubsub {
             self.pubsub_connection = open(ConnectionKind::PubSub);
@@ -376,6 +380,11 @@ impl Node {
         self.awaits_info |= self.send(PendingRequest::Info, &["INFO"], state);
     }
 
+    /// Whether the command connection is known to lead to the process `run_id`.
+    pub(crate) fn is_process(&self, run_id: &str) -> bool {
+        !self.has_reconnected && self.server_info.run_id == run_id
+    }
+
     /// Notes the reply to PING. Returns whether it is PONG.
     pub(crate) fn on_pong(&mut self, value: &Value, state: &mut SentinelState) -> bool {
         let is_error = |code: &[u8]| matches!(value, Value::Error(why) if why.starts_with(code));
@@ -418,6 +427,7 @@ impl Node {
         self.was_primary |= new.role == Some(Role::Primary);
         self.server_info = new;
         self.info_text = text;
+        self.has_reconnected = false;
         self.info_received_at = Some(now);
         Some(changes)
     }

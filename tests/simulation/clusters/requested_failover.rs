@@ -7,7 +7,7 @@ use super::{ensure_nothing_lost, run_more};
 use dovetail_base::Micros;
 use dovetail_tests::Value;
 use dovetail_tests::setup::cases_by_depth;
-use dovetail_tests::sim::cluster::{Cluster, NodeId};
+use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 
 const LOOK: Micros = Micros::from_millis(20);
 
@@ -88,6 +88,42 @@ fn a_pool_that_reconnects_before_it_hears_of_the_new_primary_is_disconnected_aga
         assert!(is_closed, "the pool keeps a connection to the old primary");
         Ok(())
     });
+}
+
+#[test]
+fn a_former_primary_that_has_restarted_keeps_its_clients() {
+    // It returns before or after the time for the second CLIENT KILL.
+    for downtime in [Micros::from_millis(100), Micros::from_secs(4)] {
+        run_more(1, 20, &|cluster| {
+            let monitored = MonitoredGroup::without_clients(cluster, 3, &SOON);
+            let old = monitored.group.servers[0];
+            let sentinel = monitored.sentinels[0];
+            let mut news = cluster
+                .post(sentinel, &["SUBSCRIBE", "+switch-master"])
+                .expect("it listens");
+            cluster.ask(sentinel, &["SENTINEL", "FAILOVER", NAME]);
+
+            let mut heard = Vec::new();
+            let is_announced = cluster.run_until(Micros::from_secs(15), LOOK, &mut |_| {
+                news.read(&mut heard);
+                String::from_utf8_lossy(&heard).contains("message")
+            });
+            assert!(is_announced, "the failover has not ended");
+
+            cluster.run_for(Micros::from_millis(200));
+            cluster.kill(old, CrashKind::Process);
+            cluster.run_for(downtime);
+            cluster.start(old);
+            cluster.run_for(Micros::from_secs(4));
+
+            let stats = cluster
+                .ask(old, &["INFO", "commandstats"])
+                .expect("it answers")
+                .text();
+            assert!(!stats.contains("client|kill"), "{stats}");
+            Ok(())
+        });
+    }
 }
 
 #[test]

@@ -31,8 +31,15 @@ pub(crate) struct Replica {
     /// The run id that the replica had when this sentinel last saw it in sync with the primary; `None` if it never
     /// did.
     synced_run_id: Option<String>,
-    /// When this sentinel replaced the server as the primary, until it has closed its clients for the second time.
-    demoted_at: Option<Micros>,
+    /// Set when this sentinel has replaced the server as the primary; see [`Group::close_late_clients`].
+    demotion: Option<Demotion>,
+}
+
+/// When a working primary was replaced, and which process it was.
+#[derive(Debug)]
+struct Demotion {
+    at: Micros,
+    run_id: String,
 }
 
 impl Replica {
@@ -138,7 +145,7 @@ impl Group {
         let replica = Replica {
             node: self.new_node(ServerId::Replica(id), address, now),
             synced_run_id: None,
-            demoted_at: None,
+            demotion: None,
         };
         self.replicas.insert(id, replica);
     }
@@ -371,10 +378,13 @@ impl Group {
     }
 
     /// Notes that this sentinel has just announced a successor for the working server at `address`.
-    pub(crate) fn note_demotion(&mut self, address: &Address, state: &SentinelState) {
+    pub(crate) fn note_demotion(&mut self, address: &Address, run_id: &str, state: &SentinelState) {
         for replica in self.replicas.values_mut() {
             if replica.node.address == *address {
-                replica.demoted_at = Some(state.time());
+                replica.demotion = Some(Demotion {
+                    at: state.time(),
+                    run_id: run_id.to_owned(),
+                });
             }
         }
     }
@@ -384,16 +394,23 @@ impl Group {
     /// The demotion has closed them before that message. A connection pool then reconnects to the old address at once, and
     /// keeps those connections although they only get READONLY.
     pub(crate) fn close_late_clients(&mut self, state: &mut SentinelState) {
-        for replica in self.replicas.values_mut() {
-            let is_due = |at| state.since(at) > state.timers.publish_period;
-            if replica.demoted_at.is_some_and(is_due) {
-                let argv = ["CLIENT", "KILL", "TYPE", "normal"];
-                if replica
-                    .node
-                    .send(PendingRequest::ReplyIgnored, &argv, state)
-                {
-                    replica.demoted_at = None;
-                }
+        for Replica { node, demotion, .. } in self.replicas.values_mut() {
+            let Some(Demotion { at, run_id }) = demotion else {
+                continue;
+            };
+            // A restart has closed those connections already.
+            if !node.is_process(run_id) || state.since(*at) <= state.timers.publish_period {
+                continue;
+            }
+
+            let argv = ["CLIENT", "KILL", "TYPE", "normal"];
+            if node.send(PendingRequest::ReplyIgnored, &argv, state) {
+                *demotion = None;
+                let name = state.host_and_port(&node.address);
+                let line = format!(
+                    "Closing the clients of the former primary {name} again, so that they find the new one"
+                );
+                state.host.log(log_event::LATE_CLIENTS_CLOSED, &line);
             }
         }
     }

@@ -90,10 +90,11 @@ impl WatchedPrimary {
         // A primary that is down is demoted when it returns, which is after the announcement.
         let old = &self.group.primary;
         let demoted = old.is_up().then(|| old.address.clone());
+        let run_id = old.server_info.run_id.clone();
 
         self.switch_primary(&self.current_address().clone(), state);
         if let Some(address) = demoted {
-            self.group.note_demotion(&address, state);
+            self.group.note_demotion(&address, &run_id, state);
         }
     }
 
