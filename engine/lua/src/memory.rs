@@ -8,7 +8,8 @@ use crate::exchange::SharedBuffers;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-/// The memory limit for all scripts together, in bytes.
+/// The memory limit for all scripts together, in bytes. It must stay below 2 GB, because it also keeps the length of a token
+/// within the `int` of Lua's lexer.
 pub(super) const MEMORY_BYTES_MAX: usize = 1 << 30;
 /// A script may take this many times its budget. Lua collects garbage only when its memory has doubled, and not when an
 /// allocation fails; and its values take more bytes than their text.

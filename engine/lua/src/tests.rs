@@ -2,6 +2,7 @@
 
 mod hostile;
 mod limits;
+mod parser;
 mod sharing;
 
 use super::{

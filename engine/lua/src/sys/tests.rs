@@ -84,6 +84,33 @@ fn the_limit_stops_lua_code_but_not_rust_code() {
 }
 
 #[test]
+fn the_limit_applies_to_the_buffer_of_the_lexer() {
+    // A number takes no memory once it has been read.
+    let source = format!("return 0.{}", "0".repeat(100_000));
+    with_lua(|lua| {
+        lua.heap().set_limit(lua.heap().used() + 50_000);
+        assert_eq!(lua.compile(source.as_bytes(), c"=test"), Err(Failed));
+        assert!(lua.pop_with(|error| matches!(error, Value::String(b"not enough memory"))));
+
+        lua.heap().set_limit(1 << 20);
+        assert_eq!(lua.compile(source.as_bytes(), c"=test"), Ok(()));
+    });
+}
+
+#[test]
+fn the_mark_of_byte_code_goes_to_the_parser_for_text() {
+    with_lua(|lua| {
+        assert_eq!(lua.compile(b"\x1b", c"=test"), Err(Failed));
+        let expected = b"test:1: unexpected symbol";
+        assert!(
+            lua.pop_with(
+                |error| matches!(error, Value::String(text) if text.starts_with(expected))
+            )
+        );
+    });
+}
+
+#[test]
 fn operations_that_would_raise_an_error_are_refused() {
     with_lua(|lua| {
         assert_eq!(lua.reserve(8001), Err(Refusal::StackFull));
