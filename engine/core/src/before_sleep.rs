@@ -383,10 +383,8 @@ impl Engine {
     #[inline]
     fn run_cron(&mut self) {
         let server = &mut self.server;
-        if !server
-            .cron
-            .begin_cycle(server.now.monotonic, &server.config)
-        {
+        let (now, databases) = (server.now.monotonic, server.keyspace.count());
+        if !server.cron.begin_cycle(now, &server.config, databases) {
             return;
         }
 
@@ -397,7 +395,9 @@ impl Engine {
         tracking::on_cron(server);
         scripting::on_cron(server);
         self.expiry.on_cron(server);
-        self.defrag.on_cron(server);
+        if server.cron.visits_databases() {
+            self.defrag.on_cron(server);
+        }
         self.compression.on_cron(server);
         self.trimmer.on_cron(server);
 

@@ -16,6 +16,7 @@ use dovetail_base::DbIndex;
 use dovetail_command::CommandId;
 use dovetail_command::keys::keys_of;
 use dovetail_config::ExpiryCycle;
+use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::expire::Sampled;
 use dovetail_resp::Args;
 
@@ -57,6 +58,10 @@ pub(crate) struct Expiry {
     checked_ms: u64,
     /// More keys are due than the last slice could remove.
     has_more_due: bool,
+    /// Whether the last slice has ended early. If no key is due, it has left outdated items in an index.
+    was_cut_short: bool,
+    /// The result of the last look at all databases.
+    forecast: Option<Forecast>,
     /// The database that is checked first next time.
     from: usize,
     /// The database whose times to live are sampled first in the next cycle.
@@ -64,6 +69,13 @@ pub(crate) struct Expiry {
     /// The monotonic time after the last full batch of removals. The next slice may take a percentage of the time
     /// since then, so the first slice after a quiet period is long.
     ended: u64,
+}
+
+/// Nothing expires before `from_ms`, as long as the keyspace keeps its `change_count`.
+#[derive(Clone, Copy, Debug)]
+struct Forecast {
+    from_ms: u64,
+    change_count: u64,
 }
 
 impl Expiry {
@@ -85,10 +97,15 @@ impl Expiry {
 
         if is_active_expiry_on(server) && server.config.memory.expiry_cycle == ExpiryCycle::Ordered
         {
-            if server.keyspace.has_expire_times() {
+            if self.was_cut_short || self.may_be_due(&server.keyspace) {
                 self.run_expiry(server);
             }
-        } else if server.keyspace.active_expire
+            return;
+        }
+
+        // Loading adds keys without counting changes.
+        self.forecast = None;
+        if server.keyspace.active_expire
             && server.replication.is_replica()
             && !server.is_loading()
             && !server.clients.is_paused()
@@ -96,6 +113,18 @@ impl Expiry {
             server.keyspace.expire_own_keys();
             tell_modules(server);
         }
+    }
+
+    /// Whether anything may have expired. Looks at the databases only if they have changed.
+    fn may_be_due(&mut self, keyspace: &Keyspace) -> bool {
+        let change_count = keyspace.change_count();
+        self.forecast
+            .take_if(|old| old.change_count != change_count);
+        let forecast = self.forecast.get_or_insert_with(|| Forecast {
+            from_ms: keyspace.expire_times_from(),
+            change_count,
+        });
+        keyspace.is_due(forecast.from_ms)
     }
 
     /// Removes some expired keys `hz` times a second, with either value of `expiry-cycle`.
@@ -106,7 +135,7 @@ impl Expiry {
         }
         self.sample_ttls(server);
         // This is no change to propagate, so replicas do it too.
-        if server.scripts.busy.is_none() {
+        if server.cron.visits_databases() && server.scripts.busy.is_none() {
             server.keyspace.forget_idempotent_ids(IDEMPOTENT_STEPS);
         }
 
@@ -114,7 +143,11 @@ impl Expiry {
             return;
         }
         // With `ordered` this also removes index entries of deleted keys, even if no key is due.
-        self.run_expiry(server);
+        if server.cron.visits_databases()
+            || server.config.memory.expiry_cycle == ExpiryCycle::Sampled
+        {
+            self.run_expiry(server);
+        }
     }
 
     /// Updates the average time to live of the next few databases.
@@ -139,6 +172,9 @@ impl Expiry {
             !server.clients.is_paused(),
             "a key expires that a paused client must still find"
         );
+
+        self.forecast = None;
+        self.was_cut_short = false;
 
         let mut slice = TimeSlice::begin(server, Job::Expiry);
         let begun = slice.reading();
@@ -189,6 +225,7 @@ impl Expiry {
                 if !goes_on {
                     // Begin with the next database next time, so that this one does not starve the others.
                     self.from = index.index() + 1;
+                    self.was_cut_short = true;
                     self.has_more_due = is_any_due(server);
                     break 'slice;
                 }

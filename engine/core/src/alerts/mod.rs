@@ -566,9 +566,14 @@ fn slow_commands(view: &CheckInput<'_, '_>) -> Option<String> {
 
 /// Notes the peak of memory. About once a second, checks the alerts and lets the host do its own periodic work.
 pub(crate) fn on_cron(server: &mut ServerState) {
+    let is_due = server.stats.alerts().is_due(server.now.monotonic);
+    if !is_due && !server.cron.visits_databases() {
+        return;
+    }
+
     let used = server.used_memory();
     server.stats.note_memory(used, server.now);
-    if server.stats.alerts().is_due(server.now.monotonic) {
+    if is_due {
         check_conditions(&mut server.ctx(), used);
         server.host.cron();
     }

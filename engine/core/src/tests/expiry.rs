@@ -309,3 +309,29 @@ fn times_to_live_are_sampled_in_a_few_databases_at_a_time() {
     assert!(unsampled_after_cycles(1) > 50);
     assert_eq!(unsampled_after_cycles(20), 0);
 }
+
+#[test]
+fn an_idle_server_rarely_visits_its_many_databases_but_expires_keys_on_time() {
+    const CYCLES: u64 = 24;
+    let mut options = parts_with(&[]);
+    options.config.limits.databases = 1024;
+    options.clock_ns = ticking;
+    let mut rig = Rig::with(options);
+    let conn = rig.connect();
+    rig.run(conn, &["SELECT 1000", "SET late v EX 5000"]);
+
+    // With this clock, each visit takes one millisecond.
+    (0..CYCLES).for_each(|_| rig.advance_ms(100));
+    let info = rig.run(conn, &["INFO stats"]);
+    let field = info
+        .lines()
+        .find_map(|line| line.strip_prefix("expire_cycle_cpu_milliseconds:"));
+    let visits: u64 = field.unwrap().parse().unwrap();
+    assert!((1..=CYCLES / 4).contains(&visits), "{visits}");
+
+    rig.run(conn, &["SET soon v PX 5"]);
+    rig.advance_ms(5);
+    assert_eq!(rig.keys(), 2);
+    rig.advance_ms(1);
+    assert_eq!(rig.keys(), 1);
+}

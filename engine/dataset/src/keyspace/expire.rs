@@ -138,13 +138,16 @@ impl Keyspace {
         }
     }
 
-    /// Whether any database has an index of expire times that is not empty.
+    /// A lower bound of all expire times of keys, fields and members; `u64::MAX` if there are none.
     #[must_use]
-    pub fn has_expire_times(&self) -> bool {
-        let mut stores = self.dbs.iter().map(Db::store);
-        stores.any(|store| {
-            store.expire_times_from().is_some() || store.inner_expire_times_from().is_some()
-        })
+    pub fn expire_times_from(&self) -> u64 {
+        let mut earliest = u64::MAX;
+        for store in self.dbs.iter().map(Db::store) {
+            let of_keys = store.expire_times_from().unwrap_or(u64::MAX);
+            let of_elements = store.inner_expire_times_from().unwrap_or(u64::MAX);
+            earliest = earliest.min(of_keys).min(of_elements);
+        }
+        earliest
     }
 
     /// Whether active expiry may have work in database `index`: an expired key, field or member. May return true

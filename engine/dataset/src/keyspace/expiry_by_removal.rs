@@ -53,10 +53,7 @@ impl Keyspace {
         }
 
         // Set the clock to just before the earliest expire time that is left.
-        let stores = self.dbs.iter().map(|db| db.store());
-        let times =
-            stores.flat_map(|store| [store.expire_times_from(), store.inner_expire_times_from()]);
-        let last_ms = times.flatten().min().unwrap_or(u64::MAX).saturating_sub(1);
+        let last_ms = self.expire_times_from().saturating_sub(1);
         self.common.set_now_ms(self.due_ms.min(last_ms));
         let has_expired = self.is_expiry_behind() || self.due_ms < self.expiry_postponed_until;
         self.common.has_expired_elements.set(has_expired);
