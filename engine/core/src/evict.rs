@@ -482,26 +482,27 @@ pub(crate) fn note_used_memory(ctx: &mut ServerCtx<'_>) {
     ctx.keyspace.set_used_memory(used);
 }
 
+/// Maintains the access clocks, the eviction policies and the labels of all databases.
+fn tidy_databases(server: &mut ServerState) {
+    // Visit all keys once an hour, to convert the access clocks of idle keys before they wrap around.
+    let cycles_per_hour = server.config.network.hz.clamp(1, 500) * 3600;
+    let visits_per_hour =
+        cycles_per_hour / cycles_per_visit(&server.config, server.keyspace.count());
+    server.keyspace.refresh_clocks(visits_per_hour);
+
+    if server.keyspace.can_evict() {
+        note_used_memory(&mut server.ctx());
+    }
+    server.keyspace.tidy_policies(TIDY_PER_CYCLE);
+    server.keyspace.sweep_labels(TIDY_PER_CYCLE);
+}
+
 /// Checks the limit periodically, because the dataset can also grow without a command that checks it.
 pub(crate) fn check_memory_limit(server: &mut ServerState) {
     if server.cron.visits_databases() {
         tidy_databases(server);
     }
 
-    /// Maintains the access clocks, the eviction policies and the labels of all databases.
-    fn tidy_databases(server: &mut ServerState) {
-        // Visit all keys once an hour, to convert the access clocks of idle keys before they wrap around.
-        let cycles_per_hour = server.config.network.hz.clamp(1, 500) * 3600;
-        let visits_per_hour =
-            cycles_per_hour / cycles_per_visit(&server.config, server.keyspace.count());
-        server.keyspace.refresh_clocks(visits_per_hour);
-
-        if server.keyspace.can_evict() {
-            note_used_memory(&mut server.ctx());
-        }
-        server.keyspace.tidy_policies(TIDY_PER_CYCLE);
-        server.keyspace.sweep_labels(TIDY_PER_CYCLE);
-    }
     if server.config.memory.maxmemory.bytes == 0 {
         return;
     }
