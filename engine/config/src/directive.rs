@@ -122,9 +122,9 @@ pub enum Visibility {
 pub enum Effect {
     /// The server implements the directive.
     Live,
-    /// The server accepts the value, but it has no effect yet. The text says why ignoring it is safe. Use this only for
+    /// The server accepts the value, but it has no effect. The text says why ignoring it is safe. Use this only for
     /// what tunes the internals of Redis, never for a value that asks for behaviour on which clients or operators rely.
-    Later(&'static str),
+    Ignored(&'static str),
     /// The server does not have the feature and accepts only the default value. Ignoring another value would
     /// be unsafe, because the operator relies on it, for example for encryption. The text tells the operator
     /// what is missing and what to do instead.
@@ -270,7 +270,7 @@ macro_rules! visibility {
 ///
 /// Each directive is `field: type = default, "name" | "alias"..., kind, mutability, effect[, visibility];`.
 /// Its doc comment documents the field and is also the description in the generated documents. The effect
-/// `Missing` has its advice in parentheses, `Later` its reason. The mutability has in parentheses what CONFIG SET must
+/// `Missing` has its advice in parentheses, `Ignored` its reason. The mutability has in parentheses what CONFIG SET must
 /// [`Apply`]: `Mutable(Listeners)`.
 macro_rules! group {
     (

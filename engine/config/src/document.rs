@@ -58,7 +58,7 @@ The **set** column tells you when you can change a directive:
 The **effect** column tells you whether this version implements it:
 
 - *yes*: the directive works as described.
-- *later*: the server accepts the value but ignores it. The description explains why that is safe.
+- *ignored*: the server accepts the value, but it has no effect. The description explains why that is safe.
 - *refused*: the feature is not implemented. Any non-default value prevents startup and is rejected
   by `CONFIG SET`.
 ";
@@ -86,7 +86,7 @@ pub fn render_default_conf(default: &Config) -> String {
 
     out += LATER_HEAD;
     list_commented_out(&mut out, default, |row| {
-        matches!(row.effect, Effect::Later(_))
+        matches!(row.effect, Effect::Ignored(_))
     });
     out += MISSING_HEAD;
     list_commented_out(&mut out, default, |row| {
@@ -127,7 +127,7 @@ pub fn render_help(row: &Directive, default: &Config) -> String {
 
     match row.effect {
         Effect::Live => {}
-        Effect::Later(reason) => out += &format!("  Ignored: {reason}.\n"),
+        Effect::Ignored(reason) => out += &format!("  Ignored: {reason}.\n"),
         Effect::Missing(advice) => out += &format!("  {advice}\n"),
     }
 
@@ -150,7 +150,7 @@ pub fn render_help(row: &Directive, default: &Config) -> String {
 #[must_use]
 pub fn render_ignored() -> String {
     let line = |row: &Directive| match row.effect {
-        Effect::Later(reason) => Some(format!("{}: {reason}\n", row.name)),
+        Effect::Ignored(reason) => Some(format!("{}: {reason}\n", row.name)),
         _ => None,
     };
     super::all().filter_map(line).collect()
@@ -224,7 +224,7 @@ fn markdown_row(row: &Directive, default: &Config) -> String {
     };
     let (effect, advice) = match row.effect {
         Effect::Live => ("yes", None),
-        Effect::Later(reason) => ("later", Some(format!("Ignored: {reason}."))),
+        Effect::Ignored(reason) => ("ignored", Some(format!("Ignored: {reason}."))),
         Effect::Missing(advice) => ("refused", Some(advice.to_owned())),
     };
 

@@ -187,7 +187,7 @@ impl Config {
     pub fn ignored_directives(&self) -> Vec<&'static Directive> {
         let default = Self::default();
         let is_idle = |row: &&Directive| {
-            matches!(row.effect, Effect::Later(_)) && !row.has_same_value(self, &default)
+            matches!(row.effect, Effect::Ignored(_)) && !row.has_same_value(self, &default)
         };
         all().filter(is_idle).collect()
     }

@@ -253,7 +253,7 @@ group! {
         /// How long the target of a slot migration may take to catch up with the buffered changes, in milliseconds.
         cluster_slot_migration_sync_buffer_drain_timeout_ms: u64 = 60_000,
         "cluster-slot-migration-sync-buffer-drain-timeout", LONG, Mutable(ClusterBus),
-        Later("Dovetail migrates slots differently"), Hidden;
+        Ignored("Dovetail migrates slots differently"), Hidden;
     }
 }
 

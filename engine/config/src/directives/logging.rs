@@ -49,11 +49,11 @@ group! {
         /// Whether the server logs a report when it crashes.
         crash_log_enabled: bool = true,
         "crash-log-enabled", Kind::Bool, Mutable,
-        Later("crashes are always logged, without any client data");
+        Ignored("crashes are always logged, without any client data");
 
         /// Whether the crash report includes a quick memory test.
         crash_memcheck_enabled: bool = true,
         "crash-memcheck-enabled", Kind::Bool, Mutable,
-        Later("crash reports never include a memory test");
+        Ignored("crash reports never include a memory test");
     }
 }

@@ -97,7 +97,7 @@ group! {
         /// Whether the server uses idle time to finish rehashing.
         activerehashing: bool = true,
         "activerehashing", Kind::Bool, Mutable,
-        Later("the key table grows incrementally and needs no idle time");
+        Ignored("the key table grows incrementally and needs no idle time");
 
         /// Whether the server defragments memory. It moves values out of partly used pages in short time
         /// slices, so that it can release those pages.
@@ -131,12 +131,12 @@ group! {
         /// Collections with more elements than this are defragmented in several steps.
         active_defrag_max_scan_fields: u64 = 1000,
         "active-defrag-max-scan-fields", int(1, i64::MAX), Mutable,
-        Later("every collection is defragmented in steps, which `active-defrag-cycle-us` limits");
+        Ignored("every collection is defragmented in steps, which `active-defrag-cycle-us` limits");
 
         /// Whether the allocator returns unused memory to the system in a background thread.
         jemalloc_bg_thread: bool = true,
         "jemalloc-bg-thread", Kind::Bool, Mutable,
-        Later("the build decides this, and the default build for Linux with glibc has such a thread");
+        Ignored("the build decides this, and the default build for Linux with glibc has such a thread");
 
         /// Seed for hashing keys. Servers with the same version and seed return keys in the same order, so
         /// clients can continue a SCAN after a failover. Keep it secret, because an attacker who knows it can
@@ -150,6 +150,6 @@ group! {
         /// script.
         lazyexpire_nested_arbitrary_keys: bool = true,
         "lazyexpire-nested-arbitrary-keys", Kind::Bool, Mutable,
-        Later("they may delete such keys, and never return them"), Hidden;
+        Ignored("they may delete such keys, and never return them"), Hidden;
     }
 }

@@ -137,12 +137,12 @@ group! {
 
         /// Whether to run background tasks more often when many clients are connected.
         dynamic_hz: bool = true,
-        "dynamic-hz", Kind::Bool, Mutable, Later("each run checks a fraction of the clients, regardless of how many are connected");
+        "dynamic-hz", Kind::Bool, Mutable, Ignored("each run checks a fraction of the clients, regardless of how many are connected");
 
         /// Maximum number of pipelined commands whose keys are prefetched into the CPU cache before the first
         /// one runs. 0 or 1 disables prefetching.
         prefetch_batch_max_size: u32 = 16,
-        "prefetch-batch-max-size", int(0, 128), Mutable, Later("the server chooses its own batch size");
+        "prefetch-batch-max-size", int(0, 128), Mutable, Ignored("the server chooses its own batch size");
 
         /// Number of threads that receive requests and send replies, including the main thread, which runs
         /// the commands. The other threads are used only while the main thread is saturated, and only if they
@@ -152,7 +152,7 @@ group! {
 
         /// Whether the I/O threads also read requests.
         io_threads_do_reads: bool = false,
-        "io-threads-do-reads", Kind::Bool, StartOnly, Later("I/O threads always handle both reads and writes");
+        "io-threads-do-reads", Kind::Bool, StartOnly, Ignored("I/O threads always handle both reads and writes");
 
         /// Source IP address for outgoing connections, such as the link to the primary. If it is empty or is
         /// not a local address, the operating system chooses one.
@@ -173,7 +173,7 @@ group! {
 
         /// Addresses to listen on for RDMA connections.
         rdma_bind: Text = Text::default(),
-        "rdma-bind", Kind::Text, Mutable, Later(NO_RDMA);
+        "rdma-bind", Kind::Text, Mutable, Ignored(NO_RDMA);
 
         /// Port to listen on for RDMA connections. 0 disables RDMA.
         rdma_port: u16 = 0,
@@ -181,11 +181,11 @@ group! {
 
         /// Completion vector for RDMA connections. -1 lets the driver choose.
         rdma_completion_vector: i32 = -1,
-        "rdma-completion-vector", int(-1, 1024), StartOnly, Later(NO_RDMA);
+        "rdma-completion-vector", int(-1, 1024), StartOnly, Ignored(NO_RDMA);
 
         /// Size of each RDMA connection's receive buffer, in bytes.
         rdma_rx_size: u64 = 1 << 20,
-        "rdma-rx-size", Kind::Memory { low: 64 << 10, high: 16 << 20 }, StartOnly, Later(NO_RDMA);
+        "rdma-rx-size", Kind::Memory { low: 64 << 10, high: 16 << 20 }, StartOnly, Ignored(NO_RDMA);
 
         /// Name of this server's availability zone, so that clients can prefer a nearby server.
         availability_zone: Text = Text::default(),
@@ -194,18 +194,18 @@ group! {
 
         /// Number of pipelined commands that the server parses ahead.
         lookahead: u32 = 16,
-        "lookahead", int(1, i32::MAX as i64), Mutable, Later("the server chooses its own batch size");
+        "lookahead", int(1, i32::MAX as i64), Mutable, Ignored("the server chooses its own batch size");
 
         /// Minimum number of I/O threads at which replies reference large values instead of copying them.
         min_io_threads_avoid_copy_reply: u32 = 7,
-        "min-io-threads-avoid-copy-reply", COUNT, Mutable, Later(OWN_COPY_LIMIT), Hidden;
+        "min-io-threads-avoid-copy-reply", COUNT, Mutable, Ignored(OWN_COPY_LIMIT), Hidden;
 
         /// Minimum size at which replies reference a value instead of copying it, when I/O threads are off.
         min_string_size_avoid_copy_reply: u32 = 16 << 10,
-        "min-string-size-avoid-copy-reply", COUNT, Mutable, Later(OWN_COPY_LIMIT), Hidden;
+        "min-string-size-avoid-copy-reply", COUNT, Mutable, Ignored(OWN_COPY_LIMIT), Hidden;
 
         /// Minimum size at which replies reference a value instead of copying it, when I/O threads are on.
         min_string_size_avoid_copy_reply_threaded: u32 = 64 << 10,
-        "min-string-size-avoid-copy-reply-threaded", COUNT, Mutable, Later(OWN_COPY_LIMIT), Hidden;
+        "min-string-size-avoid-copy-reply-threaded", COUNT, Mutable, Ignored(OWN_COPY_LIMIT), Hidden;
     }
 }

@@ -151,20 +151,20 @@ group! {
         /// that do the same.
         locale_collate: Text = Text::default(),
         "locale-collate", Kind::Checked { shape: "empty, C, POSIX or C.UTF-8", check: check_locale }, Mutable,
-        Later("SORT always uses byte order, which matches these locales");
+        Ignored("SORT always uses byte order, which matches these locales");
 
         /// Names of warnings that should not prevent startup.
         ignore_warnings: Text = Text::default(),
-        "ignore-warnings", Kind::PlainText, Mutable, Later("warnings never prevent startup");
+        "ignore-warnings", Kind::PlainText, Mutable, Ignored("warnings never prevent startup");
 
         /// Whether INFO and HELLO identify the server as Redis, for tools that check the name.
         extended_redis_compatibility: bool = false,
         "extended-redis-compatibility", Kind::Bool, Mutable,
-        Later("INFO and HELLO always report a Redis version");
+        Ignored("INFO and HELLO always report a Redis version");
 
         /// Whether to force vector set commands to run on the main thread.
         vset_force_single_threaded_execution: bool = false,
-        "vset-force-single-threaded-execution", Kind::Bool, Mutable, Later("vector set commands always run on the main thread");
+        "vset-force-single-threaded-execution", Kind::Bool, Mutable, Ignored("vector set commands always run on the main thread");
     }
 }
 

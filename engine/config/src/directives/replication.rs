@@ -88,7 +88,7 @@ group! {
         /// Whether to use Nagle's algorithm on replica connections, which saves bandwidth but adds latency.
         repl_disable_tcp_nodelay: bool = false,
         "repl-disable-tcp-nodelay", Kind::Bool, Mutable,
-        Later("packets to replicas are never delayed");
+        Ignored("packets to replicas are never delayed");
 
         /// Size of the replication backlog, which holds recent writes so that a replica can catch up with a
         /// partial resync instead of a full one. `auto` derives the size from the write rate and the time
@@ -234,13 +234,13 @@ group! {
         /// Whether a replica receives the snapshot and new writes over two connections at the same time.
         dual_channel_replication_enabled: bool = false,
         "dual-channel-replication-enabled", Kind::Bool, Mutable,
-        Later("one connection carries both");
+        Ignored("one connection carries both");
 
         /// Maximum size in bytes of the new writes that a replica buffers while loading a snapshot. With 0,
         /// the replica output buffer limit applies.
         replica_full_sync_buffer_limit: u64 = 0,
         "replica-full-sync-buffer-limit", MEMORY, Mutable,
-        Later("the primary keeps these writes, in its output buffer or its AOF");
+        Ignored("the primary keeps these writes, in its output buffer or its AOF");
 
         /// The NATS JetStream or Kafka brokers to replicate through, as a comma-separated list of
         /// `nats://host:port` or `kafka://host:port`. A primary publishes its changes there, and servers with

@@ -93,7 +93,7 @@ group! {
         /// Whether clients can load modules with the MODULE command. Dovetail's modules are compiled in.
         enable_module_command: Permission = Permission::No,
         "enable-module-command", choice::<Permission>(), StartOnly,
-        Later("MODULE cannot load anything");
+        Ignored("MODULE cannot load anything");
 
         /// Renames a command. To disable a command, rename it to `""`.
         rename_command: Renames = Renames::default(),

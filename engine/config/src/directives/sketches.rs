@@ -44,7 +44,7 @@ group! {
         /// In Valkey, whether Bloom filters are defragmented.
         bf_defrag_enabled: bool = true,
         "bf.bloom-defrag-enabled", Kind::Bool, Mutable,
-        Later("`activedefrag` applies to all types");
+        Ignored("`activedefrag` applies to all types");
 
         /// Default capacity of new cuckoo filters, in items.
         cf_initial_size: u64 = 1024,

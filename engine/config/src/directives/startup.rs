@@ -120,7 +120,7 @@ group! {
         /// rest of the name.
         of_modules: Declarations = Declarations::default(),
         "search-*" | "search.*" | "vset-*" | "json.*" | "redisgears_2.*", ANY_ARGUMENTS,
-        StartOnly, Later("search, JSON and vector sets are built in and have no such setting, and RedisGears is not supported"), FileOnly;
+        StartOnly, Ignored("search, JSON and vector sets are built in and have no such setting, and RedisGears is not supported"), FileOnly;
 
         /// Configures Sentinel. Allowed only in a Sentinel configuration file.
         sentinel: Declarations = Declarations::default(),
@@ -130,7 +130,7 @@ group! {
         /// Obsolete directives from older Redis versions, which Redis or Valkey also ignore.
         obsolete: Declarations = Declarations::default(),
         "list-max-ziplist-entries" | "list-max-ziplist-value" | "lua-replicate-commands" | "events-per-io-thread", ANY_ARGUMENTS,
-        StartOnly, Later("these obsolete directives are accepted for compatibility only"), FileOnly;
+        StartOnly, Ignored("these obsolete directives are accepted for compatibility only"), FileOnly;
 
         /// Directives from newer versions of Redis and Valkey. They tune features that Dovetail implements
         /// differently, or apply only to commands that Dovetail does not have.
@@ -138,7 +138,7 @@ group! {
         "off-cpu-tracking" | "hash-min-template-entries" | "hash-max-template-entries" | "maxmemory-scripts"
             | "priority-subnets" | "priority-preemptive-poll-interval-us" | "backupdirname" | "backup-sealed-ttl"
             | "hash-rdb-load-*" | "bitmap-default-roaring" | "repl-compression" | "repl-throttling-*" | "forkless-*", ANY_ARGUMENTS,
-        StartOnly, Later("Dovetail does not need these directives"), FileOnly;
+        StartOnly, Ignored("Dovetail does not need these directives"), FileOnly;
 
         /// As in Redis 8.12, `yes` keeps a cluster node from starting without `tls-cluster yes`.
         cluster_bus_port_protected_mode: bool = false,

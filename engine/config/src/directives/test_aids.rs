@@ -40,12 +40,12 @@ group! {
         /// Whether the server checks expensive assertions.
         enable_debug_assert: bool = false,
         "enable-debug-assert", Kind::Bool, StartOnly,
-        Later("the checks are part of debug builds"), Hidden;
+        Ignored("the checks are part of debug builds"), Hidden;
 
         /// Whether the process exits normally after a panic, instead of aborting.
         use_exit_on_panic: bool = false,
         "use-exit-on-panic", Kind::Bool, Mutable,
-        Later("a panic always ends the process with an error"), Hidden;
+        Ignored("a panic always ends the process with an error"), Hidden;
 
         /// Whether scripts have `getfenv` and `setfenv`. With them, a script can change what the scripts of other
         /// users do. Unlike in Redis, `newproxy` stays unavailable.
@@ -55,7 +55,7 @@ group! {
 
         /// Whether a replica receives the snapshot over a separate connection.
         repl_rdb_channel: bool = false,
-        "repl-rdb-channel", Kind::Bool, Mutable, Later("one connection carries both"), Hidden;
+        "repl-rdb-channel", Kind::Bool, Mutable, Ignored("one connection carries both"), Hidden;
 
         /// Maximum interval between pings to a cluster node, in milliseconds. With 0, it depends on the
         /// cluster size.
@@ -65,10 +65,10 @@ group! {
 
         /// Percentage of the cluster's nodes included in the gossip section of each bus message.
         cluster_message_gossip_perc: u32 = 10,
-        "cluster-message-gossip-perc", int(1, 100), Mutable(ClusterBus), Later("the server chooses that number"), Hidden;
+        "cluster-message-gossip-perc", int(1, 100), Mutable(ClusterBus), Ignored("the server chooses that number"), Hidden;
 
         /// Text that tests add to crash reports.
         debug_context: Text = Text::default(),
-        "debug-context", Kind::Text, Mutable, Later("crash reports do not include it"), Hidden;
+        "debug-context", Kind::Text, Mutable, Ignored("crash reports do not include it"), Hidden;
     }
 }

@@ -50,7 +50,7 @@ group! {
 
         /// In Redis, the number of threads used to query time series on other cluster nodes.
         num_threads: u32 = 3,
-        "ts-num-threads", int(1, 16), StartOnly, Later("the main thread queries the other shards, and serves other clients while it waits");
+        "ts-num-threads", int(1, 16), StartOnly, Ignored("the main thread queries the other shards, and serves other clients while it waits");
     }
 }
 

@@ -112,7 +112,7 @@ group! {
         /// Maximum number of TLS sessions cached for resumption; 0 means no limit.
         tls_session_cache_size: u32 = 20_480,
         "tls-session-cache-size", COUNT, Mutable(Certificates),
-        Later("sessions are stored on the client, in encrypted tickets");
+        Ignored("sessions are stored on the client, in encrypted tickets");
 
         /// Minimum number of seconds for which a client can resume a TLS session. The server discards the key
         /// after twice this time.

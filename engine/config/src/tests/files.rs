@@ -372,7 +372,7 @@ fn a_directive_that_would_protect_data_is_never_ignored() {
         assert!(argv.contains(advice), "{line}: {argv}");
     }
     for row in all() {
-        if let Effect::Later(why) = row.effect {
+        if let Effect::Ignored(why) = row.effect {
             assert!(why.len() > 10 && !why.ends_with('.'), "{}: {why}", row.name);
         }
     }

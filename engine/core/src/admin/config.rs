@@ -344,7 +344,7 @@ fn apply(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
 /// Logs a line for each changed directive that this version accepts but does not implement.
 fn log_ignored(ctx: &mut ServerCtx<'_>, changes: &Changes) {
     for (name, row) in changes.iter() {
-        if let Effect::Later(why) = row.effect {
+        if let Effect::Ignored(why) = row.effect {
             let line = format!("CONFIG SET {name} has no effect in this version: {why}");
             ctx.host.log(log_event::SETTING_IGNORED, &line);
         }
