@@ -29,7 +29,7 @@ const HALF_MOVED: CmdError = CmdError::fixed(
 
 /// Redis has its own protocol for atomic slot migration, which it has not published.
 pub(crate) const NO_MIGRATION_WITH_REDIS: CmdError = CmdError::fixed(
-    "ERR Dovetail does not support atomic slot migration with Redis. Use redis-cli --cluster reshard",
+    "ERR Dovetail does not support atomic slot migration with Redis. Move the slots key by key, for example with --cluster reshard in redis-cli 8.8 or older",
 );
 
 /// Returns this node's current view of the cluster. Like [`bus`], it delays the reply until `nodes.conf` is saved.
