@@ -36,7 +36,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .cost(COST)
     .keys(&[Keys::counted(1, READ)])
     .doc(
-        "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX|COUNT] \
+        "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM|MIN|MAX|COUNT>] \
          [WITHSCORES]",
         "Returns the union of several sorted sets.",
     ),
@@ -47,7 +47,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .cost(INTER_COST)
     .keys(&[Keys::counted(1, READ)])
     .doc(
-        "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX|COUNT] \
+        "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM|MIN|MAX|COUNT>] \
          [WITHSCORES]",
         "Returns the intersection of several sorted sets.",
     ),

@@ -48,8 +48,8 @@ pub(crate) const SPECS: &[Spec] = &[
     TS.row("ts.create", -2, create::create, INSERTS, "O(1)")
         .pages(NO_PAGES)
         .doc(
-            "key [RETENTION milliseconds] [ENCODING COMPRESSED|UNCOMPRESSED] [CHUNK_SIZE bytes] \
-             [DUPLICATE_POLICY BLOCK|FIRST|LAST|MIN|MAX|SUM] [IGNORE time-difference value-difference] \
+            "key [RETENTION milliseconds] [ENCODING <COMPRESSED|UNCOMPRESSED>] [CHUNK_SIZE bytes] \
+             [DUPLICATE_POLICY <BLOCK|FIRST|LAST|MIN|MAX|SUM>] [IGNORE time-difference value-difference] \
              [LABELS [label value [label value ...]]]",
             "Creates a time series.",
         ),
@@ -57,16 +57,16 @@ pub(crate) const SPECS: &[Spec] = &[
         .pages(NO_PAGES)
         .doc(
             "key [RETENTION milliseconds] [CHUNK_SIZE bytes] \
-             [DUPLICATE_POLICY BLOCK|FIRST|LAST|MIN|MAX|SUM] [IGNORE time-difference value-difference] \
+             [DUPLICATE_POLICY <BLOCK|FIRST|LAST|MIN|MAX|SUM>] [IGNORE time-difference value-difference] \
              [LABELS [label value [label value ...]]]",
             "Changes the settings or the labels of a time series.",
         ),
     TS.row("ts.add", -4, add::add, UPDATES, "O(R) for R rules; plus O(N) for the N samples of its chunk and buckets if it is not the latest")
         .pages(NO_PAGES)
         .doc(
-            "key timestamp value [RETENTION milliseconds] [ENCODING COMPRESSED|UNCOMPRESSED] [CHUNK_SIZE bytes] \
-             [DUPLICATE_POLICY BLOCK|FIRST|LAST|MIN|MAX|SUM] [IGNORE time-difference value-difference] \
-             [ON_DUPLICATE BLOCK|FIRST|LAST|MIN|MAX|SUM] [LABELS [label value [label value ...]]]",
+            "key timestamp value [RETENTION milliseconds] [ENCODING <COMPRESSED|UNCOMPRESSED>] [CHUNK_SIZE bytes] \
+             [DUPLICATE_POLICY <BLOCK|FIRST|LAST|MIN|MAX|SUM>] [IGNORE time-difference value-difference] \
+             [ON_DUPLICATE <BLOCK|FIRST|LAST|MIN|MAX|SUM>] [LABELS [label value [label value ...]]]",
             "Adds a sample to a time series, and creates the series if necessary.",
         ),
     Spec::new("ts.madd", -4, add::madd)
@@ -79,8 +79,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .pages(NO_PAGES)
         .doc(
             "key increment [TIMESTAMP timestamp] \
-             [RETENTION milliseconds] [ENCODING COMPRESSED|UNCOMPRESSED] [CHUNK_SIZE bytes] \
-             [DUPLICATE_POLICY BLOCK|FIRST|LAST|MIN|MAX|SUM] [IGNORE time-difference value-difference] \
+             [RETENTION milliseconds] [ENCODING <COMPRESSED|UNCOMPRESSED>] [CHUNK_SIZE bytes] \
+             [DUPLICATE_POLICY <BLOCK|FIRST|LAST|MIN|MAX|SUM>] [IGNORE time-difference value-difference] \
              [LABELS [label value [label value ...]]]",
             "Adds a sample whose value is that of the newest sample plus a number.",
         ),
@@ -88,8 +88,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .pages(NO_PAGES)
         .doc(
             "key decrement [TIMESTAMP timestamp] \
-             [RETENTION milliseconds] [ENCODING COMPRESSED|UNCOMPRESSED] [CHUNK_SIZE bytes] \
-             [DUPLICATE_POLICY BLOCK|FIRST|LAST|MIN|MAX|SUM] [IGNORE time-difference value-difference] \
+             [RETENTION milliseconds] [ENCODING <COMPRESSED|UNCOMPRESSED>] [CHUNK_SIZE bytes] \
+             [DUPLICATE_POLICY <BLOCK|FIRST|LAST|MIN|MAX|SUM>] [IGNORE time-difference value-difference] \
              [LABELS [label value [label value ...]]]",
             "Adds a sample whose value is that of the newest sample minus a number.",
         ),
