@@ -430,7 +430,7 @@ pairs! {
 /// While output waits, epoll keeps adding ready clients to its queue. Its rounds must end all the same.
 #[test]
 #[ignore = "needs io_uring"]
-fn buffered_input_gets_its_turn_beside_a_flood_and_a_stalled_reader() {
+fn input_from_io_uring_gets_its_turn_beside_a_flood_and_a_stalled_reader() {
     let (mut fixture, at) = Fixture::<KernelSockets<IoUring>>::new();
     let mut flooders: Vec<_> = (0..100).map(|_| fixture.client(&at)).collect();
     let (_reader, stalled) = fixture.client(&at);
