@@ -34,9 +34,6 @@ const REFUSED: &[&str] = &[
     // These end the transaction that wraps them, so its own EXEC fails.
     "exec",
     "discard",
-    // The generator cannot make valid arguments for these.
-    "ft.hybrid",
-    "pfdebug",
 ];
 
 /// The write commands, or the options after their names, that need not change any data.
@@ -205,17 +202,14 @@ impl Coverage {
 
 impl fmt::Display for Coverage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let succeeded = self
-            .goals
-            .values()
-            .filter(|goal| goal.best > Outcome::Refused);
+        let missed = self.goals.values().filter(|goal| goal.best < goal.wanted);
         write!(
             out,
-            "{} requests, {} refused, {} propagated; {} of {} uses of commands have succeeded",
+            "{} requests, {} refused, {} propagated; {} of {} goals are not reached",
             self.requests(),
             self.refused,
             self.propagated,
-            succeeded.count(),
+            missed.count(),
             self.goals.len()
         )
     }
