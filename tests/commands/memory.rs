@@ -220,22 +220,32 @@ fn memory_usage_of_every_type() -> Result<(), setup::ShortError> {
     )
 }
 
-fn memory_usage_visits_all_nodes_only_with_samples_0(setup: &Setup) -> Result<()> {
+fn memory_usage_visits_all_nodes_of_a_long_value_only_on_request(setup: &Setup) -> Result<()> {
     let launch = setup.launch().option("list-max-listpack-size", "1");
     let server = launch.option("stream-node-max-entries", "1").start()?;
     let mut client = server.client()?;
 
     for add in ["RPUSH k", "XADD k * field"] {
         // The only long element is in a node that is not among the samples.
-        for index in 0..64 {
+        let lines = (0..1100).map(|index| {
             let len = if index == 33 { 4000 } else { 1 };
-            client.say(&format!("{add} {}", "x".repeat(len)))?;
-        }
+            format!("{add} {}", "x".repeat(len))
+        });
+        let lines = Vec::from_iter(lines);
+        let requests = Vec::from_iter(lines.iter().map(|line| Vec::from_iter(line.split(' '))));
+        let (first, rest) = requests.split_at(64);
 
+        client.pipeline(first)?;
+        let exact = client.say("MEMORY USAGE k SAMPLES 0")?;
+        ensure!(client.say("MEMORY USAGE k")? == exact, "{add}");
+
+        client.pipeline(rest)?;
         let mut usage = |request| client.say(request)?.integer().context("a number");
         let estimate = usage("MEMORY USAGE k")?;
+        let exact = usage("MEMORY USAGE k SAMPLES 0")?;
+        ensure!(estimate != exact, "{add}");
         ensure!(usage("MEMORY USAGE k SAMPLES 5")? == estimate, "{add}");
-        ensure!(usage("MEMORY USAGE k SAMPLES 0")? > estimate, "{add}");
+        ensure!(usage("MEMORY USAGE k SAMPLES 2000")? == exact, "{add}");
         client.say("DEL k")?;
     }
     Ok(())
@@ -552,7 +562,7 @@ fn flushall_frees_in_the_background_before_it_replies(setup: &Setup) -> Result<(
 each_poller!(
     the_tables_of_channels_grow_in_small_steps,
     the_table_of_blocking_keys_grows_in_small_steps,
-    memory_usage_visits_all_nodes_only_with_samples_0,
+    memory_usage_visits_all_nodes_of_a_long_value_only_on_request,
     flushall_frees_in_the_background_before_it_replies,
     flushall_releases_all_memory_of_the_data,
     a_hash_with_one_long_value_and_a_ttl_is_small,
