@@ -3,12 +3,15 @@
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{Findings, field};
 use dovetail_tests::oracle::launch_redis7;
-use dovetail_tests::replicas::{ensure_same_data, quick_replication, start_chain};
+use dovetail_tests::replicas::{
+    await_same_offset, ensure_same_data, quick_replication, start_chain,
+};
 use dovetail_tests::setup::Setup;
 use dovetail_tests::value::Value;
 use dovetail_tests::{Client, Server, one_poller, until};
 
 one_poller! {
+    a_writable_replica_skips_a_new_filter_whose_key_it_has,
     a_replica_trims_the_same_entries_behind_a_pending_one,
     #[ignore = "needs Redis 7.0"]
     a_replica_hides_expired_keys_until_the_primary_deletes_them,
@@ -203,4 +206,19 @@ fn a_replica_trims_the_same_entries_behind_a_pending_one(setup: &Setup) -> Resul
     client.expect("XTRIM jobs MINID ~ 91 ACKED", ":89\r\n")?;
     ensure_same_data(&[&servers[0], &servers[1]])?;
     servers[1].client()?.expect("XLEN jobs", ":11\r\n")
+}
+
+fn a_writable_replica_skips_a_new_filter_whose_key_it_has(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(setup.launch()).option("replica-read-only", "no");
+    let servers = start_chain(&[launch.clone(), launch])?;
+    let mut primary = servers[0].client()?;
+    let mut replica = servers[1].client()?;
+
+    for add in ["BF.ADD bloom", "CF.ADD cuckoo"] {
+        replica.expect(&format!("{add} local"), ":1\r\n")?;
+        primary.expect(&format!("{add} shared"), ":1\r\n")?;
+    }
+    await_same_offset(&[&servers[0], &servers[1]])?;
+    ensure!(field(&mut primary, "sync_full")? == "1");
+    Ok(())
 }

@@ -216,9 +216,9 @@ const fn corrupted(_: Corrupted) -> CmdError {
 
 /// Interprets the string `bytes` as a HyperLogLog; an error if it is not one.
 fn read(bytes: &[u8]) -> Result<HyperLogLog<'_>, CmdError> {
-    Ok(HyperLogLog::new(bytes).ok_or(CmdError::Conflict(
+    HyperLogLog::new(bytes).ok_or(CmdError::Conflict(
         "WRONGTYPE Key is not a valid HyperLogLog string value.",
-    ))?)
+    ))
 }
 
 fn sparse_bytes_max(ctx: &Ctx<'_>) -> usize {

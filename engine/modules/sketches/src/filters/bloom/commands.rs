@@ -251,7 +251,7 @@ fn loadchunk(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         event: "bloom.loadchunk",
         bad_header: BAD_DATA,
         misplaced: |reason| match reason {
-            Misplaced::LowCursor => BAD_DATA,
+            Misplaced::LowCursor => BAD_DATA.into_conflict(),
             Misplaced::Outside => CmdError::Conflict("ERR invalid offset - no link found"),
             Misplaced::TooLong => {
                 CmdError::Conflict("ERR invalid chunk - Too big for current filter")
