@@ -3,6 +3,7 @@
 //! The bounds are counts, or CPU time of the executor, so that a slow or busy machine does not fail a round. Elapsed time
 //! only ends waits that would otherwise last forever.
 
+use std::io::{self, ErrorKind};
 use std::sync::OnceLock;
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
@@ -156,7 +157,7 @@ impl<'a> Run<'a> {
         thread::scope(|scope| {
             let load = scope.spawn(|| {
                 let outcome = round.load.run(address, write_rate(round), stop);
-                outcome.context("a client of the load")
+                outcome.map_err(name_reset).context("a client of the load")
             });
             let trouble = scope.spawn(|| round.trouble.run(servers, stop));
             thread::sleep(HEAD_START);
@@ -205,7 +206,13 @@ impl<'a> Run<'a> {
 
         match state {
             Ok(is_done) => {
-                let state = if is_done { "done" } else { "unfinished" };
+                let state = if is_done {
+                    "done"
+                } else if used >= self.job_budget {
+                    "unfinished"
+                } else {
+                    "stuck on an idle executor"
+                };
                 let figure = format!("job {state} after {used:.1?} of {:.1?}", self.job_budget);
                 self.outcome.measure(Check::FinishesJob, figure, is_done);
             }
@@ -302,4 +309,14 @@ fn await_job(job: &mut RunningJob) -> Result<()> {
         thread::sleep(TICK);
         Ok(job.is_done()?.then_some(()))
     })
+}
+
+/// A connection that the server closes with unread input is reset. This gives both endings the same message.
+fn name_reset(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref().map(io::Error::kind) {
+        Some(ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => {
+            error.context("the server closed the connection")
+        }
+        _ => error,
+    }
 }

@@ -56,7 +56,7 @@ const EXPECTED_FAILURES: &[ExpectedFailure] = &[
     ExpectedFailure {
         fault: "maxmemory-clients closes healthy clients before the stalled one",
         check: Check::ServesClients,
-        symptom: "a client of the load",
+        symptom: "a client of the load: the server closed",
         can_occur: |round| {
             matches!(round.load, Load::LargeReplies | Load::LargeValues)
                 && matches!(round.trouble, Trouble::Reader(_) | Trouble::Subscriber(_))
