@@ -56,6 +56,8 @@ impl Features {
             // Without pings, only changes move the replication offset.
             .option("repl-ping-replica-period", "100000")
             .option("repl-timeout", "200000")
+            // Each server forgets idempotent IDs by its own clock, which changes the digest of their stream.
+            .option("stream-idmp-duration", "86400")
             // Small values then have several nodes, and the encodings of large ones.
             .option("list-max-listpack-size", "8")
             .option("stream-node-max-entries", "8")
