@@ -69,7 +69,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .keys(STORED)
     .doc(
         "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE \
-         SUM|MIN|MAX|COUNT]",
+         <SUM|MIN|MAX|COUNT>]",
         "Stores the union of several sorted sets.",
     ),
     row("zinterstore", -4, "2.0.0", GROW, |ctx, args| {
@@ -80,7 +80,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .keys(STORED)
     .doc(
         "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE \
-         SUM|MIN|MAX|COUNT]",
+         <SUM|MIN|MAX|COUNT>]",
         "Stores the intersection of several sorted sets.",
     ),
     row("zdiffstore", -4, "6.2.0", GROW, |ctx, args| {
