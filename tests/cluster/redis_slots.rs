@@ -24,7 +24,8 @@ const RANGES: &str = "3200 3300 3400 3400";
 /// The slot of the tag `a`.
 const OTHER_SLOT: u16 = 15_495;
 const STRINGS: usize = 20_000;
-const ADVICE: &str = "Move the slots key by key, for example with --cluster reshard in redis-cli 8.8 or older";
+const ADVICE: &str =
+    "Move the slots key by key, for example with --cluster reshard in redis-cli 8.8 or older";
 
 fn redis() -> Result<Launch> {
     Ok(quick_replication(NewerServer::Redis88.launch()?).option("appendonly", "yes"))
