@@ -56,7 +56,7 @@ pub enum CmdError {
     Bytes(Box<[u8]>),
 }
 
-/// What has caused a [`CmdError`]. Branch on this, never on the text.
+/// The cause of a [`CmdError`]. Callers branch on it, so that rewording a message cannot change their behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CmdErrorKind {
     /// The request conflicts with what its keys hold, and could succeed with other data. A replica whose data may differ
@@ -67,7 +67,7 @@ pub enum CmdErrorKind {
 }
 
 impl CmdError {
-    /// What has caused the error.
+    /// Returns the cause. A replica uses it to decide whether it may skip a failed write.
     #[must_use]
     pub const fn kind(&self) -> CmdErrorKind {
         match self {
