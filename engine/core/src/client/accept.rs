@@ -3,7 +3,7 @@
 use super::close::close_abandoned;
 use super::connection::Conn;
 use super::discovery_port::is_discovery_port;
-use super::session::SessionFlags;
+use super::flags::SessionFlags;
 use crate::acl::log_denial;
 use crate::client::Clients;
 use crate::replication::has_member_login;
@@ -37,15 +37,15 @@ pub(crate) fn on_accepted(
     conn.session.log_out(server.acl.default_user());
     conn.session
         .flags
-        .put(SessionFlags::ENCRYPTED, is_encrypted);
+        .set(SessionFlags::ENCRYPTED, is_encrypted);
     conn.session
         .flags
-        .put(SessionFlags::IN_CLUSTER, server.cluster.is_some());
+        .set(SessionFlags::IN_CLUSTER, server.cluster.is_some());
     conn.session
         .flags
-        .put(SessionFlags::TESTED, server.clients.testing().is_some());
+        .set(SessionFlags::TESTED, server.clients.testing().is_some());
     if is_discovery_port(&server.config, &conn.session.socket_info.local) {
-        conn.session.flags.set(SessionFlags::DISCOVERY);
+        conn.session.flags.insert(SessionFlags::DISCOVERY);
     }
 
     let is_full = !find_room(server, &mut conn);
@@ -93,7 +93,7 @@ fn find_room(server: &mut ServerState, conn: &mut Conn) -> bool {
     let is_operator = server.clients.counted() < max_clients + reserved
         || (may_be_member && free_reserved_place(server));
     if is_operator {
-        conn.session.flags.set(SessionFlags::OPERATOR);
+        conn.session.flags.insert(SessionFlags::OPERATOR);
     }
     is_operator
 }

@@ -1,34 +1,30 @@
 //! Moves client connections from the engine that TEST.RESET replaces to the new one.
 
 use super::connection::Conn;
-use super::session::SessionFlags;
+use super::flags::SessionFlags;
 use crate::pubsub::subscribe_again;
 use crate::server_state::ServerState;
 
 /// The flags that describe a connection, or that a library sets only once for it.
-const KEPT: SessionFlags = SessionFlags(
-    SessionFlags::TESTED.0
-        | SessionFlags::ENCRYPTED.0
-        | SessionFlags::DISCOVERY.0
-        | SessionFlags::NO_EVICT.0
-        | SessionFlags::NO_TOUCH.0
-        | SessionFlags::CAPA_REDIRECT.0
-        | SessionFlags::READS_REPLICA.0,
-);
+const KEPT: SessionFlags = SessionFlags::TESTED
+    .union(SessionFlags::ENCRYPTED)
+    .union(SessionFlags::DISCOVERY)
+    .union(SessionFlags::NO_EVICT)
+    .union(SessionFlags::NO_TOUCH)
+    .union(SessionFlags::CAPA_REDIRECT)
+    .union(SessionFlags::READS_REPLICA);
 
 /// The flags that the new engine sets by itself when it restores the login, the subscriptions and MONITOR.
-const RESTORED: SessionFlags = SessionFlags(
-    SessionFlags::UNAUTHENTICATED.0
-        | SessionFlags::RESTRICTED.0
-        | SessionFlags::PUBSUB.0
-        | SessionFlags::MONITOR.0,
-);
+const RESTORED: SessionFlags = SessionFlags::UNAUTHENTICATED
+    .union(SessionFlags::RESTRICTED)
+    .union(SessionFlags::PUBSUB)
+    .union(SessionFlags::MONITOR);
 
 /// Whether the client can go on in `server`, the new engine. It cannot if its user is gone, or if it has state that depends
 /// on the former data: an unfinished request, a transaction, watched keys, or a cache that the server tracks.
 pub(crate) fn can_adopt(server: &ServerState, former: &Conn) -> bool {
     let session = &former.session;
-    let other_flags = SessionFlags(!(KEPT | RESTORED).0);
+    let other_flags = !(KEPT | RESTORED);
     // The poller holds the buffer of such an argument, so the new engine must not parse the request again.
     let partial = former.input.partial.as_ref();
     let receives_large_arg = partial.is_some_and(|partial| partial.large_arg_len > 0);
@@ -62,7 +58,7 @@ pub(crate) fn adopt_client(server: &mut ServerState, former: Conn) {
     session.lib_name = old.lib_name;
     session.lib_ver = old.lib_ver;
     let kept = KEPT | SessionFlags::HALF_CLOSED;
-    session.flags.set(SessionFlags(old.flags.0 & kept.0));
+    session.flags.insert(old.flags & kept);
 
     let clients = &mut server.clients;
     clients.next_client_id = clients.next_client_id.max(old.client_id + 1);

@@ -1,6 +1,6 @@
 //! Pipelining: a batch of requests is parsed, their keys are prefetched together, and then they run in order.
 
-use super::session::SessionFlags;
+use super::flags::SessionFlags;
 use crate::ctx::ServerCtx;
 use crate::dispatch::{Dispatcher, Flow, are_replies_whole};
 use crate::server_state::ServerState;

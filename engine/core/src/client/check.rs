@@ -2,9 +2,10 @@
 //! Only tests call these functions.
 
 use super::connection::Conn;
+use super::flags::SessionFlags;
 use super::memory::EXEMPT;
 use super::postponed::Awaited;
-use super::session::{Session, SessionFlags};
+use super::session::Session;
 use super::table::Clients;
 use crate::server_state::ServerState;
 use crate::tiering::Fetching;

@@ -4,8 +4,8 @@
 //! its connection. There are two exceptions. A command such as BLPOP takes no data for a client that may never read them,
 //! and the requests behind it are dropped with it. And a client that the server disconnects runs no further request.
 
+use super::flags::SessionFlags;
 use super::reply::is_close_delayed;
-use super::session::SessionFlags;
 use crate::blocking::{Blocked, UnblockReason, cancel_computation};
 use crate::client::Clients;
 use crate::ctx::ServerCtx;
@@ -131,7 +131,7 @@ fn close_if_peer_finished(server: &mut ServerState, id: ConnId) {
     if !has_requests_left(server, id) {
         cancel_waits_and_subscriptions(server, id);
         if let Some(conn) = server.clients.get_mut(id) {
-            conn.session.flags.set(SessionFlags::CLOSE_AFTER_REPLY);
+            conn.session.flags.insert(SessionFlags::CLOSE_AFTER_REPLY);
         }
     } else if server.clients.may_delay() || server.clients.has_flag(id, SessionFlags::BLOCKED) {
         // A half-close looks like a close. During a long wait, it is more likely a client that has timed out.

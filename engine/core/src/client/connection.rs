@@ -5,9 +5,10 @@
 
 use super::active::Period;
 use super::delayed_replies::DelayedReplies;
+use super::flags::SessionFlags;
 use super::input::Input;
 use super::memory::ClientMemory;
-use super::session::{Session, SessionFlags};
+use super::session::Session;
 use super::streamed_reply::Streaming;
 
 use dovetail_base::{ConnId, Endpoint, Micros};

@@ -2,7 +2,7 @@
 //!
 //! Not here: CLIENT (`client::commands`).
 
-use super::session::SessionFlags;
+use super::flags::SessionFlags;
 use crate::acl::log_denial;
 use crate::cluster::NO_MIGRATION_WITH_REDIS;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
@@ -276,14 +276,14 @@ fn quit(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 fn reset(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let conn = ctx.conn;
     let session = ctx.session();
-    session.flags.clear(SessionFlags::NO_TOUCH);
-    session.flags.clear(SessionFlags::NO_EVICT);
-    session.flags.clear(SessionFlags::IMPORT_SOURCE);
+    session.flags.remove(SessionFlags::NO_TOUCH);
+    session.flags.remove(SessionFlags::NO_EVICT);
+    session.flags.remove(SessionFlags::IMPORT_SOURCE);
     // CLIENT REPLY SKIP still applies to the reply of RESET, so its flag stays.
-    session.flags.clear(SessionFlags::REPLY_OFF);
-    session.flags.clear(SessionFlags::DEBUGGER);
-    session.flags.clear(SessionFlags::READS_REPLICA);
-    session.flags.clear(SessionFlags::ASKING_STATE);
+    session.flags.remove(SessionFlags::REPLY_OFF);
+    session.flags.remove(SessionFlags::DEBUGGER);
+    session.flags.remove(SessionFlags::READS_REPLICA);
+    session.flags.remove(SessionFlags::ASKING_STATE);
     session.name = Bytes::new();
     session.protocol = Protocol::Resp2;
 

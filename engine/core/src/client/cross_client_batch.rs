@@ -11,8 +11,8 @@ use super::batch::{
     Frame, RunEnd, db_index, finish_frame, hash_keys, prefetch_elements, prefetch_records,
     run_batch,
 };
+use super::flags::SessionFlags;
 use super::limits::{check_input_limit, keep_input};
-use super::session::SessionFlags;
 use crate::server_state::ServerState;
 use dovetail_base::ConnId;
 use dovetail_resp::{Limits, Parser, Stop};

@@ -1,7 +1,8 @@
 //! Describes a connection in one line, for CLIENT LIST and CLIENT INFO.
 
 use super::connection::Conn;
-use super::session::{NO_COMMAND, SessionFlags};
+use super::flags::SessionFlags;
+use super::session::NO_COMMAND;
 use crate::pubsub::Topic;
 use crate::testing::Ages;
 use crate::tracking::Tracking;

@@ -1,8 +1,8 @@
 //! The query buffer limit, the output buffer limits and the idle timeout of one connection.
 
+use super::flags::SessionFlags;
 use super::input::Partial;
 use super::postponed::Awaited;
-use super::session::SessionFlags;
 use crate::client::Clients;
 use crate::replication::{leave_changes_to_aof, note_overrun};
 use crate::server_state::ServerState;
@@ -98,7 +98,7 @@ pub(super) fn pace_input(clients: &mut Clients, out: &mut Outbox, id: ConnId) {
         true if !waits || held <= WAITING_INPUT_BYTES_MAX / 2 => Reading::On,
         _ => return,
     };
-    flags.put(SessionFlags::INPUT_STOPPED, reading == Reading::Off);
+    flags.set(SessionFlags::INPUT_STOPPED, reading == Reading::Off);
     out.actions.push(Action::Pause(id, reading));
 }
 

@@ -7,7 +7,7 @@
 
 use super::connection::Conn;
 use super::detached::Detached;
-use super::session::SessionFlags;
+use super::flags::SessionFlags;
 use super::streamed_reply::Streaming;
 use super::table::Clients;
 use dovetail_base::ConnId;
@@ -16,8 +16,9 @@ use std::cmp::Reverse;
 
 /// Connections with any of these flags are not closed because of `maxmemory-clients`. Replicas have a limit
 /// of their own.
-pub(super) const EXEMPT: SessionFlags =
-    SessionFlags(SessionFlags::NO_EVICT.0 | SessionFlags::REPLICA.0 | SessionFlags::PRIMARY.0);
+pub(super) const EXEMPT: SessionFlags = SessionFlags::NO_EVICT
+    .union(SessionFlags::REPLICA)
+    .union(SessionFlags::PRIMARY);
 
 /// Memory of a connection when it was last counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -22,6 +22,7 @@ pub(crate) mod describe;
 mod detached;
 mod discovery_port;
 mod eviction;
+mod flags;
 pub(crate) mod info;
 mod input;
 mod limits;
@@ -43,6 +44,7 @@ pub(crate) use close::{close_marked_connections, kill_client, on_end_of_input, r
 pub(crate) use connection::{Conn, no_socket};
 pub(crate) use discovery_port::check_discovery_command;
 pub(crate) use eviction::{has_clients_to_close, limit_clients};
+pub(crate) use flags::SessionFlags;
 pub(crate) use limits::{
     check_output_limit, on_cron, on_drained, on_filling, on_stalled, restart_idle_times,
 };
@@ -51,5 +53,5 @@ pub(crate) use pause::{HeldSlots, PauseScope, Throttle, WritePause, pause_writes
 pub(crate) use postponed::Awaited;
 pub(crate) use read::{Origin, Requests};
 pub(crate) use reply::{send_all_replies, start_reply_timeouts};
-pub(crate) use session::{NO_COMMAND, Session, SessionFlags};
+pub(crate) use session::{NO_COMMAND, Session};
 pub(crate) use table::Clients;

@@ -1,7 +1,7 @@
 //! The output of connections: the buffers that replies are written to, and closing a connection with a reason.
 
 use super::eviction::ClientLimit;
-use super::session::SessionFlags;
+use super::flags::SessionFlags;
 use crate::server_state::ServerState;
 use crate::stats::Counter;
 use dovetail_base::ConnId;

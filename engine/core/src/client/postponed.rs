@@ -5,7 +5,7 @@
 //! streamed reply waits in the same way as a postponed one, but its request has ended (`streamed_reply`).
 
 use super::connection::Conn;
-use super::session::SessionFlags;
+use super::flags::SessionFlags;
 use super::table::Clients;
 use dovetail_base::{ConnId, Micros};
 use std::collections::VecDeque;
@@ -101,7 +101,7 @@ impl Postponed {
 impl Clients {
     /// Stops the requests of a client, because its present request must wait for `awaited`.
     pub(crate) fn postpone(&mut self, id: ConnId, awaited: Awaited) {
-        self.begin_wait(id, SessionFlags::PAUSED, Some(awaited));
+        self.begin_wait(id, SessionFlags::POSTPONED, Some(awaited));
         match awaited {
             Awaited::EndOfPause => self.postponed.paused.push(id),
             Awaited::Slice => self.postponed.slices.push_back(id),
@@ -134,7 +134,7 @@ impl Clients {
             !conn.session.flags.intersects(SessionFlags::WAITING),
             "a client that waits already would be counted as blocked twice"
         );
-        conn.session.flags.set(flags);
+        conn.session.flags.insert(flags);
         conn.session.awaited = awaited;
         self.blocked += 1;
         self.with_timeout += usize::from(flags.intersects(SessionFlags::HAS_TIMEOUT));
@@ -163,8 +163,8 @@ impl Clients {
         let Some(Conn { session, .. }) = self.get_mut(id) else {
             return false;
         };
-        let was_waiting = session.flags.take(SessionFlags::WAITING);
-        let had_timeout = session.flags.take(SessionFlags::HAS_TIMEOUT);
+        let was_waiting = session.take_flags(SessionFlags::WAITING);
+        let had_timeout = session.take_flags(SessionFlags::HAS_TIMEOUT);
         let awaited = session.awaited.take();
         self.blocked -= usize::from(was_waiting);
         self.with_timeout -= usize::from(had_timeout);
@@ -180,9 +180,9 @@ impl Clients {
         // A blocked command has ended now, which uses up CLIENT REPLY SKIP. A postponed command has not run yet, so it
         // keeps the flag.
         if session.flags.intersects(SessionFlags::BLOCKED) {
-            session.flags.clear(SessionFlags::REPLY_SKIP);
+            session.flags.remove(SessionFlags::REPLY_SKIP);
         }
-        session.flags.clear(SessionFlags::UNBLOCKED);
+        session.flags.remove(SessionFlags::UNBLOCKED);
         session.last_active = now;
         session.blocked_args_bytes = 0;
         let was_waiting = self.end_wait(id);
@@ -234,7 +234,7 @@ impl Clients {
         assert_eq!(counted, found, "the numbers of waiting clients");
 
         for conn in self.all() {
-            let is_postponed = conn.session.flags.intersects(SessionFlags::PAUSED);
+            let is_postponed = conn.session.flags.intersects(SessionFlags::POSTPONED);
             assert_eq!(is_postponed, conn.session.awaited.is_some(), "{conn:?}");
         }
 
@@ -255,7 +255,7 @@ impl Clients {
             );
         }
 
-        let waits_or_ends = |id| self.has_flag(id, SessionFlags::PAUSED) || self.is_closing(id);
+        let waits_or_ends = |id| self.has_flag(id, SessionFlags::POSTPONED) || self.is_closing(id);
         assert!(
             self.continuations.clients().all(waits_or_ends),
             "the progress of a request that has ended is kept"

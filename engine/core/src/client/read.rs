@@ -5,10 +5,10 @@
 
 use super::batch::{Frame, LargeArg, RunEnd, frame_batch, prefetch_keys, run_batch};
 use super::cross_client_batch::CrossClientBatch;
+use super::flags::SessionFlags;
 use super::input::Partial;
 use super::limits::{check_input_limit, keep_input, pace_input, store_partial};
 use super::postponed::Awaited;
-use super::session::SessionFlags;
 use super::streamed_reply::continue_streaming;
 use crate::blocking::{continue_computation, drop_unused_result};
 use crate::replication::throttle_writers;

@@ -3,8 +3,8 @@
 
 use super::connection::{Conn, OUTPUT_UNCHECKED_BYTES};
 use super::delayed_replies::{Errors, Offsets};
+use super::flags::SessionFlags;
 use super::limits::check_output_limit;
-use super::session::SessionFlags;
 use crate::replication::{Replication, has_lease, no_quorum_error};
 use crate::server_state::ServerState;
 use crate::stats::{Counter, Gauge, RequestTimes};

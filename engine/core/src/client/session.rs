@@ -1,5 +1,6 @@
 //! The settings, modes and statistics of a connection.
 
+use super::flags::SessionFlags;
 use super::postponed::Awaited;
 use crate::pubsub::Subscriptions;
 use crate::transaction::Transaction;
@@ -16,215 +17,6 @@ use std::rc::Rc;
 /// The command table index that stands for no command. It is no `Option`, because every request
 /// stores its command.
 pub(crate) const NO_COMMAND: CommandId = CommandId::MAX;
-
-/// Modes of a connection, one bit each. If no flag of [`Self::SLOW_PATH`] is set, a command skips most
-/// checks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct SessionFlags(pub u64);
-
-impl SessionFlags {
-    /// The client must authenticate first.
-    pub(crate) const UNAUTHENTICATED: Self = Self(1);
-    /// The client is between MULTI and EXEC.
-    pub(crate) const MULTI: Self = Self(1 << 1);
-    /// A watched key has changed.
-    pub(crate) const DIRTY_WATCH: Self = Self(1 << 2);
-    /// The client has at least one subscription.
-    pub(crate) const PUBSUB: Self = Self(1 << 3);
-    /// The client uses MONITOR.
-    pub(crate) const MONITOR: Self = Self(1 << 4);
-    /// The client runs a blocking command.
-    pub(crate) const BLOCKED: Self = Self(1 << 5);
-    /// CLIENT REPLY OFF.
-    pub(crate) const REPLY_OFF: Self = Self(1 << 6);
-    /// The next command gets no reply.
-    pub(crate) const REPLY_SKIP_NEXT: Self = Self(1 << 7);
-    /// This command gets no reply.
-    pub(crate) const REPLY_SKIP: Self = Self(1 << 8);
-    /// The connection is not closed because of `maxmemory-clients`.
-    pub(crate) const NO_EVICT: Self = Self(1 << 9);
-    /// CLIENT NO-TOUCH ON: the client's commands do not update the LRU or LFU data of keys.
-    pub(crate) const NO_TOUCH: Self = Self(1 << 10);
-    /// The connection is closed after its replies are sent.
-    pub(crate) const CLOSE_AFTER_REPLY: Self = Self(1 << 11);
-    /// The connection is closed at the end of the iteration, without sending its replies.
-    pub(crate) const CLOSE_ASAP: Self = Self(1 << 12);
-    /// With [`Self::CLOSE_AFTER_REPLY`]: a reply was left out, so the client would take any later one for it.
-    pub(crate) const HUNG_UP: Self = Self(1 << 41);
-    /// The request of the client is postponed. [`Session::awaited`] says what it waits for.
-    pub(crate) const PAUSED: Self = Self(1 << 13);
-    /// The client runs a transaction or a script.
-    pub(crate) const EXECUTING: Self = Self(1 << 14);
-    /// CLIENT IMPORT-SOURCE ON: in `import-mode`, nothing has expired for the commands of this client.
-    pub(crate) const IMPORT_SOURCE: Self = Self(1 << 15);
-    /// The client was unblocked and has buffered requests to run.
-    pub(crate) const UNBLOCKED: Self = Self(1 << 16);
-    /// CLIENT CAPA REDIRECT: a replica outside of a cluster sends this client to its primary.
-    pub(crate) const CAPA_REDIRECT: Self = Self(1 << 17);
-    /// The blocking command has a timeout.
-    pub(crate) const HAS_TIMEOUT: Self = Self(1 << 18);
-    /// The client has closed its sending side. The connection is closed after all its requests are answered.
-    pub(crate) const HALF_CLOSED: Self = Self(1 << 19);
-
-    /// The client is a replica of this server.
-    pub(crate) const REPLICA: Self = Self(1 << 20);
-    /// The internal connection that runs the changes from this server's primary.
-    pub(crate) const PRIMARY: Self = Self(1 << 21);
-    /// The running transaction or script has been allowed to write: its later writes are not refused, whatever
-    /// happens meanwhile.
-    pub(crate) const MAY_WRITE: Self = Self(1 << 22);
-    /// The running transaction or script began while this server refused reads because its data were stale.
-    pub(crate) const DATA_IS_STALE: Self = Self(1 << 23);
-
-    /// The client has connected although `maxclients` was reached: it may only use commands for operators.
-    pub(crate) const OPERATOR: Self = Self(1 << 24);
-    /// CLIENT TRACKING ON: the client caches keys.
-    pub(crate) const TRACKING: Self = Self(1 << 25);
-    /// CLIENT TRACKING BCAST: the client gets invalidations for all keys with its prefixes.
-    pub(crate) const TRACKING_BROADCAST: Self = Self(1 << 26);
-    /// The connection to which this client redirects its invalidation messages is closed.
-    pub(crate) const TRACKING_REDIRECT_LOST: Self = Self(1 << 27);
-    /// Everything that CLIENT TRACKING sets.
-    pub(crate) const TRACKING_STATE: Self =
-        Self(Self::TRACKING.0 | Self::TRACKING_BROADCAST.0 | Self::TRACKING_REDIRECT_LOST.0);
-    /// The rules of the client's user forbid something, so each request is checked.
-    pub(crate) const RESTRICTED: Self = Self(1 << 28);
-
-    /// SCRIPT DEBUG YES: the client debugs its scripts in a forked copy of the server.
-    pub(crate) const DEBUGS_COPY: Self = Self(1 << 29);
-    /// SCRIPT DEBUG SYNC: the client debugs its scripts in the server's own process, which blocks all other clients.
-    pub(crate) const DEBUGS_SYNC: Self = Self(1 << 30);
-    /// The client debugs its scripts.
-    pub(crate) const DEBUGGER: Self = Self(Self::DEBUGS_COPY.0 | Self::DEBUGS_SYNC.0);
-
-    /// This server is a cluster node, so each request is checked for keys that need a redirection.
-    pub(crate) const IN_CLUSTER: Self = Self(1 << 31);
-    /// READONLY: a replica answers the client's reads of its primary's keys.
-    pub(crate) const READS_REPLICA: Self = Self(1 << 32);
-    /// ASKING: the next command, or the next transaction, may use keys of a slot that is arriving here.
-    pub(crate) const ASKING: Self = Self(1 << 33);
-    /// The current command or transaction was preceded by ASKING.
-    pub(crate) const ASKED: Self = Self(1 << 34);
-    /// Everything that ASKING sets.
-    pub(crate) const ASKING_STATE: Self = Self(Self::ASKING.0 | Self::ASKED.0);
-    /// The connection is encrypted.
-    pub(crate) const ENCRYPTED: Self = Self(1 << 35);
-    /// The client has connected to `quorum-discovery-port`, and takes this server for a sentinel.
-    pub(crate) const DISCOVERY: Self = Self(1 << 43);
-
-    /// The peer is the source of a slot migration. `cluster::slot_migration` reads its input.
-    pub(crate) const SLOT_PEER: Self = Self(1 << 36);
-    /// The running command is a change from the primary outside any transaction or script, so it may wait for a long
-    /// computation.
-    pub(crate) const LONE_CHANGE: Self = Self(1 << 37);
-    /// Such a change has done only a part of its work, and must run again.
-    pub(crate) const UNFINISHED_CHANGE: Self = Self(1 << 55);
-    /// Such a change runs again.
-    pub(crate) const REPEATED_CHANGE: Self = Self(1 << 57);
-    /// The poller does not read from the client, because many of its requests wait for the store for cold values or for flow control.
-    pub(crate) const INPUT_STOPPED: Self = Self(1 << 38);
-    /// The connection has ended, but requests that it has delivered still wait. Their replies are dropped.
-    pub(crate) const GONE: Self = Self(1 << 45);
-    /// The client may have given up waiting for its replies, so a command such as BLPOP must not take data for it.
-    pub(crate) const ABANDONED: Self = Self(1 << 46);
-
-    /// The client is in the middle of a streamed reply.
-    pub(crate) const STREAMING: Self = Self(1 << 52);
-
-    /// The server has `enable-test-commands`, so a fault may hit each request.
-    pub(crate) const TESTED: Self = Self(1 << 39);
-    /// TEST.FAULT LOSE-REPLY has hit the current request. The connection is closed when the request has ended.
-    pub(crate) const LOSES_REPLY: Self = Self(1 << 40);
-
-    /// The connection's requests are not run for now.
-    pub(crate) const WAITING: Self = Self(Self::BLOCKED.0 | Self::PAUSED.0);
-    /// The connection runs no further requests.
-    pub(crate) const CLOSING: Self = Self(Self::CLOSE_AFTER_REPLY.0 | Self::CLOSE_ASAP.0);
-    /// The poller gets no further output of the connection.
-    pub(crate) const NO_OUTPUT: Self = Self(Self::CLOSE_ASAP.0 | Self::HUNG_UP.0);
-    /// The input of the connection is not run as client requests.
-    pub(crate) const NO_REQUESTS: Self = Self(Self::CLOSING.0 | Self::SLOT_PEER.0);
-    /// The flags that stay fixed from the start to the end of a transaction or script. Otherwise some of its
-    /// commands could run and others be refused.
-    pub(crate) const UNIT: Self =
-        Self(Self::EXECUTING.0 | Self::MAY_WRITE.0 | Self::DATA_IS_STALE.0);
-    /// The current command gets no reply.
-    pub(crate) const SILENT: Self =
-        Self(Self::REPLY_OFF.0 | Self::REPLY_SKIP.0 | Self::LOSES_REPLY.0);
-
-    /// The modes in which a command cannot take the fast path, and goes through all checks before it runs.
-    pub(crate) const MODES: Self = Self(
-        Self::UNAUTHENTICATED.0
-            | Self::MULTI.0
-            | Self::PUBSUB.0
-            | Self::MONITOR.0
-            | Self::BLOCKED.0
-            | Self::REPLY_OFF.0
-            | Self::REPLY_SKIP_NEXT.0
-            | Self::REPLY_SKIP.0
-            | Self::CLOSE_AFTER_REPLY.0
-            | Self::CLOSE_ASAP.0
-            | Self::REPLICA.0
-            | Self::OPERATOR.0
-            | Self::DISCOVERY.0
-            | Self::IMPORT_SOURCE.0
-            | Self::ABANDONED.0
-            | Self::TESTED.0,
-    );
-    /// If any of these flags is set, a command needs an extra check, or its keys must be remembered for CLIENT
-    /// TRACKING.
-    pub(crate) const SLOW_PATH: Self = Self(
-        Self::MODES.0
-            | Self::CAPA_REDIRECT.0
-            | Self::RESTRICTED.0
-            | Self::IN_CLUSTER.0
-            | Self::TRACKING.0,
-    );
-
-    /// Whether any of `flags` is set.
-    #[must_use]
-    #[inline]
-    pub(crate) const fn intersects(self, flags: Self) -> bool {
-        self.0 & flags.0 != 0
-    }
-
-    /// Sets `flags`.
-    #[inline]
-    pub(crate) const fn set(&mut self, flags: Self) {
-        self.0 |= flags.0;
-    }
-
-    /// Clears `flags`.
-    #[inline]
-    pub(crate) const fn clear(&mut self, flags: Self) {
-        self.0 &= !flags.0;
-    }
-
-    /// Clears `flags`, and returns whether any of them was set.
-    pub(crate) const fn take(&mut self, flags: Self) -> bool {
-        let was_set = self.intersects(flags);
-        self.clear(flags);
-        was_set
-    }
-
-    /// Sets or clears `flags`.
-    pub(crate) const fn put(&mut self, flags: Self, on: bool) {
-        if on {
-            self.set(flags)
-        } else {
-            self.clear(flags)
-        }
-    }
-}
-
-impl std::ops::BitOr for SessionFlags {
-    type Output = Self;
-
-    #[inline]
-    fn bitor(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-}
 
 /// The modes of CLIENT REPLY.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -326,24 +118,26 @@ impl Session {
 
     /// Sets `flags`.
     #[inline]
-    pub(crate) const fn set_flags(&mut self, flags: SessionFlags) {
-        self.flags.set(flags);
+    pub(crate) fn set_flags(&mut self, flags: SessionFlags) {
+        self.flags.insert(flags);
     }
 
     /// Clears `flags`.
     #[inline]
-    pub(crate) const fn clear_flags(&mut self, flags: SessionFlags) {
-        self.flags.clear(flags);
+    pub(crate) fn clear_flags(&mut self, flags: SessionFlags) {
+        self.flags.remove(flags);
     }
 
     /// Sets or clears `flags`.
-    pub(crate) const fn put_flags(&mut self, flags: SessionFlags, on: bool) {
-        self.flags.put(flags, on);
+    pub(crate) fn put_flags(&mut self, flags: SessionFlags, on: bool) {
+        self.flags.set(flags, on);
     }
 
     /// Clears `flags`, and returns whether any of them was set.
-    pub(crate) const fn take_flags(&mut self, flags: SessionFlags) -> bool {
-        self.flags.take(flags)
+    pub(crate) fn take_flags(&mut self, flags: SessionFlags) -> bool {
+        let was_set = self.has(flags);
+        self.flags.remove(flags);
+        was_set
     }
 
     /// The state of MULTI and WATCH.
@@ -380,9 +174,9 @@ impl Session {
     }
 
     /// Undoes the beginning of a request that is postponed, and so will begin again.
-    pub(crate) const fn rewind_request(&mut self) {
-        if self.flags.take(SessionFlags::ASKED) {
-            self.flags.set(SessionFlags::ASKING);
+    pub(crate) fn rewind_request(&mut self) {
+        if self.take_flags(SessionFlags::ASKED) {
+            self.flags.insert(SessionFlags::ASKING);
         }
         self.commands -= 1;
     }
@@ -416,37 +210,37 @@ impl Session {
     }
 
     /// Notes CLIENT TRACKING ON, whose new prefixes take `prefixes_bytes`.
-    pub(crate) const fn start_tracking(&mut self, is_broadcast: bool, prefixes_bytes: usize) {
-        self.flags.clear(SessionFlags::TRACKING_STATE);
-        self.flags.set(SessionFlags::TRACKING);
+    pub(crate) fn start_tracking(&mut self, is_broadcast: bool, prefixes_bytes: usize) {
+        self.flags.remove(SessionFlags::TRACKING_STATE);
+        self.flags.insert(SessionFlags::TRACKING);
         self.flags
-            .put(SessionFlags::TRACKING_BROADCAST, is_broadcast);
+            .set(SessionFlags::TRACKING_BROADCAST, is_broadcast);
         self.prefixes_bytes += prefixes_bytes;
     }
 
     /// Notes CLIENT TRACKING OFF.
-    pub(crate) const fn stop_tracking(&mut self) {
-        self.flags.clear(SessionFlags::TRACKING_STATE);
+    pub(crate) fn stop_tracking(&mut self) {
+        self.flags.remove(SessionFlags::TRACKING_STATE);
         self.prefixes_bytes = 0;
     }
 
     /// Logs the client in as `user`. The caller has checked a password, a certificate or the like.
     pub(super) fn log_in(&mut self, user: &Rc<User>) {
-        self.flags.clear(SessionFlags::UNAUTHENTICATED);
+        self.flags.remove(SessionFlags::UNAUTHENTICATED);
         self.follow_rules_of(user);
     }
 
     /// Resets the client to the default user, like a new connection. It may then have to log in.
     pub(super) fn log_out(&mut self, default: &Rc<User>) {
         let needs_login = default.needs_login();
-        self.flags.put(SessionFlags::UNAUTHENTICATED, needs_login);
+        self.flags.set(SessionFlags::UNAUTHENTICATED, needs_login);
         self.follow_rules_of(default);
     }
 
     /// Makes `user` the client's ACL user, and notes whether its requests need permission checks.
     pub(super) fn follow_rules_of(&mut self, user: &Rc<User>) {
         let is_restricted = !user.is_unrestricted();
-        self.flags.put(SessionFlags::RESTRICTED, is_restricted);
+        self.flags.set(SessionFlags::RESTRICTED, is_restricted);
         self.user = Some(Rc::clone(user));
     }
 
@@ -538,13 +332,13 @@ impl Session {
 
     /// Applies CLIENT REPLY.
     pub(super) fn set_reply_mode(&mut self, mode: ReplyMode) {
-        self.flags.clear(
+        self.flags.remove(
             SessionFlags::REPLY_OFF | SessionFlags::REPLY_SKIP_NEXT | SessionFlags::REPLY_SKIP,
         );
         match mode {
             ReplyMode::On => {}
-            ReplyMode::Off => self.flags.set(SessionFlags::REPLY_OFF),
-            ReplyMode::Skip => self.flags.set(SessionFlags::REPLY_SKIP_NEXT),
+            ReplyMode::Off => self.flags.insert(SessionFlags::REPLY_OFF),
+            ReplyMode::Skip => self.flags.insert(SessionFlags::REPLY_SKIP_NEXT),
         }
     }
 
@@ -592,7 +386,7 @@ impl Session {
         let mut flags = self.flags;
         // A client that only waits for the disk is not shown as blocked.
         if self.awaited == Some(Awaited::Store) {
-            flags.clear(SessionFlags::PAUSED);
+            flags.remove(SessionFlags::POSTPONED);
         }
 
         let letter_if_set =

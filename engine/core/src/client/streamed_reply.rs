@@ -14,9 +14,9 @@
 //! 3. A reply that has begun is completed, or the connection is closed.
 
 use super::connection::Conn;
+use super::flags::SessionFlags;
 use super::limits::check_output_limit;
 use super::postponed::Awaited;
-use super::session::SessionFlags;
 use super::table::Clients;
 use crate::server_state::ServerState;
 use dovetail_base::ConnId;
@@ -89,7 +89,7 @@ impl Clients {
         }
 
         debug_assert!(conn.streaming.is_none(), "two replies would be mixed");
-        conn.session.flags.set(SessionFlags::STREAMING);
+        conn.session.flags.insert(SessionFlags::STREAMING);
         conn.streaming = Some(Box::new(Streaming {
             rest_memory: rest.memory(),
             rest: Some(rest),
@@ -244,7 +244,7 @@ fn end_streaming(clients: &mut Clients, id: ConnId) {
     let Some(conn) = clients.get_mut(id) else {
         return;
     };
-    conn.session.flags.clear(SessionFlags::STREAMING);
+    conn.session.flags.remove(SessionFlags::STREAMING);
     let streaming = conn.streaming.take();
     if conn.session.has(SessionFlags::CLOSE_AFTER_REPLY) {
         clients.to_close.push(id);

@@ -4,10 +4,11 @@ use super::active::ActiveClients;
 use super::computation::Computations;
 use super::connection::Conn;
 use super::detached::Detached;
+use super::flags::SessionFlags;
 use super::memory::{EXEMPT, MemoryTotals};
 use super::pause::{HeldSlots, Pause, Throttle, WritePause};
 use super::postponed::Postponed;
-use super::session::{Session, SessionFlags};
+use super::session::Session;
 use crate::testing::{Ages, Testing};
 use dovetail_base::ids::PRIMARY;
 use dovetail_base::map::{Map, map, shrink_map};
@@ -196,7 +197,7 @@ impl Clients {
         if let Some(conn) = self.get_mut(id)
             && !conn.session.flags.intersects(SessionFlags::ABANDONED)
         {
-            conn.session.flags.set(SessionFlags::ABANDONED);
+            conn.session.flags.insert(SessionFlags::ABANDONED);
             self.abandoned.push_back(id);
         }
     }
@@ -338,7 +339,7 @@ impl Clients {
             return;
         };
         let flags = SessionFlags::GONE | SessionFlags::HALF_CLOSED | SessionFlags::ABANDONED;
-        conn.session.flags.set(flags);
+        conn.session.flags.insert(flags);
         (conn.output, conn.delayed) = Default::default();
         conn.has_replies = false;
         conn.unsent = 0;
@@ -355,7 +356,7 @@ impl Clients {
             conn.id
         );
         if !conn.session.flags.intersects(EXEMPT) {
-            conn.session.flags.set(SessionFlags::NO_EVICT);
+            conn.session.flags.insert(SessionFlags::NO_EVICT);
         }
         self.totals.add_conn(&mut conn);
         self.detached.add_internal(conn);
@@ -670,7 +671,7 @@ impl Clients {
 
     fn mark_to_close(&mut self, id: ConnId, flag: SessionFlags) {
         if let Some(conn) = self.get_mut(id) {
-            conn.session.flags.set(flag);
+            conn.session.flags.insert(flag);
             self.to_close.push(id);
             self.update_memory(id);
         }

@@ -2,7 +2,8 @@
 //!
 //! Invariant: a connection receives messages, MONITOR output or the replication stream only if its current user may.
 
-use super::session::{Session, SessionFlags};
+use super::flags::SessionFlags;
+use super::session::Session;
 use super::table::Clients;
 use crate::pubsub::Topic;
 use dovetail_acl::Acl;
@@ -22,7 +23,7 @@ impl Clients {
         for conn in rows.filter(|conn| !conn.session.flags.intersects(SessionFlags::CLOSING)) {
             let session = &mut conn.session;
             if !needs_login {
-                session.flags.clear(SessionFlags::UNAUTHENTICATED);
+                session.flags.remove(SessionFlags::UNAUTHENTICATED);
             }
 
             let Some(old_user) = &session.user else {

@@ -27,7 +27,7 @@ pub(crate) fn end_late_requests(stats: &mut Stats, clients: &mut Clients, client
     let queue = std::mem::take(&mut stats.slow_replies.paused);
     let disk = std::mem::take(&mut stats.slow_replies.for_store);
     let conn = clients.get(client);
-    let has_run = conn.is_some_and(|conn| !conn.session().has(SessionFlags::PAUSED));
+    let has_run = conn.is_some_and(|conn| !conn.session().has(SessionFlags::POSTPONED));
     // In a pipeline of cold reads, the next request is waiting already when the last one has run.
     if (has_run || disk > 0) && stats.slow_replies.is_late(queue + disk) {
         let times = RequestTimes {

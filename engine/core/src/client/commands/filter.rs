@@ -1,7 +1,7 @@
 //! The filters that select the connections for CLIENT LIST and CLIENT KILL.
 
 use crate::client::connection::Conn;
-use crate::client::session::SessionFlags;
+use crate::client::flags::SessionFlags;
 use crate::ctx::ServerCtx;
 use crate::testing::Ages;
 use dovetail_base::number::parse_i64;

@@ -6,8 +6,8 @@ mod modes;
 use super::close::kill_client;
 use super::connection::Conn;
 use super::describe::append_description;
+use super::flags::SessionFlags;
 use super::pause::{Pause, PauseScope, set_client_pause};
-use super::session::SessionFlags;
 use crate::blocking::UnblockReason;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
 use crate::tracking::commands as tracking;
@@ -263,7 +263,7 @@ fn unblock(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     {
         // The client gets its reply at the end of the iteration. Until then, the flag makes a second CLIENT UNBLOCK
         // return 0.
-        conn.session.flags.set(SessionFlags::UNBLOCKED);
+        conn.session.flags.insert(SessionFlags::UNBLOCKED);
         let id = conn.id;
         debug_assert_ne!(id, ctx.conn, "a client that runs a command is not blocked");
         ctx.server.blocked.unblock(id, reason);

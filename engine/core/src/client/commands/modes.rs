@@ -1,7 +1,8 @@
 //! CLIENT subcommands that change the connection that sent the command.
 
 use crate::client::connection_commands::{client_name, is_plain};
-use crate::client::session::{ReplyMode, SessionFlags};
+use crate::client::flags::SessionFlags;
+use crate::client::session::ReplyMode;
 use crate::ctx::{Caller as _, ServerCtx};
 use bytes::Bytes;
 use dovetail_command::options::{choice, is};
@@ -14,7 +15,7 @@ fn switch(arg: &[u8]) -> Result<bool, CmdError> {
 
 pub(super) fn capa(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if args.iter_from(2).any(|arg| is(arg, "redirect")) {
-        ctx.session().flags.set(SessionFlags::CAPA_REDIRECT);
+        ctx.session().flags.insert(SessionFlags::CAPA_REDIRECT);
     }
     ctx.reply.ok();
     Ok(())
@@ -25,14 +26,14 @@ pub(super) fn import_source(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome
     if on && !ctx.config.replication.import_mode {
         return refuse("ERR Server is not in import mode");
     }
-    ctx.session().flags.put(SessionFlags::IMPORT_SOURCE, on);
+    ctx.session().flags.set(SessionFlags::IMPORT_SOURCE, on);
     ctx.reply.ok();
     Ok(())
 }
 
 pub(super) fn no_evict(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let on = switch(args.get(2))?;
-    ctx.session().flags.put(SessionFlags::NO_EVICT, on);
+    ctx.session().flags.set(SessionFlags::NO_EVICT, on);
     ctx.server.clients.update_memory(ctx.conn);
     ctx.reply.ok();
     Ok(())
@@ -40,7 +41,7 @@ pub(super) fn no_evict(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 pub(super) fn no_touch(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let on = switch(args.get(2))?;
-    ctx.session().flags.put(SessionFlags::NO_TOUCH, on);
+    ctx.session().flags.set(SessionFlags::NO_TOUCH, on);
     ctx.keyspace.set_touching(!on);
     ctx.reply.ok();
     Ok(())
