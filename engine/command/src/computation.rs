@@ -1,121 +1,32 @@
 //! Long computations on strings, such as BITOP of 100 MB. In one piece they would stall the server.
 //!
-//! Shape: a handler passes the strings and the steps of its computation to `Ctx::compute`. If the strings are long,
-//! there is no result yet: the request waits, and has changed nothing. The executor computes the
-//! result in slices, between the requests of other clients. Then it runs the command again from the start, and this
-//! time the result is ready. So the command itself stays atomic, and an event in between, such as a role change,
-//! affects it like a request that arrives after the event.
+//! A handler begins with [`continue_computation`], and passes its strings and its [`Steps`] to [`compute`]. If one slice is not
+//! enough, the computation becomes the request's [continuation](crate::continuation), and holds an input lock on its keys.
+//! The handler gets the result in its last run, and changes nothing before. So the command stays atomic, and an event in
+//! between, such as a role change, affects it like a request that arrives after the event.
 //!
-//! Invariant: a result is used only for a request equal to the one it was computed for, and only if the strings are
-//! still the same. Other clients' writes to these strings wait, because they would have to copy the whole string first.
+//! Invariant: a result that is stored belongs to the strings as they are in the last run.
 
-use super::{Ctx, Wait, Waiting};
-use crate::Server;
+use crate::cold::await_read;
+use crate::module::{keep, may_suspend, resume, suspend};
+use crate::paged::may_reply_later;
+use crate::{Ctx, Wait, Waiting};
 use bytes::Bytes;
-use dovetail_base::{ConnId, DbIndex};
-use dovetail_dataset::keyspace::cold::FrozenStrings;
-use dovetail_dataset::value::string::{INLINE_BYTES_MAX, as_paged};
+use dovetail_base::DbIndex;
+use dovetail_dataset::keyspace::{InputLock, Lane};
 use dovetail_resp::{Args, OwnedArgs};
+use dovetail_seam::cold::Handle;
 use std::any::Any;
-use std::fmt;
 use std::ops::Range;
 
 /// The default of [`Steps::at_once_bytes`].
 pub const AT_ONCE_BYTES: usize = 256 << 10;
-/// A computation restarts if an input string changes (its key expires, or a script writes it undeclared). After this
-/// many attempts it runs to its end at once, blocking other clients.
-const ATTEMPTS_MAX: u8 = 3;
-
-impl<S: Server + ?Sized> Ctx<'_, S> {
-    /// Runs the computation `steps` on `strings`: the values of the keys at the indexes `keys`, followed by other
-    /// arguments. Returns the finished `steps`, which hold the result. A paged string is empty in `strings`: see
-    /// [`Steps::frozen_input`].
-    ///
-    /// # Errors
-    /// [`Waiting`] if the computation takes long. The command runs again from its start when the
-    /// result is ready, so call this before any change.
-    pub fn compute<T: Steps>(
-        &mut self,
-        args: &Args<'_>,
-        keys: Range<usize>,
-        strings: Vec<Bytes>,
-        mut steps: T,
-    ) -> Result<T, Waiting> {
-        debug_assert!(keys.len() <= strings.len(), "each key has one string");
-
-        // If the request has waited before, its result is ready, unless an input has changed.
-        let mut attempt = 1;
-        if let Some(done) = self.server.take_computation(self.conn) {
-            attempt = done.attempt + 1;
-            let is_current = done.is_result_of(self.db, args, &strings);
-            let result: Box<dyn Any> = done.steps;
-            if is_current
-                && let Ok(result) = result.downcast::<T>()
-                && has_same_pages(&*result, &steps)
-            {
-                self.server.set_earlier_ns(done.nanos);
-                return Ok(*result);
-            }
-        }
-
-        let bytes = match steps.frozen_input() {
-            Some(input) => input.total_len(),
-            None => strings.iter().map(Bytes::len).sum(),
-        };
-        // A replayed change may wait only outside a transaction. A command whose inputs keep
-        // changing stops waiting after `ATTEMPTS_MAX` attempts, and computes at once.
-        let may_wait = if self.replays_records() {
-            self.server.is_lone_change(self.conn)
-        } else {
-            self.may_block()
-        };
-        let may_wait = may_wait && attempt <= ATTEMPTS_MAX;
-        if bytes <= steps.at_once_bytes() || !may_wait {
-            while !steps.advance(&strings) {}
-            return Ok(steps);
-        }
-
-        steps.allow_waiting();
-        let locked_keys = self.prepare_rerun(args, keys, &strings);
-        let computation = Box::new(Computation {
-            client: self.conn,
-            request: OwnedArgs::copy_of(args),
-            db: self.db,
-            strings,
-            keys: locked_keys,
-            steps: Box::new(steps),
-            attempt,
-            nanos: 0,
-            is_complete: false,
-        });
-        Err(self.server.wait(Wait::Computation(computation)))
-    }
-
-    /// Takes back the hits and misses of the keys at the indexes `keys`, because the command looks
-    /// them up again when it reruns. Returns the sorted hashes of those whose `strings` are long:
-    /// writes to them must wait until the computation has ended.
-    fn prepare_rerun(&self, args: &Args<'_>, keys: Range<usize>, strings: &[Bytes]) -> Vec<u64> {
-        let mut hashes = Vec::new();
-        let db = self.keyspace.peek_db(self.db);
-        for (index, string) in keys.zip(strings) {
-            let key = self.keyspace.key(args.get(index));
-            let entry = db.peek(&key);
-            db.uncount_lookup(entry.is_some());
-            if string.len() > INLINE_BYTES_MAX || entry.and_then(as_paged).is_some() {
-                hashes.push(key.hash);
-            }
-        }
-        hashes.sort();
-        hashes
-    }
-}
-
 /// How many bytes of the strings a step reads.
 pub const STEP_BYTES: usize = 64 << 10;
-
-/// Strings up to this length are compared by content, not by address, because a computation gets a copy of those that are in
-/// their records, compressed or not.
-const SHORT_BYTES: usize = dovetail_seam::compression::VALUE_BYTES_MAX;
+/// A slice ends after this many nanoseconds.
+const SLICE_NANOS: u64 = 200_000;
+/// A slice also ends after this many steps, because the clock of a simulation does not move.
+const SLICE_STEPS: usize = 16;
 
 /// The steps of a computation, and its result.
 ///
@@ -156,119 +67,209 @@ pub trait Steps: Any {
         AT_ONCE_BYTES
     }
 
-    /// A copy of the complete result, for other clients that wait with the same request. `None` if a copy is not cheap.
+    /// A copy of the complete result, for other clients that wait with the same request. `None` if a copy is not cheap, or
+    /// if the command writes.
     fn share(&self) -> Option<Box<dyn Steps>> {
         None
     }
 
-    /// All input strings, if the steps read them in this form because some can have cold pages.
-    fn frozen_input(&self) -> Option<&FrozenStrings> {
-        None
+    /// The total length of the inputs. Steps that read paged strings, which are empty in `strings`, must include those.
+    fn input_bytes(&self, strings: &[Bytes]) -> usize {
+        strings.iter().map(Bytes::len).sum()
     }
 
     /// Says that other clients are served between the steps. A step may then end early, instead of blocking for the disk.
     fn allow_waiting(&mut self) {}
 
-    /// Whether the next step would only wait for the cold store, which wakes the event loop.
-    fn is_waiting(&self) -> bool {
-        false
+    /// What the next step needs from the cold store, if the last one has ended early.
+    fn awaited(&self) -> Option<StoreWait> {
+        None
     }
 }
 
-// With `Debug` as a supertrait, the program would contain the formatting code of all implementations.
-impl fmt::Debug for dyn Steps {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Steps").finish_non_exhaustive()
+/// What a computation needs from the cold store.
+#[derive(Clone, Copy, Debug)]
+pub enum StoreWait {
+    /// The end of this running read.
+    Read(Handle),
+    /// Room for more pages.
+    Room,
+}
+
+/// The continuation of a request that holds the lock.
+struct Computation {
+    lock: InputLock,
+    strings: Vec<Bytes>,
+    steps: Box<dyn Steps>,
+    is_complete: bool,
+}
+
+/// The continuation of a request that waits for the lock, and would also take the result of an equal request.
+struct Queued {
+    db: DbIndex,
+    request: OwnedArgs,
+    result: Option<Box<dyn Steps>>,
+}
+
+/// Runs the next slice, if the running request is in the middle of a computation. A handler calls this first, so that it
+/// prepares its inputs only in its first and its last run.
+///
+/// # Errors
+/// [`Waiting`] if it has run a slice.
+#[inline]
+pub fn continue_computation(ctx: &mut Ctx<'_>) -> Result<(), Waiting> {
+    if ctx.keyspace.input_locks().is_any_held()
+        && let Some(mut computation) = resume::<Computation>(ctx)
+    {
+        if !computation.is_complete && !computation.lock.has_input_changed() {
+            computation.run_slice(ctx);
+            return Err(computation.pause(ctx));
+        }
+        keep(ctx, computation);
     }
+    Ok(())
 }
 
-/// Whether the paged strings that `done` has read are still those of `new`.
-fn has_same_pages<T: Steps>(done: &T, new: &T) -> bool {
-    let inputs = done.frozen_input().zip(new.frozen_input());
-    inputs.is_none_or(|(done, new)| done.has_versions_of(new))
+/// Runs `steps` on `strings`: the values of the keys at the indexes `keys`, followed by other arguments. Returns the finished
+/// `steps`, which hold the result.
+///
+/// # Errors
+/// [`Waiting`] if the computation takes long. The command then runs again from its start, so call this before any change.
+pub fn compute<T: Steps>(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    keys: Range<usize>,
+    strings: Vec<Bytes>,
+    mut steps: T,
+) -> Result<T, Waiting> {
+    let may_wait = may_suspend(ctx) || ctx.server.is_lone_change(ctx.conn);
+    if steps.input_bytes(&strings) <= steps.at_once_bytes() || !may_wait {
+        while !steps.advance(&strings) {}
+        return Ok(steps);
+    }
+
+    let done = compute_in_slices(ctx, args, keys.clone(), strings, Box::new(steps));
+    let done: Box<dyn Any> = done.inspect_err(|_| uncount_lookups(ctx, args, keys))?;
+    Ok(*done
+        .downcast()
+        .expect("only steps of the same type are resumed"))
 }
 
-/// A computation that takes long, and the request that needs its result.
-#[derive(Debug)]
-pub struct Computation {
-    /// The client that waits for the result.
-    pub client: ConnId,
-    /// The request that needs the result.
-    pub request: OwnedArgs,
-    /// The database of the keys.
-    pub db: DbIndex,
-    /// The input strings.
-    pub strings: Vec<Bytes>,
-    /// The hashes of the input keys that hold long strings, sorted. Writes to these keys wait for the computation.
-    pub keys: Vec<u64>,
-    /// The algorithm and its state, including the result so far.
-    pub steps: Box<dyn Steps>,
-    /// How many times the computation has begun, this time included. It begins again if a string has changed
-    /// meanwhile.
-    pub attempt: u8,
-    /// How long the steps have taken, in nanoseconds.
-    pub nanos: u64,
-    /// Whether the result is complete.
-    pub is_complete: bool,
+fn compute_in_slices(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    keys: Range<usize>,
+    strings: Vec<Bytes>,
+    mut steps: Box<dyn Steps>,
+) -> Result<Box<dyn Steps>, Waiting> {
+    let shared = resume::<Queued>(ctx).and_then(|queued| queued.result);
+    if let Some(result) = shared.filter(|result| have_same_type(&**result, &*steps)) {
+        return Ok(result);
+    }
+
+    let lock = match resume::<Computation>(ctx) {
+        Some(done) if done.is_result_for(&*steps, &strings) => return Ok(done.finish(ctx, args)),
+        Some(outdated) => outdated.lock.for_next_attempt(),
+        None => take_lock(ctx, args, &*steps)?,
+    };
+    if !lock.allows_slices() {
+        while !steps.advance(&strings) {}
+        return Ok(steps);
+    }
+
+    steps.allow_waiting();
+    let mut computation = Computation {
+        lock,
+        strings,
+        steps,
+        is_complete: false,
+    };
+    computation.run_slice(ctx);
+    if computation.is_complete {
+        return Ok(computation.finish(ctx, args));
+    }
+
+    let names = keys.map(|index| args.get(index));
+    computation.lock.guard(ctx.keyspace, ctx.db, names);
+    Err(computation.pause(ctx))
+}
+
+/// Takes the lock, or queues the request for it.
+fn take_lock(ctx: &mut Ctx<'_>, args: &Args<'_>, steps: &dyn Steps) -> Result<InputLock, Waiting> {
+    if let Some(lock) = ctx.keyspace.try_lock_inputs(Lane::Strings, ctx.conn) {
+        return Ok(lock);
+    }
+
+    // A shared result was true while the request waited, but the string can change before it replies.
+    if may_reply_later(ctx) && steps.share().is_some() {
+        let queued = Queued {
+            db: ctx.db,
+            request: OwnedArgs::copy_of(args),
+            result: None,
+        };
+        keep(ctx, queued);
+    }
+    Err(ctx.server.wait(Wait::Lock(Lane::Strings)))
 }
 
 impl Computation {
-    /// Does the next step. Returns whether the result is complete.
-    pub fn advance(&mut self) -> bool {
-        debug_assert!(!self.is_complete, "the result would change");
-        self.is_complete = self.steps.advance(&self.strings);
-        self.is_complete
+    fn run_slice(&mut self, ctx: &Ctx<'_>) {
+        let end = ctx.measured_ns + SLICE_NANOS;
+        for _ in 0..SLICE_STEPS {
+            self.is_complete = self.steps.advance(&self.strings);
+            if self.is_complete || self.steps.awaited().is_some() || (ctx.clock_ns)() >= end {
+                return;
+            }
+        }
     }
 
-    /// A copy of a complete computation for another client, if its result can be shared.
-    #[must_use]
-    pub fn share_with(&self, client: ConnId) -> Option<Self> {
-        if !self.is_complete {
-            return None;
+    /// Makes the request run again when it can go on.
+    fn pause(self, ctx: &mut Ctx<'_>) -> Waiting {
+        let waiting = match self.steps.awaited().filter(|_| !self.is_complete) {
+            None => return suspend(ctx, self),
+            Some(StoreWait::Read(handle)) => await_read(ctx, handle, false),
+            Some(StoreWait::Room) => ctx.server.wait(Wait::RoomInStore),
+        };
+        keep(ctx, self);
+        waiting
+    }
+
+    /// Whether this is the result that the new `steps` would get from `strings`.
+    fn is_result_for(&self, steps: &dyn Steps, strings: &[Bytes]) -> bool {
+        // The lock does not notice a key that has expired but is still stored. The inputs are shorter then.
+        self.is_complete
+            && !self.lock.has_input_changed()
+            && self.steps.input_bytes(&self.strings) == steps.input_bytes(strings)
+            && have_same_type(&*self.steps, steps)
+    }
+
+    /// Returns the result, and gives a copy to each client that waits with the same request.
+    fn finish(self, ctx: &mut Ctx<'_>, args: &Args<'_>) -> Box<dyn Steps> {
+        let mut served = Vec::new();
+        for (conn, queued) in ctx.server.continuations_mut().all_mut::<Queued>() {
+            if queued.db == ctx.db && queued.request.args().iter_from(0).eq(args.iter_from(0)) {
+                queued.result = self.steps.share();
+                served.push(conn);
+            }
         }
 
-        // The other client has spent neither time nor an attempt.
-        Some(Self {
-            steps: self.steps.share()?,
-            client,
-            request: self.request.clone(),
-            db: self.db,
-            strings: self.strings.clone(),
-            keys: Vec::new(),
-            attempt: 0,
-            nanos: 0,
-            is_complete: true,
-        })
-    }
-
-    /// Whether the computation reads the key with this hash. A hash collision can give a false positive.
-    #[must_use]
-    pub fn reads(&self, db: DbIndex, key_hash: u64) -> bool {
-        self.db == db && self.keys.binary_search(&key_hash).is_ok()
-    }
-
-    /// Whether this computation was made for `request` and the same input `strings`, so that its result can be used.
-    #[must_use]
-    pub fn is_result_of(&self, db: DbIndex, request: &Args<'_>, strings: &[Bytes]) -> bool {
-        let argv = self.request.args();
-        self.db == db
-            && argv.len() == request.len()
-            && argv
-                .iter_from(0)
-                .zip(request.iter_from(0))
-                .all(|(own, other)| is_same_arg(own, other))
-            && self.strings.len() == strings.len()
-            && self.strings.iter().zip(strings).all(|(a, b)| is_same(a, b))
+        for conn in served {
+            ctx.server.end_wait_for_lock(conn, Lane::Strings);
+        }
+        self.steps
     }
 }
 
-/// Whether two arguments are equal. Compares their addresses first, so that a long argument need not be read.
-fn is_same_arg(a: &[u8], b: &[u8]) -> bool {
-    std::ptr::eq(a, b) || a == b
+/// A handler can choose other steps in a later run, for example after `maxmemory` has changed.
+fn have_same_type(one: &dyn Any, other: &dyn Any) -> bool {
+    one.type_id() == other.type_id()
 }
 
-/// Whether a string is unchanged. Long strings are compared by address only: editing a shared string copies it to a
-/// new address.
-fn is_same(a: &Bytes, b: &Bytes) -> bool {
-    a.len() == b.len() && (a.as_ptr() == b.as_ptr() || (a.len() <= SHORT_BYTES && a == b))
+/// Takes back the hits and misses of the keys at the indexes `keys`, because the command will look them up again.
+fn uncount_lookups(ctx: &Ctx<'_>, args: &Args<'_>, keys: Range<usize>) {
+    let db = ctx.keyspace.peek_db(ctx.db);
+    for index in keys {
+        let key = ctx.keyspace.key(args.get(index));
+        db.uncount_lookup(db.peek(&key).is_some());
+    }
 }

@@ -59,6 +59,12 @@ impl Continuations {
             .is_some_and(|progress| progress.request == request)
     }
 
+    /// Each progress that is a `T`, with its client.
+    pub fn all_mut<T: Any>(&mut self) -> impl Iterator<Item = (ConnId, &mut T)> {
+        let all = self.progress.iter_mut();
+        all.filter_map(|(conn, progress)| Some((*conn, progress.value.downcast_mut()?)))
+    }
+
     /// Keeps the answers of other nodes for `request` of a client.
     pub fn keep_answers(&mut self, conn: ConnId, request: u64, answers: Vec<Answer>) {
         self.answers.insert(conn, (request, answers));

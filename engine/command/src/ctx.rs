@@ -8,14 +8,13 @@ use super::module::ModuleStates;
 use super::module::shards::Fanout;
 use super::propagation::{Propagation, RemovalCommand};
 use super::table::CommandTable;
-use crate::computation::Computation;
 use crate::{Outcome, Server};
 use dovetail_acl::Acl;
 use dovetail_base::ids::{IMPORTER, LOADER, PRIMARY};
 use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, DbIndex, Micros, Now};
 use dovetail_config::Config;
-use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Keyspace};
+use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Keyspace, Lane};
 use dovetail_dataset::rdb::dump::FooterCheck;
 use dovetail_dataset::value::{Kind, elements_of, kind_of};
 use dovetail_resp::{Args, Reply};
@@ -159,8 +158,10 @@ impl NullReply {
 /// The reason why a command cannot finish yet and must wait. Other clients are served meanwhile.
 #[derive(Debug)]
 pub enum Wait {
-    /// The result of this long computation. Then the request runs again, and uses the result.
-    Computation(Box<Computation>),
+    /// The input lock of this lane, which the handler could not take. Then the request runs again.
+    Lock(Lane),
+    /// The cold store, which is too busy to take more values. Then the request runs again.
+    RoomInStore,
     /// The cold values that the handler has asked for with [`await_values`](crate::cold::await_values). Then the request
     /// runs again.
     Store,

@@ -1,13 +1,12 @@
 //! The interface through which a data command uses the rest of the server.
 
-use crate::computation::Computation;
 use crate::continuation::Continuations;
 use crate::module::shards::{Shard, SlotSet};
 use crate::paged::StreamedReply;
 use crate::{CmdError, Propagation, Wait, Waiting};
 use dovetail_acl::User;
 use dovetail_base::{ConnId, DbIndex, Now};
-use dovetail_dataset::keyspace::{Key, Keyspace};
+use dovetail_dataset::keyspace::{Key, Keyspace, Lane};
 use dovetail_dataset::rdb::VerifyChecksum;
 use dovetail_resp::OwnedArgs;
 use std::rc::Rc;
@@ -59,9 +58,8 @@ pub trait Server {
     fn continuations(&self) -> &Continuations;
     /// Like [`Self::continuations`], for a change.
     fn continuations_mut(&mut self) -> &mut Continuations;
-    /// Takes the long computation that a connection waits for, if it is complete, or a shared copy of another one.
-    /// The caller must check that it fits its request.
-    fn take_computation(&mut self, conn: ConnId) -> Option<Box<Computation>>;
+    /// Ends the [`Wait::Lock`] of a connection, whose request no longer needs the lock.
+    fn end_wait_for_lock(&mut self, conn: ConnId, lane: Lane);
     /// How often the running request of a connection has waited for cold values.
     fn cold_waits(&self, conn: ConnId) -> u8;
     /// Notes one more such wait. It counts only if it `has_started` a read.

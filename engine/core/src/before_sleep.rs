@@ -1,16 +1,19 @@
-//! The hooks that run at the end of each iteration of the event loop (`beforeSleep` in Redis), and when each is due next.
+//! The end of each iteration of the event loop (`beforeSleep` in Redis). Read [`Engine::before_sleep`] first.
 //!
-//! Shape: a row for each hook. All of them run at the end of every iteration, in the order of the rows, and each
-//! returns at once if it has nothing to do. The same row says when its hook is due next: the event loop
-//! sleeps until the earliest of these times, or until there is an event. Long work runs in slices, which share one budget
-//! (`server_state::slice`).
+//! Each step runs in every iteration, and returns at once if it has nothing to do. The function after it says when it is due
+//! next. The event loop sleeps until the earliest of these times, or until there is an event, so **a job without its deadline
+//! stalls on an idle server**.
+//!
+//! A request can leave a script suspended, with the dataset changed only in part. So after requests have run, whatever changes
+//! or shows the dataset checks `is_unit_suspended` again.
 
 use crate::blocking::{
     announce_own_changes, answer_unblocked_clients, next_end_of_wait, retry_due_clients,
     unblock_finished_flushes, unblock_satisfied_waits,
 };
 use crate::client::{
-    Clients, WritePause, close_marked_connections, has_clients_to_close, limit_clients,
+    Awaited, Clients, WritePause, close_marked_connections, has_clients_to_close, limit_clients,
+    prepare_next_turns, run_ready_clients, run_slices_of_requests, wake_paused_clients,
 };
 use crate::cluster::next_bus_tick;
 use crate::evict::{check_memory_limit, evict_in_background, has_eviction_work};
@@ -22,361 +25,224 @@ use crate::persistence::{
 };
 use crate::replication::{execute_received, keep_aof_current, next_election_step, write_marker};
 use crate::scripting::{next_relay, relay_to_children, run_script_slice};
+use crate::server_state::ServerState;
 use crate::shutdown::{
     begin_deferred_shutdown, begin_last_save, continue_shutdown, finish_shutdown,
     next_deferred_shutdown, next_shutdown_step,
 };
 use crate::stats::Counter;
+use crate::tiering::Fetching;
 use crate::{AT_ONCE, Engine, NEVER, alerts, client, scripting, stats, tracking};
 use dovetail_base::Micros;
 use dovetail_seam::machine::Outbox;
 
-/// The value of `Hook::when` for a hook that runs in every iteration.
-const ALWAYS: u8 = 0;
-/// The hook waits while a script is suspended: it would change or show a dataset that the script has changed only in part.
-const BETWEEN_SCRIPTS: u8 = 1;
-/// Only a node of a cluster has the hook.
-const IN_CLUSTER: u8 = 2;
-/// Like [`BETWEEN_SCRIPTS`], but the hook runs for a transaction or a script that is suspended for its own MIGRATE.
-const BETWEEN_SCRIPTS_OR_FOR_MIGRATE: u8 = 4;
-
-/// Work at the end of an iteration.
-struct Hook {
-    /// The conditions under which the hook runs, as bits such as `IN_CLUSTER`.
-    when: u8,
-    /// Does the work that can be done now.
-    run: fn(&mut Engine),
-    /// When the hook must run again if there is no event before. [`NEVER`]: only an event or another hook makes new work.
-    due: fn(&Engine) -> Micros,
-}
-
-const HOOKS: &[Hook] = &[
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: |engine| {
-            if next_deferred_shutdown(&engine.server.shutdown, &engine.server.persistence)
-                == AT_ONCE
-            {
-                execute_received(&mut engine.server);
-                begin_deferred_shutdown(&mut engine.server);
-            }
-        },
-        due: |engine| next_deferred_shutdown(&engine.server.shutdown, &engine.server.persistence),
-    },
-    // This row only sets a wakeup time. Replication links are served before all hooks, like the events of sockets.
-    Hook {
-        when: ALWAYS,
-        run: |_| {},
-        due: |engine| engine.links.due(),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS_OR_FOR_MIGRATE,
-        run: Engine::report_failed_connects,
-        due: |engine| at_once_if(engine.server.outbound.has_work()),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS_OR_FOR_MIGRATE,
-        run: |engine| engine.migrator.tick(&mut engine.server),
-        due: |engine| engine.migrator.due(&engine.server),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS | IN_CLUSTER,
-        run: |engine| engine.node.prepare_migrations(&mut engine.server),
-        due: |engine| engine.node.next_migration_step(&engine.server),
-    },
-    Hook {
-        when: ALWAYS,
-        run: |engine| engine.requests.resume_fetched(&mut engine.server),
-        due: |_| NEVER,
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: Engine::end_waits,
-        due: |engine| next_end_of_wait(&engine.server),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS | IN_CLUSTER,
-        run: |engine| engine.fanouts.tick(&mut engine.server),
-        due: |engine| engine.fanouts.due(&engine.server),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: |engine| engine.requests.resume_yielded(&mut engine.server),
-        due: |engine| at_once_if(engine.server.clients.postponed().wants_slice()),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: Engine::run_cron,
-        due: |engine| engine.server.cron.due(),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: |engine| engine.expiry.tick(&mut engine.server),
-        due: |engine| at_once_if(engine.expiry.has_work()),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: |engine| evict_in_background(&mut engine.server),
-        due: |engine| at_once_if(has_eviction_work(&engine.server)),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: |engine| work_for_modules(&mut engine.server),
-        due: |engine| next_module_work(&engine.server),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: |engine| engine.defrag.tick(&mut engine.server),
-        due: |engine| engine.defrag.due(),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: |engine| engine.compression.tick(&mut engine.server),
-        due: |engine| engine.compression.due(),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: |engine| {
-            if let Some(ended) = write_snapshot_slice(&mut engine.server) {
-                engine.replicator.on_save_ended(&mut engine.server, &ended);
-            }
-            release_writers(&mut engine.server);
-        },
-        due: |engine| next_snapshot_step(&engine.server),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: |engine| free_memory(&mut engine.server.keyspace, &mut *engine.server.host),
-        due: |engine| at_once_if(has_memory_to_free(&engine.server.keyspace)),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: Engine::continue_loading,
-        due: |engine| engine.loader.due(&engine.server),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: |engine| {
-            run_scheduled_aof_switch(&mut engine.server);
-            if let Some(conn) = continue_backup(&mut engine.server) {
-                engine.requests.resume_client(&mut engine.server, conn);
-            }
-        },
-        due: |engine| {
-            let persistence = &engine.server.persistence;
-            at_once_if(persistence.is_switch_scheduled() || persistence.is_backup_due())
-        },
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS | IN_CLUSTER,
-        run: |engine| engine.node.delete_keys(&mut engine.server),
-        due: |engine| engine.node.next_deletion(&engine.server),
-    },
-    // The primary's changes must be in the AOF of this iteration, and every change must be in the stream before
-    // replicas are served and before clients get their replies.
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: Engine::make_changes,
-        due: |engine| at_once_if(may_leave_primary(&engine.server.clients)),
-    },
-    Hook {
-        when: ALWAYS,
-        run: |engine| {
-            announce_own_changes(&mut engine.server);
-            write_marker(&mut engine.server);
-            flush_aof(&mut engine.server);
-        },
-        due: |engine| next_aof_flush(&engine.server.persistence),
-    },
-    // The target of a slot migration must see the dataset after all changes of this iteration.
-    Hook {
-        when: BETWEEN_SCRIPTS | IN_CLUSTER,
-        run: |engine| engine.node.continue_migrations(&mut engine.server),
-        due: |_| NEVER,
-    },
-    Hook {
-        when: ALWAYS,
-        run: Engine::replicate,
-        due: Engine::next_replication,
-    },
-    // Run the cluster bus after replication, so that the other nodes learn the newest replication offset.
-    Hook {
-        when: IN_CLUSTER,
-        run: |engine| engine.node.run_bus(&mut engine.server),
-        due: |engine| next_bus_tick(&engine.server),
-    },
-    Hook {
-        when: BETWEEN_SCRIPTS | IN_CLUSTER,
-        run: |engine| engine.node.follow_cluster(&mut engine.server),
-        due: |engine| engine.node.next_view(&engine.server),
-    },
-    // WAIT and WAITAOF come this late because only now is it known which changes are on disk and on the replicas.
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: |engine| {
-            engine.end_installed_save();
-            unblock_satisfied_waits(&mut engine.server);
-        },
-        due: |_| NEVER,
-    },
-    // Change data capture must see the newest role, hash slots and confirmations.
-    Hook {
-        when: BETWEEN_SCRIPTS,
-        run: |engine| engine.cdc.tick(&mut engine.server),
-        due: |engine| engine.cdc.due(&engine.server),
-    },
-    // The store for cold values comes after all hooks that run commands, so that it starts their reads in this iteration.
-    Hook {
-        when: ALWAYS,
-        run: |engine| engine.store_driver.tick(&mut engine.server),
-        due: |engine| engine.store_driver.due(&engine.server),
-    },
-    Hook {
-        when: ALWAYS,
-        run: |engine| engine.http_clients.tick(&mut engine.server),
-        due: |engine| engine.http_clients.due(),
-    },
-    Hook {
-        when: ALWAYS,
-        run: |engine| relay_to_children(&mut engine.server),
-        due: |engine| next_relay(&engine.server),
-    },
-    Hook {
-        when: ALWAYS,
-        run: |engine| {
-            limit_clients(&mut engine.server);
-            for conn in close_marked_connections(&mut engine.server) {
-                engine.on_closed(conn);
-            }
-        },
-        due: |engine| at_once_if(has_clients_to_close(&engine.server)),
-    },
-];
-
-/// Runs `$body` for each row of [`HOOKS`], in order. Unlike a loop, this makes each row a constant, so the compiler
-/// inlines its functions. Sixty indirect calls per iteration are slow after a sleep, when no branch is predicted.
-macro_rules! for_each_hook {
-    (|$hook:ident| $body:block) => {
-        for_each_hook!($hook $body 0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31)
-    };
-    ($hook:ident $body:block $($row:literal)*) => {{
-        const { assert!([$($row),*].len() == HOOKS.len(), "`for_each_hook` lists the number of each row") };
-        $({
-            let $hook = const { &HOOKS[$row] };
-            $body
-        })*
-    }};
-}
-
 impl Engine {
-    /// Ends a save as soon as its file is installed, instead of in the next cron cycle. The new base file may satisfy
-    /// WAITAOF, and that client must not see the rewrite still in progress.
-    fn end_installed_save(&mut self) {
-        let server = &mut self.server;
-        if server.persistence.is_installing_save()
-            && !server.is_loading()
-            && let Some(ended) = check_save(server)
-        {
-            self.replicator.on_save_ended(server, &ended);
+    /// Ends an iteration after all its events were handled. The event loop then sends the replies.
+    pub(crate) fn before_sleep(&mut self, out: &Outbox) {
+        self.finish_events();
+        if self.server.shutdown.is_requested() {
+            return finish_shutdown(&mut self.server);
         }
+
+        // These steps change the dataset.
+        self.continue_suspended_unit(out);
+        self.continue_migrations();
+        self.resume_clients();
+        self.run_background_jobs();
+        self.apply_changes_of_primary();
+
+        // Every change is in the AOF before a replica gets it, and in the stream before a client gets its reply.
+        self.log_changes();
+        self.replicate();
+        self.update_cluster();
+        self.report_confirmed_changes();
+
+        // These steps carry out what the others have asked for.
+        self.start_io();
+        self.close_clients();
+        prepare_next_turns(&mut self.server);
     }
 
-    /// Ends an iteration after all its events were handled.
-    pub(crate) fn before_sleep(&mut self, out: &Outbox) {
-        // Replication links have no sockets in the poller, so their events are handled here.
+    /// When the first step is due, if there is no event before.
+    pub(crate) fn next_step_due(&self) -> Micros {
+        earliest([
+            self.links.due(),
+            self.deferred_shutdown_due(),
+            self.migrations_due(),
+            self.clients_due(),
+            self.background_jobs_due(),
+            self.changes_of_primary_due(),
+            next_aof_flush(&self.server.persistence),
+            self.replication_due(),
+            self.cluster_due(),
+            self.reports_due(),
+            self.io_due(),
+            at_once_if(has_clients_to_close(&self.server)),
+        ])
+    }
+
+    /// Handles the events of replication links, which have no sockets in the poller, and runs the collected requests.
+    #[inline]
+    fn finish_events(&mut self) {
         if self.server.replication.has_link() {
             self.serve_links();
         }
-        if self.server.replication.has_stream() {
-            keep_aof_current(&mut self.server);
+        let server = &mut self.server;
+        if server.replication.has_stream() {
+            keep_aof_current(server);
         }
 
-        let server = &mut self.server;
         // Check whether the process was frozen, as by SIGSTOP, before the collected requests write.
         self.replicator.detect_stall(server);
         self.requests.run_cross_client_batch(server);
+    }
 
-        if server.shutdown.is_requested() {
-            finish_shutdown(server);
-            return;
-        }
-        if server.scripts.busy.is_some() {
-            self.continue_slow_script();
-        }
-
-        // A suspended script must see the same time when it continues.
+    /// Runs a slice of a suspended script. Once there is none, the time of the keyspace goes on, and a shutdown can begin.
+    #[inline]
+    fn continue_suspended_unit(&mut self, out: &Outbox) {
         let server = &mut self.server;
-        if server.scripts.busy.is_none() {
+        if server.is_unit_suspended() {
+            run_script_slice(server);
+        }
+        if !server.is_unit_suspended() {
             server.keyspace.set_now(server.now);
             server.stats.count_iteration(out);
         }
-
-        // Background jobs share a time budget for each iteration.
         server.budget.renew();
-        for_each_hook!(|hook| {
-            // Check before each hook: an earlier one may have suspended a script, and then some hooks must wait.
-            if hook.when & self.unmet_conditions() == 0 {
-                (hook.run)(self);
-            }
-        });
-    }
 
-    /// When the first hook is due, if there is no event before.
-    pub(crate) fn next_hook_due(&self) -> Micros {
-        let unmet = self.unmet_conditions();
-        let mut first = NEVER;
-        for_each_hook!(|hook| {
-            if hook.when & unmet == 0 {
-                first = first.min((hook.due)(self));
-            }
-        });
-        first
-    }
-
-    fn unmet_conditions(&self) -> u8 {
-        let server = &self.server;
-        let is_suspended = server.scripts.busy.is_some();
-        let holds_migrations = is_suspended && !server.migrate.holds_unit();
-        (u8::from(is_suspended) * BETWEEN_SCRIPTS)
-            | (u8::from(holds_migrations) * BETWEEN_SCRIPTS_OR_FOR_MIGRATE)
-            | (u8::from(server.cluster.is_none()) * IN_CLUSTER)
-    }
-
-    /// Runs a slice of the suspended script. If the script ends, its client goes on.
-    #[cold]
-    fn continue_slow_script(&mut self) {
-        if let Some(conn) = run_script_slice(&mut self.server) {
-            self.requests.resume_client(&mut self.server, conn);
+        if self.deferred_shutdown_due() == AT_ONCE {
+            execute_received(&mut self.server);
+            begin_deferred_shutdown(&mut self.server);
         }
     }
 
-    /// Answers the clients whose wait is over, and runs their next requests.
     #[inline]
-    fn end_waits(&mut self) {
+    fn deferred_shutdown_due(&self) -> Micros {
+        let server = &self.server;
+        if server.is_unit_suspended() {
+            return NEVER;
+        }
+        next_deferred_shutdown(&server.shutdown, &server.persistence)
+    }
+
+    /// Reports failed attempts to connect, and advances MIGRATE and slot migrations. These can end the waits of clients.
+    #[inline]
+    fn continue_migrations(&mut self) {
+        if may_migrate_keys(&self.server) {
+            self.report_failed_connects();
+            self.migrator.tick(&mut self.server);
+        }
+        if may_work_for_cluster(&self.server) {
+            self.node.prepare_migrations(&mut self.server);
+        }
+    }
+
+    #[inline]
+    fn migrations_due(&self) -> Micros {
+        let server = &self.server;
+        if !may_migrate_keys(server) {
+            return NEVER;
+        }
+        at_once_if(server.outbound.has_work()).min(self.migrator.due(server))
+    }
+
+    /// Lets the features wake the clients whose wait is over, and runs their requests.
+    #[inline]
+    fn resume_clients(&mut self) {
         let server = &mut self.server;
-        retry_due_clients(server);
-        unblock_finished_flushes(server);
-        if server.blocked.has_work(server.now) && server.scripts.busy.is_none() {
-            if answer_unblocked_clients(server) {
+        server.clients.wake_stalled_readers(server.now.monotonic);
+        Fetching::wake_readers(server);
+        if !server.is_unit_suspended() {
+            retry_due_clients(server);
+            unblock_finished_flushes(server);
+            if server.blocked.has_work(server.now) && answer_unblocked_clients(server) {
                 self.migrator.cancel(server);
             }
-            self.requests.resume_unblocked(server);
+            wake_paused_clients(server);
         }
-        if server.scripts.busy.is_none() {
-            self.requests.run_computations(server);
-            self.requests.resume_postponed(server);
+        if may_work_for_cluster(server) {
+            self.fanouts.tick(server);
+        }
+        run_ready_clients(server, &mut self.requests);
+
+        // A few writers may fill the cold store again. The others then stay in their queue, instead of running in vain.
+        for _ in 0..server.fetching.writers() {
+            if Fetching::wake_writer(server).is_none() {
+                break;
+            }
+            run_ready_clients(server, &mut self.requests);
+        }
+
+        run_slices_of_requests(server, &mut self.requests);
+    }
+
+    #[inline]
+    fn clients_due(&self) -> Micros {
+        let server = &self.server;
+        if server.is_unit_suspended() {
+            return server.clients.next_turn_due();
+        }
+        earliest([
+            server.clients.next_turn_due(),
+            next_end_of_wait(server),
+            at_once_if(server.clients.any_awaits(Awaited::Slice)),
+        ])
+    }
+
+    /// Gives a time slice to each job that has work (`server_state::slice`). No job runs a request.
+    #[inline]
+    fn run_background_jobs(&mut self) {
+        if self.server.is_unit_suspended() {
+            return;
+        }
+        self.run_cron();
+
+        let server = &mut self.server;
+        self.expiry.tick(server);
+        evict_in_background(server);
+        work_for_modules(server);
+        self.defrag.tick(server);
+        self.compression.tick(server);
+
+        if let Some(ended) = write_snapshot_slice(server) {
+            self.replicator.on_save_ended(server, &ended);
+        }
+        release_writers(server);
+        free_memory(&mut server.keyspace, &mut *server.host);
+
+        self.replicator.load_received_file(server, &mut self.loader);
+        if let Some(loaded) = self.loader.tick(server) {
+            self.replicator.on_loaded(server, loaded);
+        }
+        self.replicator.pace_snapshot(server, &self.loader);
+        self.loader.run_requested_reload(server);
+
+        run_scheduled_aof_switch(server);
+        continue_backup(server);
+        if server.cluster.is_some() {
+            self.node.delete_keys(server);
         }
     }
 
-    /// Executes the primary's changes, and then the requests that have waited for them, such as REPLICAOF.
     #[inline]
-    fn make_changes(&mut self) {
-        let server = &mut self.server;
-        self.replicator.make_changes(server);
-        if may_leave_primary(&server.clients) {
-            execute_received(server);
-            self.requests.resume_after_changes(server);
+    fn background_jobs_due(&self) -> Micros {
+        let server = &self.server;
+        if server.is_unit_suspended() {
+            return NEVER;
         }
+        earliest([
+            server.cron.due(),
+            at_once_if(self.expiry.has_work()),
+            at_once_if(has_eviction_work(server)),
+            next_module_work(server),
+            self.defrag.due(),
+            self.compression.due(),
+            next_snapshot_step(server),
+            at_once_if(has_memory_to_free(&server.keyspace)),
+            self.loader.due(server),
+            at_once_if(server.persistence.is_switch_scheduled()),
+            at_once_if(server.persistence.is_backup_due()),
+        ])
     }
 
     /// Runs the periodic work of all features, `hz` times a second.
@@ -416,26 +282,46 @@ impl Engine {
         );
     }
 
-    /// Loads some more of the dataset, or all of it again for DEBUG RELOAD.
+    /// Executes the primary's changes, and then the requests that have waited for them, such as REPLICAOF.
     #[inline]
-    fn continue_loading(&mut self) {
+    fn apply_changes_of_primary(&mut self) {
         let server = &mut self.server;
-        self.replicator.load_received_file(server, &mut self.loader);
-        if let Some(loaded) = self.loader.tick(server) {
-            self.replicator.on_loaded(server, loaded);
+        if server.is_unit_suspended() {
+            return;
         }
-        self.replicator.pace_snapshot(server, &self.loader);
-        if let Some(conn) = self.loader.run_requested_reload(server) {
-            self.requests.resume_client(server, conn);
+
+        self.replicator.make_changes(server);
+        if may_leave_primary(&server.clients) {
+            execute_received(server);
+            server.clients.wake_all(Awaited::Changes);
         }
+        run_ready_clients(server, &mut self.requests);
     }
 
-    /// Talks to the primary and to the replicas, and ends a shutdown that has waited for the replicas.
+    #[inline]
+    fn changes_of_primary_due(&self) -> Micros {
+        at_once_if(may_leave_primary(&self.server.clients) && !self.server.is_unit_suspended())
+    }
+
+    /// Passes the changes of this iteration to the AOF (group commit), and then to the backlog.
+    #[inline]
+    fn log_changes(&mut self) {
+        let server = &mut self.server;
+        announce_own_changes(server);
+        write_marker(server);
+        flush_aof(server);
+    }
+
+    /// Talks to the primary, the replicas and the targets of slot migrations, and ends a shutdown that has waited for them.
     #[inline]
     fn replicate(&mut self) {
         let server = &mut self.server;
-        if server.scripts.busy.is_some() {
+        if server.is_unit_suspended() {
             return self.replicator.send_during_script(server);
+        }
+
+        if server.cluster.is_some() {
+            self.node.continue_migrations(server);
         }
         self.replicator.maintain_role(server, &mut self.links);
         continue_shutdown(server, &mut self.requests);
@@ -446,20 +332,122 @@ impl Engine {
         begin_last_save(server);
     }
 
-    /// When [`Self::replicate`] must run next.
     #[inline]
-    fn next_replication(&self) -> Micros {
+    fn replication_due(&self) -> Micros {
         let server = &self.server;
-        match server.scripts.busy {
-            Some(_) => next_election_step(server),
-            None => self.replicator.due(server).min(next_shutdown_step(server)),
+        if server.is_unit_suspended() {
+            return next_election_step(server);
+        }
+        self.replicator.due(server).min(next_shutdown_step(server))
+    }
+
+    /// Runs the cluster bus, which tells the other nodes the newest replication offset, and follows its decisions.
+    #[inline]
+    fn update_cluster(&mut self) {
+        let server = &mut self.server;
+        if server.cluster.is_some() {
+            self.node.run_bus(server);
+        }
+        if may_work_for_cluster(server) {
+            self.node.follow_cluster(server);
+        }
+    }
+
+    /// Includes the work that the other steps do only in a cluster.
+    #[inline]
+    fn cluster_due(&self) -> Micros {
+        let server = &self.server;
+        if server.cluster.is_none() {
+            return NEVER;
+        }
+        if server.is_unit_suspended() {
+            return next_bus_tick(server);
+        }
+        earliest([
+            self.node.next_migration_step(server),
+            self.fanouts.due(server),
+            self.node.next_deletion(server),
+            next_bus_tick(server),
+            self.node.next_view(server),
+        ])
+    }
+
+    /// Serves WAIT, WAITAOF and change data capture. Only now is it known which changes are on disk and on the replicas.
+    #[inline]
+    fn report_confirmed_changes(&mut self) {
+        let server = &mut self.server;
+        if server.is_unit_suspended() {
+            return;
+        }
+
+        // A new base file may satisfy WAITAOF, and that client must not see the rewrite still in progress.
+        if server.persistence.is_installing_save()
+            && !server.is_loading()
+            && let Some(ended) = check_save(server)
+        {
+            self.replicator.on_save_ended(server, &ended);
+        }
+        unblock_satisfied_waits(server);
+        self.cdc.tick(server);
+    }
+
+    #[inline]
+    fn reports_due(&self) -> Micros {
+        if self.server.is_unit_suspended() {
+            return NEVER;
+        }
+        self.cdc.due(&self.server)
+    }
+
+    /// Starts the reads and writes of the cold store, and serves HTTP clients and debugged scripts.
+    #[inline]
+    fn start_io(&mut self) {
+        let server = &mut self.server;
+        self.store_driver.tick(server);
+        self.http_clients.tick(server);
+        relay_to_children(server);
+    }
+
+    #[inline]
+    fn io_due(&self) -> Micros {
+        earliest([
+            self.store_driver.due(&self.server),
+            self.http_clients.due(),
+            next_relay(&self.server),
+        ])
+    }
+
+    /// Closes the connections that use too much memory, or were marked for closing.
+    #[inline]
+    fn close_clients(&mut self) {
+        limit_clients(&mut self.server);
+        for conn in close_marked_connections(&mut self.server) {
+            self.on_closed(conn);
         }
     }
 }
 
+/// Whether MIGRATE may go on. A transaction or a script can be suspended for its own MIGRATE.
+#[inline]
+fn may_migrate_keys(server: &ServerState) -> bool {
+    !server.is_unit_suspended() || server.migrate.holds_unit()
+}
+
+/// Whether this is a node of a cluster, and its keys and slots may change now.
+#[inline]
+fn may_work_for_cluster(server: &ServerState) -> bool {
+    server.cluster.is_some() && !server.is_unit_suspended()
+}
+
 /// Whether a request waits for the primary's changes, and they may run now. MIGRATE must not find its keys changed.
+#[inline]
 fn may_leave_primary(clients: &Clients) -> bool {
-    clients.postponed().awaits_changes() && !clients.has_write_pause(WritePause::Migration)
+    clients.any_awaits(Awaited::Changes) && !clients.has_write_pause(WritePause::Migration)
+}
+
+#[inline]
+fn earliest<const N: usize>(deadlines: [Micros; N]) -> Micros {
+    deadlines.into_iter().fold(NEVER, Micros::min)
 }
 
 fn at_once_if(has_work: bool) -> Micros {

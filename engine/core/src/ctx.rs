@@ -3,7 +3,7 @@
 //! [`ServerCtx`] is the [`Ctx`] of data commands with a concrete type in its last field. So it coerces to theirs for free.
 
 use crate::blocking::Blocked;
-use crate::client::{Clients, Session, SessionFlags};
+use crate::client::{Awaited, Clients, Session, SessionFlags};
 use crate::cluster::shards;
 use crate::cluster::slot_migration::state::SlotMigrations;
 use crate::cron::Cron;
@@ -21,7 +21,6 @@ use crate::transaction::Multi;
 use dovetail_acl::User;
 use dovetail_base::{ConnId, DbIndex, Now};
 use dovetail_cluster::{ClusterBus, ClusterView};
-use dovetail_command::computation::Computation;
 use dovetail_command::continuation::Continuations;
 use dovetail_command::module::shards::{Shard, SlotSet};
 use dovetail_command::paged::StreamedReply;
@@ -29,7 +28,7 @@ use dovetail_command::spec::Run;
 use dovetail_command::{
     CmdError, Ctx, Group, Outcome, Propagation, Server, Spec, Wait, Waiting, rows,
 };
-use dovetail_dataset::keyspace::{Key, Keyspace};
+use dovetail_dataset::keyspace::{Key, Keyspace, Lane};
 use dovetail_dataset::rdb::VerifyChecksum;
 use dovetail_lua::Scripts;
 use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
@@ -80,6 +79,12 @@ impl std::fmt::Debug for Subsystems<'_> {
 }
 
 impl Subsystems<'_> {
+    /// See `ServerState::is_unit_suspended`.
+    #[inline]
+    pub(crate) const fn is_unit_suspended(&self) -> bool {
+        self.scripts.busy.is_some()
+    }
+
     fn cluster_view(&self) -> Option<&ClusterView> {
         self.cluster.as_deref().map(ClusterBus::present_view)
     }
@@ -270,8 +275,8 @@ impl Server for Subsystems<'_> {
         self.clients.continuations_mut()
     }
 
-    fn take_computation(&mut self, conn: ConnId) -> Option<Box<Computation>> {
-        self.clients.take_result(conn)
+    fn end_wait_for_lock(&mut self, conn: ConnId, lane: Lane) {
+        self.clients.wake(conn, Awaited::Lock(lane));
     }
 
     fn cold_waits(&self, conn: ConnId) -> u8 {

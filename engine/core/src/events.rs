@@ -48,7 +48,7 @@ impl Engine {
         // Check whether the process was frozen, as by SIGSTOP, before any write is accepted. A
         // suspended script must keep seeing the same time.
         self.replicator.detect_stall(server);
-        if server.scripts.busy.is_none() {
+        if !server.is_unit_suspended() {
             server.keyspace.set_now(server.now);
         }
 

@@ -22,6 +22,7 @@ use dovetail_base::Micros;
 use dovetail_command::CmdError;
 use dovetail_command::spec::Flags;
 use dovetail_dataset::keyspace::Evicted;
+use dovetail_dataset::keyspace::Lane;
 use dovetail_dataset::keyspace::cold::{Spilled, TieredKeyspace};
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
@@ -192,8 +193,8 @@ impl Eviction {
             // SUBSCRIBE and PUBLISH run while the dataset is loaded, and the rest of the AOF may need any key.
             return Room::Pending;
         }
-        if ctx.server.clients.has_result_for(ctx.conn) {
-            // The command runs again after a long computation. It passed this check before, and its result is
+        if ctx.keyspace.input_locks().holder(Lane::Strings) == Some(ctx.conn) {
+            // The command runs again for its long computation. It passed this check before, and its result is
             // allocated already.
             return Room::Pending;
         }
@@ -359,11 +360,7 @@ fn free_one(
     means: Means,
 ) -> Option<Room> {
     if let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace) {
-        // A long computation would have to begin again if one of its strings were spilled.
-        let computation = ctx.server.clients.computation();
-        let is_in_use =
-            |db, hash| computation.is_some_and(|computation| computation.reads(db, hash));
-        match tiering.spill(steps, &is_in_use) {
+        match tiering.spill(steps) {
             Spilled::Value => {
                 *steps = steps.saturating_sub(STEPS_PER_KEY);
                 return None;

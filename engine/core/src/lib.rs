@@ -68,7 +68,7 @@ pub mod psync {
 }
 
 use crate::cdc::Cdc;
-use crate::client::{Requests, send_all_replies};
+use crate::client::{Awaited, Requests, send_all_replies};
 use crate::cluster::Fanouts;
 use crate::compression::CompressionJob;
 use crate::http::HttpClients;
@@ -296,22 +296,22 @@ impl Engine {
         self.server.shutdown.failure()
     }
 
-    /// Whether the engine needs another iteration without new events: a script is suspended, a long result is being
+    /// Whether the engine needs another iteration without new events: a client is ready, a script is suspended, a long result is being
     /// computed, a flush is being freed, a module has work to do, cold values are being read, MIGRATE must connect, or an attempt to connect has failed and must be reported.
     #[must_use]
     pub fn is_busy(&self) -> bool {
         let server = &self.server;
         is_script_ready(server)
-            || server.clients.has_computation_work()
+            || server.clients.has_ready()
             || server.blocked.has_flush_waits()
-            || server.clients.postponed().is_woken()
-            || server.clients.postponed().wants_slice()
+            || server.clients.next_end_of_pause() == AT_ONCE
+            || server.clients.any_awaits(Awaited::Slice)
             || modules::next_module_work(server) == AT_ONCE
             || server
                 .keyspace
                 .tier()
                 .is_some_and(|tier| tier.pending_reads() > 0)
-            || server.clients.awaiting_store() > 0
+            || server.clients.any_awaits(Awaited::Store)
             || server.migrate.is_requested()
             || server.outbound.has_work()
     }
@@ -374,10 +374,10 @@ impl Machine for Engine {
     }
 
     /// Ends the statistics of an iteration, and tells the poller how long it may sleep: until the next
-    /// hook is due, or not at all if a script or a shutdown is ready to continue.
+    /// step of `before_sleep` is due, or not at all if a script or a shutdown is ready to continue.
     fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
         let server = &mut self.server;
-        if server.stats.iterations() > 0 && server.scripts.busy.is_none() {
+        if server.stats.iterations() > 0 && !server.is_unit_suspended() {
             server
                 .stats
                 .end_iteration(now.monotonic.minus(server.now.monotonic));
@@ -391,7 +391,7 @@ impl Machine for Engine {
         let sleep = if is_script_ready(server) || server.shutdown.is_requested() {
             Micros(0)
         } else {
-            self.next_hook_due().minus(now.monotonic)
+            self.next_step_due().minus(now.monotonic)
         };
         // If the next iteration begins much later than this, the process must have been frozen.
         self.replicator

@@ -44,8 +44,10 @@ mod streams;
 mod timers;
 mod tracking;
 mod transactions;
+mod turns;
 mod units;
 mod unsupported_changes;
+mod waiting;
 mod wakeups;
 
 use crate::{Engine, EngineOptions};
@@ -54,7 +56,9 @@ use dovetail_commands::FAMILIES;
 use dovetail_config::Locality;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::{Action, Machine, Outbox};
-use dovetail_seam::poller::{CertificateUsers, Close, Endpoint, Event, SocketInfo, SystemError};
+use dovetail_seam::poller::{
+    CertificateUsers, Close, Endpoint, Event, Reading, SocketInfo, SystemError,
+};
 
 /// The other end of a connection: a client or another server.
 struct Peer {
@@ -67,6 +71,8 @@ struct Peer {
     unread_bytes: Option<usize>,
     /// The buffers of those bytes, which a poller keeps.
     unread: Vec<ReplyBuf>,
+    /// Whether the engine has stopped reading from this peer. The rig delivers its input all the same.
+    is_input_paused: bool,
     closed: Option<Close>,
 }
 
@@ -125,6 +131,7 @@ impl Rig {
             received: Vec::new(),
             unread_bytes: None,
             unread: Vec::new(),
+            is_input_paused: false,
             closed: None,
         });
         id
@@ -214,6 +221,9 @@ impl Rig {
                     self.engine.on_connect_started(ticket, result);
                 }
                 Action::Close(conn, how) => self.peers[conn.index()].closed = Some(how),
+                Action::Pause(conn, reading) => {
+                    self.peers[conn.index()].is_input_paused = reading == Reading::Off
+                }
                 _ => {}
             }
         }
@@ -259,6 +269,25 @@ impl Rig {
         }
     }
 
+    /// Runs iterations until the engine would sleep.
+    fn finish_work(&mut self) {
+        while self.engine.is_busy() {
+            self.end_iteration();
+        }
+    }
+
+    /// A peer that has read nothing catches up, and reads from now on.
+    fn read_all(&mut self, peer: usize) {
+        let peer = &mut self.peers[peer];
+        if peer.unread_bytes.take().is_some() {
+            for reply in peer.unread.drain(..) {
+                peer.received.extend(reply.to_vec());
+            }
+            let conn = peer.id;
+            self.event(Event::Drained { conn });
+        }
+    }
+
     /// Runs requests that must all get the same reply. A quick run sends them in batches, because
     /// the check after each iteration takes longer than a request.
     fn run_many(&mut self, peer: usize, requests: impl Iterator<Item = String>, reply: &str) {
@@ -275,8 +304,17 @@ impl Rig {
         String::from_utf8_lossy(&heard).into_owned()
     }
 
-    /// Sends inline commands at once, ends the iteration, and returns the replies.
+    /// Sends inline commands at once, and ends iterations until they have run or wait for more than their turn. Returns the replies.
     fn run(&mut self, peer: usize, lines: &[&str]) -> String {
+        let replies = self.run_one_turn(peer, lines);
+        while self.engine.server.clients.needs_turn(self.peers[peer].id) {
+            self.end_iteration();
+        }
+        replies + &self.received(peer)
+    }
+
+    /// Like [`Self::run`], for one iteration.
+    fn run_one_turn(&mut self, peer: usize, lines: &[&str]) -> String {
         let wire: String = lines.iter().map(|line| format!("{line}\r\n")).collect();
         self.send(peer, wire.as_bytes());
         self.end_iteration();

@@ -27,7 +27,7 @@ pub(crate) fn refresh_time(ctx: &mut ServerCtx<'_>) {
 #[cold]
 fn read_clocks(ctx: &mut ServerCtx<'_>) {
     // A suspended script must see the same time when it continues.
-    if ctx.server.scripts.busy.is_some() {
+    if ctx.server.is_unit_suspended() {
         return;
     }
     let Some(real) = ctx.host.read_clocks() else {

@@ -22,18 +22,15 @@ use crate::collections::{notify_key_miss, notify_write};
 use crate::module::{keep, may_suspend, resume};
 use crate::paged::{await_pages, pause};
 use crate::{CmdError, Ctx, Wait, Waiting};
-use dovetail_dataset::keyspace::cold::external::{ExternalOp, Stop, Turn};
-use dovetail_dataset::keyspace::cold::{Tier, TieredKeyspace, has_more_pages};
-use dovetail_dataset::keyspace::{Entry, EventClasses, ExpireTime, Key};
+use dovetail_dataset::keyspace::cold::external::{ExternalOp, Stop};
+use dovetail_dataset::keyspace::cold::{Tier, has_more_pages};
+use dovetail_dataset::keyspace::{Entry, EventClasses, ExpireTime, InputLock, Key, Lane};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::expiring::hidden_len;
 use dovetail_resp::Args;
 use dovetail_seam::cold::Refusal;
 use std::ops::Range;
 use std::rc::Rc;
-
-/// An operation starts again if an input changes. After this many attempts, it runs to its end while all clients wait.
-const ATTEMPTS_MAX: u8 = 3;
 
 /// The error of SORT for an element that is not a number.
 pub const NOT_A_NUMBER: CmdError =
@@ -46,9 +43,7 @@ type Planner<'p> = dyn Fn(&mut Ctx<'_>) -> Option<Plan> + 'p;
 struct Progress {
     op: ExternalOp,
     /// `None` if the command cannot wait.
-    turn: Option<Turn>,
-    /// How often the operation has started, this time included.
-    attempt: u8,
+    lock: Option<InputLock>,
     /// Whether the result may show the inputs as they were in an earlier slice.
     may_be_old: bool,
 }
@@ -75,14 +70,16 @@ fn run_slice(
 ) -> Result<Option<Output>, CmdError> {
     let progress = match resume::<Progress>(ctx) {
         Some(progress) if progress.is_current(ctx) => Some(progress),
-        Some(Progress { turn, attempt, .. }) => begin(ctx, tier, plan, turn, attempt + 1)?,
-        None => begin(ctx, tier, plan, None, 1)?,
+        Some(Progress { lock, .. }) => {
+            begin(ctx, tier, plan, lock.map(InputLock::for_next_attempt))?
+        }
+        None => begin(ctx, tier, plan, None)?,
     };
     let Some(mut progress) = progress else {
         return Ok(None);
     };
 
-    let may_pause = progress.turn.is_some() && progress.attempt <= ATTEMPTS_MAX;
+    let may_pause = progress.lock.as_ref().is_some_and(InputLock::allows_slices);
     let stop = match progress.op.advance(ctx.keyspace, may_pause) {
         Ok(output) => {
             count_lookups(ctx, &progress.op);
@@ -91,11 +88,11 @@ fn run_slice(
         Err(stop) => stop,
     };
 
-    if let Some(turn) = &progress.turn
+    if let Some(lock) = &progress.lock
         && progress.may_be_old
         && progress.op.has_read_inputs()
     {
-        turn.release_inputs();
+        lock.release_inputs();
     }
     handle_stop(ctx, tier, progress, stop).map(|()| None)
 }
@@ -103,18 +100,17 @@ fn run_slice(
 impl Progress {
     /// Whether the work so far is still of use.
     fn is_current(&self, ctx: &Ctx<'_>) -> bool {
-        let turn = self.turn.as_ref().filter(|turn| turn.guards_inputs());
-        turn.is_none_or(|turn| !turn.has_input_changed() && self.op.is_current(ctx.keyspace))
+        let lock = self.lock.as_ref().filter(|lock| lock.guards_inputs());
+        lock.is_none_or(|lock| !lock.has_input_changed() && self.op.is_current(ctx.keyspace))
     }
 }
 
-/// Starts an attempt, unless the command needs no operation. A request that has a `turn` from an earlier attempt keeps it.
+/// Starts an attempt, unless the command needs no operation. A request that has a `lock` from an earlier attempt keeps it.
 fn begin(
     ctx: &mut Ctx<'_>,
     tier: &Rc<Tier>,
     plan: &Planner<'_>,
-    mut turn: Option<Turn>,
-    attempt: u8,
+    mut lock: Option<InputLock>,
 ) -> Result<Option<Progress>, Waiting> {
     if !tier.has_pages() {
         return Ok(None);
@@ -123,15 +119,15 @@ fn begin(
         return Ok(None);
     };
 
-    if turn.is_none() && may_suspend(ctx) {
-        turn = tier.take_turn(ctx.conn);
-        if turn.is_none() {
-            tier.await_turn(ctx.conn);
-            return Err(await_tier(ctx));
+    if lock.is_none() && may_suspend(ctx) {
+        lock = ctx.keyspace.try_lock_inputs(Lane::External, ctx.conn);
+        if lock.is_none() {
+            return Err(ctx.server.wait(Wait::Lock(Lane::External)));
         }
     }
-    if let (Some(turn), Some(mut tiering)) = (&turn, TieredKeyspace::of(ctx.keyspace)) {
-        tiering.guard_inputs(turn, ctx.db, plan.inputs.iter().map(|input| &*input.key));
+    if let Some(lock) = &lock {
+        let keys = plan.inputs.iter().map(|input| &*input.key);
+        lock.guard(ctx.keyspace, ctx.db, keys);
     }
 
     // A client that caches keys would get the invalidation first, and then keep the old result.
@@ -142,15 +138,8 @@ fn begin(
     Ok(Some(Progress {
         may_be_old: only_replies && !ctx.server.is_tracking(ctx.conn),
         op: ExternalOp::new(tier, ctx.keyspace, ctx.db, plan),
-        turn,
-        attempt,
+        lock,
     }))
-}
-
-/// Makes the request run again when the tier wakes its client.
-fn await_tier(ctx: &mut Ctx<'_>) -> Waiting {
-    ctx.server.note_cold_wait(ctx.conn, false, ctx.now);
-    ctx.server.wait(Wait::Store)
 }
 
 /// Makes the request wait or fail after a slice without a result. Returns `Ok` if the handler must run in memory instead.
@@ -163,11 +152,8 @@ fn handle_stop(
     match stop {
         Stop::Pause(reason) => Err(pause(ctx, reason, progress).into()),
         Stop::StoreIsBusy => {
-            if let Some(turn) = &progress.turn {
-                turn.await_store();
-            }
             keep(ctx, progress);
-            Err(await_tier(ctx).into())
+            Err(ctx.server.wait(Wait::RoomInStore).into())
         }
 
         // A replayed change was accepted once already, so it cannot be refused here.

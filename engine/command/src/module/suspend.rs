@@ -20,7 +20,10 @@ pub fn suspend<T: Any>(ctx: &mut Ctx<'_>, progress: T) -> Waiting {
 /// Keeps `progress` for the next run of a request that is already [`Waiting`], for example for cold
 /// values or for other nodes.
 pub fn keep<T: Any>(ctx: &mut Ctx<'_>, progress: T) {
-    debug_assert!(may_suspend(ctx), "the request would not run again");
+    debug_assert!(
+        may_suspend(ctx) || ctx.server.is_lone_change(ctx.conn),
+        "the request would not run again"
+    );
     let progress = Progress {
         request: ctx.server.request_number(ctx.conn),
         nanos: elapsed_nanos(ctx),

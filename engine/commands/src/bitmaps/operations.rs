@@ -2,7 +2,7 @@
 //!
 //! Shape: the result is computed in blocks that fit into the CPU's first-level cache. Each block is computed from
 //! the same byte range of every source, so the sources are read once and never copied. For long sources,
-//! `Ctx::compute` spreads the work over several steps. With tiering, `paged` combines strings that can be larger than memory.
+//! `compute` spreads the work over several steps. With tiering, `paged` combines strings that can be larger than memory.
 
 mod paged;
 
@@ -10,7 +10,7 @@ use super::row;
 use bytes::Bytes;
 use dovetail_base::DbIndex;
 use dovetail_command::collections::{notify_key_miss, notify_write, remove_if_exists};
-use dovetail_command::computation::{STEP_BYTES, Steps};
+use dovetail_command::computation::{STEP_BYTES, Steps, compute, continue_computation};
 use dovetail_command::options::is;
 use dovetail_command::rows::{GROW, OVERWRITE, READ};
 use dovetail_command::string_edits::{text_len, text_of};
@@ -121,6 +121,8 @@ enum Combined {
 /// Replies: the length of the result, which is that of the longest source. Shorter sources are padded with zeros.
 /// Effects: an empty result removes the destination. Notifies `set` or `del`.
 fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    continue_computation(ctx)?;
+
     let operator = Operator::read(args)?;
 
     let mut short = [0; INLINE_BYTES_MAX];
@@ -303,7 +305,7 @@ fn combine_all(
     };
     // The source keys are the arguments from 3 on. If the work takes long, `compute` makes the
     // request wait, and returns the result when the command runs again.
-    let done = ctx.compute(args, 3..args.len(), strings, steps)?;
+    let done = compute(ctx, args, 3..args.len(), strings, steps)?;
     Ok(Combined::Long(done.result))
 }
 

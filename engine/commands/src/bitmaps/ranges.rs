@@ -3,7 +3,9 @@
 use super::{bits, row};
 use bytes::Bytes;
 use dovetail_command::collections::read;
-use dovetail_command::computation::{AT_ONCE_BYTES, STEP_BYTES, Steps};
+use dovetail_command::computation::{
+    AT_ONCE_BYTES, STEP_BYTES, Steps, compute, continue_computation,
+};
 use dovetail_command::options::{choice, integer};
 use dovetail_command::paged_strings::{Scan, page_in_if_short, scan};
 use dovetail_command::rows::READ;
@@ -41,6 +43,8 @@ pub(crate) const SPECS: &[Spec] = &[
 /// `BITCOUNT key [start [end [BYTE | BIT]]]`.
 /// Replies: 0 for a missing key. As in Valkey, `end` is optional.
 fn bitcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    continue_computation(ctx)?;
+
     let bounds = Bounds::of_bitcount(args)?;
     let counted_bits = |len| {
         if is_reversed(bounds.start, bounds.end) {
@@ -74,7 +78,7 @@ fn bitcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     if let Some((text, count)) = long {
         // The key is argument 1. The request may wait here, and then runs again for the result.
-        let done = ctx.compute(args, 1..2, vec![text], count)?;
+        let done = compute(ctx, args, 1..2, vec![text], count)?;
         ctx.reply.count(done.ones);
     }
     Ok(())
@@ -116,6 +120,8 @@ impl Scan for Count {
 /// Replies: the position of the bit, or -1. Without `end`, the string counts as padded with zeros, so a 0 is always
 /// found, unless `start` is after the end of the string. A missing key has a 0 at position 0, whatever the range is.
 fn bitpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    continue_computation(ctx)?;
+
     let is_set = match integer(args.get(2))? {
         0 => false,
         1 => true,
@@ -163,7 +169,7 @@ fn bitpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let Some((text, search)) = long {
         // Search the rest in steps; the key is argument 1. The request may wait here, and then runs
         // again for the result.
-        let done = ctx.compute(args, 1..2, vec![text], search)?;
+        let done = compute(ctx, args, 1..2, vec![text], search)?;
         done.reply(&mut ctx.reply);
     }
     Ok(())

@@ -9,7 +9,7 @@ use dovetail_base::lzf;
 use dovetail_base::number::Digits;
 use dovetail_command::budget::GROWS_TOO_MUCH;
 use dovetail_command::collections::notify_key_miss;
-use dovetail_command::computation::{STEP_BYTES, Steps};
+use dovetail_command::computation::{STEP_BYTES, Steps, compute, continue_computation};
 use dovetail_command::error::{UNREADABLE_FOOTER, UNREADABLE_VALUE};
 use dovetail_command::expire::{Unit, to_unix_ms};
 use dovetail_command::module::resume;
@@ -187,7 +187,7 @@ fn decode(ctx: &mut Ctx<'_>, args: &Args<'_>, limits: Limits) -> Result<Restored
     let payload = args.keep(3);
     let mut steps = PartialRestore::new(payload.clone(), limits, check).map_err(unreadable)?;
     steps.limit_expansion(expansion);
-    let Decoding(steps) = ctx.compute(args, 0..0, vec![payload], Decoding(steps))?;
+    let Decoding(steps) = compute(ctx, args, 0..0, vec![payload], Decoding(steps))?;
     steps.finish().map_err(unreadable)
 }
 
@@ -196,6 +196,8 @@ fn decode(ctx: &mut Ctx<'_>, args: &Args<'_>, limits: Limits) -> Result<Restored
 /// `restore`. If the expire time has already passed, nothing is stored, and an existing key is removed
 /// with the notification `del`.
 fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    continue_computation(ctx)?;
+
     let options = RestoreOptions::read(args)?;
     let key = ctx.key(args.get(1));
     let exists = ctx.keyspace.peek_db(ctx.db).find(&key).is_some();

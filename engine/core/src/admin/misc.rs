@@ -2,6 +2,7 @@
 
 use super::row;
 use crate::ctx::{ServerCtx, ServerSpec, container, help, server_spec};
+use crate::scripting::real_time;
 use dovetail_command::rows::{ADMIN, FAST_ANY_STATE, UNORDERED, VARIES};
 use dovetail_command::{Flags, Group, Outcome, module, refuse};
 use dovetail_resp::Args;
@@ -48,9 +49,7 @@ fn monitor(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 fn time(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
-    let busy = ctx.server.scripts.busy.as_ref();
-    let now = busy.map_or(ctx.now, |script| script.now);
-    let micros = now.unix_us;
+    let micros = real_time(ctx).unix_us;
     let parts = [micros / 1_000_000, micros % 1_000_000];
     ctx.reply.bulks(parts.map(|part| part.to_string()));
     Ok(())

@@ -106,8 +106,6 @@ pub(crate) struct Blocked {
     to_unblock: Vec<(ConnId, UnblockReason)>,
     pub(super) ack_waits: AckWaits,
     pub(super) flush_waits: FlushWaits,
-    /// Clients that got their reply, and whose next requests may run.
-    to_resume: Vec<ConnId>,
     /// How often a change of a key has made the server look at a client in its queue.
     #[cfg(test)]
     pub(crate) visits: std::cell::Cell<usize>,
@@ -124,7 +122,6 @@ impl Blocked {
             to_unblock: Vec::new(),
             ack_waits: AckWaits::default(),
             flush_waits: FlushWaits::default(),
-            to_resume: Vec::new(),
             #[cfg(test)]
             visits: std::cell::Cell::new(0),
         }
@@ -139,17 +136,6 @@ impl Blocked {
     pub(crate) fn request_of(&self, conn: ConnId) -> Option<(CommandId, OwnedArgs)> {
         let waiting = self.waiting.get(&conn)?;
         Some((waiting.command, waiting.args.clone()))
-    }
-
-    /// Lets the next requests of an unblocked client run at the end of this iteration. The client has its reply already.
-    pub(super) fn resume_later(&mut self, conn: ConnId, clients: &mut Clients, now: Now) {
-        clients.unblock(conn, now.monotonic);
-        self.to_resume.push(conn);
-    }
-
-    /// Takes the clients whose next requests may run.
-    pub(crate) fn take_resumed(&mut self) -> Vec<ConnId> {
-        std::mem::take(&mut self.to_resume)
     }
 
     /// Gives an error to the clients that have called SHUTDOWN, because the shutdown has failed.
@@ -303,26 +289,18 @@ impl Blocked {
         self.waiting.get(&conn).map(|waiting| &waiting.on)
     }
 
-    /// Whether `conn` was blocked, and its next requests have not run yet.
-    pub(crate) fn is_resuming(&self, conn: ConnId) -> bool {
-        self.to_resume.contains(&conn)
-    }
-
     /// Forgets a client that has disconnected. Returns what it has waited for.
     pub(crate) fn forget(&mut self, conn: ConnId, keyspace: &mut Keyspace) -> Option<BlockedOn> {
         let waiting = self.remove(conn, keyspace);
         self.to_unblock.retain(|(released, _)| *released != conn);
-        self.to_resume.retain(|served| *served != conn);
 
         waiting.map(|waiting| waiting.on)
     }
 
-    /// Whether a client must be unblocked or resumed now.
+    /// Whether a client must be unblocked now.
     #[inline]
     pub(crate) fn has_work(&self, now: Now) -> bool {
-        !self.to_unblock.is_empty()
-            || !self.to_resume.is_empty()
-            || self.deadline() <= now.monotonic
+        !self.to_unblock.is_empty() || self.deadline() <= now.monotonic
     }
 
     /// When the first blocked client times out.

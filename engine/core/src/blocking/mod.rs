@@ -1,19 +1,15 @@
-//! Blocked clients: BLPOP, XREAD BLOCK, WAIT and long computations, with their timeouts and wakeups.
+//! Blocked clients: BLPOP, XREAD BLOCK and WAIT, with their timeouts and wakeups.
 //!
-//! Invariants:
-//! - When a wait ends, only the requests that can proceed are woken.
-//! - The result of a long computation, such as a large `BITOP`, is used only if its input strings have not changed.
+//! Invariant: when a wait ends, only the requests that can proceed are woken.
 
 mod acks;
 mod blocked;
-mod computation;
 mod flush;
 mod reply_kind;
 mod unblock;
 mod wake;
 
 pub(crate) use blocked::{Blocked, UnblockReason, block_client, retry_time};
-pub(crate) use computation::{cancel_computation, continue_computation, drop_unused_result};
 pub(crate) use flush::unblock_finished_flushes;
 pub(crate) use reply_kind::{ReplyStart, classify_reply, end_late_reply, note_reply_start};
 pub(crate) use unblock::{
@@ -22,14 +18,13 @@ pub(crate) use unblock::{
 pub(crate) use wake::{announce_own_changes, next_end_of_wait, retry_due_clients};
 
 use crate::client::SessionFlags;
-use crate::scripting::SuspendedScript;
+use crate::scripting::check_suspension;
 use crate::server_state::ServerState;
-use computation::check_computation;
 
 /// Asserts that something will unblock each blocked client.
 pub(crate) fn check(server: &ServerState) {
     server.blocked.check(&server.clients);
-    check_computation(server);
+    check_suspension(server);
 
     if let Some(script) = &server.suspended_script {
         assert!(
@@ -62,14 +57,4 @@ pub(crate) fn check(server: &ServerState) {
             .blocked
             .check_served(&server.clients, &server.keyspace);
     }
-
-    let suspended = server.suspended_script.as_deref();
-    assert_eq!(
-        (server.scripts.is_running, server.scripts.busy.is_some()),
-        (
-            suspended.is_some_and(SuspendedScript::has_script),
-            has_suspended_script
-        ),
-        "whether a script is running, and whether it blocks the server"
-    );
 }

@@ -98,9 +98,7 @@ fn answer_blocked_command(
         });
     }
 
-    server
-        .blocked
-        .resume_later(id, &mut server.clients, server.now);
+    server.clients.unblock(id);
 }
 
 /// Unblocks the clients whose WAIT or WAITAOF is satisfied.

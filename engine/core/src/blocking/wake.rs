@@ -92,7 +92,7 @@ impl Dispatcher<'_> {
             return false;
         }
         #[cfg(test)]
-        clients.postponed().reruns.update(|count| count + 1);
+        clients.waiters.reruns.update(|count| count + 1);
 
         let (Some((command, args)), Some(other)) = (
             self.ctx.server.blocked.request_of(conn),
@@ -129,10 +129,7 @@ impl Dispatcher<'_> {
         if self.run_late(command, args) {
             let ctx = &mut self.ctx;
             ctx.server.blocked.remove(ctx.conn, ctx.keyspace);
-            ctx.server
-                .blocked
-                .resume_later(ctx.conn, ctx.server.clients, ctx.now);
-            ctx.server.clients.start_streaming(ctx.conn);
+            ctx.server.clients.unblock(ctx.conn);
         }
     }
 
@@ -175,16 +172,11 @@ pub(crate) fn retry_due_clients(server: &mut ServerState) {
 /// When the blocked clients must be checked next, if no event comes before.
 #[inline]
 pub(crate) fn next_end_of_wait(server: &ServerState) -> Micros {
-    let clients = &server.clients;
-    if server.blocked.has_work(server.now)
-        || server.blocked.flush_waits.needs_iteration()
-        || (clients.has_computation_work() && !clients.is_computation_waiting())
-        || clients.postponed().is_woken()
-    {
+    if server.blocked.has_work(server.now) || server.blocked.flush_waits.needs_iteration() {
         return AT_ONCE;
     }
     let retry = Some(server.blocked.next_retry()).filter(|at| *at != NEVER && may_retry(server));
-    let pause = clients.pause().map_or(NEVER, |pause| pause.until);
+    let pause = server.clients.next_end_of_pause();
     server
         .blocked
         .deadline()
@@ -200,7 +192,7 @@ pub(crate) fn announce_own_changes(server: &mut ServerState) {
         return;
     }
     let mut dispatcher = server.own_dispatcher();
-    if dispatcher.ctx.server.scripts.busy.is_none() {
+    if !dispatcher.ctx.server.is_unit_suspended() {
         pass_on_changes(&mut dispatcher.ctx);
         dispatcher.serve_ready_keys();
     }

@@ -1,6 +1,8 @@
 //! Pipelining: a batch of requests is parsed, their keys are prefetched together, and then they run in order.
 
 use super::flags::SessionFlags;
+use super::turn::Turn;
+use super::waiting::Awaited;
 use crate::ctx::ServerCtx;
 use crate::dispatch::{Dispatcher, Flow, are_replies_whole};
 use crate::server_state::ServerState;
@@ -39,6 +41,14 @@ impl Frame {
     fn args_in<'a>(&self, parser: &'a Parser, bytes: &'a [u8]) -> Args<'a> {
         let (spans, large) = parser.argv();
         Args::new(bytes, &spans[self.arg_range.clone()], large)
+    }
+
+    fn postponed(&self) -> RunEnd {
+        RunEnd::Postponed {
+            arg_range: self.arg_range.clone(),
+            start: self.start,
+            end: self.end,
+        }
     }
 }
 
@@ -273,12 +283,19 @@ pub(super) fn finish_frame(parser: &mut Parser, begun: &mut usize) -> Frame {
 /// Otherwise the result says why it has stopped, and where in `bytes` the remaining input is.
 pub(super) fn run_batch(
     dispatcher: &mut Dispatcher<'_>,
+    turn: &mut Turn,
     bytes: &[u8],
     parser: &Parser,
     frames: &[Frame],
 ) -> Option<RunEnd> {
     let mut frames = frames.iter();
     while let Some(frame) = frames.next() {
+        let ctx = &mut dispatcher.ctx;
+        if !turn.allows_request(ctx) {
+            ctx.server.clients.park(ctx.conn, Awaited::Turn);
+            return Some(frame.postponed());
+        }
+
         let args = frame.args_in(parser, bytes);
         dispatcher.ctx.first_key_hash = frame.hashed;
         let reply_start = dispatcher.ctx.reply.buf.len();
@@ -290,11 +307,7 @@ pub(super) fn run_batch(
             ),
             Flow::Postponed => {
                 fetch_cold_values_ahead(&mut dispatcher.ctx, bytes, parser, frames.as_slice());
-                return Some(RunEnd::Postponed {
-                    arg_range: frame.arg_range.clone(),
-                    start: frame.start,
-                    end: frame.end,
-                });
+                return Some(frame.postponed());
             }
             Flow::Blocked | Flow::Halt => {
                 let ctx = &dispatcher.ctx;

@@ -4,9 +4,9 @@
 use super::connection::Conn;
 use super::flags::SessionFlags;
 use super::memory::EXEMPT;
-use super::postponed::Awaited;
 use super::session::Session;
 use super::table::Clients;
+use super::waiting::Awaited;
 use crate::server_state::ServerState;
 use crate::tiering::Fetching;
 use dovetail_resp::ReplyBuf;
@@ -116,7 +116,7 @@ impl Session {
 /// Asserts that the clients agree with their users, their buffers and the things that they wait for.
 pub(crate) fn check(server: &ServerState) {
     server.clients.check();
-    if server.scripts.busy.is_none() {
+    if !server.is_unit_suspended() {
         // Skip this while a script is suspended: the MULTI queue around it still counts as memory of its client.
         let spare = server.outputs.spare.iter().map(ReplyBuf::capacity);
         server.clients.check_memory(spare.sum());
@@ -132,19 +132,16 @@ pub(crate) fn check(server: &ServerState) {
 
 fn check_postponed_clients(server: &ServerState) {
     let clients = &server.clients;
-    assert_eq!(
-        Fetching::waiting_clients(server),
-        clients.awaiting_store,
+    let known = Fetching::waiting_clients(server);
+    assert!(
+        clients
+            .awaiting(Awaited::Store)
+            .all(|id| known.contains(&id)),
         "a request that waits for the store would never run again"
     );
-    let is_debugged = server
-        .scripts
-        .busy
-        .as_ref()
-        .is_some_and(|script| script.is_debugged);
-    let has_reason = clients.postponed.is_woken() || clients.may_delay() || is_debugged;
+    let has_reason = clients.has_pause_ended || clients.may_delay() || server.is_unit_suspended();
     assert!(
-        has_reason || clients.awaiting(Awaited::EndOfPause).next().is_none(),
+        has_reason || !clients.any_awaits(Awaited::EndOfPause),
         "clients wait for the end of a pause that is over"
     );
 }

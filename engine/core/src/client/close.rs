@@ -6,7 +6,7 @@
 
 use super::flags::SessionFlags;
 use super::reply::is_close_delayed;
-use crate::blocking::{Blocked, UnblockReason, cancel_computation};
+use crate::blocking::{Blocked, UnblockReason};
 use crate::client::Clients;
 use crate::ctx::ServerCtx;
 use crate::pubsub::drop_subscriptions;
@@ -74,7 +74,6 @@ fn cancel_waits_and_subscriptions(server: &mut ServerState, id: ConnId) {
     if waited.is_some_and(|on| on.completes_import()) {
         server.migrations.note_abandoned_import();
     }
-    cancel_computation(&mut server.clients, id);
     end_debug_child(server, id);
     server.clients.cancel_wait(id);
     server.clients.remove_monitor(id);
@@ -94,7 +93,7 @@ fn has_requests_left(server: &ServerState, id: ConnId) -> bool {
         Some(_) => has_input,
         // The client waits for its script, or for DEBUG RELOAD.
         None if is_blocked => !server.debug_children.contains(&id),
-        None => conn.session.awaited.is_some() || (has_input && server.blocked.is_resuming(id)),
+        None => conn.session.awaited.is_some(),
     }
 }
 

@@ -51,6 +51,10 @@ pub(crate) struct Conn {
     pub(super) counted_memory: ClientMemory,
     /// Set in the middle of a streamed reply.
     pub(super) streaming: Option<Box<Streaming>>,
+    /// Its place among the parked clients; see `waiting`.
+    pub(super) ticket: u64,
+    /// From when the client counts as not reading, unless its socket takes output before; see `turn`.
+    pub(super) read_deadline: Micros,
 }
 
 impl Conn {
@@ -72,6 +76,8 @@ impl Conn {
             counted_in: Period::default(),
             counted_memory: ClientMemory::default(),
             streaming: None,
+            ticket: 0,
+            read_deadline: Micros::NEVER,
         }
     }
 

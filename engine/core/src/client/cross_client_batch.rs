@@ -13,6 +13,7 @@ use super::batch::{
 };
 use super::flags::SessionFlags;
 use super::limits::{check_input_limit, keep_input};
+use super::turn::Turn;
 use crate::server_state::ServerState;
 use dovetail_base::ConnId;
 use dovetail_resp::{Limits, Parser, Stop};
@@ -198,9 +199,16 @@ fn run_chunk(
     );
 
     let mut output = server.take_output(id);
+    let mut turn = Turn::new(output.len());
     let mut dispatcher = server.borrow_as_dispatcher(id, Some(&mut output), measured_ns);
     let frames = &batch.frames[chunk.frames.clone()];
-    let end = run_batch(&mut dispatcher, &batch.bytes, &batch.parser, frames);
+    let end = run_batch(
+        &mut dispatcher,
+        &mut turn,
+        &batch.bytes,
+        &batch.parser,
+        frames,
+    );
     let measured_ns = dispatcher.ctx.measured_ns;
     drop(dispatcher);
     server.return_output(id, output);

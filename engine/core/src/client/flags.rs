@@ -97,7 +97,7 @@ bitflags! {
         const UNFINISHED_CHANGE = 1 << 40;
         /// Such a change runs again.
         const REPEATED_CHANGE = 1 << 41;
-        /// The poller does not read from the client, because many of its requests wait for the store for cold values or for flow control.
+        /// The poller does not read from the client, because many of its requests wait.
         const INPUT_STOPPED = 1 << 42;
         /// The connection has ended, but requests that it has delivered still wait. Their replies are dropped.
         const GONE = 1 << 43;

@@ -36,7 +36,7 @@ pub(crate) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("pubsub_clients", ctx.server.pubsub.clients());
     out.export(
         gauge("clients_in_timeout_table"),
-        ctx.server.clients.with_timeout,
+        ctx.server.clients.blocked_with_timeout(),
     );
 
     out.put("total_watched_keys", watched);

@@ -12,15 +12,43 @@ pub(crate) struct Input {
 /// Received bytes, and the parser's state.
 #[derive(Debug, Default)]
 pub(crate) struct Partial {
-    /// Bytes that were received but not executed.
+    /// The received bytes. Those before `start` were executed.
     pub(super) bytes: Vec<u8>,
-    /// Remembers the position in the incomplete request. Its spans refer to `bytes`.
+    pub(super) start: usize,
+    /// Remembers the position in the incomplete request. Its spans count from `start`.
     pub(super) parser: Parser,
     /// The length of a large argument that is being received into a separate buffer, held by the poller. 0 if there
     /// is none.
     pub(super) large_arg_len: usize,
     /// How many bytes of the large argument had arrived before the poller got a separate buffer for it.
     pub(super) large_arg_prefix_len: usize,
+}
+
+impl Partial {
+    /// The bytes that were not executed yet.
+    #[inline]
+    pub(super) fn unread(&self) -> &[u8] {
+        &self.bytes[self.start..]
+    }
+
+    /// Adds received bytes.
+    #[inline]
+    pub(super) fn append(&mut self, bytes: &[u8]) {
+        debug_assert_eq!(
+            self.large_arg_len, 0,
+            "the poller has not put these bytes into the buffer of the large argument"
+        );
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    /// Marks `len` more bytes as executed. Moving the rest each time would make a pipeline of waiting requests quadratic.
+    pub(super) fn consume(&mut self, len: usize) {
+        self.start += len;
+        if self.start >= self.unread().len() {
+            self.bytes.drain(..self.start);
+            self.start = 0;
+        }
+    }
 }
 
 impl Input {
@@ -46,17 +74,14 @@ impl Input {
 
     /// Adds received bytes.
     pub(crate) fn append(&mut self, bytes: &[u8]) {
-        self.partial
-            .get_or_insert_default()
-            .bytes
-            .extend_from_slice(bytes);
+        self.partial.get_or_insert_default().append(bytes);
     }
 
     /// Offers the buffered bytes to `take`, if there are any, and removes as many as it returns.
     pub(crate) fn drain_into(&mut self, take: impl FnOnce(&[u8]) -> usize) {
         if let Some(partial) = &mut self.partial {
-            let taken = take(&partial.bytes);
-            partial.bytes.drain(..taken);
+            let taken = take(partial.unread());
+            partial.consume(taken);
         }
         self.partial.take_if(|partial| partial.bytes.is_empty());
     }
@@ -74,7 +99,8 @@ impl Input {
             return Ok(None);
         };
 
-        let Partial { bytes, parser, .. } = &mut *partial;
+        let bytes = &mut partial.bytes[partial.start..];
+        let parser = &mut partial.parser;
         let request = match parser.advance(bytes, limits) {
             Stop::Request => {
                 let range = parser.finish();
@@ -83,7 +109,7 @@ impl Input {
                 // Remove the request's bytes, and move the parser's offsets back by as much.
                 let end = parser.position();
                 parser.cut(end);
-                bytes.drain(..end);
+                partial.consume(end);
                 Some(request)
             }
             Stop::NeedMore => None,
@@ -102,7 +128,7 @@ impl Input {
     pub(crate) fn len(&self) -> usize {
         self.partial
             .as_ref()
-            .map_or(0, |partial| partial.bytes.len() + partial.large_arg_len)
+            .map_or(0, |partial| partial.unread().len() + partial.large_arg_len)
     }
 
     /// Whether nothing is buffered.

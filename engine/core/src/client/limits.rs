@@ -2,21 +2,16 @@
 
 use super::flags::SessionFlags;
 use super::input::Partial;
-use super::postponed::Awaited;
+use super::waiting::Awaited;
 use crate::client::Clients;
 use crate::replication::{leave_changes_to_aof, note_overrun};
 use crate::server_state::ServerState;
 use crate::stats::{Counter, Gauge, Stats};
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_seam::log_event;
-use dovetail_seam::machine::{Action, Outbox};
-use dovetail_seam::poller::Reading;
 
 /// A hard cap on `client-query-buffer-limit`, because the parser counts offsets in 32 bits.
 const INPUT_BYTES_MAX: u64 = 2 << 30;
-/// The poller stops reading from a client that waits for cold values when it has more input than this. It goes on at
-/// half of it.
-const WAITING_INPUT_BYTES_MAX: usize = 128 << 10;
 /// The least number of connections that a cron cycle checks.
 const CLIENTS_PER_CYCLE_MIN: usize = 16;
 /// Unsent output that an unauthenticated client may have.
@@ -25,6 +20,13 @@ const UNAUTHENTICATED_OUTPUT_BYTES: u64 = 1024;
 /// Notes that the poller could not send `unsent` bytes of a connection's output, and checks the output limit.
 pub(crate) fn on_stalled(server: &mut ServerState, id: ConnId, unsent: usize) {
     debug_assert!(unsent > 0, "all output of {id:?} was sent");
+    if server
+        .clients
+        .get(id)
+        .is_some_and(|conn| unsent < conn.unsent)
+    {
+        server.clients.note_output_progress(id);
+    }
     if let Some(conn) = server.clients.get_mut(id) {
         if unsent < conn.unsent {
             // A client that reads a long reply is not idle.
@@ -52,7 +54,8 @@ pub(crate) fn on_drained(clients: &mut Clients, now: Now, id: ConnId) {
         conn.over_soft_limit_since = Micros::NEVER;
     }
     clients.update_memory(id);
-    clients.wake_streaming(id);
+    clients.note_output_progress(id);
+    clients.wake(id, Awaited::Drain);
 }
 
 /// Closes a connection whose incomplete requests, with those queued by MULTI, are larger than
@@ -74,32 +77,6 @@ pub(super) fn check_input_limit(server: &mut ServerState, id: ConnId) {
             format!("its {held} bytes of incomplete requests exceed client-query-buffer-limit");
         server.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
     }
-}
-
-/// Stops reading from a client whose requests pile up while it waits for the store for cold values or for flow control, and resumes
-/// when they have run. Otherwise a client that sends faster than the disk or the replicas work would fill the memory, and then be disconnected.
-pub(super) fn pace_input(clients: &mut Clients, out: &mut Outbox, id: ConnId) {
-    let is_throttled = clients.is_throttled();
-    let Some(conn) = clients.get_mut(id) else {
-        return;
-    };
-    if conn.session.flags.intersects(SessionFlags::GONE) {
-        return;
-    }
-    let waits = match conn.session.awaited {
-        Some(Awaited::Store) => true,
-        Some(Awaited::EndOfPause) => is_throttled,
-        _ => false,
-    };
-    let held = conn.input.len();
-    let flags = &mut conn.session.flags;
-    let reading = match flags.intersects(SessionFlags::INPUT_STOPPED) {
-        false if waits && held > WAITING_INPUT_BYTES_MAX => Reading::Off,
-        true if !waits || held <= WAITING_INPUT_BYTES_MAX / 2 => Reading::On,
-        _ => return,
-    };
-    flags.set(SessionFlags::INPUT_STOPPED, reading == Reading::Off);
-    out.actions.push(Action::Pause(id, reading));
 }
 
 /// Closes a connection whose unsent output is over its `client-output-buffer-limit`.
@@ -154,7 +131,7 @@ fn is_idle(server: &ServerState, id: ConnId) -> bool {
     };
     // A waiting client is not idle, unless it waits only because it does not read its streamed reply.
     let waits = conn.session.has(SessionFlags::WAITING)
-        && !(conn.session.awaited == Some(Awaited::Output) && conn.unsent > 0);
+        && !(conn.session.awaited == Some(Awaited::Drain) && conn.unsent > 0);
     let exempt = SessionFlags::PUBSUB
         | SessionFlags::MONITOR
         | SessionFlags::REPLICA
@@ -182,7 +159,7 @@ pub(super) fn store_partial(
     id: ConnId,
     partial: Box<Partial>,
 ) {
-    stats.raise(Gauge::RecentMaxInput, partial.bytes.len() as u64);
+    stats.raise(Gauge::RecentMaxInput, partial.unread().len() as u64);
     if let Some(conn) = clients.get_mut(id) {
         debug_assert!(conn.input.is_empty(), "other input of {id:?} would be lost");
         conn.input.partial = Some(partial);

@@ -13,7 +13,6 @@ mod batch;
 mod check;
 mod close;
 pub(crate) mod commands;
-pub(crate) mod computation;
 mod connection;
 pub(crate) mod connection_commands;
 mod cross_client_batch;
@@ -29,13 +28,14 @@ mod limits;
 mod memory;
 mod output;
 mod pause;
-mod postponed;
 mod read;
 mod reply;
 mod session;
 mod streamed_reply;
 mod table;
+mod turn;
 mod users;
+mod waiting;
 
 pub(crate) use accept::{on_accept_failed, on_accepted};
 pub(crate) use adopt::{adopt_client, can_adopt};
@@ -49,9 +49,11 @@ pub(crate) use limits::{
     check_output_limit, on_cron, on_drained, on_filling, on_stalled, restart_idle_times,
 };
 pub(crate) use output::Outputs;
-pub(crate) use pause::{HeldSlots, PauseScope, Throttle, WritePause, pause_writes, resume_writes};
-pub(crate) use postponed::Awaited;
+pub(crate) use pause::{
+    HeldSlots, PauseScope, Throttle, WritePause, pause_writes, resume_writes, wake_paused_clients,
+};
 pub(crate) use read::{Origin, Requests};
 pub(crate) use reply::{send_all_replies, start_reply_timeouts};
 pub(crate) use session::{NO_COMMAND, Session};
 pub(crate) use table::Clients;
+pub(crate) use waiting::{Awaited, prepare_next_turns, run_ready_clients, run_slices_of_requests};

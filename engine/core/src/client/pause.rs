@@ -1,6 +1,8 @@
 //! The reasons to postpone a request: CLIENT PAUSE, operations that pause writes, and hash slots that migrate to another node.
 
+use super::waiting::Awaited;
 use crate::ctx::ServerCtx;
+use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_cluster::SlotSet;
 
@@ -90,6 +92,22 @@ pub(super) fn set_client_pause(ctx: &mut ServerCtx<'_>, pause: Option<Pause>) {
     ctx.server.clients.pause = pause;
     ctx.keyspace.keeps_expired = ctx.keeps_expired();
     if pause.is_none() {
-        ctx.server.clients.postponed.wake();
+        ctx.server.clients.note_end_of_pause();
     }
+}
+
+/// Wakes all paused clients if CLIENT PAUSE has timed out, or any other pause has ended. Those that another pause still holds
+/// back are postponed again.
+#[inline]
+pub(crate) fn wake_paused_clients(server: &mut ServerState) {
+    let now = server.now.monotonic;
+    let clients = &mut server.clients;
+    if clients.next_end_of_pause() > now {
+        return;
+    }
+
+    clients.pause.take_if(|pause| pause.until <= now);
+    clients.has_pause_ended = false;
+    clients.wake_all(Awaited::EndOfPause);
+    server.keyspace.keeps_expired = server.ctx().keeps_expired();
 }

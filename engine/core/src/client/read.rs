@@ -7,14 +7,10 @@ use super::batch::{Frame, LargeArg, RunEnd, frame_batch, prefetch_keys, run_batc
 use super::cross_client_batch::CrossClientBatch;
 use super::flags::SessionFlags;
 use super::input::Partial;
-use super::limits::{check_input_limit, keep_input, pace_input, store_partial};
-use super::postponed::Awaited;
-use super::streamed_reply::continue_streaming;
-use crate::blocking::{continue_computation, drop_unused_result};
-use crate::replication::throttle_writers;
-use crate::server_state::{ServerState, TimeSlice};
-use crate::stats::{Counter, Job, begin_fetched_requests, begin_late_requests, end_late_requests};
-use crate::tiering::Fetching;
+use super::limits::{check_input_limit, store_partial};
+use super::turn::Turn;
+use crate::server_state::ServerState;
+use crate::stats::Counter;
 use bytes::Bytes;
 use dovetail_base::ConnId;
 use dovetail_resp::{Parser, ProtocolError, ReplyBuf, Stop};
@@ -22,10 +18,6 @@ use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::AFTER_VALUE_BYTES;
 
-/// No further slice of a yielded request begins in an iteration after this many nanoseconds.
-const UNFINISHED_NANOS: u64 = 200_000;
-/// The maximum number of slices that all yielded requests get in one iteration.
-const UNFINISHED_SLICES_MAX: u32 = 4;
 /// The length of the line end that follows each argument.
 const CRLF_BYTES: usize = 2;
 
@@ -34,24 +26,27 @@ enum Chunk<'a> {
     /// The buffer belongs to the poller.
     Borrowed(&'a [u8]),
     /// The buffer belongs to the connection.
-    Owned(Vec<u8>),
+    Owned(Box<Partial>),
 }
 
 impl Chunk<'_> {
     fn contents(&self) -> &[u8] {
         match self {
             Self::Borrowed(bytes) => bytes,
-            Self::Owned(bytes) => bytes,
+            Self::Owned(partial) => partial.unread(),
         }
     }
 
     /// The bytes from offset `from` on, to be kept with the connection.
-    fn rest(self, from: usize) -> Vec<u8> {
+    fn rest(self, from: usize) -> Box<Partial> {
         match self {
-            Self::Borrowed(bytes) => bytes[from..].to_vec(),
-            Self::Owned(mut bytes) => {
-                bytes.drain(..from);
-                bytes
+            Self::Borrowed(bytes) => Box::new(Partial {
+                bytes: bytes[from..].to_vec(),
+                ..Partial::default()
+            }),
+            Self::Owned(mut partial) => {
+                partial.consume(from);
+                partial
             }
         }
     }
@@ -118,39 +113,18 @@ impl Requests {
             };
         }
 
-        // A client that is blocked or postponed only collects input.
-        let is_waiting = session.flags.intersects(SessionFlags::WAITING);
-        // `partial` is earlier input that has not run yet. Without any, requests run directly from
-        // the poller's buffer.
-        match conn.input.partial.take() {
-            None if is_waiting => {
-                keep_input(&mut server.stats, &mut server.clients, id, bytes);
-                check_input_limit(server, id);
-            }
-            None if may_batch && self.cross_client_batch.collect_chunk(server, id, bytes) => {}
-            None => {
-                let mut parser = std::mem::take(&mut self.parser);
-                debug_assert_eq!(parser.position(), 0, "a parser is kept between buffers");
-                let end = self.run_requests(server, id, bytes, &mut parser);
-                self.keep_unfinished(server, id, end, Chunk::Borrowed(bytes), parser);
-                check_input_limit(server, id);
-            }
-            Some(mut partial) => {
-                debug_assert_eq!(
-                    partial.large_arg_len, 0,
-                    "the poller has not put these bytes into the buffer of the large argument"
-                );
-                partial.bytes.extend_from_slice(bytes);
-                if is_waiting {
-                    store_partial(&mut server.stats, &mut server.clients, id, partial);
-                    check_input_limit(server, id);
-                    // Stop reading while the client waits for values on disk and its requests pile
-                    // up.
-                    pace_input(&mut server.clients, &mut server.out, id);
-                } else {
-                    self.run_partial(server, id, *partial);
-                }
-            }
+        if session.has(SessionFlags::WAITING) || conn.is_behind_with_reading() {
+            collect_input(server, id, bytes);
+        } else if let Some(mut partial) = conn.input.partial.take() {
+            partial.append(bytes);
+            self.run_partial(server, id, partial);
+        } else if !(may_batch && self.cross_client_batch.collect_chunk(server, id, bytes)) {
+            // Without earlier input, the requests run directly from the poller's buffer.
+            let mut parser = std::mem::take(&mut self.parser);
+            debug_assert_eq!(parser.position(), 0, "a parser is kept between buffers");
+            let end = self.run_requests(server, id, bytes, &mut parser);
+            self.keep_unfinished(server, id, end, Chunk::Borrowed(bytes), parser);
+            check_input_limit(server, id);
         }
 
         Origin::Client
@@ -170,182 +144,6 @@ impl Requests {
         );
     }
 
-    /// Runs the next requests of the clients that were blocked and have their reply.
-    pub(crate) fn resume_unblocked(&mut self, server: &mut ServerState) {
-        // Requests that run now may serve other blocked clients, which resume as well.
-        while let resumed = server.blocked.take_resumed()
-            && !resumed.is_empty()
-        {
-            for conn in resumed {
-                self.resume_client(server, conn);
-            }
-        }
-    }
-
-    /// Retries the postponed requests if CLIENT PAUSE has timed out, or if another reason for their wait has ended.
-    #[inline]
-    pub(crate) fn resume_postponed(&mut self, server: &mut ServerState) {
-        let now = server.now.monotonic;
-        let has_timed_out = server
-            .clients
-            .pause
-            .take_if(|pause| pause.until <= now)
-            .is_some();
-        if !has_timed_out && !server.clients.postponed.is_woken() {
-            return;
-        }
-        server.keyspace.keeps_expired = server.ctx().keeps_expired();
-        for conn in server.clients.postponed.take_paused() {
-            self.retry_late(server, conn);
-            // A few writers may fill the window again. The others then keep their places in the queue.
-            throttle_writers(server);
-            pace_input(&mut server.clients, &mut server.out, conn);
-        }
-    }
-
-    /// Runs a slice of a long computation, and the requests whose wait for one is over.
-    #[inline]
-    pub(crate) fn run_computations(&mut self, server: &mut ServerState) {
-        server.clients.allow_next_computation();
-        if server.clients.has_computation_work() {
-            self.advance_computations(server);
-        }
-    }
-
-    /// Advances long computations, such as a large BITOP: lets the next queued client begin one,
-    /// runs a slice, and retries the requests that wait for the result. Each of these may be
-    /// followed by a script that is left suspended, so the steps check `scripts.busy` again.
-    #[cold]
-    fn advance_computations(&mut self, server: &mut ServerState) {
-        // Writers come before the next computation, also if the last one was cancelled or was for the primary.
-        self.resume_string_writers(server);
-        while server.scripts.busy.is_none()
-            && let Some(conn) = server.clients.begin_turn()
-        {
-            self.retry_late(server, conn);
-            server.clients.end_turn();
-        }
-        if server.scripts.busy.is_some() {
-            return;
-        }
-
-        let Some(owner) = continue_computation(server) else {
-            return;
-        };
-
-        // The owner comes last, because writes to the strings wait only as long as it has not taken the result.
-        self.share_result(server);
-        if server.scripts.busy.is_none() {
-            self.retry_late(server, owner);
-            drop_unused_result(&mut server.clients, owner);
-            self.resume_string_writers(server);
-        }
-    }
-
-    /// Offers a complete result to the clients in the queue, up to the first one that has another request.
-    fn share_result(&mut self, server: &mut ServerState) {
-        let requests_of = |server: &ServerState, conn| {
-            let session = server.clients.session(conn);
-            session.map(|session| session.commands)
-        };
-
-        while server.scripts.busy.is_none()
-            && let Some(conn) = server.clients.begin_shared_turn()
-        {
-            let before = requests_of(server, conn);
-            self.retry_late(server, conn);
-            server.clients.end_turn();
-
-            if requests_of(server, conn) == before {
-                server.clients.restore_turn(conn);
-                return;
-            }
-        }
-    }
-
-    fn resume_string_writers(&mut self, server: &mut ServerState) {
-        if server.scripts.busy.is_none() {
-            for conn in server.clients.take_string_writers() {
-                self.retry_late(server, conn);
-            }
-        }
-    }
-
-    /// Runs the requests again that have waited for the store for cold values.
-    #[inline]
-    pub(crate) fn resume_fetched(&mut self, server: &mut ServerState) {
-        for conn in Fetching::take_ready(server) {
-            self.retry_after_store(server, conn);
-        }
-
-        // A few writers may fill the store again. The others then stay in the queue, instead of running in vain.
-        for _ in 0..server.fetching.writers() {
-            let Some(conn) = Fetching::take_writer(server) else {
-                break;
-            };
-            self.retry_after_store(server, conn);
-        }
-    }
-
-    fn retry_after_store(&mut self, server: &mut ServerState, conn: ConnId) {
-        if server.clients.awaits(conn, Awaited::Store) {
-            begin_fetched_requests(server, conn);
-            self.retry(server, conn);
-            pace_input(&mut server.clients, &mut server.out, conn);
-        }
-    }
-
-    /// Runs the requests again that have waited for the changes of the primary.
-    pub(crate) fn resume_after_changes(&mut self, server: &mut ServerState) {
-        for conn in server.clients.postponed.take_after_changes() {
-            self.retry(server, conn);
-        }
-    }
-
-    /// Runs the next slices of requests that do long work, one client after the other.
-    pub(crate) fn resume_yielded(&mut self, server: &mut ServerState) {
-        if !server.clients.postponed.wants_slice() {
-            return;
-        }
-        let slice = TimeSlice::begin(server, Job::Computation);
-        let mut slice = slice.limited(UNFINISHED_NANOS, UNFINISHED_SLICES_MAX);
-        // The requests behind a finished one run too, and may leave a script suspended.
-        while server.scripts.busy.is_none()
-            && let Some(conn) = server.clients.postponed.take_next_slice()
-        {
-            self.retry(server, conn);
-            if !slice.goes_on() {
-                break;
-            }
-        }
-        slice.finish(server);
-    }
-
-    /// Like [`Self::retry`], and the wait counts towards a slow reply.
-    fn retry_late(&mut self, server: &mut ServerState, conn: ConnId) {
-        begin_late_requests(server, conn);
-        self.retry(server, conn);
-    }
-
-    /// Ends the wait of a client whose request was postponed, and runs its requests. A streamed reply must be complete first.
-    pub(crate) fn retry(&mut self, server: &mut ServerState, conn: ConnId) {
-        #[cfg(test)]
-        server.clients.postponed.reruns.update(|count| count + 1);
-
-        server.clients.unblock(conn, server.now.monotonic);
-        if server.clients.is_streaming(conn) {
-            continue_streaming(server, conn);
-        }
-        self.resume_client(server, conn);
-        end_late_requests(&mut server.stats, &mut server.clients, conn);
-        let ended = server
-            .clients
-            .get(conn)
-            .map(|client| client.session.commands);
-        let unfinished = &mut server.clients.continuations;
-        unfinished.drop_ended(conn, ended.unwrap_or(u64::MAX));
-    }
-
     /// Continues a request whose large argument has been received completely.
     pub(crate) fn on_filled(&mut self, server: &mut ServerState, id: ConnId, buffer: Vec<u8>) {
         server.stats.add(Counter::Reads, 1);
@@ -359,7 +157,8 @@ impl Requests {
         };
 
         // The first bytes of the argument arrived with the request, and were counted then.
-        let new_bytes = buffer.len().saturating_sub(partial.large_arg_prefix_len) as u64;
+        let prefix_len = std::mem::take(&mut partial.large_arg_prefix_len);
+        let new_bytes = buffer.len().saturating_sub(prefix_len) as u64;
         server.stats.add(Counter::BytesIn, new_bytes);
         conn.session.bytes_in += new_bytes;
         let len = std::mem::take(&mut partial.large_arg_len);
@@ -375,25 +174,23 @@ impl Requests {
         // The spare capacity would cost a value of 16 KiB or 1 MiB a whole size class of the allocator.
         arg.shrink_to_fit();
         partial.parser.supply(Bytes::from(arg));
-        self.run_partial(server, id, *partial);
+        self.run_partial(server, id, partial);
     }
 
-    /// Runs the requests that a connection sent while it was blocked.
-    pub(crate) fn resume_client(&mut self, server: &mut ServerState, id: ConnId) {
-        server.clients.close_if_half_closed(id);
+    /// Runs the requests that a client has sent while it waited, unless it waits again.
+    pub(super) fn run_stored_input(&mut self, server: &mut ServerState, id: ConnId) {
         let Some(conn) = server.clients.get_mut(id) else {
             return;
         };
-        // A request that has arrived since the client was served may wait by now. The end of that wait resumes the client.
         if conn.closing || conn.session.flags.intersects(SessionFlags::WAITING) {
             return;
         }
         if let Some(partial) = conn.input.partial.take() {
-            self.run_partial(server, id, *partial);
+            self.run_partial(server, id, partial);
         }
     }
 
-    fn run_partial(&mut self, server: &mut ServerState, id: ConnId, partial: Partial) {
+    fn run_partial(&mut self, server: &mut ServerState, id: ConnId, mut partial: Box<Partial>) {
         if server.shutdown.is_requested() {
             return;
         }
@@ -401,13 +198,10 @@ impl Requests {
             partial.large_arg_len, 0,
             "a large argument is still being received"
         );
-        let Partial {
-            mut bytes,
-            mut parser,
-            ..
-        } = partial;
-        let end = self.run_requests(server, id, &mut bytes, &mut parser);
-        self.keep_unfinished(server, id, end, Chunk::Owned(bytes), parser);
+        let mut parser = std::mem::take(&mut partial.parser);
+        let unread = &mut partial.bytes[partial.start..];
+        let end = self.run_requests(server, id, unread, &mut parser);
+        self.keep_unfinished(server, id, end, Chunk::Owned(partial), parser);
         // The stored input was consumed: update the connection's memory usage.
         server.clients.update_memory(id);
         check_input_limit(server, id);
@@ -458,21 +252,12 @@ impl Requests {
             RunEnd::Halted(_) | RunEnd::Closing => return,
         };
 
-        let bytes = chunk.rest(from);
-        let partial = Partial {
-            bytes,
-            parser,
-            ..Partial::default()
-        };
-        store_partial(
-            &mut server.stats,
-            &mut server.clients,
-            id,
-            Box::new(partial),
-        );
+        let mut partial = chunk.rest(from);
+        partial.parser = parser;
+        store_partial(&mut server.stats, &mut server.clients, id, partial);
     }
 
-    /// Runs every complete request of `bytes`.
+    /// Runs the complete requests of `bytes`, for one turn.
     fn run_requests(
         &mut self,
         server: &mut ServerState,
@@ -481,6 +266,7 @@ impl Requests {
         parser: &mut Parser,
     ) -> RunEnd {
         let mut output = server.take_output(id);
+        let mut turn = Turn::new(output.len());
         let mut frames = std::mem::take(&mut self.frames);
         // If the parser is in the middle of a request, that request begins at offset 0 of the stored input.
         let mut request_start = if parser.is_idle() {
@@ -498,6 +284,7 @@ impl Requests {
                 prefetch_keys(server, id, bytes, parser, &mut frames);
                 let stopped = run_batch(
                     &mut server.dispatcher(id, &mut output),
+                    &mut turn,
                     bytes,
                     parser,
                     &frames,
@@ -558,6 +345,23 @@ impl Requests {
     }
 }
 
+/// Stores the input of a client that waits, or may have to wait for its output.
+#[cold]
+fn collect_input(server: &mut ServerState, id: ConnId, bytes: &[u8]) {
+    let Some(conn) = server.clients.get_mut(id) else {
+        return;
+    };
+    let mut partial = conn.input.partial.take().unwrap_or_default();
+    partial.append(bytes);
+    if !conn.session.has(SessionFlags::WAITING) {
+        server.clients.make_ready(id);
+    }
+
+    store_partial(&mut server.stats, &mut server.clients, id, partial);
+    check_input_limit(server, id);
+    server.clients.pace_input(id, &mut server.out);
+}
+
 /// Logs that a client speaks TLS to a plain-text port.
 fn log_tls_client(server: &mut ServerState, id: ConnId) {
     if server
@@ -610,6 +414,7 @@ fn receive_large_arg(
     parser.cut(request);
     let partial = Box::new(Partial {
         bytes: bytes[request..start].to_vec(),
+        start: 0,
         parser,
         large_arg_len: len,
         large_arg_prefix_len: buffer.len(),

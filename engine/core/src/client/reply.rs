@@ -5,6 +5,7 @@ use super::connection::{Conn, OUTPUT_UNCHECKED_BYTES};
 use super::delayed_replies::{Errors, Offsets};
 use super::flags::SessionFlags;
 use super::limits::check_output_limit;
+use super::waiting::Awaited;
 use crate::replication::{Replication, has_lease, no_quorum_error};
 use crate::server_state::ServerState;
 use crate::stats::{Counter, Gauge, RequestTimes};
@@ -124,7 +125,7 @@ fn send_delayed_replies(
             server.clients.to_close.push(*id);
         }
         if is_empty && flags.intersects(SessionFlags::STREAMING) {
-            server.clients.wake_streaming(*id);
+            server.clients.wake(*id, Awaited::Drain);
         }
         !is_empty
     });

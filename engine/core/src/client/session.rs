@@ -1,7 +1,7 @@
 //! The settings, modes and statistics of a connection.
 
 use super::flags::SessionFlags;
-use super::postponed::Awaited;
+use super::waiting::Awaited;
 use crate::pubsub::Subscriptions;
 use crate::transaction::Transaction;
 use bytes::Bytes;
@@ -357,6 +357,13 @@ impl Session {
         self.cold_waits = (self.commands, waits.max(1));
     }
 
+    /// Whether INFO and CLIENT LIST show the client as blocked.
+    pub(super) fn shows_as_blocked(&self) -> bool {
+        let is_client = !self.has(SessionFlags::PRIMARY);
+        self.has(SessionFlags::BLOCKED)
+            || (is_client && self.awaited.is_some_and(Awaited::shows_as_blocked))
+    }
+
     /// The `flags` field of CLIENT LIST.
     #[must_use]
     pub(super) fn flag_letters(&self) -> String {
@@ -384,8 +391,7 @@ impl Session {
         ];
 
         let mut flags = self.flags;
-        // A client that only waits for the disk is not shown as blocked.
-        if self.awaited == Some(Awaited::Store) {
+        if !self.shows_as_blocked() {
             flags.remove(SessionFlags::POSTPONED);
         }
 

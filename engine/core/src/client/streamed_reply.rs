@@ -5,7 +5,7 @@
 //!
 //! | it waits for | while |
 //! | --- | --- |
-//! | [`Awaited::Output`] | its earlier output is delayed, or does not fit into the socket |
+//! | [`Awaited::Drain`] | its earlier output is delayed, or does not fit into the socket |
 //! | [`Awaited::Store`] | the next pages are being read |
 //! | [`Awaited::Slice`] | other clients run |
 //!
@@ -16,8 +16,8 @@
 use super::connection::Conn;
 use super::flags::SessionFlags;
 use super::limits::check_output_limit;
-use super::postponed::Awaited;
 use super::table::Clients;
+use super::waiting::Awaited;
 use crate::server_state::ServerState;
 use dovetail_base::ConnId;
 use dovetail_command::CmdError;
@@ -55,7 +55,7 @@ impl Streaming {
 }
 
 impl Conn {
-    /// Drops the rest of a streamed reply, if there is one. The caller must call [`Clients::wake_streaming`].
+    /// Drops the rest of a streamed reply, if there is one. The caller must end the wait for [`Awaited::Drain`].
     pub(super) fn cancel_streamed_reply(&mut self) {
         if let Some(streaming) = &mut self.streaming {
             streaming.rest = None;
@@ -97,13 +97,10 @@ impl Clients {
             held: std::mem::take(&mut conn.output),
         }));
         self.update_memory(id);
-        self.start_streaming(id);
-    }
 
-    /// Queues a client for the first slice of its streamed reply, if it has one. A blocked client must be unblocked first.
-    pub(crate) fn start_streaming(&mut self, id: ConnId) {
-        if self.is_streaming(id) && !self.has_flag(id, SessionFlags::WAITING) {
-            self.postpone(id, Awaited::Slice);
+        // A blocked client goes on when it is unblocked.
+        if !self.has_flag(id, SessionFlags::BLOCKED) {
+            self.park(id, Awaited::Slice);
         }
     }
 
@@ -121,15 +118,7 @@ impl Clients {
         }
         self.update_memory(id);
         // The next turn of the client checks its output limit.
-        self.wake_streaming(id);
-    }
-
-    /// Lets a client that waits for [`Awaited::Output`] check again whether its reply can go on.
-    pub(super) fn wake_streaming(&mut self, id: ConnId) {
-        if self.awaits(id, Awaited::Output) {
-            self.end_wait(id);
-            self.postpone(id, Awaited::Slice);
-        }
+        self.wake(id, Awaited::Drain);
     }
 
     fn streaming_mut(&mut self, id: ConnId) -> Option<&mut Streaming> {
@@ -144,8 +133,10 @@ impl Clients {
 
             let has_output = !conn.delayed.is_empty() || conn.unsent > 0 || conn.drops_output();
             let goes_on = match conn.session.awaited {
-                Some(Awaited::Output) => is_streaming && has_output,
-                Some(Awaited::Slice | Awaited::Store) => true,
+                Some(Awaited::Drain) => {
+                    is_streaming && (has_output || !self.awaits(conn.id, Awaited::Drain))
+                }
+                Some(Awaited::Turn | Awaited::Slice | Awaited::Store) => true,
                 _ => !is_streaming,
             };
             assert!(goes_on, "the reply to {:?} would never end", conn.id);
@@ -159,7 +150,7 @@ impl Clients {
 pub(super) fn continue_streaming(server: &mut ServerState, id: ConnId) {
     check_output_limit(server, id);
     match next_wait(server, id) {
-        Some(awaited) => server.clients.postpone(id, awaited),
+        Some(awaited) => server.clients.park(id, awaited),
         None => end_streaming(&mut server.clients, id),
     }
     server.clients.update_memory(id);
@@ -172,7 +163,7 @@ fn next_wait(server: &mut ServerState, id: ConnId) -> Option<Awaited> {
         return None;
     }
     if conn.drops_output() {
-        return Some(Awaited::Output);
+        return Some(Awaited::Drain);
     }
 
     let streaming = conn.streaming.as_deref_mut()?;
@@ -183,7 +174,7 @@ fn next_wait(server: &mut ServerState, id: ConnId) -> Option<Awaited> {
     }
     if !conn.delayed.is_empty() || conn.unsent > 0 {
         rest.note_long_pause();
-        return Some(Awaited::Output);
+        return Some(Awaited::Drain);
     }
 
     let mut slice = ReplyBuf::new();
@@ -195,7 +186,7 @@ fn next_wait(server: &mut ServerState, id: ConnId) -> Option<Awaited> {
         Ok(step) => step,
         Err(error) => {
             close_after_error(server, id, &error);
-            return Some(Awaited::Output);
+            return Some(Awaited::Drain);
         }
     };
     send_slice(&mut server.clients, id, slice);

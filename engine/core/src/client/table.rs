@@ -1,14 +1,13 @@
 //! The client table, which holds all connections.
 
 use super::active::ActiveClients;
-use super::computation::Computations;
 use super::connection::Conn;
 use super::detached::Detached;
 use super::flags::SessionFlags;
 use super::memory::{EXEMPT, MemoryTotals};
 use super::pause::{HeldSlots, Pause, Throttle, WritePause};
-use super::postponed::Postponed;
 use super::session::Session;
+use super::waiting::{Awaited, Waiters};
 use crate::testing::{Ages, Testing};
 use dovetail_base::ids::PRIMARY;
 use dovetail_base::map::{Map, map, shrink_map};
@@ -44,28 +43,23 @@ pub(crate) struct Clients {
     read_replies: Vec<(ConnId, Range<usize>)>,
     /// Connections to close at the end of the iteration, after their replies were collected.
     pub(super) to_close: Vec<ConnId>,
-    /// Number of blocked connections, including those that wait for the end of a pause.
-    pub(super) blocked: usize,
-    /// The number of blocked connections that only wait for the store for cold values.
-    pub(super) awaiting_store: usize,
-    /// The number of blocked connections that have a timeout.
-    pub(super) with_timeout: usize,
     /// The number of connections that watch keys.
     pub(crate) watching: usize,
     pub(super) active: ActiveClients,
     /// The running CLIENT PAUSE.
     pub(super) pause: Option<Pause>,
-    /// The clients whose next request is postponed, for example by CLIENT PAUSE.
-    pub(super) postponed: Postponed,
+    /// Set when any pause has ended, until the paused clients are woken.
+    pub(super) has_pause_ended: bool,
+    /// Why flow control holds back writes: a bit for each [`Throttle`].
+    throttles: u8,
+    pub(crate) waiters: Waiters,
     /// The requests that do long work in slices.
     pub(super) continuations: Continuations,
     /// A bit for each running [`WritePause`].
     write_pauses: u8,
-    /// How many running operations may postpone commands: each pause of writes counts, and so does a long
-    /// computation.
+    /// How many running operations may postpone commands: pauses of writes, throttles and held slots.
     pub(super) delaying: u32,
     held_slots: Option<HeldSlots>,
-    pub(super) computations: Computations,
     /// Connections that use MONITOR.
     pub(super) monitors: Vec<ConnId>,
     /// Connections without a slot in the poller: closed ones whose requests still wait, and the internal ones
@@ -99,18 +93,16 @@ impl Clients {
             write_replies: Vec::new(),
             read_replies: Vec::new(),
             to_close: Vec::new(),
-            blocked: 0,
-            awaiting_store: 0,
-            with_timeout: 0,
             watching: 0,
             active: ActiveClients::default(),
             pause: None,
-            postponed: Postponed::default(),
+            has_pause_ended: false,
+            throttles: 0,
+            waiters: Waiters::default(),
             continuations: Continuations::default(),
             write_pauses: 0,
             delaying: 0,
             held_slots: None,
-            computations: Computations::default(),
             monitors: Vec::new(),
             detached: Detached::default(),
             abandoned: VecDeque::new(),
@@ -345,7 +337,8 @@ impl Clients {
         conn.unsent = 0;
         conn.cancel_streamed_reply();
         self.update_memory(id);
-        self.wake_streaming(id);
+        self.wake(id, Awaited::Output);
+        self.wake(id, Awaited::Drain);
     }
 
     /// Adds an internal connection. It has no slot in the poller, and cannot be found by CLIENT ID.
@@ -506,8 +499,17 @@ impl Clients {
     }
 
     /// Makes the paused requests run again at the end of this iteration. Call it when a pause has ended.
-    pub(crate) const fn wake_paused(&mut self) {
-        self.postponed.wake();
+    pub(crate) const fn note_end_of_pause(&mut self) {
+        self.has_pause_ended = true;
+    }
+
+    /// When the paused requests must run again.
+    #[inline]
+    pub(crate) fn next_end_of_pause(&self) -> Micros {
+        if self.has_pause_ended {
+            return crate::AT_ONCE;
+        }
+        self.pause.map_or(Micros::NEVER, |pause| pause.until)
     }
 
     /// Adds a message to the output of a connection, and counts its memory. Does nothing if the connection is closed.
@@ -564,7 +566,7 @@ impl Clients {
         self.pause.is_some() || self.are_writes_paused()
     }
 
-    /// Whether a command may have to be postponed now, because of a pause or a long computation.
+    /// Whether a command may have to be postponed now, because of a pause or flow control.
     #[must_use]
     #[inline]
     pub(crate) const fn may_delay(&self) -> bool {
@@ -593,13 +595,13 @@ impl Clients {
     /// Whether flow control holds back the writes of clients.
     #[must_use]
     pub(crate) const fn is_throttled(&self) -> bool {
-        self.postponed.throttles != 0
+        self.throttles != 0
     }
 
     /// Whether it does so for this reason.
     #[must_use]
     pub(crate) const fn is_throttled_by(&self, by: Throttle) -> bool {
-        self.postponed.throttles & by.bit() != 0
+        self.throttles & by.bit() != 0
     }
 
     /// Holds back the writes of clients, or lets them go on. Unlike a pause of writes, this stops neither expiry nor eviction.
@@ -608,11 +610,11 @@ impl Clients {
             (false, true) => self.delaying += 1,
             (true, false) => {
                 self.delaying -= 1;
-                self.postponed.wake();
+                self.note_end_of_pause();
             }
             _ => return,
         }
-        self.postponed.throttles ^= by.bit();
+        self.throttles ^= by.bit();
     }
 
     /// Pauses all writes until [`Self::resume_writes`].
@@ -625,12 +627,7 @@ impl Clients {
     pub(super) const fn resume_writes(&mut self, by: WritePause) {
         self.delaying -= self.has_write_pause(by) as u32;
         self.write_pauses &= !by.bit();
-        self.postponed.wake();
-    }
-
-    /// Checks the postponed requests again, because they may get an error now.
-    pub(crate) const fn wake_postponed(&mut self) {
-        self.postponed.wake();
+        self.note_end_of_pause();
     }
 
     /// The hash slots whose writes are held back.
@@ -642,7 +639,7 @@ impl Clients {
     /// Replaces the set of hash slots whose writes are held back.
     pub(crate) fn hold_slots(&mut self, slots: Option<HeldSlots>) {
         if self.held_slots.is_some() && self.held_slots != slots {
-            self.postponed.wake();
+            self.note_end_of_pause();
         }
         self.delaying += u32::from(slots.is_some());
         self.delaying -= u32::from(self.held_slots.is_some());
@@ -743,21 +740,6 @@ impl Clients {
             self.with_replies.push(id);
         }
         Some(conn)
-    }
-
-    /// Number of blocked connections, including those that wait for the end of a pause.
-    pub(crate) const fn blocked(&self) -> usize {
-        self.blocked
-    }
-
-    /// The number of blocked connections that only wait for the store for cold values.
-    pub(crate) const fn awaiting_store(&self) -> usize {
-        self.awaiting_store
-    }
-
-    /// The clients whose next request is postponed, for example by CLIENT PAUSE.
-    pub(crate) const fn postponed(&self) -> &Postponed {
-        &self.postponed
     }
 
     /// The running CLIENT PAUSE.

@@ -192,7 +192,7 @@ pub(crate) struct Fanouts {
 }
 
 impl Fanouts {
-    /// Begins the fanouts of this iteration, gives up hopeless calls, and resumes the clients that have all answers.
+    /// Begins the fanouts of this iteration, gives up hopeless calls, and wakes the clients that have all answers.
     pub(crate) fn tick(&mut self, server: &mut ServerState) {
         let now = server.now.monotonic;
         for (client, request, fanout) in std::mem::take(&mut server.fanouts.requests) {
@@ -204,7 +204,7 @@ impl Fanouts {
             self.next_tick = now.plus(TICK);
             self.end_hopeless_calls(server);
         }
-        self.resume_clients(server, now);
+        self.wake_clients(server, now);
         self.idle.close_overdue(server, IDLE_CONNECTIONS_MAX);
     }
 
@@ -235,10 +235,10 @@ impl Fanouts {
     }
 
     /// Gives each complete collection of answers to its client, whose command then runs again.
-    fn resume_clients(&mut self, server: &mut ServerState, now: Micros) {
+    fn wake_clients(&mut self, server: &mut ServerState, now: Micros) {
         self.collections.retain(|client, collection| {
             let is_over = collection.missing == 0 && collection.not_before <= now;
-            if is_over && server.clients.end_wait_for_nodes(*client) {
+            if is_over && server.clients.wake(*client, crate::client::Awaited::Nodes) {
                 let answers = std::mem::take(&mut collection.answers);
                 let continuations = server.clients.continuations_mut();
                 continuations.keep_answers(*client, collection.request, answers);

@@ -338,7 +338,7 @@ fn end_without_bus(server: &mut ServerState, why: String) {
         now: true,
         force: true,
         // Do not save while a script is suspended: it has made only some of its changes.
-        nosave: server.scripts.busy.is_some(),
+        nosave: server.is_unit_suspended(),
         ..ShutdownOptions::default()
     };
     shut_down_now(server, options);
@@ -348,12 +348,12 @@ fn end_without_bus(server: &mut ServerState, why: String) {
 /// The replication state of this node, which the bus reports to the other nodes.
 fn replication_status(server: &mut ServerState, handovers: &Handovers) -> ReplicationStatus {
     let is_loading = server.is_loading_any();
-    let replication = &mut server.replication;
     // Once writes are paused for a takeover and nothing more can enter the stream, its end is the
     // offset that the replica must reach.
     let is_complete = !server.clients.has_write_pause(WritePause::Migration)
-        && server.scripts.busy.is_none()
-        && !replication.has_commands_for_replicas();
+        && !server.is_unit_suspended()
+        && !server.replication.has_commands_for_replicas();
+    let replication = &mut server.replication;
     if server.clients.has_write_pause(WritePause::Takeover) && is_complete {
         replication.set_final_offset();
     }

@@ -1,7 +1,7 @@
 //! Applies the effects of a command: runs its transaction, makes its client wait, and serves blocked clients.
 
 use super::checks::Source;
-use super::postpone::{postpone, wait_for_computation};
+use super::postpone::postpone;
 use super::{Dispatcher, Flow};
 use crate::blocking::block_client;
 use crate::client::{Awaited, SessionFlags};
@@ -31,7 +31,11 @@ impl Dispatcher<'_> {
         // At most one wait is requested. It decides whether the client's next request may run.
         let ctx = &mut self.ctx;
         let flow = match effects.wait {
-            Some(Wait::Computation(computation)) => wait_for_computation(ctx, computation),
+            Some(Wait::Lock(lane)) => postpone(ctx, Awaited::Lock(lane)),
+            Some(Wait::RoomInStore) => {
+                self.fetching.queue_writer(ctx);
+                postpone(ctx, Awaited::Store)
+            }
             Some(Wait::Store) => postpone(ctx, Awaited::Store),
             Some(Wait::Slice) => postpone(ctx, Awaited::Slice),
             Some(Wait::Nodes(fanout)) => {
@@ -66,7 +70,7 @@ impl Dispatcher<'_> {
 
         // No other command may run inside a transaction or a script, even if the script is suspended.
         let is_outermost = matches!(source, Source::Client | Source::Primary | Source::Import);
-        if is_outermost && self.ctx.server.scripts.busy.is_none() {
+        if is_outermost && !self.ctx.server.is_unit_suspended() {
             self.serve_ready_keys();
         }
         flow

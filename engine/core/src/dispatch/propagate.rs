@@ -192,7 +192,7 @@ pub(crate) fn flush_units(
 pub(crate) fn check(server: &ServerState) {
     server.effects.check();
     server.persistence.check(server.propagation.end_offset());
-    if server.is_loading() || server.scripts.busy.is_some() {
+    if server.is_loading() || server.is_unit_suspended() {
         return;
     }
 

@@ -78,16 +78,15 @@ fn parse_name(name: &[u8]) -> Option<&str> {
     str::from_utf8(name).ok().filter(|_| is_valid)
 }
 
-/// Begins the pending backup, or answers its client if it has ended. Returns that client, whose next requests may run.
+/// Begins the pending backup, or answers its client if it has ended.
 #[inline]
-pub(crate) fn continue_backup(server: &mut ServerState) -> Option<ConnId> {
-    server.persistence.backup.as_ref()?;
-    let Poll::Ready(result) = advance(server) else {
-        return None;
-    };
-    let backup = server.persistence.backup.take()?;
-    report(server, &backup, result);
-    Some(backup.conn)
+pub(crate) fn continue_backup(server: &mut ServerState) {
+    if server.persistence.backup.is_some()
+        && let Poll::Ready(result) = advance(server)
+        && let Some(backup) = server.persistence.backup.take()
+    {
+        report(server, &backup, result);
+    }
 }
 
 #[cold]
@@ -166,7 +165,7 @@ fn report(
             Err(_) => reply_with_error(&mut dispatcher.ctx, &CmdError::text(format!("ERR {line}"))),
         });
     }
-    server.clients.unblock(backup.conn, server.now.monotonic);
+    server.clients.unblock(backup.conn);
 }
 
 impl PersistenceState {

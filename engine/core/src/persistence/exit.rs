@@ -44,7 +44,7 @@ pub(crate) fn prepare_shutdown(
         }
         // The AOF lacks the changes of a suspended script.
         let is_complete = close_aof(ctx, options)?
-            && ctx.server.scripts.busy.is_none()
+            && !ctx.server.is_unit_suspended()
             && !ctx.server.persistence.is_debug_child();
         ctx.server.persistence.aof_closed_at = is_complete.then(|| change_counters(ctx));
     }
@@ -108,7 +108,7 @@ fn save_before_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Re
 /// Writes a checkpoint if that makes the next start faster. A failure does not stop the shutdown, because the AOF has all changes.
 fn checkpoint_before_shutdown(ctx: &mut ServerCtx<'_>) {
     // A checkpoint would have changes that the AOF lacks on purpose, such as those of a suspended script.
-    let differs_from_aof = ctx.server.scripts.busy.is_some() || ctx.propagation.has_diverged();
+    let differs_from_aof = ctx.server.is_unit_suspended() || ctx.propagation.has_diverged();
     let persistence = &mut *ctx.server.persistence;
     if differs_from_aof || !persistence.wants_final_checkpoint(ctx.keyspace, ctx.config) {
         return;

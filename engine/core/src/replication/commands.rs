@@ -389,7 +389,7 @@ fn value_of<'a>(argv: &[&'a [u8]], name: &str) -> Option<&'a [u8]> {
 fn take_report(ctx: &mut ServerCtx<'_>, argv: &[&[u8]]) -> Outcome {
     quorum::check_member_login(ctx)?;
     if let Some(id) = value_of(argv, "failover") {
-        let is_busy = ctx.server.scripts.busy.is_some() || ctx.server.persistence.is_loading();
+        let is_busy = ctx.server.is_unit_suspended() || ctx.server.persistence.is_loading();
         if is_busy || ctx.server.cluster.is_some() || !ctx.may_block() {
             return refuse("ERR This server cannot take over now");
         }

@@ -242,6 +242,7 @@ fn update_connections(ctx: &mut ServerCtx<'_>) {
         conn.session_mut().select(ctx.server.replication.db);
         ctx.server.clients.add_detached(conn);
     } else if !is_replica && has_pseudo_client {
+        ctx.server.clients.cancel_wait(PRIMARY);
         drop(ctx.server.clients.remove(PRIMARY));
     }
 }

@@ -193,7 +193,7 @@ pub(super) fn end_debugging(ctx: &mut ServerCtx<'_>, running: &RunningScript) {
     transcript.send(&mut ctx.reply);
     ctx.server.clients.close_after_reply(ctx.conn);
     // Resume the other clients, whose requests were postponed during the debugging session.
-    ctx.server.clients.wake_paused();
+    ctx.server.clients.note_end_of_pause();
 }
 
 /// Relays bytes in both directions between clients and the processes forked for their SCRIPT DEBUG sessions.
@@ -246,7 +246,7 @@ fn relay_output(server: &mut ServerState, id: ConnId) {
             }
             DebugOutput::Ended => {
                 server.debug_children.retain(|client| *client != id);
-                server.clients.unblock(id, server.now.monotonic);
+                server.clients.unblock(id);
                 server.clients.close_after_reply(id);
                 return;
             }

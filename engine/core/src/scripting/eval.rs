@@ -272,7 +272,7 @@ impl Dispatcher<'_> {
         begun: u64,
     ) -> ScriptEnd {
         debug_assert!(
-            self.ctx.server.scripts.busy.is_none() && !self.ctx.server.scripts.is_running,
+            !self.ctx.server.is_unit_suspended() && !self.ctx.server.scripts.is_running,
             "only one script runs at a time"
         );
 
@@ -681,7 +681,7 @@ impl Dispatcher<'_> {
     fn next_step(&mut self, suspended: &mut SuspendedScript) -> Option<Resume> {
         let server = &self.ctx.server;
         debug_assert!(
-            server.scripts.busy.is_some(),
+            server.is_unit_suspended(),
             "other clients would not know that the server is busy"
         );
         if server.migrate.holds_unit() {
@@ -815,18 +815,17 @@ pub(crate) fn is_script_ready(server: &ServerState) -> bool {
     script.is_some_and(|script| !script.waits_for_client() && !server.migrate.holds_unit())
 }
 
-/// Runs this iteration's slice of the suspended script. Returns its client if the script has ended.
-pub(crate) fn run_script_slice(server: &mut ServerState) -> Option<ConnId> {
-    let suspended = server.suspended_script.take()?;
+/// Runs this iteration's slice of the suspended script.
+#[cold]
+pub(crate) fn run_script_slice(server: &mut ServerState) {
+    let Some(suspended) = server.suspended_script.take() else {
+        return;
+    };
     let conn = suspended.conn;
     server.as_client(conn, |dispatcher| dispatcher.continue_script(suspended));
-    if server.suspended_script.is_some() {
-        return None;
+    if !server.clients.has_flag(conn, SessionFlags::WAITING) {
+        server.clients.make_ready(conn);
     }
-    if let Some(row) = server.clients.get_mut(conn) {
-        row.session_mut().note_input(0, server.now.monotonic);
-    }
-    Some(conn)
 }
 
 /// The bytes of data that the command `args` has just read for a script.

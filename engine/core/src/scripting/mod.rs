@@ -11,3 +11,4 @@ mod suspension;
 pub(crate) use debugger::{end_debug_child, next_relay, relay_to_children};
 pub(crate) use eval::{ScriptEnd, SuspendedScript, is_script_ready, run_script_slice};
 pub(crate) use queue_prefetch::{QueuePrefetch, on_cron};
+pub(crate) use suspension::{check_suspension, kill_script_without_writes, real_time};

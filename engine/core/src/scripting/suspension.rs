@@ -3,8 +3,9 @@
 use super::eval::{RunningScript, SuspendedScript};
 use crate::blocking::{ReplyStart, end_late_reply, note_reply_start};
 use crate::client::SessionFlags;
-use crate::ctx::Caller as _;
+use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::Dispatcher;
+use crate::server_state::ServerState;
 use dovetail_base::Now;
 use dovetail_command::CommandId;
 use dovetail_lua::BusyScript;
@@ -112,7 +113,7 @@ impl Dispatcher<'_> {
         if let Some(transaction) = suspended.transaction {
             self.resume_transaction(transaction, reply.mark);
         }
-        if self.ctx.server.scripts.busy.is_some() {
+        if self.ctx.server.is_unit_suspended() {
             return;
         }
 
@@ -122,4 +123,34 @@ impl Dispatcher<'_> {
         self.ctx.session().clear_flags(SessionFlags::REPLY_SKIP);
         self.serve_ready_keys();
     }
+}
+
+/// The real time, although the commands of a suspended script see the time at which it began.
+pub(crate) fn real_time(ctx: &ServerCtx<'_>) -> Now {
+    let busy = ctx.server.scripts.busy.as_ref();
+    busy.map_or(ctx.now, |script| script.now)
+}
+
+/// Ends the suspended script as SCRIPT KILL does, unless it has written. Returns whether this call has killed one.
+pub(crate) const fn kill_script_without_writes(server: &mut ServerState) -> bool {
+    match &mut server.scripts.busy {
+        Some(script) if !script.has_written && !script.is_killed => {
+            script.is_killed = true;
+            true
+        }
+        _ => false,
+    }
+}
+
+/// Asserts that the server is busy exactly while a script or a transaction is suspended.
+pub(crate) fn check_suspension(server: &ServerState) {
+    let suspended = server.suspended_script.as_deref();
+    assert_eq!(
+        (server.scripts.is_running, server.is_unit_suspended()),
+        (
+            suspended.is_some_and(SuspendedScript::has_script),
+            suspended.is_some()
+        ),
+        "whether a script is running, and whether it blocks the server"
+    );
 }

@@ -38,8 +38,8 @@ use dovetail_command::module::{self, ModuleStates};
 use dovetail_command::table::RenameError;
 use dovetail_command::{CommandTable, Propagation};
 use dovetail_config::{Config, Permission};
-use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::Tier;
+use dovetail_dataset::keyspace::{Keyspace, Lane};
 use dovetail_lua::Scripts;
 use dovetail_memory::PageSource;
 use dovetail_resp::{Reply, ReplyBuf};
@@ -359,16 +359,34 @@ impl ServerState {
         Micros::from_secs(u64::from(self.config.replication.repl_timeout_secs))
     }
 
+    /// Whether a script or a transaction has yielded to the event loop in the middle of its work. Until it ends, nothing may
+    /// change, save or show the dataset, and the clock of the keyspace stands still. Background jobs need not ask: the
+    /// executor does not run them meanwhile.
+    #[inline]
+    pub(crate) const fn is_unit_suspended(&self) -> bool {
+        self.scripts.busy.is_some()
+    }
+
     /// Whether changes from the primary or from a slot migration must wait: for a slow script, a pause, room in the buffers of a
     /// snapshot, or a long computation. They run before the next long computation begins.
     pub(crate) fn must_stream_wait(&self) -> bool {
-        self.scripts.busy.is_some()
-            || (self.clients.pause().is_some() && self.replication.is_replica())
-            // The write pause after a restart does not count: it holds back only clients, while the server gets its
-            // lost changes back.
-            || self.clients.has_other_write_pause(WritePause::RestartCheck)
+        let awaits_computation = match self.keyspace.input_locks().holder(Lane::Strings) {
+            Some(PRIMARY) => self.clients.has_flag(PRIMARY, SessionFlags::POSTPONED),
+            Some(_) => true,
+            None => false,
+        };
+        self.is_unit_suspended()
+            || self.is_stream_paused()
             || self.persistence.is_save_full()
-            || (self.clients.computation().is_some() && !self.clients.has_result_for(PRIMARY))
+            || awaits_computation
+    }
+
+    /// Whether a pause holds back those changes.
+    pub(crate) fn is_stream_paused(&self) -> bool {
+        // The write pause after a restart does not count: it holds back only clients, while the server gets its lost changes
+        // back.
+        (self.clients.pause().is_some() && self.replication.is_replica())
+            || self.clients.has_other_write_pause(WritePause::RestartCheck)
     }
 
     /// Whether lines of this level are logged.

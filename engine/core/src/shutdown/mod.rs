@@ -5,7 +5,9 @@ mod state;
 
 pub(crate) use state::Shutdown;
 
-use crate::client::{Requests, WritePause, pause_writes, resume_writes};
+use crate::client::{
+    Requests, WritePause, pause_writes, resume_writes, run_ready_clients, wake_paused_clients,
+};
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
 use crate::persistence::{
@@ -42,7 +44,7 @@ pub(crate) fn handle_signals(server: &mut ServerState) {
             script.detach_debugger();
             // The script has made only some of its changes: a snapshot now would be inconsistent.
             server.shutdown.deferred = Some(options);
-        } else if server.scripts.busy.is_none() && server.replication.has_unexecuted_changes() {
+        } else if !server.is_unit_suspended() && server.replication.has_unexecuted_changes() {
             // A replica executes all changes that it has received before it ends.
             server.shutdown.deferred = Some(options);
         } else if server.shutdown.is_running() {
@@ -84,7 +86,7 @@ pub(crate) fn check(server: &ServerState) {
         "whether writes are paused for a shutdown"
     );
     assert!(
-        server.shutdown.deferred.is_none() || server.scripts.busy.is_some(),
+        server.shutdown.deferred.is_none() || server.is_unit_suspended(),
         "a signal has asked for a shutdown, but nothing will begin it"
     );
 }
@@ -134,7 +136,7 @@ fn wait_for_replicas(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> bool 
     // While a slow script blocks the server, nothing is sent to replicas: waiting would be useless.
     if options.now
         || timeout == 0
-        || ctx.server.scripts.busy.is_some()
+        || ctx.server.is_unit_suspended()
         || ctx.server.replication.is_replica()
     {
         return false;
@@ -326,7 +328,8 @@ fn end_after_takeover(server: &mut ServerState, requests: &mut Requests) {
     let line = "A replica has taken over, so the shutdown continues.";
     server.host.log(log_event::STOP_WAITS, line);
     resume_writes(&mut server.ctx(), WritePause::Shutdown);
-    requests.resume_postponed(server);
+    wake_paused_clients(server);
+    run_ready_clients(server, requests);
     shut_down_now(server, ending.options);
     if !server.shutdown.is_requested() {
         server.blocked.fail_shutdown_callers();

@@ -3,7 +3,7 @@
 use super::faults::close_after_lost_replies;
 use super::{Testing, is_chosen_by_client, testing};
 use crate::blocking::{UnblockReason, announce_own_changes, answer_unblocked_clients};
-use crate::client::{Awaited, Conn, adopt_client, can_adopt};
+use crate::client::{Awaited, Conn, adopt_client, can_adopt, run_ready_clients};
 use crate::expire::remove_all_due;
 use crate::process::restore_process;
 use crate::scripting::end_debug_child;
@@ -185,7 +185,7 @@ fn end_waits(engine: &mut Engine) {
     engine.requests.run_cross_client_batch(server);
 
     // Some timeouts run a command, which is impossible while a script is suspended.
-    if server.scripts.busy.is_some() {
+    if server.is_unit_suspended() {
         return;
     }
 
@@ -197,6 +197,7 @@ fn end_waits(engine: &mut Engine) {
         }
     }
     answer_unblocked_clients(server);
+    run_ready_clients(server, &mut engine.requests);
 }
 
 /// Ends the child processes of an engine, and drops all of it except its host, its tables and its configuration.
@@ -226,7 +227,7 @@ fn run_timers(engine: &mut Engine, now: Now) {
     engine.replicator.detect_stall(server);
 
     // A suspended script must find its keys unchanged.
-    if server.scripts.busy.is_none() {
+    if !server.is_unit_suspended() {
         // A request may have taken a later reading before it changed the clock. That reading must not hide the change.
         let monotonic = server.latest_time().monotonic;
         server.keyspace.set_now(Now { monotonic, ..now });
@@ -239,9 +240,7 @@ fn run_timers(engine: &mut Engine, now: Now) {
     let testing = testing(&mut server.clients);
     testing.timers.fire(&testing.clock, &mut server.blocked);
     for conn in testing.faults.take_delayed(now.monotonic) {
-        if server.clients.awaits(conn, Awaited::EndOfDelay) {
-            engine.requests.retry(server, conn);
-        }
+        server.clients.wake(conn, Awaited::EndOfDelay);
     }
 }
 
@@ -252,10 +251,9 @@ fn answer_reset(engine: &mut Engine, caller: ConnId, adopted: Vec<ConnId>) {
         server.as_client(caller, |dispatcher| dispatcher.ctx.reply.ok());
     }
     for conn in adopted {
-        if server.clients.get(conn).is_some() {
-            engine.requests.retry(server, conn);
-        }
+        server.clients.unblock(conn);
     }
+    run_ready_clients(server, &mut engine.requests);
 }
 
 impl Machine for TestEngine {

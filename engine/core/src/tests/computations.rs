@@ -348,7 +348,7 @@ fn a_replica_answers_clients_while_it_computes_a_change_of_the_primary() {
     rig.end_iteration();
     assert_eq!(rig.run(one, &["REPLICAOF NO ONE"]), "+OK\r\n");
     rig.end_iteration();
-    assert!(rig.engine.server.clients.computation().is_none());
+    assert!(!rig.engine.keyspace().input_locks().is_any_held());
     assert_eq!(rig.run(one, &["EXISTS e"]), ":1\r\n");
 }
 

@@ -78,7 +78,7 @@ fn a_flush_holds_only_its_own_client_until_the_thread_has_freed_the_keys() {
 
         assert_eq!(rig.run(one, &[flush, "GET k"]), WAITS);
         assert_eq!(rig.engine.server.keyspace.pending_free(), 0);
-        assert!(rig.engine.next_hook_due() > rig.now().monotonic, "it polls");
+        assert!(rig.engine.next_step_due() > rig.now().monotonic, "it polls");
         assert_eq!(rig.run(two, &["DBSIZE", "SET k v"]), ":0\r\n+OK\r\n");
         assert_eq!(rig.received(one), WAITS);
 

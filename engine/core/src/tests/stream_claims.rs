@@ -47,7 +47,7 @@ fn a_blocked_consumer_takes_over_an_entry_as_soon_as_it_is_idle_for_long_enough(
     rig.run(two, &["XREADGROUP GROUP g c BLOCK 0 CLAIM 500 STREAMS s >"]);
     let due = Micros::from_millis(rig.millis + 300);
     assert_eq!(rig.engine.server.blocked.next_retry(), due);
-    assert!(rig.engine.next_hook_due() <= due);
+    assert!(rig.engine.next_step_due() <= due);
     rig.advance_ms(299);
     assert_eq!(rig.received(two), "");
     rig.advance_ms(1);

@@ -25,15 +25,9 @@ impl Rig {
         clients
     }
 
-    fn finish_work(&mut self) {
-        while self.engine.is_busy() {
-            self.end_iteration();
-        }
-    }
-
     /// How many requests have run again since the last call.
     fn take_reruns(&self) -> usize {
-        self.engine.server.clients.postponed().reruns.take()
+        self.engine.server.clients.waiters.reruns.take()
     }
 }
 
@@ -46,20 +40,21 @@ fn a_finished_computation_wakes_only_the_next_client() {
     for client in clients {
         assert_eq!(rig.received(client), ":1\r\n");
     }
-    // To look at the result of the client before it, to begin its own computation, and to use the result.
-    assert!(rig.take_reruns() <= 3 * CLIENTS);
+    assert_eq!(rig.take_reruns(), CLIENTS - 1);
 }
 
 #[test]
 fn waiting_clients_with_the_same_request_share_one_result() {
     let (mut rig, _) = rig();
     let clients = rig.crowd(|_| "BITCOUNT long".to_owned());
-    rig.finish_work();
+    while rig.peers[clients[0]].received.is_empty() {
+        rig.end_iteration();
+    }
 
     for client in clients {
         assert_eq!(rig.received(client), ":1\r\n");
     }
-    assert_eq!(rig.take_reruns(), CLIENTS);
+    assert_eq!(rig.take_reruns(), CLIENTS - 1);
 }
 
 #[test]

@@ -9,7 +9,6 @@
 
 use super::pages;
 use super::strings::check_joined_strings;
-use super::turns::await_inputs;
 use crate::client::Awaited;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{commands_of_exec, runs_queue};
@@ -24,12 +23,12 @@ use dovetail_command::options::db_index;
 use dovetail_command::spec::Traits;
 use dovetail_command::table::Row;
 use dovetail_command::{CmdError, CommandId, Group, KeyFlags};
-use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::keyspace::cold::{Share, Tier, TieredKeyspace, paged_value};
+use dovetail_dataset::keyspace::{Key, Lane};
 use dovetail_resp::Args;
 use dovetail_seam::cold::{ColdError, Handle, Refusal};
 use dovetail_seam::log_event;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 /// A request starts reads and waits for them at most this many times.
@@ -48,7 +47,7 @@ const LOG_PAUSE: Micros = Micros::from_secs(1);
 pub(crate) enum Values {
     /// All values that it needs are hot.
     Hot,
-    /// The request must wait. [`Fetching::take_ready`] names the client when it can run again.
+    /// The request must wait for [`Awaited::Store`].
     Awaited,
     /// A value cannot be read, or the values do not fit into memory together. This is the reply.
     Unreadable(CmdError),
@@ -88,11 +87,6 @@ impl Fetching {
         command: CommandId,
         args: &Args<'_>,
     ) -> Values {
-        let guards_inputs = ctx.keyspace.tier().is_some_and(|tier| tier.guards_inputs());
-        if guards_inputs && await_inputs(ctx, command, args) {
-            return Values::Awaited;
-        }
-
         let is_plain = !ctx.config.tiered.spill_all && !eviction.waits_for_store();
 
         // Most requests have one key, whose value is hot.
@@ -128,20 +122,13 @@ impl Fetching {
 
         // Memory is full and the disk is behind, so this write waits until values can be spilled again.
         if eviction.end_wait_for_store() {
-            self.writers.push_back(ctx.conn);
-            let stats = ctx.server.stats.tiered_mut();
-            stats.writers.begin(ctx.now.monotonic);
+            self.queue_writer(ctx);
             return Values::Awaited;
         }
 
         // A request waits at most `WAITS_MAX` times, so that it cannot starve when its values are
-        // spilled again. The result of a long computation would be lost if its request waited
-        // again.
-        let waits = if ctx.server.clients.has_result_for(ctx.conn) {
-            WAITS_MAX
-        } else {
-            ctx.session().cold_waits()
-        };
+        // spilled again.
+        let waits = ctx.session().cold_waits();
 
         // `spill_all` is a test setting that moves every value to disk.
         if ctx.config.tiered.spill_all && waits == 0 {
@@ -229,16 +216,15 @@ impl Fetching {
         }
     }
 
-    /// Makes the values hot whose reads have ended. Returns the clients whose request can run again; some may have
-    /// disconnected.
+    /// Makes the values hot whose reads have ended, and wakes the clients that have waited for them.
     #[inline]
-    pub(crate) fn take_ready(server: &mut ServerState) -> Vec<ConnId> {
+    pub(crate) fn wake_readers(server: &mut ServerState) {
         let fetching = &mut server.fetching;
         let mut ready = Vec::new();
         fetching.failures.clear();
 
         let Some(mut tiering) = TieredKeyspace::of(&mut server.keyspace) else {
-            return ready;
+            return;
         };
 
         tiering.finish_fetches(&mut ready, &mut fetching.failures);
@@ -254,11 +240,20 @@ impl Fetching {
             server.host.log(log_event::TIERED_READ_FAILED, &line);
         }
 
-        ready
+        for conn in ready {
+            server.clients.wake(conn, Awaited::Store);
+        }
     }
 
-    /// Takes the first client that waits for memory, if its request can run again. It may have disconnected.
-    pub(crate) fn take_writer(server: &mut ServerState) -> Option<ConnId> {
+    /// Queues the running request until the store takes values again. The caller must postpone it.
+    pub(crate) fn queue_writer(&mut self, ctx: &mut ServerCtx<'_>) {
+        self.writers.push_back(ctx.conn);
+        let stats = ctx.server.stats.tiered_mut();
+        stats.writers.begin(ctx.now.monotonic);
+    }
+
+    /// Wakes the first client that waits for memory, if its request can run again, and returns it. It may have disconnected.
+    pub(crate) fn wake_writer(server: &mut ServerState) -> Option<ConnId> {
         // Writers do not need the store any more after keys were deleted, or `maxmemory` was raised.
         let may_resume = server.fetching.can_resume_writers(server.keyspace.tier())
             || server.ctx().excess_memory() == 0;
@@ -269,6 +264,7 @@ impl Fetching {
         let conn = server.fetching.writers.pop_front()?;
         let now = server.now.monotonic;
         server.stats.tiered_mut().writers.end(1, now);
+        server.clients.wake(conn, Awaited::Store);
         Some(conn)
     }
 
@@ -293,12 +289,11 @@ impl Fetching {
         self.has_writers() && tier.is_some_and(|tier| tier.refusal() != Some(Refusal::Busy))
     }
 
-    /// The number of connected clients that wait for the store.
-    pub(crate) fn waiting_clients(server: &ServerState) -> usize {
+    /// The clients that the store will wake. Some may have disconnected.
+    pub(crate) fn waiting_clients(server: &ServerState) -> BTreeSet<ConnId> {
         let readers = server.keyspace.tier().map(|tier| tier.waiting_clients());
         let all = readers.iter().flatten().chain(&server.fetching.writers);
-        all.filter(|conn| server.clients.awaits(**conn, Awaited::Store))
-            .count()
+        all.copied().collect()
     }
 }
 
@@ -490,7 +485,7 @@ pub(super) fn needs_value(row: &Row, flags: KeyFlags, args: &Args<'_>) -> bool {
 /// the end of the iteration, because a test that fills one would take too long.
 #[cold]
 fn spill_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
-    if ctx.server.clients.computation().is_some() {
+    if ctx.keyspace.input_locks().holder(Lane::Strings).is_some() {
         return;
     }
 

@@ -19,7 +19,6 @@ mod read_ahead;
 mod stats;
 mod store;
 mod strings;
-mod turns;
 
 pub(crate) use fetch::{Fetching, Values, fetch_ahead, fetch_now};
 pub(crate) use held_value::{ColdPageReader, HeldValue, fetch_soon};
@@ -27,4 +26,3 @@ pub(crate) use info::{STATES, state};
 pub(crate) use read_ahead::{ReadAhead, is_store_behind, is_store_refusing};
 pub(crate) use stats::TieredRequests;
 pub(crate) use store::{StoreDriver, apply_config};
-pub(crate) use turns::on_postponed;

@@ -6,6 +6,7 @@ use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{DbIndex, Micros};
 use dovetail_config::{Changes, SetError};
+use dovetail_dataset::keyspace::Lane;
 use dovetail_dataset::keyspace::cold::{Spilled, TieredKeyspace};
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
@@ -58,7 +59,7 @@ impl StoreDriver {
         }
 
         // No value may move while a script is suspended in the middle of its run.
-        if server.scripts.busy.is_none() {
+        if !server.is_unit_suspended() {
             let mut dispatcher = server.own_dispatcher();
             dispatcher.eviction.spill_some(&mut dispatcher.ctx);
             drop(dispatcher);
@@ -76,7 +77,7 @@ impl StoreDriver {
 
         // The write-back runs before the writers that wait for the store, or they could postpone a
         // checkpoint forever.
-        if server.scripts.busy.is_none() {
+        if !server.is_unit_suspended() {
             self.due = self.due.min(Some(erase_slice(server)));
             if write_back_slice(server) {
                 self.due = Some(AT_ONCE);
@@ -110,8 +111,7 @@ impl StoreDriver {
     #[inline]
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
         let tier = server.keyspace.tier();
-        if server.fetching.can_resume_writers(tier) || tier.is_some_and(|tier| tier.has_due_turn())
-        {
+        if server.fetching.can_resume_writers(tier) {
             AT_ONCE
         } else {
             self.due.unwrap_or(NEVER)
@@ -125,7 +125,13 @@ impl StoreDriver {
             .keyspace
             .tier()
             .is_some_and(|tier| tier.pending_reads() > 0);
-        if is_reading || server.clients.computation().is_some() {
+        if is_reading
+            || server
+                .keyspace
+                .input_locks()
+                .holder(Lane::Strings)
+                .is_some()
+        {
             return;
         }
         self.searches

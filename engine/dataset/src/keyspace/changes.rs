@@ -199,7 +199,7 @@ pub(super) struct Observers {
     pub(super) followed: Option<KeyFilter>,
     /// The journal of changed keys, for change data capture.
     pub(super) journal: Option<SharedJournal>,
-    /// Set while an external operation of the tier must learn of changes to its inputs.
+    /// Set while an input lock must learn of changes to its keys.
     is_guarded: bool,
     /// Set if any client watches, is blocked on or caches a key, or if one of the three fields above is in use. If it is
     /// not set, a write skips all these checks.
@@ -236,18 +236,16 @@ impl Observers {
         self.has_clients() || self.followed.is_some() || self.journal.is_some() || self.is_guarded
     }
 
-    /// Says whether the tier must learn of changes, because an external operation reads keys of this database.
+    /// Says whether the input locks must learn of changes, because one of them guards keys of this database.
     pub(super) fn set_guarded(&mut self, is_guarded: bool) {
         self.is_guarded = is_guarded;
         self.note_clients();
     }
 
-    /// Tells the tier that `key` has changed, if it must know. With `None`, any key may have changed.
-    fn note_in_tier(&self, key: Option<&[u8]>) {
-        if self.is_guarded
-            && let Some(tier) = &*self.common.tier.borrow()
-        {
-            tier.note_change(self.db, key);
+    /// Tells the input locks that `key` has changed, if they must know. With `None`, any key may have changed.
+    fn note_in_locks(&self, key: Option<&[u8]>) {
+        if self.is_guarded {
+            self.common.input_locks.note_change(self.db, key);
         }
     }
 
@@ -273,18 +271,18 @@ impl Observers {
         }
     }
 
-    /// Adds `key` to the journal, if there is one, and tells the tier. A later call for the same key replaces the reason.
+    /// Adds `key` to the journal, if there is one, and tells the input locks. A later call for the same key replaces the reason.
     pub(super) fn note_in_journal(&self, key: &[u8], reason: Reason) {
-        self.note_in_tier(Some(key));
+        self.note_in_locks(Some(key));
         if let Some(journal) = &self.journal {
             let unix_ms = self.common.unix_ms.get();
             journal.borrow_mut().note(self.db, key, reason, unix_ms);
         }
     }
 
-    /// Tells the journal, if there is one, and the tier that any key may have changed.
+    /// Tells the journal, if there is one, and the input locks that any key may have changed.
     pub(super) fn note_gap_in_journal(&self) {
-        self.note_in_tier(None);
+        self.note_in_locks(None);
         if let Some(journal) = &self.journal {
             journal.borrow_mut().note_replaced(self.db);
         }

@@ -5,6 +5,7 @@ use super::capacity::MemoryUse;
 use super::changes::{Change, Changes, EventClasses, KeyEvent};
 use super::cold::Tier;
 use super::compression::Compression;
+use super::input_locks::InputLocks;
 use super::labels::LabelIndex;
 use super::largest::EditedValue;
 use super::modules::Modules;
@@ -70,6 +71,8 @@ pub(super) struct Common {
     pub(super) compression: Compression,
     /// The store for cold values, with which a database prepares its next table after a flush.
     pub(super) tier: RefCell<Option<Rc<Tier>>>,
+    /// The locks of long commands, to which the databases report changes.
+    pub(super) input_locks: InputLocks,
 }
 
 impl Common {

@@ -9,7 +9,7 @@
 mod paged;
 
 pub use paged::{PagedString, SPARSE_ZERO_BYTES};
-pub(crate) use paged::{Span, SpanBytes, Version};
+pub(crate) use paged::{Span, SpanBytes};
 
 use super::{INT_TEXT_MAX, Kind, TAG_MODULE, Value, compressed, kind_of};
 use bytes::{Bytes, BytesMut};

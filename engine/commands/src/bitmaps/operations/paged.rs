@@ -7,7 +7,7 @@
 use super::{BLOCK_BYTES, Operator, combine};
 use bytes::Bytes;
 use dovetail_command::cold::unreadable;
-use dovetail_command::computation::Steps;
+use dovetail_command::computation::{Steps, StoreWait, compute};
 use dovetail_command::paged_strings::page_in_if_short;
 use dovetail_command::string_edits::text_of;
 use dovetail_command::{CmdError, Ctx, Outcome, refuse};
@@ -87,7 +87,7 @@ pub(super) fn combine_if_large(
         failure: None,
     };
 
-    let done = ctx.compute(args, FIRST_SOURCE..args.len(), sources.plain, steps)?;
+    let done = compute(ctx, args, FIRST_SOURCE..args.len(), sources.plain, steps)?;
     match done.failure {
         None => Ok(Some(done.result.finish())),
         Some(Failure::Unreadable(UnreadableString { index, error })) => {
@@ -244,21 +244,27 @@ impl PagedCombination {
 
 impl Steps for PagedCombination {
     fn advance(&mut self, _: &[Bytes]) -> bool {
-        if !self.is_waiting() {
+        if self.awaited().is_none() {
             self.failure = self.run_slice().err();
         }
         self.offset == self.len || self.failure.is_some()
     }
 
-    fn frozen_input(&self) -> Option<&FrozenStrings> {
-        Some(&self.input)
+    fn input_bytes(&self, _: &[Bytes]) -> usize {
+        self.input.total_len()
     }
 
     fn allow_waiting(&mut self) {
         self.may_wait = true;
     }
 
-    fn is_waiting(&self) -> bool {
-        self.may_wait && (self.input.is_waiting() || self.result.is_waiting())
+    fn awaited(&self) -> Option<StoreWait> {
+        if !self.may_wait {
+            return None;
+        }
+        match self.input.awaited_read() {
+            Some(handle) => Some(StoreWait::Read(handle)),
+            None => self.result.is_waiting().then_some(StoreWait::Room),
+        }
     }
 }

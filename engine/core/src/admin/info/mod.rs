@@ -61,11 +61,10 @@ impl<'a, 'c> View<'a, 'c> {
         }
     }
 
-    /// How many clients wait in a blocking command. Two kinds of clients are marked as blocked but do not
-    /// count: the one that runs a slow script, and those that wait for cold values.
+    /// How many clients wait in a blocking command. The client of a suspended script does not count.
     pub(crate) fn blocked_clients(&self) -> usize {
-        let busy = usize::from(self.ctx.server.scripts.busy.is_some());
-        self.ctx.server.clients.blocked() - busy - self.ctx.server.clients.awaiting_store()
+        let busy = usize::from(self.ctx.server.is_unit_suspended());
+        self.ctx.server.clients.blocked() - busy
     }
 
     /// The name and the statistics of each command that was called or rejected.

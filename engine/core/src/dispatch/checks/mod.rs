@@ -12,7 +12,7 @@
 //! | persistence | yes | at EXEC | first write | | |
 //! | role of the server, number of replicas | yes | at EXEC | first write | | |
 //! | stale data | yes | at EXEC | as at the start of the script | | |
-//! | pause, long computation | yes | at EXEC | | | |
+//! | pause, input locks | yes | at EXEC | | | |
 //! | a replica leaves its primary | yes | at EXEC | | | |
 //! | memory | yes | when queued, at EXEC | as at the start of the script, until the first write | | |
 //!
@@ -58,8 +58,9 @@ use dovetail_base::number::parse_u64;
 use dovetail_command::keys::find_key;
 use dovetail_command::options::is;
 use dovetail_command::spec::{Flags, Traits};
-use dovetail_command::{CmdError, CommandId, Group};
+use dovetail_command::{CmdError, CommandId, Group, KeyFlags};
 use dovetail_config::ShutdownOptions;
+use dovetail_dataset::keyspace::Lane;
 use dovetail_resp::{Args, Protocol};
 use rules::{check_rules_at_exec, denial};
 use slots::{check_slot_of_blocked, check_slots_in_script};
@@ -153,8 +154,9 @@ pub(crate) fn has_special_mode(ctx: &ServerCtx<'_>, command: CommandId) -> bool 
     };
     ctx.server.replication.may_restrict(may_write)
         || ctx.server.clients.may_delay()
+        || ctx.keyspace.input_locks().is_any_held()
         || !ctx.server.clients.monitors().is_empty()
-        || ctx.server.scripts.busy.is_some()
+        || ctx.server.is_unit_suspended()
         || ctx.server.persistence.restriction() != PersistenceRestriction::None
         || ctx.server.persistence.is_save_full()
 }
@@ -233,8 +235,8 @@ pub(crate) fn admit_client(
         if is_paused || uses_paused_slot(ctx, request, command, args) {
             return Err(Refusal::Postponed(Awaited::EndOfPause));
         }
-        if changes_computed_string(ctx, command, args) {
-            return Err(Refusal::Postponed(Awaited::Strings));
+        if changes_guarded_key(ctx, command, args) {
+            return Err(Refusal::Postponed(Awaited::Keys));
         }
     }
     // A replica must execute the changes that it has received before it leaves its primary.
@@ -491,7 +493,7 @@ fn check_memory(
     eviction: &mut Eviction,
     request: RequestFlags,
 ) -> Result<(), CmdError> {
-    if ctx.config.memory.maxmemory.bytes == 0 || ctx.server.scripts.busy.is_some() {
+    if ctx.config.memory.maxmemory.bytes == 0 || ctx.server.is_unit_suspended() {
         return Ok(());
     }
     eviction
@@ -520,7 +522,7 @@ fn must_wait_for_pause(ctx: &ServerCtx<'_>, request: RequestFlags) -> bool {
 /// Whether a request may make this replica leave its primary while received changes are not executed yet.
 fn overtakes_changes(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
     // The changes cannot run during a script, and SHUTDOWN NOSAVE must be able to end it.
-    if !ctx.server.replication.has_unexecuted_changes() || ctx.server.scripts.busy.is_some() {
+    if !ctx.server.replication.has_unexecuted_changes() || ctx.server.is_unit_suspended() {
         return false;
     }
 
@@ -733,28 +735,33 @@ fn check_is_change(
     Ok(())
 }
 
-/// Whether a request would change a string that another client's long computation (such as a large BITOP) is
-/// reading. Such a request waits: it would have to copy the string, and the computation would begin again.
-fn changes_computed_string(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
-    let Some(computation) = ctx.server.clients.computation() else {
-        return false;
-    };
-    if computation.client == ctx.conn {
+/// Whether a request would change a key that another client's long command is reading, so that this had to start again.
+fn changes_guarded_key(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
+    // The holders of two locks could wait for each other.
+    let locks = ctx.keyspace.input_locks();
+    if !locks.is_any_held() || locks.is_held_by(ctx.conn) {
         return false;
     }
 
+    let is_guarded = |name: &[u8]| {
+        let hash = ctx.keyspace.key(name).hash;
+        Lane::ALL
+            .iter()
+            .any(|lane| locks.guards(*lane, ctx.db, hash))
+    };
     let changes = |command, args: &Args<'_>| {
-        let spec = ctx.commands.row(command).spec;
-        let flags = effective_flags(ctx, command, args);
-        let is_used = |index: usize| {
-            let key = ctx.keyspace.key(args.get(index));
-            computation.reads(ctx.db, key.hash)
-        };
-        flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE))
-            && find_key(spec, args, |key| is_used(key.index)).is_ok_and(|key| key.is_some())
+        if !effective_flags(ctx, command, args).intersects(Flags::WRITE.union(Flags::MAY_REPLICATE))
+        {
+            return false;
+        }
+        let found = find_key(ctx.commands.row(command).spec, args, |key| {
+            !key.flags.intersects(KeyFlags::RO.union(KeyFlags::NOT_KEY))
+                && is_guarded(args.get(key.index))
+        });
+        found.is_ok_and(|key| key.is_some())
     };
 
-    // Inside MULTI only EXEC can change the string: other commands are just queued.
+    // Inside MULTI only EXEC can change the key: other commands are just queued.
     let mut queue = commands_of_exec(ctx, command).iter();
     match ctx.multi() {
         None => changes(command, args),

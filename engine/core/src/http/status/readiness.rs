@@ -45,5 +45,5 @@ pub(super) fn obstacle(ctx: &ServerCtx<'_>) -> Option<&'static str> {
     if !ctx.modules.iter().all(|state| state.borrow().is_ready()) {
         return Some("indexing");
     }
-    ctx.server.scripts.busy.is_some().then_some("busy")
+    ctx.server.is_unit_suspended().then_some("busy")
 }

@@ -13,7 +13,6 @@ use crate::persistence::bgsave::save_context;
 use crate::server_state::ServerState;
 use crate::stats::reply_with_error;
 use dovetail_aof::names::BaseFormat;
-use dovetail_base::ConnId;
 use dovetail_command::{CmdError, Outcome, refuse};
 use dovetail_seam::persistence::StoredFile;
 
@@ -42,19 +41,20 @@ pub(crate) fn request_reload(ctx: &mut ServerCtx<'_>, reload: Reload) -> Outcome
 }
 
 impl Loader {
-    /// Runs DEBUG RELOAD or DEBUG LOADAOF at the end of the iteration, and replies. Returns the client, whose next requests
-    /// may run.
-    pub(crate) fn run_requested_reload(&self, server: &mut ServerState) -> Option<ConnId> {
+    /// Runs DEBUG RELOAD or DEBUG LOADAOF at the end of the iteration, and replies.
+    pub(crate) fn run_requested_reload(&self, server: &mut ServerState) {
         if !may_reload(&server.persistence, &server.clients) {
-            return None;
+            return;
         }
-        let (reload, conn) = server.persistence.requested_reload.take()?;
+        let Some((reload, conn)) = server.persistence.requested_reload.take() else {
+            return;
+        };
 
         announce_own_changes(server);
         flush_aof(server);
         let done = self.try_reload(server, reload);
         if server.shutdown.failure().is_some() {
-            return None;
+            return;
         }
 
         if server.clients.conn_to_write_to(conn).is_some() {
@@ -65,8 +65,7 @@ impl Loader {
                 }
             });
         }
-        server.clients.unblock(conn, server.now.monotonic);
-        Some(conn)
+        server.clients.unblock(conn);
     }
 
     /// Loads the whole dataset again, at once. The changes are not propagated: they were propagated when they first ran.

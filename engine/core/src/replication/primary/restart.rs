@@ -142,7 +142,7 @@ fn listen_to_log(server: &mut ServerState) {
         let line = "The replication log has not confirmed that this server's data is current, so clients get errors. \
             See replication_log_problem in INFO for the reason. To serve the data anyway, send REPLICAOF NO ONE";
         server.host.log(log_event::RESTART_FENCED, line);
-        server.clients.wake_postponed();
+        server.clients.note_end_of_pause();
     }
 }
 
@@ -192,7 +192,7 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
 /// Reports, once, that the server at `address` has lost data which this server can no longer take back.
 pub(in crate::replication) fn report_conflict(ctx: &mut ServerCtx<'_>, address: &str) {
     // The replica repeats its offer every second, so a server that is busy can report a later one.
-    let is_busy = ctx.server.scripts.busy.is_some() || ctx.server.persistence.is_loading();
+    let is_busy = ctx.server.is_unit_suspended() || ctx.server.persistence.is_loading();
     let replication = &mut *ctx.server.replication;
     if is_busy || replication.is_replica() || replication.has_reported_conflict {
         return;

@@ -66,7 +66,7 @@ impl Snapshots {
         drop_replicas_without_snapshot(server);
         // Requests wait during a slow script, and while this restarted primary may lack data that
         // its replicas still have.
-        if server.scripts.busy.is_some() || server.replication.delays_replicas() {
+        if server.is_unit_suspended() || server.replication.delays_replicas() {
             return false;
         }
 

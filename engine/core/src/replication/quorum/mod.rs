@@ -389,7 +389,7 @@ pub(super) fn tick(server: &mut ServerState) {
 fn advance(server: &mut ServerState) {
     synced::record(server);
     election::tick(server);
-    if server.scripts.busy.is_some() {
+    if server.is_unit_suspended() {
         term::count_acknowledgements(server);
         return;
     }

@@ -11,7 +11,6 @@ use super::connection::{BEHIND_BYTES_MAX, Follower};
 use super::disconnect::{PrimaryLost, on_primary_lost};
 use super::primary_state::{Primary, PrimaryConn};
 use super::received_stream::Stream;
-use crate::blocking::cancel_computation;
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{Dispatcher, ReplayError, Source, find_command, replay_change, shown};
@@ -90,6 +89,9 @@ impl Follower {
     /// Executes the changes that were received from the primary, as far as they need not wait.
     #[inline]
     pub(in crate::replication) fn apply_stream(&mut self, server: &mut ServerState) {
+        if server.keyspace.input_locks().is_any_held() {
+            cancel_unusable_computation(server);
+        }
         if server.must_stream_wait() {
             return;
         }
@@ -109,15 +111,25 @@ impl Follower {
     }
 }
 
+/// Drops the long computation of the primary's change if that was discarded, or must wait for a pause. Its input lock would
+/// hold up the clients.
+#[cold]
+fn cancel_unusable_computation(server: &mut ServerState) {
+    let change = server.replication.received().and_then(Stream::postponed);
+    if change.is_none() || server.is_stream_paused() {
+        server.clients.cancel_wait(PRIMARY);
+    }
+}
+
 /// Executes all received changes now, because this server is about to leave its primary. They wait for nothing: not for a
 /// pause or for room, and cold values are read while all clients wait. Do not call it while a script is suspended.
 pub(crate) fn execute_received(server: &mut ServerState) {
     debug_assert!(
-        server.scripts.busy.is_none(),
+        !server.is_unit_suspended(),
         "the dataset of a suspended script must not change"
     );
     if server.replication.has_unexecuted_changes() {
-        cancel_computation(&mut server.clients, PRIMARY);
+        server.clients.cancel_wait(PRIMARY);
         run_stream(server, None);
     }
 }
@@ -249,6 +261,8 @@ fn apply_commands(
             stream.postponed = Some((start, args));
             return Ok(());
         }
+        // Its last run may not have needed the progress of the earlier ones.
+        dispatcher.ctx.server.clients.cancel_wait(PRIMARY);
         note_change(&mut dispatcher.ctx, &stream.reader);
     }
 
@@ -370,8 +384,7 @@ fn apply_lone_change(
         why,
         keeps_history: dispatcher.ctx.keyspace.change_count() == changes,
     })?;
-    let computation = dispatcher.ctx.server.clients.computation();
-    Ok(is_unfinished || computation.is_some_and(|computation| computation.client == PRIMARY))
+    Ok(is_unfinished)
 }
 
 /// Executes a transaction whose MULTI is at offset `start`, unless this server lacks one of its commands.

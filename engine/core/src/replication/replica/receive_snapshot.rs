@@ -153,7 +153,7 @@ impl Follower {
             return;
         };
         debug_assert!(
-            server.scripts.busy.is_none(),
+            !server.is_unit_suspended(),
             "the dataset of a suspended script must not change"
         );
 

@@ -172,13 +172,13 @@ impl Tier {
         self.reads.borrow().len()
     }
 
-    /// The clients that wait for a read or an external operation, in no defined order. Some may have disconnected.
+    /// The clients that wait for a read, in no defined order. Some may have disconnected.
     pub fn waiting_clients(&self) -> Vec<ConnId> {
         let reads = self.reads.borrow();
         let clients = reads
             .values()
             .flat_map(|read| read.first.iter().chain(&read.others));
-        clients.copied().chain(self.clients_of_turns()).collect()
+        clients.copied().collect()
     }
 }
 
@@ -213,7 +213,6 @@ impl TieredKeyspace<'_> {
             }
         });
         tier.start_queued_reads();
-        self.take_due_turns(clients);
     }
 
     /// Makes the value of `key` hot if it is cold, even if the key has expired. All clients wait for the disk.

@@ -134,7 +134,6 @@ pub struct Tier {
     /// The memory that all [`Slices`] count.
     slices_memory: Cell<usize>,
     has_split_strings: Cell<bool>,
-    turns: external::Turns,
     /// Set while a [`ColdSnapshot`] scans the store.
     is_scanning: Cell<bool>,
     /// Set while a [`CheckpointWriter`] exists.
@@ -197,7 +196,6 @@ impl Tier {
             batch_cache: RefCell::default(),
             slices_memory: Cell::default(),
             has_split_strings: Cell::default(),
-            turns: external::Turns::default(),
             is_scanning: Cell::default(),
             is_checkpointing: Cell::default(),
             is_debug_child: Cell::default(),

@@ -7,7 +7,7 @@
 use super::pages::{PageSpill, page_out};
 use super::{Tier, TieredKeyspace, bytes};
 use crate::keyspace::evict::Evicted;
-use crate::keyspace::{Db, Entry, Key};
+use crate::keyspace::{Db, Entry, Key, Lane};
 use crate::value::expiring;
 use crate::value::{TAG_MODULE, Value, compressed, module, object_in_memory};
 use dovetail_base::DbIndex;
@@ -16,6 +16,7 @@ use dovetail_seam::cold::{Handle, Refusal, VALUE_BYTES_MAX};
 use dovetail_seam::value_type::Pageable;
 use std::cell::Cell;
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 /// The steps of one search for a value to spill. After the policy has given up, it gets fewer.
 const STEPS_PER_SEARCH: u32 = 64;
@@ -134,14 +135,16 @@ impl Tier {
 }
 
 impl TieredKeyspace<'_> {
-    /// Spills the value that the policy chooses, within about `steps` steps. The values of keys for which `is_used`
-    /// returns true stay hot. A dataset that is being loaded beside the served one gives up its values first.
-    pub fn spill(&mut self, steps: &mut u32, is_used: &dyn Fn(DbIndex, u64) -> bool) -> Spilled {
+    /// Spills the value that the policy chooses, within about `steps` steps. The strings of a long computation
+    /// stay hot. A dataset that is being loaded beside the served one gives up its values first.
+    pub fn spill(&mut self, steps: &mut u32) -> Spilled {
         // In a child forked for SCRIPT DEBUG, the store belongs to the parent.
         if self.tier.is_debug_child.get() {
             return Spilled::Nothing;
         }
 
+        let common = Rc::clone(&self.keyspace.common);
+        let is_used = &|db, hash| common.input_locks.guards(Lane::Strings, db, hash);
         let before = *steps;
         // If the policy finds nothing, fall back to a scan of the table.
         let spilled = match self.spill_chosen(steps, is_used) {

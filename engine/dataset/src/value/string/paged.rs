@@ -21,7 +21,6 @@ use dovetail_seam::value_type::{
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 
 /// The memory that stays for a stored page, in a B-tree that is two thirds full.
 const DIRECTORY_BYTES: usize = size_of::<(usize, Page)>() * 3 / 2 + Page::MEMORY_BYTES;
@@ -53,7 +52,6 @@ pub struct PagedString {
     hand: usize,
     /// The result of [`Self::whole`], until the string changes or memory is needed.
     whole: OnceCell<Bytes>,
-    version: Version,
 }
 
 /// The first bytes of a string, in one allocation.
@@ -70,23 +68,6 @@ struct HotPage {
     /// Always `page_bytes` bytes. Copies of the string and running reads share them.
     bytes: Bytes,
     draft: Option<Box<Draft>>,
-}
-
-/// Identifies the contents of a paged string: two versions are equal only if the string has not changed in between.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Version(Arc<()>);
-
-impl Version {
-    fn advance(&mut self) {
-        // This allocates a new identity if anyone has kept the old one.
-        Arc::make_mut(&mut self.0);
-    }
-}
-
-impl PartialEq for Version {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
 }
 
 /// Some consecutive bytes of a string. The bytes between two spans are zeros.
@@ -196,7 +177,6 @@ impl PagedString {
             cold_pages: 0,
             hand: 0,
             whole: OnceCell::new(),
-            version: Version::default(),
         }
     }
 
@@ -232,10 +212,6 @@ impl PagedString {
     fn is_sparse(&self) -> bool {
         let present = self.block_len() + (self.hot.len() + self.cold_pages) * self.page_bytes;
         self.len.saturating_sub(present) > SPARSE_ZERO_BYTES
-    }
-
-    pub(crate) fn version(&self) -> Version {
-        self.version.clone()
     }
 
     /// The memory of the hot pages, in bytes.
@@ -407,7 +383,6 @@ impl PagedString {
 
     fn note_change(&mut self) {
         self.whole.take();
-        self.version.advance();
     }
 
     /// Overwrites the bytes from `offset` on. The string grows if necessary.

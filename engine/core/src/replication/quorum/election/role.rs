@@ -17,7 +17,7 @@ use dovetail_seam::log_event;
 
 /// Whether this server can take another role now.
 pub(super) fn can_change(server: &ServerState) -> bool {
-    !server.is_loading_any() && server.scripts.busy.is_none() && server.shutdown.pending().is_none()
+    !server.is_loading_any() && !server.is_unit_suspended() && server.shutdown.pending().is_none()
 }
 
 /// Takes the role that the election gives this server, unless it has that role or cannot change it now.

@@ -13,7 +13,7 @@
 //! Both sorts are external merge sorts (`sorter`; Knuth, The Art of Computer Programming, volume 3, section 5.4).
 //! Invariants: 1. an operation changes nothing in the keyspace, so dropping it at any point cancels it. 2. A stage that
 //! returns a [`Stop`] has lost no element, and goes on from there in the next call.
-//! Not here: the protection of the inputs between slices (`turns`).
+//! Not here: the protection of the inputs between slices (`keyspace::input_locks`).
 
 mod collector;
 mod combiner;
@@ -21,15 +21,12 @@ mod orderer;
 mod reader;
 mod scratch;
 mod sorter;
-mod turns;
 
 pub use collector::{Members, Output, PagedResult, Target};
 pub use combiner::{Combination, Membership};
 pub use orderer::{Order, SortKey};
 pub use reader::Input;
 pub use scratch::Stop;
-pub use turns::Turn;
-pub(super) use turns::Turns;
 
 use super::Tier;
 use crate::keyspace::Keyspace;
@@ -126,7 +123,7 @@ impl ExternalOp {
         self.reader.is_done()
     }
 
-    /// False if the operation must start again for a reason that no [`Turn`] notices: a key or a member has expired, or an
+    /// False if the operation must start again for a reason that no input lock notices: a key or a member has expired, or an
     /// input has been spilled as a whole.
     #[must_use]
     pub fn is_current(&self, keyspace: &Keyspace) -> bool {

@@ -4,9 +4,9 @@
 //! ascending offsets. Only the span at the present offset of each string is read from the store, and earlier ones are dropped.
 
 use crate::keyspace::cold::{PAGES_AHEAD_MAX, Pause, Slices, Tier};
-use crate::value::string::{PagedString, Span, SpanBytes, Version};
+use crate::value::string::{PagedString, Span, SpanBytes};
 use bytes::Bytes;
-use dovetail_seam::cold::ColdError;
+use dovetail_seam::cold::{ColdError, Handle};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
@@ -16,8 +16,6 @@ use std::rc::Rc;
 pub struct FrozenString {
     len: usize,
     spans: VecDeque<Span>,
-    /// `None` if the string has no pages.
-    version: Option<Version>,
 }
 
 impl FrozenString {
@@ -27,7 +25,6 @@ impl FrozenString {
         Self {
             len: text.len(),
             spans: text.spans(range).into(),
-            version: Some(text.version()),
         }
     }
 
@@ -40,7 +37,6 @@ impl FrozenString {
                 start: 0,
                 bytes: SpanBytes::Hot(text),
             }]),
-            version: None,
         }
     }
 
@@ -95,22 +91,18 @@ impl FrozenStrings {
         self.strings.iter().map(|string| string.len).sum()
     }
 
-    /// Whether the paged strings in `other`, which was frozen later, are still the same.
-    #[must_use]
-    pub fn has_versions_of(&self, other: &Self) -> bool {
-        let own = self.strings.iter().map(|string| &string.version);
-        own.eq(other.strings.iter().map(|string| &string.version))
-    }
-
     /// Begins a slice; see [`Slices::begin`].
     pub fn begin_slice(&mut self, may_pause: bool) {
         self.slices.begin(may_pause);
     }
 
-    /// Whether the last slice has ended because of a read, and that is still running.
+    /// The read because of which the last slice has ended, if it is still running.
     #[must_use]
-    pub fn is_waiting(&self) -> bool {
-        matches!(self.last_pause, Pause::Read(handle) if self.tier.is_reading(handle))
+    pub fn awaited_read(&self) -> Option<Handle> {
+        match self.last_pause {
+            Pause::Read(handle) if self.tier.is_reading(handle) => Some(handle),
+            Pause::Read(_) | Pause::Turn => None,
+        }
     }
 
     /// Counts work on this many `bytes` towards the slice.

@@ -11,6 +11,7 @@ use super::{Link, Peer};
 use crate::client::PauseScope;
 use crate::ctx::ServerCtx;
 use crate::replication::state::Replication;
+use crate::scripting::kill_script_without_writes;
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
 use dovetail_acl::pair_token;
@@ -68,7 +69,7 @@ impl OwnLoad {
         let pause = server.clients.pause();
         let is_paused = pause.is_some_and(|pause| pause.scope == PauseScope::All);
         self.paused_since = since(is_paused, self.paused_since);
-        let has_script = server.scripts.busy.is_some();
+        let has_script = server.is_unit_suspended();
         self.script_since = since(has_script, self.script_since);
     }
 
@@ -141,11 +142,7 @@ impl Election {
             return;
         }
 
-        if let Some(script) = &mut server.scripts.busy
-            && !script.has_written
-            && !script.is_killed
-        {
-            script.is_killed = true;
+        if kill_script_without_writes(server) {
             let line =
                 "Killing the running script, because the members have elected another primary";
             server.host.log(log_event::QUORUM_CHANGED, line);

@@ -1,0 +1,125 @@
+//! Turns: how long the requests of one client may run before the other clients are served.
+//!
+//! A pipeline of 500 LRANGEs with replies of 100 KB runs three at a time. In between, the replies are sent and the other clients
+//! have their turns. If the client reads more slowly than that, the rest of its pipeline waits, so its output stays small.
+//!
+//! Invariants:
+//! - A turn ends only between two requests, so transactions and scripts stay whole.
+//! - A client waits for its output only while it reads. Many clients send a whole pipeline before they read anything, and some
+//!   never read. Their requests run on in turns, under the output limits.
+//! - A replica waits for neither a turn nor its output.
+
+use super::connection::Conn;
+use super::flags::SessionFlags;
+use super::table::Clients;
+use super::waiting::Awaited;
+use crate::NEVER;
+use crate::ctx::ServerCtx;
+use dovetail_base::{ConnId, Micros};
+
+/// A turn ends after this many bytes of replies. The next one waits while as many are unsent.
+const OUTPUT_BYTES: usize = 256 << 10;
+/// A turn lasts for this many ticks. A request uses at most one of them, because the clock also runs while the process is
+/// descheduled. So a short pipeline is answered in one piece.
+const TICKS: u8 = 4;
+/// The length of a tick. A client's share of input takes less than a turn if its commands are fast, and so is never copied.
+const TICK_NANOS: u64 = 250_000;
+/// A client whose socket takes no output for this long is not reading.
+const READ_TIMEOUT: Micros = Micros::from_millis(50);
+
+/// The output of these connections does not come from their requests, and may never drain.
+const GETS_MESSAGES: SessionFlags = SessionFlags::REPLICA
+    .union(SessionFlags::PUBSUB)
+    .union(SessionFlags::MONITOR)
+    .union(SessionFlags::TRACKING_BROADCAST);
+
+/// What is left of a client's turn.
+#[derive(Debug)]
+pub(super) struct Turn {
+    /// The length of the output buffer at which the turn ends.
+    output_end: usize,
+    /// The reading of the monotonic clock at which the present tick ends.
+    tick_end_ns: u64,
+    ticks_left: u8,
+}
+
+impl Turn {
+    /// A turn of a client whose output buffer has `output_len` bytes already.
+    #[inline]
+    pub(super) const fn new(output_len: usize) -> Self {
+        Self {
+            output_end: output_len + OUTPUT_BYTES,
+            tick_end_ns: 0,
+            ticks_left: TICKS,
+        }
+    }
+
+    /// Whether the next request may run in this turn. The first one always may.
+    #[inline]
+    pub(super) fn allows_request(&mut self, ctx: &ServerCtx<'_>) -> bool {
+        (self.has_time(ctx.measured_ns) && ctx.reply.buf.len() < self.output_end)
+            || ctx.server.clients.has_flag(ctx.conn, SessionFlags::REPLICA)
+    }
+
+    #[inline]
+    const fn has_time(&mut self, now_ns: u64) -> bool {
+        if now_ns < self.tick_end_ns {
+            return true;
+        }
+        if self.ticks_left == 0 {
+            return false;
+        }
+        self.ticks_left -= 1;
+        self.tick_end_ns = now_ns + TICK_NANOS;
+        true
+    }
+}
+
+impl Conn {
+    /// Whether the replies of a whole turn wait for room in the socket.
+    #[inline]
+    pub(super) const fn is_behind_with_reading(&self) -> bool {
+        self.unsent >= OUTPUT_BYTES && !self.session.has(GETS_MESSAGES)
+    }
+}
+
+impl Clients {
+    /// Parks a client before its turn if it is behind with reading its replies, unless it has stopped reading.
+    pub(super) fn await_output(&mut self, id: ConnId, now: Micros) {
+        let Some(conn) = self.get_mut(id) else {
+            return;
+        };
+        if !conn.is_behind_with_reading() {
+            return;
+        }
+
+        // Start the timer, unless it has run since the last progress.
+        conn.read_deadline = conn.read_deadline.min(now.plus(READ_TIMEOUT));
+        if now < conn.read_deadline {
+            self.park(id, Awaited::Output);
+        }
+    }
+
+    /// Notes that a client's socket has taken more of its output.
+    pub(super) fn note_output_progress(&mut self, id: ConnId) {
+        if let Some(conn) = self.get_mut(id) {
+            conn.read_deadline = NEVER;
+            self.wake(id, Awaited::Output);
+        }
+    }
+
+    /// Lets the requests of the clients run on that have stopped reading.
+    #[inline]
+    pub(crate) fn wake_stalled_readers(&mut self, now: Micros) {
+        while self.next_output_timeout() <= now && self.wake_first(Awaited::Output).is_some() {}
+    }
+
+    /// When the first wait for output times out. Each progress starts a new wait, so the oldest one ends first.
+    #[inline]
+    pub(super) fn next_output_timeout(&self) -> Micros {
+        let first = self.first_awaiting(Awaited::Output);
+        first
+            .and_then(|id| self.get(id))
+            .map_or(NEVER, |conn| conn.read_deadline)
+    }
+}

@@ -1,0 +1,111 @@
+//! The loop that resumes the ready clients, and the wakeups that belong to no feature.
+
+use super::Awaited;
+use crate::client::read::Requests;
+use crate::client::streamed_reply::continue_streaming;
+use crate::replication::throttle_writers;
+use crate::server_state::{ServerState, TimeSlice};
+use crate::stats::{Job, begin_fetched_requests, begin_late_requests, end_late_requests};
+use dovetail_base::ConnId;
+use dovetail_dataset::keyspace::Lane;
+
+/// A long request gets at most this many slices in an iteration, which take about as long as a turn. Some requests yield only
+/// to wait for the next iteration, and would otherwise spin.
+const SLICES_PER_REQUEST: usize = 4;
+
+/// Gives a turn to each ready client, and to those that these turns wake.
+///
+/// This goes on if one of them leaves a script suspended. The checks of the others then answer BUSY, as for a new request.
+#[inline]
+pub(crate) fn run_ready_clients(server: &mut ServerState, requests: &mut Requests) {
+    while let Some((id, awaited)) = server.clients.next_ready() {
+        resume(server, requests, id, awaited);
+        wake_writers_of_released_keys(server);
+    }
+}
+
+/// Ends the wait of a client, and runs its requests.
+#[inline(never)]
+fn resume(server: &mut ServerState, requests: &mut Requests, id: ConnId, awaited: Awaited) {
+    // The log of slow replies says why a reply was late.
+    match awaited {
+        Awaited::Store => begin_fetched_requests(server, id),
+        Awaited::EndOfPause | Awaited::Lock(_) | Awaited::Keys => begin_late_requests(server, id),
+        _ => {}
+    }
+    #[cfg(test)]
+    if !matches!(awaited, Awaited::Turn | Awaited::Slice) {
+        server.clients.waiters.reruns.update(|count| count + 1);
+    }
+
+    let now = server.latest_time().monotonic;
+    let clients = &mut server.clients;
+    clients.end_wait(id);
+    clients.close_if_half_closed(id);
+    if let Some(session) = clients.session_mut(id) {
+        session.last_active = server.now.monotonic;
+    }
+
+    // Either of these can park the client again. A request that has begun does not wait for output: it may hold a lock.
+    if clients.is_streaming(id) {
+        continue_streaming(server, id);
+    } else if matches!(awaited, Awaited::Turn | Awaited::Output) {
+        clients.await_output(id, now);
+    }
+    requests.run_stored_input(server, id);
+
+    let clients = &mut server.clients;
+    end_late_requests(&mut server.stats, clients, id);
+    let ended = clients
+        .session(id)
+        .map_or(u64::MAX, |session| session.commands);
+    clients.continuations.drop_ended(id, ended);
+    clients.pace_input(id, &mut server.out);
+
+    // A few writers can fill the window of the replicas. The others are then postponed again, in the same order.
+    throttle_writers(server);
+}
+
+/// Runs the next slices of the requests that do long work, one client after the other. Together they are one background job.
+#[inline]
+pub(crate) fn run_slices_of_requests(server: &mut ServerState, requests: &mut Requests) {
+    if !server.clients.any_awaits(Awaited::Slice) {
+        return;
+    }
+
+    let waiting = server.clients.awaiting(Awaited::Slice).count();
+    let mut slice = TimeSlice::begin(server, Job::Computation).limited(200_000, 4);
+    for _ in 0..waiting * SLICES_PER_REQUEST {
+        // The requests behind a finished one run too, and may leave a script suspended.
+        if server.is_unit_suspended() || server.clients.wake_first(Awaited::Slice).is_none() {
+            break;
+        }
+        run_ready_clients(server, requests);
+        if !slice.goes_on() {
+            break;
+        }
+    }
+    slice.finish(server);
+}
+
+/// Wakes the clients that run in the next iteration: those whose turn has ended, and the next holder of each input lock. So
+/// replies are sent between two turns, and the primary's changes run between two long computations.
+#[inline]
+pub(crate) fn prepare_next_turns(server: &mut ServerState) {
+    server.clients.wake_all(Awaited::Turn);
+    wake_writers_of_released_keys(server);
+
+    let locks = server.keyspace.input_locks();
+    for lane in Lane::ALL {
+        if locks.needs_passing_on(lane) && !server.is_unit_suspended() {
+            locks.pass_on(lane, server.clients.wake_first(Awaited::Lock(lane)));
+        }
+    }
+}
+
+#[inline]
+fn wake_writers_of_released_keys(server: &mut ServerState) {
+    if !server.is_unit_suspended() && server.keyspace.take_released_inputs() {
+        server.clients.wake_all(Awaited::Keys);
+    }
+}

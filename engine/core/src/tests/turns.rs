@@ -1,0 +1,105 @@
+//! A client's turn ends after a bounded amount of work or output, and it waits for its output only while it reads.
+
+use super::Rig;
+use super::expiry::ticking;
+use dovetail_base::Micros;
+use dovetail_seam::poller::Event;
+
+/// The length of the reply to `GET page`.
+const PAGE_BYTES: usize = "$100000\r\n\r\n".len() + 100_000;
+
+/// An engine with the key `page`, and two clients.
+fn rig() -> (Rig, usize, usize) {
+    let mut rig = Rig::new();
+    let (reader, other) = (rig.connect(), rig.connect());
+    rig.run(other, &["SETRANGE page 99999 x"]);
+    (rig, reader, other)
+}
+
+fn unread_pages(rig: &Rig, reader: usize) -> usize {
+    rig.peers[reader].unread_bytes.unwrap() / PAGE_BYTES
+}
+
+#[test]
+fn others_are_served_during_a_pipeline_of_large_replies() {
+    let (mut rig, reader, other) = rig();
+    assert_eq!(
+        rig.run_one_turn(reader, &["GET page"; 30]).len(),
+        3 * PAGE_BYTES
+    );
+
+    let info = rig.run(other, &["INFO clients"]);
+    assert!(info.contains("\nblocked_clients:0\r\n"), "{info}");
+    assert_eq!(rig.received(reader).len(), 3 * PAGE_BYTES);
+
+    rig.finish_work();
+    assert_eq!(rig.received(reader).len(), 24 * PAGE_BYTES);
+}
+
+#[test]
+fn others_are_served_during_a_pipeline_of_slow_commands() {
+    let (mut rig, writer, other) = rig();
+    rig.engine.server.clock_ns = ticking;
+    rig.run_one_turn(writer, &["INCR count"; 30]);
+    assert_eq!(rig.run(other, &["GET count"]), "$1\r\n4\r\n");
+    assert_eq!(rig.run(other, &["GET count"]), "$1\r\n8\r\n");
+
+    rig.finish_work();
+    assert_eq!(rig.run(other, &["GET count"]), "$2\r\n30\r\n");
+}
+
+#[test]
+fn a_transaction_stays_whole() {
+    let (mut rig, reader, _) = rig();
+    rig.run(reader, &["MULTI"]);
+    rig.run(reader, &["GET page"; 30]);
+
+    rig.engine.server.clock_ns = ticking;
+    assert!(rig.run_one_turn(reader, &["EXEC"]).len() > 30 * PAGE_BYTES);
+}
+
+#[test]
+fn a_slow_reader_sets_the_pace_of_its_requests() {
+    let (mut rig, reader, _) = rig();
+    let conn = rig.peers[reader].id;
+    rig.peers[reader].unread_bytes = Some(0);
+    rig.run(reader, &["GET page"; 30]);
+
+    for _ in 0..100 {
+        let unsent = rig.peers[reader].unread_bytes.unwrap() - 10_000;
+        rig.peers[reader].unread_bytes = Some(unsent);
+        rig.event(Event::Stalled { conn, unsent });
+        rig.advance_ms(40);
+        assert!((2..6).contains(&unread_pages(&rig, reader)));
+    }
+}
+
+#[test]
+fn the_requests_of_a_client_that_does_not_read_run_on_in_turns() {
+    let (mut rig, reader, _) = rig();
+    rig.peers[reader].unread_bytes = Some(0);
+    // Requests that arrive one by one wait too.
+    for _ in 0..30 {
+        rig.run(reader, &["GET page"]);
+    }
+    assert_eq!(unread_pages(&rig, reader), 3);
+
+    let timeout = rig.engine.next_step_due().minus(rig.now().monotonic);
+    assert_eq!(timeout, Micros::from_millis(50));
+    rig.advance_ms(50);
+    assert_eq!(unread_pages(&rig, reader), 6);
+    rig.finish_work();
+    assert_eq!(unread_pages(&rig, reader), 30);
+}
+
+#[test]
+fn a_subscriber_that_is_behind_can_unsubscribe() {
+    let (mut rig, subscriber, other) = rig();
+    rig.run(subscriber, &["SUBSCRIBE news"]);
+    rig.peers[subscriber].unread_bytes = Some(0);
+    let publish = format!("PUBLISH news {}", "x".repeat(10_000));
+    rig.run(other, &[publish.as_str(); 50]);
+
+    rig.run(subscriber, &["UNSUBSCRIBE"]);
+    assert_eq!(rig.run(other, &["PUBLISH news x"]), ":0\r\n");
+}
