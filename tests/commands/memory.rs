@@ -220,32 +220,30 @@ fn memory_usage_of_every_type() -> Result<(), setup::ShortError> {
     )
 }
 
-fn memory_usage_visits_all_nodes_of_a_long_value_only_on_request(setup: &Setup) -> Result<()> {
+fn memory_usage_counts_each_node_of_an_uneven_value(setup: &Setup) -> Result<()> {
     let launch = setup.launch().option("list-max-listpack-size", "1");
     let server = launch.option("stream-node-max-entries", "1").start()?;
     let mut client = server.client()?;
 
-    for add in ["RPUSH k", "XADD k * field"] {
-        // The only long element is in a node that is not among the samples.
-        let lines = (0..1100).map(|index| {
-            let len = if index == 33 { 4000 } else { 1 };
+    let usage = |client: &mut Client| client.say("MEMORY USAGE k")?.integer().context("a number");
+
+    for (add, remove_long) in [
+        ("RPUSH k #", "LSET k 65 x"),
+        ("XADD k # field", "XDEL k 33"),
+    ] {
+        let lines = Vec::from_iter((1..1100).map(|number| {
+            let len = if number == 33 { 40_000 } else { 1 };
+            let add = add.replace('#', &number.to_string());
             format!("{add} {}", "x".repeat(len))
-        });
-        let lines = Vec::from_iter(lines);
+        }));
         let requests = Vec::from_iter(lines.iter().map(|line| Vec::from_iter(line.split(' '))));
-        let (first, rest) = requests.split_at(64);
+        client.pipeline(&requests)?;
 
-        client.pipeline(first)?;
-        let exact = client.say("MEMORY USAGE k SAMPLES 0")?;
-        ensure!(client.say("MEMORY USAGE k")? == exact, "{add}");
-
-        client.pipeline(rest)?;
-        let mut usage = |request| client.say(request)?.integer().context("a number");
-        let estimate = usage("MEMORY USAGE k")?;
-        let exact = usage("MEMORY USAGE k SAMPLES 0")?;
-        ensure!(estimate != exact, "{add}");
-        ensure!(usage("MEMORY USAGE k SAMPLES 5")? == estimate, "{add}");
-        ensure!(usage("MEMORY USAGE k SAMPLES 2000")? == exact, "{add}");
+        let with_long = usage(&mut client)?;
+        client.expect("MEMORY USAGE k SAMPLES 1", &format!(":{with_long}\r\n"))?;
+        client.say(remove_long)?;
+        let freed = with_long - usage(&mut client)?;
+        ensure!((40_000..42_000).contains(&freed), "{remove_long}: {freed}");
         client.say("DEL k")?;
     }
     Ok(())
@@ -562,7 +560,7 @@ fn flushall_frees_in_the_background_before_it_replies(setup: &Setup) -> Result<(
 each_poller!(
     the_tables_of_channels_grow_in_small_steps,
     the_table_of_blocking_keys_grows_in_small_steps,
-    memory_usage_visits_all_nodes_of_a_long_value_only_on_request,
+    memory_usage_counts_each_node_of_an_uneven_value,
     flushall_frees_in_the_background_before_it_replies,
     flushall_releases_all_memory_of_the_data,
     a_hash_with_one_long_value_and_a_ttl_is_small,

@@ -5,7 +5,7 @@ use std::process::Command;
 
 /// The tests that cannot pass with each string compressed: a part of the test's name, and the reason.
 const LEFT_OUT: &[(&str, &str)] = &[
-    ("memory_usage_visits_all_nodes", MEASURES_MEMORY),
+    ("memory_usage_counts_each_node", MEASURES_MEMORY),
     ("memory_usage_of_every_type", MEASURES_MEMORY),
     ("memory_commands_report_plausible_values", MEASURES_MEMORY),
     ("memory_purge_returns_memory_to_the_system", MEASURES_MEMORY),

@@ -18,7 +18,7 @@ const LEFT_OUT: &[(&str, &str, &str)] = &[
         "memory_usage_includes_the_spare_room_of_an_edited_string",
         NO_SPARE_ROOM,
     ),
-    ("commands", "memory_usage_visits_all_nodes", MEASURES_MEMORY),
+    ("commands", "memory_usage_counts_each_node", MEASURES_MEMORY),
     ("commands", "memory_usage_of_every_type", MEASURES_MEMORY),
     (
         "commands",

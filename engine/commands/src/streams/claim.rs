@@ -215,7 +215,7 @@ impl<'a> Claimer<'a> {
     /// the entry was deleted from the stream, it stops being pending.
     fn apply_to(&self, stream: &mut Stream, id: StreamId) -> Claim {
         let exists = stream.contains(id);
-        let Some(group) = stream.group_mut(self.group) else {
+        let Some(mut group) = stream.group_mut(self.group) else {
             return Claim::Skipped;
         };
 

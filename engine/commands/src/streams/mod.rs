@@ -112,7 +112,10 @@ fn edit_group<T>(
     name: &[u8],
     edit_group: impl FnOnce(&mut Group) -> T,
 ) -> Option<T> {
-    edit(ctx, key, |stream| stream.group_mut(name).map(edit_group)).flatten()
+    edit(ctx, key, |stream| {
+        stream.group_mut(name).as_deref_mut().map(edit_group)
+    })
+    .flatten()
 }
 
 /// Refuses to create a consumer if memory is far over `maxmemory`. A little over it is allowed, because it may take new

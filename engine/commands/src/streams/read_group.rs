@@ -253,7 +253,7 @@ impl Reader<'_> {
         let stream = stream_mut(&mut entry)?;
         let last_id = stream.last_id();
         let group = stream.group_mut(self.group);
-        let group = group.ok_or_else(|| self.no_group(key))?;
+        let mut group = group.ok_or_else(|| self.no_group(key))?;
 
         let (consumer, is_new) = group.add_consumer(self.consumer, self.now.unix_ms());
         group.consumer_mut(consumer).seen_ms = self.now.unix_ms();
@@ -262,10 +262,11 @@ impl Reader<'_> {
         if wants_only_new && !is_new && group.last_delivered >= last_id {
             return Ok(());
         }
+        drop(group);
         let reading = read(self, stream, consumer, &mut ctx.reply);
 
         let mut last = StreamId::MIN;
-        if let Some(group) = stream.group_mut(self.group) {
+        if let Some(group) = stream.group_mut(self.group).as_deref_mut() {
             if !reading.is_history && !reading.delivered.is_empty() {
                 group.consumer_mut(consumer).active_ms = Some(self.now.unix_ms());
             }
@@ -303,7 +304,7 @@ impl Reader<'_> {
         let mut searched = self.count;
         for _ in 0..SEARCHES_MAX {
             let group = stream.group_mut(self.group);
-            let idle = group.map(|group| group.first_idle(until_us, searched));
+            let idle = group.map(|mut group| group.first_idle(until_us, searched));
             let deleted_before = reading.deleted.len();
             for pending in idle.unwrap_or_default() {
                 let count = pending.delivery.count;
@@ -330,7 +331,7 @@ impl Reader<'_> {
             // Entries that were deleted from the stream stop being pending. If the search has found
             // only such entries, it is repeated.
             let deleted = &reading.deleted[deleted_before..];
-            if let Some(group) = stream.group_mut(self.group) {
+            if let Some(group) = stream.group_mut(self.group).as_deref_mut() {
                 for id in deleted {
                     group.acknowledge(*id);
                 }

@@ -48,7 +48,7 @@ impl Removed {
     /// Acknowledges an entry in a group. Returns whether it was pending.
     pub(super) fn acknowledge(&mut self, stream: &mut Stream, group: &[u8], id: StreamId) -> bool {
         let found = stream.groups_mut().get_mut(group);
-        let was_pending = found.is_some_and(|group| group.acknowledge(id).is_some());
+        let was_pending = found.is_some_and(|mut group| group.acknowledge(id).is_some());
         if was_pending {
             self.references.entry(group.into()).or_default().push(id);
         }

@@ -52,7 +52,7 @@ pub(crate) const SPECS: &[ServerSpec] = &[container("memory", Group::Server, "4.
                 "Traces the uses of one in so many keys, without their names, and returns those since the last call.",
             ),
         row("usage", -3, "4.0.0", Flags::READONLY, usage)
-            .cost("O(N) where N is the number of samples and consumer groups")
+            .cost("O(1)")
             .traits(Traits::IGNORES_VALUES)
             .keys(&[Keys::at(2, KeyFlags::RO)])
             .doc(
@@ -443,22 +443,16 @@ fn stats(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 /// `MEMORY USAGE key [SAMPLES count]`: replies with bytes, or null when the key does not exist.
-/// A list or stream is measured exactly if it has at most `count` nodes, or if `count` is 0.
+/// Values keep a running total of their memory, so SAMPLES has no effect.
 fn usage(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let mut exact_nodes = EXACT_NODES;
     let mut options = Options::from(args, 3);
     while let Some(arg) = options.next() {
-        if !is(arg, "samples") {
+        if !is(arg, "samples") || options.integer()? < 0 {
             return Err(CmdError::Syntax);
         }
-        exact_nodes = match usize::try_from(options.integer()?) {
-            Ok(0) => usize::MAX,
-            Ok(count) => count.max(EXACT_NODES),
-            Err(_) => return Err(CmdError::Syntax),
-        };
     }
 
-    match memory_of_key(ctx, args.get(2), exact_nodes) {
+    match memory_of_key(ctx, args.get(2)) {
         Some(bytes) => ctx.reply.count(bytes),
         None => ctx.reply.null(),
     }
@@ -467,7 +461,7 @@ fn usage(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 /// `MEMORY TIERS key`: replies with a map, or null when the key does not exist. `disk-bytes` is the size before compression.
 fn tiers(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let Some(memory_bytes) = memory_of_key(ctx, args.get(2), usize::MAX) else {
+    let Some(memory_bytes) = memory_of_key(ctx, args.get(2)) else {
         ctx.reply.null();
         return Ok(());
     };
@@ -496,15 +490,12 @@ fn tiers(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// A value with up to this many nodes is always measured exactly, which takes some microseconds.
-const EXACT_NODES: usize = 1000;
-
 /// The bytes of memory of the key `name`, including the spare capacity of a string. `None` if it does not exist.
-fn memory_of_key(ctx: &mut ServerCtx<'_>, name: &[u8], exact_nodes: usize) -> Option<usize> {
+fn memory_of_key(ctx: &mut ServerCtx<'_>, name: &[u8]) -> Option<usize> {
     let key = ctx.key(name);
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&key)?;
 
-    let bytes = measured_bytes(ctx.keyspace.peek_db(ctx.db), entry, exact_nodes);
+    let bytes = bytes_of(ctx.keyspace.peek_db(ctx.db), entry);
     let spare = match object_in_memory(entry) {
         Some(Value::String(text)) => {
             let len = text.len();
@@ -527,19 +518,9 @@ fn memory_of_key(ctx: &mut ServerCtx<'_>, name: &[u8], exact_nodes: usize) -> Op
 const SHARE_BYTES_MAX: usize = 24;
 
 /// Bytes of a key: its record, its boxed value, and its shares of the hash table, of the index by
-/// expire time, and of the template with its field names. Long lists and streams are estimated.
+/// expire time, and of the template with its field names.
 pub(crate) fn bytes_of(db: &Db, entry: Entry<'_>) -> usize {
-    measured_bytes(db, entry, EXACT_NODES)
-}
-
-fn measured_bytes(db: &Db, entry: Entry<'_>, exact_nodes: usize) -> usize {
-    let behind = match object_in_memory(entry) {
-        // Measuring visits the same allocations as freeing.
-        Some(value) if value.free_effort() <= exact_nodes => value.memory(),
-        Some(value) => value.estimated_memory(),
-        None => 0,
-    };
-
+    let behind = object_in_memory(entry).map_or(0, Value::memory);
     let store = db.store();
     let share = |bytes: usize, keys: usize| (bytes / keys.max(1)).min(SHARE_BYTES_MAX);
     let expire_time = match entry.expire_time() {

@@ -10,7 +10,6 @@ pub mod array;
 pub(crate) mod compressed;
 pub(crate) mod directory;
 pub mod draw;
-mod estimate;
 pub mod expiring;
 pub mod hash;
 mod hasher;

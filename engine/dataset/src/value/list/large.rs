@@ -5,29 +5,27 @@
 //! compressed node that becomes an end stays so until it changes. Otherwise alternating pushes and pops could convert it each time.
 //! Cost: O(1) at both ends; access by index walks over the nodes from the nearer end.
 
+mod nodes;
 mod pages;
 mod restore;
 
 pub use restore::ListLoader;
 
-use super::node::{Node, Slack};
+use super::node::{DoubleEndedBuffer, Node, Slack};
 use super::{End, Limits, positions_equal, push_element};
-use crate::value::{CompressedNode, estimate, item_of};
+use crate::value::{CompressedNode, item_of};
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Listpack};
 use dovetail_memory::{Mover, Splice, heap_bytes};
 use dovetail_seam::value_type::{Pageable, ValueType};
+use nodes::Nodes;
 use std::collections::VecDeque;
 use std::ops::Range;
-
-/// A list that shrinks keeps room for this many nodes.
-const SLOTS_MIN: usize = 4;
 
 /// A list that is too large for the record of its key.
 #[derive(Clone, Debug, Default)]
 pub struct List {
-    nodes: VecDeque<Node>,
+    nodes: Nodes,
     len: usize,
-    cold_nodes: u32,
     /// The search for nodes to page out goes on at this inner node.
     hand: u32,
 }
@@ -41,7 +39,7 @@ impl List {
             _ => VecDeque::from([node]),
         };
         Self {
-            nodes,
+            nodes: Nodes::new(nodes),
             len,
             ..Self::default()
         }
@@ -79,32 +77,33 @@ impl List {
 
     pub(super) fn push(&mut self, end: End, text: &[u8], limits: Limits) {
         self.len += 1;
-        if let Some(node) = self.node_at(end)
-            && let Some(element) = node.room_for(text, node.len() + 1, limits)
-        {
-            return node.edit(|buffer| push_element(buffer, end, &element));
+        if !self.nodes.is_empty() {
+            let at = self.node_from(end, 0);
+            let node = &self.nodes[at];
+            if let Some(element) = node.room_for(text, node.len() + 1, limits) {
+                return self.edit_node(at, |buffer| push_element(buffer, end, &element));
+            }
         }
         self.push_node(end, node_of(text, limits), limits);
     }
 
-    fn node_at(&mut self, end: End) -> Option<&mut Node> {
-        match end {
-            End::Head => self.nodes.front_mut(),
-            End::Tail => self.nodes.back_mut(),
-        }
+    /// Changes the listpack of the node `at`; see [`Node::edit`].
+    #[inline]
+    fn edit_node(&mut self, at: usize, change: impl FnOnce(&mut DoubleEndedBuffer)) {
+        self.nodes.update(at, |node| node.edit(change));
     }
 
     fn push_node(&mut self, end: End, node: Node, limits: Limits) {
         debug_assert!(node.len() > 0, "no node is empty");
         match end {
-            End::Head => self.nodes.push_front(node),
+            End::Head => self.nodes.insert(0, node),
             End::Tail => self.nodes.push_back(node),
         }
 
         self.compress_edge(end, limits);
         if self.nodes.len() > 1 {
             let former_end = self.node_from(end, 1);
-            self.nodes[former_end].shrink_to_fit();
+            self.nodes.update(former_end, Node::shrink_to_fit);
         }
     }
 
@@ -122,7 +121,7 @@ impl List {
         if let Some(codec) = limits.inner_codec()
             && at.min(self.nodes.len() - 1 - at) >= limits.outer_nodes()
         {
-            self.nodes[at].compress(codec);
+            self.nodes.update(at, |node| node.compress(codec));
         }
     }
 
@@ -137,8 +136,8 @@ impl List {
     fn decompress_ends(&mut self, limits: Limits) {
         let count = self.nodes.len();
         for at in 0..count.min(limits.compress_depth as usize) {
-            self.nodes[at].decompress();
-            self.nodes[count - 1 - at].decompress();
+            self.nodes.update(at, Node::decompress);
+            self.nodes.update(count - 1 - at, Node::decompress);
         }
     }
 
@@ -146,7 +145,7 @@ impl List {
     pub(crate) fn convert_node(&mut self, at: usize, limits: Limits) -> bool {
         let before = self.nodes[at].codec();
         if before != limits.inner_codec() {
-            self.nodes[at].decompress();
+            self.nodes.update(at, Node::decompress);
             self.compress_if_inner(at, limits);
         }
         self.nodes[at].codec() != before
@@ -204,15 +203,15 @@ impl List {
     /// Replaces element `index`, which must exist, by `text`.
     pub(super) fn set(&mut self, index: usize, text: &[u8], limits: Limits) {
         let (at, position) = self.locate(index);
-        let node = &mut self.nodes[at];
+        let node = &self.nodes[at];
         if let Some(element) = node.room_for(text, node.len(), limits) {
-            node.edit(|buffer| {
+            self.edit_node(at, |buffer| {
                 let at = Listpack::new(buffer.bytes()).seek(position);
                 listpack::replace(buffer, at, &element);
             });
-            node.limit_slack(Slack::Loose);
+            self.nodes.update(at, |node| node.limit_slack(Slack::Loose));
         } else if node.len() == 1 {
-            *node = node_of(text, limits);
+            self.nodes.replace(at, node_of(text, limits));
         } else {
             self.remove(index..index + 1, limits);
             return self.insert(index, text, limits);
@@ -231,9 +230,9 @@ impl List {
 
         let (at, position) = self.locate(index);
         self.len += 1;
-        let node = &mut self.nodes[at];
+        let node = &self.nodes[at];
         if let Some(element) = node.room_for(text, node.len() + 1, limits) {
-            node.edit(|buffer| {
+            self.edit_node(at, |buffer| {
                 let at = Listpack::new(buffer.bytes()).seek(position);
                 listpack::insert(buffer, at, &element);
             });
@@ -244,9 +243,9 @@ impl List {
         // The node has no room: split it at the position, and put a new node in between.
         let mut next = at;
         if position > 0 {
-            let mut rest = self.nodes[at].split_off(position);
+            let mut rest = self.nodes.update(at, |node| node.split_off(position));
             rest.shrink_to_fit();
-            self.nodes[at].shrink_to_fit();
+            self.nodes.update(at, Node::shrink_to_fit);
             next += 1;
             self.insert_node(next, rest, limits);
         }
@@ -264,7 +263,7 @@ impl List {
             return;
         }
         if let Some(next) = self.nodes.remove(at + 1) {
-            self.nodes[at].join(&next);
+            self.nodes.update(at, |node| node.join(&next));
             self.repack(at, limits);
             self.decompress_ends(limits);
         }
@@ -300,8 +299,10 @@ impl List {
                 };
                 emptied = begin..at + 1;
             } else {
-                self.nodes[at].edit(|buffer| remove_elements(buffer, skip..skip + count));
-                self.nodes[at].limit_slack(Slack::Loose);
+                self.nodes.update(at, |node| {
+                    node.edit(|buffer| remove_elements(buffer, skip..skip + count));
+                    node.limit_slack(Slack::Loose);
+                });
                 self.compress_if_inner(at, limits);
             }
             left -= count;
@@ -322,14 +323,7 @@ impl List {
 
     /// Removes the nodes with these numbers. The caller adjusts `len`.
     fn remove_nodes(&mut self, nodes: Range<usize>, limits: Limits) {
-        for node in self.nodes.drain(nodes) {
-            self.cold_nodes -= u32::from(node.is_cold());
-        }
-
-        let slots = (2 * self.nodes.len()).max(SLOTS_MIN);
-        if self.nodes.capacity() > 2 * slots {
-            self.nodes.shrink_to(slots);
-        }
+        self.nodes.remove_range(nodes);
         self.decompress_ends(limits);
     }
 
@@ -342,7 +336,7 @@ impl List {
         } else {
             Slack::Tight
         };
-        self.nodes[at].limit_slack(slack);
+        self.nodes.update(at, |node| node.limit_slack(slack));
     }
 
     /// Removes the empty ones among these `nodes`, and merges those that fit into one, in a single pass. It does not merge
@@ -361,9 +355,9 @@ impl List {
             while let Some(next) = rest.next_if(|&next| {
                 kept > 0 && next < tail && self.nodes[kept].can_join(&self.nodes[next], limits)
             }) {
-                let next = std::mem::replace(&mut self.nodes[next], Node::packed(&EMPTY));
+                let next = self.nodes.replace(next, Node::packed(&EMPTY));
                 if next.len() > 0 {
-                    self.nodes[kept].join(&next);
+                    self.nodes.update(kept, |node| node.join(&next));
                 }
             }
             if self.nodes[kept].len() > len {
@@ -395,7 +389,7 @@ impl List {
             }
 
             let at = self.node_from(end, step);
-            let node = &mut self.nodes[at];
+            let node = &self.nodes[at];
             if node.is_cold() {
                 continue;
             }
@@ -414,10 +408,10 @@ impl List {
             last_changed = last_changed.max(at);
             if matching.len() == node.len() {
                 // The node is empty now and is removed after the loop.
-                *node = Node::packed(&EMPTY);
+                self.nodes.replace(at, Node::packed(&EMPTY));
                 continue;
             }
-            node.edit(|buffer| remove_at(buffer, &matching));
+            self.edit_node(at, |buffer| remove_at(buffer, &matching));
             self.repack(at, limits);
         }
 
@@ -493,20 +487,7 @@ pub(super) fn remove_at(buffer: &mut impl Splice, matching: &[usize]) {
 
 impl ValueType for List {
     fn memory(&self) -> usize {
-        let nodes: usize = self.nodes.iter().map(Node::memory).sum();
-        let slot_bytes = heap_bytes(self.nodes.capacity() * size_of::<Node>());
-        heap_bytes(size_of::<Self>()) + slot_bytes + nodes
-    }
-
-    fn estimated_memory(&self) -> usize {
-        // The nodes at both ends are not typical: they are partly filled, and neither compressed nor paged out.
-        let count = self.nodes.len();
-        let stride = (count / estimate::SAMPLES).max(1);
-        let samples = self.nodes.iter().skip(stride / 2).step_by(stride);
-        let nodes = estimate::total(count, samples.map(Node::memory));
-
-        let slot_bytes = heap_bytes(self.nodes.capacity() * size_of::<Node>());
-        heap_bytes(size_of::<Self>()) + slot_bytes + nodes
+        heap_bytes(size_of::<Self>()) + self.nodes.memory()
     }
 
     /// Frees nodes from the tail on.
@@ -515,7 +496,6 @@ impl ValueType for List {
             && let Some(node) = self.nodes.pop_back()
         {
             self.len -= node.len();
-            self.cold_nodes -= u32::from(node.is_cold());
             *budget -= 1;
         }
         debug_assert!(
@@ -536,13 +516,7 @@ impl ValueType for List {
             self.nodes.iter().all(|node| node.len() > 0),
             "no empty node"
         );
-        self.nodes.iter().for_each(Node::check);
-        let cold = self.nodes.iter().filter(|node| node.is_cold());
-        assert_eq!(
-            cold.count(),
-            self.cold_nodes as usize,
-            "the number of cold nodes"
-        );
+        self.nodes.check();
     }
 
     fn free_effort(&self) -> usize {
@@ -567,9 +541,6 @@ impl ValueType for List {
     }
 
     fn defragment(&mut self, mover: &mut Mover) {
-        mover.deque(&mut self.nodes);
-        mover.each(self.nodes.len(), |mover, index| {
-            self.nodes[index].defragment(mover);
-        });
+        self.nodes.defragment(mover);
     }
 }

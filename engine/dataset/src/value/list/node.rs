@@ -28,6 +28,24 @@ pub(super) enum Slack {
     Loose,
 }
 
+/// What a node has in memory, with the length of its heap block. Comparing two is cheaper than computing their memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Footprint {
+    Block(usize),
+    BlockAndPage(usize),
+    Cold,
+}
+
+impl Footprint {
+    pub(super) const fn memory(self) -> usize {
+        match self {
+            Self::Block(len) => heap_bytes(len),
+            Self::BlockAndPage(len) => heap_bytes(len) + Page::MEMORY_BYTES,
+            Self::Cold => Page::MEMORY_BYTES,
+        }
+    }
+}
+
 /// The data of a node as it is in memory, for writing a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub enum StoredNode<'a> {
@@ -145,19 +163,18 @@ impl Node {
         matches!(self.data, Data::Paged { .. })
     }
 
-    /// Frees the elements. Returns false if they cannot be stored.
-    pub(super) fn page_out(&mut self, out: &mut dyn PageWriter) -> bool {
+    /// Frees the elements, unless they cannot be stored.
+    pub(super) fn page_out(&mut self, out: &mut dyn PageWriter) {
         let page = match &self.data {
             Data::Paged { page, .. } => Some(page.clone()),
             _ => out.write(&self.bytes(), KEPT_BYTES),
         };
-        let Some(page) = page else { return false };
+        let Some(page) = page else { return };
         self.data = Data::Paged {
             page,
             bytes: None,
             is_plain: self.is_plain(),
         };
-        true
     }
 
     /// Adds this node to the directory of its list. A single large element has the count 0 there.
@@ -182,22 +199,23 @@ impl Node {
         }
     }
 
-    /// Returns whether this cold node has got its elements back.
-    pub(super) fn page_in(&mut self, from: &mut dyn PageReader) -> bool {
+    /// Gives this cold node its elements back, if `from` has them.
+    pub(super) fn page_in(&mut self, from: &mut dyn PageReader) {
         if let Data::Paged { page, bytes, .. } = &mut self.data {
             *bytes = from.read(page).map(Vec::into_boxed_slice);
         }
-        !self.is_cold()
     }
 
-    pub(super) fn memory(&self) -> usize {
+    #[inline]
+    pub(super) fn footprint(&self) -> Footprint {
         match &self.data {
-            Data::Packed(buffer) => heap_bytes(buffer.bytes.capacity()),
-            Data::Plain(element) => heap_bytes(element.len()),
-            Data::Compressed { bytes, .. } => bytes.memory(),
-            Data::Paged { bytes, .. } => {
-                Page::MEMORY_BYTES + bytes.as_ref().map_or(0, |bytes| heap_bytes(bytes.len()))
-            }
+            Data::Packed(buffer) => Footprint::Block(buffer.bytes.capacity()),
+            Data::Plain(element) => Footprint::Block(element.len()),
+            Data::Compressed { bytes, .. } => Footprint::Block(bytes.stored_len()),
+            Data::Paged {
+                bytes: Some(bytes), ..
+            } => Footprint::BlockAndPage(bytes.len()),
+            Data::Paged { bytes: None, .. } => Footprint::Cold,
         }
     }
 

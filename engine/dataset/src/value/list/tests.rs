@@ -160,6 +160,7 @@ fn check(store: &Store<Value>, model: &[Vec<u8>]) {
     let list = ListRef::of(entry).unwrap();
     if let ListRef::Large(list) = list {
         list.check();
+        list.clone().check();
     }
     assert_eq!(list.len(), model.len());
     let mut seen = Vec::new();

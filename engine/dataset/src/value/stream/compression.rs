@@ -23,7 +23,7 @@ impl Stream {
         codec: Option<NodeCodec>,
     ) -> Option<StreamId> {
         let first = self.first_id();
-        let (last, node) = self.full.range_mut(id..).next()?;
+        let (last, mut node) = self.full.range_mut(id..).next()?;
         let is_first = node.first == first;
         node.convert(if is_first { None } else { codec });
         last.next()

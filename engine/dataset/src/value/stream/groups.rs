@@ -1,20 +1,17 @@
 //! Consumer groups: the last delivered id, the consumers and the pending entries of each group.
 
 use super::StreamId;
+use super::measured::{Measured, MeasuredMap, ValueMut};
 use super::pending::{Delivery, Pending, PendingList};
-use crate::value::estimate;
 use dovetail_memory::{Mover, heap_bytes};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-
-/// The bytes of a group in a B-tree that is two thirds full.
-const TREE_ENTRY_BYTES: usize = (size_of::<Box<[u8]>>() + size_of::<Group>()) * 3 / 2;
 
 /// The consumer groups of a stream, by name.
 #[derive(Clone, Debug, Default)]
 pub struct Groups {
-    by_name: BTreeMap<Box<[u8]>, Group>,
+    by_name: MeasuredMap<Box<[u8]>, Group>,
     /// The result of [`Self::progress`], until a group may have changed.
     progress: Option<Progress>,
 }
@@ -54,7 +51,7 @@ impl Progress {
 impl Groups {
     pub(super) const fn new() -> Self {
         Self {
-            by_name: BTreeMap::new(),
+            by_name: MeasuredMap::new(),
             progress: None,
         }
     }
@@ -78,7 +75,7 @@ impl Groups {
     }
 
     /// The group `name`, to change it.
-    pub fn get_mut(&mut self, name: &[u8]) -> Option<&mut Group> {
+    pub fn get_mut(&mut self, name: &[u8]) -> Option<ValueMut<'_, Group>> {
         self.progress = None;
         self.by_name.get_mut(name)
     }
@@ -149,30 +146,19 @@ impl Groups {
 
         let mut names = Vec::new();
         let mut progress = Progress::WITHOUT_GROUPS;
-        for (name, group) in &mut self.by_name {
-            if group.acknowledge(id).is_some() {
+        for (name, mut group) in self.by_name.range_mut(..) {
+            if group.pending.get(id).is_some() {
+                group.acknowledge(id);
                 names.push(&**name);
             }
-            progress = progress.including(group);
+            progress = progress.including(&group);
         }
         self.progress = Some(progress);
         names
     }
 
     pub(super) fn memory(&self) -> usize {
-        let groups = self.by_name.iter();
-        groups
-            .map(|(name, group)| heap_bytes(name.len()) + group.memory() + TREE_ENTRY_BYTES)
-            .sum()
-    }
-
-    /// Like [`Self::memory`] in O(1).
-    pub(super) fn estimated_memory(&self) -> usize {
-        let groups = self.by_name.iter();
-        let sizes = groups.map(|(name, group)| {
-            heap_bytes(name.len()) + group.estimated_memory() + TREE_ENTRY_BYTES
-        });
-        estimate::total(self.by_name.len(), sizes)
+        self.by_name.memory()
     }
 
     pub(super) fn free_effort(&self) -> usize {
@@ -184,35 +170,39 @@ impl Groups {
 
     /// Frees up to `budget` allocations and subtracts their number from `budget`.
     pub(super) fn drain(&mut self, budget: &mut u32) {
-        while *budget > 0
-            && let Some(mut first) = self.by_name.first_entry()
-        {
+        while *budget > 0 {
+            let Some(mut group) = self.by_name.first_mut() else {
+                break;
+            };
             *budget -= 1;
-            let group = first.get_mut();
             if group.pending.remove_first_page() {
                 continue;
             }
             match group.by_name.pop_first() {
                 Some((_, number)) => group.consumers[number as usize] = None,
-                None => drop(first.remove()),
+                None => {
+                    drop(group);
+                    self.by_name.pop_first();
+                }
             }
         }
     }
 
     pub(super) fn check(&self) {
+        self.by_name.check();
         self.by_name.values().for_each(Group::check);
     }
 
     /// Shows the heap blocks to active defrag.
     pub(super) fn defragment(&mut self, mover: &mut Mover) {
-        mover.map(&mut self.by_name);
+        self.by_name.defragment(mover);
 
         let count = self.by_name.len();
-        let mut groups = self.by_name.values_mut().enumerate();
+        let mut groups = self.by_name.range_mut(..).enumerate();
         mover.each(count, |mover, index| {
-            if let Some((_, group)) = groups.find(|(nth, _)| *nth == index) {
+            if let Some((_, (_, mut group))) = groups.find(|(nth, _)| *nth == index) {
                 mover.vec(&mut group.consumers);
-                mover.map(&mut group.by_name);
+                group.by_name.defragment(mover);
                 group.pending.defragment(mover);
             }
         });
@@ -253,7 +243,14 @@ pub struct Group {
     consumers: Vec<Option<Consumer>>,
     /// The numbers of removed consumers, to be used again. The lowest is used first, so that `consumers` can shrink.
     free: BTreeSet<u32>,
-    by_name: BTreeMap<Arc<[u8]>, u32>,
+    by_name: MeasuredMap<Arc<[u8]>, u32>,
+}
+
+impl Measured for Group {
+    fn owned_memory(&self) -> usize {
+        let consumers = heap_bytes(self.consumers.capacity() * size_of::<Option<Consumer>>());
+        consumers + self.by_name.memory() + self.pending.memory()
+    }
 }
 
 impl Group {
@@ -398,26 +395,8 @@ impl Group {
         Some(removed)
     }
 
-    fn memory(&self) -> usize {
-        self.name_sizes().sum::<usize>() + self.table_memory() + self.pending.memory()
-    }
-
-    fn estimated_memory(&self) -> usize {
-        let names = estimate::total(self.by_name.len(), self.name_sizes());
-        names + self.table_memory() + self.pending.estimated_memory()
-    }
-
-    fn name_sizes(&self) -> impl Iterator<Item = usize> {
-        self.by_name.keys().map(|name| heap_bytes(name.len()))
-    }
-
-    fn table_memory(&self) -> usize {
-        let in_tree = (size_of::<Arc<[u8]>>() + size_of::<u32>()) * 3 / 2;
-        heap_bytes(self.consumers.capacity() * size_of::<Option<Consumer>>())
-            + self.by_name.len() * in_tree
-    }
-
     fn check(&self) {
+        self.by_name.check();
         self.pending.check();
         let all = StreamId::MIN..=StreamId::MAX;
         for (number, consumer) in self.consumers() {

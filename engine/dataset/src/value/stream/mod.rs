@@ -11,6 +11,7 @@ mod frozen;
 mod groups;
 mod id;
 mod info;
+mod measured;
 mod node;
 mod number;
 mod packed;
@@ -25,18 +26,19 @@ mod tests;
 pub use frozen::{FrozenEntries, KnownIds, Selection};
 pub use groups::{Consumer, Group, Groups, Progress, is_release};
 pub use id::{IdText, StreamId};
+pub use measured::ValueMut;
 pub use node::{Entry, Limits};
 pub use pending::{DELIVERIES_MAX, Delivery, Pending, PendingList};
 pub use producers::{Producers, Remembered, Retention};
 pub(super) use rebuild::commands_from;
 pub use snapshot::{Counters, LoadedDelivery};
 
-use super::{NodeCodec, estimate};
+use super::NodeCodec;
 use dovetail_memory::{Mover, heap_bytes};
 use dovetail_seam::value_type::{Pageable, ValueType};
+use measured::{Measured, MeasuredMap};
 use node::Node;
 use pages::Pages;
-use std::collections::BTreeMap;
 
 /// The limit for the count of entries ever added: commands and replies use signed 64-bit integers.
 const ENTRIES_MAX: u64 = i64::MAX.unsigned_abs();
@@ -45,7 +47,7 @@ const ENTRIES_MAX: u64 = i64::MAX.unsigned_abs();
 #[derive(Clone, Debug, Default)]
 pub struct Stream {
     /// The nodes that get no more entries, by the id of their last entry (even if that entry was deleted).
-    full: BTreeMap<StreamId, Node>,
+    full: MeasuredMap<StreamId, Node>,
     /// The node that gets the next entry. It may be empty.
     tail: Node,
     last_id: StreamId,
@@ -140,7 +142,7 @@ impl Stream {
     }
 
     /// The consumer group `name`, to change it.
-    pub fn group_mut(&mut self, name: &[u8]) -> Option<&mut Group> {
+    pub fn group_mut(&mut self, name: &[u8]) -> Option<ValueMut<'_, Group>> {
         self.extra.as_mut()?.groups.get_mut(name)
     }
 
@@ -240,24 +242,7 @@ impl Stream {
 
     /// Removes an entry without a change of [`Self::max_deleted_id`]. Returns whether there was one.
     fn remove(&mut self, id: StreamId) -> bool {
-        // `full` has all nodes but the tail, keyed by the id of their last entry.
-        let is_removed = match self.full.range_mut(id..).next() {
-            Some((&last, node)) => {
-                let codec = node.codec();
-                let is_removed = node.delete(id);
-                if node.is_empty() {
-                    self.full.remove(&last);
-                } else if codec.is_some() {
-                    self.convert_node(last, codec);
-                }
-                if is_removed {
-                    self.drop_outdated_page(last);
-                }
-                is_removed
-            }
-            None => self.tail.delete(id),
-        };
-
+        let is_removed = self.remove_from_node(id);
         if self.tail.is_empty() {
             self.tail = Node::default();
         }
@@ -266,6 +251,28 @@ impl Stream {
             // length.
             self.extra();
             self.len -= 1;
+        }
+        is_removed
+    }
+
+    /// Removes an entry from the node that would have it. Returns whether there was one.
+    fn remove_from_node(&mut self, id: StreamId) -> bool {
+        // `full` has all nodes but the tail, keyed by the id of their last entry.
+        let Some((&last, mut node)) = self.full.range_mut(id..).next() else {
+            return self.tail.delete(id);
+        };
+        let codec = node.codec();
+        let is_removed = node.delete(id);
+        let is_empty = node.is_empty();
+        drop(node);
+
+        if is_empty {
+            self.full.remove(&last);
+        } else if codec.is_some() {
+            self.convert_node(last, codec);
+        }
+        if is_removed {
+            self.drop_outdated_page(last);
         }
         is_removed
     }
@@ -354,13 +361,12 @@ impl Stream {
             return;
         }
         let removed = u16::try_from(count).unwrap_or(u16::MAX);
-        match self.full.first_entry() {
-            Some(mut first) => {
-                first.get_mut().remove_front(removed);
-                let key = *first.key();
-                self.drop_outdated_page(key);
-            }
+        match self.full.first_mut() {
+            Some(mut first) => first.remove_front(removed),
             None => self.tail.remove_front(removed),
+        }
+        if let Some((&key, _)) = self.full.first_key_value() {
+            self.drop_outdated_page(key);
         }
         self.len -= u64::from(removed);
     }
@@ -372,57 +378,31 @@ impl Stream {
     }
 }
 
-/// The bytes that a node takes in the B-tree, without its entries. The factor 3/2 assumes a tree two thirds full.
-const TREE_ENTRY_BYTES: usize = (size_of::<StreamId>() + size_of::<Node>()) * 3 / 2;
-
 /// Shows the heap blocks of a map by id to active defrag. `show` shows those of a value.
-fn defragment_map<V>(
-    map: &mut BTreeMap<StreamId, V>,
+fn defragment_map<V: Measured>(
+    map: &mut MeasuredMap<StreamId, V>,
     mover: &mut Mover,
     show: fn(&mut V, &mut Mover),
 ) {
-    mover.map(map);
+    map.defragment(mover);
     mover.walk(|mover, position| {
-        let (id, value) = map.range_mut(StreamId::from_bits(position)..).next()?;
-        show(value, mover);
+        let (id, mut value) = map.range_mut(StreamId::from_bits(position)..).next()?;
+        show(&mut value, mover);
         id.next().map(StreamId::to_bits)
     });
 }
 
 impl ValueType for Stream {
-    /// Cost: O(number of nodes, groups, consumers and remembered idempotent ids).
     fn memory(&self) -> usize {
-        let nodes = self
-            .full
-            .values()
-            .map(|node| node.memory() + TREE_ENTRY_BYTES);
-        let extra = self.extra.as_ref();
-        let extra = extra.map_or(0, |extra| {
-            let producers = extra.producers.as_ref();
-            let producers = producers.map_or(0, |producers| producers.memory());
-            heap_bytes(size_of::<Extra>())
-                + extra.groups.memory()
-                + producers
-                + self.pages().map_or(0, Pages::memory)
-        });
-        heap_bytes(size_of::<Self>()) + nodes.sum::<usize>() + self.tail.memory() + extra
-    }
-
-    fn estimated_memory(&self) -> usize {
-        let sizes = self
-            .full
-            .values()
-            .map(|node| node.memory() + TREE_ENTRY_BYTES);
-        let nodes = estimate::total(self.full.len(), sizes);
-        let entries = heap_bytes(size_of::<Self>()) + nodes + self.tail.memory();
+        let entries = heap_bytes(size_of::<Self>()) + self.full.memory() + self.tail.memory();
         let Some(extra) = &self.extra else {
             return entries;
         };
 
         entries
             + heap_bytes(size_of::<Extra>())
-            + extra.groups.estimated_memory()
-            + self.producers().map_or(0, Producers::estimated_memory)
+            + extra.groups.memory()
+            + self.producers().map_or(0, Producers::memory)
             + self.pages().map_or(0, Pages::memory)
     }
 
@@ -446,7 +426,7 @@ impl ValueType for Stream {
     /// Asserts that the nodes are in order and the counters right. Only tests call it.
     fn check(&self) {
         let mut before = StreamId::MIN;
-        for (last, node) in &self.full {
+        for (last, node) in self.full.iter() {
             node.check(*last);
             assert!(
                 before < node.first,
@@ -470,6 +450,7 @@ impl ValueType for Stream {
             "more entries than were ever added"
         );
 
+        self.full.check();
         self.groups().check();
         self.check_pages();
         if let Some(producers) = self.producers() {

@@ -25,6 +25,7 @@
 //! and nodes are never merged.
 
 use super::StreamId;
+use super::measured::Measured;
 use super::number::{self, push, push_text, take, take_text, text_len};
 use crate::value::{CompressedNode, NodeCodec, item_of};
 use dovetail_memory::listpack::{Encoded, Item};
@@ -126,6 +127,12 @@ pub(super) struct Node {
     live: u16,
     /// The number of entries that were removed, but still count towards the node's limit.
     deleted: u16,
+}
+
+impl Measured for Node {
+    fn owned_memory(&self) -> usize {
+        self.memory()
+    }
 }
 
 impl Node {

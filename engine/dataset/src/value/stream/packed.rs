@@ -13,7 +13,7 @@ impl Stream {
     /// Appends the nodes and the idempotent ids to `out`, exactly as they are.
     pub(crate) fn pack(&self, out: &mut Vec<u8>) {
         self.pack_head(out);
-        for (last, node) in &self.full {
+        for (last, node) in self.full.iter() {
             push_id(out, *last);
             node.pack(out);
         }

@@ -3,6 +3,7 @@
 //! A cold node keeps its first id and its counts, so that whole nodes are trimmed without a read. A tail with a blob becomes
 //! a full node, so that it can leave memory too.
 
+use super::measured::MeasuredMap;
 use super::node::Node;
 use super::number::{push_id, take_id};
 use super::{Entry, Stream, StreamId, Threshold};
@@ -79,7 +80,7 @@ impl Stream {
         Some(&self.tail).filter(|tail| tail.memory() > BLOB_BYTES)
     }
 
-    fn nodes_and_pages(&mut self) -> Option<(&mut BTreeMap<StreamId, Node>, &mut Pages)> {
+    fn nodes_and_pages(&mut self) -> Option<(&mut MeasuredMap<StreamId, Node>, &mut Pages)> {
         let pages = self.extra.as_mut()?.pages.as_deref_mut()?;
         Some((&mut self.full, pages))
     }
@@ -148,8 +149,9 @@ impl Stream {
             return;
         };
         let mut entries = 0;
-        for (key, node) in nodes.range_mut(first..) {
-            if node.first > last || entries > count as u64 || !pages.page_in(*key, node, from) {
+        for (key, mut node) in nodes.range_mut(first..) {
+            if node.first > last || entries > count as u64 || !pages.page_in(*key, &mut node, from)
+            {
                 break;
             }
             // Of a node that begins earlier, no entry may count.
@@ -182,12 +184,12 @@ impl Stream {
         // A node's key is its last id. Start at the node that may contain `last`, and count only
         // the entries of nodes that end within the range.
         let end = nodes.range(last..).next().map_or(last, |(key, _)| *key);
-        for (key, node) in nodes.range_mut(first..=end).rev() {
+        for (key, mut node) in nodes.range_mut(first..=end).rev() {
             if entries > count as u64 {
                 break;
             }
             if node.first <= last {
-                let wants_more = pages.page_in(*key, node, from);
+                let wants_more = pages.page_in(*key, &mut node, from);
                 if !wants_more {
                     break;
                 }
@@ -299,9 +301,9 @@ impl Pageable for Stream {
             if pages.cold_nodes == nodes.len() {
                 break;
             }
-            for (key, node) in nodes.range_mut(start..).filter(|(_, node)| !node.is_cold()) {
+            for (key, mut node) in nodes.range_mut(start..).filter(|(_, node)| !node.is_cold()) {
                 pages.hand = *key;
-                if !pages.page_out(*key, node, out) {
+                if !pages.page_out(*key, &mut node, out) {
                     return pages.cold_nodes > before;
                 }
             }
@@ -323,7 +325,7 @@ impl Pageable for Stream {
         self.pack_head(out.bytes());
         let pages = self.pages().into_iter().flat_map(|pages| &pages.by_node);
         let mut pages = pages.peekable();
-        for (key, node) in &self.full {
+        for (key, node) in self.full.iter() {
             match pages.next_if(|(of, _)| *of == key) {
                 Some((_, page)) => out.page(page),
                 None => out.elements(&node.data(), KEPT_BYTES),

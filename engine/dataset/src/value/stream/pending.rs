@@ -7,8 +7,9 @@
 //! A consumer can release an entry (XNACK). It stays pending, without a consumer, until another consumer claims it.
 
 use super::StreamId;
+use super::measured::{Measured, MeasuredMap};
 use dovetail_memory::{Mover, heap_bytes};
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeSet, BinaryHeap};
 use std::ops::RangeInclusive;
 
 /// The maximum number of entries of a page.
@@ -118,6 +119,12 @@ struct Page {
     entries: Vec<Stored>,
 }
 
+impl Measured for Page {
+    fn owned_memory(&self) -> usize {
+        heap_bytes(self.entries.capacity() * size_of::<Stored>())
+    }
+}
+
 impl Page {
     fn position(&self, id: StreamId) -> Result<usize, usize> {
         self.entries.binary_search_by_key(&id, |entry| entry.id)
@@ -186,7 +193,7 @@ impl Index {
 #[derive(Clone, Debug, Default)]
 pub struct PendingList {
     /// The pages. Each holds the ids from its own key up to, but not including, the key of the next page.
-    pages: BTreeMap<StreamId, Page>,
+    pages: MeasuredMap<StreamId, Page>,
     len: usize,
     /// `None` while it would be empty.
     index: Option<Box<Index>>,
@@ -249,7 +256,7 @@ impl PendingList {
 
     /// Adds `entry`. If an entry with the same id exists, replaces and returns that one.
     fn store(&mut self, entry: Stored) -> Option<Stored> {
-        let Some((&key, page)) = self.pages.range_mut(..=entry.id).next_back() else {
+        let Some((&key, mut page)) = self.pages.range_mut(..=entry.id).next_back() else {
             self.add_page(FRONT, vec![entry]);
             return None;
         };
@@ -263,11 +270,13 @@ impl PendingList {
             }
             // The entry comes after all entries of a full page, which stays full.
             Err(PAGE_ENTRIES) => {
+                drop(page);
                 self.add_page(entry.id, vec![entry]);
                 return None;
             }
             // The page is full: split it in half, and try again.
             Err(_) => {
+                drop(page);
                 let mut lower = self.take_page(key);
                 let upper = lower.split_off(PAGE_ENTRIES / 2);
                 self.add_page(key, lower);
@@ -279,10 +288,11 @@ impl PendingList {
         if let Some(index) = Index::of_page(&mut self.index, key) {
             index.by_consumer.insert((entry.consumer, key));
             if let Some(former) = former {
-                index.note_removal(key, page, former.consumer);
+                index.note_removal(key, &page, former.consumer);
             }
         }
         if entry.sort_key < page.earliest {
+            drop(page);
             self.set_earliest(key, entry.sort_key);
         }
         former
@@ -310,7 +320,7 @@ impl PendingList {
     }
 
     fn set_earliest(&mut self, key: StreamId, earliest: u64) {
-        let page = self.pages.get_mut(&key).expect("the page was just found");
+        let mut page = self.pages.get_mut(&key).expect("the page was just found");
         if let Some(index) = Index::of_page(&mut self.index, key) {
             index.by_age.remove(&(page.earliest, key));
             index.by_age.insert((earliest, key));
@@ -320,19 +330,21 @@ impl PendingList {
 
     /// Removes `id`. Returns its last delivery, if it was pending.
     pub(super) fn remove(&mut self, id: StreamId) -> Option<Delivery> {
-        let (&key, page) = self.pages.range_mut(..=id).next_back()?;
+        let (&key, mut page) = self.pages.range_mut(..=id).next_back()?;
         let at = page.position(id).ok()?;
         let removed = page.entries.remove(at);
         self.len -= 1;
         if let Some(index) = Index::of_page(&mut self.index, key) {
-            index.note_removal(key, page, removed.consumer);
+            index.note_removal(key, &page, removed.consumer);
         }
 
-        if page.entries.is_empty() {
+        let left = page.entries.len();
+        if left == 0 {
+            drop(page);
             self.take_page(key);
-        } else if page.entries.len() < page.entries.capacity() / 4 {
+        } else if left < page.entries.capacity() / 4 {
             // Free unused capacity, because the last few entries of a page may stay pending for a long time.
-            page.entries.shrink_to(2 * page.entries.len());
+            page.entries.shrink_to(2 * left);
         }
         Some(removed.get().delivery)
     }
@@ -485,19 +497,7 @@ impl PendingList {
     }
 
     pub(super) fn memory(&self) -> usize {
-        let pages = self.pages.values();
-        let entries = pages.map(|page| heap_bytes(page.entries.capacity() * size_of::<Stored>()));
-        let in_tree = self.pages.len() * (size_of::<StreamId>() + size_of::<Page>()) * 3 / 2;
-        entries.sum::<usize>() + in_tree + self.index_memory()
-    }
-
-    fn index_memory(&self) -> usize {
-        self.index.as_deref().map_or(0, Index::memory)
-    }
-
-    /// Like [`Self::memory`] in O(1). It leaves out the free space in the pages.
-    pub(super) fn estimated_memory(&self) -> usize {
-        self.len * size_of::<Stored>() + self.pages.len() * size_of::<Page>() + self.index_memory()
+        self.pages.memory() + self.index.as_deref().map_or(0, Index::memory)
     }
 
     /// The number of pages, each of which is one allocation.
@@ -515,7 +515,7 @@ impl PendingList {
     pub(super) fn check(&self) {
         let mut ids = Vec::new();
         let mut index = None;
-        for (first, page) in &self.pages {
+        for (first, page) in self.pages.iter() {
             assert!(!page.entries.is_empty(), "an empty page is left");
             if let Some(index) = Index::of_page(&mut index, *first) {
                 index.add_page(*first, page);
@@ -532,6 +532,7 @@ impl PendingList {
             }
         }
 
+        self.pages.check();
         assert_eq!(self.index, index, "the index of the pages");
         assert!(
             ids.is_sorted_by(|a, b| a < b),

@@ -6,15 +6,18 @@
 //! in the future, the age counts from when the stream first notices this.
 //! Cost: logarithmic. Producers and ids are sorted by age, so expired ones come first.
 
+use super::measured::{Measured, MeasuredMap};
 use super::number::{push, push_id, push_text, take_id, try_take, try_take_text};
 use super::{Stream, StreamId};
 use dovetail_memory::heap_bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// Each new id pays for forgetting this many expired ones, so that they cannot pile up faster than they are freed.
 const FORGOTTEN_PER_ID: u32 = 16;
+/// The bytes of a name or id in an index by age, which is a B-tree that is two thirds full.
+const BY_AGE_BYTES: usize = size_of::<(Added, Arc<[u8]>)>() * 3 / 2;
 
 /// The limits for idempotent XADD: how long a stream remembers a producer's ids, and how many.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,11 +53,13 @@ struct Added {
     entry: StreamId,
 }
 
+impl Measured for Added {}
+
 /// The ids with which a stream detects repeated XADDs (idempotent ids), by producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Producers {
     retention: Retention,
-    by_name: BTreeMap<Arc<[u8]>, Producer>,
+    by_name: MeasuredMap<Arc<[u8]>, Producer>,
     /// The names of the producers, ordered by the age of their newest entries.
     by_age: BTreeSet<(Added, Arc<[u8]>)>,
     /// The number of ids of all producers.
@@ -68,12 +73,18 @@ pub struct Producers {
 /// The idempotent ids that a stream remembers for one producer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Producer {
-    entries: BTreeMap<Arc<[u8]>, Added>,
+    entries: MeasuredMap<Arc<[u8]>, Added>,
     by_age: BTreeSet<(Added, Arc<[u8]>)>,
 }
 
 /// A producer's name, and its idempotent ids, each with the id of the entry that it added. The oldest comes first.
 pub type Remembered<'a> = (&'a [u8], Vec<(&'a [u8], StreamId)>);
+
+impl Measured for Producer {
+    fn owned_memory(&self) -> usize {
+        self.entries.memory() + self.by_age.len() * BY_AGE_BYTES
+    }
+}
 
 impl Producer {
     fn newest(&self) -> Option<Added> {
@@ -117,7 +128,7 @@ impl Producers {
     pub const fn new(retention: Retention) -> Self {
         Self {
             retention,
-            by_name: BTreeMap::new(),
+            by_name: MeasuredMap::new(),
             by_age: BTreeSet::new(),
             ids: 0,
             added: 0,
@@ -195,18 +206,26 @@ impl Producers {
 
     /// Calls `change` on the producer `name`, which is created if needed, and removed if it has no ids afterwards.
     fn edit(&mut self, name: &[u8], change: impl FnOnce(&mut Producer)) {
-        let existing = self.by_name.get_key_value(name);
-        let name: Arc<[u8]> = existing.map_or_else(|| name.into(), |(name, _)| Arc::clone(name));
-        let producer = self.by_name.entry(Arc::clone(&name)).or_default();
+        let name = match self.by_name.get_key_value(name) {
+            Some((name, _)) => Arc::clone(name),
+            None => {
+                let name: Arc<[u8]> = name.into();
+                self.by_name.insert(Arc::clone(&name), Producer::default());
+                name
+            }
+        };
+
+        let mut producer = self.by_name.get_mut(&name).expect("it exists by now");
         self.ids -= producer.entries.len();
         if let Some(newest) = producer.newest() {
             self.by_age.remove(&(newest, Arc::clone(&name)));
         }
-        change(producer);
+        change(&mut producer);
         self.ids += producer.entries.len();
         if let Some(newest) = producer.newest() {
             self.by_age.insert((newest, name));
         } else {
+            drop(producer);
             self.by_name.remove(&name);
         }
     }
@@ -276,10 +295,10 @@ impl Producers {
             push(out, number);
         }
         push(out, self.by_name.len() as u64);
-        for (name, producer) in &self.by_name {
+        for (name, producer) in self.by_name.iter() {
             push_text(out, name);
             push(out, producer.entries.len() as u64);
-            for (id, added) in &producer.entries {
+            for (id, added) in producer.entries.iter() {
                 push_text(out, id);
                 push(out, added.ms);
                 push_id(out, added.entry);
@@ -308,37 +327,20 @@ impl Producers {
     }
 
     pub(super) fn memory(&self) -> usize {
-        // A name or id costs its bytes plus the two counts of its `Arc`. It is in two B-trees, each about two thirds
-        // full.
-        let text = |text: &Arc<[u8]>| heap_bytes(text.len() + 2 * size_of::<usize>());
-        let in_trees = 2 * size_of::<(Added, Arc<[u8]>)>() * 3 / 2;
-        let producers = self.by_name.iter().map(|(name, producer)| {
-            let ids = producer.entries.keys();
-            text(name)
-                + size_of::<Producer>() * 3 / 2
-                + ids.map(|id| text(id) + in_trees).sum::<usize>()
-        });
-        heap_bytes(size_of::<Self>()) + producers.sum::<usize>() + self.by_age.len() * in_trees / 2
-    }
-
-    /// Like [`Self::memory`] in O(1). It assumes names and ids as long as a UUID.
-    pub(super) fn estimated_memory(&self) -> usize {
-        const TEXT_BYTES: usize = 36 + 2 * size_of::<usize>();
-        let per_id = TEXT_BYTES + 3 * size_of::<(Added, Arc<[u8]>)>();
-        let per_producer = TEXT_BYTES + size_of::<Producer>() * 3 / 2;
-        heap_bytes(size_of::<Self>()) + self.ids * per_id + self.by_name.len() * per_producer
+        heap_bytes(size_of::<Self>()) + self.by_name.memory() + self.by_age.len() * BY_AGE_BYTES
     }
 
     /// Frees up to `budget` ids and subtracts their number from `budget`.
     pub(super) fn drain(&mut self, budget: &mut u32) {
         self.by_age.clear();
-        while *budget > 0
-            && let Some(mut first) = self.by_name.first_entry()
-        {
-            let producer = first.get_mut();
+        while *budget > 0 {
+            let Some(mut producer) = self.by_name.first_mut() else {
+                break;
+            };
             producer.by_age.pop_first();
             if producer.entries.pop_first().is_none() {
-                first.remove();
+                drop(producer);
+                self.by_name.pop_first();
                 continue;
             }
             self.ids -= 1;
@@ -348,7 +350,8 @@ impl Producers {
 
     pub(super) fn check(&self) {
         let mut ids = 0;
-        for (name, producer) in &self.by_name {
+        for (name, producer) in self.by_name.iter() {
+            producer.entries.check();
             ids += producer.entries.len();
             let is_known =
                 |(entry, id): &(Added, Arc<[u8]>)| producer.entries.get(id) == Some(entry);
@@ -366,6 +369,7 @@ impl Producers {
             );
         }
 
+        self.by_name.check();
         assert_eq!(self.by_age.len(), self.by_name.len(), "a lost producer");
         assert_eq!(ids, self.ids, "the number of idempotent ids");
     }

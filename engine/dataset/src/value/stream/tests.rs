@@ -335,6 +335,7 @@ proptest! {
         prop_assert_eq!(group.remove_consumer(b"a"), expected);
         stream.groups_mut().insert(b"group", group);
         stream.check();
+        stream.clone().check();
     }
 }
 

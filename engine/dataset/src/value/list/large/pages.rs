@@ -44,10 +44,9 @@ impl List {
         while let Some(page) = from.next_page() {
             let count: usize = from.number()?;
             let Some(page) = page else { continue };
-            ensure(count <= page.bytes() && list.cold_nodes < u32::MAX)?;
+            ensure(count <= page.bytes())?;
             let node = Node::cold(page, count);
             list.len += node.len();
-            list.cold_nodes += 1;
             list.nodes.push_back(node);
         }
         Ok(list)
@@ -127,11 +126,14 @@ impl List {
 
     /// Pages in the nodes with these numbers.
     pub fn page_in_nodes(&mut self, nodes: Range<usize>, from: &mut dyn PageReader) {
-        for node in self.nodes.range_mut(nodes).filter(|node| node.is_cold()) {
+        for at in nodes {
+            if !self.nodes[at].is_cold() {
+                continue;
+            }
             if from.is_full() {
                 break;
             }
-            self.cold_nodes -= u32::from(node.page_in(from));
+            self.nodes.update(at, |node| node.page_in(from));
         }
     }
 
@@ -152,12 +154,14 @@ impl List {
 
     /// Frees the node `at`, unless it is cold or cannot be stored. Returns false if `out` wants no more.
     fn page_out_node(&mut self, at: usize, out: &mut dyn PageWriter) -> bool {
-        let node = &mut self.nodes[at];
+        let node = &self.nodes[at];
         if node.is_cold() || !out.wants_kind(node.has_page()) {
             return true;
         }
-        let is_wanted = self.cold_nodes < u32::MAX && out.wants_page();
-        self.cold_nodes += u32::from(is_wanted && node.page_out(out));
+        let is_wanted = out.wants_page();
+        if is_wanted {
+            self.nodes.update(at, |node| node.page_out(out));
+        }
         is_wanted
     }
 }
@@ -171,13 +175,13 @@ impl Pageable for List {
     }
 
     fn has_cold_pages(&self) -> bool {
-        self.cold_nodes > 0
+        self.nodes.cold() > 0
     }
 
     /// The two ends go last, and only in a call of their own: a queue needs them for each push and pop.
     fn page_out(&mut self, out: &mut dyn PageWriter) -> bool {
-        let (count, before) = (self.nodes(), self.cold_nodes);
-        if before as usize == count {
+        let (count, before) = (self.nodes(), self.nodes.cold());
+        if before == count {
             return false;
         }
         let inner = count.saturating_sub(2);
@@ -188,11 +192,11 @@ impl Pageable for List {
             }
             self.hand = u32::try_from(at + 1).unwrap_or(0);
         }
-        if self.cold_nodes == before {
+        if self.nodes.cold() == before {
             self.page_out_node(0, out);
             self.page_out_node(count - 1, out);
         }
-        self.cold_nodes > before
+        self.nodes.cold() > before
     }
 
     fn page_in(&mut self, from: &mut dyn PageReader) {

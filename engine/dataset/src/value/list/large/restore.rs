@@ -80,8 +80,11 @@ impl ListLoader {
         let node = Node::packed(pack.as_bytes());
         debug_assert_eq!(node.len(), count, "the number of elements of the listpack");
         list.len += count;
-        match list.nodes.back_mut() {
-            Some(last) if last.can_join(&node, limits) => last.join(&node),
+        match list.nodes.back() {
+            Some(last) if last.can_join(&node, limits) => {
+                let tail = list.node_from(End::Tail, 0);
+                list.nodes.update(tail, |last| last.join(&node));
+            }
             _ => list.push_node(End::Tail, node, limits),
         }
         Ok(())
