@@ -25,4 +25,33 @@ fn acked_trimming_steps_over_more_pending_entries_than_its_limit(setup: &Setup) 
     client.expect("XLEN jobs", ":115\r\n")
 }
 
-one_poller!(acked_trimming_steps_over_more_pending_entries_than_its_limit);
+fn acked_trimming_returns_to_entries_that_are_no_longer_pending(setup: &Setup) -> Result<()> {
+    const TRIM: &str = "XTRIM jobs MAXLEN 0 ACKED";
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    client.say("XGROUP CREATE jobs ahead 9 MKSTREAM")?;
+    client.say("XGROUP CREATE jobs workers 0")?;
+    for id in 1..=3 {
+        client.say(&format!("XADD jobs {id} job x"))?;
+        client.say(&format!("XREADGROUP GROUP workers w{id} STREAMS jobs >"))?;
+    }
+
+    for release in [
+        "XACK jobs workers 1",
+        "XGROUP DELCONSUMER jobs workers w2",
+        "XGROUP DESTROY jobs workers",
+    ] {
+        client.expect(TRIM, ":0\r\n")?;
+        client.expect(release, ":1\r\n")?;
+        client.expect(TRIM, ":1\r\n")?;
+    }
+
+    client.expect("XSETID jobs 1", "+OK\r\n")?;
+    client.say("XADD jobs 2 job x")?;
+    client.expect(TRIM, ":1\r\n")
+}
+
+one_poller!(
+    acked_trimming_returns_to_entries_that_are_no_longer_pending,
+    acked_trimming_steps_over_more_pending_entries_than_its_limit
+);

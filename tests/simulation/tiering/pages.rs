@@ -674,3 +674,18 @@ fn limited_trimming_reads_the_pages_behind_pending_entries() {
     let trimmed = rig.ask("XTRIM big MAXLEN ~ 0 ACKED LIMIT 20");
     assert_eq!(trimmed, Value::Integer(20));
 }
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn limited_trimming_reads_no_pages_for_later_pending_entries() {
+    let mut rig = with_big(BIG_TYPES[1][0]);
+    rig.ask("XGROUP CREATE big group 5000");
+    for _ in 0..10 {
+        rig.ask("XREADGROUP GROUP group busy COUNT 50 STREAMS big >");
+    }
+
+    let fetches = rig.metric("tiered_total_fetches");
+    let trimmed = rig.ask("XTRIM big MAXLEN ~ 0 ACKED LIMIT 3");
+    assert_eq!(trimmed, Value::Integer(3));
+    assert!(rig.metric("tiered_total_fetches") <= fetches + 3);
+}

@@ -216,17 +216,7 @@ impl TrimOptions {
             Some(References::Delete) => {
                 stream.page_in_range(StreamId::MIN..=last, removable, from);
             }
-            Some(References::Acknowledged) => {
-                let read = stream.groups().read_by_all().min(last);
-                // Trimming skips the pending entries, so it may have to look at that many more.
-                let pending = stream
-                    .groups()
-                    .iter()
-                    .map(|(_, group)| group.pending().len());
-                let count = removable.saturating_add(pending.sum());
-                stream.page_in_range(StreamId::MIN..=read, count, from);
-                stream.page_in_range(read..=last, 1, from);
-            }
+            Some(References::Acknowledged) => stream.page_in_acknowledged(last, removable, from),
             Some(References::Keep) | None => {}
         }
     }
@@ -330,6 +320,7 @@ impl Trim {
     /// removed instead, so that the stream still reaches its MAXLEN.
     ///
     /// Entries that stay do not count towards LIMIT. Otherwise, enough old pending entries would stop all trimming.
+    /// The next trim continues behind them, so that it need not read them again.
     fn remove_free(&self, stream: &mut Stream) -> Trimmed {
         let surplus = self.surplus(stream).min(self.limit());
         let mut free = Vec::new();
@@ -338,16 +329,20 @@ impl Trim {
             let progress = stream.groups_mut().progress();
             // Keep all entries that some group has not read yet: stop at the last id that every group has read.
             let last = self.last_candidate().min(progress.read_by_all);
-            stream.visit(StreamId::MIN, last, |entry| {
+            let mut next = stream.groups_mut().trim_start();
+            let skips_entries = next > stream.first_id();
+            stream.visit(next, last, |entry| {
                 seen += 1;
+                next = entry.id.next().unwrap_or(StreamId::MAX);
                 if !stream.groups().need(entry.id) {
                     free.push(entry.id);
                 }
-                if free.len() == seen && entry.id < StreamId::MAX {
+                if !skips_entries && free.len() == seen && entry.id < StreamId::MAX {
                     free_at_start = seen;
                 }
                 free.len() < surplus
             });
+            stream.groups_mut().set_trim_start(next);
         }
 
         // One MINID trim removes the free entries at the start of the stream. The others are

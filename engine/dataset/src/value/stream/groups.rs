@@ -14,6 +14,8 @@ pub struct Groups {
     by_name: MeasuredMap<Box<[u8]>, Group>,
     /// The result of [`Self::progress`], until a group may have changed.
     progress: Option<Progress>,
+    /// See [`Self::trim_start`]. It is up to date only while `progress` is.
+    trim_start: StreamId,
 }
 
 /// How far all groups of a stream have come.
@@ -53,6 +55,7 @@ impl Groups {
         Self {
             by_name: MeasuredMap::new(),
             progress: None,
+            trim_start: StreamId::MIN,
         }
     }
 
@@ -98,6 +101,7 @@ impl Groups {
     /// Removes a group. Returns whether there was one.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         self.progress = None;
+        self.trim_start = StreamId::MIN;
         self.by_name.remove(name).is_some()
     }
 
@@ -132,10 +136,49 @@ impl Groups {
 
     /// How far all groups have come. It is remembered, so that trimming and deleting need not visit each group.
     pub fn progress(&mut self) -> Progress {
+        self.progress.unwrap_or_else(|| self.update_each(|_, _| {}))
+    }
+
+    /// Calls `change` with each group and its name, and remembers how far all have come afterwards.
+    fn update_each<'a>(
+        &'a mut self,
+        mut change: impl FnMut(&'a [u8], &mut ValueMut<'_, Group>),
+    ) -> Progress {
+        let mut progress = Progress::WITHOUT_GROUPS;
+        for (name, mut group) in self.by_name.range_mut(..) {
+            change(name, &mut group);
+            progress = progress.including(&group);
+            if let Some(removed) = group.pending.lowest_removed {
+                self.trim_start = self.trim_start.min(removed);
+                group.pending.lowest_removed = None;
+            }
+        }
+        self.progress = Some(progress);
+        progress
+    }
+
+    /// Where trimming with ACKED begins its search. Each entry with a lower id is pending in some group.
+    pub fn trim_start(&mut self) -> StreamId {
+        self.progress();
+        self.trim_start
+    }
+
+    /// Notes that each entry below `id` is pending in some group.
+    pub const fn set_trim_start(&mut self, id: StreamId) {
+        self.trim_start = id;
+    }
+
+    /// How many of these `ids` are pending, up to `most`. An id counts once for each group that has it.
+    pub(super) fn count_pending(&self, ids: RangeInclusive<StreamId>, most: usize) -> usize {
+        if let Some(known) = self.progress
+            && (*ids.end() < known.first_pending || known.last_pending < *ids.start())
+        {
+            return 0;
+        }
+
         let groups = self.by_name.values();
-        *self
-            .progress
-            .get_or_insert_with(|| groups.fold(Progress::WITHOUT_GROUPS, Progress::including))
+        let pending = groups.flat_map(|group| group.pending.range(ids.clone()));
+        pending.take(most).count()
     }
 
     /// Acknowledges `id` in all groups. Returns the names of the groups in which it was pending.
@@ -145,15 +188,13 @@ impl Groups {
         }
 
         let mut names = Vec::new();
-        let mut progress = Progress::WITHOUT_GROUPS;
-        for (name, mut group) in self.by_name.range_mut(..) {
+        self.update_each(|name, group| {
+            // Look first, because a group is measured whenever it may change.
             if group.pending.get(id).is_some() {
                 group.acknowledge(id);
-                names.push(&**name);
+                names.push(name);
             }
-            progress = progress.including(&group);
-        }
-        self.progress = Some(progress);
+        });
         names
     }
 

@@ -204,6 +204,8 @@ impl Stream {
             let mut last = self.last_added();
             if last_id < last {
                 last = self.forget_deleted_end();
+                // New entries may get ids that trimming has passed.
+                self.groups_mut().set_trim_start(StreamId::MIN);
             }
             self.extra().last_added = Some(last);
             self.last_id = last_id;

@@ -6,7 +6,7 @@
 use super::measured::MeasuredMap;
 use super::node::Node;
 use super::number::{push_id, take_id};
-use super::{Entry, Stream, StreamId, Threshold};
+use super::{Entry, Extra, Stream, StreamId, Threshold};
 use crate::value::BLOB_BYTES;
 use crate::value::directory::{IMPOSSIBLE, ensure};
 use dovetail_seam::value_type::{
@@ -158,6 +158,38 @@ impl Stream {
             if node.first >= first {
                 entries += node.len();
             }
+        }
+    }
+
+    /// Pages in what trimming with ACKED reads to find `count` entries up to `last` that no group needs.
+    pub fn page_in_acknowledged(
+        &mut self,
+        last: StreamId,
+        mut count: usize,
+        from: &mut dyn PageReader,
+    ) {
+        let Some(Extra {
+            groups,
+            pages: Some(pages),
+            ..
+        }) = self.extra.as_deref_mut()
+        else {
+            return;
+        };
+        let first = groups.trim_start();
+        let last = last.min(groups.progress().read_by_all);
+        if first > last {
+            return;
+        }
+
+        for (key, mut node) in self.full.range_mut(first..) {
+            if node.first > last || count == 0 || !pages.page_in(*key, &mut node, from) {
+                break;
+            }
+            // The node may still be cold, so assume that each pending id in its range is another of its entries.
+            let len = usize::try_from(node.len()).unwrap_or(usize::MAX);
+            let pending = groups.count_pending(node.first..=*key, len);
+            count = count.saturating_sub(len - pending);
         }
     }
 

@@ -199,6 +199,8 @@ pub struct PendingList {
     index: Option<Box<Index>>,
     /// How many times XNACK has released an entry. It gives each release a serial number.
     releases: u64,
+    /// The lowest id that was removed since [`super::Groups`] has last taken it.
+    pub(super) lowest_removed: Option<StreamId>,
 }
 
 impl PendingList {
@@ -334,6 +336,7 @@ impl PendingList {
         let at = page.position(id).ok()?;
         let removed = page.entries.remove(at);
         self.len -= 1;
+        self.lowest_removed = Some(self.lowest_removed.map_or(id, |lowest| lowest.min(id)));
         if let Some(index) = Index::of_page(&mut self.index, key) {
             index.note_removal(key, &page, removed.consumer);
         }
