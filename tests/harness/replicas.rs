@@ -123,3 +123,14 @@ pub fn start_chain(launches: &[Launch]) -> Result<Vec<Server>> {
     }
     Ok(servers)
 }
+
+/// Waits until `node` reports that its cluster serves all slots.
+///
+/// # Errors
+/// When the cluster does not come up in time.
+pub fn await_cluster(node: &mut Client) -> Result<()> {
+    until("the cluster is up", || {
+        let info = node.say("CLUSTER INFO")?;
+        Ok(info.text().contains("cluster_state:ok").then_some(()))
+    })
+}

@@ -6,6 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use dovetail_aof::{AofItem, Reader};
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::process::free_port;
+use dovetail_tests::replicas::await_cluster;
 use dovetail_tests::{Server, until};
 
 use crate::group::{await_stored, launch};
@@ -67,12 +68,8 @@ fn changes_of_a_slot_migration_are_tagged() -> Result<()> {
     let (mut from, mut to) = (source.client()?, target.client()?);
     let port = target.port();
     from.expect(&format!("CLUSTER MEET 127.0.0.1 {port} {bus}"), "+OK\r\n")?;
-    for client in [&mut from, &mut to] {
-        until("a cluster", || {
-            let info = client.say("CLUSTER INFO")?.text();
-            Ok(info.contains("cluster_state:ok").then_some(()))
-        })?;
-    }
+    await_cluster(&mut from)?;
+    await_cluster(&mut to)?;
     let source_id = from.say("CLUSTER MYID")?.text();
     let target_id = to.say("CLUSTER MYID")?.text();
 

@@ -4,7 +4,8 @@ use crate::life::{OK, documents, must};
 use crate::named;
 use anyhow::{Result, ensure};
 use dovetail_tests::process::free_port;
-use dovetail_tests::{Client, Server, Setup, one_poller, until};
+use dovetail_tests::replicas::await_cluster;
+use dovetail_tests::{Client, Server, Setup, one_poller};
 
 one_poller! {
     documents_in_a_slot_that_is_not_served_are_left_out_of_everything,
@@ -31,10 +32,7 @@ fn two_nodes(setup: &Setup) -> Result<[Server; 2]> {
     let meet = format!("CLUSTER MEET 127.0.0.1 {} {bus}", second.port());
     first.client()?.expect(&meet, OK)?;
     for server in [&first, &second] {
-        until("the cluster is up", || {
-            let info = server.client()?.say("CLUSTER INFO")?.text();
-            Ok(info.contains("cluster_state:ok").then_some(()))
-        })?;
+        await_cluster(&mut server.client()?)?;
     }
     Ok([first, second])
 }

@@ -9,9 +9,11 @@ use dovetail_tests::durable::{await_field, await_no_child, children};
 use dovetail_tests::preload::Library;
 use dovetail_tests::process::{free_port, tail};
 use dovetail_tests::proxy::Proxy;
-use dovetail_tests::replicas::{await_replication, await_same_offset, replicate_from};
+use dovetail_tests::replicas::{
+    await_cluster, await_replication, await_same_offset, replicate_from,
+};
 use dovetail_tests::setup::subject;
-use dovetail_tests::{Client, Launch, Server, Value, until};
+use dovetail_tests::{Client, Launch, Server, Value};
 
 use crate::job::Job;
 use crate::trouble::{DISK_RATE, Trouble};
@@ -160,13 +162,6 @@ fn launch(job: Job) -> Result<Launch> {
         Job::Snapshot | Job::Rewrite | Job::FullSync | Job::Defragmentation | Job::Indexing => {
             launch
         }
-    })
-}
-
-fn await_cluster(node: &mut Client) -> Result<()> {
-    until("the cluster is up", || {
-        let info = run(node, "CLUSTER INFO")?.text();
-        Ok(info.contains("cluster_state:ok").then_some(()))
     })
 }
 

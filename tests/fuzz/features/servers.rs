@@ -4,7 +4,7 @@ use crate::requests::Request;
 use anyhow::{Context, Error, Result, anyhow, ensure};
 use dovetail_tests::durable::{await_field, field, start_in_dir, stop};
 use dovetail_tests::process::{free_port, tail};
-use dovetail_tests::replicas::{await_replication, replicate_from};
+use dovetail_tests::replicas::{await_cluster, await_replication, replicate_from};
 use dovetail_tests::setup::subject;
 use dovetail_tests::value::shown;
 use dovetail_tests::{Client, Launch, Server, Value, until};
@@ -239,13 +239,6 @@ pub(super) fn last_words(server: &Server) -> String {
             .join("\n"),
         None => tail(&log),
     }
-}
-
-fn await_cluster(client: &mut Client) -> Result<()> {
-    until("the cluster is up", || {
-        let info = client.say("CLUSTER INFO")?.text();
-        Ok(info.contains("cluster_state:ok").then_some(()))
-    })
 }
 
 fn words(line: &str) -> Request {
