@@ -39,21 +39,6 @@ struct ExpectedFailure {
 
 const EXPECTED_FAILURES: &[ExpectedFailure] = &[
     ExpectedFailure {
-        fault: "a job gets one short slice in each iteration, however long the clients take",
-        check: Check::FinishesJob,
-        symptom: "job unfinished",
-        // Writes evict and spill by themselves.
-        can_occur: |round| !matches!(round.job, Job::Eviction | Job::Spilling),
-    },
-    ExpectedFailure {
-        fault: "expiry falls behind, and live keys are evicted in place of expired ones",
-        check: Check::KeepsKeys,
-        symptom: "documents are lost",
-        can_occur: |round| {
-            round.load == Load::ShortTtls && !matches!(round.job, Job::Eviction | Job::Spilling)
-        },
-    },
-    ExpectedFailure {
         fault: "maxmemory-clients closes healthy clients before the stalled one",
         check: Check::ServesClients,
         symptom: "a client of the load: the server closed",

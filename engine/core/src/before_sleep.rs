@@ -208,7 +208,7 @@ impl Engine {
             self.replicator.on_save_ended(server, &ended);
         }
         release_writers(server);
-        free_memory(&mut server.keyspace, &mut *server.host);
+        free_memory(server);
 
         self.replicator.load_received_file(server, &mut self.loader);
         if let Some(loaded) = self.loader.tick(server) {

@@ -5,6 +5,8 @@
 //! memory exceeds the limit by more than a small tolerance, a command ignores the step limit and evicts as much as
 //! was added since the last eviction. A command is refused only if no key may be evicted.
 //!
+//! Expired keys go first, under every policy, including `noeviction` ([`ExpiredKeys`]).
+//!
 //! With a store for cold values, the same steps spill values instead. Keys are then evicted only if the store is at its
 //! limit, or if no value is left to spill. While the disk is behind, or a snapshot keeps the store full, commands that
 //! need memory wait.
@@ -13,6 +15,7 @@
 
 use crate::cron::cycles_per_visit;
 use crate::ctx::ServerCtx;
+use crate::expire::ExpiredKeys;
 use crate::memory::free_discarded;
 use crate::persistence::PersistenceRestriction;
 use crate::pubsub::pass_on_changes;
@@ -39,12 +42,14 @@ const TENACITY_UNBOUNDED: u32 = 100;
 const STEPS_PER_KEY: u32 = 8;
 /// How many allocations of deleted values eviction frees at a time.
 const PIECES: u32 = 512;
-/// Steps of eviction in the background per iteration.
-const STEPS_PER_SLICE: u32 = 2048;
+/// The steps of eviction in the background between two readings of the monotonic clock.
+const BATCH_STEPS: u32 = 128;
+/// The steps of one attempt to spill. Eviction in the background does the rest.
+const SPILL_STEPS: u32 = 2048;
 /// The steps per cron cycle in which eviction policies may discard their entries for deleted keys.
 const TIDY_PER_CYCLE: u32 = 4096;
-/// How many existing keys are registered with a new policy per iteration.
-const ANNOUNCED_PER_ITERATION: u32 = 1024;
+/// How many existing keys are registered with a new policy at a time.
+const REGISTERED_KEYS: u32 = 1024;
 /// Memory may always exceed `maxmemory` by this many bytes before commands ignore their limit on eviction steps.
 const TOLERANCE_MIN: u64 = 1 << 20;
 /// The tolerated excess over `maxmemory` is `maxmemory` divided by this, but at least [`TOLERANCE_MIN`].
@@ -70,6 +75,10 @@ pub(crate) struct Eviction {
     is_out_of_memory: bool,
     /// Set if the request that was checked last needs memory, and must wait until the store takes values again.
     waits_for_store: bool,
+    /// A command has used all its steps in this iteration. The next ones get few, or a pipeline would stall all clients
+    /// after `maxmemory` is lowered.
+    are_command_steps_spent: bool,
+    expired: ExpiredKeys,
 }
 
 impl Eviction {
@@ -118,9 +127,9 @@ enum Room {
 /// Says whether keys may be evicted to make room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Means {
-    /// Values are spilled if there is a store for them. Otherwise, or if that is not enough, keys are evicted.
+    /// Expired keys are removed. Then values are spilled if there is a store for them. Otherwise, or if that is not enough, keys are evicted.
     Any,
-    /// Values are spilled, and no key is evicted.
+    /// Values are spilled, and no key is removed: a command may be running, or the AOF may have been flushed already.
     Spilling,
 }
 
@@ -153,14 +162,21 @@ impl Eviction {
         (self.is_out_of_memory && grows).then(|| out_of_memory(ctx))
     }
 
-    /// Spills values if memory is over the limit, for the steps of one slice.
+    /// Spills values if memory is over the limit, for a limited number of steps.
     pub(crate) fn spill_some(&mut self, ctx: &mut ServerCtx<'_>) {
         let excess = ctx.excess_memory();
-        if excess > 0 {
-            let begun = (ctx.clock_ns)();
-            self.evict_keys(ctx, STEPS_PER_SLICE, excess, Means::Spilling);
-            note_time(ctx, Job::Spilling, "tiered-spill", begun);
+        if excess == 0 {
+            return;
         }
+        if self.expired.next_database(ctx).is_some() {
+            // Leave it to eviction in the background, which may remove the expired keys.
+            self.note_over_limit(ctx, excess);
+            return;
+        }
+
+        let begun = (ctx.clock_ns)();
+        self.evict_keys(ctx, &mut { SPILL_STEPS }, excess, Means::Spilling);
+        note_time(ctx, Job::Spilling, "tiered-spill", begun);
     }
 
     /// Spills values if memory is over the limit, for work that can neither wait for its turn nor be refused. If the
@@ -168,7 +184,8 @@ impl Eviction {
     pub(crate) fn spill_excess(&mut self, ctx: &mut ServerCtx<'_>) {
         let limit = ctx.config.memory.maxmemory.bytes;
         while let excess @ 1.. = ctx.excess_memory()
-            && self.evict_keys(ctx, STEPS_PER_SLICE, excess, Means::Spilling) == Room::StoreIsBusy
+            && self.evict_keys(ctx, &mut { SPILL_STEPS }, excess, Means::Spilling)
+                == Room::StoreIsBusy
             && ctx.excess_memory() > tolerance(limit)
             && self.limit == limit
             && let Some(tier) = ctx.keyspace.tier()
@@ -200,7 +217,14 @@ impl Eviction {
         }
 
         let tenacity = ctx.config.memory.maxmemory_eviction_tenacity;
-        let room = self.evict_and_measure(ctx, steps_per_command(tenacity), excess);
+        let mut steps = if self.are_command_steps_spent {
+            STEPS_MIN
+        } else {
+            steps_per_command(tenacity)
+        };
+        let room = self.evict_and_measure(ctx, &mut steps, excess);
+        self.are_command_steps_spent |= room == Room::Pending && steps == 0;
+
         // The command that waits is not the slow one: the latency monitor has an event for eviction.
         crate::stats::restart_timing(ctx);
         room
@@ -219,7 +243,7 @@ impl Eviction {
     }
 
     /// Like [`Self::evict_keys`], and tells the latency monitor how long it took, if the monitor is on.
-    fn evict_and_measure(&mut self, ctx: &mut ServerCtx<'_>, steps: u32, excess: u64) -> Room {
+    fn evict_and_measure(&mut self, ctx: &mut ServerCtx<'_>, steps: &mut u32, excess: u64) -> Room {
         if ctx.server.stats.latency().threshold_ms() == 0 {
             return self.evict_keys(ctx, steps, excess, Means::Any);
         }
@@ -237,7 +261,7 @@ impl Eviction {
     fn evict_keys(
         &mut self,
         ctx: &mut ServerCtx<'_>,
-        mut steps: u32,
+        steps: &mut u32,
         mut excess: u64,
         means: Means,
     ) -> Room {
@@ -254,7 +278,7 @@ impl Eviction {
         // yet become a replica.
         let may_remove = !clients.is_paused()
             && !ctx.server.replication.is_nominee()
-            && ctx.server.scripts.busy.is_none();
+            && !ctx.server.is_unit_suspended();
         debug_assert!(
             excess == 0 || limit > 0,
             "without a limit no key may be evicted"
@@ -268,26 +292,26 @@ impl Eviction {
             if !may_remove && ctx.keyspace.tier().is_none() {
                 return Room::Pending;
             }
-            if steps == 0 {
+            if *steps == 0 {
                 // After a change of `maxmemory` there may be much to evict: leave it to the background.
                 let is_tolerable = excess <= tolerance(limit).max(self.last_excess_bytes);
                 if is_limit_new || is_tolerable {
                     return self.note_over_limit(ctx, excess);
                 }
-                steps = STEPS_MIN;
+                *steps = STEPS_MIN;
             }
             // Free values that are deleted already before evicting others.
             if ctx.keyspace.pending_free() > 0 {
                 free_discarded(ctx.keyspace, ctx.host, PIECES);
-                steps = steps.saturating_sub(PIECES / ALLOCATIONS_PER_STEP);
+                *steps = steps.saturating_sub(PIECES / ALLOCATIONS_PER_STEP);
                 excess = ctx.excess_memory();
                 continue;
             }
-            if ctx.keyspace.weigh_flushed(&mut steps) {
+            if ctx.keyspace.weigh_flushed(steps) {
                 // Flushed values stay in memory until the running snapshot has written them. They do not count
                 // towards the limit, so do not evict other keys because of them.
                 excess = ctx.excess_memory();
-                if steps == 0 && excess > 0 {
+                if *steps == 0 && excess > 0 {
                     return self.note_over_limit(ctx, excess);
                 }
                 continue;
@@ -296,7 +320,12 @@ impl Eviction {
                 // Stop for now: a background thread is freeing values, and how much that frees is not known yet.
                 return self.note_over_limit(ctx, excess);
             }
-            if let Some(room) = free_one(ctx, &mut steps, may_remove, means) {
+            if may_remove && means == Means::Any && self.expired.remove_next(ctx) {
+                *steps = steps.saturating_sub(STEPS_PER_KEY);
+                excess = ctx.excess_memory();
+                continue;
+            }
+            if let Some(room) = free_one(ctx, steps, may_remove, means) {
                 // Eviction in the background goes on only if it has means that this attempt did not have.
                 let stays_pending =
                     self.is_pending && means == Means::Spilling && room == Room::NothingToEvict;
@@ -447,23 +476,44 @@ pub(crate) fn evict_in_background(server: &mut ServerState) {
             .apply_new_limit(&mut dispatcher.ctx, limit);
     }
 
-    server.keyspace.register_keys(ANNOUNCED_PER_ITERATION);
-    if !server.eviction.is_pending || server.is_loading() {
-        return;
+    server.eviction.are_command_steps_spent = false;
+    if server.keyspace.has_unregistered_keys() {
+        let mut slice = TimeSlice::begin(server, Job::Eviction);
+        while server.keyspace.register_keys(REGISTERED_KEYS)
+            && slice.goes_on_after(REGISTERED_KEYS.into())
+        {}
+        slice.finish(server);
+    } else {
+        // The policy must still learn of the keys that this iteration has added.
+        server.keyspace.register_keys(REGISTERED_KEYS);
     }
 
+    if server.eviction.is_pending && !server.is_loading() {
+        run_slice(server);
+    }
+}
+
+/// Evicts keys until memory is within the limit, or the slice is used up.
+fn run_slice(server: &mut ServerState) {
     let mut slice = TimeSlice::begin(server, Job::Eviction);
     let dispatcher = server.own_dispatcher();
     let eviction = dispatcher.eviction;
     let mut ctx = dispatcher.ctx;
-    let excess = ctx.excess_memory();
-    let room = eviction.evict_and_measure(&mut ctx, slice.share_of(STEPS_PER_SLICE), excess);
-    // Eviction has used all its steps, so it needs a share of the next iteration's time too.
-    if room == Room::Pending && !ctx.server.clients.is_paused() {
-        slice.use_up();
+    loop {
+        let mut steps = BATCH_STEPS;
+        let excess = ctx.excess_memory();
+        let room = eviction.evict_keys(&mut ctx, &mut steps, excess, Means::Any);
+        // If steps are left over, eviction waits for something other than time.
+        if room != Room::Pending || steps > 0 || !slice.goes_on() {
+            break;
+        }
     }
     drop(ctx);
-    slice.finish(server);
+
+    let nanos = slice.finish(server);
+    server
+        .stats
+        .note_latency("eviction-cycle", nanos / 1000, server.now);
 }
 
 /// Whether eviction or its policy needs another iteration at once.

@@ -1,16 +1,17 @@
 //! Active expiry (`activeExpireCycle` in Redis): removes keys and elements whose TTL has run out, and that no command accesses.
 //!
 //! With `expiry-cycle ordered`, an index by expire time knows which keys are due. Every iteration removes some of
-//! them, for a limited time: short if iterations are short, longer after a long iteration or if many keys are due.
+//! them in a time slice (`server_state::slice`), which `active-expire-effort` multiplies.
 //! While any key is due, the event loop does not sleep. With `sampled`, `hz` times a second, 20 random keys
 //! of each database are checked, and 20 more while over a quarter of them were due, for at most a quarter of
 //! the time.
 
 use crate::ctx::ServerCtx;
 use crate::dispatch::runs_queue;
+use crate::persistence::PersistenceState;
 use crate::pubsub::pass_on_changes;
 use crate::replication::Replication;
-use crate::server_state::{ServerState, TimeSlice, cron_period};
+use crate::server_state::{ServerState, Share, TimeSlice, cron_period};
 use crate::stats::{Counter, Job, Stats};
 use dovetail_base::DbIndex;
 use dovetail_command::CommandId;
@@ -24,18 +25,8 @@ use dovetail_resp::Args;
 const STEPS_PER_KEY: u32 = 16;
 /// Keys that are removed between two readings of the monotonic clock.
 const BATCH_KEYS: u32 = 16;
-/// The maximum number of batches per iteration, for each point of `active-expire-effort`.
-const BATCHES_MAX: u32 = 16;
-/// The minimum time for a slice of expiry, in nanoseconds, for each point of `active-expire-effort`.
-const SLICE_NS_MIN: u64 = 50_000;
-/// The maximum time for a slice of expiry, in nanoseconds, for each point of `active-expire-effort`.
-const SLICE_NS_MAX: u64 = 200_000;
-/// Expiry may use this percentage of the time since its last slice; more if many keys are due.
-const SHARE_PERCENT: u64 = 10;
-/// For every this many keys that are due to expire, a slice may take one more percent of the time.
-const SHARE_KEYS: usize = 16_384;
-/// The maximum share of the time that a slice may take, in percent.
-const SHARE_PERCENT_MAX: u64 = 35;
+/// The same for work that may take milliseconds.
+const LONG_BATCH_KEYS: u32 = 256;
 /// Random keys that are checked in one round of sampling.
 const DRAWN_KEYS: u32 = 20;
 /// Sampling does another round if more than one in this many sampled keys had expired.
@@ -66,9 +57,6 @@ pub(crate) struct Expiry {
     from: usize,
     /// The database whose times to live are sampled first in the next cycle.
     next_sampled: usize,
-    /// The monotonic time after the last full batch of removals. The next slice may take a percentage of the time
-    /// since then, so the first slice after a quiet period is long.
-    ended: u64,
 }
 
 /// Nothing expires before `from_ms`, as long as the keyspace keeps its `change_count`.
@@ -135,7 +123,7 @@ impl Expiry {
         }
         self.sample_ttls(server);
         // This is no change to propagate, so replicas do it too.
-        if server.cron.visits_databases() && server.scripts.busy.is_none() {
+        if server.cron.visits_databases() && !server.is_unit_suspended() {
             server.keyspace.forget_idempotent_ids(IDEMPOTENT_STEPS);
         }
 
@@ -143,7 +131,7 @@ impl Expiry {
             return;
         }
         // With `ordered` this also removes index entries of deleted keys, even if no key is due.
-        if server.cron.visits_databases()
+        if (server.cron.visits_databases() && !self.has_more_due)
             || server.config.memory.expiry_cycle == ExpiryCycle::Sampled
         {
             self.run_expiry(server);
@@ -176,20 +164,17 @@ impl Expiry {
         self.forecast = None;
         self.was_cut_short = false;
 
-        let mut slice = TimeSlice::begin(server, Job::Expiry);
-        let begun = slice.reading();
+        let mut share = Share::of(Job::Expiry);
+        share.quiet_nanos *= u64::from(effort(server));
+        share.percent *= u64::from(effort(server));
+
+        let mut slice = TimeSlice::with_share(server, Job::Expiry, share);
         server.keyspace.begin_removing_expired();
         match server.config.memory.expiry_cycle {
             // The ordered cycle stops when its slice is used up. The sampled one sets its own
             // deadline.
-            ExpiryCycle::Ordered => {
-                slice = slice.limited(
-                    self.slice_budget_ns(server, begun),
-                    BATCHES_MAX * effort(server),
-                );
-                self.expire_ordered(server, &mut slice);
-            }
-            ExpiryCycle::Sampled => self.expire_sampled(server, begun),
+            ExpiryCycle::Ordered => self.expire_ordered(server, &mut slice),
+            ExpiryCycle::Sampled => self.expire_sampled(server, slice.begun()),
         }
 
         server.keyspace.end_removing_expired();
@@ -209,6 +194,7 @@ impl Expiry {
     /// Removes expired keys and elements in the order of their expire times, database by database, until
     /// none is left or the slice is used up.
     fn expire_ordered(&mut self, server: &mut ServerState, slice: &mut TimeSlice) {
+        let is_urgent = is_any_due(server);
         'slice: for index in self.in_turn(server) {
             loop {
                 let mut steps = STEPS_PER_KEY * BATCH_KEYS;
@@ -220,9 +206,8 @@ impl Expiry {
                 if steps > 0 {
                     break;
                 }
-                let goes_on = slice.goes_on();
-                self.ended = slice.reading();
-                if !goes_on {
+                // Steps that only drop outdated items from the index are not urgent, and get no more than one batch.
+                if !slice.goes_on() || !is_urgent {
                     // Begin with the next database next time, so that this one does not starve the others.
                     self.from = index.index() + 1;
                     self.was_cut_short = true;
@@ -235,20 +220,6 @@ impl Expiry {
         server
             .stats
             .add(Counter::ExpireTimeCapReached, u64::from(self.has_more_due));
-    }
-
-    /// How long a slice may take that begins at `begun`, in nanoseconds.
-    fn slice_budget_ns(&self, server: &ServerState, begun: u64) -> u64 {
-        if !is_any_due(server) {
-            return 0;
-        }
-        let effort = u64::from(effort(server));
-        let more = u64::try_from(server.keyspace.overdue().keys / SHARE_KEYS).unwrap_or(u64::MAX);
-        let percent = SHARE_PERCENT.saturating_add(more).min(SHARE_PERCENT_MAX);
-        let since_ns = begun.saturating_sub(self.ended);
-        let share_ns = since_ns.saturating_mul(percent) / 100;
-        debug_assert!(effort > 0, "no key would ever expire");
-        share_ns.clamp(SLICE_NS_MIN, SLICE_NS_MAX) * effort
     }
 
     /// The cycle of Redis: samples keys with a TTL and removes the expired ones. It stays with a database
@@ -293,7 +264,7 @@ impl Expiry {
     fn expire_elements_in_order(&mut self, server: &mut ServerState, ends: u64) {
         for index in self.in_turn(server) {
             loop {
-                let mut steps = STEPS_PER_KEY * BATCH_KEYS * BATCHES_MAX;
+                let mut steps = STEPS_PER_KEY * LONG_BATCH_KEYS;
                 server.keyspace.expire_elements(index, &mut steps);
                 tell_modules(server);
                 if steps > 0 {
@@ -310,7 +281,65 @@ impl Expiry {
     }
 }
 
-/// Removes all that has expired, however long that takes. Under `expiry-cycle sampled`, no index knows the expired keys, so
+/// Finds expired keys when memory is full, so that they make room before any live key does. It uses the index by expire
+/// time with either value of `expiry-cycle`.
+#[derive(Debug, Default)]
+pub(crate) struct ExpiredKeys {
+    /// The search is for what has expired up to this unix time. Nothing more expires until the next millisecond, so writes
+    /// share one pass over the databases.
+    due_ms: u64,
+    /// The databases before this one have nothing left to remove.
+    db: DbIndex,
+}
+
+impl ExpiredKeys {
+    /// The first database that may have something to remove. `None` while active expiry must not run.
+    pub(crate) fn next_database(&mut self, ctx: &ServerCtx<'_>) -> Option<DbIndex> {
+        let keyspace = &*ctx.keyspace;
+        if !may_expire_actively(keyspace, ctx.server.persistence) {
+            return None;
+        }
+        if self.due_ms != keyspace.last_past_ms() {
+            self.due_ms = keyspace.last_past_ms();
+            self.db = DbIndex(0);
+        }
+
+        while self.db.index() < keyspace.count() {
+            if keyspace.may_be_due(self.db) {
+                return Some(self.db);
+            }
+            self.db.0 += 1;
+        }
+        None
+    }
+
+    /// Removes one expired key or element, or gets closer to it in the index. Returns false if there is none.
+    pub(crate) fn remove_next(&mut self, ctx: &mut ServerCtx<'_>) -> bool {
+        let Some(db) = self.next_database(ctx) else {
+            return false;
+        };
+
+        let mut steps = STEPS_PER_KEY;
+        ctx.keyspace.begin_removing_expired();
+        ctx.keyspace.expire_due(db, &mut steps);
+        // To remove an element of a cold value, that value would be fetched, which takes memory instead of freeing it.
+        if ctx.keyspace.tier().is_none() {
+            ctx.keyspace.expire_elements(db, &mut steps);
+        }
+        ctx.keyspace.end_removing_expired();
+        if ctx.keyspace.has_changes() {
+            pass_on_changes(ctx);
+        }
+
+        // Steps are left over only if nothing more is due in this database.
+        if steps > 0 {
+            self.db.0 += 1;
+        }
+        true
+    }
+}
+
+/// Removes all that has expired, however long that takes. Under `expiry-cycle sampled`, keys are left to the samples, so
 /// only elements are removed.
 pub(crate) fn remove_all_due(server: &mut ServerState) {
     if !is_active_expiry_on(server) {
@@ -322,7 +351,7 @@ pub(crate) fn remove_all_due(server: &mut ServerState) {
         // Steps are left over only if nothing more is due in this database.
         let mut steps = 0;
         while steps == 0 {
-            steps = STEPS_PER_KEY * BATCH_KEYS * BATCHES_MAX;
+            steps = STEPS_PER_KEY * LONG_BATCH_KEYS;
             if server.config.memory.expiry_cycle == ExpiryCycle::Ordered {
                 server.keyspace.expire_due(index, &mut steps);
             }
@@ -391,7 +420,11 @@ fn report_slow_removals(server: &mut ServerState) {
 
 /// Whether expired keys are removed actively. Not on a replica: its primary sends a DEL for each.
 fn is_active_expiry_on(server: &ServerState) -> bool {
-    server.keyspace.active_expire && !server.is_loading() && !server.keyspace.keeps_expired
+    may_expire_actively(&server.keyspace, &server.persistence)
+}
+
+fn may_expire_actively(keyspace: &Keyspace, persistence: &PersistenceState) -> bool {
+    keyspace.active_expire && !persistence.is_loading() && !keyspace.keeps_expired
 }
 
 fn databases(server: &ServerState) -> impl Iterator<Item = DbIndex> + Clone + use<> {

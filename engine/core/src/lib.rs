@@ -393,6 +393,11 @@ impl Machine for Engine {
         } else {
             self.next_step_due().minus(now.monotonic)
         };
+        let woken = self.server.now.monotonic;
+        self.server
+            .budget
+            .measure_iteration(woken, now.monotonic, sleep);
+
         // If the next iteration begins much later than this, the process must have been frozen.
         self.replicator
             .expect_wakeup_at(&self.server, now.monotonic.plus(sleep));

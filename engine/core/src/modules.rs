@@ -6,11 +6,6 @@ use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
 use dovetail_base::Micros;
 
-/// How long the states work in an iteration, in nanoseconds.
-const SLICE_NANOS: u64 = 250_000;
-/// The maximum number of steps of each state in one iteration.
-const STEPS_MAX: u32 = 64;
-
 /// When [`work_for_modules`] must run next.
 #[inline]
 pub(crate) fn next_module_work(server: &ServerState) -> Micros {
@@ -28,7 +23,7 @@ pub(crate) fn work_for_modules(server: &mut ServerState) {
         return;
     }
 
-    let mut slice = TimeSlice::begin(server, Job::Modules).limited(SLICE_NANOS, STEPS_MAX);
+    let mut slice = TimeSlice::begin(server, Job::Modules);
     let mut ctx = server.ctx();
     let states = ctx.modules;
     loop {

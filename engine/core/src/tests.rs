@@ -3,6 +3,7 @@
 mod acl;
 mod broken_links;
 mod budget;
+mod busy_server;
 mod clients;
 mod cluster_commands;
 mod cluster_replicas;
@@ -15,6 +16,7 @@ mod directives;
 mod element_expire_times;
 mod evict;
 mod evict_by_database;
+mod evict_expired;
 mod evict_notices;
 mod expiry;
 mod flush;

@@ -24,9 +24,6 @@ use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
 use std::collections::VecDeque;
 
-/// How long publishing can take in an iteration, in nanoseconds. It must keep up with an iteration full of pipelined writes.
-const SLICE_NANOS: u64 = 1_000_000;
-const STEPS_MAX: u32 = 128;
 /// One step takes this many keys from the journal, unless their records reach [`STEP_BYTES`] first.
 const KEYS_PER_STEP: usize = 64;
 const STEP_BYTES: usize = 64 << 10;
@@ -298,7 +295,7 @@ impl Publisher {
             now_ms,
             self.due_keys.min(EXPECTED_RECORDS_MAX),
         );
-        let mut slice = TimeSlice::begin(server, Job::Cdc).limited(SLICE_NANOS, STEPS_MAX);
+        let mut slice = TimeSlice::begin(server, Job::Cdc);
         let keyspace = &mut server.keyspace;
         loop {
             let has_worked = [

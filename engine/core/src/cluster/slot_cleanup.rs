@@ -18,8 +18,8 @@ use dovetail_cluster::{ClusterView, SLOTS, SlotChange, SlotSet};
 use dovetail_command::ctx::BlockedOn;
 use dovetail_seam::log_event;
 
-/// The maximum number of keys that are deleted in one iteration.
-const KEYS_PER_ITERATION: u32 = 256;
+/// Keys that are deleted between two readings of the monotonic clock.
+const BATCH_KEYS: usize = 64;
 
 /// Deletes the keys that this node still stores in hash slots of other nodes.
 #[derive(Debug, Default)]
@@ -288,20 +288,16 @@ fn forget_emptied_slots(server: &mut ServerState) {
 
 /// Deletes some keys of slots that belong to other nodes: this node has given them away, or a migration to it has failed.
 fn delete_some_lost_keys(server: &mut ServerState, slice: &mut TimeSlice) {
-    let mut budget = slice.share_of(KEYS_PER_ITERATION) as usize;
     server.migrations.trims.begin();
 
-    let slots: Vec<_> = server.migrations.slots.emptying().iter().collect();
-    for slot in slots {
-        if server.has_keys_in(slot) && may_delete(server, slot) {
-            let deleted = delete_foreign_slot(server, slot, budget);
+    let slots = server.migrations.slots.emptying().clone();
+    for slot in slots.iter() {
+        while server.has_keys_in(slot) && may_delete(server, slot) {
+            let deleted = delete_foreign_slot(server, slot, BATCH_KEYS);
             server.migrations.trims.count_deleted(deleted);
-            budget -= deleted;
-        }
-
-        if budget == 0 {
-            slice.use_up();
-            return;
+            if !slice.goes_on_after(deleted as u64) {
+                return;
+            }
         }
         server.migrations.slots.apply(SlotEvent::Emptied, [slot]);
     }
@@ -332,13 +328,11 @@ pub(super) fn continue_slot_flush(server: &mut ServerState) {
     };
 
     let mut slice = TimeSlice::begin(server, Job::SlotDeletion);
-    delete_slot(server, slot, slice.share_of(KEYS_PER_ITERATION) as usize);
+    while delete_slot(server, slot, BATCH_KEYS) > 0 && slice.goes_on_after(BATCH_KEYS as u64) {}
+    slice.finish(server);
     if server.has_keys_in(slot) {
-        slice.use_up();
-        slice.finish(server);
         return;
     }
-    slice.finish(server);
 
     server.migrations.flushes.pop_front();
     let end = server.propagation.last_record_end();

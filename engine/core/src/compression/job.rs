@@ -9,9 +9,6 @@ use dovetail_dataset::keyspace::compression::Trial;
 use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
 
-/// The length of a slice of the sweep, in nanoseconds and in buckets of keys.
-const SLICE_NANOS: u64 = 500_000;
-const SLICE_STEPS: u32 = 1024;
 /// How often an idle server asks whether the training has ended, or the cold store is ready.
 const POLL_PERIOD: Micros = Micros::from_millis(5);
 /// After compression is switched off, values are decompressed only while less than this percentage of `maxmemory` is used.
@@ -81,11 +78,11 @@ impl CompressionJob {
 
 /// Runs one slice of the sweep. Returns its nanoseconds, and false if it waits for the cold store.
 fn sweep_slice(server: &mut ServerState) -> (u64, bool) {
-    let mut slice = TimeSlice::begin(server, Job::Compression).limited(SLICE_NANOS, SLICE_STEPS);
+    let mut slice = TimeSlice::begin(server, Job::Compression);
     let Some(limit) = decompression_limit(server) else {
         let can_go_on = server
             .keyspace
-            .sweep_values(&server.config.encodings, &mut || slice.goes_on());
+            .sweep_values(&server.config.encodings, &mut || slice.goes_on_after(1));
         return (slice.finish(server), can_go_on);
     };
 
@@ -95,7 +92,7 @@ fn sweep_slice(server: &mut ServerState) -> (u64, bool) {
         can_go_on = server
             .keyspace
             .sweep_values(&server.config.encodings, &mut || false);
-        if !slice.goes_on() {
+        if !slice.goes_on_after(1) {
             break;
         }
     }

@@ -3,13 +3,13 @@
 //! Shape: the periodic work compares the idle memory of the databases and of the heap with `active-defrag-ignore-bytes` and
 //! `active-defrag-threshold-lower`. Above both, a pass begins. In one database after the other, it compacts the records and
 //! then moves the heap blocks of the values, in slices of `active-defrag-cycle-us`. The more memory is idle, the shorter are
-//! the pauses between slices.
+//! the pauses between slices. If an iteration takes longer than such a pause, the slices grow instead.
 //! With tiering, `maxmemory` is always reached, and large records keep making way for small ones. So a pass begins earlier,
 //! uses `active-defrag-cycle-max` or more, and also runs while the dataset is loaded or saved in slices.
 //! Not here: how records and blocks are moved (`dovetail-memory`); which blocks should move (the host's `Heap`).
 
 use crate::NEVER;
-use crate::server_state::{ServerState, TimeSlice};
+use crate::server_state::{ServerState, Share, TimeSlice};
 use crate::stats::{Counter, Gauge, Job};
 use dovetail_base::{DbIndex, Micros};
 use dovetail_config::Memory;
@@ -17,8 +17,6 @@ use dovetail_memory::{Heap, ObjectWalk};
 
 /// The work between two readings of the monotonic clock, in steps of `Store::compact`. About 20 us.
 const STEPS_PER_BATCH: u32 = 4096;
-/// The maximum number of batches of compaction steps in one iteration.
-const BATCHES_MAX: u32 = 32;
 /// The time between two readings of the heap's idle memory, for which the allocator must collect its statistics.
 const HEAP_READING_PERIOD: Micros = Micros::from_secs(1);
 /// A pass visits the values only if the heap has at least this percentage of the idle memory.
@@ -337,7 +335,18 @@ fn run_slice(server: &mut ServerState, pass: &mut Pass) -> bool {
     let slice = Micros(u64::from(
         server.config.memory.active_defrag_cycle_us.max(1),
     ));
-    let mut time_slice = TimeSlice::begin(server, Job::Defrag).limited(slice.0 * 1000, BATCHES_MAX);
+    let percent = if pass.is_urgent {
+        Share::USUAL.percent
+    } else {
+        pass.cpu_percent.into()
+    };
+    let share = Share {
+        quiet_nanos: slice.0 * 1000,
+        percent,
+        ..Share::USUAL
+    };
+
+    let mut time_slice = TimeSlice::with_share(server, Job::Defrag, share);
     if let Some(heap) = pass.heap {
         heap.begin_moving();
     }

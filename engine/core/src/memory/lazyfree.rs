@@ -1,28 +1,48 @@
 //! Lazy freeing (lazyfree): frees deleted values in small steps, and returns empty pages to the system.
 
+use crate::server_state::{ServerState, TimeSlice};
+use crate::stats::Job;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_seam::host::Host;
 
 /// A deleted value with more allocations than this is freed by a background thread, not by the event loop.
 const FREED_ON_LOOP_PIECES_MAX: usize = 4096;
-/// How many allocations of deleted values are freed in an iteration.
-const FREE_PER_ITERATION: u32 = 512;
+/// How many allocations of deleted values are freed between two readings of the monotonic clock.
+const BATCH_PIECES: u32 = 512;
 /// If more deleted values than this wait, the background thread takes all of them. Clients can delete far more in an
 /// iteration than the event loop frees, so the backlog would grow without a limit.
 const BACKLOG_MAX: usize = 64;
-/// Bytes of empty pages that are returned to the system in an iteration.
-const RETURNED_BYTES_PER_ITERATION: usize = 128 << 10;
+/// Bytes of empty pages that are returned to the system at a time.
+const RETURNED_BYTES: usize = 128 << 10;
 
 /// Frees some deleted values, and returns some empty pages to the system.
 #[inline]
-pub(crate) fn free_memory(keyspace: &mut Keyspace, host: &mut dyn Host) {
-    if keyspace.pending_free() > 0 {
-        free_discarded(keyspace, host, FREE_PER_ITERATION);
+pub(crate) fn free_memory(server: &mut ServerState) {
+    if has_memory_to_free(&server.keyspace) {
+        run_slice(server);
+    } else {
+        // Only an attempt shows whether pages have become empty.
+        server.keyspace.return_pages(RETURNED_BYTES);
+    }
+}
+
+fn run_slice(server: &mut ServerState) {
+    let mut slice = TimeSlice::begin(server, Job::LazyFree);
+    let (keyspace, host) = (&mut server.keyspace, &mut *server.host);
+    loop {
+        if keyspace.pending_free() > 0 {
+            free_discarded(keyspace, host, BATCH_PIECES);
+        }
         if keyspace.pending_free() > BACKLOG_MAX && host.has_lazy_free() {
             keyspace.offload_discarded(0, &mut |value| host.lazy_free(value));
         }
+        keyspace.return_pages(RETURNED_BYTES);
+
+        if !has_memory_to_free(keyspace) || !slice.goes_on_after(BATCH_PIECES.into()) {
+            break;
+        }
     }
-    keyspace.return_pages(RETURNED_BYTES_PER_ITERATION);
+    slice.finish(server);
 }
 
 /// Whether [`free_memory`] has work.

@@ -8,6 +8,7 @@ use super::save::SaveContext;
 use super::state::{PersistenceState, RunningSave, SavedBy};
 use super::write_dataset::{SnapshotOptions, send_snapshot, write_file};
 use crate::replication::SnapshotParts;
+use crate::server_state::Budget;
 use bytes::Bytes;
 use dovetail_base::Micros;
 use dovetail_config::{Permission, SnapshotMethod};
@@ -369,13 +370,14 @@ impl PersistenceState {
     pub(super) fn write_slice(
         &mut self,
         now: Micros,
+        budget: &Budget,
         keyspace: &mut Keyspace,
         goes_on: &mut dyn FnMut() -> bool,
     ) {
         if let Some(running) = &mut self.running
             && let SavedBy::Slices(slices) = &mut running.by
         {
-            slices.advance(now, keyspace, goes_on);
+            slices.advance(now, budget, keyspace, goes_on);
         }
     }
 

@@ -15,13 +15,6 @@ use dovetail_seam::cold::Scanned;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::SaveKind;
 
-/// How long a slice of a snapshot takes, in nanoseconds.
-const SLICE_NANOS: u64 = 200_000;
-/// The same for a write-back. It must outrun clients that write at full speed, or they dirty as many values as it writes.
-const WRITE_BACK_NANOS: u64 = 1_000_000;
-/// The maximum number of steps of a slice, each with a few keys.
-const STEPS_MAX: u32 = 1024;
-
 /// Starts to write a snapshot, or a new base file for the AOF, in the background.
 ///
 /// # Errors
@@ -141,11 +134,11 @@ pub(crate) enum WriteBackProgress {
 
 /// Writes some values to the cold store ahead of a checkpoint, which then only refers to them.
 pub(super) fn run_write_back(server: &mut ServerState, pass: &mut WriteBack) -> WriteBackProgress {
-    let mut slice = TimeSlice::begin(server, Job::Snapshot).limited(WRITE_BACK_NANOS, STEPS_MAX);
+    let mut slice = TimeSlice::begin(server, Job::WriteBack);
     let mut tiering = TieredKeyspace::of(&mut server.keyspace).expect("a write-back has a store");
     let first = tiering.write_back(pass);
     let mut last = first;
-    while last == Scanned::More && slice.goes_on() {
+    while last == Scanned::More && slice.goes_on_after(1) {
         last = tiering.write_back(pass);
     }
     slice.finish(server);
@@ -181,12 +174,12 @@ pub(crate) fn write_snapshot_slice(server: &mut ServerState) -> Option<FinishedS
         .persistence
         .running_save()
         .filter(|save| save.is_in_slices())?;
-    let mut slice = TimeSlice::begin(server, Job::Snapshot).limited(SLICE_NANOS, STEPS_MAX);
+    let mut slice = TimeSlice::begin(server, Job::Snapshot);
     let now = server.now.monotonic;
-    let goes_on = &mut || slice.goes_on();
+    let goes_on = &mut || slice.goes_on_after(1);
     server
         .persistence
-        .write_slice(now, &mut server.keyspace, goes_on);
+        .write_slice(now, &server.budget, &mut server.keyspace, goes_on);
     slice.finish(server);
     if server.is_loading() {
         None

@@ -23,9 +23,6 @@ use dovetail_seam::disk::Open;
 use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
 
-/// The length of a slice, in nanoseconds and in steps.
-const SLICE_NANOS: u64 = 500_000;
-const SLICE_STEPS: u32 = 1024;
 /// The command itself takes this many steps. They are enough to begin the rewrite if there is nothing to erase.
 const FIRST_STEPS: u32 = 8;
 /// How often a waiting erasure looks at what it waits for.
@@ -179,9 +176,9 @@ pub(crate) fn erase_slice(server: &mut ServerState) -> Micros {
     }
 
     if server.now.monotonic >= erasure.next_step {
-        let mut slice = TimeSlice::begin(server, Job::Snapshot).limited(SLICE_NANOS, SLICE_STEPS);
+        let mut slice = TimeSlice::begin(server, Job::Snapshot);
         // A rewrite that cannot start is logged and counted already.
-        drop(advance(&mut server.ctx(), &mut || slice.goes_on()));
+        drop(advance(&mut server.ctx(), &mut || slice.goes_on_after(1)));
         slice.finish(server);
     }
     let erasure = server.persistence.erasure.as_ref();

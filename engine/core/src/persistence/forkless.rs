@@ -14,6 +14,7 @@
 use super::caches::Caches;
 use super::write_dataset::{SnapshotOptions, unreadable_value, write_head};
 use crate::replication::SavedBacklog;
+use crate::server_state::Budget;
 use bytes::Bytes;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_dataset::keyspace::cold::{
@@ -37,10 +38,10 @@ use std::task::Poll;
 /// The minimum size of a write to the disk, except at the end. Also the maximum size of a piece for replicas, so
 /// that a slow replica does not exceed `client-output-buffer-limit` at once.
 const PIECE_BYTES: usize = 256 << 10;
-/// While more bytes than this wait to be written or sent, only records that are about to change are captured.
-const WAITING_BYTES_MAX: usize = 2 << 20;
-/// The disk gets about this many bytes at a time. Writers that wait for room go on after each such write.
-const WRITE_BYTES: usize = 1 << 20;
+/// On a quiet server, the disk gets about this many bytes at a time. Writers that wait for room go on after each such write.
+const QUIET_BATCH_BYTES: usize = 1 << 20;
+/// The buffers have room for at least this many batches: one being written, the next, and the records that writers change.
+const BATCHES_IN_BUFFERS: usize = 4;
 /// The limit of the buffers is the used memory divided by this, and at least [`BUFFER_LIMIT_MIN`].
 const BUFFER_SHARE: usize = 16;
 const BUFFER_LIMIT_MIN: usize = 8 << 20;
@@ -109,13 +110,13 @@ impl Encoded {
         }
     }
 
-    /// Removes and returns the encoded data for the next write to the file.
-    fn take_raw(&mut self) -> RawData {
+    /// Removes and returns about `bytes` of encoded data for the next write to the file.
+    fn take_raw(&mut self, bytes: usize) -> RawData {
         let mut raw = match &mut self.writer {
             Some(writer) => writer.take_raw(),
             None => std::mem::take(&mut self.rest),
         };
-        let front = raw.pieces.take_front(WRITE_BYTES);
+        let front = raw.pieces.take_front(bytes);
         *self.pieces() = std::mem::replace(&mut raw.pieces, front);
         raw
     }
@@ -455,6 +456,8 @@ pub(super) struct Slices {
     waits_for_store: bool,
     /// The bytes of the write that the disk is busy with.
     writing_bytes: usize,
+    /// The size of the next write. The disk gets at most one in each iteration, so it grows with their length.
+    batch_bytes: usize,
     /// The number of buffered bytes above which writers wait.
     buffer_limit: usize,
     /// Since when the buffers are full without any progress of the disk.
@@ -533,6 +536,7 @@ impl Slices {
             stage: Stage::Capturing,
             waits_for_store: false,
             writing_bytes: 0,
+            batch_bytes: QUIET_BATCH_BYTES,
             buffer_limit: (used_memory / BUFFER_SHARE).max(BUFFER_LIMIT_MIN),
             stalled_since: None,
             peak_bytes: 0,
@@ -544,6 +548,11 @@ impl Slices {
     /// The bytes that wait for the disk or the replicas.
     fn waiting_bytes(&self) -> usize {
         self.sending.len() + self.encoder.0.borrow_mut().pieces().len()
+    }
+
+    /// While this many bytes wait, only records that are about to change are captured.
+    fn waiting_bytes_max(&self) -> usize {
+        self.batch_bytes.max(2 * QUIET_BATCH_BYTES)
     }
 
     /// The bytes of all records that are captured, and not yet written or sent.
@@ -592,7 +601,8 @@ impl Slices {
     /// When the next slice is due. `None` while too many bytes wait for the disk or the replicas, whose progress
     /// then wakes the event loop.
     pub(super) fn next_slice(&self) -> Option<Micros> {
-        let has_room = self.waiting_bytes().max(self.writing_bytes) < WAITING_BYTES_MAX;
+        let has_room = self.waiting_bytes() < self.waiting_bytes_max()
+            && self.writing_bytes < 2 * self.batch_bytes;
         let has_work = self.stage == Stage::Capturing && !self.waits_for_store;
         (has_work && has_room).then_some(self.next_slice)
     }
@@ -601,9 +611,12 @@ impl Slices {
     pub(super) fn advance(
         &mut self,
         now: Micros,
+        budget: &Budget,
         keyspace: &mut Keyspace,
         goes_on: &mut dyn FnMut() -> bool,
     ) {
+        self.batch_bytes =
+            budget.batch_bytes(QUIET_BATCH_BYTES, self.buffer_limit / BATCHES_IN_BUFFERS);
         self.waits_for_store = false;
         if self.next_slice().is_some_and(|due| due <= now)
             && self.encoder.0.borrow().failure.is_none()
@@ -613,7 +626,7 @@ impl Slices {
             let steps = self.steps();
             let mut goes_on = || {
                 let is_delayed = self.key_delay_us > 0 && self.steps() > steps;
-                !is_delayed && self.waiting_bytes() < WAITING_BYTES_MAX && goes_on()
+                !is_delayed && self.waiting_bytes() < self.waiting_bytes_max() && goes_on()
             };
             let has_more = self.write_index_and_caches(&mut goes_on);
             let scanned = if has_more {
@@ -763,7 +776,7 @@ impl Slices {
             Stage::HandedOver => is_durable.then_some(ChildEnd::Done),
             Stage::Capturing if waiting < PIECE_BYTES => None,
             Stage::Capturing | Stage::Captured => {
-                let raw = self.encoder.0.borrow_mut().take_raw();
+                let raw = self.encoder.0.borrow_mut().take_raw(self.batch_bytes);
                 self.writing_bytes = raw.pieces.len();
                 self.stalled_since = None;
                 if self.stage == Stage::Captured && self.writing_bytes == waiting {

@@ -5,7 +5,7 @@
 
 mod slice;
 
-pub(crate) use slice::{Pace, TimeSlice, cron_period};
+pub(crate) use slice::{Budget, Pace, Share, TimeSlice, cron_period};
 
 use crate::blocking::Blocked;
 use crate::client::{
@@ -49,7 +49,6 @@ use dovetail_seam::host::{Host, ProcessInfo};
 use dovetail_seam::log_event::LogLevel;
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::outbound::OutboundConnections;
-use slice::Budget;
 use std::rc::Rc;
 
 /// The connection id under which the server acts without a client.

@@ -1,9 +1,42 @@
-//! Time slices: shares an iteration's time budget for background work among the jobs.
+//! Time slices: background jobs with work left get a share of the time that clients take.
 //!
-//! Shape: a job runs one slice per iteration, and states how long its slice may be if no other job runs. If `n` jobs used
-//! up their slices in the last iteration, each gets `1/n` of its slice. So clients wait no longer for all jobs together
-//! than for the longest one alone. Only `expiry-cycle sampled` has its own time limit, as in Redis.
-//! Invariant: each job does at least one step in its slice.
+//! A job does one slice of its work at the end of each iteration of the event loop:
+//!
+//! ```text
+//! pub(crate) fn tick(&mut self, server: &mut ServerState) {
+//!     if self.queue.is_empty() {
+//!         return;
+//!     }
+//!
+//!     let mut slice = TimeSlice::begin(server, Job::Cleanup);
+//!     while !self.queue.is_empty() {
+//!         self.clean_some_keys(server);
+//!         if !slice.goes_on() {
+//!             break;
+//!         }
+//!     }
+//!     slice.finish(server);
+//! }
+//!
+//! pub(crate) fn due(&self) -> Micros {
+//!     if self.queue.is_empty() { NEVER } else { AT_ONCE }
+//! }
+//! ```
+//!
+//! To add a job:
+//! 1. Add a row to `jobs!` in `stats/jobs.rs`. `INFO debug` then shows its time, and the compiler asks for its [`Share`].
+//! 2. Write `tick` and `due` as above, and keep their state in a field of `Engine`. A slice reads the clock, so begin it only
+//!    if there is work. The work between two calls of `goes_on` should take some microseconds.
+//! 3. In `before_sleep.rs`, call `tick` in `Engine::run_background_jobs`, and list `due` in `Engine::background_jobs_due`.
+//!    Without the latter, the event loop sleeps although the job has work.
+//!
+//! The rule: on a quiet server, all slices of an iteration take about 0.2 ms. On a busy one, they take half as long as the
+//! clients took in the last iteration, and the jobs that have used up their last slice divide that time. Only a job that must
+//! keep up with writes has a larger share, for itself. A job whose output leaves once per iteration also sizes its
+//! buffer with [`Budget::batch_bytes`], or that buffer would limit its speed.
+//!
+//! Invariant: each job does some work in each of its slices.
+//! Not here: `expiry-cycle sampled`, which has its own time limit, as in Redis.
 
 use super::ServerState;
 use crate::stats::Job;
@@ -11,16 +44,90 @@ use dovetail_base::{Micros, Now};
 use dovetail_command::ctx::MonotonicClock;
 use dovetail_config::Config;
 
-/// How long a job with a [`Pace`] pauses between two of its slices.
+/// The length of a slice on a quiet server, in nanoseconds.
+const QUIET_NANOS: u64 = 200_000;
+/// However long the clients take, they earn a job no longer slice than this. An expiry cycle of Redis has the same limit.
+const EARNED_NANOS_MAX: u64 = 25_000_000;
+/// In simulations the monotonic clock does not move, so each step counts as this many nanoseconds of a quiet slice.
+const SIMULATED_STEP_NANOS: u64 = 200;
+/// The steps that [`TimeSlice::goes_on`] counts.
+const BATCH_STEPS: u64 = 16;
+/// A job may pass on one byte for this many nanoseconds of the clients. In half of their time, that is 1 GB/s.
+const CLIENT_NANOS_PER_BYTE: u64 = 2;
+/// In each iteration, the remembered peak of the clients' time shrinks by one part in this many.
+const PEAK_DECAY: u64 = 8;
+/// A job with a [`Pace`] pauses when it has worked for this many nanoseconds.
+const WORK_BEFORE_REST_NANOS: u64 = 400_000;
+/// The length of that pause.
 const REST: Micros = Micros(100);
 
-/// The jobs that compete for time: a bit for each [`Job`].
+/// How much time a job gets in an iteration: the larger of two amounts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Share {
+    /// The slice on a quiet server.
+    pub(crate) quiet_nanos: u64,
+    /// The slice on a busy server, as a percentage of the clients' time.
+    pub(crate) percent: u64,
+    /// Whether other busy jobs leave `percent` undivided.
+    pub(crate) is_reserved: bool,
+}
+
+impl Share {
+    /// At saturation, a job takes three times as long as on a quiet server, and clients keep two thirds of their throughput.
+    pub(crate) const USUAL: Self = Self {
+        quiet_nanos: QUIET_NANOS,
+        percent: 50,
+        is_reserved: false,
+    };
+
+    /// For work that each write adds to. It can cost as much as the write, and a backlog must still shrink.
+    const KEEPING_UP: Self = Self {
+        quiet_nanos: QUIET_NANOS,
+        percent: 200,
+        is_reserved: true,
+    };
+
+    /// The share of a job, unless a directive changes it.
+    pub(crate) const fn of(job: Job) -> Self {
+        match job {
+            Job::Expiry => Self::KEEPING_UP.for_removals(),
+            Job::Cdc | Job::WriteBack => Self::KEEPING_UP,
+            Job::Eviction | Job::Spilling | Job::LazyFree | Job::SlotDeletion => {
+                Self::USUAL.for_removals()
+            }
+            Job::BlockingRead
+            | Job::Defrag
+            | Job::Compression
+            | Job::Snapshot
+            | Job::Computation
+            | Job::Modules
+            | Job::SlotExport
+            | Job::SlotImport => Self::USUAL,
+        }
+    }
+
+    /// A cache removes keys all day, so these slices decide its tail latency. They gain little from being longer.
+    const fn for_removals(mut self) -> Self {
+        self.quiet_nanos /= 4;
+        self
+    }
+}
+
+/// The time that clients have taken, and the jobs that compete for a share of it.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
-    /// The jobs that used up a slice in the last iteration.
+    /// The jobs that used up a slice in the last iteration: a bit for each [`Job`].
     busy: u32,
     /// The jobs that have used up a slice so far in this iteration.
     busy_now: u32,
+    /// The time of the slices so far in this iteration.
+    job_nanos: u64,
+    /// The rest of the last iteration, as far as it earns a share.
+    client_nanos: u64,
+    /// The longest time that clients have taken in recent iterations.
+    peak_client_nanos: u64,
+    /// When the last iteration ended, unless the poller was allowed to sleep then.
+    awake_since: Option<Micros>,
 }
 
 impl Budget {
@@ -29,9 +136,27 @@ impl Budget {
         self.busy = std::mem::take(&mut self.busy_now);
     }
 
-    /// The number of jobs that share the budget, including `job`.
-    const fn shares(&self, job: Job) -> u32 {
-        (self.busy | 1 << job as u32).count_ones()
+    /// Measures the clients' time in the iteration from `woken` to `ended`, after which the poller waits for at most `sleep`.
+    #[inline]
+    pub(crate) fn measure_iteration(&mut self, woken: Micros, ended: Micros, sleep: Micros) {
+        // A wait without sleep is work: io_uring sends and receives in it.
+        let begun = self.awake_since.unwrap_or(woken);
+        self.awake_since = (sleep == Micros(0)).then_some(ended);
+        let nanos = ended.minus(begun).0.saturating_mul(1000);
+        let nanos = nanos.saturating_sub(std::mem::take(&mut self.job_nanos));
+
+        // One slow command or a frozen process is no load, so a long iteration counts only after another one.
+        let peak = self.peak_client_nanos;
+        self.client_nanos = nanos.min(peak);
+        let useful_nanos = nanos.min(EARNED_NANOS_MAX * 100 / Share::USUAL.percent);
+        self.peak_client_nanos = useful_nanos.max(peak - peak / PEAK_DECAY);
+    }
+
+    /// How many bytes a job may pass to a thread or a socket in one iteration: `quiet`, and up to `most` on a busy server.
+    pub(crate) fn batch_bytes(&self, quiet: usize, most: usize) -> usize {
+        // The receiver must have work until the end of the next iteration, which may be as long as any recent one.
+        let earned = usize::try_from(self.peak_client_nanos / CLIENT_NANOS_PER_BYTE);
+        earned.unwrap_or(most).min(most).max(quiet)
     }
 }
 
@@ -41,80 +166,87 @@ impl Budget {
 pub(crate) struct TimeSlice {
     job: Job,
     clock_ns: MonotonicClock,
-    shares: u32,
     /// The monotonic time when the slice began.
     begun: u64,
-    /// The monotonic time after the last step.
-    reading: u64,
     /// The monotonic time at which the slice must end.
     ends: u64,
-    steps_left: u32,
+    /// The steps after which the slice ends if the clock does not move.
+    steps_left: u64,
     is_used_up: bool,
 }
 
 impl TimeSlice {
-    /// Begins a slice without limits.
+    /// Begins the slice of `job` in this iteration.
     pub(crate) fn begin(server: &ServerState, job: Job) -> Self {
+        Self::with_share(server, job, Share::of(job))
+    }
+
+    /// Like [`Self::begin`], for a job whose share the operator configures.
+    pub(crate) fn with_share(server: &ServerState, job: Job, share: Share) -> Self {
+        let budget = &server.budget;
+        let jobs = u64::from((budget.busy | 1 << job as u32).count_ones());
+        let quiet_nanos = share.quiet_nanos / jobs;
+        let mut earned_nanos = (budget.client_nanos * share.percent / 100).min(EARNED_NANOS_MAX);
+        if !share.is_reserved {
+            earned_nanos /= jobs;
+        }
+
         let begun = (server.clock_ns)();
         Self {
             job,
             clock_ns: server.clock_ns,
-            shares: server.budget.shares(job),
             begun,
-            reading: begun,
-            ends: u64::MAX,
-            steps_left: u32::MAX,
+            ends: begun + quiet_nanos.max(earned_nanos),
+            steps_left: quiet_nanos / SIMULATED_STEP_NANOS,
             is_used_up: false,
         }
     }
 
-    /// Limits the slice to this job's share of `nanos` and of `steps`. The limit on steps ends the slice in
-    /// simulations, where the monotonic clock does not move.
-    pub(crate) fn limited(mut self, nanos: u64, steps: u32) -> Self {
-        self.ends = self.begun + nanos / u64::from(self.shares);
-        self.steps_left = self.share_of(steps);
-        self
-    }
-
-    /// The part of `steps` that this job may use, for a job that counts its steps itself.
-    pub(crate) const fn share_of(&self, steps: u32) -> u32 {
-        steps.div_ceil(self.shares)
-    }
-
-    /// Counts a step. Returns whether another one may follow.
+    /// Returns whether more work may follow a small batch of it, such as 16 keys.
     pub(crate) fn goes_on(&mut self) -> bool {
-        self.steps_left = self.steps_left.saturating_sub(1);
-        self.reading = (self.clock_ns)();
-        self.is_used_up = self.steps_left == 0 || self.reading >= self.ends;
+        self.goes_on_after(BATCH_STEPS)
+    }
+
+    /// Like [`Self::goes_on`], after a much smaller or larger batch. A step is about one key or one bucket of a table.
+    pub(crate) fn goes_on_after(&mut self, steps: u64) -> bool {
+        self.steps_left = self.steps_left.saturating_sub(steps);
+        let reading = (self.clock_ns)();
+        self.is_used_up = if reading == self.begun {
+            self.steps_left == 0
+        } else {
+            reading >= self.ends
+        };
         !self.is_used_up
     }
 
-    /// Notes that a job which counts its steps itself has used all of them.
-    pub(crate) const fn use_up(&mut self) {
-        self.is_used_up = true;
-    }
-
-    /// The monotonic time after the last step, or at the beginning of the slice if there was no step yet.
-    pub(crate) const fn reading(&self) -> u64 {
-        self.reading
+    /// The monotonic time when the slice began.
+    pub(crate) const fn begun(&self) -> u64 {
+        self.begun
     }
 
     /// Ends the slice, and adds its time to the statistics of its job. Returns that time in nanoseconds.
     pub(crate) fn finish(self, server: &mut ServerState) -> u64 {
         let nanos = (self.clock_ns)().saturating_sub(self.begun);
         server.stats.add_job_nanos(self.job, nanos);
+        // Long requests are the clients' work, and so are the pipelines behind them. They earn the other jobs a share.
+        if !matches!(self.job, Job::Computation) {
+            server.budget.job_nanos += nanos;
+        }
         server.budget.busy_now |= u32::from(self.is_used_up) << self.job as u32;
         nanos
     }
 }
 
-/// The earliest time for the next slice of a job that pauses between its slices.
+/// The earliest time for the next slice of a job that lets a quiet server sleep now and then. On a busy server, the pause
+/// is over before the next iteration.
 ///
 /// The system's scheduler delays a thread that never sleeps, and also the threads that share its CPU. Without
 /// the pauses, clients would wait some milliseconds for their replies while hash slots migrate.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Pace {
     next: Micros,
+    /// The time of the slices since the last pause.
+    worked_nanos: u64,
 }
 
 impl Pace {
@@ -128,9 +260,14 @@ impl Pace {
         now.monotonic >= self.next
     }
 
-    /// Schedules the next slice after a pause. `nanos` is how long this iteration's slice has taken.
+    /// Schedules a pause if the job has worked for long enough. `nanos` is how long this iteration's slice has taken.
     pub(crate) fn rest(&mut self, now: Now, nanos: u64) {
-        self.next = now.monotonic.plus(Micros(nanos / 1_000)).plus(REST);
+        self.worked_nanos += nanos;
+        let is_simulated = nanos == 0;
+        if self.worked_nanos >= WORK_BEFORE_REST_NANOS || is_simulated {
+            self.worked_nanos = 0;
+            self.next = now.monotonic.plus(Micros(nanos / 1_000)).plus(REST);
+        }
     }
 }
 
@@ -144,31 +281,65 @@ mod tests {
     use super::*;
     use crate::EngineOptions;
 
-    /// The steps that a job gets which has no end of work.
-    fn steps(server: &mut ServerState, job: Job) -> u32 {
-        let mut slice = TimeSlice::begin(server, job).limited(1000, 12);
-        let mut steps = 1;
-        while slice.goes_on() {
-            steps += 1;
+    fn server() -> ServerState {
+        ServerState::new(EngineOptions::bare(&[], 1), None).unwrap()
+    }
+
+    /// Runs an iteration in which the clients take `client_us`, and `jobs` use up their slices. Returns the microseconds of each.
+    fn iterate(server: &mut ServerState, client_us: u64, jobs: &[Job]) -> Vec<u64> {
+        server.budget.renew();
+        let mut lengths = Vec::new();
+        for job in jobs {
+            let mut slice = TimeSlice::begin(server, *job);
+            lengths.push((slice.ends - slice.begun) / 1000);
+            while slice.goes_on() {}
+            slice.finish(server);
         }
-        slice.finish(server);
-        steps
+        let budget = &mut server.budget;
+        budget.measure_iteration(Micros(0), Micros(client_us), Micros(1));
+        lengths
+    }
+
+    /// The slices of `jobs` under a steady load.
+    fn steady(client_us: u64, jobs: &[Job]) -> Vec<u64> {
+        let mut server = server();
+        iterate(&mut server, client_us, jobs);
+        iterate(&mut server, client_us, jobs);
+        iterate(&mut server, client_us, jobs)
     }
 
     #[test]
-    fn busy_jobs_share_one_budget() {
-        let mut server = ServerState::new(EngineOptions::bare(&[], 1), None).unwrap();
-        let mut tick = |jobs: &[Job]| {
-            server.budget.renew();
-            jobs.iter()
-                .map(|job| steps(&mut server, *job))
-                .collect::<Vec<_>>()
-        };
-        let all = [Job::Expiry, Job::Snapshot, Job::Defrag];
-        assert_eq!(tick(&all[..1]), [12]);
-        assert_eq!(tick(&all), [12, 6, 6]);
-        assert_eq!(tick(&all), [4, 4, 4]);
-        assert_eq!(tick(&all[..1]), [4]);
-        assert_eq!(tick(&all[..1]), [12]);
+    fn slices_grow_with_the_time_of_clients_up_to_a_limit() {
+        assert_eq!(steady(10, &[Job::Snapshot]), [200]);
+        assert_eq!(steady(10, &[Job::Expiry]), [50]);
+        assert_eq!(steady(6000, &[Job::Snapshot]), [3000]);
+        assert_eq!(steady(9_000_000, &[Job::Snapshot]), [25_000]);
+    }
+
+    #[test]
+    fn busy_jobs_divide_their_time_but_expiry_keeps_its_share() {
+        let jobs = [Job::Snapshot, Job::Modules, Job::Expiry];
+        assert_eq!(steady(10, &jobs[..2]), [100, 100]);
+        assert_eq!(steady(6000, &jobs), [1000, 1000, 12_000]);
+    }
+
+    #[test]
+    fn one_long_iteration_earns_nothing() {
+        let mut server = server();
+        for client_us in [10, 9_000_000, 10, 10] {
+            assert_eq!(iterate(&mut server, client_us, &[Job::Expiry]), [50]);
+        }
+    }
+
+    #[test]
+    fn a_wait_without_sleep_earns_time_but_slices_do_not() {
+        for (sleep, client_nanos) in [(Micros(0), 700_000), (Micros(1), 100_000)] {
+            let mut budget = Budget::default();
+            for ended in [1000, 2000, 3000] {
+                budget.job_nanos = 300_000;
+                budget.measure_iteration(Micros(ended - 400), Micros(ended), sleep);
+            }
+            assert_eq!(budget.client_nanos, client_nanos);
+        }
     }
 }

@@ -25,12 +25,16 @@ jobs! {
     Spilling "spilling",
     /// Reading cold values while all clients wait.
     BlockingRead "blocking_read",
+    /// Freeing deleted values, and returning empty pages to the system.
+    LazyFree "lazyfree",
     /// Active defragmentation of the databases.
     Defrag "defrag",
     /// Compressing and decompressing the strings that are stored already.
     Compression "compression",
-    /// Writing a snapshot without a child process.
+    /// Writing a snapshot without a child process, or sending one from files.
     Snapshot "snapshot",
+    /// Writing changed values to the cold store ahead of a checkpoint.
+    WriteBack "write_back",
     /// Computing a long result, such as that of BITOP or of a search.
     Computation "computation",
     /// The background work of modules, such as building an index.

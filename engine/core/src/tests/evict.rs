@@ -721,3 +721,16 @@ fn a_replica_evicts_only_without_replica_ignore_maxmemory() {
     }
     assert!(rig.all_keys() < 50);
 }
+
+#[test]
+fn a_pipeline_does_not_multiply_the_eviction_steps_of_a_command() {
+    let (mut rig, conn, scale) = rig("allkeys-random");
+    rig.put(conn, 3000, "");
+    rig.set_excess(&scale, FAR);
+    rig.limit(conn, LIMIT);
+
+    let before = rig.all_keys();
+    assert_eq!(rig.run(conn, &["SET a 1"; 20]), "+OK\r\n".repeat(20));
+    let evicted = before - rig.all_keys();
+    assert!((500..1500).contains(&evicted), "{evicted}");
+}

@@ -12,6 +12,8 @@ use dovetail_dataset::keyspace::Lane;
 /// A long request gets at most this many slices in an iteration, which take about as long as a turn. Some requests yield only
 /// to wait for the next iteration, and would otherwise spin.
 const SLICES_PER_REQUEST: usize = 4;
+/// A slice of a request counts as this many steps of a background job.
+const STEPS_PER_SLICE: u64 = 256;
 
 /// Gives a turn to each ready client, and to those that these turns wake.
 ///
@@ -74,14 +76,14 @@ pub(crate) fn run_slices_of_requests(server: &mut ServerState, requests: &mut Re
     }
 
     let waiting = server.clients.awaiting(Awaited::Slice).count();
-    let mut slice = TimeSlice::begin(server, Job::Computation).limited(200_000, 4);
+    let mut slice = TimeSlice::begin(server, Job::Computation);
     for _ in 0..waiting * SLICES_PER_REQUEST {
         // The requests behind a finished one run too, and may leave a script suspended.
         if server.is_unit_suspended() || server.clients.wake_first(Awaited::Slice).is_none() {
             break;
         }
         run_ready_clients(server, requests);
-        if !slice.goes_on() {
+        if !slice.goes_on_after(STEPS_PER_SLICE) {
             break;
         }
     }

@@ -22,12 +22,10 @@ use dovetail_dataset::value::{Value, object_in_memory};
 
 /// The smallest budget for the bytes of keys that are added to the queue at a time.
 const KEY_BUDGET_MIN: usize = 64 << 10;
-/// The largest such budget.
-const KEY_BUDGET_MAX: usize = 256 << 10;
-/// How long adding keys may take in an iteration, in nanoseconds. Other clients wait that long.
-const SLICE_NANOS: u64 = 200_000;
-/// The maximum number of steps (batches of keys) that an export takes in one iteration.
-const STEPS_MAX: u32 = 64;
+/// The largest such budget on a quiet server.
+const QUIET_KEY_BUDGET_MAX: usize = 256 << 10;
+/// The largest one on a busy server. The changes of clients wait behind these bytes.
+const KEY_BUDGET_MAX: usize = 4 << 20;
 /// How many keys of a slot an export scans at a time.
 const KEYS_PER_STEP: usize = 64;
 /// While an export waits for a cold value, it fetches those of about so many further keys.
@@ -115,8 +113,9 @@ impl Export {
 
     /// How many bytes of keys may be added to the queue now. The budget grows with the queued changes, so that the
     /// copy finishes even if clients write a lot.
-    fn key_budget(&self) -> usize {
-        (self.queue.len() / 2).clamp(KEY_BUDGET_MIN, KEY_BUDGET_MAX)
+    fn key_budget(&self, server: &ServerState) -> usize {
+        let quiet = (self.queue.len() / 2).clamp(KEY_BUDGET_MIN, QUIET_KEY_BUDGET_MAX);
+        server.budget.batch_bytes(quiet, KEY_BUDGET_MAX)
     }
 }
 
@@ -132,8 +131,8 @@ pub(super) fn copy_keys(server: &mut ServerState, export: &mut Export) -> Result
         return Ok(());
     }
 
-    let limit = export.queue.len() + export.key_budget();
-    let mut slice = TimeSlice::begin(server, Job::SlotExport).limited(SLICE_NANOS, STEPS_MAX);
+    let limit = export.queue.len() + export.key_budget(server);
+    let mut slice = TimeSlice::begin(server, Job::SlotExport);
     // `is_hot` is false while the value of the next key is being read from the cold store.
     let mut is_hot = hold_next_value(&mut server.keyspace, export)?;
     while is_hot && export.queue.len() < limit {

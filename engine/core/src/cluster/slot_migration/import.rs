@@ -39,13 +39,8 @@ use dovetail_seam::poller::Reading;
 
 /// Reading from the source stops when this many received bytes are waiting to be executed.
 const WAITING_BYTES_MAX: u64 = 1 << 20;
-/// How long imported commands are executed per iteration, in nanoseconds; clients wait that long. The target has more
-/// work than the source, so its speed decides how long a migration takes.
-const SLICE_NANOS: u64 = 500_000;
 /// The number of commands that are executed in a step.
 const COMMANDS_PER_STEP: usize = 16;
-/// The maximum number of steps (batches of commands) that an import takes in one iteration.
-const STEPS_MAX: u32 = 64;
 
 /// The wait until this node's replicas have all that was imported before the end of the keys, or
 /// of the changes.
@@ -348,7 +343,7 @@ fn execute_slice(server: &mut ServerState, import: &mut Import) -> Result<(), St
         conn.session_mut().select(import.db);
     }
 
-    let mut slice = TimeSlice::begin(server, Job::SlotImport).limited(SLICE_NANOS, STEPS_MAX);
+    let mut slice = TimeSlice::begin(server, Job::SlotImport);
     let mut replies = ReplyBuf::new();
     let mut dispatcher = server.dispatcher(IMPORTER, &mut replies);
     let mut done = execute_imported(&mut dispatcher, import);

@@ -7,7 +7,8 @@
 
 use crate::client::Clients;
 use crate::replication::Replication;
-use crate::server_state::ServerState;
+use crate::server_state::{ServerState, TimeSlice};
+use crate::stats::Job;
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
 use dovetail_command::cold::with_value;
@@ -15,9 +16,6 @@ use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::expiring::{is_expiring_tag, scan_expire_times};
 use dovetail_dataset::value::rebuild::ExpireTimeCommand;
 use dovetail_dataset::value::{Kind, kind_of};
-
-/// How many hash-table buckets, of keys or of elements, the search for expire times visits in an iteration.
-const STEPS_PER_ITERATION: u32 = 64;
 
 /// The position of the scan that sends replicas the expire times of hash fields and set members.
 #[derive(Debug, Default)]
@@ -68,55 +66,56 @@ impl FieldTtls {
             return;
         }
 
-        for _ in 0..STEPS_PER_ITERATION {
-            if must_ttls_wait(&server.replication, &server.clients) {
-                break;
-            }
-
-            // Send the keys that the scan has found before scanning further.
-            if let Some(mut found) = walk.found.pop() {
-                let reads = blocking_reads(server);
-                found.cursor = record_field_ttls(server, &found);
-                if found.cursor != 0 {
-                    walk.found.push(found);
-                }
-                // A read from disk has blocked the executor: leave the rest to the next iteration.
-                if blocking_reads(server) > reads {
-                    break;
-                }
-                continue;
-            }
-
-            let db = walk.db;
-            if db.index() >= server.keyspace.count() {
-                return;
-            }
-            let mut collect_key = |entry: Entry<'_>| {
-                if is_expiring_tag(entry.tag()) {
-                    walk.found.push(FoundKey {
-                        db,
-                        key: entry.key().into(),
-                        cursor: 0,
-                    });
-                }
-            };
-            walk.cursor = server
-                .keyspace
-                .peek_db(db)
-                .scan(walk.cursor, &mut collect_key);
-            if walk.cursor == 0 {
-                walk.db.0 += 1;
-            }
+        if must_ttls_wait(&server.replication, &server.clients) {
+            self.walk = Some(walk);
+            return;
         }
 
-        self.walk = Some(walk);
+        let mut slice = TimeSlice::begin(server, Job::Snapshot);
+        while walk.step(server) {
+            if !slice.goes_on() {
+                self.walk = Some(walk);
+                break;
+            }
+        }
+        slice.finish(server);
     }
 }
 
-/// How often all clients have waited for the cold store.
-fn blocking_reads(server: &ServerState) -> u64 {
-    let tier = server.keyspace.tier();
-    tier.map_or(0, |tier| tier.stats().blocking_reads)
+impl TtlWalk {
+    /// Visits one bucket of keys or of elements. Returns false if none was left.
+    fn step(&mut self, server: &mut ServerState) -> bool {
+        // Send the keys that the scan has found before scanning further.
+        if let Some(mut found) = self.found.pop() {
+            found.cursor = record_field_ttls(server, &found);
+            if found.cursor != 0 {
+                self.found.push(found);
+            }
+            return true;
+        }
+
+        let db = self.db;
+        if db.index() >= server.keyspace.count() {
+            return false;
+        }
+        let mut collect_key = |entry: Entry<'_>| {
+            if is_expiring_tag(entry.tag()) {
+                self.found.push(FoundKey {
+                    db,
+                    key: entry.key().into(),
+                    cursor: 0,
+                });
+            }
+        };
+        self.cursor = server
+            .keyspace
+            .peek_db(db)
+            .scan(self.cursor, &mut collect_key);
+        if self.cursor == 0 {
+            self.db.0 += 1;
+        }
+        true
+    }
 }
 
 /// Whether this server is a primary with a replication stream, through which the expire times of elements can be sent.

@@ -22,7 +22,8 @@ use crate::replication::replica::primary_state::Primary;
 use crate::replication::roles;
 use crate::replication::seeding::Seeder;
 use crate::replication::stream::history::ReplicationId;
-use crate::server_state::ServerState;
+use crate::server_state::{ServerState, TimeSlice};
+use crate::stats::Job;
 use bytes::Bytes;
 use dovetail_base::{ConnId, Micros};
 use dovetail_dataset::keyspace::Keyspace;
@@ -31,8 +32,12 @@ use dovetail_seam::disk::{DiskResult, Open};
 use dovetail_seam::log_event::{self, LogValue};
 use dovetail_seam::persistence::{Save, SaveKind};
 
-/// A replica gets more of the snapshot only while its connection has fewer unsent bytes than this.
-pub(in crate::replication) const WINDOW_BYTES: usize = 2 << 20;
+/// The value of [`window_bytes`] on a quiet server.
+const QUIET_WINDOW_BYTES: usize = 2 << 20;
+/// Its largest value. A socket rarely takes more in one iteration.
+const WINDOW_BYTES_MAX: usize = 8 << 20;
+/// A piece of a file counts as this many steps of a slice.
+pub(in crate::replication) const PIECE_STEPS: u64 = 1024;
 /// Bytes of a snapshot's file that are read at a time.
 const PIECE_BYTES: u64 = 256 << 10;
 /// After a full resync has exceeded the output limit, the next one may keep changes in the free memory divided by this.
@@ -295,20 +300,25 @@ impl Snapshots {
             self.give_up_if_writes_wait(server);
         }
 
-        let transfers: Vec<_> = server
-            .replication
-            .replicas
-            .iter()
-            .filter_map(|row| match row.stage {
-                Stage::ReceivingFile(transfer) => Some((row.conn, transfer)),
-                _ => None,
-            })
-            .collect();
-        for (id, transfer) in transfers {
-            if server.has_output_room(id, WINDOW_BYTES) {
-                self.send_file_piece(server, id, transfer);
+        let is_receiving = |row: &Replica| matches!(row.stage, Stage::ReceivingFile(_));
+        for id in server.replication.replicas.conns(&is_receiving) {
+            self.send_file_slice(server, id);
+        }
+    }
+
+    /// Sends pieces of a snapshot's file to the replica `id`, while it has room and the slice lasts.
+    fn send_file_slice(&mut self, server: &mut ServerState, id: ConnId) {
+        let mut slice = TimeSlice::begin(server, Job::Snapshot);
+        while server.has_output_room(id, window_bytes(server))
+            && let Some(row) = server.replication.replicas.get_mut(id)
+            && let Stage::ReceivingFile(transfer) = row.stage
+        {
+            self.send_file_piece(server, id, transfer);
+            if !slice.goes_on_after(PIECE_STEPS) {
+                break;
             }
         }
+        slice.finish(server);
     }
 
     /// Drops the receivers of the diskless snapshot if writes wait for it. It runs at the pace of the slowest
@@ -395,7 +405,7 @@ impl Snapshots {
 
         while receivers
             .iter()
-            .all(|id| server.has_output_room(*id, WINDOW_BYTES))
+            .all(|id| server.has_output_room(*id, window_bytes(server)))
         {
             let Some(piece) = server.persistence.take_replica_snapshot(&mut *server.host) else {
                 // The child may have finished: check now instead of waiting for the next cron cycle.
@@ -510,6 +520,13 @@ impl Snapshots {
             .log_with(log_event::REPLICA_SYNCED, &line, &fields);
         close_if_snapshot_only(&mut server.replication, &mut server.clients, id);
     }
+}
+
+/// A replica gets more of a snapshot only while its connection has fewer unsent bytes than this.
+pub(in crate::replication) fn window_bytes(server: &ServerState) -> usize {
+    server
+        .budget
+        .batch_bytes(QUIET_WINDOW_BYTES, WINDOW_BYTES_MAX)
 }
 
 /// Gives the next snapshot to the voters among the `waiting` replicas, if there are any. A diskless snapshot runs at the pace of

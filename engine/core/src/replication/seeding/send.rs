@@ -10,10 +10,11 @@ use crate::replication::primary::disk_backlog::{can_use_aof, hold_aof};
 use crate::replication::primary::replicas::{
     FullResync, Replica, SnapshotParts, Stage, SyncCommand,
 };
-use crate::replication::primary::resync::{WINDOW_BYTES, replica_name};
+use crate::replication::primary::resync::{PIECE_STEPS, replica_name, window_bytes};
 use crate::replication::primary::send::drop_replica;
 use crate::replication::stream::history::ReplicationId;
-use crate::server_state::ServerState;
+use crate::server_state::{ServerState, TimeSlice};
+use crate::stats::Job;
 use dovetail_base::ConnId;
 use dovetail_dataset::keyspace::cold::WriteBack;
 use dovetail_seam::error::SeamError;
@@ -149,7 +150,7 @@ impl Seeder {
         }
     }
 
-    /// Sends each replica the next piece of the seed. Returns whether there is more to do without waiting for an event.
+    /// Sends each replica the next pieces of the seed. Returns whether there is more to do without waiting for an event.
     #[inline]
     pub(in crate::replication) fn send_pieces(&mut self, server: &mut ServerState) -> bool {
         (self.seed.is_some() || self.write_back.is_some()) && self.continue_seeding(server)
@@ -164,14 +165,20 @@ impl Seeder {
 
         self.withdraw_if_replaced(server);
         for conn in receivers(server) {
-            if let Some(seed) = &mut self.seed
-                && server.has_output_room(conn, WINDOW_BYTES)
+            let mut slice = TimeSlice::begin(server, Job::Snapshot);
+            while let Some(seed) = &mut self.seed
+                && server.has_output_room(conn, window_bytes(server))
+                && receivers(server).contains(&conn)
             {
                 has_more = true;
                 if let Err(why) = seed.send_piece(server, conn) {
                     self.withdraw(server, &why);
                 }
+                if !slice.goes_on_after(PIECE_STEPS) {
+                    break;
+                }
             }
+            slice.finish(server);
         }
         has_more
     }
