@@ -143,3 +143,17 @@ fn a_smaller_group_chooses_the_values_to_spill_if_the_largest_has_none() {
     assert!(rig.metric("tiered_entries") > 150);
     assert_eq!(rig.metric("tiered_total_fetches"), 0);
 }
+
+#[test]
+fn expired_keys_make_room_before_a_value_is_spilled() {
+    let mut rig = Rig::new("maxmemory 100mb");
+    let locks = (0..3000).map(|it| format!("SET lock{it} {:0500} EX 100", 0));
+    ask_all(&mut rig, locks);
+
+    rig.node.now = rig.node.now.plus(Micros::from_secs(101));
+    rig.ask("CONFIG SET maxmemory 500kb");
+    rig.pass(Micros::from_secs(1));
+
+    assert_eq!(rig.metric("expired_keys"), 3000);
+    assert_eq!(rig.metric("tiered_total_stashes"), 0);
+}
