@@ -124,7 +124,8 @@ group! {
         active_defrag_cycle_max: u32 = 25,
         "active-defrag-cycle-max", int(1, 99), Mutable, Live;
 
-        /// Duration of each defragmentation step, in microseconds.
+        /// Duration of each defragmentation step, in microseconds. Steps are longer on a saturated server, so that
+        /// defragmentation still gets its percentage of CPU time.
         active_defrag_cycle_us: u32 = 500,
         "active-defrag-cycle-us", int(0, 100_000), Mutable, Live;
 
