@@ -1,7 +1,7 @@
 //! The core of the engine: one thread that runs the commands of all connections.
 //!
 //! Shape: [`Engine`] is a [`Machine`], which the event loop drives in iterations. An iteration handles all events of one wakeup
-//! (`events`), and then runs the hooks of all features (`before_sleep`). The replies are sent together when the iteration ends.
+//! (`events`), and then takes the steps of `before_sleep`. The replies are sent together when the iteration ends.
 //! Invariant: a reply is sent only after its command was executed, propagated to the AOF and replicas,
 //! and made as durable as the configuration asks for.
 
