@@ -384,6 +384,10 @@ impl AllocatorHost for ServerHost {
         alloc::is_counting()
     }
 
+    fn block_sizes(&self) -> fn(usize) -> usize {
+        alloc::class_bytes
+    }
+
     fn movable_heap(&self) -> Option<&'static dyn Heap> {
         // An engine that shares its process cannot tell its own fragmentation from that of the others.
         alloc::movable_heap().filter(|_| self.account == Account::PROCESS)

@@ -371,9 +371,8 @@ fn maxmemory_clients_closes_the_largest_clients_first_except_no_evict(setup: &Se
     let clients = info(&mut observer, "memory", "mem_clients_normal")?;
     ensure!(clients > 1_900_000, "{clients} bytes of clients");
     let uncounted = info(&mut observer, "memory", "mem_not_counted_for_evict")?;
-    // The queued transaction of `exempt` counts: it becomes data.
     ensure!(
-        (1_000_000..1_900_000).contains(&uncounted),
+        uncounted > 1_900_000,
         "{uncounted} bytes do not count for eviction"
     );
     observer.expect("CONFIG SET maxmemory-clients 1700000", "+OK\r\n")?;

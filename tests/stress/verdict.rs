@@ -39,15 +39,6 @@ struct ExpectedFailure {
 
 const EXPECTED_FAILURES: &[ExpectedFailure] = &[
     ExpectedFailure {
-        fault: "maxmemory-clients closes healthy clients before the stalled one",
-        check: Check::ServesClients,
-        symptom: "a client of the load: the server closed",
-        can_occur: |round| {
-            matches!(round.load, Load::LargeReplies | Load::LargeValues)
-                && matches!(round.trouble, Trouble::Reader(_) | Trouble::Subscriber(_))
-        },
-    },
-    ExpectedFailure {
         fault: "the receiver of a snapshot sets the pace of writers",
         check: Check::ServesClients,
         symptom: "writes per 100 reads",

@@ -319,15 +319,7 @@ impl Server for Subsystems<'_> {
     }
 
     fn transient_memory(&self, propagation: &Propagation, keyspace: &Keyspace) -> u64 {
-        transient_bytes(
-            self.clients,
-            propagation,
-            self.persistence,
-            self.replication,
-            keyspace,
-        ) + crate::cdc::uncounted_memory(self.stats.cdc(), keyspace)
-            + self.migrations.uncounted_memory(keyspace)
-            + (self.scripts.garbage_memory() + self.stats.key_trace_memory()) as u64
+        transient_bytes(self, propagation, keyspace)
     }
 
     fn is_cluster_node(&self) -> bool {

@@ -144,6 +144,8 @@ impl Eviction {
     ) -> Option<CmdError> {
         let may_need_memory = flags.intersects(Flags::DENYOOM.union(Flags::MAY_REPLICATE));
         let room = if may_need_memory {
+            // An earlier reply in this pipeline may hold the old copy of a value.
+            ctx.server.clients.lend_pieces(ctx.conn, ctx.reply.buf);
             self.make_room(ctx)
         } else {
             Room::Enough

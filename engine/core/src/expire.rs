@@ -123,7 +123,7 @@ impl Expiry {
         }
         self.sample_ttls(server);
         // This is no change to propagate, so replicas do it too.
-        if server.cron.visits_databases() && !server.is_unit_suspended() {
+        if server.cron.visits_databases() {
             server.keyspace.forget_idempotent_ids(IDEMPOTENT_STEPS);
         }
 

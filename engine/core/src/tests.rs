@@ -4,6 +4,7 @@ mod acl;
 mod broken_links;
 mod budget;
 mod busy_server;
+mod client_memory;
 mod clients;
 mod cluster_commands;
 mod cluster_replicas;
@@ -276,6 +277,14 @@ impl Rig {
         while self.engine.is_busy() {
             self.end_iteration();
         }
+    }
+
+    /// Like [`Self::run`], for a peer that reads nothing. Time passes until the engine has stopped waiting for it.
+    fn run_unread(&mut self, peer: usize, lines: &[&str]) {
+        self.peers[peer].unread_bytes.get_or_insert(0);
+        self.run(peer, lines);
+        self.advance_ms(50);
+        self.finish_work();
     }
 
     /// A peer that has read nothing catches up, and reads from now on.

@@ -7,11 +7,19 @@
 //! *cut*: it drops all further output, and its connection must be closed. So a command can write a reply of any
 //! length without using up memory.
 
-use crate::meter::{Charge, Loan, OutputMemory, allocated_bytes};
+use crate::meter::{Charge, Loan, OutputMemory};
 use bytes::Bytes;
 use std::io::IoSlice;
 use std::ops::Range;
 use std::sync::Arc;
+
+/// Rounds a capacity up to a size class of jemalloc, which has four for each doubling, until they are a page apart.
+fn size_class(capacity: usize) -> usize {
+    const PAGE_BYTES: usize = 4096;
+
+    let step = PAGE_BYTES.min(1 << (capacity.max(64).ilog2() - 2));
+    capacity.checked_next_multiple_of(step).unwrap_or(capacity)
+}
 
 /// The unsent replies of one connection, in order.
 #[derive(Debug)]
@@ -29,6 +37,8 @@ pub struct ReplyBuf {
 struct Splice {
     at: usize,
     piece: Bytes,
+    /// The size of the allocation that the piece keeps in memory.
+    capacity: usize,
     /// Set once a meter counts the piece.
     loan: Option<Arc<Loan>>,
 }
@@ -80,6 +90,11 @@ impl ReplyBuf {
         self.most == 0
     }
 
+    /// Drops all further output, as if the buffer had exceeded its size limit.
+    pub fn cut(&mut self) {
+        self.most = 0;
+    }
+
     /// Reserves `bytes` more bytes and returns the vector to append to; `None` if the buffer has exceeded its limit.
     #[inline]
     pub(super) fn room(&mut self, bytes: usize) -> Option<&mut Vec<u8>> {
@@ -106,7 +121,7 @@ impl ReplyBuf {
             return false;
         }
         // Double the capacity, as any vector does, and fill the allocator's block, but stay within the limit.
-        let capacity = allocated_bytes(needed.max(2 * self.bytes.capacity())).min(self.most);
+        let capacity = size_class(needed.max(2 * self.bytes.capacity())).min(self.most);
         self.bytes.reserve_exact(capacity - self.bytes.len());
         true
     }
@@ -168,18 +183,22 @@ impl ReplyBuf {
 
     /// Appends a shared piece without copying it.
     pub fn splice(&mut self, piece: Bytes) {
+        let capacity = piece.len();
+        self.splice_with_capacity(piece, capacity);
+    }
+
+    /// Like [`Self::splice`], for a piece that is the start of an allocation of `capacity` bytes.
+    pub(super) fn splice_with_capacity(&mut self, piece: Bytes, capacity: usize) {
         self.check_end();
-        if self.splices.len() == self.splices.capacity()
-            && self.splices.len() * size_of::<Splice>() > self.most
-        {
-            self.most = 0;
-            return;
+        if self.is_cut() || self.splices.len() * size_of::<Splice>() > self.most {
+            return self.cut();
         }
         if !piece.is_empty() {
             self.spliced += piece.len();
             self.splices.push(Splice {
                 at: self.bytes.len(),
                 piece,
+                capacity,
                 loan: None,
             });
         }
@@ -229,16 +248,34 @@ impl ReplyBuf {
     /// Lets `charge` count this buffer at its present size, in place of any earlier charge.
     pub(crate) fn set_charge(&mut self, mut charge: Box<Charge>) {
         charge.set(OutputMemory {
-            own: allocated_bytes(self.capacity()) + self.splices.capacity() * size_of::<Splice>(),
+            own: charge.block_bytes(self.capacity())
+                + self.splices.capacity() * size_of::<Splice>(),
             shared: self.spliced,
         });
         self.charge = Some(charge);
     }
 
-    /// Gives a loan to each shared piece that has none.
-    pub(crate) fn add_loans(&mut self, mut loan_of: impl FnMut(&Bytes) -> Arc<Loan>) {
-        for Splice { piece, loan, .. } in &mut self.splices {
-            loan.get_or_insert_with(|| loan_of(piece));
+    /// Whether a meter counts this buffer. Otherwise it counts only with its unsent bytes.
+    #[must_use]
+    #[inline]
+    pub fn is_charged(&self) -> bool {
+        self.charge.is_some()
+    }
+
+    /// Charges this buffer to the same connection as `source`, if that is charged. A layer that turns output into other
+    /// bytes, such as TLS, calls this before it passes them on.
+    #[inline]
+    pub fn charge_like(&mut self, source: &Self) {
+        if let Some(charge) = &source.charge {
+            self.set_charge(Box::new(charge.sibling()));
+        }
+    }
+
+    /// Gives a loan to each shared piece after the last one that has a loan.
+    pub(crate) fn add_loans(&mut self, mut loan_of: impl FnMut(&Bytes, usize) -> Arc<Loan>) {
+        let newest_first = self.splices.iter_mut().rev();
+        for splice in newest_first.take_while(|splice| splice.loan.is_none()) {
+            splice.loan = Some(loan_of(&splice.piece, splice.capacity));
         }
     }
 
@@ -256,6 +293,7 @@ impl ReplyBuf {
         self.splices.extend(other.splices.iter().map(|s| Splice {
             at: s.at + base,
             piece: s.piece.clone(),
+            capacity: s.capacity,
             loan: s.loan.clone(),
         }));
     }

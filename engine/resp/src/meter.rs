@@ -4,7 +4,7 @@
 //! sent, a thousand subscribers share one message, and a value outlives its key while a client reads it. So output
 //! carries its own count: a [`Charge`] for the buffer and a [`Loan`] for each shared piece. Dropping them ends the count.
 //!
-//! Invariant: a shared piece counts once, however many buffers have it.
+//! Invariant: a shared piece counts once, with its spare capacity, however many buffers have it.
 
 #![expect(
     clippy::disallowed_types,
@@ -19,16 +19,6 @@ use std::sync::{Arc, Weak};
 
 /// At least this many loans begin between two searches for those that have ended.
 const LOANS_PER_SWEEP_MIN: usize = 16;
-
-/// The bytes that the allocator counts for a buffer of this capacity. jemalloc has four size classes for each doubling,
-/// until they are a page apart.
-#[must_use]
-pub(crate) fn allocated_bytes(capacity: usize) -> usize {
-    const PAGE_BYTES: usize = 4096;
-
-    let step = PAGE_BYTES.min(1 << (capacity.max(64).ilog2() - 2));
-    capacity.checked_next_multiple_of(step).unwrap_or(capacity)
-}
 
 /// The memory of some output in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,6 +53,14 @@ impl Counters {
     }
 }
 
+/// What a meter shares with its charges and loans.
+#[derive(Debug)]
+struct Totals {
+    counters: Counters,
+    /// See [`OutputMeter::new`].
+    block_bytes: fn(usize) -> usize,
+}
+
 /// The charged output of one connection. It allocates nothing before the first charge.
 #[derive(Debug, Default)]
 pub struct OutputAccount(Option<Arc<Counters>>);
@@ -80,10 +78,24 @@ impl OutputAccount {
 pub(crate) struct Charge {
     memory: OutputMemory,
     account: Arc<Counters>,
-    totals: Arc<Counters>,
+    totals: Arc<Totals>,
 }
 
 impl Charge {
+    /// A further charge, of no bytes yet, for the same connection.
+    pub(crate) fn sibling(&self) -> Self {
+        Self {
+            memory: OutputMemory::default(),
+            account: Arc::clone(&self.account),
+            totals: Arc::clone(&self.totals),
+        }
+    }
+
+    /// The bytes that the allocator counts for a buffer of this capacity.
+    pub(crate) fn block_bytes(&self, capacity: usize) -> usize {
+        (self.totals.block_bytes)(capacity)
+    }
+
     /// Changes the amount to `memory`.
     pub(crate) fn set(&mut self, memory: OutputMemory) {
         // Atomic additions wrap around too, so these differences can also subtract.
@@ -91,7 +103,7 @@ impl Charge {
         let shared = memory.shared.wrapping_sub(self.memory.shared);
         self.memory = memory;
 
-        self.totals.own.fetch_add(own, Relaxed);
+        self.totals.counters.own.fetch_add(own, Relaxed);
         self.account.own.fetch_add(own, Relaxed);
         self.account.shared.fetch_add(shared, Relaxed);
     }
@@ -107,12 +119,12 @@ impl Drop for Charge {
 #[derive(Debug)]
 pub(crate) struct Loan {
     bytes: usize,
-    totals: Arc<Counters>,
+    totals: Arc<Totals>,
 }
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        self.totals.shared.fetch_sub(self.bytes, Relaxed);
+        self.totals.counters.shared.fetch_sub(self.bytes, Relaxed);
     }
 }
 
@@ -122,7 +134,7 @@ type PieceId = (usize, usize);
 /// Counts the output of many connections.
 #[derive(Debug)]
 pub struct OutputMeter {
-    totals: Arc<Counters>,
+    totals: Arc<Totals>,
     /// All loans, and those that have ended since the last sweep. With a map alone, the meter's own memory would depend on
     /// which addresses the allocator reuses, and a simulation could not be replayed.
     loans: Vec<(PieceId, Weak<Loan>)>,
@@ -130,23 +142,26 @@ pub struct OutputMeter {
     positions: Map<PieceId, usize>,
 }
 
-impl Default for OutputMeter {
-    fn default() -> Self {
+impl OutputMeter {
+    /// Creates a meter. `block_bytes` returns the bytes that the allocator counts for a buffer of a given capacity.
+    #[must_use]
+    pub fn new(block_bytes: fn(usize) -> usize) -> Self {
         Self {
-            totals: Arc::default(),
+            totals: Arc::new(Totals {
+                counters: Counters::default(),
+                block_bytes,
+            }),
             loans: Vec::new(),
             // Clients do not choose addresses, so the seed need not be secret.
             positions: map(0),
         }
     }
-}
 
-impl OutputMeter {
     /// The memory of all charged buffers and lent pieces.
     #[must_use]
     #[inline]
     pub fn memory(&self) -> OutputMemory {
-        self.totals.read()
+        self.totals.counters.read()
     }
 
     /// Counts the buffer of `output`, here and in `account`, until it is cleared or dropped.
@@ -158,20 +173,20 @@ impl OutputMeter {
         }));
     }
 
-    /// Counts the shared pieces of `output` until no buffer has them.
+    /// Counts the shared pieces that `output` has got since it was last lent, until no buffer has them.
     pub fn lend(&mut self, output: &mut ReplyBuf) {
-        output.add_loans(|piece| self.loan_of(piece));
+        output.add_loans(|piece, capacity| self.loan_of(piece, capacity));
     }
 
-    fn loan_of(&mut self, piece: &Bytes) -> Arc<Loan> {
+    fn loan_of(&mut self, piece: &Bytes, capacity: usize) -> Arc<Loan> {
         let id = (piece.as_ptr().addr(), piece.len());
         let position = self.positions.get(&id);
         if let Some(loan) = position.and_then(|&at| self.loans[at].1.upgrade()) {
             return loan;
         }
 
-        let bytes = allocated_bytes(piece.len());
-        self.totals.shared.fetch_add(bytes, Relaxed);
+        let bytes = (self.totals.block_bytes)(capacity);
+        self.totals.counters.shared.fetch_add(bytes, Relaxed);
         let totals = Arc::clone(&self.totals);
         let loan = Arc::new(Loan { bytes, totals });
 
@@ -211,7 +226,7 @@ mod tests {
 
     #[test]
     fn a_piece_counts_once_until_its_last_buffer_is_freed() {
-        let mut meter = OutputMeter::default();
+        let mut meter = OutputMeter::new(usize::next_power_of_two);
         let pieces = Vec::from_iter((0..100).map(|_| Bytes::from(vec![0; 1000])));
         let [first, mut second] = [(); 2].map(|()| {
             let mut output = ReplyBuf::new();
@@ -229,7 +244,10 @@ mod tests {
 
     #[test]
     fn a_charge_follows_its_bytes_into_another_buffer() {
-        let (meter, mut account) = (OutputMeter::default(), OutputAccount::default());
+        let (meter, mut account) = (
+            OutputMeter::new(usize::next_power_of_two),
+            OutputAccount::default(),
+        );
         let mut queued = ReplyBuf::new();
         for _ in 0..3 {
             let mut output = ReplyBuf::new();
@@ -237,7 +255,7 @@ mod tests {
             meter.charge(&mut output, &mut account);
             queued.append(&mut output);
 
-            assert_eq!(meter.memory().own, allocated_bytes(queued.capacity()));
+            assert_eq!(meter.memory().own, queued.capacity().next_power_of_two());
             assert_eq!(account.memory(), meter.memory());
         }
 

@@ -253,12 +253,17 @@ impl Reply<'_> {
 
     /// A bulk string. Shares a large value instead of copying it.
     pub fn bulk_shared(&mut self, value: &Bytes) {
+        self.bulk_shared_with_capacity(value, value.len());
+    }
+
+    /// Like [`Self::bulk_shared`], for a value that is the start of an allocation of `capacity` bytes.
+    pub fn bulk_shared_with_capacity(&mut self, value: &Bytes, capacity: usize) {
         if value.len() < SPLICE_BYTES {
             self.bulk(value);
             return;
         }
         self.bulk_header(value.len());
-        self.buf.splice(value.clone());
+        self.buf.splice_with_capacity(value.clone(), capacity);
         self.raw(b"\r\n");
     }
 

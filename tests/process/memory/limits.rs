@@ -31,12 +31,13 @@ type Row = (
     Stop,
 );
 
+const LIMIT_CLIENTS: &[&str] = &["CONFIG SET maxmemory-clients 4mb"];
 const GROUP: &[&str] = &["XGROUP CREATE k group 0 MKSTREAM"];
 
 const ROWS: &[Row] = &[
-    (&[], &[&["SUBSCRIBE", "$name"]], Stop::Refusal),
-    (&[], &[&["PSUBSCRIBE", "$name"]], Stop::Refusal),
-    (&[], &[&["SSUBSCRIBE", "$name"]], Stop::Refusal),
+    (LIMIT_CLIENTS, &[&["SUBSCRIBE", "$name"]], Stop::Eviction),
+    (LIMIT_CLIENTS, &[&["PSUBSCRIBE", "$name"]], Stop::Eviction),
+    (LIMIT_CLIENTS, &[&["SSUBSCRIBE", "$name"]], Stop::Eviction),
     (&[], &[&["SCRIPT", "LOAD", "return '$name'"]], Stop::Refusal),
     (&["MULTI"], &[&["SET", "k", "$name"]], Stop::Refusal),
     (
@@ -55,18 +56,14 @@ const ROWS: &[Row] = &[
         Stop::Refusal,
     ),
     (&[], &[&["FT.DICTADD", "words", "$name"]], Stop::Refusal),
-    (
-        &["CONFIG SET maxmemory-clients 4mb"],
-        &[&["WATCH", "$name"]],
-        Stop::Eviction,
-    ),
+    (LIMIT_CLIENTS, &[&["WATCH", "$name"]], Stop::Eviction),
     (
         &["CONFIG SET maxmemory-clients 4mb", "MULTI"],
         &[&["GET", "$name"]],
         Stop::Eviction,
     ),
     (
-        &["CONFIG SET maxmemory-clients 4mb"],
+        LIMIT_CLIENTS,
         &[&["CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "$name"]],
         Stop::Eviction,
     ),

@@ -23,8 +23,9 @@ pub(super) unsafe fn usable_bytes(_at: *mut u8, size: usize, align: usize) -> us
 
 /// The size class for `size` bytes: multiples of 16 up to 128, then four classes per doubling up to 14 KiB,
 /// then what jemalloc says.
+#[must_use]
 #[inline]
-fn class_bytes(size: usize) -> usize {
+pub fn class_bytes(size: usize) -> usize {
     if size <= 128 {
         if size <= 8 {
             return 8;

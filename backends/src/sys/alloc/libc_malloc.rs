@@ -20,6 +20,12 @@ pub(super) unsafe fn usable_bytes(at: *mut u8, _size: usize, _align: usize) -> u
     unsafe { malloc_usable_size(at.cast()) }
 }
 
+/// About the usable size of a block of `size` bytes. The C library cannot tell it without the block, but adds little.
+#[must_use]
+pub const fn class_bytes(size: usize) -> usize {
+    size
+}
+
 /// The bytes in use. The C library has no portable statistics, so its fragmentation shows only in the RSS of the process.
 #[must_use]
 pub fn figures() -> Figures {

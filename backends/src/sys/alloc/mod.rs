@@ -22,7 +22,9 @@ use jemalloc as heap;
 #[cfg(not(jemalloc))]
 use libc_malloc as heap;
 
-pub use heap::{control, figures, movable_heap, name, purge, purge_huge_blocks_at_once, report};
+pub use heap::{
+    class_bytes, control, figures, movable_heap, name, purge, purge_huge_blocks_at_once, report,
+};
 
 use heap::{ALLOCATOR, usable_bytes};
 use std::alloc::{GlobalAlloc, Layout};

@@ -24,7 +24,7 @@ use dovetail_dataset::keyspace::cold::page_in_if_few;
 use dovetail_dataset::keyspace::{Db, Entry, EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::{
-    StringRef, TAG_STRING, TAG_STRING_EDITED, body_of, body_of_shared, is_shareable, short_body_of,
+    StringRef, TAG_STRING, TAG_STRING_EDITED, body_of, body_of_shared, short_body_of,
 };
 use dovetail_memory::Body;
 use dovetail_resp::{Args, Reply};
@@ -137,10 +137,10 @@ fn reply_read(ctx: &mut Ctx<'_>, args: &Args<'_>, key: &Key<'_>) -> Result<bool,
             match entry.body() {
                 Body::Bytes(text) if entry.tag() <= TAG_STRING_EDITED => ctx.reply.bulk(text),
                 Body::Int(number) => ctx.reply.bulk(Digits::of(number).as_bytes()),
-                Body::Object(Value::String(text)) if is_shareable(entry, text) => {
-                    ctx.reply.bulk_shared(text);
+                Body::Object(Value::String(text)) => {
+                    ctx.reply
+                        .bulk_shared_with_capacity(text, text.shared_capacity());
                 }
-                Body::Object(Value::String(text)) => ctx.reply.bulk(text),
                 Body::Object(Value::PagedString(_)) => reply_paged(ctx, args)?,
                 Body::Bytes(_) | Body::Object(_) => reply_compressed(&mut ctx.reply, entry)?,
             }
@@ -186,11 +186,14 @@ fn reply_missing(ctx: &mut Ctx<'_>, key: &Key<'_>) {
     notify_key_miss(ctx, key);
 }
 
-/// Writes `text`, the string in `entry`, to the reply. A large one is usually shared, not copied.
+/// Writes `text`, the string in `entry`, to the reply. A large one is shared, not copied, unless it is compressed.
 #[inline]
 fn reply_text(reply: &mut Reply<'_>, entry: Entry<'_>, text: &StringRef<'_>) {
     match text {
-        StringRef::Shared(bytes) if is_shareable(entry, bytes) => reply.bulk_shared(bytes),
+        StringRef::Shared(_) if let Body::Object(Value::String(text)) = entry.body() => {
+            reply.bulk_shared_with_capacity(text, text.shared_capacity());
+        }
+        StringRef::Shared(bytes) => reply.bulk_shared(bytes),
         _ => reply.bulk(text.as_bytes()),
     }
 }

@@ -378,10 +378,8 @@ fn memory_full(view: &CheckInput<'_, '_>) -> Option<String> {
         return None;
     }
 
-    let used = view.used_memory;
+    let used = view.used_memory.saturating_sub(view.ctx.transient_memory());
     let maxmemory = memory.maxmemory.bytes;
-    let tier = view.ctx.keyspace.tier();
-    let used = used.saturating_sub(tier.map_or(0, |tier| tier.buffer_memory() as u64));
     // A cache in another database gives way to the protected keys.
     let used = used.saturating_sub(view.ctx.keyspace.evictable_memory());
     let is_near = view.ctx.keyspace.protects_keys() && used > maxmemory / 20 * 19;

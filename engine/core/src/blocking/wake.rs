@@ -1,7 +1,7 @@
 //! Serves a blocked client when one of its keys is ready, or at its retry time (`handleClientsBlockedOnKeys` in Redis).
 
 use super::reply_kind::{end_late_reply, note_reply_start};
-use crate::client::SessionFlags;
+use crate::client::{SessionFlags, limit_late_reply};
 use crate::dispatch::{Dispatcher, Flow, Source};
 use crate::persistence::PersistenceRestriction;
 use crate::pubsub::pass_on_changes;
@@ -102,6 +102,7 @@ impl Dispatcher<'_> {
         };
         // Run the command with the blocked client's own database, protocol and output buffer.
         let mut output = std::mem::take(other.output_mut());
+        let capacity = output.capacity();
         let db = other.session().db();
         let protocol = other.session().protocol();
         let mut nested = self.nested(
@@ -121,6 +122,7 @@ impl Dispatcher<'_> {
             output.append(other.output_mut());
             *other.output_mut() = output;
         }
+        limit_late_reply(&mut self.ctx, conn, capacity);
         true
     }
 

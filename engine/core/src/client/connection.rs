@@ -7,7 +7,7 @@ use super::active::Period;
 use super::delayed_replies::DelayedReplies;
 use super::flags::SessionFlags;
 use super::input::Input;
-use super::memory::ClientMemory;
+use super::memory::{ClientMemory, Standing};
 use super::session::Session;
 use super::streamed_reply::Streaming;
 
@@ -15,7 +15,7 @@ use dovetail_base::{ConnId, Endpoint, Micros};
 use dovetail_resp::{OutputAccount, OutputMemory, ReplyBuf};
 use dovetail_seam::poller::SocketInfo;
 
-/// Output shorter than this is checked against `client-output-buffer-limit` only if it cannot be sent at once.
+/// Output shorter than this is checked against limits only if it cannot be sent at once.
 pub(crate) const OUTPUT_UNCHECKED_BYTES: usize = 16 * 1024;
 
 /// One client connection. The field order matters: those that every request uses, from the end of `delayed` to the
@@ -49,6 +49,8 @@ pub(crate) struct Conn {
     pub(super) over_soft_limit_since: Micros,
     /// The memory of this connection as it is currently included in `MemoryTotals`.
     pub(super) counted_memory: ClientMemory,
+    /// The total that includes it.
+    pub(super) counted_as: Standing,
     /// Set in the middle of a streamed reply.
     pub(super) streaming: Option<Box<Streaming>>,
     /// Its place among the parked clients; see `waiting`.
@@ -75,6 +77,7 @@ impl Conn {
             closing: false,
             counted_in: Period::default(),
             counted_memory: ClientMemory::default(),
+            counted_as: Standing::default(),
             streaming: None,
             ticket: 0,
             read_deadline: Micros::NEVER,

@@ -1,29 +1,33 @@
-//! Client eviction: limits the memory of all clients together (`maxmemory-clients`), and the replies of one iteration.
+//! Client eviction: closes the largest clients when all together use more than `maxmemory-clients`.
+//!
+//! The limit is checked whenever long output has been written, and at the end of each iteration. A reply that is still being
+//! written cannot wait for that check, so [`Clients::room_before_eviction`] says in advance at which size it would lose.
+//!
+//! Replicas, the primary and clients with CLIENT NO-EVICT are never evicted.
 
+use super::connection::Conn;
 use super::describe::describe;
+use super::memory::{ClientMemory, EXEMPT, Standing};
 use super::table::Clients;
+use crate::ctx::ServerCtx;
 use crate::server_state::ServerState;
 use crate::stats::Counter;
 use dovetail_base::ConnId;
-use dovetail_config::{ClientClass, Config, MemoryOrPercent};
+use dovetail_config::{Config, MemoryOrPercent};
+use dovetail_seam::host::Host;
 use dovetail_seam::log_event::{self, LogLevel};
+use std::cmp::Reverse;
 
 /// The minimum for `maxmemory-clients`. A smaller limit would even disconnect the client that tries to raise it.
 const LIMIT_MIN: u64 = 128 << 10;
-/// Replies up to this many bytes are always written, without a check against a limit.
-const REPLIES_MIN: usize = 1 << 20;
+/// Within an iteration, clients may exceed the limit by the limit divided by this. Otherwise one message for thousands of
+/// subscribers could sort all clients once for each of them.
+const SLACK_SHARE: usize = 16;
 
-/// How many bytes of replies a connection may get in this iteration.
-pub(crate) struct OutputRoom {
-    pub(crate) bytes: usize,
-    /// The directive that sets this limit.
-    pub(crate) directive: &'static str,
-}
-
-/// Keeps the memory of clients below its limit.
+/// `maxmemory-clients` as it was last computed.
 #[derive(Debug)]
-pub(crate) struct ClientLimit {
-    /// How many bytes all clients together may use in this iteration.
+pub(super) struct ClientLimit {
+    /// How many bytes all clients together may use.
     bytes: usize,
     /// Whether the server has already logged that clients use too much memory and none can be evicted.
     has_warned: bool,
@@ -39,146 +43,193 @@ impl Default for ClientLimit {
     }
 }
 
-impl ClientLimit {
-    /// How many bytes of replies a connection may get in this iteration, and the directive that sets this limit: the
-    /// tighter of `client-output-buffer-limit` and the room that all clients leave under `maxmemory-clients`.
-    pub(crate) fn output_room(&self, id: ConnId, clients: &Clients, config: &Config) -> OutputRoom {
-        let conn = clients.get(id);
-        let class = conn.map_or(ClientClass::Normal, |conn| conn.session.class());
-        let own_limit = match config.limits.output_limit(class).hard_bytes {
-            0 => usize::MAX,
-            bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
-        };
+/// What `maxmemory-clients auto` allows, in bytes. Clients are closed only if both figures are exceeded.
+#[derive(Clone, Copy)]
+struct AutoLimit {
+    /// What clients may always use.
+    clients: u64,
+    /// What the whole server may use. So clients get the memory that the dataset and the other buffers do not need.
+    server: u64,
+}
 
-        let used = limited_memory(clients, config) + clients.replies();
-        let shared_room = self.bytes.saturating_sub(used);
-        let shared_room = if is_limit_automatic(config) {
-            // Allow only half: while a buffer grows, its contents are in memory twice.
-            shared_room / 2
-        } else {
-            shared_room
+impl AutoLimit {
+    /// `None` if the operator has set the limit.
+    #[inline]
+    fn of(config: &Config) -> Option<Self> {
+        let MemoryOrPercent::Auto(share) = config.limits.maxmemory_clients else {
+            return None;
         };
+        let (clients, server) = match config.memory.maxmemory.bytes {
+            0 => (share, share.saturating_mul(3)),
+            maxmemory => (share / 2, maxmemory.saturating_add(share)),
+        };
+        Some(Self { clients, server })
+    }
+}
 
-        // Replies up to `REPLIES_MIN` bytes are always allowed.
-        if own_limit <= shared_room {
-            OutputRoom {
-                bytes: own_limit.max(REPLIES_MIN),
-                directive: "client-output-buffer-limit",
-            }
-        } else {
-            OutputRoom {
-                bytes: shared_room.max(REPLIES_MIN),
-                directive: "maxmemory-clients",
-            }
+impl Clients {
+    /// The bytes with which `memory` counts. A limit that the operator has set applies to `tot-mem`, as in Redis. The
+    /// automatic one only protects the machine, so it goes by what closing would free.
+    #[inline]
+    fn weight(&self, memory: ClientMemory, config: &Config) -> usize {
+        match AutoLimit::of(config) {
+            Some(_) => self.totals.without_repeats(memory),
+            None => memory.sum(),
         }
     }
 
-    /// Whether the next iteration must evict a client because of `maxmemory-clients`.
-    pub(crate) fn has_work(&self, clients: &Clients, config: &Config) -> bool {
-        limited_memory(clients, config) > self.bytes && clients.evictable_memory().next().is_some()
+    /// The bytes that count towards `maxmemory-clients`. Protected clients count if the operator has set it, as in Redis.
+    #[inline]
+    fn limited_memory(&self, config: &Config) -> usize {
+        let evictable = self.weight(self.totals.of(Standing::Evictable), config);
+        match AutoLimit::of(config) {
+            Some(_) => evictable,
+            None => evictable + self.totals.of(Standing::Protected).sum(),
+        }
+    }
+
+    /// Whether clients use more than `bytes`, and one of them may be closed.
+    #[inline]
+    fn must_evict_above(&self, bytes: usize, config: &Config) -> bool {
+        self.limited_memory(config) > bytes && self.totals.of(Standing::Evictable).sum() > 0
+    }
+
+    /// Computes the limit again, and returns whether clients exceed it.
+    #[inline]
+    fn update_limit(&mut self, config: &Config, host: &mut dyn Host) -> bool {
+        let used = self.limited_memory(config);
+        let configured = config
+            .limits
+            .maxmemory_clients
+            .bytes(config.memory.maxmemory.bytes);
+        let bytes = match AutoLimit::of(config) {
+            _ if configured == 0 => u64::MAX,
+            None => configured,
+            Some(auto) => {
+                let closing = self.weight(self.totals.of(Standing::Closing), config);
+                let others = host.used_memory().saturating_sub((used + closing) as u64);
+                auto.clients.max(auto.server.saturating_sub(others))
+            }
+        };
+
+        self.limit.bytes = usize::try_from(bytes.max(LIMIT_MIN)).unwrap_or(usize::MAX);
+        used > self.limit.bytes
+    }
+
+    /// How many more bytes of replies `conn` can get until it is certain to be evicted: the limit is exceeded, and it is
+    /// larger than all other clients together.
+    #[inline]
+    pub(super) fn room_before_eviction(&self, conn: &Conn, config: &Config) -> usize {
+        if conn.session.flags.intersects(EXEMPT) {
+            return usize::MAX;
+        }
+
+        let used = self.limited_memory(config);
+        let free = self.limit.bytes.saturating_sub(used);
+        // The automatic limit is near the end of the machine's memory, and a buffer is in memory twice while it grows.
+        let free = if AutoLimit::of(config).is_some() {
+            free / 2
+        } else {
+            free
+        };
+        if free >= used {
+            return free;
+        }
+        free.max(self.lead_of_others(conn, config))
+    }
+
+    /// By how many bytes the other evictable clients together are larger than `conn`. Their memory is freed only after
+    /// the reply is written, so the automatic limit caps this at what the machine can spare meanwhile.
+    #[cold]
+    fn lead_of_others(&self, conn: &Conn, config: &Config) -> usize {
+        let own = self.weight(conn.counted_memory, config);
+        let all = self.weight(self.totals.of(Standing::Evictable), config);
+        let others = all.saturating_sub(own);
+
+        let spare = AutoLimit::of(config).and_then(|auto| usize::try_from(auto.clients / 2).ok());
+        others.saturating_sub(own).min(spare.unwrap_or(usize::MAX))
+    }
+
+    /// Measures a connection that has got long output. Returns whether the caller must call [`evict_clients`].
+    #[must_use]
+    pub(super) fn count_long_output(&mut self, id: ConnId, config: &Config) -> bool {
+        self.update_memory(id);
+        let tolerated = self
+            .limit
+            .bytes
+            .saturating_add(self.limit.bytes / SLACK_SHARE);
+        self.must_evict_above(tolerated, config)
     }
 }
 
-/// Closes the clients that use the most memory until all together are below the limit.
+/// Whether the automatic limit applies, and the server as a whole is within it.
+pub(super) fn has_memory_to_spare(ctx: &mut ServerCtx<'_>) -> bool {
+    AutoLimit::of(ctx.config).is_some_and(|auto| ctx.host.used_memory() <= auto.server)
+}
+
+/// Enforces `maxmemory-clients` at the end of an iteration.
 #[inline]
 pub(crate) fn limit_clients(server: &mut ServerState) {
-    server.outputs.limit.bytes = present_limit(server);
-    if is_exceeded(server) {
-        evict_clients(server)
+    if server
+        .clients
+        .update_limit(&server.config, &mut *server.host)
+    {
+        evict_clients(&mut server.ctx());
     } else {
-        server.outputs.limit.has_warned = false
+        server.clients.limit.has_warned = false;
     }
 }
 
-#[inline]
-fn is_exceeded(server: &ServerState) -> bool {
-    limited_memory(&server.clients, &server.config) > server.outputs.limit.bytes
-}
-
-/// Closes clients, those with the most memory first, until the rest fit into `maxmemory-clients`.
+/// Closes clients until the rest fit into `maxmemory-clients`: the largest first, and among equals the oldest.
 #[cold]
-fn evict_clients(server: &mut ServerState) {
-    for id in server.clients.heaviest(is_limit_automatic(&server.config)) {
-        log_eviction(server, id);
-        server.stats.add(Counter::EvictedClients, 1);
-        server.clients.close_now(id);
+pub(super) fn evict_clients(ctx: &mut ServerCtx<'_>) {
+    if !ctx.server.clients.update_limit(ctx.config, ctx.host) {
+        return;
+    }
 
-        // The shared pieces of this client no longer lower the limit.
-        server.outputs.limit.bytes = present_limit(server).max(server.outputs.limit.bytes);
-        if !is_exceeded(server) {
+    let clients = &*ctx.server.clients;
+    let rank = |conn: &Conn| {
+        let weight = clients.weight(conn.counted_memory, ctx.config);
+        (Reverse(weight), conn.session.client_id, conn.id)
+    };
+    let mut ranked: Vec<_> = clients.evictable().map(rank).collect();
+    ranked.sort();
+
+    for (_, _, id) in ranked {
+        evict_client(ctx, id);
+        if !ctx.server.clients.update_limit(ctx.config, ctx.host) {
             return;
         }
     }
 
-    if !server.outputs.limit.has_warned {
-        server.outputs.limit.has_warned = true;
+    if !std::mem::replace(&mut ctx.server.clients.limit.has_warned, true) {
         let line = "Over client maxmemory after evicting all evictable clients";
-        server.host.log(log_event::CLIENTS_MEMORY_LIMIT, line);
+        ctx.host.log(log_event::CLIENTS_MEMORY_LIMIT, line);
     }
 }
 
-fn log_eviction(server: &mut ServerState, id: ConnId) {
-    if let Some(conn) = server.clients.get(id)
-        && LogLevel::Notice.is_logged_at(server.config.logging.loglevel)
+/// Closes one client because of `maxmemory-clients`.
+pub(super) fn evict_client(ctx: &mut ServerCtx<'_>, id: ConnId) {
+    if let Some(conn) = ctx.server.clients.get(id)
+        && LogLevel::Notice.is_logged_at(ctx.config.logging.loglevel)
     {
-        let client = if server.config.logging.hide_user_data_from_log {
+        let client = if ctx.config.logging.hide_user_data_from_log {
             format!("id={}", conn.session.client_id)
         } else {
-            let ages = server.clients.ages(server.now);
-            describe(conn, &server.tracking, &server.commands, ages)
+            let ages = ctx.server.clients.ages(ctx.now);
+            describe(conn, ctx.server.tracking, ctx.commands, ages)
         };
         let text = format!("Evicting client: {client}");
-        server.host.log(log_event::CLIENT_EVICTED, &text);
+        ctx.host.log(log_event::CLIENT_EVICTED, &text);
     }
-}
 
-/// How much memory all clients together may use now.
-#[inline]
-fn present_limit(server: &mut ServerState) -> usize {
-    let maxmemory = server.config.memory.maxmemory.bytes;
-    let bytes = server.config.limits.maxmemory_clients.bytes(maxmemory);
-    if bytes == 0 {
-        return usize::MAX;
-    }
-    let mut limit = bytes.max(LIMIT_MIN);
-    if is_limit_automatic(&server.config) {
-        // While the dataset is small, clients may also use the memory that is meant for the dataset. While other buffers
-        // are large, such as that of a slow replica, clients give up to half of their share to them.
-        let (least, most) = match maxmemory {
-            0 => (limit, bytes.saturating_mul(3)),
-            _ => (limit / 2, maxmemory.saturating_add(bytes)),
-        };
-        // Shared pieces belong to no single client, so they lower the limit for all.
-        let least = least.saturating_sub(server.clients.evictable_pieces() as u64);
-
-        let clients = server.clients.memory_beyond_data() as u64;
-        let others = server.host.used_memory().saturating_sub(clients);
-        limit = least.max(most.saturating_sub(others));
-    }
-    usize::try_from(limit).unwrap_or(usize::MAX)
-}
-
-/// Whether `maxmemory-clients` is automatic: the server computes the limit, because the operator has set none.
-fn is_limit_automatic(config: &Config) -> bool {
-    matches!(config.limits.maxmemory_clients, MemoryOrPercent::Auto(_))
-}
-
-/// The bytes that count towards `maxmemory-clients`.
-#[inline]
-fn limited_memory(clients: &Clients, config: &Config) -> usize {
-    if is_limit_automatic(config) {
-        clients.memory_beyond_data()
-    } else {
-        clients.limited_memory()
-    }
+    ctx.server.stats.add(Counter::EvictedClients, 1);
+    ctx.server.clients.close_and_free_output(id);
 }
 
 /// Whether connections must be closed in the next iteration: they are marked, or use too much memory.
 #[inline]
 pub(crate) fn has_clients_to_close(server: &ServerState) -> bool {
-    !server.clients.to_close.is_empty()
-        || server
-            .outputs
-            .limit
-            .has_work(&server.clients, &server.config)
+    let clients = &server.clients;
+    !clients.to_close.is_empty() || clients.must_evict_above(clients.limit.bytes, &server.config)
 }

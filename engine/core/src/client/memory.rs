@@ -1,105 +1,119 @@
-//! Memory of client connections: totals that are updated when a connection's buffers change.
+//! Counts the memory that the server holds for connections. `eviction` limits it.
 //!
-//! Shape: each connection stores its last measured [`ClientMemory`], and the totals are the sums of these. Replies
-//! of the current iteration and empty buffers kept for reuse are counted separately. Output that the poller keeps, and
-//! pieces that connections share, are counted by an [`OutputMeter`], because only it learns when they are freed.
-//! Cost: an update is O(1). Connections are sorted by their memory only when some must be closed.
+//! Invariant: whatever is held for a connection is charged to it. It never counts as data, so it never evicts a key.
+//!
+//! # How to charge a new buffer
+//!
+//! | what you hold | what to do |
+//! | --- | --- |
+//! | state of a client, such as a queue or a list of names | Add it to `Session::memory`, with its entries in your own tables. Call [`Clients::update_memory`] after each change. |
+//! | a reply | Write it to `ctx.reply`. Outside a command, use `ServerState::as_client`. |
+//! | a message for another client | Call [`send_message`](super::send_message). |
+//! | output that a poller has converted, as TLS does | Call [`ReplyBuf::charge_like`]. |
+//! | a buffer that belongs to no connection | See `memory::accounting`. |
+//!
+//! Nothing else is needed for `maxmemory`, `maxmemory-clients`, `INFO` and `CLIENT LIST`. `Engine::check` finds a
+//! forgotten update.
+//!
+//! Shape: each connection stores its last measured [`ClientMemory`], and these are summed for each [`Standing`]. Output can
+//! outlive its key and be freed by an I/O thread, so it also carries a charge of an [`OutputMeter`], which ends when it is dropped.
+//! Cost: an update is O(1). A short reply needs no update and no charge; it only adds to one sum.
 
-use super::connection::Conn;
+use super::connection::{Conn, OUTPUT_UNCHECKED_BYTES};
 use super::detached::Detached;
 use super::flags::SessionFlags;
 use super::streamed_reply::Streaming;
 use super::table::Clients;
 use dovetail_base::ConnId;
 use dovetail_resp::{OutputMemory, OutputMeter, ReplyBuf};
-use std::cmp::Reverse;
 
-/// Connections with any of these flags are not closed because of `maxmemory-clients`. Replicas have a limit
-/// of their own.
-pub(super) const EXEMPT: SessionFlags = SessionFlags::NO_EVICT
-    .union(SessionFlags::REPLICA)
-    .union(SessionFlags::PRIMARY);
+/// The connections to other servers. Replicas have a limit of their own.
+const SERVERS: SessionFlags = SessionFlags::REPLICA.union(SessionFlags::PRIMARY);
+/// Connections with any of these flags are not closed because of `maxmemory-clients`.
+pub(super) const EXEMPT: SessionFlags = SERVERS.union(SessionFlags::NO_EVICT);
 
-/// Memory of a connection when it was last counted.
+/// How `maxmemory-clients` treats a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ClientMemory {
-    /// Bytes of its buffers and state, without the replies of the current iteration.
-    pub(super) kept: usize,
-    /// The part of `kept` that may be shared with the dataset, the backlog or other connections.
-    pub(super) shared: usize,
-    /// The part of `kept` that the meter or the backlog counts too. It includes `shared`.
-    metered: usize,
-    /// The part of `kept` that counts towards `maxmemory`, like data: subscriptions, and commands queued by MULTI.
-    pub(super) as_data: usize,
-    /// Whether the connection will be closed at the end of the iteration.
-    pub(super) closing: bool,
-    /// Whether the connection may be closed because of `maxmemory-clients`.
-    pub(super) evictable: bool,
+pub(super) enum Standing {
+    /// It counts, and may be closed.
+    #[default]
+    Evictable,
+    /// It has CLIENT NO-EVICT.
+    Protected,
+    /// It is a replica or the primary, and does not count.
+    Server,
+    /// It is being closed. If it still counted, further clients would be closed because of it.
+    Closing,
+}
+
+/// The memory of one or more connections in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct ClientMemory {
+    /// What is counted nowhere else: input, the session, and output that waits without a charge.
+    state: usize,
+    /// The output buffers that are charged, or in [`MemoryTotals::replies`].
+    output: usize,
+    /// The length of the large values and messages in the output, each time that they occur.
+    shared: usize,
 }
 
 impl ClientMemory {
-    /// The bytes that only this connection has. 0 if it is exempt from eviction.
-    fn beyond_data(&self) -> usize {
-        if self.evictable {
-            self.kept.saturating_sub(self.shared)
-        } else {
-            0
-        }
+    /// All parts together.
+    #[inline]
+    pub(super) const fn sum(self) -> usize {
+        self.state + self.output + self.shared
+    }
+
+    fn add(&mut self, other: Self) {
+        self.state += other.state;
+        self.output += other.output;
+        self.shared += other.shared;
+    }
+
+    fn subtract(&mut self, other: Self) {
+        self.state -= other.state;
+        self.output -= other.output;
+        self.shared -= other.shared;
     }
 }
 
-/// Totals of all connections.
-#[derive(Debug, Default)]
+/// The memory of all connections.
+#[derive(Debug)]
 pub(super) struct MemoryTotals {
-    /// Counts the output of clients.
-    output: OutputMeter,
+    /// The sum for each [`Standing`].
+    by_standing: [ClientMemory; 4],
+    /// Counts the output of clients that pollers keep, and all shared pieces.
+    pub(super) output: OutputMeter,
     /// Counts the output of outbound connections and of the cluster bus.
     pub(super) server_output: OutputMeter,
-    kept: usize,
-    metered: usize,
-    /// The shared bytes of the connections that `maxmemory-clients` may close.
-    evictable_shared: usize,
-    /// The shared bytes of the connections that are being closed.
-    closing_shared: usize,
-    as_data: usize,
-    /// The part of `kept` that belongs to connections that are being closed. `maxmemory-clients` does not
-    /// count it.
-    closing: usize,
-    /// Bytes of this iteration's replies, without parts shared with the dataset.
+    /// The capacity of the buffers with this iteration's replies.
     replies: usize,
-    /// Bytes of empty buffers that are kept for reuse.
+    /// The capacity of the empty buffers that are kept for reuse.
     spare: usize,
-    /// The bytes of all connections that count towards `maxmemory-clients auto`; see [`ClientMemory::beyond_data`].
-    beyond_data: usize,
 }
 
 impl MemoryTotals {
-    fn add(&mut self, memory: ClientMemory) {
-        debug_assert!(
-            memory.metered + memory.as_data <= memory.kept,
-            "parts of a connection's memory are larger than the whole: {memory:?}"
-        );
-        self.kept += memory.kept;
-        self.metered += memory.metered;
-        self.evictable_shared += if memory.evictable { memory.shared } else { 0 };
-        self.closing_shared += if memory.closing { memory.shared } else { 0 };
-        self.as_data += memory.as_data;
-        self.closing += if memory.closing { memory.kept } else { 0 };
-        self.beyond_data += memory.beyond_data();
+    /// For `block_bytes`, see [`OutputMeter::new`].
+    pub(super) fn new(block_bytes: fn(usize) -> usize) -> Self {
+        Self {
+            by_standing: Default::default(),
+            output: OutputMeter::new(block_bytes),
+            server_output: OutputMeter::new(block_bytes),
+            replies: 0,
+            spare: 0,
+        }
     }
 
-    fn subtract(&mut self, memory: ClientMemory) {
-        debug_assert!(
-            memory.kept <= self.kept,
-            "the memory of a connection is subtracted twice"
-        );
-        self.kept -= memory.kept;
-        self.metered -= memory.metered;
-        self.evictable_shared -= if memory.evictable { memory.shared } else { 0 };
-        self.closing_shared -= if memory.closing { memory.shared } else { 0 };
-        self.as_data -= memory.as_data;
-        self.closing -= if memory.closing { memory.kept } else { 0 };
-        self.beyond_data -= memory.beyond_data();
+    /// The memory of all connections with this standing.
+    #[inline]
+    pub(super) const fn of(&self, standing: Standing) -> ClientMemory {
+        self.by_standing[standing as usize]
+    }
+
+    /// Like [`ClientMemory::sum`], but repeated pieces count with no more than all shared pieces really take.
+    #[inline]
+    pub(super) fn without_repeats(&self, memory: ClientMemory) -> usize {
+        memory.state + memory.output + memory.shared.min(self.output.memory().shared)
     }
 
     /// Frees the memory that a burst of large replies has left in the meters.
@@ -108,21 +122,16 @@ impl MemoryTotals {
         self.server_output.trim();
     }
 
-    /// Counts a new connection.
+    /// Measures a connection that is not in the totals, and adds it.
     pub(super) fn add_conn(&mut self, conn: &mut Conn) {
-        debug_assert_eq!(
-            conn.counted_memory,
-            ClientMemory::default(),
-            "the totals already include {:?}",
-            conn.id
-        );
         conn.counted_memory = conn.measure_memory();
-        self.add(conn.counted_memory);
+        conn.counted_as = conn.standing();
+        self.by_standing[conn.counted_as as usize].add(conn.counted_memory);
     }
 
-    /// Removes a closed connection from the totals.
+    /// Removes a connection from the totals.
     pub(super) fn remove_conn(&mut self, conn: &Conn) {
-        self.subtract(conn.counted_memory);
+        self.by_standing[conn.counted_as as usize].subtract(conn.counted_memory);
     }
 }
 
@@ -139,42 +148,40 @@ fn find_mut<'a>(
 }
 
 impl Clients {
-    /// Updates the totals after a change of the connection's buffers or state: incomplete requests, delayed
-    /// or unsent replies, a transaction, subscriptions, watched keys, arguments of a blocking command, or
-    /// flags that protect it from being closed.
+    /// Measures a connection again, after a change of its buffers, its state or its [`Standing`].
     pub(crate) fn update_memory(&mut self, id: ConnId) {
-        let Some(conn) = find_mut(&mut self.rows, &mut self.detached, id) else {
-            return;
-        };
-        let memory = conn.measure_memory();
-        if memory != conn.counted_memory {
+        if let Some(conn) = find_mut(&mut self.rows, &mut self.detached, id) {
             self.totals.remove_conn(conn);
-            conn.counted_memory = memory;
-            self.totals.add(memory);
+            self.totals.add_conn(conn);
         }
     }
 
-    /// Memory of all connections in bytes.
+    /// The sum of the memory of each connection, in bytes. A shared piece counts each time that it occurs.
     #[must_use]
     pub(crate) fn memory(&self) -> usize {
-        self.totals.kept + self.totals.replies
+        self.totals
+            .by_standing
+            .iter()
+            .map(|memory| memory.sum())
+            .sum()
     }
 
-    /// Bytes of this iteration's replies.
-    #[must_use]
-    #[inline]
-    pub(super) fn replies(&self) -> usize {
-        self.totals.replies
-    }
-
-    /// The client memory that does not count towards `maxmemory`: buffers, in use or kept for reuse, and the values and
-    /// messages that are being sent. Excludes subscriptions and queued transactions, which count as data.
+    /// The bytes that are allocated for clients. A shared piece counts once, even while a key still has it, because
+    /// evicting that key would not free it.
     #[must_use]
     #[inline]
     pub(crate) fn transient_memory(&self) -> usize {
         let totals = &self.totals;
-        let unmetered = totals.kept.saturating_sub(totals.metered + totals.as_data);
-        unmetered + totals.output.memory().sum() + totals.replies + totals.spare
+        let state: usize = totals.by_standing.iter().map(|memory| memory.state).sum();
+        state + totals.output.memory().sum() + totals.replies + totals.spare
+    }
+
+    /// The bytes that are allocated for all connections, and for their requests that run in slices.
+    #[must_use]
+    #[inline]
+    pub(crate) fn buffer_memory(&self) -> u64 {
+        let connections = self.transient_memory() + self.server_output_memory();
+        connections as u64 + self.continuations().pool.bytes()
     }
 
     /// The memory of the unsent output of outbound connections and of the cluster bus.
@@ -184,7 +191,7 @@ impl Clients {
         self.totals.server_output.memory().sum()
     }
 
-    /// Counts the shared pieces of `output`, which is meant for `id`, as client memory until they are sent.
+    /// Counts the new shared pieces of `output` as client memory until they are sent.
     #[inline]
     pub(crate) fn lend_pieces(&mut self, id: ConnId, output: &mut ReplyBuf) {
         // A replica gets blocks of the backlog, which counts them itself.
@@ -201,23 +208,6 @@ impl Clients {
         let conn = find_mut(&mut self.rows, &mut self.detached, id).expect("the connection exists");
         self.totals.output.charge(output, &mut conn.account);
         conn
-    }
-
-    /// About how many bytes of shared pieces would stop counting if all evictable connections were closed. Pieces of
-    /// connections that are being closed are taken for freed, or further clients would be closed because of them.
-    #[must_use]
-    #[inline]
-    pub(super) fn evictable_pieces(&self) -> usize {
-        let totals = &self.totals;
-        let lent = totals.output.memory().shared;
-        lent.saturating_sub(totals.closing_shared)
-            .min(totals.evictable_shared)
-    }
-
-    /// The bytes of the shared pieces in the unsent output of a connection.
-    #[must_use]
-    pub(crate) fn shared_memory_of(&self, id: ConnId) -> usize {
-        self.get(id).map_or(0, |conn| conn.counted_memory.shared)
     }
 
     /// Updates the count of this iteration's replies: a connection's reply buffer grew from `before` to `now`
@@ -250,50 +240,10 @@ impl Clients {
         self.totals.spare -= bytes;
     }
 
-    /// The client memory that `maxmemory-clients auto` limits: the bytes that are not shared with the dataset.
-    #[must_use]
-    #[inline]
-    pub(super) fn memory_beyond_data(&self) -> usize {
-        self.totals.beyond_data
-    }
-
-    /// The bytes that count towards `maxmemory-clients` if it is not `auto`.
-    #[must_use]
-    pub(super) fn limited_memory(&self) -> usize {
-        debug_assert!(
-            self.totals.closing <= self.totals.kept,
-            "connections that are being closed have more memory than all together"
-        );
-        self.totals.kept - self.totals.closing
-    }
-
-    /// The memory of each connection that may be closed because of `maxmemory-clients`.
-    pub(crate) fn evictable_memory(&self) -> impl Iterator<Item = usize> {
-        let memory = self.all().map(|conn| conn.counted_memory);
-        memory
-            .filter(|memory| memory.evictable)
-            .map(|memory| memory.kept)
-    }
-
-    /// The connections that `maxmemory-clients` may close, largest first; among equals, oldest first. With
-    /// `beyond_data`, the shared pieces of a connection count with no more than those of all connections take.
-    #[must_use]
-    pub(crate) fn heaviest(&self, beyond_data: bool) -> Vec<ConnId> {
-        let pieces = self.evictable_pieces();
-        let evictable = self.all().filter(|conn| conn.counted_memory.evictable);
-        let mut sorted: Vec<_> = evictable
-            .map(|conn| {
-                let memory = conn.counted_memory;
-                let bytes = if beyond_data {
-                    memory.beyond_data() + memory.shared.min(pieces)
-                } else {
-                    memory.kept
-                };
-                (Reverse(bytes), conn.session.client_id, conn.id)
-            })
-            .collect();
-        sorted.sort();
-        sorted.into_iter().map(|(_, _, id)| id).collect()
+    /// The connections that may be closed because of `maxmemory-clients`.
+    pub(crate) fn evictable(&self) -> impl Iterator<Item = &Conn> {
+        self.all()
+            .filter(|conn| conn.counted_as == Standing::Evictable)
     }
 
     /// Asserts that the totals are the sums over all connections. `spare_bytes` is the capacity of the empty
@@ -302,70 +252,72 @@ impl Clients {
     /// # Panics
     /// When a total is wrong.
     pub(super) fn check_memory(&self, spare_bytes: usize) {
-        let mut kept = 0;
-        let mut metered = 0;
-        let mut as_data = 0;
-        let mut closing = 0;
-        let mut beyond_data = 0;
+        let mut sums = self.totals.by_standing.map(|_| ClientMemory::default());
         for conn in self.all() {
             assert_eq!(
-                conn.counted_memory,
-                conn.measure_memory(),
+                (conn.counted_as, conn.counted_memory),
+                (conn.standing(), conn.measure_memory()),
                 "memory counted for {:?}",
                 conn.id
             );
-            kept += conn.counted_memory.kept;
-            metered += conn.counted_memory.metered;
-            as_data += conn.counted_memory.as_data;
-            beyond_data += conn.counted_memory.beyond_data();
-            if conn.counted_memory.closing {
-                closing += conn.counted_memory.kept;
-            }
+            sums[conn.counted_as as usize].add(conn.counted_memory);
         }
 
-        let totals = &self.totals;
-        let sums = (totals.kept, totals.metered, totals.as_data, totals.closing);
-        assert_eq!(sums, (kept, metered, as_data, closing), "the totals");
-        assert_eq!(totals.beyond_data, beyond_data, "what maxmemory lacks");
-        assert_eq!(totals.spare, spare_bytes, "the size of the spare buffers");
+        assert_eq!(self.totals.by_standing, sums, "the totals");
+        assert_eq!(
+            self.totals.spare, spare_bytes,
+            "the size of the spare buffers"
+        );
     }
 }
 
 impl Conn {
-    /// Computes the current memory of the connection.
-    fn measure_memory(&self) -> ClientMemory {
-        let delayed = self.delayed.memory();
-        let streaming = self.streaming.as_deref();
-        let session = &self.session;
-        let closing = session.flags.intersects(SessionFlags::CLOSE_ASAP);
-        let multi = session.transaction().multi();
-        let queue_bytes = multi.map_or(0, |multi| multi.memory());
-
-        let queued = match self.unsent {
-            0 => OutputMemory::default(),
-            _ => self.queued,
-        };
-        let shared =
-            queued.shared + self.delayed.spliced() + streaming.map_or(0, Streaming::spliced);
-
-        ClientMemory {
-            kept: size_of::<Self>()
-                + self.input.memory()
-                + delayed
-                + self.unsent.max(queued.sum())
-                + streaming.map_or(0, Streaming::memory)
-                + session.memory(),
-            shared,
-            metered: queued.own + shared,
-            as_data: queue_bytes + session.subscriptions().memory(),
-            closing,
-            evictable: !closing && !session.flags.intersects(EXEMPT),
+    fn standing(&self) -> Standing {
+        let flags = self.session.flags;
+        if flags.intersects(SessionFlags::CLOSE_ASAP) {
+            Standing::Closing
+        } else if flags.intersects(SERVERS) {
+            Standing::Server
+        } else if flags.intersects(SessionFlags::NO_EVICT) {
+            Standing::Protected
+        } else {
+            Standing::Evictable
         }
     }
 
-    /// Memory of the connection in bytes, including its replies of the current iteration.
+    /// Whether this iteration's output is long enough to count towards limits before the socket has refused any of it.
+    #[inline]
+    pub(super) fn has_long_output(&self) -> bool {
+        self.output.len() > OUTPUT_UNCHECKED_BYTES
+    }
+
+    /// Computes the current memory of the connection.
+    fn measure_memory(&self) -> ClientMemory {
+        let streaming = self.streaming.as_deref();
+        let held_back = self.delayed.memory() + streaming.map_or(0, Streaming::memory);
+        let held_back_shared = self.delayed.spliced() + streaming.map_or(0, Streaming::spliced);
+
+        let in_poller = match self.unsent {
+            0 => OutputMemory::default(),
+            _ => self.queued,
+        };
+        let uncharged = self.unsent.saturating_sub(in_poller.sum()) + held_back - held_back_shared;
+
+        let mut memory = ClientMemory {
+            state: size_of::<Self>() + self.input.memory() + self.session.memory() + uncharged,
+            output: in_poller.own,
+            shared: in_poller.shared + held_back_shared,
+        };
+        if self.has_long_output() {
+            memory.output += self.output.memory() - self.output.spliced();
+            memory.shared += self.output.spliced();
+        }
+        memory
+    }
+
+    /// The memory of the connection in bytes, as CLIENT LIST shows it.
     #[must_use]
     pub(crate) fn memory(&self) -> usize {
-        self.measure_memory().kept + self.output.memory()
+        self.measure_memory().sum()
     }
 }

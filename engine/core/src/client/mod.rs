@@ -26,6 +26,7 @@ pub(crate) mod info;
 mod input;
 mod limits;
 mod memory;
+mod messages;
 mod output;
 mod pause;
 mod read;
@@ -48,7 +49,8 @@ pub(crate) use flags::SessionFlags;
 pub(crate) use limits::{
     check_output_limit, on_cron, on_drained, on_filling, on_stalled, restart_idle_times,
 };
-pub(crate) use output::Outputs;
+pub(crate) use messages::{keep_own_messages, send_message};
+pub(crate) use output::{Outputs, limit_late_reply, limit_shared_values};
 pub(crate) use pause::{
     HeldSlots, PauseScope, Throttle, WritePause, pause_writes, resume_writes, wake_paused_clients,
 };

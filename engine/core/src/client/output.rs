@@ -1,15 +1,22 @@
-//! The output of connections: the buffers that replies are written to, and closing a connection with a reason.
+//! The output of connections: the buffers that replies are written to, their limits, and closing a connection with a reason.
 
-use super::eviction::ClientLimit;
+use super::connection::{Conn, OUTPUT_UNCHECKED_BYTES};
+use super::eviction::{evict_client, evict_clients, has_memory_to_spare};
 use super::flags::SessionFlags;
+use super::table::Clients;
+use crate::ctx::ServerCtx;
 use crate::server_state::ServerState;
 use crate::stats::Counter;
+use bytes::Bytes;
 use dovetail_base::ConnId;
+use dovetail_config::Config;
 use dovetail_resp::{ReplyBuf, SpareBuffers};
 use dovetail_seam::log_event::{self, LogEvent, LogLevel, LogValue};
 
 /// Empty output buffers larger than this are freed.
 const SPARE_BYTES_MAX: usize = 64 * 1024;
+/// Replies up to this many bytes are never cut. The limits apply once they are written.
+const REPLIES_MIN: usize = 1 << 20;
 
 /// The state of output that all connections share.
 #[derive(Debug, Default)]
@@ -18,7 +25,6 @@ pub(crate) struct Outputs {
     pub(super) spare: SpareBuffers,
     /// The connections whose replies wait for the AOF or for replicas.
     pub(super) delayed: Vec<ConnId>,
-    pub(super) limit: ClientLimit,
 }
 
 impl Outputs {
@@ -28,51 +34,135 @@ impl Outputs {
     }
 }
 
-impl ServerState {
-    /// How many bytes of replies a connection may get in this iteration.
-    pub(crate) fn output_room(&self, id: ConnId) -> usize {
-        self.outputs
-            .limit
-            .output_room(id, &self.clients, &self.config)
-            .bytes
+impl Conn {
+    /// The hard limit of `client-output-buffer-limit` for this connection, in bytes.
+    #[inline]
+    pub(super) fn hard_output_limit(&self, config: &Config) -> usize {
+        match config.limits.output_limit(self.session.class()).hard_bytes {
+            0 => usize::MAX,
+            bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
+        }
+    }
+}
+
+impl Clients {
+    /// The size at which the replies that a connection gets in this iteration are cut, because a limit would close it anyway.
+    #[inline]
+    pub(crate) fn output_room(&self, id: ConnId, config: &Config) -> usize {
+        let room = self.get(id).map_or(0, |conn| {
+            conn.hard_output_limit(config)
+                .min(self.room_before_eviction(conn, config))
+        });
+        room.max(REPLIES_MIN)
     }
 
-    /// Closes a connection whose replies were truncated because they exceeded the output limit.
+    /// Like [`Self::close_now`], and frees this iteration's output at once, because other clients may need the memory.
+    pub(super) fn close_and_free_output(&mut self, id: ConnId) {
+        if let Some(conn) = self.get_mut(id) {
+            let output = std::mem::take(&mut conn.output);
+            self.note_replies(output.capacity(), 0);
+        }
+        self.close_now(id);
+    }
+}
+
+/// Logs why and closes a connection at the end of the iteration, without sending its replies.
+fn log_and_close(ctx: &mut ServerCtx<'_>, id: ConnId, event: LogEvent, reason: &str) {
+    let clients = &mut *ctx.server.clients;
+    let Some(conn) = clients.get(id) else {
+        return;
+    };
+
+    let is_rate_limited =
+        event.level == LogLevel::Warning && conn.session.has(SessionFlags::UNAUTHENTICATED);
+    if event.level.is_logged_at(ctx.config.logging.loglevel)
+        && (!is_rate_limited || clients.may_warn(event, ctx.now))
+    {
+        let peer = clients.peer_text(id);
+        let line = format!("Closing client addr={peer}: {reason}");
+        let fields = [
+            ("client", LogValue::Text(&peer)),
+            ("reason", LogValue::Text(reason)),
+        ];
+        ctx.host.log_with(event, &line, &fields);
+    }
+    clients.close_and_free_output(id);
+}
+
+/// Closes a connection whose new output does not fit into `client-output-buffer-limit`.
+#[cold]
+pub(super) fn close_over_hard_limit(ctx: &mut ServerCtx<'_>, id: ConnId) {
+    let conn = ctx.server.clients.get(id);
+    let limit = conn.map_or(0, |conn| conn.hard_output_limit(ctx.config));
+    let reason = format!("output of more than {limit} bytes is over client-output-buffer-limit");
+    ctx.server.stats.add(Counter::OutputLimitCloses, 1);
+    log_and_close(ctx, id, log_event::CLIENT_DROPPED, &reason);
+}
+
+/// Closes a connection whose output has exceeded [`Clients::output_room`], in the name of the tighter limit.
+#[cold]
+pub(super) fn close_after_cut(ctx: &mut ServerCtx<'_>, id: ConnId) {
+    let clients = &*ctx.server.clients;
+    let Some(conn) = clients
+        .get(id)
+        .filter(|conn| !conn.session.has(SessionFlags::CLOSE_ASAP))
+    else {
+        return;
+    };
+
+    if conn.hard_output_limit(ctx.config) <= clients.room_before_eviction(conn, ctx.config) {
+        close_over_hard_limit(ctx, id);
+    } else {
+        evict_client(ctx, id);
+    }
+}
+
+/// Counts and limits the large values that the unfinished reply of a transaction shares. Sharing takes no memory at first, so
+/// the buffer does not limit it. But each later command may leave the reply with an old copy of a value.
+#[inline]
+pub(crate) fn limit_shared_values(ctx: &mut ServerCtx<'_>) {
+    if ctx.reply.buf.spliced() == 0 {
+        return;
+    }
+    ctx.server.clients.lend_pieces(ctx.conn, ctx.reply.buf);
+
+    let bytes = ctx.reply.buf.len();
+    if bytes > ctx.reply.buf.most()
+        && let Some(conn) = ctx.server.clients.get(ctx.conn)
+        && (bytes > conn.hard_output_limit(ctx.config) || !has_memory_to_spare(ctx))
+    {
+        ctx.reply.buf.cut();
+    }
+}
+
+/// Counts and limits the reply that a blocked client has got during the command of another client. Its output buffer had a
+/// capacity of `before` bytes.
+pub(crate) fn limit_late_reply(ctx: &mut ServerCtx<'_>, id: ConnId, before: usize) {
+    let clients = &mut *ctx.server.clients;
+    let Some(conn) = clients.get(id) else {
+        return;
+    };
+
+    let is_long = conn.has_long_output();
+    clients.note_replies(before, conn.output.capacity());
+    if is_long && clients.count_long_output(id, ctx.config) {
+        evict_clients(ctx);
+    }
+}
+
+impl ServerState {
+    /// Closes a connection whose replies were truncated.
     #[cold]
-    fn close_after_cut(&mut self, id: ConnId, output: ReplyBuf) {
+    fn discard_cut_output(&mut self, id: ConnId, output: ReplyBuf) {
         drop(output);
         // Otherwise the allocator would keep the pages of this buffer, and use new pages for the next buffer.
         self.host.purge_memory();
-        self.stats.add(Counter::OutputLimitCloses, 1);
-        let limit = &self.outputs.limit;
-        let room = limit.output_room(id, &self.clients, &self.config);
-        let reason = format!(
-            "output of more than {} bytes is over {}",
-            room.bytes, room.directive
-        );
-        self.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
+        close_after_cut(&mut self.ctx(), id);
     }
 
-    /// Logs why and closes a connection at the end of the iteration, without sending its replies.
+    /// See [`log_and_close`].
     pub(super) fn log_and_close(&mut self, id: ConnId, event: LogEvent, reason: &str) {
-        let Some(conn) = self.clients.get(id) else {
-            return;
-        };
-
-        let is_rate_limited =
-            event.level == LogLevel::Warning && conn.session.has(SessionFlags::UNAUTHENTICATED);
-        if self.is_level_logged(event.level)
-            && (!is_rate_limited || self.clients.may_warn(event, self.now))
-        {
-            let peer = self.clients.peer_text(id);
-            let line = format!("Closing client addr={peer}: {reason}");
-            let fields = [
-                ("client", LogValue::Text(&peer)),
-                ("reason", LogValue::Text(reason)),
-            ];
-            self.host.log_with(event, &line, &fields);
-        }
-        self.clients.close_now(id);
+        log_and_close(&mut self.ctx(), id, event, reason);
     }
 
     /// Adds bytes to the output of a connection, if it exists.
@@ -82,10 +172,14 @@ impl ServerState {
         }
     }
 
-    /// The same without a copy.
-    pub(crate) fn splice_output(&mut self, id: ConnId, bytes: Vec<u8>) {
+    /// The same without a copy. The piece counts as client memory until all its receivers have it.
+    pub(crate) fn splice_output(&mut self, id: ConnId, piece: impl Into<Bytes>) {
+        let mut output = ReplyBuf::new();
+        output.splice(piece.into());
+        self.clients.totals.output.lend(&mut output);
+
         if let Some(conn) = self.clients.conn_to_write_to(id) {
-            conn.output.splice(bytes.into());
+            conn.output.append_copy(&output);
         }
     }
 
@@ -100,7 +194,7 @@ impl ServerState {
     /// Takes the connection's output buffer, or a spare one if that is empty, to write replies to.
     pub(crate) fn take_output(&mut self, id: ConnId) -> ReplyBuf {
         let mut output = self.take_unlimited_output(id);
-        output.limit(self.output_room(id));
+        output.limit(self.clients.output_room(id, &self.config));
         output
     }
 
@@ -116,6 +210,9 @@ impl ServerState {
         match own {
             Some(output) if !output.is_empty() => {
                 self.clients.note_replies(output.capacity(), 0);
+                if output.len() > OUTPUT_UNCHECKED_BYTES {
+                    self.clients.update_memory(id);
+                }
                 output
             }
             _ => match self.outputs.spare.take() {
@@ -135,7 +232,7 @@ impl ServerState {
     /// Gives the output buffer back. What it contains is sent at the end of the iteration.
     pub(crate) fn return_output(&mut self, id: ConnId, mut output: ReplyBuf) {
         if output.is_cut() {
-            return self.close_after_cut(id, output);
+            return self.discard_cut_output(id, output);
         }
         if output.is_empty() {
             self.keep_spare_buffer(output);
@@ -143,13 +240,22 @@ impl ServerState {
         }
 
         self.clients.lend_pieces(id, &mut output);
-        if let Some(conn) = self.clients.conn_to_write_to(id) {
-            // Messages may have been written to the connection while its buffer was taken: they follow the replies.
-            let before = conn.output.capacity();
-            output.append(&mut conn.output);
-            let now = output.capacity();
-            conn.output = output;
-            self.clients.note_replies(before, now);
+        let Some(conn) = self.clients.conn_to_write_to(id) else {
+            return;
+        };
+
+        // Messages may have been written to the connection while its buffer was taken: they follow the replies. Nobody would
+        // notice a cut from here on, so the buffer loses its limit.
+        let before = conn.output.capacity();
+        output.limit(usize::MAX);
+        output.append(&mut conn.output);
+        let now = output.capacity();
+        conn.output = output;
+
+        let is_long = conn.has_long_output();
+        self.clients.note_replies(before, now);
+        if is_long && self.clients.count_long_output(id, &self.config) {
+            evict_clients(&mut self.ctx());
         }
     }
 

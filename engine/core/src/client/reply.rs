@@ -6,7 +6,7 @@ use super::delayed_replies::{Errors, Offsets};
 use super::flags::SessionFlags;
 use super::limits::check_output_limit;
 use super::waiting::Awaited;
-use crate::replication::{Replication, has_lease, no_quorum_error};
+use crate::replication::{has_lease, no_quorum_error};
 use crate::server_state::ServerState;
 use crate::stats::{Counter, Gauge, RequestTimes};
 use dovetail_base::{ConnId, Micros};
@@ -274,13 +274,6 @@ pub(super) fn is_close_delayed(server: &ServerState, id: ConnId) -> bool {
     })
 }
 
-/// Whether `id` is a replica that is still in its resync, so that its output is a snapshot and not the stream.
-fn is_sending_snapshot_to(replication: &Replication, id: ConnId) -> bool {
-    let mut rows = replication.replicas().iter();
-    let row = rows.find(|row| row.conn() == id);
-    row.is_some_and(|row| !row.is_follower() && !row.stage().reads_from_disk())
-}
-
 /// Gives the replies of all connections to the poller, except for those that must wait. `send`
 /// takes the output of a connection, and returns how many of its bytes are still unsent.
 pub(crate) fn send_all_replies(
@@ -338,6 +331,7 @@ fn send_or_delay_replies(
     };
     conn.has_replies = false;
     if let Some(round) = round
+        && !conn.session.has(SessionFlags::CLOSE_ASAP)
         && let Some(until) = delay_until(server, id, round)
     {
         delay_replies(server, id, until);
@@ -346,14 +340,14 @@ fn send_or_delay_replies(
     }
 
     let conn = server.clients.get(id);
-    if conn.is_some_and(|conn| conn.output.len() > OUTPUT_UNCHECKED_BYTES) {
+    if conn.is_some_and(Conn::has_long_output) {
         check_output_limit(server, id);
     }
     let Some(conn) = server.clients.get_mut(id) else {
         return;
     };
     if conn.session.flags.intersects(SessionFlags::NO_OUTPUT) {
-        return;
+        return server.clients.update_memory(id);
     }
 
     conn.delayed.clear_iteration();
@@ -377,10 +371,10 @@ fn send_replies(
         return;
     };
 
-    // The socket nearly always takes a short reply at once. If not, it counts by its length, and so does a snapshot.
+    // The socket nearly always takes a short reply at once. If not, it counts by its length.
     let bytes = output.len();
     let may_be_kept = conn.unsent > 0 || bytes > OUTPUT_UNCHECKED_BYTES;
-    if may_be_kept && !is_sending_snapshot_to(&server.replication, id) {
+    if may_be_kept {
         conn = server.clients.charge_output(id, &mut output);
     }
 
@@ -401,11 +395,9 @@ fn send_replies(
     );
 
     if conn.unsent == 0 {
-        if was_unsent > 0 || bytes > OUTPUT_UNCHECKED_BYTES {
+        if may_be_kept {
             // All output is sent: reset the timer of the soft output limit. Short output never starts that timer.
             conn.over_soft_limit_since = Micros::NEVER;
-        }
-        if was_unsent > 0 {
             server.clients.update_memory(id);
         }
     } else {

@@ -3,6 +3,7 @@
 use super::active::ActiveClients;
 use super::connection::Conn;
 use super::detached::Detached;
+use super::eviction::ClientLimit;
 use super::flags::SessionFlags;
 use super::memory::{EXEMPT, MemoryTotals};
 use super::pause::{HeldSlots, Pause, Throttle, WritePause};
@@ -25,6 +26,8 @@ const WRITE_REPLIES_KEPT: usize = 4096;
 /// This many closed clients may wait for their requests to run without counting towards `maxclients`. Further ones
 /// count, so their memory is bounded although no request is dropped.
 const GONE_MAX: usize = 10_000;
+/// A connection with one of these flags may have lost this iteration's output, so positions in it mean nothing.
+const OUTPUT_DROPPED: SessionFlags = SessionFlags::GONE.union(SessionFlags::CLOSE_ASAP);
 /// The minimum time between two warnings of one kind; see [`Clients::may_warn`].
 const WARNING_INTERVAL: Micros = Micros::from_secs(60);
 
@@ -69,6 +72,7 @@ pub(crate) struct Clients {
     abandoned: VecDeque<ConnId>,
     /// Memory totals of all connections.
     pub(super) totals: MemoryTotals,
+    pub(super) limit: ClientLimit,
     /// The slot that the cron has checked last.
     pub(super) cron_slot: usize,
     /// The earliest time for the next warning, by the name of its event.
@@ -82,9 +86,10 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Creates an empty table. `seed` is the hash seed for the index of client IDs.
+    /// Creates an empty table. `seed` is the hash seed for the index of client IDs, and `block_bytes` comes from the
+    /// allocator.
     #[must_use]
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64, block_bytes: fn(usize) -> usize) -> Self {
         Self {
             rows: Vec::new(),
             by_client_id: map(seed),
@@ -106,7 +111,8 @@ impl Clients {
             monitors: Vec::new(),
             detached: Detached::default(),
             abandoned: VecDeque::new(),
-            totals: MemoryTotals::default(),
+            totals: MemoryTotals::new(block_bytes),
+            limit: ClientLimit::default(),
             cron_slot: 0,
             next_warnings: BTreeMap::new(),
             // No limit until the poller says how many connections it supports.
@@ -236,7 +242,7 @@ impl Clients {
         let mut replies = std::mem::take(&mut self.read_replies);
         for run in replies.chunk_by(|one, next| one.0 == next.0) {
             if let Some(conn) = self.get_mut(run[0].0)
-                && !conn.session.flags.intersects(SessionFlags::GONE)
+                && !conn.session.flags.intersects(OUTPUT_DROPPED)
             {
                 conn.delayed
                     .note_read_replies(run.iter().map(|(_, at)| at.clone()));
@@ -259,7 +265,7 @@ impl Clients {
         let mut replies = std::mem::take(&mut self.write_replies);
         for (conn, range) in replies.drain(..) {
             if let Some(conn) = self.get_mut(conn)
-                && !conn.session.flags.intersects(SessionFlags::GONE)
+                && !conn.session.flags.intersects(OUTPUT_DROPPED)
             {
                 conn.delayed.note_write_reply(range);
             }
@@ -512,9 +518,9 @@ impl Clients {
         self.pause.map_or(Micros::NEVER, |pause| pause.until)
     }
 
-    /// Adds a message to the output of a connection, and counts its memory. Does nothing if the connection is closed.
+    /// Adds a message to the output of a connection, if that is open. It checks no limit; `send_message` does.
     #[inline]
-    pub(crate) fn write_message(&mut self, id: ConnId, write: impl FnOnce(&mut ReplyBuf)) {
+    pub(super) fn write_message(&mut self, id: ConnId, write: impl FnOnce(&mut ReplyBuf)) {
         if self.is_streaming(id) {
             return self.hold_message(id, write);
         }

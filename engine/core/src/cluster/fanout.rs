@@ -269,7 +269,7 @@ impl Fanouts {
         request: u64,
         asked: Fanout,
     ) {
-        let room = server.output_room(client);
+        let room = server.clients.output_room(client, &server.config);
         let collection = Collection {
             request,
             answers: asked

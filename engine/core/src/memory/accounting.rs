@@ -1,9 +1,10 @@
-//! Memory that does not count towards `maxmemory`, because it is only in use for a short time.
+//! Tells data from buffers. Only data counts towards `maxmemory`.
+//!
+//! The allocator counts all memory, and data is what the buffers leave. So a buffer that nobody claims evicts keys.
+//! A buffer that is held for a connection is charged to it, and needs no change here; see `client::memory`. Any other buffer
+//! belongs to a feature, which gives it a limit and includes it in the figure that it reports to [`transient_bytes`].
 
-use crate::client::Clients;
-use crate::ctx::ServerCtx;
-use crate::persistence::PersistenceState;
-use crate::replication::{Replication, Stage, Stream};
+use crate::ctx::{ServerCtx, Subsystems};
 use dovetail_command::Propagation;
 use dovetail_command::ctx::ProcessStats;
 use dovetail_dataset::keyspace::Keyspace;
@@ -16,47 +17,26 @@ const REPLICA_EXCESS_SHARE: u64 = 10;
 /// Such a replica always tolerates an excess of this many bytes.
 const REPLICA_EXCESS_MIN: u64 = 1 << 20;
 
-/// The bytes that do not count towards `maxmemory`: connections and their buffers, the rows of queries,
-/// unflushed changes, the backlog, the buffers of the append-only file and of the store for cold values, and
-/// a running forkless snapshot with the flushed databases that it still needs, and the snapshots that are being sent to
-/// replicas. A large value is included while it is being sent, because evicting its key would not free it.
-///
-/// Evicting a key first copies it into the running snapshot. If the snapshot counted towards `maxmemory`, each
-/// eviction would cause further evictions.
+/// The bytes of all buffers, which do not count towards `maxmemory`.
 #[must_use]
 pub(crate) fn transient_bytes(
-    clients: &Clients,
+    server: &Subsystems<'_>,
     propagation: &Propagation,
-    persistence: &PersistenceState,
-    replication: &Replication,
     keyspace: &Keyspace,
 ) -> u64 {
-    let records = propagation.memory()
-        + persistence.progress().buffer_memory
-        + replication.replica_only_memory()
-        + replication.backlog().memory();
-    // With tiering, most values are on disk already, so spilling could not make room for the received changes.
-    let cold = keyspace.tier().map_or(0, |tier| {
-        tier.buffer_memory() + replication.received().map_or(0, Stream::memory)
-    });
-    let snapshots = persistence.save_memory() + unsent_snapshot_bytes(clients, replication);
-    let connections = clients.transient_memory() + clients.server_output_memory();
-    let bytes = connections + records + snapshots + cold;
-    bytes as u64 + clients.continuations().pool.bytes() + keyspace.flushed_memory()
-}
+    let connections = server.clients.buffer_memory();
 
-/// The bytes of the snapshots that are in the output of replicas.
-fn unsent_snapshot_bytes(clients: &Clients, replication: &Replication) -> usize {
-    // The output of an online replica is a part of the backlog, which is counted separately. All replicas that are not
-    // online share the buffers of one snapshot, so only the largest amount counts.
-    let syncing = replication
-        .replicas()
-        .iter()
-        .filter(|replica| replica.stage() != Stage::Online);
-    let sent = syncing
-        .map(|replica| clients.shared_memory_of(replica.conn()))
-        .max();
-    sent.unwrap_or(0)
+    // Evicting a key adds to these buffers. If they counted, each eviction would cause further evictions.
+    let changes = propagation.memory() as u64
+        + server.persistence.buffer_memory(keyspace)
+        + server.replication.buffer_memory(keyspace)
+        + crate::cdc::uncounted_memory(server.stats.cdc(), keyspace);
+
+    let cold_values = keyspace.tier().map_or(0, |tier| {
+        tier.buffer_memory() as u64 + server.migrations.uncounted_memory(keyspace)
+    });
+    let scratch = server.scripts.garbage_memory() + server.stats.key_trace_memory();
+    connections + changes + cold_values + scratch as u64
 }
 
 /// The bytes that spilling cannot free, because keys stay in memory: the tables of all keys, the index by

@@ -389,6 +389,13 @@ impl PersistenceState {
         }
     }
 
+    /// The bytes that do not count towards `maxmemory`: the buffers of the AOF and of the running save, and the flushed
+    /// databases that the save still needs.
+    #[must_use]
+    pub(crate) fn buffer_memory(&self, keyspace: &Keyspace) -> u64 {
+        (self.progress().buffer_memory + self.save_memory()) as u64 + keyspace.flushed_memory()
+    }
+
     /// The memory in bytes that the running save uses for its buffers.
     #[must_use]
     pub(crate) fn save_memory(&self) -> usize {

@@ -2,7 +2,7 @@
 
 use super::drop_subscriptions;
 use super::subscriptions::Topic;
-use crate::client::{Conn, SessionFlags};
+use crate::client::{Conn, SessionFlags, send_message};
 use crate::ctx::ServerCtx;
 use bytes::Bytes;
 use dovetail_base::budget::{Budget, Limits};
@@ -175,27 +175,10 @@ fn send_to_all(
         // Use the session's protocol, not that of the running reply: a script may have chosen another one.
         let protocol = conn.session().protocol();
         let message = encoded.in_protocol(protocol, &write);
-        ctx.server.clients.lend_pieces(*subscriber, message);
         sent_bytes += message.len();
         send_message(ctx, *subscriber, message);
     }
     sent_bytes
-}
-
-/// Sends a message to a connection. If that connection is running the current command, the message follows its
-/// reply.
-pub(crate) fn send_message(ctx: &mut ServerCtx<'_>, to: ConnId, message: &ReplyBuf) {
-    // `own_messages` is sent only for clients with a `SLOW_PATH` flag. Any other client can cause a message to
-    // itself only through CLIENT TRACKING REDIRECT.
-    if to == ctx.conn && ctx.server.clients.has_flag(to, SessionFlags::SLOW_PATH) {
-        ctx.server.own_messages.append_copy(message);
-    } else {
-        // If `to` is the client whose command is running, the message follows the replies to its whole batch of
-        // requests.
-        ctx.server
-            .clients
-            .write_message(to, |output| output.append_copy(message));
-    }
 }
 
 /// Publishes the keyspace notification for an event, if `notify-keyspace-events` enables its class.
@@ -296,6 +279,8 @@ fn append_own_messages(ctx: &mut ServerCtx<'_>) {
     if clients.is_streaming(ctx.conn) {
         clients.hold_message(ctx.conn, |held| held.append(messages));
     } else {
+        // The pieces of the messages are lent already, and would hide earlier ones that are not.
+        clients.lend_pieces(ctx.conn, ctx.reply.buf);
         ctx.reply.buf.append(messages);
     }
 }

@@ -7,9 +7,7 @@ mod subscriber;
 pub(crate) mod subscriptions;
 
 pub use deliver::Publication;
-pub(crate) use deliver::{
-    EncodedMessage, deliver, deliver_forwarded, send_message, send_own_messages,
-};
+pub(crate) use deliver::{EncodedMessage, deliver, deliver_forwarded, send_own_messages};
 pub(crate) use notify::pass_on_changes;
 pub(crate) use subscriber::{
     Subscriptions, check, drop_subscriptions, subscribe_again, unsubscribe,

@@ -4,14 +4,14 @@ use super::subscriptions::{Pubsub, Topic};
 use crate::client::{Clients, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
 use bytes::Bytes;
-use dovetail_base::ConnId;
+use dovetail_base::{ConnId, glob};
 use std::collections::BTreeSet;
 
 const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::Shard];
 /// The memory of a subscription outside its client, in bytes: its entry in the table of [`Pubsub`], and the
 /// reference count of its name.
 const TABLE_ENTRY_BYTES: usize = 144;
-/// The further memory of a pattern, in bytes: its entry in the index, with a prefix of a usual length.
+/// The further memory of a pattern, in bytes: its entry in the index.
 const INDEX_ENTRY_BYTES: usize = 144;
 /// The memory of a name in its client, in a B-tree that is half full.
 const TREE_ENTRY_BYTES: usize = 2 * size_of::<Bytes>();
@@ -24,8 +24,16 @@ pub(crate) struct Subscriptions(Option<Box<Names>>);
 struct Names {
     /// Indexed by [`Topic`]. A gateway may have millions of names, and a hash set would stall the server when it doubles.
     sets: [BTreeSet<Bytes>; 3],
-    /// The length of all these names.
+    /// The sum of their [`name_bytes`].
     bytes: usize,
+}
+
+/// The bytes that the text of a name takes. The index of patterns has a copy of each literal prefix.
+fn name_bytes(topic: Topic, name: &[u8]) -> usize {
+    match topic {
+        Topic::Pattern => name.len() + glob::literal_prefix(name).len(),
+        Topic::Channel | Topic::Shard => name.len(),
+    }
 }
 
 impl Subscriptions {
@@ -61,7 +69,7 @@ pub(super) fn subscribe(ctx: &mut ServerCtx<'_>, topic: Topic, name: &Bytes) {
     session.set_flags(SessionFlags::PUBSUB);
     let names = session.subscriptions_mut().0.get_or_insert_default();
     if names.sets[topic as usize].insert(name.clone()) {
-        names.bytes += name.len();
+        names.bytes += name_bytes(topic, name);
         ctx.server.pubsub.subscribe(topic, name, ctx.conn);
     }
     ctx.server.pubsub.clients += usize::from(is_first);
@@ -85,7 +93,7 @@ pub(crate) fn unsubscribe(ctx: &mut ServerCtx<'_>, topic: Topic, name: &[u8]) {
     if !names.sets[topic as usize].remove(name) {
         return;
     }
-    names.bytes -= name.len();
+    names.bytes -= name_bytes(topic, name);
     let is_last = names.sets.iter().all(BTreeSet::is_empty);
     ctx.server.pubsub.unsubscribe(topic, name, ctx.conn);
     if is_last {
@@ -128,9 +136,14 @@ pub(crate) fn check(pubsub: &Pubsub, clients: &Clients) {
                 !names.sets.iter().all(BTreeSet::is_empty),
                 "{id:?} is in subscribed mode without a subscription"
             );
+            let sizes = TOPICS.into_iter().flat_map(|topic| {
+                names.sets[topic as usize]
+                    .iter()
+                    .map(move |name| name_bytes(topic, name))
+            });
             assert_eq!(
                 names.bytes,
-                names.sets.iter().flatten().map(Bytes::len).sum::<usize>(),
+                sizes.sum::<usize>(),
                 "the size of the names that {id:?} is subscribed to"
             );
         }

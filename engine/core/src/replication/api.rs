@@ -1,5 +1,6 @@
 //! The interface of replication for other features, which never write its fields.
 
+use super::Stream;
 use super::primary::replicas::Replicas;
 use super::quorum::{check_changes, check_member_changes};
 use super::replica::primary_state::Primary;
@@ -11,6 +12,7 @@ use super::trust::RestartCheck;
 use crate::ctx::ServerCtx;
 use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_config::{Apply, Changes, Config, SetError};
+use dovetail_dataset::keyspace::Keyspace;
 use dovetail_seam::replication::OpenLink;
 
 impl Replication {
@@ -138,9 +140,12 @@ impl Replication {
         }
     }
 
-    /// The memory of the buffer of [`Self::for_replicas_only`], in bytes.
-    pub(crate) const fn replica_only_memory(&self) -> usize {
-        self.replica_only.capacity()
+    /// The bytes of the backlog and of the other buffers that do not count towards `maxmemory`.
+    pub(crate) fn buffer_memory(&self, keyspace: &Keyspace) -> u64 {
+        // With tiering, most values are on disk already, so spilling could not make room for the received changes.
+        let received = keyspace.tier().and_then(|_| self.received());
+        let unsent = self.replica_only.capacity() + self.backlog().memory();
+        (unsent + received.map_or(0, Stream::memory)) as u64
     }
 
     /// Whether the buffer of [`Self::for_replicas_only`] has commands that are not in the backlog yet.

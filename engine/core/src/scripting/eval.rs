@@ -15,7 +15,7 @@ use super::debugger::{
 };
 use super::queue_prefetch::QueuePrefetch;
 use super::reply::{pass_on_result, sort_elements};
-use crate::client::SessionFlags;
+use crate::client::{SessionFlags, keep_own_messages};
 use crate::ctx::{Caller as _, ServerCtx, Subsystems};
 use crate::dispatch::{
     Dispatcher, Flow, ScriptLimits, ScriptSlots, Source, end_record, find_command,
@@ -455,16 +455,14 @@ impl Dispatcher<'_> {
         let ServerCtx {
             db,
             measured_ns,
-            server: Subsystems {
-                mut own_messages, ..
-            },
+            server: Subsystems { own_messages, .. },
             ..
         } = nested.ctx;
         let ctx = &mut self.ctx;
         ctx.db = db;
         ctx.measured_ns = measured_ns;
         if !own_messages.is_empty() {
-            ctx.server.own_messages.append(&mut own_messages);
+            keep_own_messages(ctx, &own_messages);
         }
         ctx.server.stats.hot_keys_mut().resume(was_counting);
         ctx.server

@@ -159,7 +159,7 @@ impl ServerState {
             clock_ns: options.clock_ns,
             budget: Budget::default(),
             keyspace,
-            clients: Clients::new(rng.bits()),
+            clients: Clients::new(rng.bits(), host.block_sizes()),
             pubsub: Pubsub::new(rng.bits()),
             tracking,
             acl,

@@ -1,11 +1,11 @@
 //! The lines that MONITOR clients get.
 
 use super::redact::redacted;
-use crate::client::SessionFlags;
+use crate::client::{SessionFlags, send_message};
 use crate::ctx::{Caller as _, ServerCtx};
 use dovetail_command::CommandId;
 use dovetail_command::spec::Flags;
-use dovetail_resp::{Args, OwnedArgs};
+use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::poller::Endpoint;
 use std::fmt::Write;
 
@@ -48,7 +48,9 @@ pub(crate) fn show_script_to_monitors(
 /// Sends a line to all MONITOR clients. It names `origin`, or the client's address if there is none.
 #[cold]
 fn write_to_monitors(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&str>) {
-    let line = monitor_line(ctx, args, origin);
+    let mut line = ReplyBuf::new();
+    *line.tail() = monitor_line(ctx, args, origin).into_bytes();
+
     for monitor in ctx.server.clients.monitors().to_vec() {
         let conn = ctx.server.clients.get(monitor);
         if conn.is_none_or(|conn| conn.session().has(SessionFlags::REPLY_OFF)) {
@@ -58,17 +60,7 @@ fn write_to_monitors(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&s
             conn.is_some_and(|conn| conn.session().has(SessionFlags::MONITOR)),
             "{monitor:?} would see the commands of all clients"
         );
-        if monitor == ctx.conn {
-            ctx.server
-                .own_messages
-                .tail()
-                .extend_from_slice(line.as_bytes());
-        } else {
-            ctx.server.clients.write_message(monitor, |output| {
-                output.reserve(line.len());
-                output.tail().extend_from_slice(line.as_bytes());
-            });
-        }
+        send_message(ctx, monitor, &mut line);
     }
 }
 

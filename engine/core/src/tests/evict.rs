@@ -179,14 +179,8 @@ impl Rig {
     }
 
     /// Bytes that do not count towards `maxmemory`.
-    pub(super) fn transient(&self) -> u64 {
-        crate::memory::transient_bytes(
-            &self.engine.server.clients,
-            &self.engine.server.propagation,
-            &self.engine.server.persistence,
-            &self.engine.server.replication,
-            &self.engine.server.keyspace,
-        )
+    pub(super) fn transient(&mut self) -> u64 {
+        self.engine.server.ctx().transient_memory()
     }
 }
 
@@ -302,22 +296,24 @@ fn a_sentinel_can_change_the_role_of_a_full_server() {
 }
 
 #[test]
-fn what_a_transaction_has_queued_counts_as_used_memory() {
+fn a_transaction_queues_no_more_writes_than_there_is_room_for() {
     let (mut rig, conn, scale) = rig("noeviction");
     rig.limit(conn, LIMIT);
     rig.run(conn, &["MULTI"]);
-    let value = "x".repeat(60_000);
-    let mut queued = 0;
-    // Everything else stays as it is: the host has handed out 1 MB more than the limit.
-    rig.set_excess(&scale, 0);
-    scale.held.set(scale.held.get() + (1 << 20));
-    let transient = rig.engine.server.clients.transient_memory();
-    while rig.run(conn, &[&format!("SET k {value}")]) == "+QUEUED\r\n" {
-        queued += value.len();
-        assert!(queued < 2 << 20, "more is queued than there is room for");
+
+    let write = format!("SET k {}", "x".repeat(60_000));
+    for reply in ["+QUEUED\r\n", "+QUEUED\r\n", OOM] {
+        rig.set_excess(&scale, 0);
+        scale.held.set(scale.held.get() - 100_000);
+        assert_eq!(rig.run(conn, &[&write]), reply);
     }
-    assert!(rig.engine.server.clients.transient_memory() < transient + value.len());
     assert!(rig.run(conn, &["EXEC"]).starts_with("-EXECABORT "));
+
+    rig.set_excess(&scale, FAR);
+    assert_eq!(
+        rig.run(conn, &["MULTI", "SET k v"]),
+        format!("+OK\r\n{OOM}")
+    );
 }
 
 #[test]

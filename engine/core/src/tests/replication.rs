@@ -327,7 +327,13 @@ fn a_replica_is_not_closed_for_idleness_or_memory() {
     }
     assert!(rig.is_closed(idle) && !rig.is_closed(replica));
     let id = rig.peers[replica].id;
-    assert!(!rig.engine.server.clients.heaviest(false).contains(&id));
+    assert!(
+        rig.engine
+            .server
+            .clients
+            .evictable()
+            .all(|conn| conn.id() != id)
+    );
 }
 
 #[test]

@@ -90,10 +90,7 @@ fn a_reply_without_end_needs_no_memory_and_closes_its_client() {
         rig.end_iteration();
         assert!(rig.received(client).is_empty(), "{request:.20}");
         assert_eq!(rig.peers[client].closed, Some(Close::Now), "{request:.20}");
-        assert_eq!(
-            rig.engine.server.stats.counter(Counter::OutputLimitCloses),
-            1
-        );
+        assert_eq!(rig.engine.server.stats.counter(Counter::EvictedClients), 1);
         assert_eq!(rig.run(other, &["PING"]), "+PONG\r\n");
     }
 }
@@ -104,10 +101,15 @@ fn many_replies_at_once_are_limited_together() {
     let other = fill(&mut rig);
     let client = rig.connect();
     assert_eq!(rig.run(client, &["LRANGE l 0 -1"]).len(), 6 + 100 * 10_010);
-    // A pipeline, and a transaction. This one is carried out.
+
+    // The replies of a pipeline pile up only if its client does not read them.
     let pipeline = rig.connect();
-    rig.run(pipeline, &["LRANGE l 0 -1"; 40]);
+    rig.run(pipeline, &["LRANGE l 0 -1"; 5]);
+    assert!(!rig.is_closed(pipeline));
+    rig.run_unread(pipeline, &["LRANGE l 0 -1"; 40]);
     assert!(rig.is_closed(pipeline));
+
+    // A transaction is carried out all the same.
     let mut requests = vec!["MULTI"];
     requests.extend(["LRANGE l 0 -1"; 40]);
     requests.extend(["SET done 1", "EXEC"]);
@@ -158,7 +160,7 @@ fn clients_may_use_the_memory_that_the_dataset_does_not_need() {
         let mut rig = rig_holding(held);
         fill(&mut rig);
         let client = rig.connect();
-        rig.run(client, &["LRANGE l 0 -1", "LRANGE l 0 -1"]);
+        rig.run(client, &["MULTI", "LRANGE l 0 -1", "LRANGE l 0 -1", "EXEC"]);
         assert_eq!(rig.is_closed(client), is_closed, "{held} bytes");
     }
 }
@@ -173,12 +175,12 @@ fn clients_that_do_not_read_are_closed_and_a_shared_value_counts_once() {
         rig.peers[client].unread_bytes = Some(0);
     }
     for _ in 0..20 {
-        rig.run(slow, &["GET shared"]);
+        rig.run_unread(slow, &["GET shared"]);
     }
-    rig.run(deaf, &["LRANGE l 0 -1"]);
+    rig.run_unread(deaf, &["LRANGE l 0 -1"]);
     assert!(!rig.is_closed(deaf) && !rig.is_closed(slow));
-    rig.run(deaf, &["LRANGE l 0 -1"]);
-    rig.run(deaf, &["LRANGE l 0 -1"]);
+    rig.run_unread(deaf, &["LRANGE l 0 -1"]);
+    rig.run_unread(deaf, &["LRANGE l 0 -1"]);
     rig.end_iteration();
     assert!(rig.is_closed(deaf) && !rig.is_closed(slow) && !rig.is_closed(other));
     assert_eq!(rig.engine.server.stats.counter(Counter::EvictedClients), 1);
@@ -193,7 +195,7 @@ fn a_client_that_keeps_replaced_values_in_memory_is_closed() {
     for _ in 0..3 {
         assert!(!rig.is_closed(deaf));
         rig.send(writer, &wire(&[b"SET", b"k", &vec![b'x'; 750_000]]));
-        rig.run(deaf, &["GET k"]);
+        rig.run_unread(deaf, &["GET k"]);
         rig.end_iteration();
     }
     assert!(rig.is_closed(deaf) && !rig.is_closed(writer));

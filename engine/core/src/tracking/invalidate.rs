@@ -7,9 +7,9 @@
 
 use super::broadcasts::{Broadcast, ChangedKeys, Writer};
 use super::table::CHANNEL;
-use crate::client::SessionFlags;
+use crate::client::{SessionFlags, send_message};
 use crate::ctx::{Caller as _, ServerCtx};
-use crate::pubsub::{EncodedMessage, send_message};
+use crate::pubsub::EncodedMessage;
 use crate::server_state::ServerState;
 use dovetail_base::ids::LOADER;
 use dovetail_base::{ConnId, DbIndex};

@@ -1,9 +1,10 @@
 //! Transactions: queueing commands after MULTI, and running them at EXEC.
 
 use super::state::{Multi, QueuedCommand};
-use crate::client::SessionFlags;
+use crate::client::{SessionFlags, limit_shared_values};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{Dispatcher, Flow, Source, flags_of_all, refuse};
+use crate::evict::OUT_OF_MEMORY;
 use crate::migrate::check_shard_for_unit;
 use crate::replication::roles;
 use crate::stats::{ExecCall, count_if_incompatible, finish_transaction, reply_with_error};
@@ -97,6 +98,8 @@ impl Dispatcher<'_> {
                 Ok(_) => {}
                 Err(error) => reply_with_error(&mut self.ctx, &error),
             }
+            limit_shared_values(&mut self.ctx);
+
             // The command was REPLICAOF or the like. Writes queued after it are not in the new
             // primary's stream, so they must prevent a partial resync.
             if followed_primary(&self.ctx, queued.command) != primary_before {
@@ -162,6 +165,11 @@ pub(crate) fn queue_command(ctx: &mut ServerCtx<'_>, command: CommandId, args: &
         return refuse(ctx, command, &error);
     }
 
+    let adds_data = row.flags.intersects(Flags::DENYOOM);
+    if adds_data && !can_store_queued_writes(ctx) {
+        return refuse(ctx, command, &OUT_OF_MEMORY);
+    }
+
     // The ACL checks of later queued commands need the database in which they will run.
     let selected = if row.spec.traits.intersects(Traits::SELECTS_DATABASE) {
         db_index(ctx, args.get(1)).ok()
@@ -178,10 +186,9 @@ pub(crate) fn queue_command(ctx: &mut ServerCtx<'_>, command: CommandId, args: &
         && !multi.broken
     {
         multi.db = selected.or(multi.db);
-        multi.push(QueuedCommand {
-            command,
-            args: OwnedArgs::copy_of(args),
-        });
+        let args = OwnedArgs::copy_of(args);
+        multi.write_bytes += if adds_data { args.memory() } else { 0 };
+        multi.push(QueuedCommand { command, args });
         ctx.server.clients.update_memory(ctx.conn);
     }
 
@@ -193,6 +200,22 @@ pub(crate) fn queue_command(ctx: &mut ServerCtx<'_>, command: CommandId, args: &
         ctx.reply.raw(b"+QUEUED\r\n");
     }
     Flow::Continue
+}
+
+/// Whether the writes that the client has queued could fit into `maxmemory`. The queue evicts no key, because it may be
+/// discarded. But EXEC cannot stop halfway, so a transaction that is too large must be refused before.
+fn can_store_queued_writes(ctx: &mut ServerCtx<'_>) -> bool {
+    let maxmemory = ctx.config.memory.maxmemory.bytes;
+    if maxmemory == 0 || ctx.replays_records() || ctx.ignores_maxmemory() {
+        return true;
+    }
+
+    let bytes = ctx.multi().map_or(0, |multi| multi.write_bytes) as u64;
+    if bytes == 0 || ctx.excess_memory_after(bytes) == 0 {
+        return true;
+    }
+    let evicts = ctx.may_evict() && !ctx.keyspace.protects_all_keys();
+    (evicts || ctx.keyspace.tier().is_some()) && bytes <= maxmemory
 }
 
 /// Prevents a partial resync if a transaction has writes queued after a REPLICAOF. These writes still run, but their

@@ -29,6 +29,8 @@ pub(crate) struct Multi {
     pub(super) db: Option<DbIndex>,
     /// Memory of the queued arguments in bytes.
     args_bytes: usize,
+    /// The part of it that belongs to commands that may add data.
+    pub(super) write_bytes: usize,
 }
 
 impl Multi {

@@ -30,7 +30,6 @@ pub mod write_position;
 pub mod zset;
 
 use array::Array;
-use bytes::Bytes;
 pub use compressed::node::{CompressedNode, NodeCodec};
 use dovetail_base::number::{Digits, parse_i64, parse_u64};
 use dovetail_memory::intset::{self, Intset};
@@ -45,7 +44,7 @@ pub use hasher::ElementHasher;
 use list::List;
 pub use rebuild::commands_of;
 use stream::Stream;
-use string::PagedString;
+use string::{LongString, PagedString};
 use table::Table;
 use zset::Zset;
 
@@ -160,7 +159,7 @@ impl Kind {
 #[derive(Debug)]
 pub enum Value {
     /// A long string. Replies that are being sent share its bytes.
-    String(Bytes),
+    String(LongString),
     /// A long string that moves to the cold store in pages.
     PagedString(Box<PagedString>),
     /// A long list.
@@ -288,7 +287,9 @@ impl Value {
             Self::Array(array) => mover.boxed(array),
             Self::Module(_) => {
                 // The box of a trait object can only be moved by value, so an empty string stands in meanwhile.
-                if let Self::Module(value) = std::mem::replace(self, Self::String(Bytes::new())) {
+                if let Self::Module(value) =
+                    std::mem::replace(self, Self::String(LongString::default()))
+                {
                     *self = Self::Module(value.move_box(mover));
                 }
             }

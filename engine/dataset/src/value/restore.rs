@@ -202,7 +202,7 @@ pub(crate) fn string_from_bytes(text: Bytes) -> BuiltValue {
         text.len() > string::INLINE_BYTES_MAX,
         "a short string is in the record"
     );
-    BuiltValue::object(string::TAG_STRING, Value::String(text))
+    BuiltValue::object(string::TAG_STRING, Value::String(text.into()))
 }
 
 #[must_use]

@@ -15,6 +15,7 @@ use super::{INT_TEXT_MAX, Kind, TAG_MODULE, Value, compressed, kind_of};
 use bytes::{Bytes, BytesMut};
 use dovetail_base::number::{Digits, parse_i64};
 use dovetail_memory::{Body, COMPRESSED_TAG, EntryMut, EntryRef, NewBody};
+use std::ops::{Deref, DerefMut};
 
 /// Strings up to this length are stored in the record.
 pub const INLINE_BYTES_MAX: usize = 2048;
@@ -41,6 +42,53 @@ const _: () = assert!(
     INT_TEXT_MAX <= INLINE_BYTES_MAX && EMBSTR_BYTES_MAX <= INLINE_BYTES_MAX,
     "the text of an integer, and a string that is reported as `embstr`, are in the record"
 );
+
+/// The separately allocated bytes of a string, which replies share while they are being sent.
+#[derive(Clone, Debug, Default)]
+pub struct LongString {
+    bytes: Bytes,
+    /// Shared `Bytes` cannot tell their capacity, so the last edit has noted how much of it is unused.
+    spare: usize,
+}
+
+impl LongString {
+    /// The bytes that a reply keeps in memory if it shares the string: its length, and the room for further edits.
+    #[must_use]
+    #[inline]
+    pub const fn shared_capacity(&self) -> usize {
+        self.bytes.len() + self.spare
+    }
+}
+
+impl From<Bytes> for LongString {
+    fn from(bytes: Bytes) -> Self {
+        Self { bytes, spare: 0 }
+    }
+}
+
+impl From<BytesMut> for LongString {
+    fn from(edited: BytesMut) -> Self {
+        Self {
+            spare: edited.capacity() - edited.len(),
+            bytes: edited.freeze(),
+        }
+    }
+}
+
+impl Deref for LongString {
+    type Target = Bytes;
+
+    #[inline]
+    fn deref(&self) -> &Bytes {
+        &self.bytes
+    }
+}
+
+impl DerefMut for LongString {
+    fn deref_mut(&mut self) -> &mut Bytes {
+        &mut self.bytes
+    }
+}
 
 /// A read-only view of a string, in any of its forms.
 #[derive(Debug)]
@@ -116,16 +164,6 @@ pub fn len_of(entry: EntryRef<'_, Value>) -> Option<usize> {
     }
 }
 
-/// Whether a reply may share `bytes`, the string in `entry`, instead of copying it.
-///
-/// A shared string counts as a client's buffer only with its length. Half of an edited string's memory can be free
-/// space, which would count as data and evict keys. A very long one has little free space, and is expensive to copy.
-#[must_use]
-#[inline]
-pub fn is_shareable(entry: EntryRef<'_, Value>, bytes: &Bytes) -> bool {
-    entry.tag() != TAG_STRING_EDITED || bytes.len() >= 2 * DOUBLING_BYTES_MAX
-}
-
 /// The string in `entry`, if it is split into pages.
 #[must_use]
 #[inline]
@@ -198,7 +236,7 @@ pub fn body_of_shared(bytes: Bytes) -> NewBody<'static, Value> {
         "a string of {} bytes belongs into the record",
         bytes.len()
     );
-    Value::String(bytes).into_body()
+    Value::String(bytes.into()).into_body()
 }
 
 /// The body of a record that stores a paged string.
@@ -235,7 +273,7 @@ pub fn append(entry: &mut EntryMut<'_, Value>, more: &[u8]) {
     if len > INLINE_BYTES_MAX {
         let mut bytes = copy_with_room(old.as_bytes(), len);
         bytes.extend_from_slice(more);
-        entry.set(TAG_STRING_EDITED, body_of_shared(bytes.freeze()));
+        entry.set(TAG_STRING_EDITED, Value::String(bytes.into()).into_body());
     } else if let StringRef::Number(digits) = old {
         entry.set(
             TAG_STRING_EDITED,
@@ -266,7 +304,7 @@ pub fn edit<R>(
     if let Some(value) = entry.object_mut()
         && let Value::PagedString(text) = value
     {
-        *value = Value::String(text.whole().clone());
+        *value = Value::String(text.whole().clone().into());
     }
 
     if len > DOUBLING_BYTES_MAX
@@ -277,7 +315,7 @@ pub fn edit<R>(
         let mut bytes = BytesMut::zeroed(len);
         bytes[..old.as_bytes().len()].copy_from_slice(old.as_bytes());
         let result = change(&mut bytes);
-        entry.set(TAG_STRING_EDITED, body_of_shared(bytes.freeze()));
+        entry.set(TAG_STRING_EDITED, Value::String(bytes.into()).into_body());
         return result;
     }
 
@@ -299,7 +337,7 @@ pub fn edit<R>(
         let mut bytes = copy_with_room(old.as_bytes(), len);
         bytes.resize(len, 0);
         let result = change(&mut bytes);
-        entry.set(TAG_STRING_EDITED, body_of_shared(bytes.freeze()));
+        entry.set(TAG_STRING_EDITED, Value::String(bytes.into()).into_body());
         return result;
     }
 
@@ -318,12 +356,12 @@ fn edit_large<R>(
     more: usize,
     change: impl FnOnce(&mut BytesMut) -> R,
 ) -> R {
-    let Some(Value::String(bytes)) = entry.object_mut() else {
+    let Some(Value::String(text)) = entry.object_mut() else {
         unreachable!("{CHECKED}")
     };
 
-    let len = bytes.len() + more;
-    let mut owned = match std::mem::take(bytes).try_into_mut() {
+    let len = text.len() + more;
+    let mut owned = match std::mem::take(&mut text.bytes).try_into_mut() {
         Ok(owned) if owned.capacity() >= len => owned,
         Ok(owned) => copy_with_room(&owned, len),
         // A reply shares the bytes. The next one may share the copy, and would keep its free space in memory too.
@@ -340,7 +378,7 @@ fn edit_large<R>(
 
     let result = change(&mut owned);
     debug_assert_eq!(owned.len(), len, "the announced length");
-    *bytes = owned.freeze();
+    *text = owned.into();
     entry.set_tag(TAG_STRING_EDITED);
     result
 }
@@ -362,7 +400,7 @@ fn copy_with_room(bytes: &[u8], len: usize) -> BytesMut {
 /// being sent shares its bytes.
 #[must_use]
 pub fn capacity(entry: &mut EntryMut<'_, Value>) -> Option<usize> {
-    let Some(Value::String(bytes)) = entry.object_mut() else {
+    let Some(Value::String(LongString { bytes, .. })) = entry.object_mut() else {
         return None;
     };
     // Only `BytesMut` knows its capacity, so convert the bytes to it and back.

@@ -63,6 +63,10 @@ pub trait AllocatorHost {
     fn counts_memory(&self) -> bool {
         false
     }
+    /// A function that returns how much a buffer of a given capacity adds to [`Self::used_memory`].
+    fn block_sizes(&self) -> fn(usize) -> usize {
+        |capacity| capacity
+    }
     /// The allocator, if it can tell active defrag which blocks to move. Otherwise only records and tables are moved.
     fn movable_heap(&self) -> Option<&'static dyn Heap> {
         None

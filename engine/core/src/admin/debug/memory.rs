@@ -28,7 +28,7 @@ pub(super) fn client_eviction(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outc
     if matches!(limit, MemoryOrPercent::Auto(_) | MemoryOrPercent::Bytes(0)) {
         return refuse("ERR maxmemory-clients is disabled.");
     }
-    let text = describe_classes(ctx.server.clients.evictable_memory());
+    let text = describe_classes(ctx.server.clients.evictable().map(Conn::memory));
     ctx.reply.verbatim("txt", text.as_bytes());
     Ok(())
 }

@@ -24,7 +24,6 @@ use crate::replication::seeding::Seeder;
 use crate::replication::stream::history::ReplicationId;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
-use bytes::Bytes;
 use dovetail_base::{ConnId, Micros};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::Format;
@@ -417,9 +416,7 @@ impl Snapshots {
 
             self.has_more_to_send = true;
             for id in &receivers {
-                if let Some(conn) = server.clients.conn_to_write_to(*id) {
-                    conn.output_mut().splice(piece.clone());
-                }
+                server.splice_output(*id, piece.clone());
             }
         }
     }
@@ -499,9 +496,7 @@ impl Snapshots {
         }
 
         transfer.at += wanted;
-        if let Some(conn) = server.clients.conn_to_write_to(id) {
-            conn.output_mut().splice(Bytes::from(piece));
-        }
+        server.splice_output(id, piece);
         server
             .replication
             .note_file_sent(id, transfer, server.now.monotonic);

@@ -700,7 +700,9 @@ impl Tier {
     pub(super) fn whole_copy(&self, value: &Value) -> ColdResult<Value> {
         if let Value::PagedString(text) = value {
             self.ensure_fits(text.len() as u64)?;
-            return self.read_string(text).map(Value::String);
+            return self
+                .read_string(text)
+                .map(|whole| Value::String(whole.into()));
         }
 
         let mut copy = value.exact_copy();

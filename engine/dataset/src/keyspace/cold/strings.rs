@@ -84,7 +84,7 @@ impl Tier {
             && let Value::String(text) = value
         {
             self.has_split_strings.set(true);
-            let paged = PagedString::split(std::mem::take(text), page_bytes);
+            let paged = PagedString::split(std::mem::take(&mut **text), page_bytes);
             *value = Value::PagedString(Box::new(paged));
         }
     }
