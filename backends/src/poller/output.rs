@@ -25,6 +25,14 @@ pub(super) struct Output {
     untried: usize,
 }
 
+/// Prepares a reply for waiting. A short one without a charge counts only with its length, but may be in a large buffer.
+fn fitted(mut reply: ReplyBuf) -> ReplyBuf {
+    if !reply.is_charged() && reply.len() <= MERGED_BYTES {
+        reply.tail().shrink_to_fit();
+    }
+    reply
+}
+
 impl Output {
     /// Queues `reply`, of which `sent` bytes were sent already.
     pub(super) fn push(&mut self, reply: &mut ReplyBuf, sent: usize) {
@@ -42,10 +50,10 @@ impl Output {
                 assert_eq!(sent, 0, "only the first reply can be partly sent");
                 last.append(reply);
             }
-            Some(_) => self.queue.push_back(std::mem::take(reply)),
+            Some(_) => self.queue.push_back(fitted(std::mem::take(reply))),
             None => {
                 self.sent = sent;
-                self.queue.push_back(std::mem::take(reply));
+                self.queue.push_back(fitted(std::mem::take(reply)));
             }
         }
     }
@@ -73,6 +81,13 @@ impl Output {
         used
     }
 
+    /// Charges `derived`, which was made from the queued replies, to their connection.
+    pub(super) fn charge(&self, derived: &mut ReplyBuf) {
+        if let Some(reply) = self.queue.iter().find(|reply| reply.is_charged()) {
+            derived.charge_like(reply);
+        }
+    }
+
     /// Removes the next `len` bytes, which were sent.
     pub(super) fn advance(&mut self, len: usize) {
         assert!(
@@ -98,7 +113,7 @@ impl Output {
         if sent < reply.len() {
             self.unsent += reply.len() - sent;
             self.sent = sent;
-            self.queue.push_front(reply);
+            self.queue.push_front(fitted(reply));
         }
     }
 

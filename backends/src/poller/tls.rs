@@ -79,6 +79,7 @@ impl<P: SystemPoller> Tls<P> {
 
             let len = bytes.len();
             let encrypted = codec.send(bytes, self.records.tail());
+            output.charge(&mut self.records);
             output.advance(len);
             left -= len;
             self.below.send(id, &mut self.records);
@@ -322,6 +323,7 @@ impl<P: SystemPoller> Poller for Tls<P> {
             && session.codec.send(bytes, self.records.tail()).is_ok()
         {
             // The usual case: the reply was encrypted straight from its buffer, without a copy or an allocation.
+            self.records.charge_like(reply);
             reply.clear(REPLY_KEPT_BYTES);
             self.below.send(id, &mut self.records);
         } else {

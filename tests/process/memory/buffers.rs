@@ -1,7 +1,9 @@
 //! Lets clients stop reading from a full cache: their buffers must evict no keys, and INFO must not take them for data.
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::{Client, Setup, each_poller};
+use dovetail_tests::certificates::Certificates;
+use dovetail_tests::process::free_port;
+use dovetail_tests::{Address, Client, Launch, Setup, each_poller, one_poller, until};
 
 use super::MB;
 
@@ -100,13 +102,16 @@ fn fill(client: &mut Client) -> Result<i64> {
     client.say("DBSIZE")?.integer().context("DBSIZE")
 }
 
-fn check(setup: &Setup, stall: &Stall) -> Result<()> {
-    let server = setup
+fn cache(setup: &Setup) -> Launch {
+    setup
         .launch()
         .without("value-compression")
         .option("maxmemory", &MAXMEMORY.to_string())
         .option("maxmemory-policy", "allkeys-lru")
-        .start()?;
+}
+
+fn check(setup: &Setup, stall: &Stall) -> Result<()> {
+    let server = cache(setup).start()?;
     let mut writer = server.client()?;
     let keys = fill(&mut writer)?;
     let mut readers = [server.client()?, server.client()?];
@@ -155,6 +160,66 @@ fn stalled_readers_evict_no_keys(setup: &Setup) -> Result<()> {
     }
     Ok(())
 }
+
+fn old_copies_and_queued_reads_evict_no_keys(setup: &Setup) -> Result<()> {
+    let server = cache(setup).start()?;
+    let mut client = server.client()?;
+    let edit_and_read = [
+        vec!["SETBIT", "seats", "20000000", "1"],
+        vec!["GET", "seats"],
+    ];
+    client.pipeline(&Vec::from_iter(edit_and_read.into_iter().cycle().take(12)))?;
+
+    let mut reader = server.client()?;
+    let key = "k".repeat(100_000);
+    reader.say("MULTI")?;
+    reader.pipeline(&vec![vec!["GET", &key]; 100])?;
+    client.expect("SET page x", "+OK\r\n")?;
+
+    let evicted = Info::of(&mut client)?.sum("evicted_keys:");
+    ensure!(evicted == 0, "{evicted} keys were evicted");
+    Ok(())
+}
+
+/// TLS keeps an encrypted copy of up to 1 MB for each reader.
+fn encrypted_output_does_not_count_as_data(setup: &Setup) -> Result<()> {
+    const READERS: i64 = 8;
+
+    let certificates = Certificates::new()?;
+    let port = free_port()?;
+    let launch = setup.launch().without("value-compression");
+    let server = certificates.serve(launch, port).start()?;
+    let address = Address::Tls(
+        ([127, 0, 0, 1], port).into(),
+        certificates.client(Some("client"))?,
+    );
+    let mut observer = server.client()?;
+    observer.call(&["SET", "k", &"v".repeat(1 << 20)])?;
+    let before = Info::of(&mut observer)?;
+
+    let mut readers = Vec::new();
+    for _ in 0..READERS {
+        let mut reader = Client::connect(&address)?;
+        reader.send(&[&["MGET"][..], &["k"; 16]].concat())?;
+        readers.push(reader);
+    }
+    until("all readers have their replies", || {
+        let clients = observer.say("CLIENT LIST")?.text();
+        Ok((clients.matches("cmd=mget").count() == readers.len()).then_some(()))
+    })?;
+
+    let growth = Info::of(&mut observer)?.sum("mem_for_data:") - before.sum("mem_for_data:");
+    ensure!(
+        growth < READERS * MB / 2,
+        "the data have grown by {growth} bytes"
+    );
+    Ok(())
+}
+
+one_poller!(
+    old_copies_and_queued_reads_evict_no_keys,
+    encrypted_output_does_not_count_as_data
+);
 
 each_poller!(
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]

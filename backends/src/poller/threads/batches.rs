@@ -40,7 +40,7 @@ pub(super) struct Requests {
     pub(super) list: Vec<IoRequest>,
     /// All short replies, one after the other.
     pub(super) copied: Vec<u8>,
-    /// All long replies.
+    /// All other replies.
     pub(super) replies: Vec<ReplyBuf>,
     /// If set, the thread must end. The value says what happens to its connections.
     pub(super) ending: Option<Ending>,
@@ -59,7 +59,8 @@ impl Requests {
     /// Adds a request to send `reply` on `conn`. Leaves `reply` empty.
     pub(super) fn send(&mut self, conn: ConnId, reply: &mut ReplyBuf) {
         match reply.as_contiguous() {
-            Some(bytes) if bytes.len() <= COPIED_BYTES => {
+            // A short reply has a charge only if its client is behind. A copy would wait without being counted.
+            Some(bytes) if bytes.len() <= COPIED_BYTES && !reply.is_charged() => {
                 self.copied.extend_from_slice(bytes);
                 self.list.push(IoRequest::Send(conn, bytes.len()));
                 reply.clear(REPLY_KEPT_BYTES);
