@@ -50,7 +50,9 @@ impl Scene {
         let mut parts = parts_with(&[]);
         parts.host = Box::new(ResolvingHost);
         parts.modules = MODULES;
-        parts.cold = Some(Box::new(EmptyStore));
+        if matches!(awaited, Awaited::Drain | Awaited::Store) {
+            parts.cold = Some(Box::new(EmptyStore));
+        }
         parts.clock_ns = ticking;
         let mut rig = Rig::with(parts);
         let (client, operator, other) = (rig.connect(), rig.connect(), rig.connect());
