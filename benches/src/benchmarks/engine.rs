@@ -126,11 +126,18 @@ impl Bench {
             let event = Event::Received { conn, bytes };
             self.engine.on_event(NOW, event, &mut self.out);
         }
-        self.engine.end_iteration(NOW, &mut self.out);
-        self.engine.drain_replies(&mut |_, reply| {
-            reply.clear(usize::MAX);
-            0
-        });
+
+        // A long pipeline takes several turns.
+        loop {
+            self.engine.end_iteration(NOW, &mut self.out);
+            self.engine.drain_replies(&mut |_, reply| {
+                reply.clear(usize::MAX);
+                0
+            });
+            if !self.engine.is_busy() {
+                break;
+            }
+        }
         self.out.actions.clear();
     }
 

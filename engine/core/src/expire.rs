@@ -1,7 +1,7 @@
 //! Active expiry (`activeExpireCycle` in Redis): removes keys and elements whose TTL has run out, and that no command accesses.
 //!
 //! With `expiry-cycle ordered`, an index by expire time knows which keys are due. Every iteration removes some of
-//! them in a time slice (`server_state::slice`), which `active-expire-effort` multiplies.
+//! them in a time slice (`server_state::slice`), whose minimum `active-expire-effort` multiplies.
 //! While any key is due, the event loop does not sleep. With `sampled`, `hz` times a second, 20 random keys
 //! of each database are checked, and 20 more while over a quarter of them were due, for at most a quarter of
 //! the time.
@@ -166,7 +166,6 @@ impl Expiry {
 
         let mut share = Share::of(Job::Expiry);
         share.quiet_nanos *= u64::from(effort(server));
-        share.percent *= u64::from(effort(server));
 
         let mut slice = TimeSlice::with_share(server, Job::Expiry, share);
         server.keyspace.begin_removing_expired();

@@ -57,7 +57,7 @@ pub(crate) fn adopt_client(server: &mut ServerState, former: Conn) {
     session.name = old.name;
     session.lib_name = old.lib_name;
     session.lib_ver = old.lib_ver;
-    let kept = KEPT | SessionFlags::HALF_CLOSED;
+    let kept = KEPT | SessionFlags::HALF_CLOSED | SessionFlags::INPUT_STOPPED;
     session.flags.insert(old.flags & kept);
 
     let clients = &mut server.clients;

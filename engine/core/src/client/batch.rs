@@ -82,6 +82,19 @@ pub(super) enum RunEnd {
     Closing,
 }
 
+impl RunEnd {
+    /// How many of `frames` will be parsed again, because they have not run.
+    #[cold]
+    pub(super) fn count_left(&self, frames: &[Frame]) -> usize {
+        match self {
+            Self::Halted(start) | Self::Postponed { start, .. } => {
+                frames.iter().filter(|frame| frame.start >= *start).count()
+            }
+            Self::NeedsInput(_) | Self::Large(_) | Self::Closing => 0,
+        }
+    }
+}
+
 /// Parses up to [`BATCH_MAX`] requests into `frames`, and returns why it has stopped. `request_start`
 /// is the offset in `bytes` at which the next request begins, and moves on with each one.
 pub(super) fn frame_batch(

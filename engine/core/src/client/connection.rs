@@ -53,6 +53,8 @@ pub(crate) struct Conn {
     pub(super) counted_as: Standing,
     /// Set in the middle of a streamed reply.
     pub(super) streaming: Option<Box<Streaming>>,
+    /// The capacity of the input buffer while its requests run, and `input` does not have it.
+    pub(super) running_input_bytes: usize,
     /// Its place among the parked clients; see `waiting`.
     pub(super) ticket: u64,
     /// From when the client counts as not reading, unless its socket takes output before; see `turn`.
@@ -79,6 +81,7 @@ impl Conn {
             counted_memory: ClientMemory::default(),
             counted_as: Standing::default(),
             streaming: None,
+            running_input_bytes: 0,
             ticket: 0,
             read_deadline: Micros::NEVER,
         }

@@ -74,7 +74,7 @@ impl Clients {
     fn weight(&self, memory: ClientMemory, config: &Config) -> usize {
         match AutoLimit::of(config) {
             Some(_) => self.totals.without_repeats(memory),
-            None => memory.sum(),
+            None => self.totals.without_new_repeats(memory),
         }
     }
 
@@ -84,7 +84,7 @@ impl Clients {
         let evictable = self.weight(self.totals.of(Standing::Evictable), config);
         match AutoLimit::of(config) {
             Some(_) => evictable,
-            None => evictable + self.totals.of(Standing::Protected).sum(),
+            None => evictable + self.weight(self.totals.of(Standing::Protected), config),
         }
     }
 
@@ -196,7 +196,7 @@ pub(super) fn evict_clients(ctx: &mut ServerCtx<'_>) {
     ranked.sort();
 
     for (_, _, id) in ranked {
-        evict_client(ctx, id);
+        evict_client(ctx, id, "");
         if !ctx.server.clients.update_limit(ctx.config, ctx.host) {
             return;
         }
@@ -208,8 +208,8 @@ pub(super) fn evict_clients(ctx: &mut ServerCtx<'_>) {
     }
 }
 
-/// Closes one client because of `maxmemory-clients`.
-pub(super) fn evict_client(ctx: &mut ServerCtx<'_>, id: ConnId) {
+/// Closes one client because of `maxmemory-clients`. `remark` ends the line in the log.
+pub(super) fn evict_client(ctx: &mut ServerCtx<'_>, id: ConnId, remark: &str) {
     if let Some(conn) = ctx.server.clients.get(id)
         && LogLevel::Notice.is_logged_at(ctx.config.logging.loglevel)
     {
@@ -219,7 +219,7 @@ pub(super) fn evict_client(ctx: &mut ServerCtx<'_>, id: ConnId) {
             let ages = ctx.server.clients.ages(ctx.now);
             describe(conn, ctx.server.tracking, ctx.commands, ages)
         };
-        let text = format!("Evicting client: {client}");
+        let text = format!("Evicting client: {client}{remark}");
         ctx.host.log(log_event::CLIENT_EVICTED, &text);
     }
 

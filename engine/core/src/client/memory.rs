@@ -55,6 +55,8 @@ pub(super) struct ClientMemory {
     output: usize,
     /// The length of the large values and messages in the output, each time that they occur.
     shared: usize,
+    /// The part of `shared` that was written in this iteration, so that no socket has refused it yet.
+    new_shared: usize,
 }
 
 impl ClientMemory {
@@ -68,12 +70,14 @@ impl ClientMemory {
         self.state += other.state;
         self.output += other.output;
         self.shared += other.shared;
+        self.new_shared += other.new_shared;
     }
 
     fn subtract(&mut self, other: Self) {
         self.state -= other.state;
         self.output -= other.output;
         self.shared -= other.shared;
+        self.new_shared -= other.new_shared;
     }
 }
 
@@ -116,6 +120,22 @@ impl MemoryTotals {
         memory.state + memory.output + memory.shared.min(self.output.memory().shared)
     }
 
+    /// Like [`Self::without_repeats`], only for the pieces of this iteration. One message for many healthy subscribers takes
+    /// its size once.
+    #[inline]
+    pub(super) fn without_new_repeats(&self, memory: ClientMemory) -> usize {
+        memory.sum()
+            - memory
+                .new_shared
+                .saturating_sub(self.output.memory().shared)
+    }
+
+    /// The sum of [`ClientMemory::state`] over all connections.
+    #[inline]
+    fn state(&self) -> usize {
+        self.by_standing.iter().map(|memory| memory.state).sum()
+    }
+
     /// Frees the memory that a burst of large replies has left in the meters.
     pub(super) fn trim(&mut self) {
         self.output.trim();
@@ -156,6 +176,14 @@ impl Clients {
         }
     }
 
+    /// Keeps an input buffer of this capacity charged while it is taken out of its connection to run.
+    #[inline]
+    pub(super) fn set_running_input(&mut self, id: ConnId, bytes: usize) {
+        if let Some(conn) = self.get_mut(id) {
+            conn.running_input_bytes = bytes;
+        }
+    }
+
     /// The sum of the memory of each connection, in bytes. A shared piece counts each time that it occurs.
     #[must_use]
     pub(crate) fn memory(&self) -> usize {
@@ -172,15 +200,17 @@ impl Clients {
     #[inline]
     pub(crate) fn transient_memory(&self) -> usize {
         let totals = &self.totals;
-        let state: usize = totals.by_standing.iter().map(|memory| memory.state).sum();
-        state + totals.output.memory().sum() + totals.replies + totals.spare
+        totals.state() + totals.output.memory().sum() + totals.replies + totals.spare
     }
 
-    /// The bytes that are allocated for all connections, and for their requests that run in slices.
+    /// An upper bound for the bytes that are allocated for all connections, and for their requests that run in slices.
     #[must_use]
     #[inline]
     pub(crate) fn buffer_memory(&self) -> u64 {
-        let connections = self.transient_memory() + self.server_output_memory();
+        // State is charged by the sizes that were requested, which an allocator rounds up by as much as a quarter. A client
+        // could empty a cache with that difference alone.
+        let rounding = self.totals.state() / 4;
+        let connections = self.transient_memory() + rounding + self.server_output_memory();
         connections as u64 + self.continuations().pool.bytes()
     }
 
@@ -303,14 +333,17 @@ impl Conn {
         };
         let uncharged = self.unsent.saturating_sub(in_poller.sum()) + held_back - held_back_shared;
 
+        let input = self.input.memory() + self.running_input_bytes;
         let mut memory = ClientMemory {
-            state: size_of::<Self>() + self.input.memory() + self.session.memory() + uncharged,
+            state: size_of::<Self>() + input + self.session.memory() + uncharged,
             output: in_poller.own,
             shared: in_poller.shared + held_back_shared,
+            new_shared: 0,
         };
         if self.has_long_output() {
             memory.output += self.output.memory() - self.output.spliced();
-            memory.shared += self.output.spliced();
+            memory.new_shared = self.output.spliced();
+            memory.shared += memory.new_shared;
         }
         memory
     }

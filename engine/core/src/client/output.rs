@@ -113,7 +113,9 @@ pub(super) fn close_after_cut(ctx: &mut ServerCtx<'_>, id: ConnId) {
     if conn.hard_output_limit(ctx.config) <= clients.room_before_eviction(conn, ctx.config) {
         close_over_hard_limit(ctx, id);
     } else {
-        evict_client(ctx, id);
+        // The output is freed already, so the description of the client does not show it.
+        let room = clients.output_room(id, ctx.config);
+        evict_client(ctx, id, &format!(" (its reply has more than {room} bytes)"));
     }
 }
 

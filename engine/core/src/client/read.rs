@@ -198,9 +198,15 @@ impl Requests {
             partial.large_arg_len, 0,
             "a large argument is still being received"
         );
+
+        server
+            .clients
+            .set_running_input(id, partial.bytes.capacity());
         let mut parser = std::mem::take(&mut partial.parser);
         let unread = &mut partial.bytes[partial.start..];
         let end = self.run_requests(server, id, unread, &mut parser);
+        server.clients.set_running_input(id, 0);
+
         self.keep_unfinished(server, id, end, Chunk::Owned(partial), parser);
         // The stored input was consumed: update the connection's memory usage.
         server.clients.update_memory(id);
@@ -290,6 +296,7 @@ impl Requests {
                     &frames,
                 );
                 if let Some(end) = stopped {
+                    requests -= end.count_left(&frames);
                     break end;
                 }
                 // The replies have exceeded the output limit, so the connection must be closed.

@@ -32,7 +32,7 @@
 //!
 //! The rule: on a quiet server, all slices of an iteration take about 0.2 ms. On a busy one, they take half as long as the
 //! clients took in the last iteration, and the jobs that have used up their last slice divide that time. Only a job that must
-//! keep up with writes has a larger share, for itself. A job whose output leaves once per iteration also sizes its
+//! keep up with writes gets more: twice the time of their commands. A job whose output leaves once per iteration also sizes its
 //! buffer with [`Budget::batch_bytes`], or that buffer would limit its speed.
 //!
 //! Invariant: each job does some work in each of its slices.
@@ -68,8 +68,9 @@ pub(crate) struct Share {
     pub(crate) quiet_nanos: u64,
     /// The slice on a busy server, as a percentage of the clients' time.
     pub(crate) percent: u64,
-    /// Whether other busy jobs leave `percent` undivided.
-    pub(crate) is_reserved: bool,
+    /// What that slice gets in addition, as a percentage of the time of this iteration's commands. The clients' time would not do
+    /// for a large share: it includes the I/O that the job itself causes, so each slice would earn a longer one.
+    pub(crate) command_percent: u64,
 }
 
 impl Share {
@@ -77,14 +78,13 @@ impl Share {
     pub(crate) const USUAL: Self = Self {
         quiet_nanos: QUIET_NANOS,
         percent: 50,
-        is_reserved: false,
+        command_percent: 0,
     };
 
     /// For work that each write adds to. It can cost as much as the write, and a backlog must still shrink.
     const KEEPING_UP: Self = Self {
-        quiet_nanos: QUIET_NANOS,
-        percent: 200,
-        is_reserved: true,
+        command_percent: 200,
+        ..Self::USUAL
     };
 
     /// The share of a job, unless a directive changes it.
@@ -186,10 +186,14 @@ impl TimeSlice {
         let budget = &server.budget;
         let jobs = u64::from((budget.busy | 1 << job as u32).count_ones());
         let quiet_nanos = share.quiet_nanos / jobs;
-        let mut earned_nanos = (budget.client_nanos * share.percent / 100).min(EARNED_NANOS_MAX);
-        if !share.is_reserved {
-            earned_nanos /= jobs;
-        }
+
+        let shared_nanos = (budget.client_nanos * share.percent / 100).min(EARNED_NANOS_MAX) / jobs;
+        let command_nanos = server
+            .stats
+            .iteration_command_nanos()
+            .min(budget.peak_client_nanos);
+        let own_nanos = command_nanos * share.command_percent / 100;
+        let earned_nanos = (shared_nanos + own_nanos).min(EARNED_NANOS_MAX);
 
         let begun = (server.clock_ns)();
         Self {
@@ -280,6 +284,7 @@ pub(crate) fn cron_period(config: &Config) -> Micros {
 mod tests {
     use super::*;
     use crate::EngineOptions;
+    use crate::stats::Counter;
 
     fn server() -> ServerState {
         ServerState::new(EngineOptions::bare(&[], 1), None).unwrap()
@@ -317,10 +322,16 @@ mod tests {
     }
 
     #[test]
-    fn busy_jobs_divide_their_time_but_expiry_keeps_its_share() {
+    fn busy_jobs_divide_their_time_and_commands_earn_expiry_more() {
         let jobs = [Job::Snapshot, Job::Modules, Job::Expiry];
         assert_eq!(steady(10, &jobs[..2]), [100, 100]);
-        assert_eq!(steady(6000, &jobs), [1000, 1000, 12_000]);
+        assert_eq!(steady(6000, &jobs), [1000, 1000, 1000]);
+
+        let mut server = server();
+        server.stats.add(Counter::CommandNanos, 4_000_000);
+        iterate(&mut server, 6000, &jobs);
+        iterate(&mut server, 6000, &jobs);
+        assert_eq!(iterate(&mut server, 6000, &jobs), [1000, 1000, 9000]);
     }
 
     #[test]

@@ -100,7 +100,7 @@ impl Stats {
     }
 
     /// How long the commands of this iteration have taken so far, in nanoseconds.
-    pub(super) const fn iteration_command_nanos(&self) -> u64 {
+    pub(crate) const fn iteration_command_nanos(&self) -> u64 {
         self.counter(Counter::CommandNanos)
             .saturating_sub(self.iteration.nanos_before)
     }

@@ -63,7 +63,8 @@ fn the_state_of_a_client_does_not_count_as_data() {
         for number in 0..10 {
             rig.run(client, &[&format!("{command} {name}{number}")]);
         }
-        assert!(rig.transient() - before > 450_000, "{command}");
+        // jemalloc takes 57,344 bytes for each of these names.
+        assert!(rig.transient() - before > 573_440, "{command}");
     }
 }
 
@@ -127,6 +128,36 @@ fn a_stalled_client_is_closed_to_make_room_for_a_smaller_one() {
     );
     assert!(rig.is_closed(stalled));
     assert_eq!(evicted_clients(&rig), 1);
+}
+
+#[test]
+fn one_message_for_many_healthy_subscribers_counts_once() {
+    let (mut rig, publisher) = rig_with("maxmemory-clients", "1mb");
+    for _ in 0..40 {
+        let subscriber = rig.connect();
+        rig.run(subscriber, &["SUBSCRIBE news"]);
+    }
+
+    let publish = format!("PUBLISH news {}", "x".repeat(50_000));
+    assert_eq!(rig.run(publisher, &[&publish]), ":40\r\n");
+    assert_eq!(evicted_clients(&rig), 0);
+}
+
+#[test]
+fn a_transaction_must_fit_into_what_is_free_or_evictable() {
+    let (mut rig, client, host) = evict::rig("volatile-lru");
+    rig.limit(client, LIMIT);
+    host.held.set(LIMIT - 100_000);
+    let set = format!("SET k {}", "v".repeat(50_000));
+
+    // This host does not count the queue by itself.
+    let mut replies = rig.run(client, &["MULTI"]);
+    for _ in 0..10 {
+        replies += &rig.run(client, &[&set]);
+        host.held.set(LIMIT - 100_000 + rig.transient());
+    }
+    assert!(replies.starts_with("+OK\r\n+QUEUED\r\n"), "{replies}");
+    assert!(rig.run(client, &["EXEC"]).starts_with("-EXECABORT"));
 }
 
 #[test]

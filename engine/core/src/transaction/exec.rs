@@ -5,6 +5,7 @@ use crate::client::{SessionFlags, limit_shared_values};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{Dispatcher, Flow, Source, flags_of_all, refuse};
 use crate::evict::OUT_OF_MEMORY;
+use crate::expire::ExpiredKeys;
 use crate::migrate::check_shard_for_unit;
 use crate::replication::roles;
 use crate::stats::{ExecCall, count_if_incompatible, finish_transaction, reply_with_error};
@@ -211,11 +212,24 @@ fn can_store_queued_writes(ctx: &mut ServerCtx<'_>) -> bool {
     }
 
     let bytes = ctx.multi().map_or(0, |multi| multi.write_bytes) as u64;
-    if bytes == 0 || ctx.excess_memory_after(bytes) == 0 {
+    if bytes > maxmemory {
+        return false;
+    }
+    if bytes == 0 || ctx.keyspace.tier().is_some() {
         return true;
     }
-    let evicts = ctx.may_evict() && !ctx.keyspace.protects_all_keys();
-    (evicts || ctx.keyspace.tier().is_some()) && bytes <= maxmemory
+
+    // An excess that exists without these writes is left to the check of each command.
+    let mut expired = ExpiredKeys::default();
+    while let lacking @ 1.. = ctx.excess_memory_after(bytes).min(bytes) {
+        if ctx.may_evict() && lacking <= ctx.keyspace.evictable_memory() {
+            break;
+        }
+        if !expired.remove_next(ctx) {
+            return false;
+        }
+    }
+    true
 }
 
 /// Prevents a partial resync if a transaction has writes queued after a REPLICAOF. These writes still run, but their
