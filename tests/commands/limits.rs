@@ -188,7 +188,11 @@ fn output_of_a_single_iteration_counts_for_the_output_limit(setup: &Setup) -> Re
     ensure!(!stored.is_error(), "{stored}");
     let mut non_reader = server.client()?;
     non_reader.expect("CLIENT SETNAME deaf", "+OK\r\n")?;
-    non_reader.send_raw(&request(&["GET", "big"]).repeat(20))?;
+
+    // Outside a transaction, each of these replies would end the client's turn.
+    let reads = request(&["GET", "big"]).repeat(20);
+    non_reader.send_raw(&[request(&["MULTI"]), reads, request(&["EXEC"])].concat())?;
+
     let mut list = || -> Result<String> { Ok(observer.say("CLIENT LIST")?.text()) };
     until("what the deaf one has not taken is counted", || {
         let list = list()?;
