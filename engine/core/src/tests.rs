@@ -283,7 +283,7 @@ impl Rig {
     fn run_unread(&mut self, peer: usize, lines: &[&str]) {
         self.peers[peer].unread_bytes.get_or_insert(0);
         self.run(peer, lines);
-        self.advance_ms(50);
+        self.advance_ms(250);
         self.finish_work();
     }
 

@@ -141,7 +141,9 @@ fn check_postponed_clients(server: &ServerState) {
     );
     let has_reason = clients.has_pause_ended || clients.may_delay() || server.is_unit_suspended();
     assert!(
-        has_reason || !clients.any_awaits(Awaited::EndOfPause),
+        has_reason
+            || !(clients.any_awaits(Awaited::EndOfPause)
+                || clients.any_awaits(Awaited::FlowControl)),
         "clients wait for the end of a pause that is over"
     );
 }

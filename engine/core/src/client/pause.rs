@@ -100,14 +100,18 @@ pub(super) fn set_client_pause(ctx: &mut ServerCtx<'_>, pause: Option<Pause>) {
 /// back are postponed again.
 #[inline]
 pub(crate) fn wake_paused_clients(server: &mut ServerState) {
+    if server.clients.next_end_of_pause() <= server.now.monotonic {
+        end_pause(server);
+    }
+}
+
+#[cold]
+fn end_pause(server: &mut ServerState) {
     let now = server.now.monotonic;
     let clients = &mut server.clients;
-    if clients.next_end_of_pause() > now {
-        return;
-    }
-
     clients.pause.take_if(|pause| pause.until <= now);
     clients.has_pause_ended = false;
+    clients.wake_all(Awaited::FlowControl);
     clients.wake_all(Awaited::EndOfPause);
     server.keyspace.keeps_expired = server.ctx().keeps_expired();
 }

@@ -366,7 +366,9 @@ fn collect_input(server: &mut ServerState, id: ConnId, bytes: &[u8]) {
 
     store_partial(&mut server.stats, &mut server.clients, id, partial);
     check_input_limit(server, id);
-    server.clients.pace_input(id, &mut server.out);
+    server
+        .clients
+        .pace_input(id, &server.config, &mut server.out);
 }
 
 /// Logs that a client speaks TLS to a plain-text port.

@@ -7,7 +7,7 @@
 //! - A turn ends only between two requests, so transactions and scripts stay whole.
 //! - A client waits for its output only while it reads. Many clients send a whole pipeline before they read anything, and some
 //!   never read. Their requests run on in turns, under the output limits.
-//! - A replica waits for neither a turn nor its output.
+//! - A replica waits for neither a turn nor its output. Subscribers and the like do not wait for their output.
 
 use super::connection::Conn;
 use super::flags::SessionFlags;
@@ -16,6 +16,7 @@ use super::waiting::Awaited;
 use crate::NEVER;
 use crate::ctx::ServerCtx;
 use dovetail_base::{ConnId, Micros};
+use dovetail_config::Config;
 
 /// A turn ends after this many bytes of replies. The next one waits while as many are unsent.
 const OUTPUT_BYTES: usize = 256 << 10;
@@ -24,8 +25,9 @@ const OUTPUT_BYTES: usize = 256 << 10;
 const TICKS: u8 = 4;
 /// The length of a tick. A client's share of input takes less than a turn if its commands are fast, and so is never copied.
 const TICK_NANOS: u64 = 250_000;
-/// A client whose socket takes no output for this long is not reading.
-const READ_TIMEOUT: Micros = Micros::from_millis(50);
+/// A client whose socket takes no output for this long is not reading. Linux reports room only when a third of the send buffer
+/// is free, which takes this long at about 5 MB/s.
+const READ_TIMEOUT: Micros = Micros::from_millis(250);
 
 /// The output of these connections does not come from their requests, and may never drain.
 const GETS_MESSAGES: SessionFlags = SessionFlags::REPLICA
@@ -84,8 +86,8 @@ impl Conn {
 }
 
 impl Clients {
-    /// Parks a client before its turn if it is behind with reading its replies, unless it has stopped reading.
-    pub(super) fn await_output(&mut self, id: ConnId, now: Micros) {
+    /// Parks a client before its turn if it is behind with reading its replies, unless it has stopped reading, or only sends.
+    pub(super) fn await_output(&mut self, id: ConnId, now: Micros, config: &Config) {
         let Some(conn) = self.get_mut(id) else {
             return;
         };
@@ -95,6 +97,9 @@ impl Clients {
 
         // Start the timer, unless it has run since the last progress.
         conn.read_deadline = conn.read_deadline.min(now.plus(READ_TIMEOUT));
+        if conn.input.len() > Awaited::Output.input_bytes_max(config) {
+            conn.read_deadline = now;
+        }
         if now < conn.read_deadline {
             self.park(id, Awaited::Output);
         }

@@ -368,6 +368,7 @@ impl ServerState {
 
     /// Whether changes from the primary or from a slot migration must wait: for a slow script, a pause, room in the buffers of a
     /// snapshot, or a long computation. They run before the next long computation begins.
+    #[inline]
     pub(crate) fn must_stream_wait(&self) -> bool {
         let awaits_computation = match self.keyspace.input_locks().holder(Lane::Strings) {
             Some(PRIMARY) => self.clients.has_flag(PRIMARY, SessionFlags::POSTPONED),

@@ -145,7 +145,7 @@ fn one_message_for_many_healthy_subscribers_counts_once() {
 
 #[test]
 fn a_transaction_must_fit_into_what_is_free_or_evictable() {
-    let (mut rig, client, host) = evict::rig("volatile-lru");
+    let (mut rig, client, host) = evict::rig("volatile-random");
     rig.limit(client, LIMIT);
     host.held.set(LIMIT - 100_000);
     let set = format!("SET k {}", "v".repeat(50_000));

@@ -392,3 +392,20 @@ fn client_reply_skip_and_client_caching_still_apply_to_a_command_that_waits() {
         ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\na\r\n"
     );
 }
+
+#[test]
+fn a_paused_computation_starts_again_only_if_another_needs_the_lock() {
+    let (mut rig, [one, two, _]) = rig();
+    rig.run(one, &["BITOP OR d a b"]);
+    for _ in 0..50 {
+        rig.run(two, &["CLIENT PAUSE 1000 WRITE"]);
+        rig.run(two, &["CLIENT UNPAUSE"]);
+    }
+    assert_eq!(rig.received(one), LEN);
+
+    rig.run(one, &["BITOP OR d a b"]);
+    rig.run(two, &["CLIENT PAUSE 1000 WRITE", "BITCOUNT a"]);
+    assert_eq!(rig.wait_for(two).0, ":1\r\n");
+    rig.run(two, &["CLIENT UNPAUSE"]);
+    assert_eq!(rig.wait_for(one).0, LEN);
+}

@@ -84,6 +84,8 @@ fn the_requests_of_a_client_that_does_not_read_run_on_in_turns() {
     }
     assert_eq!(unread_pages(&rig, reader), 3);
 
+    rig.advance_ms(200);
+    assert_eq!(unread_pages(&rig, reader), 3);
     let timeout = rig.engine.next_step_due().minus(rig.now().monotonic);
     assert_eq!(timeout, Micros::from_millis(50));
     rig.advance_ms(50);
@@ -102,4 +104,30 @@ fn a_subscriber_that_is_behind_can_unsubscribe() {
 
     rig.run(subscriber, &["UNSUBSCRIBE"]);
     assert_eq!(rig.run(other, &["PUBLISH news x"]), ":0\r\n");
+}
+
+#[test]
+fn a_client_that_sends_everything_before_it_reads_never_waits_for_the_timeout() {
+    let (mut rig, client, other) = rig();
+    rig.peers[client].unread_bytes = Some(0);
+    rig.run(client, &["GET page"; 6]);
+
+    let append = format!("APPEND log {}", "x".repeat(10_000));
+    for _ in 0..10 {
+        rig.run(client, &[append.as_str(); 50]);
+        assert!(!rig.peers[client].is_input_paused);
+    }
+    assert_eq!(rig.run(other, &["STRLEN log"]), ":5000000\r\n");
+}
+
+#[test]
+fn two_clients_that_wake_each_other_let_the_iteration_end() {
+    let (mut rig, one, two) = rig();
+    rig.run(one, &["BLPOP p 0", "LPUSH q 1"].repeat(100));
+    let replies = rig.run_one_turn(two, &["LPUSH p 1", "BLPOP q 0"].repeat(100));
+    let early = replies.matches('q').count();
+    assert!(early < 10, "{early}");
+
+    rig.finish_work();
+    assert_eq!(early + rig.received(two).matches('q').count(), 100);
 }

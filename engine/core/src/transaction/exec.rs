@@ -14,6 +14,7 @@ use dovetail_command::spec::{Flags, Traits};
 use dovetail_command::{CmdError, CommandId};
 use dovetail_config::Text;
 use dovetail_resp::{Args, Mark, OwnedArgs, ReplyBuf};
+use dovetail_seam::eviction::Scope;
 
 /// The client's state before EXEC.
 #[derive(Clone, Copy, Debug)]
@@ -215,7 +216,15 @@ fn can_store_queued_writes(ctx: &mut ServerCtx<'_>) -> bool {
     if bytes > maxmemory {
         return false;
     }
-    if bytes == 0 || ctx.keyspace.tier().is_some() {
+
+    // The evictable memory is only an estimate, which must not refuse a write where any key can make room.
+    let memory = &ctx.config.memory;
+    let evicts_any_key = memory
+        .maxmemory_policy
+        .as_str()
+        .starts_with(Scope::AllKeys.prefix())
+        && !ctx.keyspace.protects_keys();
+    if bytes == 0 || (evicts_any_key && ctx.may_evict()) || ctx.keyspace.tier().is_some() {
         return true;
     }
 

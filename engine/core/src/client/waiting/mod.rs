@@ -33,13 +33,17 @@ use super::flags::SessionFlags;
 use super::table::Clients;
 use dovetail_base::ids::PRIMARY;
 use dovetail_base::{ConnId, Micros};
+use dovetail_config::Config;
 use dovetail_dataset::keyspace::Lane;
 use dovetail_seam::machine::{Action, Outbox};
 use dovetail_seam::poller::Reading;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The poller stops reading from a waiting client that has more input than this. It goes on at half of it.
-const INPUT_BYTES_MAX: usize = 128 << 10;
+/// The bound on a client's input during a wait that ends soon. Further requests stay in the kernel, and TCP slows the sender.
+const SHORT_WAIT_INPUT_BYTES: usize = 128 << 10;
+/// The bound during a wait in which the client may give up. It is about what a socket's buffers hold. So if the client could
+/// send all its requests at once, the server gets them, and notices the disconnect behind them.
+const LONG_WAIT_INPUT_BYTES: usize = 4 << 20;
 
 /// What a parked client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,28 +66,31 @@ pub(crate) enum Awaited {
     Nodes,
     /// The changes that this replica has received, because the request may make it leave its primary.
     Changes,
-    /// The end of a pause: CLIENT PAUSE, a pause of writes or of hash slots, flow control, or the script debugger.
+    /// The end of a pause: CLIENT PAUSE, a pause of writes or of hash slots, or the script debugger.
     EndOfPause,
+    /// Room in a buffer for which flow control holds back writes; see `Throttle`.
+    FlowControl,
     /// The end of a delay that TEST.FAULT has injected.
     EndOfDelay,
 }
 
 impl Awaited {
-    /// Whether the server stops reading from the client when its requests pile up.
-    pub(crate) const fn bounds_input(self) -> bool {
+    /// The server stops reading from a client that has more input than this, and goes on at half of it.
+    pub(crate) fn input_bytes_max(self, config: &Config) -> usize {
         match self {
-            // The client may read nothing until it has sent its whole pipeline. Unlike `Output`, this wait has no timeout.
-            Self::Drain => false,
             Self::Turn
-            | Self::Output
             | Self::Slice
-            | Self::Lock(_)
-            | Self::Keys
             | Self::Store
             | Self::Nodes
             | Self::Changes
-            | Self::EndOfPause
-            | Self::EndOfDelay => true,
+            | Self::FlowControl => SHORT_WAIT_INPUT_BYTES,
+            Self::Output | Self::Lock(_) | Self::Keys | Self::EndOfPause | Self::EndOfDelay => {
+                // The rest of the limit is for what the poller has read ahead.
+                let share = usize::try_from(config.limits.client_query_buffer_limit / 8);
+                share.unwrap_or(usize::MAX).min(LONG_WAIT_INPUT_BYTES)
+            }
+            // The client may read nothing until it has sent its whole pipeline, and nothing else ends this wait.
+            Self::Drain => usize::MAX,
         }
     }
 
@@ -99,6 +106,7 @@ impl Awaited {
             | Self::Nodes
             | Self::Changes
             | Self::EndOfPause
+            | Self::FlowControl
             | Self::EndOfDelay => true,
         }
     }
@@ -229,17 +237,12 @@ impl Clients {
         was_waiting
     }
 
-    /// Takes the next ready client, with what it has waited for.
-    #[inline]
-    fn next_ready(&mut self) -> Option<(ConnId, Awaited)> {
-        loop {
-            let id = self.waiters.ready.pop_front()?;
-            // The wait may have been cancelled since, and the primary may even have begun another.
-            let awaited = self.session(id).and_then(|session| session.awaited);
-            if let Some(awaited) = awaited.filter(|awaited| !self.awaits(id, *awaited)) {
-                return Some((id, awaited));
-            }
-        }
+    /// Takes the next ready client, with what it has waited for. `None` if its wait was cancelled after it was woken.
+    fn take_ready(&mut self) -> Option<(ConnId, Awaited)> {
+        let id = self.waiters.ready.pop_front()?;
+        let awaited = self.session(id)?.awaited?;
+        // The primary can begin another wait after a cancelled one.
+        (!self.awaits(id, awaited)).then_some((id, awaited))
     }
 
     /// Whether a client is parked for `awaited`, and was not woken yet.
@@ -305,9 +308,8 @@ impl Clients {
         self.waiters.with_timeout
     }
 
-    /// Stops reading from a client whose requests pile up while it waits, and goes on when they have run. So the excess stays
-    /// in the kernel, and TCP slows the sender.
-    pub(super) fn pace_input(&mut self, id: ConnId, out: &mut Outbox) {
+    /// Stops reading from a client whose requests pile up while it waits, and goes on when they have run.
+    pub(super) fn pace_input(&mut self, id: ConnId, config: &Config, out: &mut Outbox) {
         let Some(Conn { session, input, .. }) = self.get_mut(id) else {
             return;
         };
@@ -315,14 +317,21 @@ impl Clients {
             return;
         }
 
-        let is_bounded = session.awaited.is_some_and(Awaited::bounds_input);
+        let most = session
+            .awaited
+            .map_or(usize::MAX, |awaited| awaited.input_bytes_max(config));
         let reading = match session.has(SessionFlags::INPUT_STOPPED) {
-            false if is_bounded && input.len() > INPUT_BYTES_MAX => Reading::Off,
-            true if !is_bounded || input.len() <= INPUT_BYTES_MAX / 2 => Reading::On,
+            false if input.len() > most => Reading::Off,
+            true if input.len() <= most / 2 => Reading::On,
             _ => return,
         };
         session.put_flags(SessionFlags::INPUT_STOPPED, reading == Reading::Off);
         out.actions.push(Action::Pause(id, reading));
+
+        // The client may read nothing until it can send again.
+        if reading == Reading::Off {
+            self.wake(id, Awaited::Output);
+        }
     }
 
     /// Asserts that the counters and the queues agree with the connections.

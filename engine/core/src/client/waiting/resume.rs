@@ -1,6 +1,7 @@
 //! The loop that resumes the ready clients, and the wakeups that belong to no feature.
 
 use super::Awaited;
+use crate::client::WritePause;
 use crate::client::read::Requests;
 use crate::client::streamed_reply::continue_streaming;
 use crate::replication::throttle_writers;
@@ -9,6 +10,8 @@ use crate::stats::{Job, begin_fetched_requests, begin_late_requests, end_late_re
 use dovetail_base::ConnId;
 use dovetail_dataset::keyspace::Lane;
 
+/// Turns can wake further clients. After this many rounds those wait, or two clients that wake each other would stall the rest.
+const ROUNDS_MAX: usize = 4;
 /// A long request gets at most this many slices in an iteration, which take about as long as a turn. Some requests yield only
 /// to wait for the next iteration, and would otherwise spin.
 const SLICES_PER_REQUEST: usize = 4;
@@ -18,21 +21,33 @@ const STEPS_PER_SLICE: u64 = 256;
 /// Gives a turn to each ready client, and to those that these turns wake.
 ///
 /// This goes on if one of them leaves a script suspended. The checks of the others then answer BUSY, as for a new request.
-#[inline]
+#[inline(always)]
 pub(crate) fn run_ready_clients(server: &mut ServerState, requests: &mut Requests) {
-    while let Some((id, awaited)) = server.clients.next_ready() {
-        resume(server, requests, id, awaited);
-        wake_writers_of_released_keys(server);
+    if server.clients.has_ready() {
+        run_rounds(server, requests);
+    }
+}
+
+#[inline(never)]
+fn run_rounds(server: &mut ServerState, requests: &mut Requests) {
+    for _ in 0..ROUNDS_MAX {
+        for _ in 0..server.clients.waiters.ready.len() {
+            if let Some((id, awaited)) = server.clients.take_ready() {
+                resume(server, requests, id, awaited);
+                wake_writers_of_released_keys(server);
+            }
+        }
     }
 }
 
 /// Ends the wait of a client, and runs its requests.
-#[inline(never)]
 fn resume(server: &mut ServerState, requests: &mut Requests, id: ConnId, awaited: Awaited) {
     // The log of slow replies says why a reply was late.
     match awaited {
         Awaited::Store => begin_fetched_requests(server, id),
-        Awaited::EndOfPause | Awaited::Lock(_) | Awaited::Keys => begin_late_requests(server, id),
+        Awaited::EndOfPause | Awaited::FlowControl | Awaited::Lock(_) | Awaited::Keys => {
+            begin_late_requests(server, id)
+        }
         _ => {}
     }
     #[cfg(test)]
@@ -52,7 +67,7 @@ fn resume(server: &mut ServerState, requests: &mut Requests, id: ConnId, awaited
     if clients.is_streaming(id) {
         continue_streaming(server, id);
     } else if matches!(awaited, Awaited::Turn | Awaited::Output) {
-        clients.await_output(id, now);
+        clients.await_output(id, now, &server.config);
     }
     requests.run_stored_input(server, id);
 
@@ -62,7 +77,7 @@ fn resume(server: &mut ServerState, requests: &mut Requests, id: ConnId, awaited
         .session(id)
         .map_or(u64::MAX, |session| session.commands);
     clients.continuations.drop_ended(id, ended);
-    clients.pace_input(id, &mut server.out);
+    clients.pace_input(id, &server.config, &mut server.out);
 
     // A few writers can fill the window of the replicas. The others are then postponed again, in the same order.
     throttle_writers(server);
@@ -95,12 +110,36 @@ pub(crate) fn run_slices_of_requests(server: &mut ServerState, requests: &mut Re
 #[inline]
 pub(crate) fn prepare_next_turns(server: &mut ServerState) {
     server.clients.wake_all(Awaited::Turn);
+    if server.keyspace.input_locks().is_any_held() {
+        release_paused_locks(server);
+    }
     wake_writers_of_released_keys(server);
 
     let locks = server.keyspace.input_locks();
     for lane in Lane::ALL {
         if locks.needs_passing_on(lane) && !server.is_unit_suspended() {
             locks.pass_on(lane, server.clients.wake_first(Awaited::Lock(lane)));
+        }
+    }
+}
+
+/// Takes its input lock from a paused command if others need it. Otherwise long reads, or an import of hash slots, would wait
+/// for the end of the pause too. The command has changed nothing yet, and starts again afterwards.
+#[cold]
+fn release_paused_locks(server: &mut ServerState) {
+    // The pauses of MIGRATE are short and can follow each other closely, so the command might never end.
+    let clients = &mut server.clients;
+    let has_long_pause =
+        clients.pause().is_some() || clients.has_other_write_pause(WritePause::Migration);
+
+    for lane in Lane::ALL {
+        let is_needed = (has_long_pause && clients.any_awaits(Awaited::Lock(lane)))
+            || clients.held_slots().is_some();
+        if is_needed
+            && let Some(holder) = server.keyspace.input_locks().holder(lane)
+            && clients.awaits(holder, Awaited::EndOfPause)
+        {
+            clients.continuations.drop_ended(holder, u64::MAX);
         }
     }
 }

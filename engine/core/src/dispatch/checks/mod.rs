@@ -232,6 +232,9 @@ pub(crate) fn admit_client(
     if !flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE) {
         let is_paused =
             must_wait_for_pause(ctx, request) && !is_busy_notice(ctx.server.replication, args);
+        if is_paused && ctx.server.clients.is_throttled() {
+            return Err(Refusal::Postponed(Awaited::FlowControl));
+        }
         if is_paused || uses_paused_slot(ctx, request, command, args) {
             return Err(Refusal::Postponed(Awaited::EndOfPause));
         }

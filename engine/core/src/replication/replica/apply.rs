@@ -11,7 +11,7 @@ use super::connection::{BEHIND_BYTES_MAX, Follower};
 use super::disconnect::{PrimaryLost, on_primary_lost};
 use super::primary_state::{Primary, PrimaryConn};
 use super::received_stream::Stream;
-use crate::client::SessionFlags;
+use crate::client::{Awaited, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{Dispatcher, ReplayError, Source, find_command, replay_change, shown};
 use crate::memory::reason_to_stop_replica;
@@ -26,6 +26,7 @@ use dovetail_base::number::parse_u64;
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, CmdErrorKind, CommandId, Flags, Group, opaque};
 use dovetail_config::PropagationError;
+use dovetail_dataset::keyspace::Lane;
 use dovetail_quorum::Marker;
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event;
@@ -111,12 +112,13 @@ impl Follower {
     }
 }
 
-/// Drops the long computation of the primary's change if that was discarded, or must wait for a pause. Its input lock would
-/// hold up the clients.
+/// Drops the long computation of the primary's change if that was discarded, or must wait for a pause while clients need
+/// its input lock.
 #[cold]
 fn cancel_unusable_computation(server: &mut ServerState) {
     let change = server.replication.received().and_then(Stream::postponed);
-    if change.is_none() || server.is_stream_paused() {
+    let is_lock_needed = server.clients.any_awaits(Awaited::Lock(Lane::Strings));
+    if change.is_none() || (server.is_stream_paused() && is_lock_needed) {
         server.clients.cancel_wait(PRIMARY);
     }
 }

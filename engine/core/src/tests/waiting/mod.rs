@@ -3,6 +3,7 @@
 mod scenes;
 
 use super::wire;
+use crate::client::Awaited;
 use scenes::Scene;
 
 const INCR: &[u8] = b"INCR count\r\n";
@@ -14,12 +15,23 @@ fn a_long_pipeline_is_read_no_faster_than_it_runs() {
 
     for mut scene in Scene::all() {
         let (awaited, client) = (scene.awaited, scene.client);
+        scene
+            .rig
+            .engine
+            .server
+            .config
+            .limits
+            .client_query_buffer_limit = 1 << 20;
         let mut sent = 0;
         while sent < REQUESTS && !scene.rig.peers[client].is_input_paused {
             scene.rig.send(client, &request);
             sent += 1;
         }
-        assert_eq!(sent < REQUESTS / 3, awaited.bounds_input(), "{awaited:?}");
+        assert_eq!(
+            sent < REQUESTS / 3,
+            awaited != Awaited::Drain,
+            "{awaited:?}"
+        );
 
         scene.finish();
         assert!(!scene.rig.peers[client].is_input_paused, "{awaited:?}");
@@ -82,5 +94,18 @@ fn a_waiting_write_is_checked_against_the_new_role() {
         };
         let replies = scene.rig.received(scene.client);
         assert!(replies.ends_with(expected), "{:?}", scene.awaited);
+    }
+}
+
+#[test]
+fn a_long_wait_hides_no_disconnect_behind_a_pipeline_that_fits_into_the_socket() {
+    let pipeline = wire(&[b"SET", b"k", &[b'x'; 10_000]]).repeat(300);
+    for awaited in [Awaited::EndOfPause, Awaited::Output, Awaited::Keys] {
+        let mut scene = Scene::new(awaited);
+        scene.rig.send(scene.client, &pipeline);
+        assert!(
+            !scene.rig.peers[scene.client].is_input_paused,
+            "{awaited:?}"
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! For each reason to wait, an engine with a client that waits for it.
 
-use crate::client::Awaited;
+use crate::client::{Awaited, Throttle};
 use crate::tests::expiry::ticking;
 use crate::tests::migrate::ResolvingHost;
 use crate::tests::replication::follow_primary;
@@ -41,12 +41,13 @@ impl Scene {
             Awaited::Nodes,
             Awaited::Changes,
             Awaited::EndOfPause,
+            Awaited::FlowControl,
             Awaited::EndOfDelay,
         ];
         reasons.into_iter().map(Self::new)
     }
 
-    fn new(awaited: Awaited) -> Self {
+    pub(super) fn new(awaited: Awaited) -> Self {
         let mut parts = parts_with(&[]);
         parts.host = Box::new(ResolvingHost);
         parts.modules = MODULES;
@@ -94,6 +95,13 @@ impl Scene {
                 rig.run(other, &[&format!("CLIENT PAUSE {WAIT_MS} WRITE")]);
                 "SET a 1\r\n"
             }
+            Awaited::FlowControl => {
+                rig.engine
+                    .server
+                    .clients
+                    .set_throttled(Throttle::Replicas, true);
+                "SET a 1\r\n"
+            }
             Awaited::EndOfDelay => {
                 rig.engine.server.clients.park(id, awaited);
                 "PING\r\n"
@@ -114,8 +122,9 @@ impl Scene {
     pub(super) fn finish(&mut self) {
         self.rig.millis += WAIT_MS;
         self.rig.read_all(self.client);
-        // The rig has neither other nodes nor the test commands, so it does their part.
+        // The rig has no replicas, other nodes or test commands, so it does their part.
         let clients = &mut self.rig.engine.server.clients;
+        clients.set_throttled(Throttle::Replicas, false);
         clients.wake_all(Awaited::Nodes);
         clients.wake_all(Awaited::EndOfDelay);
 
