@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 
 use crate::job::Job;
-use crate::load::Load;
 use crate::plan::Round;
 use crate::report;
 use crate::trouble::Trouble;

@@ -135,6 +135,7 @@ pub fn continue_computation(ctx: &mut Ctx<'_>) -> Result<(), Waiting> {
 ///
 /// # Errors
 /// [`Waiting`] if the computation takes long. The command then runs again from its start, so call this before any change.
+#[expect(clippy::missing_panics_doc, reason = "the steps keep their type")]
 pub fn compute<T: Steps>(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
