@@ -58,11 +58,15 @@ impl HttpClients {
     }
 
     /// Gives the responses of this iteration to the poller.
+    #[inline]
     pub(crate) fn send_responses(
         &mut self,
         server: &mut ServerState,
         send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize,
     ) {
+        if self.http.is_idle() {
+            return;
+        }
         server.stats.add(
             Counter::BytesOut,
             self.http.send_output(server.now.monotonic, send) as u64,
@@ -70,7 +74,11 @@ impl HttpClients {
     }
 
     /// When [`Self::tick`] must run next.
+    #[inline]
     pub(crate) fn due(&self) -> Micros {
+        if self.http.is_idle() {
+            return Micros::NEVER;
+        }
         self.http.due()
     }
 
@@ -80,9 +88,13 @@ impl HttpClients {
     }
 
     /// Responds to the next HTTP client, and disconnects those that take too long.
+    #[inline]
     pub(crate) fn tick(&mut self, server: &mut ServerState) {
-        let now = server.now;
+        if self.http.is_idle() {
+            return;
+        }
 
+        let now = server.now;
         self.http
             .close_overdue(now.monotonic, &mut server.out.actions);
         let Some((conn, request)) = self.http.next_request(now.monotonic) else {

@@ -215,6 +215,12 @@ impl HttpServer {
         deadlines.chain(response).min().unwrap_or(Micros::NEVER)
     }
 
+    /// Whether there is no connection, and nothing is left of one.
+    #[inline]
+    pub(super) fn is_idle(&self) -> bool {
+        self.connections.is_empty() && self.queue.is_empty() && self.output.is_empty()
+    }
+
     /// Closes connections whose time is over.
     pub(crate) fn close_overdue(&mut self, now: Micros, actions: &mut Vec<Action>) {
         for (conn, connection) in &mut self.connections {
