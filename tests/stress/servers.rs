@@ -87,6 +87,12 @@ impl Servers {
         run(&mut primary, "CLUSTER ADDSLOTSRANGE 0 16383")?;
         let bus_port = run(&mut primary, "CONFIG GET cluster-port")?.elements()[1].text();
 
+        // A primary that loses all its slots to an empty node becomes its replica, as in Redis. That resync is no part of the job.
+        run(
+            &mut self.receiver().client()?,
+            "CONFIG SET repl-diskless-sync-delay 3600",
+        )?;
+
         for node in self.receiver.iter().chain(&self.replica) {
             let mut node = node.client()?;
             run(&mut node, "CONFIG SET cluster-allow-replica-migration no")?;
