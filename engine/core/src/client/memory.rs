@@ -203,15 +203,20 @@ impl Clients {
         totals.state() + totals.output.memory().sum() + totals.replies + totals.spare
     }
 
-    /// An upper bound for the bytes that are allocated for all connections, and for their requests that run in slices.
+    /// The bytes that are allocated for all connections, and for their requests that run in slices.
     #[must_use]
     #[inline]
     pub(crate) fn buffer_memory(&self) -> u64 {
-        // State is charged by the sizes that were requested, which an allocator rounds up by as much as a quarter. A client
-        // could empty a cache with that difference alone.
-        let rounding = self.totals.state() / 4;
-        let connections = self.transient_memory() + rounding + self.server_output_memory();
+        let connections = self.transient_memory() + self.server_output_memory();
         connections as u64 + self.continuations().pool.bytes()
+    }
+
+    /// How much [`Self::buffer_memory`] may be too low. The state of clients is charged by the sizes that were requested, which an
+    /// allocator rounds up by as much as a quarter.
+    #[must_use]
+    #[inline]
+    pub(crate) fn rounding_bytes_max(&self) -> u64 {
+        self.totals.state() as u64 / 4
     }
 
     /// The memory of the unsent output of outbound connections and of the cluster bus.

@@ -1,10 +1,14 @@
 //! The reasons to postpone a request: CLIENT PAUSE, operations that pause writes, and hash slots that migrate to another node.
 
+use super::table::Clients;
 use super::waiting::Awaited;
 use crate::ctx::ServerCtx;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_cluster::SlotSet;
+
+/// A CLIENT PAUSE that ends within this time is short.
+const SHORT_PAUSE: Micros = Micros::from_millis(100);
 
 /// Which commands CLIENT PAUSE delays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +73,16 @@ pub(crate) enum Throttle {
 impl Throttle {
     pub(super) const fn bit(self) -> u8 {
         1 << self as u8
+    }
+}
+
+impl Clients {
+    /// Whether writes may stay paused for long. Short pauses, such as those of MIGRATE, can follow each other closely, so work
+    /// that started again after each might never end.
+    pub(crate) fn has_long_pause(&self, now: Micros) -> bool {
+        self.pause
+            .is_some_and(|pause| pause.until > now.plus(SHORT_PAUSE))
+            || self.has_other_write_pause(WritePause::Migration)
     }
 }
 

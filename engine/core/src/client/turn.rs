@@ -26,7 +26,7 @@ const TICKS: u8 = 4;
 /// The length of a tick. A client's share of input takes less than a turn if its commands are fast, and so is never copied.
 const TICK_NANOS: u64 = 250_000;
 /// A client whose socket takes no output for this long is not reading. Linux reports room only when a third of the send buffer
-/// is free, which takes this long at about 5 MB/s.
+/// is free, which takes this long at a little over 5 MB/s.
 const READ_TIMEOUT: Micros = Micros::from_millis(250);
 
 /// The output of these connections does not come from their requests, and may never drain.

@@ -24,7 +24,11 @@ pub(crate) fn transient_bytes(
     propagation: &Propagation,
     keyspace: &Keyspace,
 ) -> u64 {
-    let connections = server.clients.buffer_memory();
+    // In doubt, a cache keeps its keys, and evicts any excess when the client has gone. Other servers could never shed it.
+    let mut connections = server.clients.buffer_memory();
+    if keyspace.can_evict() {
+        connections += server.clients.rounding_bytes_max();
+    }
 
     // Evicting a key adds to these buffers. If they counted, each eviction would cause further evictions.
     let changes = propagation.memory() as u64

@@ -29,6 +29,9 @@
 //!    if there is work. The work between two calls of `goes_on` should take some microseconds.
 //! 3. In `before_sleep.rs`, call `tick` in `Engine::run_background_jobs`, and list `due` in `Engine::background_jobs_due`.
 //!    Without the latter, the event loop sleeps although the job has work.
+//! 4. If a command starts the job, keep the state in `ServerState` instead, and lend it to handlers in `Subsystems` (`ctx.rs`). If
+//!    a client waits for it, also list it in `Engine::is_busy`, or the embedded engine returns without the reply.
+//! 5. Test it with the `Rig` of `tests.rs`. With `clock_ns = ticking`, each slice ends after one batch.
 //!
 //! The rule: on a quiet server, all slices of an iteration take about 0.2 ms. On a busy one, they take half as long as the
 //! clients took in the last iteration, and the jobs that have used up their last slice divide that time. Only a job that must

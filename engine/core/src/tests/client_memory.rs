@@ -63,8 +63,22 @@ fn the_state_of_a_client_does_not_count_as_data() {
         for number in 0..10 {
             rig.run(client, &[&format!("{command} {name}{number}")]);
         }
-        // jemalloc takes 57,344 bytes for each of these names.
-        assert!(rig.transient() - before > 573_440, "{command}");
+        assert!(rig.transient() - before > 450_000, "{command}");
+    }
+}
+
+#[test]
+fn only_a_cache_allows_for_the_rounding_of_the_allocator() {
+    // jemalloc takes 57,344 bytes for each of these requests.
+    let get = format!("GET {}", "n".repeat(50_000));
+    for (policy, allows) in [("allkeys-random", true), ("noeviction", false)] {
+        let (mut rig, client, _) = evict::rig(policy);
+        rig.limit(client, LIMIT);
+        rig.run(client, &["MULTI"]);
+
+        let before = rig.transient();
+        rig.run(client, &[get.as_str(); 10]);
+        assert_eq!(rig.transient() - before > 573_440, allows, "{policy}");
     }
 }
 

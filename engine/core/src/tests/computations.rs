@@ -409,3 +409,15 @@ fn a_paused_computation_starts_again_only_if_another_needs_the_lock() {
     rig.run(two, &["CLIENT UNPAUSE"]);
     assert_eq!(rig.wait_for(one).0, LEN);
 }
+
+#[test]
+fn a_computation_keeps_its_lock_through_short_pauses() {
+    let (mut rig, [one, two, three]) = rig();
+    rig.run(one, &["BITOP OR d a b"]);
+    rig.run(three, &["BITCOUNT a"; 10]);
+    for _ in 0..50 {
+        rig.run(two, &["CLIENT PAUSE 2 WRITE"]);
+        rig.advance_ms(20);
+    }
+    assert_eq!(rig.received(one), LEN);
+}

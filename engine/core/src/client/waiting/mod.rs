@@ -15,14 +15,22 @@
 //!
 //! The woken clients are *ready*, and one loop runs them in order before the event loop sleeps (`resume`). A *postponed*
 //! request then runs again from its start, with all checks. So it must change nothing before it waits, and a needless wakeup is
-//! harmless. It can keep its progress in a continuation (`dovetail_command::module::keep`). Commands in transactions and scripts
-//! cannot wait, so a handler asks `may_suspend` first.
+//! harmless.
+//!
+//! A handler keeps its progress with `dovetail_command::module::keep` before each wait, and takes it back with `resume`. That
+//! returns `None` in the first run, which is the time to start any work. Commands in transactions and scripts cannot wait. So if
+//! `may_suspend` is false, the handler does its work at once, or refuses.
 //!
 //! A *blocked* client has a command such as BLPOP that has run, and that gets its reply later. Whoever writes that reply
 //! calls [`Clients::unblock`], which makes the client ready too.
 //!
-//! To add a reason to wait, add a variant to [`Awaited`]. The compiler then asks for its rules, and for its scene in
-//! `tests::waiting`. Disconnects, CLIENT KILL and changes of role need no code.
+//! To add a reason to wait:
+//! 1. Add a variant to [`Awaited`]. The compiler asks for its rules.
+//! 2. If a handler begins the wait, add a variant to `dovetail_command::Wait`, and its arm in `dispatch::apply_effects`.
+//! 3. In `tests::waiting::scenes`, list it in `all`, begin the wait in `new`, and end it in `finish`.
+//!
+//! Disconnects, CLIENT KILL and changes of role need no code. Your feature is not told of them: `wake` just returns false for a
+//! client that is gone.
 
 mod resume;
 

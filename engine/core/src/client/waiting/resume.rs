@@ -1,7 +1,6 @@
 //! The loop that resumes the ready clients, and the wakeups that belong to no feature.
 
 use super::Awaited;
-use crate::client::WritePause;
 use crate::client::read::Requests;
 use crate::client::streamed_reply::continue_streaming;
 use crate::replication::throttle_writers;
@@ -127,10 +126,8 @@ pub(crate) fn prepare_next_turns(server: &mut ServerState) {
 /// for the end of the pause too. The command has changed nothing yet, and starts again afterwards.
 #[cold]
 fn release_paused_locks(server: &mut ServerState) {
-    // The pauses of MIGRATE are short and can follow each other closely, so the command might never end.
     let clients = &mut server.clients;
-    let has_long_pause =
-        clients.pause().is_some() || clients.has_other_write_pause(WritePause::Migration);
+    let has_long_pause = clients.has_long_pause(server.now.monotonic);
 
     for lane in Lane::ALL {
         let is_needed = (has_long_pause && clients.any_awaits(Awaited::Lock(lane)))

@@ -230,12 +230,12 @@ pub(crate) fn admit_client(
     // A replica's commands are postponed only if they write: it must still acknowledge earlier changes during a
     // pause.
     if !flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE) {
-        let is_paused =
+        let must_wait =
             must_wait_for_pause(ctx, request) && !is_busy_notice(ctx.server.replication, args);
-        if is_paused && ctx.server.clients.is_throttled() {
+        if must_wait && !ctx.server.clients.is_paused() {
             return Err(Refusal::Postponed(Awaited::FlowControl));
         }
-        if is_paused || uses_paused_slot(ctx, request, command, args) {
+        if must_wait || uses_paused_slot(ctx, request, command, args) {
             return Err(Refusal::Postponed(Awaited::EndOfPause));
         }
         if changes_guarded_key(ctx, command, args) {

@@ -112,13 +112,15 @@ impl Follower {
     }
 }
 
-/// Drops the long computation of the primary's change if that was discarded, or must wait for a pause while clients need
+/// Drops the long computation of the primary's change if that was discarded, or must wait for a long pause while clients need
 /// its input lock.
 #[cold]
 fn cancel_unusable_computation(server: &mut ServerState) {
     let change = server.replication.received().and_then(Stream::postponed);
     let is_lock_needed = server.clients.any_awaits(Awaited::Lock(Lane::Strings));
-    if change.is_none() || (server.is_stream_paused() && is_lock_needed) {
+    let waits_long =
+        server.is_stream_paused() && server.clients.has_long_pause(server.now.monotonic);
+    if change.is_none() || (waits_long && is_lock_needed) {
         server.clients.cancel_wait(PRIMARY);
     }
 }
