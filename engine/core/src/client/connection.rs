@@ -57,6 +57,8 @@ pub(crate) struct Conn {
     pub(super) running_input_bytes: usize,
     /// Its place among the parked clients; see `waiting`.
     pub(super) ticket: u64,
+    /// The number of the request that has got the ticket.
+    pub(super) ticket_request: u64,
     /// From when the client counts as not reading, unless its socket takes output before; see `turn`.
     pub(super) read_deadline: Micros,
 }
@@ -83,6 +85,7 @@ impl Conn {
             streaming: None,
             running_input_bytes: 0,
             ticket: 0,
+            ticket_request: 0,
             read_deadline: Micros::NEVER,
         }
     }

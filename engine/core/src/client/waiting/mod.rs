@@ -141,11 +141,19 @@ impl Clients {
     /// Stops the requests of a client until it is woken for `awaited`.
     pub(crate) fn park(&mut self, id: ConnId, awaited: Awaited) {
         self.waiters.last_ticket += 1;
-        let ticket = self.waiters.last_ticket;
-        if let Some(conn) = self.begin_wait(id, SessionFlags::POSTPONED, Some(awaited)) {
-            conn.ticket = ticket;
-            self.waiters.parked.insert((awaited, ticket), id);
+        let new_ticket = self.waiters.last_ticket;
+        let Some(conn) = self.begin_wait(id, SessionFlags::POSTPONED, Some(awaited)) else {
+            return;
+        };
+
+        // A lock goes by the order of arrival, also to a request that has waited for its keys first.
+        let request = conn.session.commands;
+        let has_waited = std::mem::replace(&mut conn.ticket_request, request) == request;
+        if !(has_waited && matches!(awaited, Awaited::Lock(_))) {
+            conn.ticket = new_ticket;
         }
+        let place = (awaited, conn.ticket);
+        self.waiters.parked.insert(place, id);
     }
 
     /// Makes a client ready if it is parked for `awaited`. Returns whether it was.
