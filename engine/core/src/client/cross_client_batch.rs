@@ -199,7 +199,7 @@ fn run_chunk(
     );
 
     let mut output = server.take_output(id);
-    let mut turn = Turn::new(output.len());
+    let mut turn = Turn::new(&server.clients, output.len());
     let mut dispatcher = server.borrow_as_dispatcher(id, Some(&mut output), measured_ns);
     let frames = &batch.frames[chunk.frames.clone()];
     let end = run_batch(

@@ -272,7 +272,7 @@ impl Requests {
         parser: &mut Parser,
     ) -> RunEnd {
         let mut output = server.take_output(id);
-        let mut turn = Turn::new(output.len());
+        let mut turn = Turn::new(&server.clients, output.len());
         let mut frames = std::mem::take(&mut self.frames);
         // If the parser is in the middle of a request, that request begins at offset 0 of the stored input.
         let mut request_start = if parser.is_idle() {

@@ -25,6 +25,9 @@ const OUTPUT_BYTES: usize = 256 << 10;
 const TICKS: u8 = 4;
 /// The length of a tick. A client's share of input takes less than a turn if its commands are fast, and so is never copied.
 const TICK_NANOS: u64 = 250_000;
+/// About the time of one send. A tick is longer by this for each connection that the turn has written to. Otherwise a pipeline
+/// of PUBLISH to many subscribers would spend most of its time on sending a few messages to each.
+const SEND_NANOS: u64 = 5_000;
 /// A client whose socket takes no output for this long is not reading. Linux reports room only when a third of the send buffer
 /// is free, which takes this long at a little over 5 MB/s.
 const READ_TIMEOUT: Micros = Micros::from_millis(250);
@@ -43,36 +46,45 @@ pub(super) struct Turn {
     /// The reading of the monotonic clock at which the present tick ends.
     tick_end_ns: u64,
     ticks_left: u8,
+    /// The number of connections that had output to send when the turn began.
+    earlier_receivers: usize,
 }
 
 impl Turn {
     /// A turn of a client whose output buffer has `output_len` bytes already.
     #[inline]
-    pub(super) const fn new(output_len: usize) -> Self {
+    pub(super) const fn new(clients: &Clients, output_len: usize) -> Self {
         Self {
             output_end: output_len + OUTPUT_BYTES,
             tick_end_ns: 0,
             ticks_left: TICKS,
+            earlier_receivers: clients.with_replies.len(),
         }
     }
 
     /// Whether the next request may run in this turn. The first one always may.
     #[inline]
     pub(super) fn allows_request(&mut self, ctx: &ServerCtx<'_>) -> bool {
-        (self.has_time(ctx.measured_ns) && ctx.reply.buf.len() < self.output_end)
+        (self.has_time(ctx.server.clients, ctx.measured_ns)
+            && ctx.reply.buf.len() < self.output_end)
             || ctx.server.clients.has_flag(ctx.conn, SessionFlags::REPLICA)
     }
 
     #[inline]
-    const fn has_time(&mut self, now_ns: u64) -> bool {
+    const fn has_time(&mut self, clients: &Clients, now_ns: u64) -> bool {
         if now_ns < self.tick_end_ns {
             return true;
         }
         if self.ticks_left == 0 {
             return false;
         }
+
+        let receivers = clients
+            .with_replies
+            .len()
+            .saturating_sub(self.earlier_receivers);
         self.ticks_left -= 1;
-        self.tick_end_ns = now_ns + TICK_NANOS;
+        self.tick_end_ns = now_ns + TICK_NANOS + receivers as u64 * SEND_NANOS;
         true
     }
 }

@@ -131,3 +131,17 @@ fn two_clients_that_wake_each_other_let_the_iteration_end() {
     rig.finish_work();
     assert_eq!(early + rig.received(two).matches('q').count(), 100);
 }
+
+#[test]
+fn a_turn_is_longer_if_its_end_costs_a_send_to_many_subscribers() {
+    let (mut rig, publisher, _) = rig();
+    for _ in 0..1000 {
+        let subscriber = rig.connect();
+        rig.send(subscriber, b"SUBSCRIBE news\r\n");
+    }
+    rig.end_iteration();
+
+    rig.engine.server.clock_ns = ticking;
+    let replies = rig.run_one_turn(publisher, &["PUBLISH news x"; 50]);
+    assert!((5..50).contains(&replies.lines().count()), "{replies}");
+}
