@@ -95,6 +95,7 @@ impl Job {
             job: self,
             client,
             before,
+            has_migrated: false,
         })
     }
 }
@@ -105,6 +106,8 @@ pub(crate) struct RunningJob {
     client: Client,
     /// The state of the primary before the job.
     before: Info,
+    /// The source cannot be asked again later, while it loads the data of its new primary.
+    has_migrated: bool,
 }
 
 impl RunningJob {
@@ -137,6 +140,7 @@ impl RunningJob {
             Job::Defragmentation => {
                 has_grown("active_defrag_hits")? && info.number("active_defrag_running")? == 0
             }
+            Job::SlotMigration if self.has_migrated => true,
             Job::SlotMigration => {
                 let tasks = run(&mut self.client, "CLUSTER GETSLOTMIGRATIONS")?;
                 let task = tasks.elements().first().context("no migration is known")?;
@@ -147,8 +151,9 @@ impl RunningJob {
                             field(task, "message")?.text()
                         )
                     }
-                    state => state == "success",
+                    state => self.has_migrated = state == "success",
                 }
+                self.has_migrated
             }
             Job::Indexing => {
                 let index = run(&mut self.client, "FT.INFO titles")?;

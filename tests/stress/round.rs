@@ -276,7 +276,16 @@ impl<'a> Run<'a> {
 
         let owner = self.holders_of_documents(job)[0];
         servers::run(&mut owner.client()?, "SET recovered yes")?;
-        await_same_offset(&self.primary_and_replicas())?;
+        let mut group = self.primary_and_replicas();
+        if self.round.job == Job::SlotMigration {
+            // The source and its replica follow the target now. The suite has delayed their resync until here.
+            servers::run(
+                &mut owner.client()?,
+                "CONFIG SET repl-diskless-sync-delay 0",
+            )?;
+            group.insert(0, owner);
+        }
+        await_same_offset(&group)?;
 
         let info = Info::of(&mut primary)?;
         for status in ["rdb_last_bgsave_status", "aof_last_write_status"] {
