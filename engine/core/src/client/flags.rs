@@ -123,7 +123,7 @@ impl SessionFlags {
     pub(crate) const DEBUGGER: Self = Self::DEBUGS_COPY.union(Self::DEBUGS_SYNC);
     /// Everything that ASKING sets.
     pub(crate) const ASKING_STATE: Self = Self::ASKING.union(Self::ASKED);
-    /// The connection's requests are not run for now.
+    /// The server runs no request of the client until its wait ends.
     pub(crate) const WAITING: Self = Self::BLOCKED.union(Self::POSTPONED);
     /// The connection runs no further requests.
     pub(crate) const CLOSING: Self = Self::CLOSE_AFTER_REPLY.union(Self::CLOSE_ASAP);

@@ -49,7 +49,7 @@ pub(super) enum Standing {
 /// The memory of one or more connections in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ClientMemory {
-    /// What is counted nowhere else: input, the session, and output that waits without a charge.
+    /// The bytes that no meter counts: input, the session, and output that waits without a charge.
     state: usize,
     /// The output buffers that are charged, or in [`MemoryTotals::replies`].
     output: usize,

@@ -38,7 +38,7 @@ const GETS_MESSAGES: SessionFlags = SessionFlags::REPLICA
     .union(SessionFlags::MONITOR)
     .union(SessionFlags::TRACKING_BROADCAST);
 
-/// What is left of a client's turn.
+/// The time and output that a client may still use before the executor serves the others.
 #[derive(Debug)]
 pub(super) struct Turn {
     /// The length of the output buffer at which the turn ends.

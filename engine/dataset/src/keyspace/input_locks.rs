@@ -33,7 +33,7 @@ impl Lane {
     pub const ALL: [Self; 2] = [Self::Strings, Self::External];
 }
 
-/// Who may take a lock that is not held.
+/// The client for which the executor reserves a free lock, so that new requests cannot overtake the queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Next {
     #[default]
