@@ -34,7 +34,8 @@ pub(super) struct HistoryState {
 struct CurrentSpan {
     /// In unix seconds. It is empty while a replica catches up.
     secs: Range<u64>,
-    is_replica: bool,
+    /// Identifies the connection to the primary. An outage and a resync can fit between two cycles. `None` on a primary.
+    online_since: Option<Micros>,
     /// When the data were last known to be current.
     confirmed_at: Micros,
     has_ended: bool,
@@ -44,18 +45,18 @@ impl CurrentSpan {
     const fn none(now: Now) -> Self {
         Self {
             secs: 0..0,
-            is_replica: false,
+            online_since: None,
             confirmed_at: now.monotonic,
             has_ended: true,
         }
     }
 
     /// Notes that the data were current at the time `at`. A silence of more than `silence_max` before it was an outage.
-    fn confirm(&mut self, now: Now, at: Micros, is_replica: bool, silence_max: Micros) {
+    fn confirm(&mut self, now: Now, at: Micros, online_since: Option<Micros>, silence_max: Micros) {
         let unix_time = Micros(now.unix_us).minus(now.monotonic.minus(at));
         let silence = at.minus(self.confirmed_at);
-        if self.has_ended || is_replica != self.is_replica || silence > silence_max {
-            let catch_up = if is_replica {
+        if self.has_ended || online_since != self.online_since || silence > silence_max {
+            let catch_up = if online_since.is_some() {
                 silence.clamp(CATCH_UP_MIN, CATCH_UP_MAX)
             } else {
                 Micros(0)
@@ -64,7 +65,7 @@ impl CurrentSpan {
         }
 
         self.secs.end = unix_time.as_secs();
-        self.is_replica = is_replica;
+        self.online_since = online_since;
         self.confirmed_at = at;
         self.has_ended = false;
     }
@@ -84,7 +85,7 @@ impl CurrentSpan {
             // No other server can have taken over.
             crate::NEVER
         };
-        self.confirm(ctx.now, at, replication.is_replica(), silence_max);
+        self.confirm(ctx.now, at, replication.online_since(), silence_max);
     }
 }
 
@@ -108,7 +109,7 @@ pub(crate) fn keep_history(ctx: &mut ServerCtx<'_>) {
         dir: history_dir(ctx.config),
         limits,
         covers: span.secs.clone(),
-        is_replica: span.is_replica,
+        is_replica: span.online_since.is_some(),
         nonce: ctx.rng.bits(),
     };
 
@@ -174,6 +175,8 @@ impl PersistenceState {
 mod tests {
     use super::*;
 
+    const SILENCE_MAX: Micros = Micros::from_secs(12);
+
     fn at(secs: u64) -> Now {
         Now {
             monotonic: Micros::from_secs(secs),
@@ -185,7 +188,7 @@ mod tests {
     fn a_replica_covers_neither_a_silence_nor_the_time_to_catch_up() {
         let mut span = CurrentSpan::none(at(0));
         let mut hear = |now, heard| {
-            span.confirm(at(now), at(heard).monotonic, true, Micros::from_secs(12));
+            span.confirm(at(now), at(heard).monotonic, Some(Micros(0)), SILENCE_MAX);
             (span.secs.start, span.secs.end)
         };
 
@@ -195,5 +198,15 @@ mod tests {
         assert_eq!(hear(25, 25), (1040, 1025));
         hear(35, 35);
         assert_eq!(hear(45, 45), (1040, 1045));
+    }
+
+    #[test]
+    fn a_new_connection_ends_the_span_even_if_no_cycle_has_seen_the_outage() {
+        let mut span = CurrentSpan::none(at(0));
+        for (now, online_since) in [(0, 0), (5, 0), (6, 6), (9, 6)] {
+            let online_since = Some(at(online_since).monotonic);
+            span.confirm(at(now), at(now).monotonic, online_since, SILENCE_MAX);
+        }
+        assert_eq!(span.secs, 1007..1009);
     }
 }

@@ -301,6 +301,11 @@ impl Replication {
         (!may_be_replaced).then_some(now)
     }
 
+    /// When this replica last began to receive changes on a new connection. `None` on a primary.
+    pub(crate) fn online_since(&self) -> Option<Micros> {
+        Some(self.primary.as_ref()?.online_since)
+    }
+
     /// The connection to the primary, if this server is a replica.
     #[must_use]
     pub(crate) fn primary_conn(&self) -> Option<&PrimaryConn> {

@@ -191,7 +191,7 @@ pub(crate) struct Primary {
     /// Since when the replica has not been online.
     pub(in crate::replication) down_since: Micros,
     /// When the replica last came online.
-    online_since: Micros,
+    pub(in crate::replication) online_since: Micros,
     /// Why this replica cannot execute the next change. The next connection then asks for a full resync.
     pub(in crate::replication) stop_reason: Option<String>,
     /// The changes that were received and not executed when the connection ended. The next connection waits for them.
