@@ -4,12 +4,13 @@
 //! [`Store::capture_some`](crate::Store::capture_some) to capture the records in small steps. Before anything changes
 //! in a home bucket whose records were not captured yet, the store captures them first. Each segment has a bit for each of
 //! its home buckets that was captured. Splitting a segment copies the bits, because a record never changes its home
-//! bucket. Long records are captured in parts, after the other records of their home bucket. A locator finds such a
-//! record again, even if it has moved. Before a long record changes, the rest of it is captured.
+//! bucket. Some records are *deferred* when their home bucket is captured: long ones, which are then captured in parts, and
+//! the large neighbours of a change. A locator finds such a record again, even if it has moved. Before it changes, the rest of it
+//! is captured.
 //! Invariants: 1. each record that existed at the start is captured exactly once, unchanged; 2. no later record is
-//! captured; 3. all segments before the position of the capture are captured, except for long records that are still
-//! waiting; 4. at most one record is captured in part.
-//! Cost: without a capture, one test for each change. A change captures at most the short records of one home bucket,
+//! captured; 3. all segments before the position of the capture are captured, except for deferred records; 4. at most one
+//! record is captured in part.
+//! Cost: without a capture, one test for each change. A change captures at most the small records of one home bucket,
 //! or of two small segments that it merges, and the record that changes.
 
 use std::cell::RefCell;
@@ -62,6 +63,10 @@ const HOMES_AHEAD: usize = 3;
 pub trait Capture<T> {
     /// Whether the record is so large that it should be passed in parts, with `receive_part`.
     fn is_long(&self, entry: EntryRef<'_, T>) -> bool;
+    /// Whether the record takes so much memory that it should not be received early just because a neighbour changes.
+    fn is_large(&self, _entry: EntryRef<'_, T>) -> bool {
+        false
+    }
     /// Receives a record as it was when the capture began. Only its access clock and eviction mark may be newer, and
     /// it may have become cold or got its body back.
     fn receive(&self, entry: EntryRef<'_, T>);
@@ -73,10 +78,10 @@ pub trait Capture<T> {
 /// A function that sees each record before it is changed or removed.
 pub type ChangeHook<T> = Rc<dyn Fn(EntryRef<'_, T>)>;
 
-/// The long records that are not yet fully captured, although their home buckets are marked as captured.
+/// The records that are not yet fully captured, although their home buckets are marked as captured.
 #[derive(Debug, Default)]
-struct LongRecords {
-    /// The locators of long records that wait to be captured. Each identifies exactly one record.
+struct Deferred {
+    /// The locators of the records that wait to be captured. Each identifies exactly one record.
     waiting: BTreeSet<Locator>,
     /// The long record that is partly captured, if any.
     begun: Option<Locator>,
@@ -90,7 +95,7 @@ struct Capturing<T> {
     number: u64,
     /// The hash prefix at which the capture continues: all segments before it are captured.
     next: u32,
-    long: RefCell<LongRecords>,
+    deferred: RefCell<Deferred>,
 }
 
 impl<T> Capturing<T> {
@@ -98,52 +103,59 @@ impl<T> Capturing<T> {
         segment.captured(self.number) >> home & 1 == 1
     }
 
-    /// The long record to continue with: the one that is partly captured, or else the first that waits.
-    fn next_long(&self) -> Option<Locator> {
-        let long = self.long.borrow();
-        long.begun.or_else(|| long.waiting.first().copied())
+    /// The deferred record to continue with: the one that is partly captured, or else the first that waits.
+    fn next_deferred(&self) -> Option<Locator> {
+        let deferred = self.deferred.borrow();
+        deferred.begun.or_else(|| deferred.waiting.first().copied())
     }
 
     fn is_waiting(&self, locator: Locator) -> bool {
-        self.long.borrow().waiting.contains(&locator)
+        self.deferred.borrow().waiting.contains(&locator)
+    }
+
+    /// Passes a deferred record to the receiver, or the next part of a long one.
+    fn capture_step(&self, locator: Locator, entry: EntryRef<'_, T>) {
+        if self.deferred.borrow().begun.is_some() || self.to.is_long(entry) {
+            self.capture_part(locator, entry);
+        } else {
+            self.capture_rest(locator, entry);
+        }
     }
 
     /// Passes the next part of a long record to the receiver.
     fn capture_part(&self, locator: Locator, entry: EntryRef<'_, T>) {
         let is_complete = self.to.receive_part(entry);
-        let long = &mut *self.long.borrow_mut();
-        long.begun = (!is_complete).then_some(locator);
+        let deferred = &mut *self.deferred.borrow_mut();
+        deferred.begun = (!is_complete).then_some(locator);
         if is_complete {
-            long.waiting.remove(&locator);
+            deferred.waiting.remove(&locator);
         }
     }
 
-    /// Passes all remaining parts of a long record to the receiver.
+    /// Passes all that remains of a deferred record to the receiver.
     fn capture_rest(&self, locator: Locator, entry: EntryRef<'_, T>) {
-        if self.long.borrow().begun != Some(locator) {
+        if self.deferred.borrow().begun != Some(locator) {
             self.to.receive(entry);
-            self.long.borrow_mut().waiting.remove(&locator);
+            self.deferred.borrow_mut().waiting.remove(&locator);
         }
         while self.is_waiting(locator) {
             self.capture_part(locator, entry);
         }
     }
 
-    /// Passes the records of a home bucket to the receiver. Long records are queued for later, except for the record
-    /// at `changing`.
+    /// Passes the records of a home bucket to the receiver. Those for which `may_wait` returns true are deferred.
     fn capture_home(
         &self,
         table: &Table<T>,
         segment: &Segment,
         home: usize,
-        changing: Option<Locator>,
+        may_wait: impl Fn(Locator, EntryRef<'_, T>) -> bool,
     ) {
         segment.each_of_home(home, |pos| {
             let entry = table.entry_ref(segment, pos);
             let locator = segment.locator(pos);
-            let may_wait = changing != Some(locator) && self.to.is_long(entry);
-            if may_wait && is_only_one(segment, home, locator) {
-                self.long.borrow_mut().waiting.insert(locator);
+            if may_wait(locator, entry) && is_only_one(segment, home, locator) {
+                self.deferred.borrow_mut().waiting.insert(locator);
             } else {
                 self.to.receive(entry);
             }
@@ -151,6 +163,12 @@ impl<T> Capturing<T> {
 
         let captured = segment.captured(self.number) | 1 << home;
         segment.set_captured(self.number, captured);
+    }
+
+    /// Whether a record is left to the scan when a neighbour changes. Otherwise each write would fill the receiver's buffers
+    /// with about five values.
+    fn is_left_to_scan(&self, entry: EntryRef<'_, T>) -> bool {
+        self.to.is_large(entry) || self.to.is_long(entry)
     }
 
     #[cold]
@@ -162,9 +180,11 @@ impl<T> Capturing<T> {
         let locator = probe.locator();
         if !self.has_captured(segment, home) {
             prefetch_home(table, segment, home);
-            self.capture_home(table, segment, home, Some(locator));
+            self.capture_home(table, segment, home, |other, entry| {
+                other != locator && self.is_left_to_scan(entry)
+            });
         } else if self.is_waiting(locator) {
-            self.capture_rest(locator, long_record(table, locator));
+            self.capture_rest(locator, deferred_record(table, locator));
         }
     }
 }
@@ -221,7 +241,7 @@ impl<T> Captures<T> {
             to,
             number: self.begun,
             next: 0,
-            long: RefCell::default(),
+            deferred: RefCell::default(),
         });
         self.update_active();
     }
@@ -234,7 +254,14 @@ impl<T> Captures<T> {
     /// Whether the receiver has got some parts of a long record, but not yet the last one.
     pub(crate) fn has_begun_record(&self) -> bool {
         let capturing = self.running.as_ref();
-        capturing.is_some_and(|capturing| capturing.long.borrow().begun.is_some())
+        capturing.is_some_and(|capturing| capturing.deferred.borrow().begun.is_some())
+    }
+
+    /// About the bytes that the locators of deferred records take. The nodes of their tree are at least half full.
+    pub(crate) fn memory(&self) -> usize {
+        let capturing = self.running.as_ref();
+        let count = capturing.map_or(0, |capturing| capturing.deferred.borrow().waiting.len());
+        2 * count * size_of::<Locator>()
     }
 
     pub(crate) fn end(&mut self) {
@@ -245,12 +272,12 @@ impl<T> Captures<T> {
     /// Passes the next records to the receiver, as long as `goes_on` returns true.
     pub(crate) fn capture_some(&mut self, table: &Table<T>, goes_on: &mut dyn FnMut() -> bool) {
         while let Some(capturing) = &self.running {
-            // Long records were queued earlier, and are passed on in parts before the scan goes on.
-            if let Some(locator) = capturing.next_long() {
+            // Deferred records come first, so that few locators are kept.
+            if let Some(locator) = capturing.next_deferred() {
                 if !goes_on() {
                     return;
                 }
-                capturing.capture_part(locator, long_record(table, locator));
+                capturing.capture_step(locator, deferred_record(table, locator));
                 continue;
             }
 
@@ -275,7 +302,8 @@ impl<T> Captures<T> {
                     return;
                 }
                 prefetch_home(table, segment, home + HOMES_AHEAD);
-                capturing.capture_home(table, segment, home, None);
+                capturing
+                    .capture_home(table, segment, home, |_, entry| capturing.to.is_long(entry));
             }
 
             if let Some(capturing) = &mut self.running {
@@ -293,7 +321,7 @@ impl<T> Captures<T> {
         }
     }
 
-    /// Captures the rest of the record at `locator` if it is a long one that waits. Call it before the record becomes
+    /// Captures the rest of the record at `locator` if it is deferred. Call it before the record becomes
     /// cold.
     pub(crate) fn before_spill(&self, table: &Table<T>, locator: Locator) {
         if let Some(capturing) = self
@@ -301,7 +329,7 @@ impl<T> Captures<T> {
             .as_ref()
             .filter(|capturing| capturing.is_waiting(locator))
         {
-            capturing.capture_rest(locator, long_record(table, locator));
+            capturing.capture_rest(locator, deferred_record(table, locator));
         }
     }
 
@@ -311,7 +339,9 @@ impl<T> Captures<T> {
         if let Some(capturing) = &self.running {
             for home in 0..HOME_BUCKETS {
                 if !capturing.has_captured(segment, home) {
-                    capturing.capture_home(table, segment, home, None);
+                    capturing.capture_home(table, segment, home, |_, entry| {
+                        capturing.is_left_to_scan(entry)
+                    });
                 }
             }
         }
@@ -325,10 +355,10 @@ fn prefetch_home<T>(table: &Table<T>, segment: &Segment, home: usize) {
     }
 }
 
-/// The long record with this locator.
-fn long_record<T>(table: &Table<T>, locator: Locator) -> EntryRef<'_, T> {
+/// The deferred record with this locator.
+fn deferred_record<T>(table: &Table<T>, locator: Locator) -> EntryRef<'_, T> {
     let entry = table.find_at(locator, Among::All);
-    entry.expect("a long record is captured completely before it is removed")
+    entry.expect("a deferred record is captured completely before it is removed")
 }
 
 /// Whether `locator` (a few bits of a key's hash) identifies a single record in the bucket `home`.

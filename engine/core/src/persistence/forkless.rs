@@ -447,6 +447,8 @@ pub(super) struct Slices {
     sending: Bytes,
     /// The length that `sending` had at first. It has that memory until its last part is sent.
     sending_memory: usize,
+    /// The memory of the capture in the keyspace, as of the last slice.
+    capture_memory: usize,
     /// The data of modules as they were when the snapshot began. Some are written after the keys.
     module_blocks: Rc<[ModuleBlock]>,
     module_caches: Caches,
@@ -530,6 +532,7 @@ impl Slices {
             file,
             sending: Bytes::new(),
             sending_memory: 0,
+            capture_memory: 0,
             module_blocks: Rc::clone(&options.module_blocks),
             module_caches: options.module_caches.clone(),
             backlog: options.backlog.clone(),
@@ -595,7 +598,7 @@ impl Slices {
     /// towards `maxmemory`, so keys would be evicted for it.
     pub(super) fn memory(&self) -> usize {
         let of_file = self.file.as_ref().map_or(0, |file| file.memory());
-        of_file + self.sending_memory + self.encoder.0.borrow_mut().memory()
+        of_file + self.sending_memory + self.capture_memory + self.encoder.0.borrow_mut().memory()
     }
 
     /// When the next slice is due. `None` while too many bytes wait for the disk or the replicas, whose progress
@@ -642,6 +645,7 @@ impl Slices {
             }
         }
 
+        self.capture_memory = keyspace.iter().map(|db| db.store().capture_memory()).sum();
         let buffered_bytes = self.buffered_bytes();
         self.peak_bytes = self.peak_bytes.max(buffered_bytes);
         // The exemption ends as the buffers drain.

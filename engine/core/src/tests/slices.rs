@@ -56,6 +56,17 @@ fn what_waits_for_a_replica_does_not_count_towards_maxmemory() {
     assert!(copied > 4_000_000, "{copied}");
 }
 
+#[test]
+fn a_new_key_does_not_copy_its_large_neighbours() {
+    let (mut rig, client, _) = rig();
+    let before = rig.transient();
+    for key in 0..KEYS {
+        rig.run(client, &[&format!("SET new{key} v")]);
+    }
+    let copied = rig.transient() - before;
+    assert!(copied < 1_000_000, "{copied}");
+}
+
 /// Flushes the database, of which the snapshot still needs 4 MB. Then there is room for these 4 MB beyond `maxmemory`,
 /// and for no more.
 fn check_flush(fill: &dyn Fn(&mut Rig, usize)) {

@@ -12,6 +12,9 @@ use dovetail_base::DbIndex;
 use dovetail_memory::Capture;
 use std::rc::Rc;
 
+/// From this size on, remembering a record costs much less time and memory than copying it.
+const LARGE_BYTES: usize = 512;
+
 /// Receives a point-in-time copy of the dataset (a capture): each record of each database, exactly once.
 ///
 /// ```
@@ -85,6 +88,11 @@ impl Capture<Value> for DbCapture {
             Some(value) => value.is_long(),
             None => false,
         }
+    }
+
+    fn is_large(&self, entry: Entry<'_>) -> bool {
+        let object_bytes = object_in_memory(entry).map_or(0, Value::estimated_memory);
+        !entry.is_cold() && entry.record_bytes() + object_bytes >= LARGE_BYTES
     }
 
     fn receive(&self, entry: Entry<'_>) {

@@ -331,6 +331,12 @@ impl<T> Store<T> {
         self.captures.has_begun_record()
     }
 
+    /// About the bytes of memory with which the running capture keeps track of its records.
+    #[must_use]
+    pub fn capture_memory(&self) -> usize {
+        self.captures.memory()
+    }
+
     /// Ends the capture, whether it is complete or not.
     pub fn end_capture(&mut self) {
         self.captures.end();

@@ -31,6 +31,10 @@ impl Capture<()> for Shown {
         entry.key().last().is_some_and(|byte| byte % 5 == 0)
     }
 
+    fn is_large(&self, entry: EntryRef<'_, ()>) -> bool {
+        entry.key().last().is_some_and(|byte| byte % 3 == 0)
+    }
+
     fn receive(&self, entry: EntryRef<'_, ()>) {
         let (name, item) = item(entry);
         let before = self.items.borrow_mut().insert(name.clone(), item);
