@@ -36,6 +36,7 @@ mod largest;
 mod load;
 mod memory;
 mod modules;
+mod moves;
 mod name_table;
 mod own_expire_times;
 mod past;
@@ -61,6 +62,7 @@ use flushed::FlushedStores;
 pub use input_locks::{InputLock, InputLocks, Lane};
 pub use key::{Key, KeyHasher};
 pub use load::{Duplicate, Expired, LoadCounts};
+pub use moves::Move;
 pub use name_table::{Joined, NameTable};
 pub use past::ReadTime;
 pub use policy_config::{PolicyConfigError, resolve_policy_config};
@@ -604,6 +606,7 @@ impl Keyspace {
         self.eviction.apply(&mut left[low]);
         self.eviction.apply(&mut right[0]);
         self.common.compression.note_swap();
+        self.common.note_move(|| Move::Swap(a, b));
         self.common.count_changes(1);
     }
 

@@ -12,17 +12,17 @@ use crate::stats::Job;
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
 use dovetail_command::cold::with_value;
-use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::keyspace::{Entry, Keyspace, Move};
 use dovetail_dataset::value::expiring::{is_expiring_tag, scan_expire_times};
 use dovetail_dataset::value::rebuild::ExpireTimeCommand;
 use dovetail_dataset::value::{Kind, kind_of};
 
 /// The position of the scan that sends replicas the expire times of hash fields and set members.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct TtlWalk {
-    /// The database where the search for keys continues.
-    db: DbIndex,
-    /// The position among the keys of the database.
+    /// The databases that remain to be searched for keys. The search is in the last one.
+    dbs: Vec<DbIndex>,
+    /// The position among the keys of that database.
     cursor: u64,
     /// The keys found so far whose elements have expire times to send.
     found: Vec<FoundKey>,
@@ -46,8 +46,9 @@ pub(crate) struct FieldTtls {
 
 impl FieldTtls {
     /// Begins to send the expire times of all elements to the replicas.
-    pub(crate) fn begin_walk(&mut self) {
-        self.walk = Some(TtlWalk::default());
+    pub(crate) fn begin_walk(&mut self, keyspace: &mut Keyspace) {
+        keyspace.follow_moves();
+        self.walk = Some(TtlWalk::new(keyspace));
     }
 
     /// Whether [`Self::send_some`] has something to do: to send expire times, or to give up because there is no stream.
@@ -59,30 +60,72 @@ impl FieldTtls {
     /// Propagates some expire times of elements as commands. It reads their current values, so it can run at any time
     /// between other changes.
     pub(in crate::replication) fn send_some(&mut self, server: &mut ServerState) {
-        let Some(mut walk) = self.walk.take() else {
+        let Some(walk) = &mut self.walk else {
             return;
         };
         if !has_ttl_stream(server) {
-            return;
+            return self.end_walk(&mut server.keyspace);
         }
 
+        let moves = server.keyspace.follow_moves();
         if must_ttls_wait(&server.replication, &server.clients) {
-            self.walk = Some(walk);
+            // The wait can be long, and moved keys must not pile up meanwhile.
+            if !moves.is_empty() {
+                *walk = TtlWalk::new(&server.keyspace);
+            }
             return;
+        }
+        for moved in moves {
+            walk.follow(moved);
         }
 
         let mut slice = TimeSlice::begin(server, Job::Snapshot);
-        while walk.step(server) {
+        loop {
+            if !walk.step(server) {
+                self.end_walk(&mut server.keyspace);
+                break;
+            }
             if !slice.goes_on() {
-                self.walk = Some(walk);
                 break;
             }
         }
         slice.finish(server);
     }
+
+    fn end_walk(&mut self, keyspace: &mut Keyspace) {
+        self.walk = None;
+        keyspace.ignore_moves();
+    }
 }
 
 impl TtlWalk {
+    fn new(keyspace: &Keyspace) -> Self {
+        let mut dbs = Vec::from_iter((0..).map(DbIndex).take(keyspace.count()));
+        dbs.reverse();
+        Self {
+            dbs,
+            cursor: 0,
+            found: Vec::new(),
+        }
+    }
+
+    /// Makes sure that the walk still reaches the values that have moved.
+    fn follow(&mut self, moved: Move) {
+        match moved {
+            Move::ToKey((db, key)) => self.found.push(FoundKey { db, key, cursor: 0 }),
+            Move::Swap(first, second) => {
+                let of_keys = self.found.iter_mut().map(|found| &mut found.db);
+                for db in self.dbs.iter_mut().chain(of_keys) {
+                    if *db == first {
+                        *db = second;
+                    } else if *db == second {
+                        *db = first;
+                    }
+                }
+            }
+        }
+    }
+
     /// Visits one bucket of keys or of elements. Returns false if none was left.
     fn step(&mut self, server: &mut ServerState) -> bool {
         // Send the keys that the scan has found before scanning further.
@@ -94,10 +137,9 @@ impl TtlWalk {
             return true;
         }
 
-        let db = self.db;
-        if db.index() >= server.keyspace.count() {
+        let Some(&db) = self.dbs.last() else {
             return false;
-        }
+        };
         let mut collect_key = |entry: Entry<'_>| {
             if is_expiring_tag(entry.tag()) {
                 self.found.push(FoundKey {
@@ -112,7 +154,7 @@ impl TtlWalk {
             .peek_db(db)
             .scan(self.cursor, &mut collect_key);
         if self.cursor == 0 {
-            self.db.0 += 1;
+            self.dbs.pop();
         }
         true
     }

@@ -279,7 +279,7 @@ impl Snapshots {
         // This format cannot hold the expire times of fields and members, so they follow as
         // commands.
         if server.keyspace.snapshot_format(format) != format {
-            self.field_ttls.begin_walk();
+            self.field_ttls.begin_walk(&mut server.keyspace);
         }
 
         let line = format!("Background RDB transfer started {how}");

@@ -45,7 +45,10 @@ fn a_replica_that_cannot_read_expire_times_gets_each_once_even_after_a_broken_co
     }
     let replica = attach_replica(&mut rig, 7001);
     let (_, begin) = stream_position(&rig);
-    rig.engine.replicator.field_ttls().begin_walk();
+    rig.engine
+        .replicator
+        .field_ttls()
+        .begin_walk(&mut rig.engine.server.keyspace);
     rig.end_iteration();
     rig.end_iteration();
     rig.finish(replica);
@@ -69,6 +72,48 @@ fn a_replica_that_cannot_read_expire_times_gets_each_once_even_after_a_broken_co
     seen.sort();
     wanted.sort();
     assert_eq!(seen, wanted);
+}
+
+#[test]
+fn a_hash_that_moves_behind_the_scan_still_gets_its_expire_times() {
+    const KEYS: usize = 600;
+    for (line, name) in [
+        ("RENAME old# new#", "new#"),
+        ("COPY old# new#", "new#"),
+        ("MOVE old# 0", "old#"),
+        ("SWAPDB 0 1", "old#"),
+    ] {
+        let for_each_key = |line: &str| {
+            let mut lines = Vec::from_iter((0..KEYS).map(|n| line.replace('#', &n.to_string())));
+            lines.dedup();
+            lines
+        };
+        let (mut rig, client) = rig_with(&[]);
+        rig.run(client, &["SELECT 1"]);
+        for line in for_each_key("HSETEX old# PXAT 2000000 FIELDS 1 f v") {
+            rig.run(client, &[&line]);
+        }
+        rig.run(client, &["MULTI"]);
+        for line in for_each_key(line) {
+            rig.run(client, &[&line]);
+        }
+
+        attach_replica(&mut rig, 7001);
+        let (_, begin) = stream_position(&rig);
+        let keyspace = &mut rig.engine.server.keyspace;
+        rig.engine.replicator.field_ttls().begin_walk(keyspace);
+        rig.end_iteration();
+        let sent = keys_with_ttls(&rig, begin).len();
+        assert!((1..KEYS).contains(&sent), "{sent} were sent");
+        rig.run(client, &["EXEC"]);
+        (0..1000).for_each(|_| rig.end_iteration());
+
+        let seen = keys_with_ttls(&rig, begin);
+        let missing = for_each_key(name)
+            .into_iter()
+            .find(|key| !seen.contains(key));
+        assert_eq!(missing, None, "{line}");
+    }
 }
 
 #[test]
