@@ -142,6 +142,22 @@ fn the_default_forks_only_if_a_copy_fits_and_the_pause_is_short() {
 }
 
 #[test]
+fn without_room_for_a_transfer_file_the_default_forks_if_that_is_safe() {
+    for (disk, available, forks) in [(2000, 9000, 0), (1000, 9000, 1), (1000, 500, 0)] {
+        let mut rig = Rig::new();
+        rig.ask("CONFIG SET repl-diskless-sync-delay 0");
+        rig.disk.set_capacity(Some(disk * MB));
+        rig.server.process.set_used_memory(600 * MB);
+        rig.server.process.set_available_memory(available * MB);
+        rig.send(WRITER, "REPLCONF capa eof");
+        rig.send(WRITER, "SYNC");
+        rig.pass(1);
+        assert_eq!(rig.number("total_forks"), forks, "{disk}, {available} MB");
+        assert!(rig.replies[WRITER].contains("$EOF:"));
+    }
+}
+
+#[test]
 fn the_default_saves_although_the_fork_fails() {
     let mut rig = Rig::new();
     rig.server.process.refuse_next();

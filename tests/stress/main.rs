@@ -53,6 +53,5 @@ fn the_server_stays_useful() -> Result<(), ShortError> {
         verdict.add(round, round::run(round, quiet_time))?;
     }
 
-    let is_whole_plan = selection.trim().is_empty();
-    Ok(verdict.conclude(is_whole_plan)?)
+    Ok(verdict.conclude()?)
 }

@@ -49,6 +49,7 @@ pub(crate) fn space(path: &Path) -> Result<DiskSpace, SystemError> {
     Ok(DiskSpace {
         free_bytes: stats.f_bavail.saturating_mul(stats.f_frsize),
         total_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
+        is_in_memory: os::file::is_in_memory(path),
     })
 }
 

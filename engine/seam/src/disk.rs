@@ -65,6 +65,8 @@ pub struct DiskSpace {
     pub free_bytes: u64,
     /// The size of the file system.
     pub total_bytes: u64,
+    /// Whether its files take memory instead, as on a tmpfs.
+    pub is_in_memory: bool,
 }
 
 /// Work for a background thread. It gets its own handle to the file system ([`Disk::new_handle`]).

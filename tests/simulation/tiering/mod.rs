@@ -50,6 +50,7 @@ mod small_writes;
 mod streamed_replies;
 mod strings;
 mod synced_stream;
+mod transfer_files;
 mod workload;
 
 pub(crate) use contents::copy_files;

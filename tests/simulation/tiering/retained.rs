@@ -56,6 +56,8 @@ fn a_full_resync_that_holds_back_writes_is_given_up_and_repeated_with_a_file() {
     let mut rig = half_full(
         "maxmemory-policy allkeys-lru\nsnapshot-method slices\nrdb-key-save-delay 10000000",
     );
+    // A snapshot fits, but a transfer file would not leave enough room.
+    rig.node.disks.files.set_capacity(Some(10 * DISK_BYTES));
     let slow = ask_for_full_resync(&mut rig);
     expect_no_harm(&mut rig, "a full resync");
     assert_eq!(rig.node.take_bytes(slow), None);

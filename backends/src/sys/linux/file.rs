@@ -4,12 +4,20 @@ use crate::sys::direct::IoMode;
 use crate::sys::file::sync_data;
 use crate::sys::{checked, failed};
 use dovetail_seam::poller::SystemError;
-use rustix::fs::{Advice, OFlags, fadvise, fcntl_getfl, fcntl_setfl};
+use rustix::fs::{Advice, FsWord, OFlags, fadvise, fcntl_getfl, fcntl_setfl, statfs};
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
+use std::path::Path;
 
 /// The access mode of a file that is only kept open.
 pub(crate) const KEEP: OFlags = OFlags::PATH;
+
+/// Whether `path` is on a tmpfs.
+pub(crate) fn is_in_memory(path: &Path) -> bool {
+    // The type of the constant in `libc` depends on the C library.
+    const TMPFS_MAGIC: FsWord = 0x0102_1994;
+    statfs(path).is_ok_and(|stats| stats.f_type == TMPFS_MAGIC)
+}
 
 /// Waits for the file's pages that are being written to the disk, and starts to write all other changed ones. Where
 /// the system cannot or may not do that, this is [`sync_data`].

@@ -5,9 +5,15 @@ use crate::sys::{NEEDS_LINUX, failed};
 use dovetail_seam::poller::SystemError;
 use rustix::fs::{OFlags, fcntl_setfl, fsync};
 use std::fs::File;
+use std::path::Path;
 
 /// The access mode of a file that is only kept open.
 pub(crate) const KEEP: OFlags = OFlags::RDONLY;
+
+/// There is no portable way to recognize a file system in memory.
+pub(crate) fn is_in_memory(_path: &Path) -> bool {
+    false
+}
 
 /// Writes the file's changed pages. On macOS this does not flush the drive's cache, unlike the slower `File::sync_data`.
 pub(crate) fn write_back(file: &File) -> Result<(), SystemError> {

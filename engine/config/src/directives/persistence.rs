@@ -37,7 +37,7 @@ fn no_slash(name: &[u8], refusal: &'static str) -> Result<(), ConfigError> {
 }
 
 const KEEPS_SYNC_FILES: &str = "Dovetail does not delete the snapshots that it writes for replication, so data would \
-    stay on disk. Remove this setting. To keep a primary from writing them, set repl-diskless-sync yes.";
+    stay on disk. Remove this setting. With repl-diskless-sync yes, a primary uses temporary files at most.";
 
 group! {
     /// Snapshots and the append-only file.

@@ -43,8 +43,9 @@ group! {
         replica_read_only: bool = true,
         "replica-read-only" | "slave-read-only", Kind::Bool, Mutable, Live;
 
-        /// Whether the primary streams snapshots directly to replicas instead of writing them to disk first
-        /// (diskless replication).
+        /// Whether the primary sends a snapshot to replicas while it is being made (diskless replication), instead of saving
+        /// `dbfilename` first. A snapshot in slices or with tiering still passes through a temporary file in `dir` if there
+        /// is room, so that writers do not wait for a slow replica.
         repl_diskless_sync: bool = true,
         "repl-diskless-sync", Kind::Bool, Mutable, Live;
 

@@ -6,6 +6,7 @@ use super::caches::Caches;
 use super::forkless::Slices;
 use super::save::SaveContext;
 use super::state::{PersistenceState, RunningSave, SavedBy};
+use super::transfer_file::TransferFile;
 use super::write_dataset::{SnapshotOptions, send_snapshot, write_file};
 use crate::replication::SnapshotParts;
 use crate::server_state::Budget;
@@ -14,7 +15,7 @@ use dovetail_base::Micros;
 use dovetail_config::{Permission, SnapshotMethod};
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::Keyspace;
-use dovetail_dataset::rdb::{Format, Writer};
+use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, Writer};
 use dovetail_seam::disk::Disk;
 use dovetail_seam::error::SeamError;
 use dovetail_seam::host::{ChildProgress, Host, Output, ProgressReporter};
@@ -32,10 +33,47 @@ const FORKED_BYTES_MAX_ON_ONE_CORE: u64 = 128 << 20;
 /// Encoding a collection takes up to this many times as long as forking the same amount of memory.
 const ENCODING_COST_FACTOR: u64 = 128;
 
+/// What the snapshot for a diskless full resync must be like.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReplicaSnapshot {
+    /// Data that it cannot store are left out.
+    pub(crate) format: Format,
+    pub(crate) parts: SnapshotParts,
+    pub(crate) skips_compression: bool,
+    pub(crate) skips_checksum: bool,
+    /// Its estimated size, if it may go through a transfer file.
+    pub(crate) file_bytes: Option<u64>,
+}
+
+/// Where a background save goes.
+#[derive(Clone, Copy, Debug)]
+enum Destination<'s> {
+    /// Into a file that the backend then installs.
+    Backend(&'s Save),
+    /// Into a file from which replicas read.
+    TransferFile(&'s Save),
+    /// Straight to replicas, at the pace of the slowest.
+    Replicas,
+}
+
+impl<'s> Destination<'s> {
+    const fn file(self) -> Option<&'s Save> {
+        match self {
+            Self::Backend(save) | Self::TransferFile(save) => Some(save),
+            Self::Replicas => None,
+        }
+    }
+}
+
 impl SaveContext<'_> {
     /// The reason why `snapshot-method auto` does not fork, if there is one. It depends on sizes and never on measured times, so
     /// that an operator can predict it.
     fn obstacle_to_fork(&mut self) -> Option<String> {
+        self.danger_of_fork().or_else(|| self.pause_of_fork())
+    }
+
+    /// Why a fork could do lasting harm, if it could.
+    fn danger_of_fork(&mut self) -> Option<String> {
         // A fork stops all threads, including the one that tells the other members that this server is only busy.
         if self.replication.has_election() {
             return Some(
@@ -60,8 +98,15 @@ impl SaveContext<'_> {
         if self.keyspace.tier().is_some() && limit > 0 && needed > limit / 2 {
             return Some("with tiering, its copy of the memory could exceed maxmemory".to_owned());
         }
+        None
+    }
 
-        // A fork is safe, so choose the shorter pause. Slices encode a value in one step if it changes before its turn.
+    /// Why a fork would pause clients for longer than slices, if it would.
+    fn pause_of_fork(&mut self) -> Option<String> {
+        let stats = self.host.process_stats();
+        let needed = stats.used_memory;
+
+        // Slices encode a value in one step if it changes before its turn.
         let largest = self.keyspace.largest_edited_bytes() as u64;
         if largest > needed / ENCODING_COST_FACTOR {
             return None;
@@ -157,7 +202,7 @@ impl PersistenceState {
         }
         let options = self.choose_options(&mut save, context);
 
-        let begun = self.begin_background(Some(&save), context, &options);
+        let begun = self.begin_background(Destination::Backend(&save), context, &options);
         if begun.is_err() {
             self.store.abort_save(context.now, save);
         }
@@ -205,41 +250,88 @@ impl PersistenceState {
         options
     }
 
-    /// Starts a snapshot for a diskless full resync, with only the parts that the replicas want: see
-    /// [`Self::take_replica_snapshot`]. Data that `format` cannot store are left out. Returns who writes it, for the
-    /// server's log.
+    /// Starts a snapshot for a diskless full resync. Replicas get it from [`RunningSave::transfer_file`], or else from
+    /// [`Self::take_replica_snapshot`]. Returns who writes it, for the server's log.
     ///
     /// # Errors
     /// Why the snapshot cannot be started.
     pub(crate) fn start_replica_snapshot(
         &mut self,
         context: &mut SaveContext<'_>,
-        format: Format,
-        parts: SnapshotParts,
+        wanted: ReplicaSnapshot,
     ) -> Result<String, String> {
         let mut options = SnapshotOptions {
-            format,
-            parts,
+            format: wanted.format,
+            parts: wanted.parts,
             backlog: context.replication.save_backlog_for_replicas(),
             ..context.snapshot_options()
         };
-        if !parts.keys {
+        if !wanted.parts.keys {
             options.module_blocks = Rc::default();
             options.module_caches = Caches::default();
         }
-        self.begin_background(None, context, &options)
+        if wanted.skips_compression {
+            options.encoding.compression = Compression::Off;
+        }
+        if wanted.skips_checksum {
+            options.encoding.checksum = WriteChecksum::Off;
+        }
+
+        self.begin_for_replicas(wanted.file_bytes, context, &options)
             .map_err(|error| error.to_string())
+    }
+
+    /// Starts a snapshot for replicas in such a way that no writer waits for them, if there is such a way.
+    fn begin_for_replicas(
+        &mut self,
+        file_bytes: Option<u64>,
+        context: &mut SaveContext<'_>,
+        options: &SnapshotOptions,
+    ) -> Result<String, SeamError> {
+        // A child can wait for replicas without harm, unless it keeps replaced values in the cold store meanwhile.
+        if options.cold.is_none() {
+            let method = context.config.persistence.snapshot_method;
+            if method == SnapshotMethod::Fork {
+                return self.begin_in_child(Destination::Replicas, context, options);
+            }
+            if method == SnapshotMethod::Auto
+                && context.obstacle_to_fork().is_none()
+                && let Ok(writer) = self.begin_in_child(Destination::Replicas, context, options)
+            {
+                return Ok(writer);
+            }
+        }
+
+        let created = match file_bytes {
+            Some(bytes) => TransferFile::create(self, context.config, bytes),
+            None => Err("the last attempt has failed".to_owned()),
+        };
+        let file = match created {
+            Ok(file) => file,
+            Err(why) => {
+                let line = format!("The snapshot for replicas cannot go through a file: {why}");
+                context.log(log_event::SAVE_STARTED, &line);
+                return self.begin_background(Destination::Replicas, context, options);
+            }
+        };
+
+        let writer =
+            self.begin_background(Destination::TransferFile(file.save()), context, options)?;
+        if let Some(running) = &mut self.running {
+            running.transfer_file = Some(file);
+        }
+        Ok(format!("{writer}, through a temporary file"))
     }
 
     /// Starts to write a file or a snapshot for replicas, in a child or in slices as `snapshot-method` says. Returns who
     /// writes it, for the server's log.
     fn begin_background(
         &mut self,
-        save: Option<&Save>,
+        to: Destination<'_>,
         context: &mut SaveContext<'_>,
         options: &SnapshotOptions,
     ) -> Result<String, SeamError> {
-        let method = match save.map(|save| save.format) {
+        let method = match to.file().map(|save| save.format) {
             None | Some(persistence::Format::Rdb) => context.config.persistence.snapshot_method,
             // An AOF base file made of commands, not RDB, can only be written by a child process.
             Some(persistence::Format::Commands) => SnapshotMethod::Fork,
@@ -248,15 +340,20 @@ impl PersistenceState {
         };
 
         if method == SnapshotMethod::Slices || !options.allows_child() {
-            return self.begin_in_slices(save, context, options);
+            return self.begin_in_slices(to, context, options);
         }
         if method != SnapshotMethod::Auto {
-            return self.begin_in_child(save, context, options);
+            return self.begin_in_child(to, context, options);
         }
 
-        let reason = match context.obstacle_to_fork() {
+        let obstacle = match to {
+            // One pause is better than writers that wait for the network.
+            Destination::Replicas => context.danger_of_fork(),
+            Destination::Backend(_) | Destination::TransferFile(_) => context.obstacle_to_fork(),
+        };
+        let reason = match obstacle {
             Some(obstacle) => obstacle,
-            None => match self.begin_in_child(save, context, options) {
+            None => match self.begin_in_child(to, context, options) {
                 Ok(writer) => return Ok(writer),
                 Err(refusal) => {
                     if let Some(cold) = &options.cold {
@@ -268,29 +365,30 @@ impl PersistenceState {
         };
         let line = format!("snapshot-method auto: no child process is used, because {reason}");
         context.log(log_event::SAVE_STARTED, &line);
-        self.begin_in_slices(save, context, options)
+        self.begin_in_slices(to, context, options)
     }
 
     /// Like [`Self::begin_background`], but always in a child process.
     fn begin_in_child(
         &mut self,
-        save: Option<&Save>,
+        to: Destination<'_>,
         context: &mut SaveContext<'_>,
         options: &SnapshotOptions,
     ) -> Result<String, SeamError> {
-        let (stopped_us, pid) = fork(save, context, options)?;
+        let (stopped_us, pid) = fork(to, context, options)?;
         self.note_fork(stopped_us);
         context.keyspace.set_forked(true);
-        Ok(self.track(SavedBy::Child(pid), save, context, options))
+        Ok(self.track(SavedBy::Child(pid), to, context, options))
     }
 
     /// Like [`Self::begin_background`], but always in time slices of the event loop.
     fn begin_in_slices(
         &mut self,
-        save: Option<&Save>,
+        to: Destination<'_>,
         context: &mut SaveContext<'_>,
         options: &SnapshotOptions,
     ) -> Result<String, SeamError> {
+        let save = to.file();
         let purpose = save.map_or(SaveKind::Snapshot, |save| save.purpose);
         let (writer, file) = match save {
             Some(save) => {
@@ -305,14 +403,14 @@ impl PersistenceState {
         let functions = context.functions;
         let used = usize::try_from(context.host.used_memory()).unwrap_or(usize::MAX);
         let slices = Slices::begin(purpose, keyspace, functions, options, writer, file, used);
-        Ok(self.track(SavedBy::Slices(Box::new(slices)), save, context, options))
+        Ok(self.track(SavedBy::Slices(Box::new(slices)), to, context, options))
     }
 
     /// Stores the new save as the running one. Returns who writes it, for the server's log.
     fn track(
         &mut self,
         by: SavedBy,
-        save: Option<&Save>,
+        to: Destination<'_>,
         context: &SaveContext<'_>,
         options: &SnapshotOptions,
     ) -> String {
@@ -328,8 +426,12 @@ impl PersistenceState {
 
         self.saves_begun += 1;
         self.running = Some(RunningSave {
-            save: save.cloned(),
+            save: match to {
+                Destination::Backend(save) => Some(save.clone()),
+                Destination::TransferFile(_) | Destination::Replicas => None,
+            },
             by,
+            transfer_file: None,
             since: context.now.monotonic,
             changes: context.keyspace.change_count(),
             keys: context.keyspace.iter().map(|db| db.len() as u64).sum(),
@@ -409,7 +511,7 @@ impl PersistenceState {
 /// Starts a child process that writes a file, or sends a snapshot for replicas. Returns how long the fork has stopped this
 /// process, and the id of the child.
 fn fork(
-    save: Option<&Save>,
+    to: Destination<'_>,
     context: &mut SaveContext<'_>,
     options: &SnapshotOptions,
 ) -> Result<(u64, u32), SeamError> {
@@ -417,12 +519,13 @@ fn fork(
     let functions = context.functions;
     let is_tested = context.config.security.enable_test_commands != Permission::No;
     let mut job = |disk: &mut dyn Disk, reporter: &mut dyn ProgressReporter| {
-        let Some(save) = save else {
+        let Some(save) = to.file() else {
             return send_snapshot(keyspace, functions, options, reporter);
         };
         match save.purpose {
             // A server under test leaves no process behind.
             SaveKind::Snapshot if is_tested => {}
+            SaveKind::Snapshot if matches!(to, Destination::TransferFile(_)) => {}
             // The child finishes a snapshot even if the server is killed, because the next start needs it. It does
             // not finish an AOF base file: only the server could add that file to the AOF.
             SaveKind::Snapshot => reporter.outlive_parent(),
@@ -432,7 +535,7 @@ fn fork(
         written.map(drop)
     };
 
-    let output = match save {
+    let output = match to.file() {
         Some(_) => Output::None,
         None => Output::Piped,
     };

@@ -9,7 +9,7 @@
 //! Invariants: 1. while many bytes wait for the disk or the replicas, only records that a command is about to change
 //! are captured. 2. the file has its final name only when it is complete. 3. writers wait while the buffers, without
 //! their largest value, exceed their limit. Nothing waits for a stalled disk except those writers, and [`Slices::cancel`].
-//! Not here: when a slice runs, and for how long (`bgsave`); replicas that stop reading (`replication::primary::resync`).
+//! Not here: when a slice runs, and for how long (`bgsave`); replicas that stop reading (`replication::primary::transfer`).
 
 use super::caches::Caches;
 use super::write_dataset::{SnapshotOptions, unreadable_value, write_head};
@@ -426,7 +426,7 @@ enum Stage {
     Captured,
     /// All data have been passed to the disk.
     HandedOver,
-    /// The snapshot has failed because the disk stalls. It ends when the running write returns.
+    /// The snapshot was given up, because the disk stalls or no replica needs it. It ends when the running write returns.
     Abandoned,
 }
 
@@ -583,13 +583,23 @@ impl Slices {
             return None;
         }
 
-        keyspace.end_capture();
-        self.encoder.0.borrow_mut().discard();
-        self.stage = Stage::Abandoned;
+        self.abandon(keyspace);
         Some(stalled_disk())
     }
 
-    /// Whether [`Self::abandon_if_stalled`] has given the snapshot up.
+    /// Gives up a snapshot into a file, and frees its buffers. Unlike [`Self::cancel`], this does not wait for the disk.
+    pub(super) fn abandon(&mut self, keyspace: &mut Keyspace) {
+        keyspace.end_capture();
+        self.encoder.0.borrow_mut().discard();
+        self.stage = Stage::Abandoned;
+    }
+
+    /// Whether the disk is busy with a write, at whose end it wakes the event loop.
+    pub(super) const fn is_writing(&self) -> bool {
+        self.writing_bytes > 0
+    }
+
+    /// Whether the snapshot was given up.
     pub(super) fn is_abandoned(&self) -> bool {
         self.stage == Stage::Abandoned
     }

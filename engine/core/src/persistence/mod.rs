@@ -4,7 +4,8 @@
 //! - Under `appendfsync always`, output waits until all earlier changes are durable, except for reads whose declared
 //!   keys have no unsynced change (`command::unsynced`, decision 0052, which also lists the limits of this guarantee).
 //! - A snapshot is written by a child process, or in time slices by the event loop. Before a record changes,
-//!   `dovetail_memory::capture` passes the old version to a snapshot in slices. Writers wait while its buffers are full.
+//!   `dovetail_memory::capture` passes the old version to a snapshot in slices. Writers wait while its buffers are full,
+//!   so for replicas it goes through a file (`transfer_file`).
 //! - While switching between two persistence backends that both have an AOF, the server writes both AOFs until the new
 //!   one is complete. A separate file records which AOF is complete.
 //! - Closing the AOF cancels an unfinished hot backup.
@@ -33,6 +34,7 @@ mod seed;
 mod state;
 mod store;
 mod text_file;
+mod transfer_file;
 mod write_dataset;
 
 pub(crate) use aof::{
@@ -40,6 +42,7 @@ pub(crate) use aof::{
 };
 pub(crate) use aof_position::STORED_OFFSET_LIMIT;
 pub(crate) use backup::continue_backup;
+pub(crate) use begin_save::ReplicaSnapshot;
 pub(crate) use bgsave::{
     WriteBackProgress, begin_due_save, cancel_running_save, check_save, next_snapshot_step,
     release_writers, report_fork, save_context, save_empty_snapshot, start_save, write_back_slice,
@@ -57,3 +60,4 @@ pub(crate) use save::FinishedSave;
 pub(crate) use seed::{ReceivedSeed, Seed, obstacle_to_seeding, seed_format, write_back_for_seed};
 pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave, folder};
 pub(crate) use text_file::{append_text, read_text, replace_text, with_file};
+pub(crate) use transfer_file::check_transfer_room;

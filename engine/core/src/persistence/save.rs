@@ -292,6 +292,10 @@ impl PersistenceState {
             && let SavedBy::Slices(slices) = &mut running.by
             && let Some(why) = slices.abandon_if_stalled(context.now.monotonic, context.keyspace)
         {
+            if running.is_for_replicas() {
+                let line = format!("The snapshot for replicas is given up: {why}");
+                return context.log(log_event::REPLICA_SNAPSHOT_FAILED, &line);
+            }
             let purpose = running.purpose();
             let what = format!("{} is given up", activity_name(purpose));
             context.log_failure(&what, why.message());
@@ -499,6 +503,19 @@ impl PersistenceState {
             if let Some(save) = running.save {
                 self.store.abort_save(context.now, save);
             }
+        }
+    }
+
+    /// Ends the snapshot whose last receiver has gone. That receiver may have timed out because the disk stalls, so this does not
+    /// wait for a write to the transfer file.
+    pub(crate) fn end_unneeded_save(&mut self, context: &mut SaveContext<'_>) {
+        match &mut self.running {
+            Some(RunningSave {
+                by: SavedBy::Slices(slices),
+                transfer_file: Some(_),
+                ..
+            }) if slices.is_writing() => slices.abandon(context.keyspace),
+            _ => self.cancel_save(context),
         }
     }
 

@@ -19,6 +19,7 @@ use dovetail_base::ConnId;
 
 use super::backend::{Selection, Transition};
 use super::forkless::Slices;
+use super::transfer_file::TransferFile;
 use crate::replication::StreamPosition;
 use dovetail_base::{Micros, Now};
 use dovetail_config::{AppendFsync, Config, ShutdownOptions};
@@ -41,7 +42,7 @@ use std::rc::Rc;
 /// problem to pass, and short enough that clients do not time out.
 const UNLOGGED_REPLY_DELAY: Micros = Micros::from_secs(1);
 /// With incremental fsync, a snapshot or base file is synced each time this many bytes were written.
-const SYNC_BYTES: u64 = 4 << 20;
+pub(super) const SYNC_BYTES: u64 = 4 << 20;
 
 /// The commands that persistence refuses at the moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -112,9 +113,11 @@ pub(super) enum SavedBy {
 /// A save in the background.
 #[derive(Debug)]
 pub(crate) struct RunningSave {
-    /// The file that is written. `None` for a snapshot that is streamed to replicas.
+    /// The file that is written for the backend. `None` for a snapshot that only replicas get.
     pub(super) save: Option<Save>,
     pub(super) by: SavedBy,
+    /// The file through which such a snapshot goes, if any.
+    pub(super) transfer_file: Option<TransferFile>,
     /// When the save began.
     pub(super) since: Micros,
     /// The dataset's change counter when the save began.
@@ -137,7 +140,12 @@ impl RunningSave {
         save.map_or(SaveKind::Snapshot, |save| save.purpose)
     }
 
-    /// Whether the snapshot is streamed to replicas, without a file.
+    /// The file from which replicas read this snapshot as it grows. `None` if they take it from memory.
+    pub(crate) fn transfer_file(&self) -> Option<&Save> {
+        self.transfer_file.as_ref().map(TransferFile::save)
+    }
+
+    /// Whether only replicas get the snapshot, and the backend does not store it.
     #[must_use]
     pub(crate) const fn is_for_replicas(&self) -> bool {
         self.save.is_none()

@@ -290,6 +290,10 @@ fn replconf(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             return take_offer(ctx, value);
         } else if is(option, "rdb-only") {
             row.wants_snapshot_only = integer(value)? != 0;
+        } else if is(option, "rdb-no-compress") {
+            row.skips_compression = integer(value)? != 0;
+        } else if is(option, "rdb-no-checksum") {
+            row.skips_checksum = integer(value)? != 0;
         } else if is(option, "rdb-filter-only") {
             row.parts = snapshot_parts(value)?;
         } else if is(option, "version") {

@@ -12,7 +12,7 @@
 use super::primary::disk_backlog::AofHold;
 use super::primary::failover::{FailoverPhase, PendingFailover, Promotion};
 use super::primary::overruns::Overruns;
-use super::primary::replicas::{FileTransfer, Replica, Replicas, Stage};
+use super::primary::replicas::{Replica, Replicas, Stage};
 use super::quorum::repair::Repair;
 use super::quorum::{Election, Quorum};
 use super::replica::own_changes::OwnChanges;
@@ -504,15 +504,11 @@ impl Replication {
         }
     }
 
-    /// Notes how much of a snapshot file the replica `conn` has been sent. The changes follow the last byte.
-    pub(super) fn note_file_sent(&mut self, conn: ConnId, transfer: FileTransfer, now: Micros) {
+    /// Notes that the replica `conn` has been sent a snapshot of known length. The changes follow its last byte.
+    pub(super) fn note_file_sent(&mut self, conn: ConnId, now: Micros) {
         if let Some(row) = self.replicas.get_mut(conn) {
-            row.stage = Stage::ReceivingFile(transfer);
-            row.last_heard = now;
-            if transfer.at == transfer.len {
-                row.begin_changes(&self.backlog);
-                self.backlog_sizer.note_sync(now.minus(row.sync_since));
-            }
+            row.begin_changes(&self.backlog);
+            self.backlog_sizer.note_sync(now.minus(row.sync_since));
         }
     }
 

@@ -1,7 +1,7 @@
 //! What a server does for its replicas, and what it does to stay or stop being the primary.
 //!
-//! Shape: `resync` answers PSYNC, and `send` sends the stream to the `replicas`. `failover`, `restart` and `stall` hold back
-//! writes while another server may be the better primary.
+//! Shape: `resync` answers PSYNC, `transfer` sends snapshots, and `send` sends the stream to the `replicas`.
+//! `failover`, `restart` and `stall` hold back writes while another server may be the better primary.
 //!
 //! Invariants:
 //! - Changes that outgrow the output limit during a full resync come from the AOF, whose rewrites wait meanwhile
@@ -20,4 +20,5 @@ pub(super) mod restart;
 pub(super) mod resync;
 pub(super) mod send;
 pub(super) mod stall;
+pub(super) mod transfer;
 pub(crate) mod wait;

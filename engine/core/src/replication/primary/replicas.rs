@@ -37,7 +37,7 @@ pub(crate) enum Stage {
     WaitingForSnapshot(SyncCommand),
     /// The replica waits while the background save with this number writes the snapshot to a file.
     WaitingForFile(u64),
-    /// The background save with this number streams the snapshot to the replica (diskless sync).
+    /// The background save with this number streams the snapshot to the replica, without a file.
     ReceivingSnapshot(u64),
     /// The snapshot is being sent from a file.
     ReceivingFile(FileTransfer),
@@ -82,12 +82,16 @@ pub(crate) struct FileTransfer {
     pub(in crate::replication) file: FileId,
     /// Bytes read so far.
     pub(in crate::replication) at: u64,
-    /// Size of the file.
+    /// The size of the file, when it was last seen.
     pub(in crate::replication) len: u64,
+    /// The number of the background save that is still writing the file.
+    pub(in crate::replication) writer: Option<u64>,
+    /// The mark that follows a transfer file. `None` for the server's own snapshot file, whose length is sent first.
+    pub(in crate::replication) eof_mark: Option<ReplicationId>,
 }
 
 impl Stage {
-    /// The replica's `state` in INFO. As in Redis, only a transfer from a file is `send_bulk`, and a replica is
+    /// The replica's `state` in INFO. As in Redis, only a transfer from a complete file is `send_bulk`, and a replica is
     /// `online` once it has received the snapshot. `None` before the replica has requested a sync.
     #[must_use]
     pub(crate) const fn name(self) -> Option<&'static str> {
@@ -98,6 +102,9 @@ impl Stage {
             | Self::Searching
             | Self::WaitingForSnapshot(_)
             | Self::WaitingForFile(_)
+            | Self::ReceivingFile(FileTransfer {
+                writer: Some(_), ..
+            })
             | Self::ReceivingSnapshot(_) => Some("wait_bgsave"),
             Self::ReceivingFile(_) | Self::ReceivingSeed(_) | Self::CatchingUp => Some("send_bulk"),
             Self::Loading | Self::Online => Some("online"),
@@ -109,6 +116,7 @@ impl Stage {
     pub(crate) const fn save_number(self) -> Option<u64> {
         match self {
             Self::WaitingForFile(save) | Self::ReceivingSnapshot(save) => Some(save),
+            Self::ReceivingFile(transfer) => transfer.writer,
             _ => None,
         }
     }
@@ -177,6 +185,10 @@ pub(crate) struct Replica {
     pub(in crate::replication) follows_slot_changes: bool,
     /// The replica wants a snapshot but no changes after it.
     pub(in crate::replication) wants_snapshot_only: bool,
+    /// The replica loads the snapshot from the socket, and would rather save CPU time than bytes (`rdb-no-compress`).
+    pub(in crate::replication) skips_compression: bool,
+    /// The replica does not verify the checksum of the snapshot (`rdb-no-checksum`).
+    pub(in crate::replication) skips_checksum: bool,
     /// Whether the replica wants the function libraries, the keys, or both in its snapshot.
     pub(in crate::replication) parts: SnapshotParts,
     /// The stream up to this offset has been written to the output of the replica's connection.
@@ -219,6 +231,8 @@ impl Replica {
             is_warned_of_arrays: false,
             follows_slot_changes: false,
             wants_snapshot_only: false,
+            skips_compression: false,
+            skips_checksum: false,
             parts: SnapshotParts::ALL,
             sent_offset: 0,
             caught_up_offset: 0,
@@ -456,7 +470,7 @@ impl Replicas {
 
             if let Stage::ReceivingFile(transfer) = row.stage {
                 assert!(
-                    transfer.at < transfer.len,
+                    transfer.at < transfer.len || transfer.eof_mark.is_some(),
                     "replica {conn:?} has the whole snapshot, but gets no changes"
                 );
             }

@@ -2,43 +2,31 @@
 //!
 //! Shape: a PSYNC is answered at the end of the iteration. If the backlog has all changes that the replica lacks,
 //! they are sent, from memory or from disk (`disk_backlog`).
-//! Otherwise the replica waits for a snapshot: a child writes it into a file, or sends it
-//! directly (diskless). One snapshot serves all replicas that wait when it begins. The backlog keeps the
+//! Otherwise the replica waits for a snapshot: the server's own file, or one only
+//! for replicas (diskless). One snapshot serves all replicas that wait when it begins. The backlog keeps the
 //! changes since then for them, in memory or on disk. A new replica with tiering can get a checkpoint instead (`seeding`).
 
 use super::disk_backlog::{await_return, is_held_for_replica};
 use super::field_ttls::FieldTtls;
-use super::held_writes::HeldWrites;
 use super::overruns::overrun_name;
-use super::replicas::{FileTransfer, FullResync, Replica, SnapshotParts, Stage, SyncCommand};
+use super::replicas::{FullResync, Replica, SnapshotParts, Stage, SyncCommand};
 use super::send::drop_replica;
+use super::transfer::{Setback, Transfers, begin_sending_file, dataset_bytes};
 use crate::client::Clients;
 use crate::dispatch::flush_propagation;
-use crate::persistence::{
-    FinishedSave, PersistenceState, check_save, report_fork, save_context, start_save,
-};
+use crate::persistence::{FinishedSave, ReplicaSnapshot, report_fork, save_context, start_save};
 use crate::replication::Replication;
 use crate::replication::replica::primary_state::Primary;
 use crate::replication::roles;
 use crate::replication::seeding::Seeder;
 use crate::replication::stream::history::ReplicationId;
-use crate::server_state::{ServerState, TimeSlice};
-use crate::stats::Job;
+use crate::server_state::ServerState;
 use dovetail_base::{ConnId, Micros};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::Format;
-use dovetail_seam::disk::{DiskResult, Open};
 use dovetail_seam::log_event::{self, LogValue};
-use dovetail_seam::persistence::{Save, SaveKind};
+use dovetail_seam::persistence::SaveKind;
 
-/// The value of [`window_bytes`] on a quiet server.
-const QUIET_WINDOW_BYTES: usize = 2 << 20;
-/// Its largest value. A socket rarely takes more in one iteration.
-const WINDOW_BYTES_MAX: usize = 8 << 20;
-/// A piece of a file counts as this many steps of a slice.
-pub(in crate::replication) const PIECE_STEPS: u64 = 1024;
-/// Bytes of a snapshot's file that are read at a time.
-const PIECE_BYTES: u64 = 256 << 10;
 /// After a full resync has exceeded the output limit, the next one may keep changes in the free memory divided by this.
 /// The rest is left for the dataset, and for copy-on-write.
 const FREE_MEMORY_SHARE: u64 = 4;
@@ -46,14 +34,9 @@ const FREE_MEMORY_SHARE: u64 = 4;
 /// Makes and sends the snapshots that replicas need.
 #[derive(Debug, Default)]
 pub(in crate::replication) struct Snapshots {
-    /// The 40 random digits that mark the end of the diskless snapshot that is being sent.
-    eof_mark: Option<ReplicationId>,
     /// The child that writes a snapshot into a file only because replicas need it.
     file_child: Option<u64>,
-    /// How long writes have waited because the diskless snapshot keeps its buffers or the store for cold values full.
-    held_writes: HeldWrites,
-    /// Set after such a snapshot was given up. The next one goes into a file, so it ends whatever the replicas do.
-    prefers_file: bool,
+    transfers: Transfers,
     seeder: Seeder,
     /// Sends replicas the expire times of elements that their snapshot has left out.
     pub(in crate::replication) field_ttls: FieldTtls,
@@ -167,14 +150,20 @@ impl Snapshots {
         // Prefer diskless if the snapshot omits some data: the server would load such a file at its next start.
         let is_complete = format == file_format && parts == SnapshotParts::ALL;
         let wants_diskless = server.config.replication.repl_diskless_sync;
-        let prefers_diskless = (wants_diskless && !self.prefers_file) || !is_complete;
+        let setback = self.transfers.take_setback();
+        let prefers_diskless =
+            (wants_diskless && setback != Some(Setback::WritesWaited)) || !is_complete;
         let is_diskless = prefers_diskless && waiting.iter().all(|row| row.supports_eof);
-        if !is_diskless {
-            self.prefers_file = false;
-        }
 
         let done = if is_diskless {
-            self.start_diskless_snapshot(server, format, parts)
+            let wanted = ReplicaSnapshot {
+                format,
+                parts,
+                skips_compression: waiting.iter().all(|row| row.skips_compression),
+                skips_checksum: waiting.iter().all(|row| row.skips_checksum),
+                file_bytes: (setback != Some(Setback::Failed)).then(|| dataset_bytes(server)),
+            };
+            self.start_diskless_snapshot(server, wanted)
         } else {
             start_save(&mut server.ctx(), SaveKind::Snapshot)
         };
@@ -187,7 +176,12 @@ impl Snapshots {
 
         for row in waiting {
             match &done {
-                Ok(()) => self.announce_snapshot(server, &row, is_diskless),
+                Ok(()) => {
+                    announce_snapshot(server, &row);
+                    if is_diskless {
+                        self.transfers.add_receiver(server, row.conn);
+                    }
+                }
                 Err(why) => {
                     let line = format!("BGSAVE for replication failed: {why}");
                     drop_replica(&mut *server.host, &mut server.clients, row.conn, &line);
@@ -205,80 +199,34 @@ impl Snapshots {
         let started = start_save(&mut server.ctx(), SaveKind::Base);
         for row in waiting {
             match &started {
-                Ok(()) => self.announce_snapshot(server, row, false),
+                Ok(()) => announce_snapshot(server, row),
                 Err(why) => Seeder::refuse(server, row.conn, why),
             }
         }
         started.is_ok()
     }
 
-    /// Tells a replica about the snapshot that has just begun, and records the offset at which it
-    /// is.
-    fn announce_snapshot(&self, server: &mut ServerState, row: &Replica, is_diskless: bool) {
-        let offset = server.replication.backlog.end();
-        // The serial number of the save that has just begun.
-        let child = server.persistence.saves_begun();
-
-        if row.stage == Stage::WaitingForSnapshot(SyncCommand::Psync) {
-            let id = server.replication.history.id;
-            let line = format!("+FULLRESYNC {id} {offset}\r\n");
-            server.append_output(row.conn, line.as_bytes());
-        }
-        if is_diskless && let Some(mark) = self.eof_mark {
-            let line = format!("$EOF:{mark}\r\n");
-            server.append_output(row.conn, line.as_bytes());
-        }
-
-        // If the last full resync has hit the output buffer limit, allow this one more memory.
-        let has_overrun = retry_after_overrun(&server.clients, &server.replication, row).is_some();
-        let allowance = if has_overrun {
-            let available = server.host.process_stats().available_memory;
-            available.saturating_sub(server.used_memory()) / FREE_MEMORY_SHARE
-        } else {
-            0
-        };
-
-        // In a linearizable shard, the new replica needs a quorum marker with all fields.
-        server.replication.repeat_marker();
-        if let Some(replica) = server.replication.replicas.get_mut(row.conn) {
-            replica.sent_offset = offset;
-            replica.full_resync = Some(FullResync {
-                offset,
-                allowance,
-                uses_aof: false,
-            });
-            replica.stage = if is_diskless {
-                Stage::ReceivingSnapshot(child)
-            } else {
-                Stage::WaitingForFile(child)
-            };
-        }
-    }
-
-    /// Starts a snapshot that is sent without a file. Forces a SELECT before the next change, because the replica has
+    /// Starts a snapshot that only replicas get. Forces a SELECT before the next change, because the replica has
     /// not seen the earlier ones.
     fn start_diskless_snapshot(
         &mut self,
         server: &mut ServerState,
-        format: Format,
-        parts: SnapshotParts,
+        wanted: ReplicaSnapshot,
     ) -> Result<(), String> {
-        // A random ID serves as the EOF mark, which ends a snapshot of unknown length.
-        let id = ReplicationId::draw(&mut server.rng);
         let mut ctx = server.ctx();
         flush_propagation(&mut ctx);
         ctx.propagation.force_select();
 
         let (persistence, mut context) = save_context(&mut ctx);
-        let how = persistence.start_replica_snapshot(&mut context, format, parts)?;
+        let started = persistence.start_replica_snapshot(&mut context, wanted);
+        let how = started.inspect_err(|_| self.transfers.note_failure())?;
         report_fork(&mut ctx);
         drop(ctx);
 
-        self.eof_mark = Some(id);
-        self.held_writes = HeldWrites::default();
+        self.transfers.begin_diskless(server);
         // This format cannot hold the expire times of fields and members, so they follow as
         // commands.
-        if server.keyspace.snapshot_format(format) != format {
+        if server.keyspace.snapshot_format(wanted.format) != wanted.format {
             self.field_ttls.begin_walk(&mut server.keyspace);
         }
 
@@ -290,74 +238,14 @@ impl Snapshots {
     /// Sends more of the snapshots to the replicas that receive one.
     pub(in crate::replication) fn continue_sending_snapshots(&mut self, server: &mut ServerState) {
         self.has_more_to_send = self.seeder.send_pieces(server);
-        if server.replication.replicas.is_empty() {
-            return;
-        }
-
-        if self.eof_mark.is_some() {
-            self.forward_child_output(server);
-            self.give_up_if_writes_wait(server);
-        }
-
-        let is_receiving = |row: &Replica| matches!(row.stage, Stage::ReceivingFile(_));
-        for id in server.replication.replicas.conns(&is_receiving) {
-            self.send_file_slice(server, id);
-        }
-    }
-
-    /// Sends pieces of a snapshot's file to the replica `id`, while it has room and the slice lasts.
-    fn send_file_slice(&mut self, server: &mut ServerState, id: ConnId) {
-        let mut slice = TimeSlice::begin(server, Job::Snapshot);
-        while server.has_output_room(id, window_bytes(server))
-            && let Some(row) = server.replication.replicas.get_mut(id)
-            && let Stage::ReceivingFile(transfer) = row.stage
-        {
-            self.send_file_piece(server, id, transfer);
-            if !slice.goes_on_after(PIECE_STEPS) {
-                break;
-            }
-        }
-        slice.finish(server);
-    }
-
-    /// Drops the receivers of the diskless snapshot if writes wait for it. It runs at the pace of the slowest
-    /// replica, so that could take any time.
-    fn give_up_if_writes_wait(&mut self, server: &mut ServerState) {
-        let tier = server.keyspace.tier();
-        let fills_store = tier.is_some_and(|tier| tier.waits_for_snapshot())
-            && (server.fetching.has_writers() || server.ctx().excess_memory() > 0);
-        let are_held = fills_store || server.persistence.is_save_full();
-        self.held_writes.update(server.now.monotonic, are_held);
-        if !self.held_writes.have_waited_too_long() {
-            return;
-        }
-
-        self.held_writes = HeldWrites::default();
-        let (cause, remedy) = if fills_store {
-            (
-                "the cold values that its snapshot keeps have filled the store",
-                "More space for tiering",
-            )
-        } else {
-            (
-                "the buffers of its snapshot are full",
-                "A faster replica or network",
-            )
-        };
-        for id in diskless_receivers(&server.persistence, &server.replication) {
-            self.prefers_file = true;
-            let line = format!(
-                "Disconnecting replica {}: {cause}, and writes wait. The next full resync uses a file. \
-                 {remedy} avoids this",
-                replica_name(server, id)
-            );
-            drop_replica(&mut *server.host, &mut server.clients, id, &line);
+        if !server.replication.replicas.is_empty() {
+            self.has_more_to_send |= self.transfers.send(server);
         }
     }
 
     /// Cancels the running snapshot if only replicas have needed it, and all of them have disconnected.
     pub(in crate::replication) fn end_unneeded_snapshot(&mut self, server: &mut ServerState) {
-        if self.eof_mark.is_none() && self.file_child.is_none() {
+        if !self.transfers.is_diskless_running() && self.file_child.is_none() {
             return;
         }
 
@@ -373,7 +261,7 @@ impl Snapshots {
         }
 
         let was_for_replicas = self.file_child.take() == Some(child);
-        self.eof_mark = None;
+        self.transfers.cancel_diskless();
         let line = match server.persistence.running_save() {
             Some(save) if save.is_for_replicas() => {
                 "Diskless rdb transfer, last replica dropped, killing fork child."
@@ -391,34 +279,7 @@ impl Snapshots {
         server.host.log(log_event::SAVE_KILLED, line);
         let mut ctx = server.ctx();
         let (persistence, mut context) = save_context(&mut ctx);
-        persistence.cancel_save(&mut context);
-    }
-
-    /// Passes the child's output on to all receiving replicas, as fast as the slowest one accepts it.
-    fn forward_child_output(&mut self, server: &mut ServerState) {
-        let receivers = diskless_receivers(&server.persistence, &server.replication);
-        debug_assert!(
-            !receivers.is_empty(),
-            "the snapshot is read although no replica wants it"
-        );
-
-        while receivers
-            .iter()
-            .all(|id| server.has_output_room(*id, window_bytes(server)))
-        {
-            let Some(piece) = server.persistence.take_replica_snapshot(&mut *server.host) else {
-                // The child may have finished: check now instead of waiting for the next cron cycle.
-                if let Some(ended) = check_save(server) {
-                    self.end_snapshot_for_replicas(server, &ended);
-                }
-                return;
-            };
-
-            self.has_more_to_send = true;
-            for id in &receivers {
-                server.splice_output(*id, piece.clone());
-            }
-        }
+        persistence.end_unneeded_save(&mut context);
     }
 
     /// Handles the end of a snapshot: ends a diskless transfer, or begins to send the file to the replicas that wait
@@ -429,102 +290,51 @@ impl Snapshots {
         ended: &FinishedSave,
     ) {
         match ended.save() {
-            None => self.end_diskless_transfer(server, ended.failure()),
+            None => self.transfers.end_diskless(server, ended.failure()),
             Some(save) if save.purpose == SaveKind::Snapshot => {
                 begin_sending_file(server, save, ended.failure());
             }
             Some(_) => self.seeder.begin_sending(server, ended.failure()),
         }
     }
+}
 
-    /// Ends a diskless snapshot: sends the EOF mark to its receivers, or disconnects them on
-    /// `failure`.
-    fn end_diskless_transfer(&mut self, server: &mut ServerState, failure: Option<&str>) {
-        let Some(mark) = self.eof_mark.take() else {
-            return;
-        };
+/// Tells a replica about the snapshot that has just begun, and records the offset at which it
+/// is.
+fn announce_snapshot(server: &mut ServerState, row: &Replica) {
+    let offset = server.replication.backlog.end();
+    // The serial number of the save that has just begun.
+    let child = server.persistence.saves_begun();
 
-        let receivers = diskless_receivers(&server.persistence, &server.replication);
-        if let Some(why) = failure {
-            let line = format!("Background transfer error: {why}");
-            server.host.log(log_event::REPLICA_SNAPSHOT_FAILED, &line);
-            for id in receivers {
-                server.clients.close_now(id);
-            }
-            return;
-        }
-
-        for id in &receivers {
-            server.append_output(*id, mark.as_bytes());
-            if let Some(row) = server.replication.replicas.get_mut(*id) {
-                row.stage = Stage::Loading;
-                row.last_heard = server.now.monotonic;
-            }
-            close_if_snapshot_only(&mut server.replication, &mut server.clients, *id);
-        }
-
-        let line = format!(
-            "Diskless rdb transfer, done reading from pipe, {} replicas still up.",
-            receivers.len()
-        );
-        server.host.log(log_event::REPLICA_SNAPSHOT_SENT, &line);
+    if row.stage == Stage::WaitingForSnapshot(SyncCommand::Psync) {
+        let id = server.replication.history.id;
+        let line = format!("+FULLRESYNC {id} {offset}\r\n");
+        server.append_output(row.conn, line.as_bytes());
     }
 
-    /// Sends the next piece of the RDB file to the replica `id`, and closes the file after the last
-    /// one.
-    fn send_file_piece(
-        &mut self,
-        server: &mut ServerState,
-        id: ConnId,
-        mut transfer: FileTransfer,
-    ) {
-        let wanted = PIECE_BYTES.min(transfer.len - transfer.at);
-        let mut piece = vec![0; usize::try_from(wanted).unwrap_or(0)];
-        let disk = server.persistence.disk();
-        let read = disk
-            .borrow_mut()
-            .read(transfer.file, transfer.at, &mut piece);
-        let failure = match read {
-            Ok(read) if read == piece.len() => None,
-            Ok(_) => Some("the file is shorter than before".to_owned()),
-            Err(error) => Some(error.to_string()),
-        };
-        if let Some(why) = failure {
-            let line = format!("Read error sending DB to replica: {why}");
-            drop_replica(&mut *server.host, &mut server.clients, id, &line);
-            return;
-        }
+    // If the last full resync has hit the output buffer limit, allow this one more memory.
+    let has_overrun = retry_after_overrun(&server.clients, &server.replication, row).is_some();
+    let allowance = if has_overrun {
+        let available = server.host.process_stats().available_memory;
+        available.saturating_sub(server.used_memory()) / FREE_MEMORY_SHARE
+    } else {
+        0
+    };
 
-        transfer.at += wanted;
-        server.splice_output(id, piece);
-        server
-            .replication
-            .note_file_sent(id, transfer, server.now.monotonic);
-
-        if transfer.at < transfer.len {
-            self.has_more_to_send = true;
-            return;
-        }
-
-        disk.borrow_mut().close(transfer.file);
-        let replica = replica_name(server, id);
-        let line = format!("Synchronization with replica {replica} succeeded");
-        let fields = [("replica", LogValue::Text(&replica))];
-        server
-            .host
-            .log_with(log_event::REPLICA_SYNCED, &line, &fields);
-        close_if_snapshot_only(&mut server.replication, &mut server.clients, id);
+    // In a linearizable shard, the new replica needs a quorum marker with all fields.
+    server.replication.repeat_marker();
+    if let Some(replica) = server.replication.replicas.get_mut(row.conn) {
+        replica.sent_offset = offset;
+        replica.full_resync = Some(FullResync {
+            offset,
+            allowance,
+            uses_aof: false,
+        });
+        replica.stage = Stage::WaitingForFile(child);
     }
 }
 
-/// A replica gets more of a snapshot only while its connection has fewer unsent bytes than this.
-pub(in crate::replication) fn window_bytes(server: &ServerState) -> usize {
-    server
-        .budget
-        .batch_bytes(QUIET_WINDOW_BYTES, WINDOW_BYTES_MAX)
-}
-
-/// Gives the next snapshot to the voters among the `waiting` replicas, if there are any. A diskless snapshot runs at the pace of
+/// Gives the next snapshot to the voters among the `waiting` replicas, if there are any. Without a file, a snapshot runs at the pace of
 /// its slowest reader, so a backup tool could otherwise keep a linearizable shard from getting its majority back.
 fn prefer_voters(server: &mut ServerState, waiting: &mut Vec<Replica>) {
     if waiting.iter().all(|row| row.ballot.is_none()) {
@@ -711,54 +521,6 @@ pub(in crate::replication) fn accept_partial_resync(
         .host
         .log_with(log_event::REPLICA_PARTIAL_RESYNC, &line, &fields);
     server.update_restriction();
-}
-
-fn diskless_receivers(persistence: &PersistenceState, replication: &Replication) -> Vec<ConnId> {
-    let stage = Stage::ReceivingSnapshot(persistence.saves_begun());
-    replication.replicas.conns(&|row| row.stage == stage)
-}
-
-/// Opens the RDB file of `save` for each replica that waits for it, and sends its length. Drops
-/// these replicas if the save has failed.
-fn begin_sending_file(server: &mut ServerState, save: &Save, failure: Option<&str>) {
-    let stage = Stage::WaitingForFile(server.persistence.saves_begun());
-    for id in server.replication.replicas.conns(&|row| row.stage == stage) {
-        let opened = match failure {
-            Some(why) => Err(why.to_owned()),
-            None => {
-                open_snapshot_file(&server.persistence, save).map_err(|error| error.to_string())
-            }
-        };
-
-        match opened {
-            Ok(transfer) => {
-                server.append_output(id, format!("${}\r\n", transfer.len).as_bytes());
-                if let Some(row) = server.replication.replicas.get_mut(id) {
-                    row.stage = Stage::ReceivingFile(transfer);
-                }
-            }
-            Err(why) => {
-                let line = format!("SYNC failed. Can't open/stat DB after BGSAVE: {why}");
-                drop_replica(&mut *server.host, &mut server.clients, id, &line);
-            }
-        }
-    }
-}
-
-fn open_snapshot_file(persistence: &PersistenceState, save: &Save) -> DiskResult<FileTransfer> {
-    let disk = persistence.disk();
-    let mut disk = disk.borrow_mut();
-    let file = disk.open(&save.target, Open::Read)?;
-    let len = disk.len(file).inspect_err(|_| disk.close(file))?;
-    Ok(FileTransfer { file, at: 0, len })
-}
-
-/// Closes the connection of a client that asked only for the snapshot, such as `redis-cli --rdb`.
-fn close_if_snapshot_only(replication: &mut Replication, clients: &mut Clients, id: ConnId) {
-    let row = replication.replicas.get_mut(id);
-    if row.is_some_and(|row| row.wants_snapshot_only) {
-        clients.close_after_reply(id);
-    }
 }
 
 /// Forgets a replica that has disconnected, or whose connection has another purpose now.

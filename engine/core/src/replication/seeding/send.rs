@@ -10,8 +10,9 @@ use crate::replication::primary::disk_backlog::{can_use_aof, hold_aof};
 use crate::replication::primary::replicas::{
     FullResync, Replica, SnapshotParts, Stage, SyncCommand,
 };
-use crate::replication::primary::resync::{PIECE_STEPS, replica_name, window_bytes};
+use crate::replication::primary::resync::replica_name;
 use crate::replication::primary::send::drop_replica;
+use crate::replication::primary::transfer::{PIECE_STEPS, window_bytes};
 use crate::replication::stream::history::ReplicationId;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;

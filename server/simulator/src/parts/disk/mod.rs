@@ -788,6 +788,7 @@ impl Disk for SimDisk {
         Ok(DiskSpace {
             free_bytes: total_bytes.saturating_sub(state.used()),
             total_bytes,
+            is_in_memory: false,
         })
     }
 

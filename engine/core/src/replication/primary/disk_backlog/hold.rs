@@ -8,6 +8,7 @@
 
 use crate::replication::primary::replicas::{Replica, Stage};
 use crate::replication::primary::resync::replica_name;
+use crate::replication::primary::transfer::dataset_bytes;
 use crate::server_state::ServerState;
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::log_event;
@@ -33,9 +34,7 @@ fn has_disk_backlog(server: &ServerState) -> bool {
 
 /// The [`AofHold::end_offset`] for a snapshot at `offset`.
 fn end_offset(server: &mut ServerState, offset: u64) -> u64 {
-    let tier = server.keyspace.tier();
-    let cold_bytes = tier.map_or(0, |tier| tier.sizes().live_bytes + tier.sizes().saved_bytes);
-    let dataset_bytes = server.used_memory() + cold_bytes;
+    let dataset_bytes = dataset_bytes(server);
     offset.saturating_add(dataset_bytes.max(server.config.replication.repl_backlog_disk_size))
 }
 

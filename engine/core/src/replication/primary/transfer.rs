@@ -1,0 +1,394 @@
+//! Sends the snapshot of a full resync to its receivers: replicas, links and backup tools.
+//!
+//! Shape: each receiver reads a file at its own pace. That is the server's own snapshot file, or a transfer file that may still
+//! be growing (`persistence::transfer_file`). Without a file, the snapshot is *streamed* at the pace of the slowest receiver.
+//! Invariant: writers do not wait for a receiver. The exception is a server that has no usable disk and cannot leave the waiting to a
+//! child process; `held_writes` bounds their wait there.
+
+use super::held_writes::HeldWrites;
+use super::replicas::{FileTransfer, Replica, Stage};
+use super::resync::replica_name;
+use super::send::drop_replica;
+use crate::client::Clients;
+use crate::persistence::{RunningSave, check_save, check_transfer_room};
+use crate::replication::Replication;
+use crate::replication::stream::history::ReplicationId;
+use crate::server_state::{ServerState, TimeSlice};
+use crate::stats::Job;
+use dovetail_base::{ConnId, Micros};
+use dovetail_seam::disk::{DiskResult, Open};
+use dovetail_seam::error::{ErrorKind, SeamError};
+use dovetail_seam::log_event::{self, LogValue};
+use dovetail_seam::persistence::Save;
+use std::path::Path;
+
+/// The value of [`window_bytes`] on a quiet server.
+const QUIET_WINDOW_BYTES: usize = 2 << 20;
+/// Its largest value. A socket rarely takes more in one iteration.
+const WINDOW_BYTES_MAX: usize = 8 << 20;
+/// A piece of a file counts as this many steps of a slice.
+pub(in crate::replication) const PIECE_STEPS: u64 = 1024;
+/// Bytes of a snapshot's file that are read at a time.
+const PIECE_BYTES: u64 = 256 << 10;
+/// The free space is checked this often while there is a transfer file.
+const ROOM_CHECK_PERIOD: Micros = Micros::from_millis(20);
+
+/// Why the last diskless snapshot has not reached its receivers. The next one takes another way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Setback {
+    /// It may have failed because of its transfer file, so the next one is streamed.
+    Failed,
+    /// It was streamed and has held up writers, so the next one is an ordinary save if the receivers can read that.
+    WritesWaited,
+}
+
+/// What the transfers share. The position of each is in the [`Stage`] of its receiver.
+#[derive(Debug, Default)]
+pub(super) struct Transfers {
+    /// The 40 random digits that will end the running diskless snapshot, whose length is not known in advance.
+    eof_mark: Option<ReplicationId>,
+    /// How long writes have waited because a streamed snapshot keeps its buffers or the store for cold values full.
+    held_writes: HeldWrites,
+    setback: Option<Setback>,
+    next_room_check: Micros,
+}
+
+impl Transfers {
+    pub(super) const fn take_setback(&mut self) -> Option<Setback> {
+        self.setback.take()
+    }
+
+    pub(super) const fn note_failure(&mut self) {
+        self.setback = Some(Setback::Failed);
+    }
+
+    pub(super) fn begin_diskless(&mut self, server: &mut ServerState) {
+        self.eof_mark = Some(ReplicationId::draw(&mut server.rng));
+        self.held_writes = HeldWrites::default();
+    }
+
+    pub(super) const fn is_diskless_running(&self) -> bool {
+        self.eof_mark.is_some()
+    }
+
+    pub(super) const fn cancel_diskless(&mut self) {
+        self.eof_mark = None;
+    }
+
+    /// Lets the replica `id` receive the diskless snapshot that has just begun.
+    pub(super) fn add_receiver(&mut self, server: &mut ServerState, id: ConnId) {
+        let mark = self.eof_mark.expect("a diskless snapshot has begun");
+        server.append_output(id, format!("$EOF:{mark}\r\n").as_bytes());
+
+        let writer = server.persistence.saves_begun();
+        let running = server.persistence.running_save();
+        let Some(save) = running.and_then(RunningSave::transfer_file) else {
+            return set_stage(server, id, Stage::ReceivingSnapshot(writer));
+        };
+
+        // A child may have finished and renamed the file already.
+        match open(server, &save.temporary).or_else(|_| open(server, &save.target)) {
+            Ok(opened) => {
+                let transfer = FileTransfer {
+                    writer: Some(writer),
+                    eof_mark: Some(mark),
+                    ..opened
+                };
+                set_stage(server, id, Stage::ReceivingFile(transfer));
+            }
+            Err(error) => self.drop_reader(server, id, &error.into()),
+        }
+    }
+
+    /// Sends each receiver what it has room for. Returns whether the next iteration should try again at once.
+    pub(super) fn send(&mut self, server: &mut ServerState) -> bool {
+        let mut has_sent = self.is_diskless_running() && self.stream(server);
+
+        let reads_file = |row: &Replica| matches!(row.stage, Stage::ReceivingFile(_));
+        let readers = server.replication.replicas.conns(&reads_file);
+        if readers.is_empty() {
+            return has_sent;
+        }
+
+        self.give_up_if_disk_fills(server, &readers);
+        for id in readers {
+            let mut slice = TimeSlice::begin(server, Job::Snapshot);
+            match send_file_slice(server, id, &mut slice) {
+                Ok(has_more) => has_sent |= has_more,
+                Err(error) => self.drop_reader(server, id, &error),
+            }
+            slice.finish(server);
+        }
+        has_sent
+    }
+
+    fn drop_reader(&mut self, server: &mut ServerState, id: ConnId, error: &SeamError) {
+        self.note_failure();
+        let line = format!("Read error sending DB to replica: {error}");
+        drop_replica(&mut *server.host, &mut server.clients, id, &line);
+    }
+
+    /// Drops the `readers` of transfer files if the AOF or the next save needs their room.
+    fn give_up_if_disk_fills(&mut self, server: &mut ServerState, readers: &[ConnId]) {
+        if server.now.monotonic < self.next_room_check {
+            return;
+        }
+        self.next_room_check = server.now.monotonic.plus(ROOM_CHECK_PERIOD);
+
+        for &id in readers {
+            let Some(transfer) = file_transfer(server, id).filter(|it| it.eof_mark.is_some())
+            else {
+                continue;
+            };
+            // Values that are compressed in memory can make a snapshot larger than its estimate.
+            let save_bytes = dataset_bytes(server).max(transfer.len);
+            if let Err(why) = check_transfer_room(&server.persistence, &server.config, save_bytes) {
+                self.note_failure();
+                let replica = replica_name(server, id);
+                let line = format!("Disconnecting replica {replica} to free its snapshot: {why}");
+                drop_replica(&mut *server.host, &mut server.clients, id, &line);
+            }
+        }
+    }
+
+    /// Passes a streamed snapshot on, as fast as its slowest receiver accepts it. Returns whether anything was sent.
+    fn stream(&mut self, server: &mut ServerState) -> bool {
+        let stage = Stage::ReceivingSnapshot(server.persistence.saves_begun());
+        let receivers = server.replication.replicas.conns(&|row| row.stage == stage);
+        if receivers.is_empty() {
+            return false;
+        }
+
+        let mut has_sent = false;
+        while receivers
+            .iter()
+            .all(|id| server.has_output_room(*id, window_bytes(server)))
+        {
+            let Some(piece) = server.persistence.take_replica_snapshot(&mut *server.host) else {
+                // The child may have finished: check now instead of waiting for the next cron cycle.
+                if let Some(ended) = check_save(server) {
+                    self.end_diskless(server, ended.failure());
+                    return has_sent;
+                }
+                break;
+            };
+
+            has_sent = true;
+            for id in &receivers {
+                server.splice_output(*id, piece.clone());
+            }
+        }
+
+        self.give_up_if_writes_wait(server, &receivers);
+        has_sent
+    }
+
+    /// Drops the receivers of a streamed snapshot if writes wait for it. It runs at the pace of the slowest
+    /// replica, so that could take any time.
+    fn give_up_if_writes_wait(&mut self, server: &mut ServerState, receivers: &[ConnId]) {
+        let tier = server.keyspace.tier();
+        let fills_store = tier.is_some_and(|tier| tier.waits_for_snapshot())
+            && (server.fetching.has_writers() || server.ctx().excess_memory() > 0);
+        let are_held = fills_store || server.persistence.is_save_full();
+        self.held_writes.update(server.now.monotonic, are_held);
+        if !self.held_writes.have_waited_too_long() {
+            return;
+        }
+
+        self.held_writes = HeldWrites::default();
+        let cause = if fills_store {
+            "the cold values that its snapshot keeps have filled the store"
+        } else {
+            "the buffers of its snapshot are full"
+        };
+        for &id in receivers {
+            self.setback = Some(Setback::WritesWaited);
+            let line = format!(
+                "Disconnecting replica {}: {cause}, and writes wait. A writable dir with more free space avoids this",
+                replica_name(server, id)
+            );
+            drop_replica(&mut *server.host, &mut server.clients, id, &line);
+        }
+    }
+
+    /// Tells the receivers of the diskless snapshot that it is complete, or disconnects them on `failure`.
+    pub(super) fn end_diskless(&mut self, server: &mut ServerState, failure: Option<&str>) {
+        let Some(mark) = self.eof_mark.take() else {
+            return;
+        };
+
+        let writer = Some(server.persistence.saves_begun());
+        let is_receiver = |row: &Replica| row.stage.save_number() == writer;
+        let receivers = server.replication.replicas.conns(&is_receiver);
+        if let Some(why) = failure {
+            self.note_failure();
+            let line = format!("Background transfer error: {why}");
+            server.host.log(log_event::REPLICA_SNAPSHOT_FAILED, &line);
+            for id in receivers {
+                server.clients.close_now(id);
+            }
+            return;
+        }
+
+        let mut streamed = 0;
+        for id in receivers {
+            if let Some(mut transfer) = file_transfer(server, id) {
+                transfer.writer = None;
+                set_stage(server, id, Stage::ReceivingFile(transfer));
+            } else {
+                finish(server, id, Some(mark));
+                streamed += 1;
+            }
+        }
+        if streamed > 0 {
+            let line = format!(
+                "Diskless rdb transfer, done reading from pipe, {streamed} replicas still up."
+            );
+            server.host.log(log_event::REPLICA_SNAPSHOT_SENT, &line);
+        }
+    }
+}
+
+/// A replica gets more of a snapshot only while its connection has fewer unsent bytes than this.
+pub(in crate::replication) fn window_bytes(server: &ServerState) -> usize {
+    server
+        .budget
+        .batch_bytes(QUIET_WINDOW_BYTES, WINDOW_BYTES_MAX)
+}
+
+/// About the size of all data, hot and cold. A snapshot is usually smaller.
+pub(super) fn dataset_bytes(server: &mut ServerState) -> u64 {
+    let tier = server.keyspace.tier();
+    let cold_bytes = tier.map_or(0, |tier| tier.sizes().live_bytes + tier.sizes().saved_bytes);
+    server.used_memory() + cold_bytes
+}
+
+/// Opens the RDB file of `save` for each replica that waits for it, and sends its length. Drops
+/// these replicas if the save has failed.
+pub(super) fn begin_sending_file(server: &mut ServerState, save: &Save, failure: Option<&str>) {
+    let stage = Stage::WaitingForFile(server.persistence.saves_begun());
+    for id in server.replication.replicas.conns(&|row| row.stage == stage) {
+        let opened = match failure {
+            Some(why) => Err(why.to_owned()),
+            None => open(server, &save.target).map_err(|error| error.to_string()),
+        };
+
+        match opened {
+            Ok(transfer) => {
+                server.append_output(id, format!("${}\r\n", transfer.len).as_bytes());
+                set_stage(server, id, Stage::ReceivingFile(transfer));
+            }
+            Err(why) => {
+                let line = format!("SYNC failed. Can't open/stat DB after BGSAVE: {why}");
+                drop_replica(&mut *server.host, &mut server.clients, id, &line);
+            }
+        }
+    }
+}
+
+fn open(server: &ServerState, path: &Path) -> DiskResult<FileTransfer> {
+    let disk = server.persistence.disk();
+    let mut disk = disk.borrow_mut();
+    let file = disk.open(path, Open::Read)?;
+    let len = disk.len(file).inspect_err(|_| disk.close(file))?;
+    Ok(FileTransfer {
+        file,
+        at: 0,
+        len,
+        writer: None,
+        eof_mark: None,
+    })
+}
+
+/// Sends pieces of its file to the replica `id`, while it has room and the slice lasts. Returns whether it has taken some, and more
+/// are ready.
+fn send_file_slice(
+    server: &mut ServerState,
+    id: ConnId,
+    slice: &mut TimeSlice,
+) -> Result<bool, SeamError> {
+    let Some(mut transfer) = file_transfer(server, id) else {
+        return Ok(false);
+    };
+    let disk = server.persistence.disk();
+    if transfer.eof_mark.is_some() {
+        transfer.len = disk.borrow_mut().len(transfer.file)?;
+    }
+
+    let mut has_sent = false;
+    while transfer.at < transfer.len && server.has_output_room(id, window_bytes(server)) {
+        let wanted = PIECE_BYTES.min(transfer.len - transfer.at);
+        let mut piece = vec![0; usize::try_from(wanted).unwrap_or(0)];
+        if disk
+            .borrow_mut()
+            .read(transfer.file, transfer.at, &mut piece)?
+            < piece.len()
+        {
+            return Err(SeamError::new(
+                ErrorKind::Io,
+                "the file is shorter than before",
+            ));
+        }
+
+        server.splice_output(id, piece);
+        transfer.at += wanted;
+        has_sent = true;
+        if !slice.goes_on_after(PIECE_STEPS) {
+            break;
+        }
+    }
+    if let Some(row) = server.replication.replicas.get_mut(id) {
+        row.stage = Stage::ReceivingFile(transfer);
+        if has_sent {
+            row.last_heard = server.now.monotonic;
+        }
+    }
+
+    if transfer.at >= transfer.len && transfer.writer.is_none() {
+        disk.borrow_mut().close(transfer.file);
+        let replica = replica_name(server, id);
+        let line = format!("Synchronization with replica {replica} succeeded");
+        let fields = [("replica", LogValue::Text(&replica))];
+        server
+            .host
+            .log_with(log_event::REPLICA_SYNCED, &line, &fields);
+        finish(server, id, transfer.eof_mark);
+    }
+    Ok(has_sent && transfer.at < transfer.len)
+}
+
+/// Ends the transfer to the replica `id`, which has been sent the whole snapshot.
+fn finish(server: &mut ServerState, id: ConnId, eof_mark: Option<ReplicationId>) {
+    match eof_mark {
+        // The replica looks for the mark at the end of what it has read, so changes must wait until it has answered.
+        Some(mark) => {
+            server.append_output(id, mark.as_bytes());
+            set_stage(server, id, Stage::Loading);
+        }
+        None => server.replication.note_file_sent(id, server.now.monotonic),
+    }
+    close_if_snapshot_only(&mut server.replication, &mut server.clients, id);
+}
+
+/// Closes the connection of a client that asked only for the snapshot, such as `redis-cli --rdb`.
+fn close_if_snapshot_only(replication: &mut Replication, clients: &mut Clients, id: ConnId) {
+    let row = replication.replicas.get_mut(id);
+    if row.is_some_and(|row| row.wants_snapshot_only) {
+        clients.close_after_reply(id);
+    }
+}
+
+fn file_transfer(server: &mut ServerState, id: ConnId) -> Option<FileTransfer> {
+    match server.replication.replicas.get_mut(id)?.stage {
+        Stage::ReceivingFile(transfer) => Some(transfer),
+        _ => None,
+    }
+}
+
+/// Moves the replica `id` on to `stage`, and restarts its timeout.
+fn set_stage(server: &mut ServerState, id: ConnId, stage: Stage) {
+    if let Some(row) = server.replication.replicas.get_mut(id) {
+        row.stage = stage;
+        row.last_heard = server.now.monotonic;
+    }
+}

@@ -1,0 +1,218 @@
+//! A snapshot for replicas goes through a temporary file, with or without tiering. No writer waits for a receiver, and the file
+//! never harms the server's own files.
+
+use super::behaviour::{Rig, value};
+use super::node::{Disks, Node};
+use dovetail_base::{ConnId, Micros};
+use dovetail_tests::Value;
+use dovetail_tests::sim::{Call, SimDisk};
+use std::path::Path;
+
+const MB: u64 = 1 << 20;
+const VALUE_BYTES: u64 = MB / 4;
+/// These exceed a receiver's window and the buffers of a snapshot together.
+const MANY_KEYS: u64 = 56;
+/// These exceed only the window.
+const FEW_KEYS: u64 = 12;
+const MARK_BYTES: usize = 40;
+const LINES: &str =
+    "snapshot-method slices\nrdbcompression no\nrepl-diskless-sync-delay 0\nsave 3600 1\n";
+
+/// A server without tiering, and a client.
+struct Primary {
+    node: Node,
+    client: ConnId,
+    files: SimDisk,
+}
+
+impl Primary {
+    fn start(files: SimDisk) -> Self {
+        let mut node = Node::start(&Disks::untiered(files.clone()), LINES, 1, Micros(0));
+        let client = node.connect();
+        Self {
+            node,
+            client,
+            files,
+        }
+    }
+
+    fn with_keys(keys: u64) -> Self {
+        let mut primary = Self::start(SimDisk::new(1));
+        primary.expect_ok(&format!("DEBUG POPULATE {keys} key {VALUE_BYTES}"));
+        primary
+    }
+
+    fn expect_ok(&mut self, command: &str) {
+        assert_eq!(self.node.ask(self.client, command), Value::ok());
+    }
+
+    /// Connects a receiver that reads nothing, and waits until its snapshot is written.
+    fn stalled_receiver(&mut self) -> ConnId {
+        let conn = ask_for_snapshot(&mut self.node, "");
+        self.node.stop_reading(conn, 0);
+        await_end_of_save(&mut self.node);
+        conn
+    }
+
+    fn await_close(&mut self, conn: ConnId) {
+        self.node.until("the receiver is dropped", |node| {
+            node.take_bytes(conn).is_none()
+        });
+        self.node.tick();
+    }
+
+    /// Asserts that no file is left, that writes work, and that the next full resync succeeds.
+    fn expect_recovery(&mut self) {
+        await_end_of_save(&mut self.node);
+        assert_eq!(self.files.used(), 0);
+        self.expect_ok("SET key:0 new");
+        let conn = ask_for_snapshot(&mut self.node, "");
+        assert_eq!(keys_in(&receive(&mut self.node, conn)), FEW_KEYS);
+    }
+}
+
+fn ask_for_snapshot(node: &mut Node, options: &str) -> ConnId {
+    let conn = node.connect();
+    assert_eq!(
+        node.ask(conn, &format!("REPLCONF capa eof{options}")),
+        Value::ok()
+    );
+    node.send(conn, &["SYNC"]);
+    node.tick();
+    conn
+}
+
+fn await_end_of_save(node: &mut Node) {
+    let client = node.connect();
+    node.until("the save ends", |node| {
+        node.metric(client, "rdb_bgsave_in_progress") == 0
+    });
+}
+
+/// Reads a whole diskless snapshot.
+fn receive(node: &mut Node, conn: ConnId) -> Vec<u8> {
+    const HEAD_BYTES: usize = "$EOF:\r\n".len() + MARK_BYTES;
+    let mut bytes = Vec::new();
+    node.resume_reading(conn);
+    node.until("the snapshot ends", |node| {
+        bytes.append(&mut node.take_bytes(conn).expect("the receiver is connected"));
+        let bytes = bytes.trim_ascii_start();
+        bytes.len() > HEAD_BYTES && bytes.ends_with(&bytes["$EOF:".len()..][..MARK_BYTES])
+    });
+    bytes.truncate(bytes.len() - MARK_BYTES);
+    bytes.trim_ascii_start()[HEAD_BYTES..].to_vec()
+}
+
+fn keys_in(snapshot: &[u8]) -> u64 {
+    let files = SimDisk::new(1);
+    files.put_file(&Path::new(SimDisk::HOME).join("dump.rdb"), snapshot);
+    let mut copy = Primary::start(files);
+    copy.node.metric(copy.client, "rdb_last_load_keys_loaded")
+}
+
+#[test]
+fn a_stalled_receiver_holds_up_neither_writers_nor_another_receiver() {
+    let mut primary = Primary::with_keys(MANY_KEYS);
+    primary.expect_ok("CONFIG SET repl-diskless-sync-delay 100 repl-diskless-sync-max-replicas 2");
+    let node = &mut primary.node;
+    let slow = ask_for_snapshot(node, "");
+    node.stop_reading(slow, 0);
+    let fast = ask_for_snapshot(node, "");
+
+    let deletions = Vec::from_iter((0..MANY_KEYS).map(|key| format!("DEL key:{key}")));
+    node.ask_all(primary.client, &deletions);
+    let snapshot = receive(node, fast);
+    assert_eq!(keys_in(&snapshot), MANY_KEYS);
+    assert_eq!(primary.files.used(), snapshot.len() as u64);
+
+    assert!(receive(node, slow) == snapshot);
+    assert_eq!(primary.files.used(), 0);
+}
+
+#[test]
+fn a_child_releases_the_cold_store_although_its_receiver_stalls() {
+    let mut rig = Rig::new(&format!("{LINES}snapshot-method fork"));
+    let keys = (3 << 20) / value(0).len();
+    rig.fill(0..keys);
+    let conn = ask_for_snapshot(&mut rig.node, "");
+    rig.node.stop_reading(conn, 0);
+    await_end_of_save(&mut rig.node);
+    assert_eq!(rig.metric("total_forks"), 1);
+    assert_eq!(keys_in(&receive(&mut rig.node, conn)), keys as u64);
+}
+
+#[test]
+fn the_file_goes_when_its_receiver_times_out() {
+    let mut primary = Primary::with_keys(FEW_KEYS);
+    primary.expect_ok("CONFIG SET repl-timeout 2");
+    let conn = primary.stalled_receiver();
+    assert!(primary.files.used() > FEW_KEYS * VALUE_BYTES);
+    primary.await_close(conn);
+    primary.expect_recovery();
+}
+
+#[test]
+fn the_file_goes_when_the_next_save_needs_its_room() {
+    let mut primary = Primary::with_keys(FEW_KEYS);
+    primary.expect_ok("CONFIG SET repl-timeout 1000000");
+    let conn = primary.stalled_receiver();
+    primary.files.set_capacity(Some(primary.files.used() + MB));
+    primary.await_close(conn);
+    primary.expect_recovery();
+    primary.expect_ok("SAVE");
+}
+
+#[test]
+fn a_failed_file_refuses_no_write_and_the_next_attempt_does_without() {
+    for call in [Call::Write, Call::Read] {
+        let mut primary = Primary::with_keys(FEW_KEYS);
+        primary.files.fail_often(call, 256, libc::EIO);
+        let conn = ask_for_snapshot(&mut primary.node, "");
+        primary.await_close(conn);
+        primary.expect_recovery();
+    }
+}
+
+#[test]
+fn a_receiver_that_leaves_does_not_make_the_server_wait_for_the_disk() {
+    let mut primary = Primary::with_keys(FEW_KEYS);
+    primary.files.set_job_steps(1000..=1000);
+    let conn = ask_for_snapshot(&mut primary.node, "");
+    primary
+        .node
+        .until("a write begins", |node| node.disks.files.is_busy());
+    primary.node.close(conn);
+    primary.node.tick();
+    assert!(primary.files.is_busy());
+
+    primary.files.set_job_steps(0..=0);
+    primary.files.finish();
+    primary.expect_recovery();
+}
+
+#[test]
+fn the_next_start_removes_the_file_of_a_killed_server() {
+    let mut primary = Primary::with_keys(FEW_KEYS);
+    primary.expect_ok("CONFIG SET rdb-key-save-delay 100000");
+    ask_for_snapshot(&mut primary.node, "");
+    primary
+        .node
+        .until("the file grows", |node| node.disks.files.used() > 0);
+    // A killed process runs no destructor.
+    std::mem::forget(primary.node);
+    primary.files.crash_process();
+    assert!(primary.files.used() > 0);
+    assert_eq!(Primary::start(primary.files).files.used(), 0);
+}
+
+#[test]
+fn a_replica_can_ask_for_a_snapshot_without_compression_and_checksum() {
+    let mut primary = Primary::with_keys(1);
+    primary.expect_ok("CONFIG SET rdbcompression yes");
+    for (options, is_plain) in [("", false), (" rdb-no-compress 1 rdb-no-checksum 1", true)] {
+        let conn = ask_for_snapshot(&mut primary.node, options);
+        let snapshot = receive(&mut primary.node, conn);
+        assert_eq!(snapshot.len() as u64 > VALUE_BYTES, is_plain);
+        assert_eq!(snapshot.ends_with(&[0; 8]), is_plain);
+    }
+}
