@@ -40,6 +40,7 @@ impl FileWriter {
             && let Some(piece) = pieces.pop()
         {
             if self.is_cancelled.load(Ordering::Relaxed) {
+                file.abandon(disk);
                 return Ok(());
             }
             written = file.write(disk, self.packer.pack(&piece));
@@ -114,5 +115,17 @@ impl BackgroundSave for JobSave {
     fn cancel(&mut self) {
         self.is_cancelled.store(true, Ordering::Relaxed);
         self.jobs.wait();
+    }
+}
+
+impl Drop for JobSave {
+    /// Closes an incomplete file, whose space would otherwise stay in use on a disk that outlives its handles.
+    fn drop(&mut self) {
+        let returned = self.jobs.take_result().map(|(writer, _)| writer);
+        if let Some(mut writer) = self.writer.take().or(returned)
+            && let Some(file) = writer.file.take()
+        {
+            file.abandon(&mut *writer.disk);
+        }
     }
 }

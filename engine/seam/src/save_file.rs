@@ -54,6 +54,11 @@ impl SaveFile {
         Ok(())
     }
 
+    /// Closes the incomplete file, which the caller removes.
+    pub fn abandon(self, disk: &mut dyn Disk) {
+        disk.close(self.file);
+    }
+
     /// Syncs and closes the file, renames it to its target, and returns its length. `written` is the result of the
     /// writes.
     ///
