@@ -100,12 +100,12 @@ pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result
     let persistence = &mut *ctx.server.persistence;
     if persistence.is_loading() || persistence.is_async_loading() {
         // The load needs the files of the present backend, and a new AOF must begin with the whole dataset.
-        persistence.switch_scheduled = true;
+        persistence.backend.schedule_switch();
         return Ok(());
     }
     if !ctx.may_block() {
         // The AOF must not begin inside a transaction: turn it on or off at the end of the iteration.
-        ctx.server.persistence.switch_scheduled = true;
+        ctx.server.persistence.backend.schedule_switch();
         if ctx.config.persistence.appendonly && !ctx.server.persistence.keeps_aof() {
             let line = "AOF was enabled during a transaction. An AOF background was scheduled to start \
                         when possible.";
@@ -136,7 +136,7 @@ pub(crate) fn restart_aof(ctx: &mut ServerCtx<'_>) {
         let line = format!("Can't begin a new AOF after a full resync: {error}");
         context.host.log(log_event::AOF_SWITCH_FAILED, &line);
     }
-    persistence.rewrite_scheduled = true;
+    persistence.schedule_rewrite();
 
     if restarted.is_err() {
         persistence.end_timeline();
@@ -182,7 +182,7 @@ fn try_switch(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
 /// Puts the selected backend to use, and begins or schedules the base file of its AOF.
 fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
     let wants_aof = ctx.config.persistence.appendonly;
-    if ctx.server.persistence.load.is_some() {
+    if ctx.server.persistence.is_loading() {
         return Err("the dataset is being loaded".to_owned());
     }
 
@@ -224,7 +224,7 @@ fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
         let line = "AOF was enabled but there is already another background operation. An AOF \
                         background was scheduled to start when possible.";
         ctx.host.log(log_event::REWRITE_SCHEDULED, line);
-        ctx.server.persistence.rewrite_scheduled = true;
+        ctx.server.persistence.schedule_rewrite();
         return Ok(());
     }
     start_save(ctx, SaveKind::Base)
@@ -235,7 +235,7 @@ fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
 #[inline]
 pub(crate) fn run_scheduled_aof_switch(server: &mut ServerState) {
     if server.persistence.is_switch_scheduled() {
-        server.persistence.switch_scheduled = false;
+        server.persistence.backend.on_scheduled_switch_begun();
         // No client waits for the result, and a failure of the disk is logged.
         drop(try_switch(&mut server.ctx()));
     }

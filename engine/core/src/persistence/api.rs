@@ -1,7 +1,6 @@
 //! The interface of persistence for other features, which never write its fields.
 
-use super::state::{LoadProgress, PersistenceState, SaveHistory};
-use dovetail_base::ConnId;
+use super::state::{PersistenceState, SaveHistory};
 use dovetail_config::Config;
 use dovetail_dataset::rdb::VerifyChecksum;
 use dovetail_seam::persistence::BacklogFile;
@@ -26,27 +25,6 @@ impl PersistenceState {
     pub(crate) fn backlog_files(&self) -> Poll<Vec<BacklogFile>> {
         let files = self.store.with_backlog(|backlog| backlog.backlog_files());
         files.unwrap_or(Poll::Ready(Vec::new()))
-    }
-
-    /// Whether the dataset is being loaded, so that there is none to serve.
-    #[inline]
-    pub(crate) const fn is_loading(&self) -> bool {
-        self.load.is_some()
-    }
-
-    /// The progress of that load.
-    pub(crate) const fn load(&self) -> Option<&LoadProgress> {
-        self.load.as_ref()
-    }
-
-    /// Whether another dataset is being loaded while the old one is served.
-    pub(crate) const fn is_async_loading(&self) -> bool {
-        self.is_async_loading
-    }
-
-    /// The client that waits for DEBUG RELOAD or DEBUG LOADAOF.
-    pub(crate) fn reloading_client(&self) -> Option<ConnId> {
-        self.requested_reload.map(|(_, conn)| conn)
     }
 
     /// The results of RDB snapshots.
@@ -75,13 +53,6 @@ impl PersistenceState {
     /// How long the last fork blocked the process, in microseconds.
     pub(crate) const fn last_fork_us(&self) -> u64 {
         self.last_fork_us
-    }
-
-    /// Whether the AOF is switched at the end of this iteration, because CONFIG SET could not do that at once. A load
-    /// ends first.
-    #[inline]
-    pub(crate) const fn is_switch_scheduled(&self) -> bool {
-        self.switch_scheduled && !self.is_loading() && !self.is_async_loading
     }
 
     /// Whether the checksums of snapshots and of RESTORE payloads are verified.

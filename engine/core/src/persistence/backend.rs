@@ -4,7 +4,6 @@
 //! file. The *marker*, a file in `dir`, names the backend whose AOF is complete. A restart loads that AOF, whatever the
 //! configuration says, and then switches to the configured backend. Without such a switch there is no marker.
 
-use super::checkpoint::StoredCheckpoint;
 use super::state::{PersistenceState, folder, settings};
 use super::store::{Store, name_of};
 use super::text_file::{read_text, replace_text};
@@ -27,16 +26,69 @@ const LOG_ON_CHECKPOINT: &str = "checkpoint";
 /// `ENOENT` ("No such file or directory").
 const NO_SUCH_FILE: i32 = 2;
 
+/// How the backend in use was selected, and the switch to another one.
+#[derive(Debug)]
+pub(super) struct BackendState {
+    /// The directives that have selected the backend in use.
+    selection: Selection,
+    transition: Option<Transition>,
+    /// The files to load, if the store for cold values has needed them before loading begins.
+    found_at_start: Option<Result<StoredFiles, String>>,
+    next_switch: Option<SwitchTime>,
+}
+
+/// When the server switches to the configured backend.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SwitchTime {
+    /// When the dataset has been loaded from the backend that the marker names.
+    AfterLoad,
+    EndOfIteration,
+}
+
+impl BackendState {
+    pub(super) fn new(config: &Config) -> Self {
+        Self {
+            selection: Selection::of(config),
+            transition: None,
+            found_at_start: None,
+            next_switch: None,
+        }
+    }
+
+    /// Whether an AOF is replacing another one, and still lacks its base file.
+    pub(super) const fn is_in_transition(&self) -> bool {
+        self.transition.is_some()
+    }
+
+    pub(super) const fn has_pending_switch(&self) -> bool {
+        matches!(self.next_switch, Some(SwitchTime::EndOfIteration))
+    }
+
+    pub(super) const fn schedule_switch(&mut self) {
+        self.next_switch = Some(SwitchTime::EndOfIteration);
+    }
+
+    pub(super) const fn on_scheduled_switch_begun(&mut self) {
+        self.next_switch = None;
+    }
+
+    pub(super) fn on_loaded(&mut self) {
+        if self.next_switch == Some(SwitchTime::AfterLoad) {
+            self.schedule_switch();
+        }
+    }
+}
+
 /// The directives that select the backend.
 #[derive(Clone, Debug)]
-pub(super) struct Selection {
+struct Selection {
     backend: BackendName,
     appendonly: bool,
     has_preamble: bool,
 }
 
 impl Selection {
-    pub(super) fn of(config: &Config) -> Self {
+    fn of(config: &Config) -> Self {
         Self {
             backend: config.persistence.backend.clone(),
             appendonly: config.persistence.appendonly,
@@ -45,7 +97,7 @@ impl Selection {
     }
 
     /// Notes a change of `aof-use-rdb-preamble` that does not come from the choice of another backend.
-    pub(super) fn follow_preamble(&mut self, config: &Config) {
+    fn follow_preamble(&mut self, config: &Config) {
         if config.persistence.backend == self.backend {
             self.has_preamble = config.persistence.aof_use_rdb_preamble;
         }
@@ -54,9 +106,9 @@ impl Selection {
 
 /// A switch from one AOF to another, until the new one has its base file.
 #[derive(Debug)]
-pub(super) struct Transition {
+struct Transition {
     /// The backend that the marker names. `None` if its AOF is incomplete, so that writing it is of no use.
-    pub(super) old: Option<Store>,
+    old: Option<Store>,
     /// The snapshot that `old` has seen begin. Only the new backend learns of its end.
     snapshot: Option<Save>,
     marker: Marker,
@@ -200,6 +252,25 @@ pub(super) fn follow_backend(
 }
 
 impl PersistenceState {
+    /// Applies new settings, except those that select another backend: see [`Self::switch`].
+    pub(crate) fn apply(&mut self, config: &Config) {
+        self.backend.selection.follow_preamble(config);
+        let settings = settings(config, self.pid);
+        let backends = self.backends;
+        self.store.apply(backends, &settings);
+        if let Some(old) = self.old_backend() {
+            old.apply(backends, &settings);
+        }
+        self.update_restriction(config);
+    }
+
+    /// Whether the AOF is switched at the end of this iteration, because CONFIG SET could not do that at once. A load
+    /// ends first.
+    #[inline]
+    pub(crate) const fn is_switch_scheduled(&self) -> bool {
+        self.backend.has_pending_switch() && !self.is_loading() && !self.is_async_loading()
+    }
+
     /// For CONFIG SET: makes `appendonly` and `aof-use-rdb-preamble` agree with `persistence-backend`.
     ///
     /// # Errors
@@ -221,7 +292,7 @@ impl PersistenceState {
         limits: Limits,
         config: &Config,
     ) -> Result<StoredFiles, String> {
-        if let Some(found) = self.found_at_start.take() {
+        if let Some(found) = self.backend.found_at_start.take() {
             return found;
         }
 
@@ -231,11 +302,25 @@ impl PersistenceState {
             None
         };
 
-        self.switches_after_load = note.is_some();
+        if note.is_some() {
+            self.backend
+                .next_switch
+                .get_or_insert(SwitchTime::AfterLoad);
+        }
         let mut stored = self.stored().map_err(|error| error.to_string())?;
         self.compare_copies(&stored.files, limits, config)?;
         stored.notes.extend(note);
         Ok(stored)
+    }
+
+    /// As [`Self::stored_at_start`], but keeps the result for its next call.
+    pub(super) fn peek_stored_at_start(
+        &mut self,
+        limits: Limits,
+        config: &Config,
+    ) -> &Result<StoredFiles, String> {
+        let stored = self.stored_at_start(limits, config);
+        self.backend.found_at_start.insert(stored)
     }
 
     /// Opens the backend that the marker names, if that is not the present one. Returns a note for
@@ -262,7 +347,7 @@ impl PersistenceState {
             return Ok(None);
         }
 
-        self.selection.backend = entry.name.into();
+        self.backend.selection.backend = entry.name.into();
         Ok(Some(format!(
             "The newest data are in the persistence backend {name}: loading them, and then switching to {}",
             name_of(selected(self.backends, config))
@@ -278,14 +363,14 @@ impl PersistenceState {
 
     /// Notes that the backend which `config` selects is in use.
     pub(super) fn confirm_selection(&mut self, config: &Config) {
-        self.selection = Selection::of(config);
+        self.backend.selection = Selection::of(config);
     }
 
     /// After a failed switch: makes `config` select what it did at the last [`Self::confirm_selection`].
     pub(super) fn restore_selection(&mut self, config: &mut Config) {
-        config.persistence.backend = self.selection.backend.clone();
-        config.persistence.appendonly = self.selection.appendonly;
-        config.persistence.aof_use_rdb_preamble = self.selection.has_preamble;
+        config.persistence.backend = self.backend.selection.backend.clone();
+        config.persistence.appendonly = self.backend.selection.appendonly;
+        config.persistence.aof_use_rdb_preamble = self.backend.selection.has_preamble;
         let followed = self.follow_backend(config, &|_| false);
         debug_assert!(followed.is_ok(), "no directive is given");
         self.apply(config);
@@ -310,8 +395,10 @@ impl PersistenceState {
         // file.
         let had_aof = self.keeps_aof();
         let is_complete = !self.progress.needs_base && self.progress.failure.is_none();
-        let keeps_old =
-            had_aof && config.persistence.appendonly && is_complete && self.transition.is_none();
+        let keeps_old = had_aof
+            && config.persistence.appendonly
+            && is_complete
+            && self.backend.transition.is_none();
         let lost = if keeps_old {
             None
         } else {
@@ -336,16 +423,16 @@ impl PersistenceState {
 
         if !next.keeps_aof() {
             let lost_by_old = self.close_old(now).err();
-            self.transition = None;
+            self.backend.transition = None;
             self.schedule_snapshot_after_aof(config);
             self.install(next, now, config);
             return Ok(lost.or(lost_by_old));
         }
 
-        self.owed_snapshot = None;
+        self.schedule.on_aof_begun();
         let old = std::mem::replace(&mut self.store, next);
-        if had_aof && self.transition.is_none() {
-            self.transition = Some(Transition {
+        if had_aof && self.backend.transition.is_none() {
+            self.backend.transition = Some(Transition {
                 old: keeps_old.then_some(old),
                 snapshot: self.running_file().cloned(),
                 marker,
@@ -369,7 +456,7 @@ impl PersistenceState {
             old: Some(mut old),
             snapshot,
             ..
-        }) = self.transition.take_if(is_wanted)
+        }) = self.backend.transition.take_if(is_wanted)
         else {
             return false;
         };
@@ -388,11 +475,8 @@ impl PersistenceState {
     /// data any more, and the new backend may have none of them. The store keeps the files of a
     /// checkpoint until the snapshot exists.
     fn schedule_snapshot_after_aof(&mut self, config: &Config) {
-        if config.persistence.backend != BackendName::AUTO
-            || self.checkpoint != StoredCheckpoint::None
-        {
-            self.snapshot_scheduled = true;
-            self.owed_snapshot = Some(self.saves_begun);
+        if config.persistence.backend != BackendName::AUTO || self.checkpoint.is_held_by_store() {
+            self.schedule.owe_snapshot(self.saves_begun);
         }
     }
 
@@ -410,7 +494,7 @@ impl PersistenceState {
         let next = self.begin_live(now, offset, config)?;
         let _obsolete = self.close_old(now);
         if next.name() != self.name() {
-            self.transition.get_or_insert_with(|| Transition {
+            self.backend.transition.get_or_insert_with(|| Transition {
                 old: None,
                 snapshot: None,
                 marker: Marker::of(config),
@@ -423,7 +507,7 @@ impl PersistenceState {
     /// Opens the backend that `config` selects, whose files lack the present dataset.
     fn begin_live(&self, now: Now, offset: u64, config: &Config) -> PersistResult<Store> {
         debug_assert!(
-            self.load.is_none(),
+            !self.is_loading(),
             "the new log would begin without the rest of the dataset"
         );
         debug_assert!(
@@ -458,11 +542,12 @@ impl PersistenceState {
 
     /// The backend that is being replaced, and still gets all changes.
     pub(super) fn old_backend(&mut self) -> Option<&mut Store> {
-        self.transition.as_mut()?.old.as_mut()
+        self.backend.transition.as_mut()?.old.as_mut()
     }
 
     fn close_old(&mut self, now: Now) -> PersistResult<()> {
         let old = self
+            .backend
             .transition
             .as_mut()
             .and_then(|transition| transition.old.take());
@@ -472,7 +557,7 @@ impl PersistenceState {
     /// Ends the transition if the new AOF is complete, as its `progress` says. Until then, replies wait for both AOFs.
     #[cold]
     pub(super) fn advance_transition(&mut self, now: Now, progress: &mut Progress) {
-        let Some(transition) = &mut self.transition else {
+        let Some(transition) = &mut self.backend.transition else {
             return;
         };
         if !progress.needs_base && progress.failure.is_none() {
@@ -480,7 +565,7 @@ impl PersistenceState {
             let marked = transition.marker.write(&mut *self.disk.borrow_mut(), name);
             let Err(error) = marked else {
                 let _obsolete = self.close_old(now);
-                self.transition = None;
+                self.backend.transition = None;
                 return;
             };
             progress.failure = Some(AofFailure::Write(error));

@@ -5,7 +5,6 @@
 //! A running AOF rewrite goes on, but none starts while a backup is pending: writes would wait for the backup's job.
 //! Not here: which files may be linked (`dovetail_seam::backup`).
 
-use super::checkpoint::StoredCheckpoint;
 use super::state::{PersistenceState, folder};
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
@@ -200,10 +199,7 @@ impl PersistenceState {
             contents: Contents::Bytes(Vec::new()),
         }];
         // Any other base file contains the cold values itself.
-        let needs_store = matches!(
-            self.checkpoint,
-            StoredCheckpoint::Committed | StoredCheckpoint::Possible
-        );
+        let needs_store = self.checkpoint.may_be_loaded();
         if needs_store && let Some(checkpoints) = tier.store().checkpoints() {
             files.extend(checkpoints.held_files()?);
         }

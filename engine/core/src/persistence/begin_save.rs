@@ -170,7 +170,7 @@ impl PersistenceState {
         let position = context.replication.position();
         let has_replicated = position.is_some_and(|position| position.offset > 0);
         let has_history =
-            self.has_loaded_history || has_replicated || context.keyspace.change_count() > 0;
+            self.load.has_loaded_history() || has_replicated || context.keyspace.change_count() > 0;
 
         has_history && context.keyspace.iter().all(Db::is_empty)
     }
@@ -181,10 +181,7 @@ impl PersistenceState {
         purpose: SaveKind,
         context: &mut SaveContext<'_>,
     ) -> Result<String, SeamError> {
-        match purpose {
-            SaveKind::Snapshot => self.snapshot_scheduled = false,
-            SaveKind::Base => self.rewrite_scheduled = false,
-        }
+        self.schedule.take_request(purpose);
 
         if let (SaveKind::Base, Some(error)) = (purpose, self.obstacle_to_rewrite()) {
             return Err(error.clone().into());

@@ -64,12 +64,12 @@ pub(crate) fn cancel_running_save(ctx: &mut ServerCtx<'_>) {
 pub(super) fn start_rewrite(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
     let persistence = &mut *ctx.server.persistence;
     if !persistence.writes_back(ctx.keyspace) {
-        persistence.write_back = None;
+        persistence.checkpoint.cancel_write_back();
         return start_save(ctx, SaveKind::Base);
     }
     // The rewrite stays due, whatever the write-back does to the reasons for it.
-    persistence.rewrite_scheduled = true;
-    persistence.write_back.get_or_insert_default();
+    persistence.schedule_rewrite();
+    persistence.checkpoint.begin_write_back();
     Ok(())
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn begin_due_save(ctx: &mut ServerCtx<'_>) {
     });
 }
 
-fn due_save(ctx: &ServerCtx<'_>) -> Option<DueSave> {
+pub(super) fn due_save(ctx: &ServerCtx<'_>) -> Option<DueSave> {
     let persistence = &*ctx.server.persistence;
     let due = persistence.due(ctx.now, ctx.keyspace.change_count(), ctx.config);
     let due = due.or_else(|| persistence.checkpoint_due(ctx.now, ctx.keyspace, ctx.config));
@@ -98,27 +98,6 @@ fn due_save(ctx: &ServerCtx<'_>) -> Option<DueSave> {
         // During a repair, a snapshot would mix discarded writes with newer ones.
         SaveKind::Snapshot => !ctx.server.replication.has_diverged_keys(),
     })
-}
-
-/// Runs a slice of the write-back, if there is one, and begins the checkpoint after the last. Returns whether the next iteration is
-/// due at once. Otherwise the store wakes the event loop.
-pub(crate) fn write_back_slice(server: &mut ServerState) -> bool {
-    // It pauses while a replica gets a snapshot, or a dataset is loaded.
-    if server.persistence.running.is_some() || server.is_loading() {
-        return false;
-    }
-    let Some(mut pass) = server.persistence.write_back.take() else {
-        return false;
-    };
-
-    let progress = run_write_back(server, &mut pass);
-    if progress != WriteBackProgress::Done {
-        server.persistence.write_back = Some(pass);
-    } else if due_save(&server.ctx()).is_some_and(|due| due.purpose == SaveKind::Base) {
-        server.persistence.written_back = pass.written_bytes();
-        drop(start_save(&mut server.ctx(), SaveKind::Base));
-    }
-    progress != WriteBackProgress::Waiting
 }
 
 /// The state of a write-back after a slice.

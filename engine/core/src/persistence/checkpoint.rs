@@ -9,16 +9,18 @@
 //! - The store holds each checkpoint that a start may load, until the whole dataset is in newer files.
 
 use super::backend;
+use super::bgsave::{WriteBackProgress, due_save, run_write_back, start_save};
 use super::load::source::FileSource;
 use super::save::SaveContext;
 use super::schedule::DueSave;
 use super::state::PersistenceState;
 use super::write_dataset::write_checkpoint;
+use crate::server_state::ServerState;
 use dovetail_aof::names::BaseFormat;
 use dovetail_base::Now;
 use dovetail_config::Config;
 use dovetail_dataset::keyspace::Keyspace;
-use dovetail_dataset::keyspace::cold::IndexReader;
+use dovetail_dataset::keyspace::cold::{IndexReader, WriteBack};
 use dovetail_dataset::rdb::{ReadOptions, Reader, VerifyChecksum};
 use dovetail_dataset::value::restore::Limits;
 use dovetail_seam::cold::{CheckpointEnd, ColdError, ColdResult, ColdStore, Refusal, StartFrom};
@@ -36,7 +38,7 @@ const SHUTDOWN_REPLAY_BYTES_MIN: u64 = 1 << 20;
 
 /// Whether the stored AOF begins with a checkpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum StoredCheckpoint {
+enum StoredCheckpoint {
     /// It does not, and the store holds none.
     #[default]
     None,
@@ -46,6 +48,66 @@ pub(super) enum StoredCheckpoint {
     Committed,
     /// A base file with all values has replaced it. The store still holds it.
     Replaced,
+}
+
+/// The stored checkpoint, and the preparation of the next one.
+#[derive(Debug, Default)]
+pub(super) struct CheckpointState {
+    stored: StoredCheckpoint,
+    /// Set from when that checkpoint becomes a seed until the next rewrite begins.
+    is_pinned: bool,
+    /// Set while rewrites wait for a replica.
+    is_aof_held: bool,
+    /// The write-back before the checkpoint that is due.
+    write_back: Option<WriteBack>,
+    /// The bytes that the last one has written.
+    written_back: u64,
+}
+
+impl CheckpointState {
+    pub(super) fn is_held_by_store(&self) -> bool {
+        self.stored != StoredCheckpoint::None
+    }
+
+    pub(super) fn is_committed(&self) -> bool {
+        self.stored == StoredCheckpoint::Committed
+    }
+
+    /// Whether a restart may find a checkpoint at the beginning of the AOF.
+    pub(super) fn may_be_loaded(&self) -> bool {
+        self.is_committed() || self.stored == StoredCheckpoint::Possible
+    }
+
+    /// Notes that the manifest is being replaced with one that lists a new checkpoint.
+    pub(super) const fn on_installing(&mut self) {
+        self.stored = StoredCheckpoint::Possible;
+    }
+
+    /// Notes a new base file, which either is a checkpoint, or replaces the previous checkpoint.
+    pub(super) fn on_base_installed(&mut self, is_checkpoint: bool) {
+        if is_checkpoint {
+            self.stored = StoredCheckpoint::Committed;
+        } else if self.is_held_by_store() {
+            self.stored = StoredCheckpoint::Replaced;
+        }
+    }
+
+    pub(super) const fn pin(&mut self) {
+        self.is_pinned = true;
+    }
+
+    pub(super) const fn is_writing_back(&self) -> bool {
+        self.write_back.is_some()
+    }
+
+    /// Begins a write-back, unless one is running.
+    pub(super) fn begin_write_back(&mut self) {
+        self.write_back.get_or_insert_default();
+    }
+
+    pub(super) fn cancel_write_back(&mut self) {
+        self.write_back = None;
+    }
 }
 
 /// Starts `store` from the `index` of a checkpoint. Returns the hash seed of that checkpoint.
@@ -90,6 +152,21 @@ fn no_checkpoints(config: &Config) -> String {
 }
 
 impl PersistenceState {
+    /// Sets whether rewrites wait, because a replica needs the present files of the AOF. An urgent one begins anyway.
+    pub(crate) const fn hold_aof(&mut self, is_held: bool) {
+        self.checkpoint.is_aof_held = is_held;
+    }
+
+    /// Notes that a rewrite begins.
+    pub(super) const fn unpin_checkpoint(&mut self) {
+        self.checkpoint.is_pinned = false;
+    }
+
+    /// Whether the files of [`Self::pin_checkpoint`] are still in place.
+    pub(crate) fn is_checkpoint_pinned(&self) -> bool {
+        self.checkpoint.is_pinned && self.checkpoint.is_committed()
+    }
+
     /// Starts the store for cold values: from the checkpoint of the AOF, or else empty. Returns the hash seed of that checkpoint.
     /// `nonce` is a random number, with which the store tells its files from those of other
     /// processes.
@@ -107,11 +184,10 @@ impl PersistenceState {
             .map_err(ColdError::unsupported)?;
         self.check_store_of_backup(config)?;
 
-        let stored = self.stored_at_start(limits.clone(), config);
+        let stored = self.peek_stored_at_start(limits.clone(), config);
         let first = stored.as_ref().ok().and_then(|stored| stored.files.first());
         let base = first.filter(|file| file.role == FileRole::Base).cloned();
         let problem = stored.as_ref().err().cloned();
-        self.found_at_start = Some(stored);
 
         if let Some(base) = &base
             && let Some(source) = self.open_checkpoint(base)?
@@ -121,7 +197,7 @@ impl PersistenceState {
                 let name = &base.name;
                 why.wrap(format!("the checkpoint {name} cannot be used: {why}"))
             })?;
-            self.checkpoint = StoredCheckpoint::Committed;
+            self.checkpoint.stored = StoredCheckpoint::Committed;
             return Ok(hash_seed);
         }
 
@@ -185,7 +261,7 @@ impl PersistenceState {
         // Disk space of deleted values that only the last checkpoint still needs.
         let reclaimable_bytes = sizes.checkpoint_bytes;
         // A checkpoint that frees less than it writes is not worth it.
-        let cost = self.progress.base_size + self.written_back.min(sizes.live_bytes);
+        let cost = self.progress.base_size + self.checkpoint.written_back.min(sizes.live_bytes);
         let is_worthwhile = reclaimable_bytes > (sizes.live_bytes / RECLAIMABLE_SHARE).max(cost);
         let is_needed = reclaimable_bytes > 0 && matches!(tier.refusal(), Some(Refusal::Failed(_)));
         let replay_bytes_max = cost
@@ -194,7 +270,7 @@ impl PersistenceState {
         let is_replay_slow =
             may_shorten_replay(config) && self.replay_cost.bytes() > replay_bytes_max;
 
-        let why = match (self.store.writes_checkpoints(), self.checkpoint) {
+        let why = match (self.store.writes_checkpoints(), self.checkpoint.stored) {
             (true, StoredCheckpoint::Committed) if is_worthwhile || is_needed => format!(
                 "Starting a checkpoint, which frees {} MB in tiered-dir",
                 reclaimable_bytes >> 20
@@ -221,11 +297,7 @@ impl PersistenceState {
 
     /// Whether a rewrite has yet to replace the checkpoint, after a switch to an AOF that contains the cold values.
     pub(super) fn must_replace_checkpoint(&self) -> bool {
-        let is_stored = matches!(
-            self.checkpoint,
-            StoredCheckpoint::Committed | StoredCheckpoint::Possible
-        );
-        is_stored && self.keeps_aof() && !self.store.writes_checkpoints()
+        self.checkpoint.may_be_loaded() && self.keeps_aof() && !self.store.writes_checkpoints()
     }
 
     /// Whether AOF rewrites must wait for the end of a hot backup or of a full resync.
@@ -234,7 +306,7 @@ impl PersistenceState {
         if self.backup.is_some() {
             return true;
         }
-        if !self.is_aof_held {
+        if !self.checkpoint.is_aof_held {
             return false;
         }
 
@@ -247,7 +319,7 @@ impl PersistenceState {
     pub(super) fn wants_final_checkpoint(&mut self, keyspace: &Keyspace, config: &Config) -> bool {
         self.replay_cost.update(keyspace);
         let cost = self.progress.base_size.max(SHUTDOWN_REPLAY_BYTES_MIN);
-        let is_settled = !self.progress.needs_base && self.transition.is_none();
+        let is_settled = !self.progress.needs_base && !self.backend.is_in_transition();
 
         self.writes_back(keyspace)
             && is_settled
@@ -283,7 +355,7 @@ impl PersistenceState {
 
         // While the manifest is being replaced, a restart may or may not find this checkpoint.
         checkpoint.set_end(CheckpointEnd::Possible);
-        self.checkpoint = StoredCheckpoint::Possible;
+        self.checkpoint.on_installing();
         let mut installed = self.store.finish_save(context.now, save);
         if installed.is_pending() {
             // Closing waits for the installation. The shutdown closes the AOF once more, and reports any error then.
@@ -296,7 +368,7 @@ impl PersistenceState {
         installed?;
 
         checkpoint.set_end(CheckpointEnd::Committed);
-        self.checkpoint = StoredCheckpoint::Committed;
+        self.checkpoint.stored = StoredCheckpoint::Committed;
         self.replay_cost.on_base_installed();
         Ok(())
     }
@@ -310,16 +382,37 @@ impl PersistenceState {
 
     /// Lets the store release its checkpoint if newer files have the whole dataset.
     pub(super) fn release_obsolete_checkpoint(&mut self, keyspace: &Keyspace) {
-        let is_obsolete = match self.checkpoint {
+        let is_obsolete = match self.checkpoint.stored {
             StoredCheckpoint::None => false,
-            _ if !self.keeps_aof() => self.owed_snapshot.is_none(),
+            _ if !self.keeps_aof() => !self.schedule.owes_snapshot(),
             // During a switch, a start still loads the AOF of the old backend.
-            StoredCheckpoint::Replaced => self.transition.is_none(),
+            StoredCheckpoint::Replaced => !self.backend.is_in_transition(),
             StoredCheckpoint::Possible | StoredCheckpoint::Committed => false,
         };
         if is_obsolete && let Some(tier) = keyspace.tier() {
             tier.release_checkpoints();
-            self.checkpoint = StoredCheckpoint::None;
+            self.checkpoint.stored = StoredCheckpoint::None;
         }
     }
+}
+
+/// Runs a slice of the write-back, if there is one, and begins the checkpoint after the last. Returns whether the next iteration is
+/// due at once. Otherwise the store wakes the event loop.
+pub(crate) fn write_back_slice(server: &mut ServerState) -> bool {
+    // It pauses while a replica gets a snapshot, or a dataset is loaded.
+    if server.persistence.running.is_some() || server.is_loading() {
+        return false;
+    }
+    let Some(mut pass) = server.persistence.checkpoint.write_back.take() else {
+        return false;
+    };
+
+    let progress = run_write_back(server, &mut pass);
+    if progress != WriteBackProgress::Done {
+        server.persistence.checkpoint.write_back = Some(pass);
+    } else if due_save(&server.ctx()).is_some_and(|due| due.purpose == SaveKind::Base) {
+        server.persistence.checkpoint.written_back = pass.written_bytes();
+        drop(start_save(&mut server.ctx(), SaveKind::Base));
+    }
+    progress != WriteBackProgress::Waiting
 }

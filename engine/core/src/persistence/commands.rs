@@ -67,7 +67,9 @@ fn bgrewriteaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     // A save must not begin in the middle of a transaction.
     let must_wait = ctx.server.persistence.postpones_rewrites(ctx.keyspace);
     if running.is_some() || must_wait || !ctx.may_block() {
-        ctx.server.persistence.rewrite_scheduled |= !erases;
+        if !erases {
+            ctx.server.persistence.schedule_rewrite();
+        }
         ctx.reply
             .simple("Background append only file rewriting scheduled");
         return Ok(());
@@ -111,7 +113,7 @@ fn bgsave(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
     // A save must not begin in the middle of a transaction.
     if (running.is_some() && may_schedule) || !ctx.may_block() {
-        ctx.server.persistence.snapshot_scheduled = true;
+        ctx.server.persistence.schedule.request_snapshot();
         ctx.reply.simple("Background saving scheduled");
         return Ok(());
     }
@@ -133,7 +135,12 @@ fn cancel_bgsave(ctx: &mut ServerCtx<'_>) -> Outcome {
     if running_save(ctx) == Some(SaveKind::Snapshot) {
         cancel_running_save(ctx);
         ctx.reply.simple("Background saving cancelled");
-    } else if std::mem::take(&mut ctx.server.persistence.snapshot_scheduled) {
+    } else if ctx
+        .server
+        .persistence
+        .schedule
+        .take_request(SaveKind::Snapshot)
+    {
         ctx.reply.simple("Scheduled background saving cancelled");
     } else {
         return refuse("ERR Background saving is currently not in progress or scheduled");
@@ -145,7 +152,7 @@ fn cancel_bgsave(ctx: &mut ServerCtx<'_>) -> Outcome {
 fn running_save(ctx: &ServerCtx<'_>) -> Option<SaveKind> {
     let persistence = &*ctx.server.persistence;
     let running = persistence.running_save().map(RunningSave::purpose);
-    let is_preparing = persistence.write_back.is_some() || persistence.is_erasing();
+    let is_preparing = persistence.checkpoint.is_writing_back() || persistence.is_erasing();
     running.or(is_preparing.then_some(SaveKind::Base))
 }
 

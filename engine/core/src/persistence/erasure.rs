@@ -18,10 +18,12 @@ use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::Micros;
+use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::{Erased, Erasure};
 use dovetail_seam::disk::Open;
 use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
+use std::path::PathBuf;
 
 /// The command itself takes this many steps. They are enough to begin the rewrite if there is nothing to erase.
 const FIRST_STEPS: u32 = 8;
@@ -29,28 +31,13 @@ const FIRST_STEPS: u32 = 8;
 const POLL_PERIOD: Micros = Micros::from_millis(1);
 
 /// The result of an erasure.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum ErasureStatus {
-    /// None has ended since the start, or one is running.
-    #[default]
-    None,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ErasureStatus {
     Ok,
     /// The store cannot erase, the backlog on disk or the history keeps old files, or the rewrite has failed or was cancelled.
     Incomplete,
     /// A step of the erasure itself has failed.
     Failed,
-}
-
-impl ErasureStatus {
-    /// The value of `aof_last_erasure_status`.
-    pub(super) const fn keyword(self) -> &'static str {
-        match self {
-            Self::None => "none",
-            Self::Ok => "ok",
-            Self::Incomplete => "incomplete",
-            Self::Failed => "err",
-        }
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +52,7 @@ enum Stage {
 
 /// An erasure that has not ended.
 #[derive(Debug)]
-pub(super) struct RunningErasure {
+struct RunningErasure {
     steps: Erasure,
     stage: Stage,
     /// The status if all further stages succeed.
@@ -73,53 +60,97 @@ pub(super) struct RunningErasure {
     next_step: Micros,
 }
 
+/// The erasure that `BGREWRITEAOF` has asked for last.
+#[derive(Debug)]
+enum Latest {
+    Running(RunningErasure),
+    /// Without tiering: it has this result when the next rewrite has succeeded.
+    AwaitsRewrite(ErasureStatus),
+    Ended(ErasureStatus),
+}
+
+/// The latest erasure, and what it has left behind.
+#[derive(Debug, Default)]
+pub(super) struct ErasureState {
+    latest: Option<Latest>,
+    /// The history has values from before the last erasure for as long as this file exists.
+    unerased_history: Option<PathBuf>,
+}
+
+impl ErasureState {
+    const fn running(&self) -> Option<&RunningErasure> {
+        match &self.latest {
+            Some(Latest::Running(erasure)) => Some(erasure),
+            _ => None,
+        }
+    }
+
+    /// Whether an erasure of the cold store is scheduled or has begun.
+    pub(super) const fn is_pending(&self) -> bool {
+        self.running().is_some()
+    }
+
+    pub(super) const fn has_failed(&self) -> bool {
+        matches!(self.latest, Some(Latest::Ended(ErasureStatus::Failed)))
+    }
+}
+
 impl PersistenceState {
     /// Whether an erasure has begun and not ended. For clients, that is a running AOF rewrite.
     pub(super) fn is_erasing(&self) -> bool {
-        let erasure = self.erasure.as_ref();
+        let erasure = self.erasure.running();
         erasure.is_some_and(|erasure| erasure.stage != Stage::Scheduled)
     }
 
     /// Notes that an AOF rewrite has succeeded.
     pub(super) fn note_rewrite_for_erasure(&mut self, context: &mut SaveContext<'_>) {
-        if let Some(erasure) = &mut self.erasure
-            && erasure.stage == Stage::Rewriting
-        {
-            erasure.stage = Stage::Rewritten;
-        }
-        if let Some(status) = self.erasure_after_rewrite.take() {
-            self.last_erasure = status;
-            self.note_unerased_history(context);
+        match &mut self.erasure.latest {
+            Some(Latest::Running(erasure)) if erasure.stage == Stage::Rewriting => {
+                erasure.stage = Stage::Rewritten;
+            }
+            Some(Latest::AwaitsRewrite(status)) => {
+                self.erasure.latest = Some(Latest::Ended(*status));
+                self.note_unerased_history(context);
+            }
+            Some(Latest::Running(_) | Latest::Ended(_)) | None => {}
         }
     }
 
     fn note_unerased_history(&mut self, context: &mut SaveContext<'_>) {
-        self.unerased_history = self.last_history_base(context.config);
-        if self.unerased_history.is_some() {
+        self.erasure.unerased_history = self.last_history_base(context.config);
+        if self.erasure.unerased_history.is_some() {
             let line = "The history keeps deleted values until they have expired, or until you remove history-dir";
             context.log(log_event::SAVE_ENDED, line);
         }
     }
 
-    /// The result of the last erasure. It is incomplete until the history from before it has expired or was purged.
-    pub(super) fn erasure_status(&self) -> ErasureStatus {
+    /// The value of `aof_last_erasure_status`, if there is a cold store or a history. An erasure is incomplete until the
+    /// history from before it has expired or was purged.
+    pub(super) fn erasure_status(&self, keyspace: &Keyspace) -> Option<&'static str> {
+        let unerased = self.erasure.unerased_history.as_deref();
+        if self.history.is_none() && unerased.is_none() && keyspace.tier().is_none() {
+            return None;
+        }
+        let Some(Latest::Ended(status)) = self.erasure.latest else {
+            return Some("none");
+        };
+
         let exists = |path| {
             let mut disk = self.disk.borrow_mut();
             disk.open(path, Open::Read)
                 .map(|file| disk.close(file))
                 .is_ok()
         };
-        match self.last_erasure {
-            ErasureStatus::Ok if self.unerased_history.as_deref().is_some_and(exists) => {
-                ErasureStatus::Incomplete
-            }
-            status => status,
-        }
+        Some(match status {
+            ErasureStatus::Ok if !unerased.is_some_and(exists) => "ok",
+            ErasureStatus::Ok | ErasureStatus::Incomplete => "incomplete",
+            ErasureStatus::Failed => "err",
+        })
     }
 
     pub(super) fn cancel_erasure(&mut self) {
-        if self.erasure.take().is_some() {
-            self.last_erasure = ErasureStatus::Incomplete;
+        if self.erasure.is_pending() {
+            self.erasure.latest = Some(Latest::Ended(ErasureStatus::Incomplete));
         }
     }
 }
@@ -138,11 +169,10 @@ pub(super) fn schedule_erasure(ctx: &mut ServerCtx<'_>) -> bool {
         next_step: AT_ONCE,
     });
 
-    let persistence = &mut *ctx.server.persistence;
-    persistence.last_erasure = ErasureStatus::None;
-    persistence.erasure_after_rewrite = erasure.is_none().then_some(status_after_rewrite);
-    persistence.erasure = erasure;
-    persistence.erasure.is_some()
+    let state = &mut ctx.server.persistence.erasure;
+    let without_store = Latest::AwaitsRewrite(status_after_rewrite);
+    state.latest = Some(erasure.map_or(without_store, Latest::Running));
+    state.is_pending()
 }
 
 fn has_backlog_on_disk(ctx: &ServerCtx<'_>) -> bool {
@@ -163,11 +193,11 @@ pub(super) fn start_erasure(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
 /// Runs a slice of the erasure, if there is one. Returns when the next is due.
 pub(crate) fn erase_slice(server: &mut ServerState) -> Micros {
     let persistence = &server.persistence;
-    let Some(erasure) = &persistence.erasure else {
+    let Some(erasure) = persistence.erasure.running() else {
         return NEVER;
     };
     let is_paused = persistence.running.is_some()
-        || persistence.rewrite_scheduled
+        || persistence.schedule.has_rewrite()
         || persistence.is_debug_child
         || persistence.postpones_rewrites(&server.keyspace)
         || server.is_loading_any();
@@ -181,13 +211,15 @@ pub(crate) fn erase_slice(server: &mut ServerState) -> Micros {
         drop(advance(&mut server.ctx(), &mut || slice.goes_on_after(1)));
         slice.finish(server);
     }
-    let erasure = server.persistence.erasure.as_ref();
+    let erasure = server.persistence.erasure.running();
     erasure.map_or(NEVER, |erasure| erasure.next_step)
 }
 
 /// Takes steps as long as `goes_on` returns true, and then moves on to the next stage if this one is over.
 fn advance(ctx: &mut ServerCtx<'_>, goes_on: &mut dyn FnMut() -> bool) -> Result<(), String> {
-    let Some(mut erasure) = ctx.server.persistence.erasure.take() else {
+    let latest = &mut ctx.server.persistence.erasure.latest;
+    let running = latest.take_if(|latest| matches!(latest, Latest::Running(_)));
+    let Some(Latest::Running(mut erasure)) = running else {
         return Ok(());
     };
     let erased = match erasure.stage {
@@ -234,7 +266,7 @@ fn advance(ctx: &mut ServerCtx<'_>, goes_on: &mut dyn FnMut() -> bool) -> Result
     if is_over {
         erasure.stage = Stage::Rewriting;
     }
-    ctx.server.persistence.erasure = Some(erasure);
+    ctx.server.persistence.erasure.latest = Some(Latest::Running(erasure));
     // The rewrite follows a failure too: the client has asked for it, and on a full disk it frees the emptied files.
     if is_over { start_rewrite(ctx) } else { Ok(()) }
 }
@@ -244,8 +276,7 @@ fn end(ctx: &mut ServerCtx<'_>, status: ErasureStatus) {
     let (persistence, mut context) = save_context(ctx);
     persistence.note_unerased_history(&mut context);
 
-    ctx.server.persistence.last_erasure = if status == ErasureStatus::Ok && has_backlog_on_disk(ctx)
-    {
+    let status = if status == ErasureStatus::Ok && has_backlog_on_disk(ctx) {
         let line = "The backlog on disk may still have deleted values. To erase them too, set repl-backlog-disk-size 0 \
                     before BGREWRITEAOF";
         ctx.host.log(log_event::TIERED_NOTE, line);
@@ -253,6 +284,7 @@ fn end(ctx: &mut ServerCtx<'_>, status: ErasureStatus) {
     } else {
         status
     };
+    ctx.server.persistence.erasure.latest = Some(Latest::Ended(status));
 }
 
 fn log_failure(ctx: &mut ServerCtx<'_>, why: &SeamError) {

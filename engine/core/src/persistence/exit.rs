@@ -27,7 +27,7 @@ pub(crate) fn prepare_shutdown(
     }
 
     // A dataset that is still being loaded is incomplete, and must not replace the stored one.
-    if ctx.server.persistence.load.is_none() {
+    if !ctx.server.persistence.is_loading() {
         if ctx.server.persistence.progress().needs_base {
             if !options.force {
                 let line = "Writing initial AOF, can't exit.";

@@ -153,7 +153,7 @@ impl PersistenceState {
     /// The AOF rewrite that must start now for the history, if any.
     pub(super) fn history_base_due(&self, now: Now) -> Option<DueSave> {
         let is_due = self.history_status()?.needs_rewrite
-            && self.erasure.is_none()
+            && !self.erasure.is_pending()
             && self.may_start_rewrite(now);
         is_due.then(|| DueSave {
             purpose: SaveKind::Base,

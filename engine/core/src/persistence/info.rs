@@ -1,6 +1,5 @@
 //! The `persistence` section of INFO.
 
-use super::erasure::ErasureStatus;
 use super::state::LoadProgress;
 use crate::admin::{InfoFields, Metric, View, gauge};
 
@@ -9,9 +8,9 @@ pub(crate) fn persistence(view: &View<'_, '_>, out: &mut InfoFields) {
     let persistence = &*view.ctx.server.persistence;
     out.export(
         gauge("loading").named("loading_dump_file"),
-        u8::from(persistence.load.is_some()),
+        u8::from(persistence.is_loading()),
     );
-    out.put("async_loading", u8::from(persistence.is_async_loading));
+    out.put("async_loading", u8::from(persistence.is_async_loading()));
 
     child(view, out);
     snapshots(view, out);
@@ -21,7 +20,7 @@ pub(crate) fn persistence(view: &View<'_, '_>, out: &mut InfoFields) {
         last_backup(view, out);
     }
     history(view, out);
-    if let Some(load) = &persistence.load {
+    if let Some(load) = persistence.load() {
         loading(view, load, out);
     }
 }
@@ -85,10 +84,7 @@ fn snapshots(view: &View<'_, '_>, out: &mut InfoFields) {
         gauge("rdb_last_cow_size").named("rdb_last_cow_size_bytes"),
         record.cow_bytes,
     );
-    let keys = persistence.last_load.loaded;
-    let expired = persistence.last_load.expired;
-    out.put("rdb_last_load_keys_expired", expired);
-    out.put("rdb_last_load_keys_loaded", keys);
+    persistence.load.write_info(out);
 }
 
 /// Writes whether the AOF is on, and the state of its last and its running rewrite.
@@ -98,16 +94,16 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
     let is_rewriting = persistence.is_rewriting();
 
     out.export(gauge("aof_enabled"), u8::from(persistence.keeps_aof()));
-    let is_writing_back = persistence.write_back.is_some();
+    let is_writing_back = persistence.checkpoint.is_writing_back();
     let is_erasing = persistence.is_erasing();
     out.export(
         gauge("aof_rewrite_in_progress"),
         u8::from(is_rewriting || is_writing_back || is_erasing),
     );
     // Enabling `appendonly` inside a transaction also schedules a rewrite, which begins at the end of the iteration.
-    let is_scheduled = persistence.rewrite_scheduled
-        || persistence.switch_scheduled
-        || persistence.erasure.is_some()
+    let is_scheduled = persistence.schedule.has_rewrite()
+        || persistence.backend.has_pending_switch()
+        || persistence.erasure.is_pending()
         || (persistence.must_replace_checkpoint() && !is_rewriting);
     out.export(
         gauge("aof_rewrite_scheduled"),
@@ -125,15 +121,11 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
     );
     export_status(
         gauge("aof_last_bgrewrite_status"),
-        record.failure.is_none() && persistence.last_erasure != ErasureStatus::Failed,
+        record.failure.is_none() && !persistence.erasure.has_failed(),
         out,
     );
-    let has_history = persistence.history.is_some() || persistence.unerased_history.is_some();
-    if has_history || view.ctx.keyspace.tier().is_some() {
-        out.put(
-            "aof_last_erasure_status",
-            persistence.erasure_status().keyword(),
-        );
+    if let Some(status) = persistence.erasure_status(view.ctx.keyspace) {
+        out.put("aof_last_erasure_status", status);
     }
 
     out.put("aof_rewrites", record.count);
@@ -164,7 +156,7 @@ fn log(view: &View<'_, '_>, out: &mut InfoFields) {
 
     out.export(
         gauge("aof_pending_rewrite"),
-        u8::from(persistence.rewrite_scheduled),
+        u8::from(persistence.schedule.has_rewrite()),
     );
     out.export(gauge("aof_buffer_length"), progress.buffered);
     out.export(gauge("aof_pending_bio_fsync"), progress.pending_syncs);

@@ -45,9 +45,10 @@ pub(crate) use backup::continue_backup;
 pub(crate) use begin_save::ReplicaSnapshot;
 pub(crate) use bgsave::{
     WriteBackProgress, begin_due_save, cancel_running_save, check_save, next_snapshot_step,
-    release_writers, report_fork, save_context, save_empty_snapshot, start_save, write_back_slice,
+    release_writers, report_fork, save_context, save_empty_snapshot, start_save,
     write_snapshot_slice,
 };
+pub(crate) use checkpoint::write_back_slice;
 pub(crate) use erasure::erase_slice;
 pub(crate) use exit::{is_all_in_aof, prepare_shutdown};
 pub(crate) use history::keep_history;

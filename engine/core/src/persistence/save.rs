@@ -3,7 +3,6 @@
 //! Not here: how a save in the background begins (`begin_save`).
 
 use super::caches::Caches;
-use super::checkpoint::StoredCheckpoint;
 use super::state::{PersistenceState, RunningSave, SaveHistory, SavedBy};
 use super::write_dataset::{SnapshotOptions, write_file};
 use crate::replication::{Replication, SavedBacklog, SnapshotParts};
@@ -207,8 +206,8 @@ impl PersistenceState {
         match &done {
             Ok(()) => {
                 context.log(log_event::SAVE_ENDED, "DB saved on disk");
-                self.saved_changes = context.keyspace.change_count();
-                self.owed_snapshot = None;
+                let changes = context.keyspace.change_count();
+                self.schedule.on_snapshot_saved(changes, None);
                 self.record_success(SaveKind::Snapshot, context.now, 0);
                 self.release_obsolete_checkpoint(context.keyspace);
             }
@@ -257,15 +256,11 @@ impl PersistenceState {
         let running = self.running.take()?;
         context.keyspace.set_forked(false);
 
-        // A new base file either is a checkpoint, or replaces the previous checkpoint.
         if end == ChildEnd::Done && running.purpose() == SaveKind::Base {
             self.replay_cost.on_base_installed();
             self.note_installed_base(context);
-            if running.end_checkpoint_as(CheckpointEnd::Committed) {
-                self.checkpoint = StoredCheckpoint::Committed;
-            } else if self.checkpoint != StoredCheckpoint::None {
-                self.checkpoint = StoredCheckpoint::Replaced;
-            }
+            let is_checkpoint = running.end_checkpoint_as(CheckpointEnd::Committed);
+            self.checkpoint.on_base_installed(is_checkpoint);
         }
 
         if running.is_in_slices() {
@@ -327,7 +322,7 @@ impl PersistenceState {
             running.written_at = Some(context.now.monotonic);
             // While the manifest is being replaced, a restart may or may not find this checkpoint.
             if running.end_checkpoint_as(CheckpointEnd::Possible) {
-                self.checkpoint = StoredCheckpoint::Possible;
+                self.checkpoint.on_installing();
             }
             self.store.finish_save(context.now, save)
         };
@@ -378,10 +373,8 @@ impl PersistenceState {
     ) {
         let purpose = running.purpose();
         if purpose == SaveKind::Snapshot {
-            self.saved_changes = running.changes;
-            // A save that began before the switch lacks later changes.
-            self.owed_snapshot
-                .take_if(|begun| *begun < self.saves_begun);
+            self.schedule
+                .on_snapshot_saved(running.changes, Some(self.saves_begun));
             context.log(log_event::SAVE_ENDED, "DB saved on disk");
         }
 
@@ -530,8 +523,8 @@ impl PersistenceState {
 
     /// Kills a running rewrite, because its append-only file is switched off, or belongs to a dataset that is replaced.
     pub(super) fn kill_rewrite(&mut self, context: &mut SaveContext<'_>) {
-        self.rewrite_scheduled = false;
-        self.write_back = None;
+        self.schedule.take_request(SaveKind::Base);
+        self.checkpoint.cancel_write_back();
         self.cancel_erasure();
         if self.is_rewriting()
             && let Some(running) = &self.running

@@ -2,7 +2,7 @@
 
 use super::state::PersistenceState;
 use dovetail_base::{Micros, Now};
-use dovetail_config::{Config, SavePoint};
+use dovetail_config::{Config, SavePoint, ShutdownOptions};
 use dovetail_seam::disk::DiskError;
 use dovetail_seam::persistence::{AofFailure, SaveKind};
 
@@ -34,24 +34,110 @@ pub(crate) struct DueSave {
     pub(super) why: Option<String>,
 }
 
+/// The saves that have yet to begin, and the changes that no snapshot has.
+#[derive(Debug, Default)]
+pub(super) struct SaveSchedule {
+    /// The dataset's change counter as of the last successful snapshot. Changes beyond it are unsaved.
+    saved_changes: u64,
+    /// A snapshot starts as soon as no other save is running.
+    snapshot_scheduled: bool,
+    /// Set from a switch to a backend without an AOF until it has the dataset: the value of `saves_begun` at that switch.
+    owed_snapshot: Option<u64>,
+    /// A rewrite of the append-only file starts as soon as no other save is running.
+    rewrite_scheduled: bool,
+}
+
+impl SaveSchedule {
+    /// Saves a snapshot as soon as possible.
+    pub(super) const fn request_snapshot(&mut self) {
+        self.snapshot_scheduled = true;
+    }
+
+    /// Removes the request for a save, which begins or is cancelled. Returns whether there was one.
+    pub(super) fn take_request(&mut self, purpose: SaveKind) -> bool {
+        std::mem::take(match purpose {
+            SaveKind::Snapshot => &mut self.snapshot_scheduled,
+            SaveKind::Base => &mut self.rewrite_scheduled,
+        })
+    }
+
+    pub(super) const fn has_rewrite(&self) -> bool {
+        self.rewrite_scheduled
+    }
+
+    pub(super) const fn owes_snapshot(&self) -> bool {
+        self.owed_snapshot.is_some()
+    }
+
+    /// Saves snapshots until one has succeeded that is not among the first `saves_begun` saves.
+    pub(super) const fn owe_snapshot(&mut self, saves_begun: u64) {
+        self.request_snapshot();
+        self.owed_snapshot = Some(saves_begun);
+    }
+
+    /// Notes a switch to a backend with an AOF, whose base file takes the place of an owed snapshot.
+    pub(super) const fn on_aof_begun(&mut self) {
+        self.owed_snapshot = None;
+    }
+
+    /// Notes that a snapshot has the first `changes` changes. `id` is that of a background save; a blocking one has none.
+    pub(super) fn on_snapshot_saved(&mut self, changes: u64, id: Option<u64>) {
+        self.saved_changes = changes;
+        // A save that began before the switch lacks later changes.
+        self.owed_snapshot
+            .take_if(|begun| id.is_none_or(|id| *begun < id));
+    }
+}
+
 impl PersistenceState {
+    /// Number of changes since the last successful snapshot. `changes` is the dataset's change counter.
+    #[must_use]
+    pub(crate) const fn unsaved(&self, changes: u64) -> u64 {
+        changes.saturating_sub(self.schedule.saved_changes)
+    }
+
+    /// Whether nothing is left to save: the last snapshot succeeded, and the change counter `changes` has not grown
+    /// since.
+    #[must_use]
+    pub(crate) const fn has_saved(&self, changes: u64) -> bool {
+        self.unsaved(changes) == 0 && self.snapshots.failure.is_none()
+    }
+
+    /// Whether a shutdown saves a snapshot: with SAVE, or without NOSAVE if save points are configured or
+    /// the backend lacks its first snapshot.
+    #[must_use]
+    pub(crate) fn saves_at_end(&self, options: ShutdownOptions, config: &Config) -> bool {
+        let is_wanted = self.schedule.owes_snapshot() || !self.save_points(config).is_empty();
+        options.save || (is_wanted && !options.nosave)
+    }
+
+    /// Notes that the dataset was loaded from its files: `changes` is the change counter afterwards.
+    pub(super) const fn mark_saved(&mut self, changes: u64) {
+        self.schedule.saved_changes = changes;
+    }
+
+    /// Rewrites the AOF as soon as possible.
+    pub(crate) const fn schedule_rewrite(&mut self) {
+        self.schedule.rewrite_scheduled = true;
+    }
+
     /// The save that must start now, if any. `changes` is the total number of changes of the dataset.
     #[must_use]
     pub(crate) fn due(&self, now: Now, changes: u64, config: &Config) -> Option<DueSave> {
-        if self.running.is_some() || self.load.is_some() {
+        if self.running.is_some() || self.is_loading() {
             return None;
         }
 
         let due = |purpose, why| Some(DueSave { purpose, why });
         let may_rewrite = self.obstacle_to_rewrite().is_none();
-        if may_rewrite && (self.needs_base(now) || self.rewrite_scheduled) {
+        if may_rewrite && (self.needs_base(now) || self.schedule.rewrite_scheduled) {
             return due(SaveKind::Base, None);
         }
 
-        if self.snapshot_scheduled {
+        if self.schedule.snapshot_scheduled {
             return due(SaveKind::Snapshot, None);
         }
-        if self.owed_snapshot.is_some() && self.may_retry_snapshot(now) {
+        if self.schedule.owes_snapshot() && self.may_retry_snapshot(now) {
             let why = "The persistence backend has no snapshot of the dataset yet. Saving...";
             return due(SaveKind::Snapshot, Some(why.to_owned()));
         }
@@ -61,7 +147,7 @@ impl PersistenceState {
             return due(SaveKind::Snapshot, Some(why.to_owned()));
         }
         // An erasure counts as a running rewrite. Saves that can wait would pause it, perhaps again and again.
-        if self.erasure.is_some() {
+        if self.erasure.is_pending() {
             return None;
         }
         if let Some(point) = self.save_point(now, changes, config) {
@@ -80,7 +166,7 @@ impl PersistenceState {
 
     /// Whether an AOF rewrite that no client has asked for may start now.
     pub(super) fn may_start_rewrite(&self, now: Now) -> bool {
-        let is_idle = self.running.is_none() && self.load.is_none();
+        let is_idle = self.running.is_none() && !self.is_loading();
         let rested =
             |last| self.rewrites.failure.is_none() || now.monotonic.minus(last) > BASE_RETRY;
         is_idle
@@ -259,7 +345,7 @@ mod tests {
         let config = Config::default();
         let mut persistence = persistence(0);
         persistence.progress.needs_base = true;
-        persistence.rewrite_scheduled = true;
+        persistence.schedule_rewrite();
         persistence.progress.failure = Some(AofFailure::Write(error()));
         assert_eq!(persistence.due(after_last_try(3_600_000), 0, &config), None);
         persistence.progress.failure = None;
@@ -300,7 +386,7 @@ mod tests {
         );
         // A rewrite requested by a client is not delayed.
         persistence.rewrites.last_try = Some(LAST);
-        persistence.rewrite_scheduled = true;
+        persistence.schedule_rewrite();
         assert!(persistence.due(after_last_try(0), 0, &config).is_some());
     }
 }

@@ -5,7 +5,7 @@
 //! Not here: the transfer (`replication::seeding`), and loading the keys (`load`).
 
 use super::bgsave::{WriteBackProgress, run_write_back};
-use super::checkpoint::{StoredCheckpoint, index_reader, may_shorten_replay};
+use super::checkpoint::{index_reader, may_shorten_replay};
 use super::load::source::FileSource;
 use super::state::{PersistenceState, snapshot_file};
 use crate::server_state::ServerState;
@@ -86,7 +86,7 @@ impl PersistenceState {
     /// # Errors
     /// When the backend or the store cannot name them.
     pub(crate) fn pin_checkpoint(&mut self, keyspace: &Keyspace) -> Result<Seed, SeamError> {
-        let is_committed = self.checkpoint == StoredCheckpoint::Committed;
+        let is_committed = self.checkpoint.is_committed();
         let base = self.store.with_backups(|backups| backups.base_file());
         let base = base.flatten().filter(|_| is_committed);
         let cold_files = keyspace
@@ -97,26 +97,11 @@ impl PersistenceState {
         };
 
         let cold_files = cold_files?;
-        self.is_pinned = true;
+        self.checkpoint.pin();
         Ok(Seed {
             checkpoint,
             cold_files,
         })
-    }
-
-    /// Sets whether rewrites wait, because a replica needs the present files of the AOF. An urgent one begins anyway.
-    pub(crate) const fn hold_aof(&mut self, is_held: bool) {
-        self.is_aof_held = is_held;
-    }
-
-    /// Notes that a rewrite begins.
-    pub(super) const fn unpin_checkpoint(&mut self) {
-        self.is_pinned = false;
-    }
-
-    /// Whether the files of [`Self::pin_checkpoint`] are still in place.
-    pub(crate) fn is_checkpoint_pinned(&self) -> bool {
-        self.is_pinned && self.checkpoint == StoredCheckpoint::Committed
     }
 
     /// Removes what an earlier process has received of a seed. `store` has started, so it has locked its directory.

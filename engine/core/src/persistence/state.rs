@@ -2,30 +2,29 @@
 //!
 //! Shape: [`PersistenceState`] holds the configured [`dovetail_seam::persistence`] backend and at most one
 //! running save. A hook (`aof`) passes it the changes of each iteration and asks which replies may be sent.
-//! Commands start saves and check their results.
+//! Commands start saves and check their results. `backend`, `schedule`, `load`, `checkpoint` and `erasure` each keep
+//! their part of the state private.
 //! Not here: loading (`load`), file formats (`dovetail_dataset::rdb`, `dovetail_aof`), file names and the order
 //! of file operations (the backend).
 
+use super::backend::BackendState;
 use super::backup::PendingBackup;
-use super::checkpoint::StoredCheckpoint;
+use super::checkpoint::CheckpointState;
 use super::copies::Copies;
-use super::erasure::{ErasureStatus, RunningErasure};
+use super::erasure::ErasureState;
+use super::forkless::Slices;
 use super::history::HistoryState;
+use super::load::LoadState;
 use super::replay_cost::ReplayCost;
+use super::schedule::SaveSchedule;
 use super::store::Store;
 use super::text_file::with_file;
-use super::{Reload, aof_position, backend};
-use dovetail_base::ConnId;
-
-use super::backend::{Selection, Transition};
-use super::forkless::Slices;
 use super::transfer_file::TransferFile;
+use super::{aof_position, backend};
 use crate::replication::StreamPosition;
 use dovetail_base::{Micros, Now};
-use dovetail_config::{AppendFsync, Config, ShutdownOptions};
-use dovetail_dataset::keyspace::LoadCounts;
+use dovetail_config::{AppendFsync, Config};
 use dovetail_dataset::keyspace::cold::ColdSnapshot;
-use dovetail_dataset::keyspace::cold::WriteBack;
 use dovetail_dataset::rdb::{self, VerifyChecksum};
 use dovetail_seam::disk::{DiskError, Open};
 use dovetail_seam::error::{ErrorKind, SeamError};
@@ -56,6 +55,16 @@ pub(crate) enum PersistenceRestriction {
     Loading,
     /// A new dataset is loading while the old one is served: commands whose effect it would overwrite are refused.
     AsyncLoading,
+}
+
+/// Whether the append-only file can be written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AofHealth {
+    Working,
+    /// Replies to writes still wait for it.
+    FailingSince(Micros),
+    /// It has failed for [`UNLOGGED_REPLY_DELAY`]. Clients whose writes are not in the file get an error.
+    GivenUp,
 }
 
 /// The results of all saves of one kind, for INFO and for retries.
@@ -190,55 +199,20 @@ pub(crate) struct PersistenceState {
     pub(super) disk: SharedDisk,
     pub(super) pid: u32,
     pub(super) store: Store,
-    /// The directives that have selected `store`.
-    pub(super) selection: Selection,
-    pub(super) transition: Option<Transition>,
-    /// Set while the dataset is loaded from another backend than the configured one.
-    pub(super) switches_after_load: bool,
-    /// The files at the start were not blank: they had keys or changes, or said that all keys were deleted.
-    pub(super) has_loaded_history: bool,
+    pub(super) backend: BackendState,
     pub(super) progress: Progress,
     restriction: PersistenceRestriction,
-    /// When writes to the append-only file began to fail. After a while, clients whose writes are not in the file
-    /// get an error.
-    failing_since: Option<Micros>,
-    has_aof_given_up: bool,
+    aof_health: AofHealth,
     /// Whether this process was forked for SCRIPT DEBUG; see [`Self::become_debug_child`].
     pub(super) is_debug_child: bool,
     pub(super) running: Option<RunningSave>,
-    /// The dataset's change counter as of the last successful snapshot. Changes beyond it are unsaved.
-    pub(super) saved_changes: u64,
-    /// A snapshot starts as soon as no other save is running.
-    pub(super) snapshot_scheduled: bool,
-    /// Set from a switch to a backend without an AOF until it has the dataset: the value of `saves_begun` at that switch.
-    pub(super) owed_snapshot: Option<u64>,
-    /// A rewrite of the append-only file starts as soon as no other save is running.
-    pub(super) rewrite_scheduled: bool,
-    /// The write-back before the checkpoint that is due.
-    pub(super) write_back: Option<WriteBack>,
-    /// The bytes that the last one has written.
-    pub(super) written_back: u64,
-    /// The erasure that `BGREWRITEAOF` has asked for, and the result of the last one.
-    pub(super) erasure: Option<RunningErasure>,
-    pub(super) last_erasure: ErasureStatus,
-    /// Without tiering: the result that the requested erasure has when the next rewrite has succeeded.
-    pub(super) erasure_after_rewrite: Option<ErasureStatus>,
-    /// The history has values from before the last erasure for as long as this file exists.
-    pub(super) unerased_history: Option<PathBuf>,
-    /// The backend is switched at the end of this iteration.
-    pub(super) switch_scheduled: bool,
+    pub(super) schedule: SaveSchedule,
+    pub(super) erasure: ErasureState,
     /// Results of snapshots.
     pub(super) snapshots: SaveHistory,
     /// Results of rewrites of the append-only file.
     pub(super) rewrites: SaveHistory,
-    /// Progress of loading, while the server loads its dataset.
-    pub(super) load: Option<LoadProgress>,
-    /// Whether another dataset is being loaded while the old one is served.
-    pub(super) is_async_loading: bool,
-    /// A DEBUG RELOAD or DEBUG LOADAOF that runs at the end of the iteration, and its client.
-    pub(super) requested_reload: Option<(Reload, ConnId)>,
-    /// How many keys the last load has stored, and how many it found expired, for INFO.
-    pub(super) last_load: LoadCounts,
+    pub(super) load: LoadState,
     /// How long the last fork blocked the process, in microseconds.
     pub(super) last_fork_us: u64,
     /// Number of forks since the start or CONFIG RESETSTAT.
@@ -256,19 +230,13 @@ pub(crate) struct PersistenceState {
     pub(super) slowest_sync: Micros,
     /// Set by a shutdown that has closed a complete AOF: the counters of changes and of keys, and the replication offset.
     pub(super) aof_closed_at: Option<[u64; 3]>,
-    pub(super) checkpoint: StoredCheckpoint,
-    /// Set from when that checkpoint becomes a seed until the next rewrite begins.
-    pub(super) is_pinned: bool,
-    /// Set while rewrites wait for a replica.
-    pub(super) is_aof_held: bool,
+    pub(super) checkpoint: CheckpointState,
     pub(super) copies: Copies,
     pub(super) replay_cost: ReplayCost,
     pub(super) backup: Option<PendingBackup>,
     pub(super) history: Option<HistoryState>,
     /// A full resync could not begin a new AOF, so the old one goes on with another dataset until the next rewrite.
     pub(super) is_aof_mixed: bool,
-    /// The files to load, if the store for cold values has needed them before loading begins.
-    pub(super) found_at_start: Option<Result<StoredFiles, String>>,
 }
 
 impl PersistenceState {
@@ -298,33 +266,17 @@ impl PersistenceState {
             disk,
             pid,
             store,
-            selection: Selection::of(config),
-            transition: None,
-            switches_after_load: false,
-            has_loaded_history: false,
+            backend: BackendState::new(config),
             progress: Progress::without_aof(),
             restriction: PersistenceRestriction::None,
-            failing_since: None,
-            has_aof_given_up: false,
+            aof_health: AofHealth::Working,
             is_debug_child: false,
             running: None,
-            saved_changes: 0,
-            snapshot_scheduled: false,
-            owed_snapshot: None,
-            rewrite_scheduled: false,
-            write_back: None,
-            written_back: 0,
-            erasure: None,
-            last_erasure: ErasureStatus::None,
-            erasure_after_rewrite: None,
-            unerased_history: None,
-            switch_scheduled: false,
+            schedule: SaveSchedule::default(),
+            erasure: ErasureState::default(),
             snapshots: SaveHistory::default(),
             rewrites: SaveHistory::default(),
-            load: None,
-            is_async_loading: false,
-            requested_reload: None,
-            last_load: LoadCounts::default(),
+            load: LoadState::default(),
             last_fork_us: 0,
             forks: 0,
             saves_begun: 0,
@@ -333,15 +285,12 @@ impl PersistenceState {
             flush_delay_us: 0,
             slowest_sync: Micros(0),
             aof_closed_at: None,
-            checkpoint: StoredCheckpoint::None,
-            is_pinned: false,
-            is_aof_held: false,
+            checkpoint: CheckpointState::default(),
             copies: Copies::default(),
             replay_cost: ReplayCost::default(),
             backup: None,
             history: None,
             is_aof_mixed: false,
-            found_at_start: None,
         })
     }
 
@@ -370,7 +319,7 @@ impl PersistenceState {
     /// writes are not in the file get [`Self::error_for_unlogged_writes`] instead of `OK`.
     #[must_use]
     pub(crate) const fn has_aof_given_up(&self) -> bool {
-        self.has_aof_given_up
+        matches!(self.aof_health, AofHealth::GivenUp)
     }
 
     /// The error line for writes that were executed but cannot be written to the append-only file, once it has
@@ -378,10 +327,10 @@ impl PersistenceState {
     #[must_use]
     pub(crate) fn error_for_unlogged_writes(&self) -> Option<String> {
         debug_assert!(
-            !self.has_aof_given_up || self.progress.failure.is_some(),
+            !self.has_aof_given_up() || self.progress.failure.is_some(),
             "the error would blame snapshots for a failure of the log"
         );
-        let reason = self.has_aof_given_up.then(|| self.restriction_error())?;
+        let reason = self.has_aof_given_up().then(|| self.restriction_error())?;
         Some(format!(
             "-{reason}. This change is in memory, but not in the AOF yet: it is lost if the server ends \
              before the AOF can be written again\r\n"
@@ -437,7 +386,7 @@ impl PersistenceState {
     pub(crate) fn awaits_first_base(&self) -> bool {
         // While the backend is being switched, the old AOF has them.
         let progress = self.progress();
-        progress.needs_base && progress.failure.is_none() && self.transition.is_none()
+        progress.needs_base && progress.failure.is_none() && !self.backend.is_in_transition()
     }
 
     /// The commands that persistence refuses now, because of a disk error or because the dataset is loading.
@@ -447,27 +396,6 @@ impl PersistenceState {
         self.restriction
     }
 
-    /// Number of changes since the last successful snapshot. `changes` is the dataset's change counter.
-    #[must_use]
-    pub(crate) const fn unsaved(&self, changes: u64) -> u64 {
-        changes.saturating_sub(self.saved_changes)
-    }
-
-    /// Whether nothing is left to save: the last snapshot succeeded, and the change counter `changes` has not grown
-    /// since.
-    #[must_use]
-    pub(crate) const fn has_saved(&self, changes: u64) -> bool {
-        self.unsaved(changes) == 0 && self.snapshots.failure.is_none()
-    }
-
-    /// Whether a shutdown saves a snapshot: with SAVE, or without NOSAVE if save points are configured or
-    /// the backend lacks its first snapshot.
-    #[must_use]
-    pub(crate) fn saves_at_end(&self, options: ShutdownOptions, config: &Config) -> bool {
-        let is_wanted = self.owed_snapshot.is_some() || !self.save_points(config).is_empty();
-        options.save || (is_wanted && !options.nosave)
-    }
-
     /// A temporary file name for a snapshot received from a primary.
     #[must_use]
     pub(crate) fn temporary(&self, now: Now, config: &Config) -> PathBuf {
@@ -475,11 +403,6 @@ impl PersistenceState {
         let stem = unfinished_stem(&snapshot);
         let name = format!("temp-{stem}.{}.{}.rdb", now.unix_secs(), self.pid);
         folder(config).join(name)
-    }
-
-    /// Notes that the dataset was loaded from its files: `changes` is the change counter afterwards.
-    pub(super) const fn mark_saved(&mut self, changes: u64) {
-        self.saved_changes = changes;
     }
 
     /// The stored files to load.
@@ -555,11 +478,11 @@ impl PersistenceState {
         changes: u64,
     ) -> PersistResult<()> {
         debug_assert!(
-            self.load.is_none(),
+            !self.is_loading(),
             "the log would begin before the dataset is complete"
         );
         self.store.begin(now, offset, begin)?;
-        self.switch_scheduled |= std::mem::take(&mut self.switches_after_load);
+        self.backend.on_loaded();
         self.mark_saved(changes);
         self.snapshots.last_good_unix_secs = now.unix_secs();
         self.update_progress(now);
@@ -596,15 +519,16 @@ impl PersistenceState {
     /// old progress.
     pub(super) fn update_progress(&mut self, now: Now) -> Progress {
         let mut next = self.store.advance(now);
-        if self.transition.is_some() {
+        if self.backend.is_in_transition() {
             self.advance_transition(now, &mut next);
         }
-        self.failing_since = match next.failure {
-            Some(_) => self.failing_since.or(Some(now.monotonic)),
-            None => None,
-        };
         let has_waited = |since| now.monotonic.minus(since) >= UNLOGGED_REPLY_DELAY;
-        self.has_aof_given_up = self.failing_since.is_some_and(has_waited);
+        self.aof_health = match self.aof_health {
+            _ if next.failure.is_none() => AofHealth::Working,
+            AofHealth::Working => AofHealth::FailingSince(now.monotonic),
+            AofHealth::FailingSince(since) if has_waited(since) => AofHealth::GivenUp,
+            AofHealth::FailingSince(_) | AofHealth::GivenUp => self.aof_health,
+        };
         self.slowest_sync = self.slowest_sync.max(next.slowest_sync);
         std::mem::replace(&mut self.progress, next)
     }
@@ -633,39 +557,10 @@ impl PersistenceState {
         }
     }
 
-    /// Applies new settings, except those that select another backend: see [`Self::switch`].
-    pub(crate) fn apply(&mut self, config: &Config) {
-        self.selection.follow_preamble(config);
-        let settings = settings(config, self.pid);
-        let backends = self.backends;
-        self.store.apply(backends, &settings);
-        if let Some(old) = self.old_backend() {
-            old.apply(backends, &settings);
-        }
-        self.update_restriction(config);
-    }
-
-    /// Rewrites the AOF as soon as possible.
-    pub(crate) const fn schedule_rewrite(&mut self) {
-        self.rewrite_scheduled = true;
-    }
-
-    /// Sets the progress of loading. `None` when it has ended.
-    pub(super) fn set_loading(&mut self, load: Option<LoadProgress>, config: &Config) {
-        self.load = load;
-        self.update_restriction(config);
-    }
-
-    /// Sets whether a dataset is being loaded while the old one is served.
-    pub(crate) fn set_async_loading(&mut self, is_loading: bool, config: &Config) {
-        self.is_async_loading = is_loading;
-        self.update_restriction(config);
-    }
-
     pub(super) fn update_restriction(&mut self, config: &Config) {
-        self.restriction = if self.load.is_some() {
+        self.restriction = if self.is_loading() {
             PersistenceRestriction::Loading
-        } else if self.is_async_loading {
+        } else if self.is_async_loading() {
             PersistenceRestriction::AsyncLoading
         } else if self.progress.failure.is_some() || self.refuses_for_snapshot(config) {
             PersistenceRestriction::ReadOnly
@@ -732,7 +627,7 @@ impl PersistenceState {
     /// When replies could be sent although their changes are not stored.
     pub(crate) fn check(&self, end: u64) {
         let progress = &self.progress;
-        if self.keeps_aof() && self.load.is_none() {
+        if self.keeps_aof() && !self.is_loading() {
             assert!(
                 progress.released <= end,
                 "replies are released up to offset {}, but the changes end at {end}",
@@ -759,21 +654,17 @@ impl PersistenceState {
         );
         assert_eq!(
             progress.failure.is_some(),
-            self.failing_since.is_some(),
-            "whether the log fails, and whether it is known since when"
-        );
-        assert!(
-            !self.has_aof_given_up || self.failing_since.is_some(),
-            "replies do not wait for the log although it can be written"
+            self.aof_health != AofHealth::Working,
+            "whether the log fails, and whether that has been noted"
         );
 
         assert_eq!(
-            self.load.is_some(),
+            self.is_loading(),
             self.restriction == PersistenceRestriction::Loading,
             "whether a dataset is loaded, and whether commands are refused because of it"
         );
         assert_eq!(
-            self.load.is_none() && self.is_async_loading,
+            !self.is_loading() && self.is_async_loading(),
             self.restriction == PersistenceRestriction::AsyncLoading,
             "whether another dataset is loaded, and whether commands are refused because of it"
         );

@@ -93,7 +93,7 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     // can show that only by its replication offset.
     let is_emptied = loading.is_emptied || loading.place.offset.is_some_and(|offset| offset > 0);
     let is_blank = !is_emptied && loading.commands == 0 && server.keyspace.iter().all(Db::is_empty);
-    server.persistence.has_loaded_history = !is_blank;
+    server.persistence.load.has_loaded_history = !is_blank;
 
     Some(Loaded::Stored {
         place: place.map(Box::new),
@@ -207,7 +207,7 @@ pub(super) fn end_loading(server: &mut ServerState, loading: &Loading) {
         server.host.log(log_event::LOADED, &line);
     }
 
-    server.persistence.last_load = LoadCounts {
+    server.persistence.load.last_load = LoadCounts {
         loaded: loading.keys,
         expired: loading.expired,
         ..LoadCounts::default()

@@ -15,7 +15,8 @@ mod spilling;
 
 use super::bgsave::save_context;
 use super::seed::ReceivedSeed;
-use super::state::{LoadProgress, snapshot_file};
+use super::state::{LoadProgress, PersistenceState, snapshot_file};
+use crate::admin::InfoFields;
 use crate::client::Conn;
 use crate::cluster::SlotStates;
 use crate::replication::{
@@ -27,10 +28,11 @@ use crate::{AT_ONCE, NEVER};
 use aof::{AofPart, load_commands};
 use dovetail_aof::names::BaseFormat;
 use dovetail_base::ids::LOADER;
-use dovetail_base::{DbIndex, Micros};
+use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_command::module;
+use dovetail_config::Config;
 use dovetail_dataset::keyspace::cold::CheckpointLoad;
-use dovetail_dataset::keyspace::{EventClasses, KeyName};
+use dovetail_dataset::keyspace::{EventClasses, KeyName, LoadCounts};
 use dovetail_dataset::rdb;
 use dovetail_dataset::value::module::StoredType;
 use dovetail_lua::Functions;
@@ -39,12 +41,74 @@ use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{AofEnd, FileRole, StoredFile};
 use end::{drop_second_dataset, fail_loading, finish_loading, reset_after_loading};
-use reload::may_reload;
+use reload::{Reload, may_reload};
 use snapshot::{KEYS_PER_BATCH, SnapshotPart, end_snapshot, load_keys};
 use source::FileSource;
 use spilling::Spilling;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+
+/// What commands can see of the running load, and of earlier ones.
+#[derive(Debug, Default)]
+pub(super) struct LoadState {
+    /// Progress of loading, while the server loads its dataset.
+    progress: Option<LoadProgress>,
+    /// Whether another dataset is being loaded while the old one is served.
+    is_async_loading: bool,
+    /// A DEBUG RELOAD or DEBUG LOADAOF that runs at the end of the iteration, and its client.
+    requested_reload: Option<(Reload, ConnId)>,
+    /// How many keys the last load has stored, and how many it found expired, for INFO.
+    last_load: LoadCounts,
+    has_loaded_history: bool,
+}
+
+impl LoadState {
+    /// Whether the files at the start had keys or changes, or said that all keys were deleted.
+    pub(super) const fn has_loaded_history(&self) -> bool {
+        self.has_loaded_history
+    }
+
+    /// Writes the fields of INFO about the last load.
+    pub(super) fn write_info(&self, out: &mut InfoFields) {
+        out.put("rdb_last_load_keys_expired", self.last_load.expired);
+        out.put("rdb_last_load_keys_loaded", self.last_load.loaded);
+    }
+}
+
+impl PersistenceState {
+    /// Sets the progress of loading. `None` when it has ended.
+    fn set_loading(&mut self, load: Option<LoadProgress>, config: &Config) {
+        self.load.progress = load;
+        self.update_restriction(config);
+    }
+
+    /// Sets whether a dataset is being loaded while the old one is served.
+    pub(crate) fn set_async_loading(&mut self, is_loading: bool, config: &Config) {
+        self.load.is_async_loading = is_loading;
+        self.update_restriction(config);
+    }
+
+    /// Whether the dataset is being loaded, so that there is none to serve.
+    #[inline]
+    pub(crate) const fn is_loading(&self) -> bool {
+        self.load.progress.is_some()
+    }
+
+    /// The progress of that load.
+    pub(crate) const fn load(&self) -> Option<&LoadProgress> {
+        self.load.progress.as_ref()
+    }
+
+    /// Whether another dataset is being loaded while the old one is served.
+    pub(crate) const fn is_async_loading(&self) -> bool {
+        self.load.is_async_loading
+    }
+
+    /// The client that waits for DEBUG RELOAD or DEBUG LOADAOF.
+    pub(crate) fn reloading_client(&self) -> Option<ConnId> {
+        self.load.requested_reload.map(|(_, conn)| conn)
+    }
+}
 
 /// The file that is being loaded.
 enum OpenPart {
@@ -564,7 +628,7 @@ fn load_slice(server: &mut ServerState, loading: &mut Loading) -> LoadResult<boo
 
 /// Updates the progress that INFO and the host show. `offset` is the position in the current file.
 fn report_progress(server: &mut ServerState, loading: &Loading, offset: u64) {
-    let Some(load) = &mut server.persistence.load else {
+    let Some(load) = &mut server.persistence.load.progress else {
         return;
     };
     debug_assert!(

@@ -29,14 +29,14 @@ pub(crate) enum Reload {
 
 /// Blocks the client until the dataset is loaded again, at the end of this iteration.
 pub(crate) fn request_reload(ctx: &mut ServerCtx<'_>, reload: Reload) -> Outcome {
-    if ctx.server.persistence.requested_reload.is_some() || !ctx.may_block() {
+    if ctx.server.persistence.load.requested_reload.is_some() || !ctx.may_block() {
         return refuse(
             "ERR the dataset cannot be reloaded inside a transaction or script, or twice at once",
         );
     }
     ctx.server.clients.block(ctx.conn);
     ctx.server.effects.recheck_client();
-    ctx.server.persistence.requested_reload = Some((reload, ctx.conn));
+    ctx.server.persistence.load.requested_reload = Some((reload, ctx.conn));
     Ok(())
 }
 
@@ -46,7 +46,7 @@ impl Loader {
         if !may_reload(&server.persistence, &server.clients) {
             return;
         }
-        let Some((reload, conn)) = server.persistence.requested_reload.take() else {
+        let Some((reload, conn)) = server.persistence.load.requested_reload.take() else {
             return;
         };
 
@@ -153,5 +153,5 @@ fn load_at_once(server: &mut ServerState, loading: &mut Loading) -> Result<(), S
 
 /// Whether DEBUG RELOAD or DEBUG LOADAOF waits to be run, and may run now.
 pub(super) fn may_reload(persistence: &PersistenceState, clients: &Clients) -> bool {
-    persistence.requested_reload.is_some() && !clients.are_writes_paused()
+    persistence.load.requested_reload.is_some() && !clients.are_writes_paused()
 }
