@@ -3,6 +3,7 @@
 //! Shape: the connections exist only while the notice is due. They never block, so a member that is down or busy itself
 //! does not delay the notices to the others.
 
+use crate::disk::DiskWatch;
 use crate::lock;
 use crate::sys::cpus::{self, Part};
 use crate::sys::ready::Interest;
@@ -44,7 +45,7 @@ impl Announcer {
         }
     }
 
-    /// Replaces the scheduled notice.
+    /// Replaces the scheduled notice. Call it from the event loop, whose disk calls the notices report.
     ///
     /// # Errors
     /// When the thread cannot be started. There is no second attempt.
@@ -59,12 +60,15 @@ impl Announcer {
 
         let scheduled = Arc::downgrade(self.scheduled.insert(Arc::new(Mutex::new(notice))));
         let tls = Arc::clone(&self.tls);
+        let disk = DiskWatch::of_this_thread();
         let thread = std::thread::Builder::new().name("announcer".to_owned());
-        thread.spawn(move || run(&scheduled, &*tls)).map(drop)
+        thread
+            .spawn(move || run(&scheduled, &disk, &*tls))
+            .map(drop)
     }
 }
 
-fn run(scheduled: &Weak<Mutex<BusyNotice>>, tls: &dyn TlsHost) {
+fn run(scheduled: &Weak<Mutex<BusyNotice>>, disk: &DiskWatch, tls: &dyn TlsHost) {
     cpus::enter(Part::Background);
     let mut connections: Vec<Connection> = Vec::new();
     let mut next_notice = Micros(0);
@@ -86,13 +90,13 @@ fn run(scheduled: &Weak<Mutex<BusyNotice>>, tls: &dyn TlsHost) {
         if now >= next_notice {
             next_notice = now.plus(notice.period);
             let mut former = std::mem::take(&mut connections);
-            for (target, request) in &notice.targets {
+            for (target, request) in notice.requests(disk.blocked_for(now)) {
                 let known = former.iter().position(|open| open.target == *target);
                 let known = known.map(|index| former.swap_remove(index));
                 if let Some(mut connection) =
                     known.or_else(|| Connection::open(target, &notice, tls))
                 {
-                    connection.owed = Some(request.clone());
+                    connection.owed = Some(request.to_vec());
                     connections.push(connection);
                 }
             }

@@ -11,6 +11,7 @@ mod files;
 use crate::config_file::reason;
 use crate::logging::Log;
 use anyhow::Result;
+use dovetail_backends::disk::disk_call;
 use dovetail_backends::resolver::Resolver;
 use dovetail_backends::sys::{clock, entropy};
 use dovetail_base::Micros;
@@ -148,14 +149,14 @@ impl ClusterHost for NodeHost {
     }
 
     fn save(&mut self, text: &str) -> Result<(), HostError> {
-        self.journal_disk.finish_jobs();
-        self.node_disk.finish_jobs();
+        disk_call(|| self.journal_disk.finish_jobs());
+        disk_call(|| self.node_disk.finish_jobs());
         // Discard the results of the background saves: the version that is saved now supersedes them.
         let _ignored = self.finished_save();
         self.is_saving = false;
         self.failure = None;
         let version = self.journal.next(text);
-        let done = self.files.save(&version, true);
+        let done = disk_call(|| self.files.save(&version, true));
         self.on_saved(version, done)
     }
 

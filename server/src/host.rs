@@ -14,6 +14,7 @@ use crate::{config_file, process};
 use dovetail_backends::announcer::Announcer;
 use dovetail_backends::child::Child;
 use dovetail_backends::debug_children::DebugChildren;
+use dovetail_backends::disk::disk_call;
 use dovetail_backends::lazyfree::Lazyfree;
 use dovetail_backends::poller::select::Select;
 use dovetail_backends::poller::{PollerEntry, choose};
@@ -588,7 +589,7 @@ impl ConfigHost for ServerHost {
                 "The server is running without a config file",
             ));
         };
-        if let Err(error) = config_file::rewrite(path, edit) {
+        if let Err(error) = disk_call(|| config_file::rewrite(path, edit)) {
             let why = config_file::reason(&error);
             let line = format!("CONFIG REWRITE failed: {why}");
             self.log.line(log_event::CONFIG_REWRITE_FAILED, &line);
@@ -603,11 +604,11 @@ impl ConfigHost for ServerHost {
     }
 
     fn read_acl_file(&mut self, path: &[u8]) -> Result<Vec<u8>, HostError> {
-        config_file::read_acl_file(path)
+        disk_call(|| config_file::read_acl_file(path))
     }
 
     fn write_acl_file(&mut self, path: &[u8], text: &[u8]) -> Result<(), HostError> {
-        config_file::write_acl_file(path, text)
+        disk_call(|| config_file::write_acl_file(path, text))
     }
 }
 

@@ -8,6 +8,7 @@ mod user_data;
 
 use crate::lock;
 use crate::syslog::Syslog;
+use dovetail_backends::disk::disk_call;
 use dovetail_backends::sys::clock::{self, LocalTime};
 use dovetail_config::text::on_one_line;
 use dovetail_config::{Config, LogFormat, LogTimestamp};
@@ -231,7 +232,8 @@ impl Log {
             text,
             fields,
         };
-        self.write(&render(&entry, present.format, present.timestamp));
+        let line = render(&entry, present.format, present.timestamp);
+        disk_call(|| self.write(&line));
         if let Some(syslog) = &self.syslog {
             syslog.send(event.level, &entry.local, &on_one_line(text));
         }
@@ -241,7 +243,7 @@ impl Log {
     pub(crate) fn raw(&self, text: &str) {
         let level = lock(&self.present).level;
         if LogLevel::Notice.is_logged_at(level) {
-            self.write(text);
+            disk_call(|| self.write(text));
         }
     }
 

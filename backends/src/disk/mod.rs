@@ -7,8 +7,11 @@
 //! may close a file while an fsync of it runs.
 //! Not here: what to do when a call fails; the caller decides.
 
+mod watch;
 mod worker;
 
+pub(crate) use watch::DiskWatch;
+pub use watch::disk_call;
 pub use worker::DiskWaker;
 
 use crate::persistence::JobSave;
@@ -102,13 +105,13 @@ impl Disk for SystemDisk {
         let fd = run_at(path, || file::open(path, purpose))?;
 
         if how == Open::Read {
-            file::expect_regular(&fd).map_err(|fault| error_at(path, fault))?;
+            run_at(path, || file::expect_regular(&fd))?;
             file::expect_sequential(&fd);
         }
         if how == Open::Create {
             // The lock tells `is_being_written` that the file is in use. Some file systems have no locks: ignore
             // that.
-            let _is_locked = file::try_lock(&fd);
+            let _is_locked = disk_call(|| file::try_lock(&fd));
         }
 
         self.last_id += 1;
@@ -120,10 +123,11 @@ impl Disk for SystemDisk {
 
     fn close(&mut self, file: FileId) {
         // If the file was removed, closing it frees its blocks, which can take long: let a worker thread close it.
-        if let Some(open) = self.files.remove(&file)
-            && self.removal_worker.is_running()
-        {
-            self.removal_worker.submit(Job::Close(open));
+        match self.files.remove(&file) {
+            Some(open) if self.removal_worker.is_running() => {
+                self.removal_worker.submit(Job::Close(open));
+            }
+            open => disk_call(|| drop(open)),
         }
     }
 
@@ -210,6 +214,7 @@ impl Disk for SystemDisk {
     }
 
     fn finish_jobs(&mut self) {
+        // This is no `disk_call`: a job that copies a snapshot takes long on a healthy disk too.
         self.job_worker.finish();
     }
 
@@ -223,7 +228,7 @@ impl Disk for SystemDisk {
     }
 
     fn is_linked(&mut self, path: &Path) -> bool {
-        file::is_linked(path)
+        disk_call(|| file::is_linked(path))
     }
 
     fn stamp(&mut self, path: &Path) -> DiskResult<u64> {
@@ -239,8 +244,8 @@ impl Disk for SystemDisk {
     }
 
     fn is_being_written(&mut self, path: &Path) -> bool {
-        let found = retry_interrupted(|| file::open(path, file::Purpose::Read));
-        found.is_ok_and(|fd| !file::try_lock(&fd))
+        let found = run_at(path, || file::open(path, file::Purpose::Read));
+        found.is_ok_and(|fd| !disk_call(|| file::try_lock(&fd)))
     }
 
     fn is_running(&mut self, pid: u32) -> bool {
@@ -249,7 +254,7 @@ impl Disk for SystemDisk {
 
     fn start_removal(&mut self, path: &Path) {
         // Open the file first, so `remove` only unlinks it. A worker thread closes it, which frees the blocks.
-        let kept = retry_interrupted(|| file::open(path, file::Purpose::Keep));
+        let kept = run_at(path, || file::open(path, file::Purpose::Keep));
         if self.remove(path).is_ok()
             && let Ok(fd) = kept
         {
@@ -260,19 +265,18 @@ impl Disk for SystemDisk {
     }
 
     fn sync_folder(&mut self, path: &Path) -> DiskResult<()> {
-        let done = retry_interrupted(|| file::open(path, file::Purpose::Folder))
-            .and_then(|folder| retry_interrupted(|| file::sync_all(&folder)));
-        match done {
+        let folder = run_at(path, || file::open(path, file::Purpose::Folder))?;
+        match run_at(path, || file::sync_all(&folder)) {
             // Some file systems cannot sync directories and answer EINVAL.
-            Err(fault) if fault.op == "fsync" && fault.errno == libc::EINVAL => Ok(()),
-            other => other.map_err(|fault| error_at(path, fault)),
+            Err(error) if error.cause.errno == libc::EINVAL => Ok(()),
+            other => other,
         }
     }
 
     fn make_folder(&mut self, path: &Path) -> DiskResult<()> {
-        match retry_interrupted(|| file::make_folder(path)) {
-            Err(fault) if fault.errno == libc::EEXIST && path.is_dir() => Ok(()),
-            other => other.map_err(|fault| error_at(path, fault)),
+        match run_at(path, || file::make_folder(path)) {
+            Err(error) if error.cause.errno == libc::EEXIST && path.is_dir() => Ok(()),
+            other => other,
         }
     }
 
@@ -281,7 +285,7 @@ impl Disk for SystemDisk {
     }
 
     fn file_names(&mut self, path: &Path) -> DiskResult<Vec<String>> {
-        match names_in(path) {
+        match disk_call(|| names_in(path)) {
             Ok(names) => Ok(names),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(error) => Err(error_at(path, system_error("readdir", &error))),
@@ -312,7 +316,7 @@ fn sync_now(fd: &File, what: Sync) -> Result<(), SystemError> {
 
 /// Repeats `call` while signals interrupt it, and adds `path` to its error.
 fn run_at<T>(path: &Path, call: impl FnMut() -> Result<T, SystemError>) -> DiskResult<T> {
-    retry_interrupted(call).map_err(|fault| error_at(path, fault))
+    disk_call(|| retry_interrupted(call)).map_err(|fault| error_at(path, fault))
 }
 
 fn error_at(path: &Path, cause: SystemError) -> DiskError {

@@ -5,7 +5,7 @@ use dovetail_base::Micros;
 use dovetail_simulator::parts::{NetworkQuality, SimPeer};
 use dovetail_tests::Value;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
-use dovetail_tests::sim::{SimDisk, Traffic};
+use dovetail_tests::sim::{Call, SimDisk, Traffic};
 use dovetail_tests::value::request;
 
 const SECOND: Micros = Micros::from_secs(1);
@@ -13,6 +13,8 @@ const LOOK: Micros = Micros::from_millis(10);
 /// `quorum-election-timeout-ms`, and some round trips and fsyncs.
 const FAILOVER_MAX: Micros = Micros::from_millis(800);
 const OK: &[u8] = b"+OK\r\n";
+const DISK_IS_SLOW: &str = "The disk of this primary is too slow";
+const DISK_STALLS: &str = "is down: its disk stalls";
 const MIB: usize = 1 << 20;
 
 /// Members with the default timeouts.
@@ -118,6 +120,28 @@ impl Shard {
         }
     }
 
+    /// Asserts that one of the replicas has become the primary, and acknowledges a write promptly.
+    #[track_caller]
+    fn assert_replaced(&mut self, reason: &str) {
+        let log = self.cluster.event_log();
+        assert!(log.contains(reason), "{log}");
+
+        let successor = find_primary(&mut self.cluster, &self.replicas).expect(&log);
+        let mut client = self.cluster.connect(successor).expect("it listens");
+        let reply = self.exchange(&mut client, &mut &writes(1, 1)[..], OK.len(), FAILOVER_MAX);
+        assert_eq!(reply, OK, "{log}");
+    }
+
+    /// Moves the role of the primary with FAILOVER.
+    fn hand_over(&mut self, from: NodeId, to: NodeId) {
+        let address = self.cluster.address(to);
+        let (ip, port) = (address.ip().to_string(), address.port().to_string());
+        let reply = self.cluster.ask(from, &["FAILOVER", "TO", &ip, &port]);
+        assert_eq!(reply, Some(Value::ok()));
+        self.cluster.run_for(SECOND);
+        assert_eq!(find_primary(&mut self.cluster, &[to]), Some(to));
+    }
+
     /// Limits the links from the primary to about 1.5 MB/s.
     fn slow_down_links(&mut self) {
         self.cluster.set_quality(NetworkQuality {
@@ -218,17 +242,75 @@ fn a_primary_whose_disk_keeps_stalling_hands_over_and_says_why() {
         let mut shard = Shard::start(3, &[]);
         shard.disks[0].set_sync_steps(steps..=steps);
         shard.keep_writing(seconds);
-
-        let log = shard.cluster.event_log();
-        assert!(
-            log.contains("The disk of this primary is too slow"),
-            "{log}"
-        );
-        let successor = find_primary(&mut shard.cluster, &shard.replicas).expect(&log);
-        let mut client = shard.cluster.connect(successor).expect("it listens");
-        let reply = shard.exchange(&mut client, &mut &writes(1, 1)[..], OK.len(), FAILOVER_MAX);
-        assert_eq!(reply, OK, "{log}");
+        shard.assert_replaced(DISK_IS_SLOW);
     }
+}
+
+#[test]
+fn a_disk_that_has_stalled_on_a_replica_is_not_forgiven_on_the_primary() {
+    let mut shard = Shard::start(3, &[]);
+    let (sick, healthy) = (shard.primary, shard.replicas[0]);
+    shard.hand_over(sick, healthy);
+    shard.disks[0].set_sync_steps(5000..=5000);
+    shard.cluster.ask(healthy, &["SET", "key", "1"]);
+    shard.cluster.run_for(SECOND.times(2));
+    shard.disks[0].set_sync_steps(1..=1);
+    shard.disks[0].finish();
+    shard.cluster.run_for(SECOND);
+
+    shard.hand_over(healthy, sick);
+    shard.disks[0].set_sync_steps(5000..=5000);
+    shard.keep_writing(3);
+    shard.assert_replaced(DISK_IS_SLOW);
+}
+
+#[test]
+fn a_primary_that_is_blocked_in_disk_calls_is_replaced() {
+    // Short stalls must add up.
+    for (stall_seconds, seconds) in [(15, 3), (1, 6)] {
+        let mut shard = Shard::start(3, &[]);
+        shard.disks[0].block_calls(Call::Write, SECOND.times(stall_seconds));
+        shard.keep_writing(seconds);
+        shard.assert_replaced(DISK_STALLS);
+    }
+}
+
+#[test]
+fn a_blocked_primary_stays_unless_a_majority_has_much_faster_disks() {
+    // A replica renames a file only when it probes its disk.
+    for (call, replica_seconds) in [
+        (Call::Rename, &[5, 5][..]),
+        (Call::Rename, &[2, 2]),
+        (Call::Rename, &[5]),
+        (Call::Write, &[2, 2]),
+    ] {
+        let mut shard = Shard::start(3, &[]);
+        shard.disks[0].block_calls(Call::Write, SECOND.times(5));
+        for (disk, seconds) in shard.disks[1..].iter().zip(replica_seconds) {
+            disk.block_calls(call, SECOND.times(*seconds));
+        }
+        let _client = shard.cluster.post(shard.primary, &["SET", "key", "1"]);
+        shard.cluster.run_for(Micros::from_millis(900));
+
+        for disk in &shard.disks {
+            disk.clear_faults();
+        }
+        shard.assert_undisturbed();
+        let log = shard.cluster.event_log();
+        assert!(!log.contains(DISK_STALLS), "{log}");
+    }
+}
+
+#[test]
+fn a_slow_command_after_a_short_stall_is_not_blamed_on_the_disk() {
+    let mut shard = Shard::start(3, &[]);
+    shard.disks[0].block_calls(Call::Write, SECOND);
+    let _client = shard.cluster.post(shard.primary, &["SET", "key", "1"]);
+    shard.cluster.run_for(LOOK);
+    shard.disks[0].clear_faults();
+
+    shard.block(shard.primary, "4");
+    shard.assert_undisturbed();
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::buffer::Pool;
 use super::io::{BlockIo, Completion, FileId, Operation, Request};
+use crate::disk::disk_call;
 use dovetail_base::Micros;
 use dovetail_seam::cold::{ColdError, ColdResult};
 use dovetail_seam::poller::SystemError;
@@ -59,7 +60,7 @@ impl Device {
     /// Waits until a request has ended. Returns `None` if none is in flight.
     pub(super) fn wait(&mut self) -> Option<Completion> {
         self.in_flight = self.in_flight.checked_sub(1)?;
-        Some(self.io.wait())
+        Some(disk_call(|| self.io.wait()))
     }
 
     /// Waits for all requests in flight, and returns the first failure among them.

@@ -4,6 +4,7 @@ use super::device::Device;
 use super::io::{BlockIo, Operation};
 use super::reads::{Contents, EndedRead};
 use super::walk::{Walk, WalkEvent};
+use crate::disk::disk_call;
 use dovetail_seam::cold::{ColdError, ColdResult, Handle, Scanned};
 use std::collections::VecDeque;
 
@@ -58,7 +59,7 @@ impl Scan {
         let Some(reader) = reader else { return };
         reader.submit();
         while self.walk.is_waiting() {
-            let done = reader.wait();
+            let done = disk_call(|| reader.wait());
             if let Some(read) = EndedRead::of(done.request, done.result) {
                 self.walk.on_read(read, device);
             }

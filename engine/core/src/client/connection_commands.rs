@@ -88,7 +88,7 @@ fn auth(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     if is_busy_notice(ctx.server.replication, args) {
-        return on_busy_notice(ctx, password);
+        return on_busy_notice(ctx, args.get(1), password);
     }
 
     // A node of Redis logs in under this name to import slots. No ACL user has a space in its name.

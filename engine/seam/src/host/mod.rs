@@ -19,7 +19,7 @@ pub use fork::{
     ProgressReporter,
 };
 pub use log::LogHost;
-pub use network::{BusyNotice, Certificate, Lookup, NetworkHost, TlsCertificates};
+pub use network::{BusyNotice, Certificate, Lookup, NetworkHost, NoticeTexts, TlsCertificates};
 pub use process::{ProcessHost, ProcessInfo, ProcessStats, StopSignal};
 
 use crate::error::SeamError;

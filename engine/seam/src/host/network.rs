@@ -41,13 +41,37 @@ pub enum Lookup {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BusyNotice {
     /// The servers that get it, each with the bytes to send. The replies are dropped. Without any, nothing is sent.
-    pub targets: Vec<(Target, Vec<u8>)>,
+    pub targets: Vec<(Target, NoticeTexts)>,
     /// The local address of the connections, as in [`crate::poller::SocketOptions::source`].
     pub source: Option<IpAddr>,
     /// The monotonic time at which it is first sent.
     pub due: Micros,
     /// How often it is sent from then on.
     pub period: Micros,
+    /// A disk call that has blocked the event loop for longer than this is a stall.
+    pub disk_call_max: Micros,
+}
+
+/// The two forms of a [`BusyNotice`] for one server. Only the host can see what blocks the event loop, so it chooses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NoticeTexts {
+    /// The bytes that say that this server is working.
+    pub busy: Vec<u8>,
+    /// The bytes that say that its disk stalls.
+    pub stalled: Vec<u8>,
+}
+
+impl BusyNotice {
+    /// What to send to each server, if the event loop has spent the time `in_disk_call` in one call that has not returned.
+    pub fn requests(&self, in_disk_call: Micros) -> impl Iterator<Item = (&Target, &[u8])> {
+        self.targets.iter().map(move |(target, texts)| {
+            if in_disk_call > self.disk_call_max {
+                (target, texts.stalled.as_slice())
+            } else {
+                (target, texts.busy.as_slice())
+            }
+        })
+    }
 }
 
 /// Chooses pollers, opens listeners, and resolves the names of other servers.

@@ -241,6 +241,10 @@ impl Program for ServerProgram {
         self.process.as_ref()?.take_sleep()
     }
 
+    fn take_disk_stall(&mut self) -> Option<Micros> {
+        self.disk.take_stall()
+    }
+
     fn take_notice(&mut self) -> Option<BusyNotice> {
         self.process.as_ref()?.take_notice()
     }

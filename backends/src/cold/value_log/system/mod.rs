@@ -16,6 +16,7 @@ pub use read_only::lock_folder;
 
 use super::buffer::Buffer;
 use super::io::{BLOCK_BYTES, BlockIo, Completion, FileId, IoResult, Operation, Request};
+use crate::disk::disk_call;
 use crate::sys::cpus::spawn_background;
 use crate::sys::direct::{self, DirectFile};
 use crate::sys::eventfd::Waker;
@@ -239,7 +240,9 @@ impl BlockIo for SystemIo {
 
     fn read_now(&mut self, file: FileId, offset: u64, into: &mut Buffer) -> IoResult {
         match (self.files.get(&file), &self.threads) {
-            (None, Some(threads)) => threads.folder.open(file)?.read_all_at(offset, into),
+            (None, Some(threads)) => {
+                disk_call(|| threads.folder.open(file)?.read_all_at(offset, into))
+            }
             _ => read_now(&self.files, file, offset, into),
         }
     }
@@ -272,7 +275,8 @@ impl BlockIo for SystemIo {
 }
 
 fn read_now(files: &OpenFiles, file: FileId, offset: u64, into: &mut Buffer) -> IoResult {
-    files.get(&file).ok_or(NOT_OPEN)?.read_all_at(offset, into)
+    let open = files.get(&file).ok_or(NOT_OPEN)?;
+    disk_call(|| open.read_all_at(offset, into))
 }
 
 fn no_thread(error: std::io::Error) -> ColdError {

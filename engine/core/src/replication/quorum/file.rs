@@ -248,6 +248,14 @@ pub(super) fn save(server: &mut ServerState) -> bool {
     file.failure.is_none()
 }
 
+/// Writes the file even if it is up to date. That tests the disk with the very calls that a failover needs.
+pub(super) fn save_again(server: &mut ServerState) {
+    if let Some(quorum) = &mut server.replication.quorum {
+        quorum.file.stored = None;
+    }
+    save(server);
+}
+
 /// Like [`save`], for a server that is durable only because it has synced its AOF in a shutdown.
 pub(super) fn save_stopped(server: &mut ServerState) {
     let Some(quorum) = &mut server.replication.quorum else {

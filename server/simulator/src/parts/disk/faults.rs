@@ -1,5 +1,6 @@
 //! The planned faults of a simulated disk: calls that fail, and the call at which the machine crashes.
 
+use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
 
 /// Kinds of calls that can be made to fail.
@@ -89,6 +90,10 @@ pub(super) struct Faults {
     /// Crash in a call of this kind, after this many further ones.
     pub(super) crash_nth: Option<(Call, u64)>,
     pub(super) is_dead: bool,
+    /// Calls of this kind block their caller for this long.
+    pub(super) blocking: Option<(Call, Micros)>,
+    /// The duration of such a call that the machine has yet to wait for.
+    pub(super) stall: Option<Micros>,
 }
 
 impl Faults {
@@ -115,6 +120,7 @@ impl Faults {
     pub(super) fn clear_faults(&mut self) -> bool {
         self.chances.clear();
         self.capacity = None;
+        self.blocking = None;
         !std::mem::take(&mut self.rules).is_empty()
     }
 
@@ -123,6 +129,12 @@ impl Faults {
         if self.is_dead {
             return CallOutcome::Fails(libc::EIO);
         }
+        if let Some((kind, span)) = self.blocking
+            && kind == call
+        {
+            self.stall = Some(span);
+        }
+
         let is_last = match &mut self.crash_nth {
             Some((kind, left)) if *kind == call => {
                 *left = left.saturating_sub(1);

@@ -16,6 +16,7 @@ pub use image::TornWrite;
 
 use super::meter::Unmeasured;
 use dovetail_backends::persistence::JobSave;
+use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
 use dovetail_seam::disk::{
     Disk, DiskError, DiskJob, DiskResult, DiskSpace, FileId, FinishedSync, Open, Sync,
@@ -164,6 +165,17 @@ impl SimDisk {
     /// Makes calls of a kind fail with a probability of `of_256` / 256.
     pub fn fail_often(&self, call: Call, of_256: u64, errno: i32) {
         self.state().faults.fail_often(call, of_256, errno);
+    }
+
+    /// Makes calls of a kind block the program for `span`, once in each iteration, until [`Self::clear_faults`].
+    pub fn block_calls(&self, call: Call, span: Micros) {
+        self.state().faults.blocking = Some((call, span));
+    }
+
+    /// For how long the program must be blocked for its latest calls.
+    #[must_use]
+    pub fn take_stall(&self) -> Option<Micros> {
+        self.state().faults.stall.take()
     }
 
     /// Removes all planned failures and the capacity limit. Returns whether a planned `nth` failure had not

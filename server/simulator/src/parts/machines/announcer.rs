@@ -8,6 +8,8 @@ use dovetail_seam::host::BusyNotice;
 #[derive(Debug, Default)]
 pub(super) struct Announcer {
     pub(super) notice: BusyNotice,
+    /// When the disk call that blocks the program began, by the machine's clock.
+    pub(super) disk_call_began: Option<Micros>,
     connections: Vec<(Endpoint, SimPeer)>,
     next_notice: Micros,
 }
@@ -26,7 +28,8 @@ impl Announcer {
 
         let mut former = std::mem::take(&mut self.connections);
         former.retain_mut(|(_, connection)| connection.read(&mut Vec::new()).is_some());
-        for (target, request) in &notice.targets {
+        let in_disk_call = now.minus(self.disk_call_began.unwrap_or(now));
+        for (target, request) in notice.requests(in_disk_call) {
             let known = former.iter().position(|(peer, _)| *peer == target.peer);
             let known = known.map(|index| former.swap_remove(index).1);
             if let Some(mut connection) = known.or_else(|| net.connect(&target.peer)) {

@@ -82,6 +82,10 @@ pub trait Program: std::fmt::Debug {
     fn take_stall(&mut self) -> Option<Micros> {
         None
     }
+    /// For how long a disk call of the last iteration has blocked the process, if one has.
+    fn take_disk_stall(&mut self) -> Option<Micros> {
+        None
+    }
     /// The notice that the last iteration has scheduled, if it has.
     fn take_notice(&mut self) -> Option<BusyNotice> {
         None

@@ -319,7 +319,9 @@ impl Node {
         if let Some(notice) = self.program.take_notice() {
             running.announcer.notice = notice;
         }
-        let stall = self.program.take_stall();
+        let disk_stall = self.program.take_disk_stall();
+        running.announcer.disk_call_began = disk_stall.map(|_| present.monotonic);
+        let stall = disk_stall.or_else(|| self.program.take_stall());
         self.is_stalled = stall.is_some();
         self.due = stall.or(sleep).map(|sleep| {
             let span = self.clock.true_span(sleep);

@@ -129,7 +129,7 @@ impl Election {
         }
 
         self.load.observe(server);
-        self.disk_lag.observe(server, self.load.disk_wait());
+        self.compare_disks(server);
         self.schedule_notice(server);
 
         let Some(mut status) = self.observe(server) else {
@@ -249,7 +249,7 @@ impl Election {
         let has_lasted = |since| now.minus(since) >= timeout(&server.config);
         let is_degraded = self.degraded_since.is_some_and(has_lasted)
             || self.load.has_endless_script(server)
-            || self.disk_lag.is_excessive();
+            || self.disk_lag.is_too_slow(self.own.status.id());
         let is_unresponsive = has_lasted(self.load.replies_held_since());
 
         if is_degraded && has_disk_failed {

@@ -163,6 +163,8 @@ pub(super) struct Peer {
     answered_at: Micros,
     /// Until when its last notice keeps it up.
     busy_until: Micros,
+    /// Since when a disk call has blocked it, according to its notices.
+    stalled_since: Option<Micros>,
     /// The status of this server has changed since the last heartbeat.
     has_news: bool,
     /// Why the member is down. It is logged when it changes.
@@ -182,6 +184,7 @@ impl Peer {
             up_until: Micros(0),
             answered_at: Micros(0),
             busy_until: Micros(0),
+            stalled_since: None,
             has_news: false,
             problem: None,
             is_foreign: false,
@@ -349,7 +352,7 @@ impl Peer {
     }
 
     /// Marks the member as down, and plans the next attempt to connect.
-    fn fail(&mut self, server: &mut ServerState, why: &str) {
+    pub(super) fn fail(&mut self, server: &mut ServerState, why: &str) {
         self.close(server);
         let is_refusal = why.contains(OTHER_MODE) || why.contains(OTHER_PROGRAM);
         self.is_foreign = self.listing.node.is_some() && is_refusal;
@@ -429,6 +432,7 @@ impl Peer {
             let sent_at = connection.sent_at.unwrap_or_default();
             self.up_until = sent_at.plus(timeout(&server.config)).max(self.busy_until);
             self.answered_at = server.now.monotonic;
+            self.stalled_since = None;
             self.is_foreign = false;
             if let (Some(roster), Some(_)) = (&heartbeat.roster, &heartbeat.status.members) {
                 roster::adopt(server, roster);

@@ -3,10 +3,11 @@
 //! Shape: a server that cannot answer heartbeats in time has its host send a *notice* instead: `AUTH "busy member" token`.
 //! The token comes from the random names in the heartbeats of the sender and of the receiver, because a stranger can get the
 //! notice for a member that has just died. AUTH needs no login and is never logged, and this one logs nobody in.
+//! While a stalled disk call blocks the sender, the name is "stalled member", and `disk_lag` decides how long to wait for it.
 //! Invariants: 1. a notice keeps a member up, but never brings one back, because its last status would be outdated;
 //! 2. notices keep a member up for at most [`BUSY_MAX`] after its last answer.
 
-use super::super::{Election, heartbeat_period, timeout};
+use super::super::{Election, disk_lag, heartbeat_period, timeout};
 use super::{Link, Peer};
 use crate::client::PauseScope;
 use crate::ctx::ServerCtx;
@@ -23,7 +24,7 @@ use dovetail_command::{Outcome, refuse};
 use dovetail_config::Config;
 use dovetail_quorum::{Fitness, ServerId, Status};
 use dovetail_resp::Args;
-use dovetail_seam::host::BusyNotice;
+use dovetail_seam::host::{BusyNotice, NoticeTexts};
 use dovetail_seam::log_event;
 use dovetail_seam::outbound::Target;
 
@@ -34,13 +35,17 @@ const THRESHOLDS_PER_SCRIPT: u64 = 6;
 /// Long iterations with less time between them count as one stretch of work.
 const STRETCH_GAP_MAX: Micros = Micros::from_millis(10);
 /// The user name in a notice. No ACL user has a space in its name.
-const NOTICE_USER: &[u8] = b"busy member";
+const BUSY_USER: &[u8] = b"busy member";
+/// The user name in the notice of a member whose disk stalls.
+const STALLED_USER: &[u8] = b"stalled member";
 
 /// Replies have waited `since` this time for the AOF to reach the offset `end`.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::replication::quorum::election) struct DiskWait {
     pub(in crate::replication::quorum::election) since: Micros,
     pub(in crate::replication::quorum::election) end: u64,
+    /// The part of the wait that was spent in long iterations, in which the write could not be sent or confirmed.
+    pub(in crate::replication::quorum::election) excused: Micros,
 }
 
 /// What keeps this server from answering heartbeats or clients, and since when.
@@ -63,7 +68,11 @@ impl OwnLoad {
         let is_unsynced = |offset| server.persistence.delays_until(offset, 0).is_some();
         if !self.disk_wait.is_some_and(|wait| is_unsynced(wait.end)) {
             let end = server.propagation.last_record_end();
-            self.disk_wait = is_unsynced(end).then_some(DiskWait { since: now, end });
+            self.disk_wait = is_unsynced(end).then_some(DiskWait {
+                since: now,
+                end,
+                excused: Micros(0),
+            });
         }
 
         let pause = server.clients.pause();
@@ -120,6 +129,7 @@ impl Election {
         let period = heartbeat_period(config);
         let grace = Micros(period.0 * 3 / 2);
         let peers = self.peers.iter().filter(|peer| peer.is_up(now));
+        let disk_call_max = timeout(config).times(disk_lag::patience(server));
         server.host.schedule_notice(BusyNotice {
             targets: peers
                 .filter_map(|peer| peer.notice(self.own.run, config))
@@ -127,6 +137,7 @@ impl Election {
             source: config.network.bind_source_addr.0,
             due: self.load.responsive_at(now).plus(grace),
             period,
+            disk_call_max,
         });
     }
 
@@ -152,26 +163,48 @@ impl Election {
 
 impl Peer {
     /// The notice that the process with the name `run` sends to this member, and where it goes.
-    fn notice(&self, run: u64, config: &Config) -> Option<(Target, Vec<u8>)> {
+    fn notice(&self, run: u64, config: &Config) -> Option<(Target, NoticeTexts)> {
         let token = Digits::of_u64(pair_token(run, self.last.as_ref()?.run));
-        let mut request = Vec::new();
-        command(&mut request, [b"AUTH", NOTICE_USER, token.as_bytes()]);
+        let [busy, stalled] = [BUSY_USER, STALLED_USER].map(|user| {
+            let mut request = Vec::new();
+            command(&mut request, [b"AUTH", user, token.as_bytes()]);
+            request
+        });
 
         let uses_tls = config.tls.tls_replication;
         let target = Target {
             peer: self.resolved.clone()?,
             tls_host: uses_tls.then(|| self.address().host.clone()),
         };
-        Some((target, request))
+        Some((target, NoticeTexts { busy, stalled }))
     }
 
-    fn on_notice(&mut self, now: Micros, config: &Config) {
+    /// Whether the member has answered a heartbeat within the timeout, and so needs no notices to be up.
+    pub(in crate::replication::quorum::election) fn answers(
+        &self,
+        now: Micros,
+        config: &Config,
+    ) -> bool {
+        self.is_up(now) && now.minus(self.answered_at) < timeout(config)
+    }
+
+    /// For how long a disk call has blocked the member. 0 if none does, or if the member is down.
+    pub(in crate::replication::quorum::election) fn stalled_for(&self, now: Micros) -> Micros {
+        let since = self.stalled_since.filter(|_| self.is_up(now));
+        since.map_or(Micros(0), |since| now.minus(since))
+    }
+
+    fn on_notice(&mut self, user: &[u8], now: Micros, config: &Config) {
         let limit = self.answered_at.plus(BUSY_MAX);
         self.busy_until = now.plus(timeout(config)).min(limit);
         self.up_until = self.up_until.max(self.busy_until);
 
+        // A call has lasted for at least one timeout when it is first reported.
+        let since = self.stalled_since.unwrap_or(now.minus(timeout(config)));
+        self.stalled_since = (user == STALLED_USER).then_some(since);
+
         // An election must not wait for a candidate that cannot take part. Its next heartbeat restores its fitness.
-        if now.minus(self.answered_at) >= timeout(config)
+        if !self.answers(now, config)
             && let Some(last) = &mut self.last
             && !last.status.vote.is_elected
         {
@@ -213,6 +246,9 @@ impl Replication {
         // A part of each iteration counts. Otherwise a server that is always busy would never notice a failure.
         let counted = Micros(heartbeat_period(config).0 / 2);
         let excused = now.minus(began).minus(counted);
+        if let Some(wait) = &mut load.disk_wait {
+            wait.excused = wait.excused.plus(excused);
+        }
         for peer in &mut election.peers {
             peer.extend_deadlines(began, excused, now.plus(timeout(config)));
         }
@@ -241,11 +277,11 @@ pub(crate) fn is_busy_notice(replication: &Replication, args: &Args<'_>) -> bool
     replication.has_election()
         && args.len() == 3
         && is(args.get(0), "auth")
-        && args.get(1) == NOTICE_USER
+        && matches!(args.get(1), BUSY_USER | STALLED_USER)
 }
 
 /// Handles the notice of the member that `token` identifies.
-pub(crate) fn on_busy_notice(ctx: &mut ServerCtx<'_>, token: &[u8]) -> Outcome {
+pub(crate) fn on_busy_notice(ctx: &mut ServerCtx<'_>, user: &[u8], token: &[u8]) -> Outcome {
     let (now, token) = (ctx.now.monotonic, parse_u64(token));
     let election = ctx.server.replication.election.as_deref_mut();
     let own_run = election.as_ref().map_or(0, |election| election.own.run);
@@ -259,7 +295,7 @@ pub(crate) fn on_busy_notice(ctx: &mut ServerCtx<'_>, token: &[u8]) -> Outcome {
 
     for peer in &mut election.peers {
         if is_sender(peer) && peer.is_up(now) {
-            peer.on_notice(now, ctx.config);
+            peer.on_notice(user, now, ctx.config);
         }
     }
     election.due = AT_ONCE;
