@@ -327,10 +327,11 @@ fn decompress_runs(mut input: &[u8], out: &mut [u8]) -> Option<usize> {
 fn repeat(out: &mut [u8], copy: Match) {
     let Match { at, len, distance } = copy;
     let from = at - distance;
-    if len <= distance.min(BLOCK) && at + BLOCK <= out.len() {
-        let mut block = [0; BLOCK];
-        block.copy_from_slice(&out[from..][..BLOCK]);
-        out[at..][..BLOCK].copy_from_slice(&block);
+    if len <= distance.min(BLOCK)
+        && let Some(&block) = out[from..].first_chunk::<BLOCK>()
+        && let Some(to) = out[at..].first_chunk_mut()
+    {
+        *to = block;
         return;
     }
 

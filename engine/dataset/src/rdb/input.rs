@@ -75,7 +75,7 @@ impl Source for Bytes {
 const BUFFER_BYTES: usize = 64 << 10;
 /// The minimum size of the input buffer, used when the whole input is very short.
 const BUFFER_BYTES_MIN: usize = 16;
-/// The size of the first allocation for a long string. An unused scratch buffer keeps at most this much memory.
+/// The size of the first allocation for a long string.
 const ROOM_BYTES: usize = 1 << 20;
 
 const _: () = assert!(
@@ -109,7 +109,8 @@ pub(super) struct Buffered<S: ?Sized> {
     /// Offset of the buffer's first byte in the source.
     base: u64,
     crc: Option<Crc64>,
-    /// The last string that was compressed, or too long for the buffer.
+    /// The last string that was compressed, or too long for the buffer. Each gets a block of its own size, which a value
+    /// can keep.
     scratch: Vec<u8>,
     /// The last string that was encoded as an integer.
     digits: Digits,
@@ -248,8 +249,9 @@ impl Input<'_> {
         const { assert!(N <= BUFFER_BYTES_MIN, "the array fits into any buffer") }
         self.element_offset = self.offset();
         self.ensure_buffered(N)?;
-        let mut array = [0; N];
-        array.copy_from_slice(&self.buffer[self.at..self.at + N]);
+        let array = *self.buffer[self.at..]
+            .first_chunk()
+            .ok_or(RdbErrorKind::Truncated)?;
         self.at += N;
         Ok(array)
     }
@@ -316,7 +318,10 @@ impl Input<'_> {
                     self.at += len;
                     Location::Buffer(self.at - len..self.at)
                 }
-                _ => self.long_string(len)?,
+                _ => {
+                    self.scratch = self.read_long(len)?;
+                    Location::Scratch
+                }
             },
             Prefix::Encoding(form) => self.encoded_string(form)?,
         };
@@ -336,20 +341,6 @@ impl Input<'_> {
         Ok(Location::Digits)
     }
 
-    fn clear_scratch(&mut self) {
-        self.scratch.clear();
-        self.scratch.shrink_to(ROOM_BYTES);
-    }
-
-    #[cold]
-    fn long_string(&mut self, len: u64) -> StepResult<Location> {
-        self.clear_scratch();
-        let mut scratch = std::mem::take(&mut self.scratch);
-        self.read_long(len, &mut scratch)?;
-        self.scratch = scratch;
-        Ok(Location::Scratch)
-    }
-
     /// Reads an LZF-compressed string, and expands it into the scratch buffer.
     fn compressed_string(&mut self) -> StepResult<Location> {
         let packed_len = self.length()?;
@@ -364,41 +355,32 @@ impl Input<'_> {
         }
 
         let len = usize::try_from(len).map_err(|_| RdbErrorKind::Compression)?;
-        self.clear_scratch();
-        let is_valid = match usize::try_from(packed_len) {
+        // Free the last string first, because it may be huge.
+        self.scratch = Vec::new();
+        let text = match usize::try_from(packed_len) {
             Ok(packed_len) if packed_len <= self.buffer.len() => {
                 self.ensure_buffered(packed_len)?;
-                let packed = &self.buffer[self.at..self.at + packed_len];
-                let is_valid = lzf::expand(packed, len, &mut self.scratch);
                 self.at += packed_len;
-                is_valid
+                lzf::decompress(&self.buffer[self.at - packed_len..self.at], len)
             }
-            _ => {
-                let mut packed = Vec::new();
-                self.read_long(packed_len, &mut packed)?;
-                lzf::expand(&packed, len, &mut self.scratch)
-            }
+            _ => lzf::decompress(&self.read_long(packed_len)?, len),
         };
 
-        debug_assert!(
-            !is_valid || self.scratch.len() == len,
-            "the string begins with the bytes of an earlier one"
-        );
-        if is_valid {
-            Ok(Location::Scratch)
-        } else {
-            Err(RdbErrorKind::Compression)
-        }
+        self.scratch = text.ok_or(RdbErrorKind::Compression)?;
+        Ok(Location::Scratch)
     }
 
-    /// Reads `len` bytes into `out`, which grows as the bytes arrive.
-    fn read_long(&mut self, len: u64, out: &mut Vec<u8>) -> StepResult<()> {
-        let mut left = len;
-        let buffered = usize::try_from(left).unwrap_or(usize::MAX);
-        let buffered = buffered.min(self.end - self.at);
-        out.extend_from_slice(&self.buffer[self.at..self.at + buffered]);
+    /// Reads `len` bytes into a new block. Beyond [`ROOM_BYTES`], that grows only as the bytes arrive.
+    #[cold]
+    fn read_long(&mut self, len: u64) -> StepResult<Vec<u8>> {
+        let announced = usize::try_from(len).unwrap_or(usize::MAX);
+        self.scratch = Vec::new();
+        let mut out = vec![0; announced.min(ROOM_BYTES)];
+
+        let buffered = announced.min(self.end - self.at);
+        out[..buffered].copy_from_slice(&self.buffer[self.at..self.at + buffered]);
         self.at += buffered;
-        left -= buffered as u64;
+        let mut left = len - buffered as u64;
 
         // Either the string is complete or the buffer is empty now, so the rest goes directly to `out`.
         debug_assert!(
@@ -407,12 +389,12 @@ impl Input<'_> {
         );
         self.update_checksum();
 
-        let mut filled = out.len();
+        let mut filled = buffered;
         while left > 0 {
             // The length is not trusted, so `out` grows in steps.
             if filled == out.len() {
                 let room = usize::try_from(left).unwrap_or(usize::MAX);
-                let room = room.min(filled.max(ROOM_BYTES));
+                let room = room.min(filled);
                 out.reserve_exact(room);
                 out.resize(filled + room, 0);
             }
@@ -434,7 +416,7 @@ impl Input<'_> {
             out.len(),
             "the string ends with bytes that have not arrived"
         );
-        Ok(())
+        Ok(out)
     }
 
     #[inline]
