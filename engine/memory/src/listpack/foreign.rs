@@ -95,6 +95,15 @@ pub fn examine<'a>(
 /// The element at the beginning of `bytes`, and its size in bytes.
 #[inline(always)]
 fn element(bytes: &[u8]) -> Result<(Item<'_>, usize), Unreadable> {
+    // Most elements are short texts, whose head and back-length have one byte each.
+    if let [head @ 0x80..=0xbf, rest @ ..] = bytes
+        && let len = head & 0x3f
+        && let Some((text, [back, ..])) = rest.split_at_checked(len.into())
+        && *back == len + 1
+    {
+        return Ok((Item::Bytes(text), text.len() + 2));
+    }
+
     let head = match bytes[0] {
         0xf5.. => return Err(Unreadable::Element),
         0xe0..=0xef => 2,
