@@ -17,7 +17,7 @@
 //!
 //! The package also has the collections for values that are too large for a listpack: [`PackedTable`] for the members of a
 //! set or the fields of a hash, and [`RankTree`] for a sorted set. They grow and shrink in small steps as well, and can be
-//! freed in slices.
+//! built and freed in slices.
 
 #![expect(unsafe_code, reason = "records and tables manage their own memory")]
 
@@ -49,6 +49,7 @@ mod mover;
 mod name_map;
 mod packed_table;
 mod pages;
+mod partitions;
 mod prefetch;
 mod radix_queue;
 mod rank_tree;
@@ -75,11 +76,12 @@ pub use hash::{GROUPS, group_in, hash_with_group};
 pub use inner_expire_times::{COUNTED_TAG, Earliest, INNER_TAGS};
 pub use mover::{Heap, HeapBlock, Mover};
 pub use name_map::NameMap;
-pub use packed_table::{Inserted, PackedTable, Rehash, Shape};
+pub use packed_table::{Inserted, PackedTable, PackedTableBuilder, Rehash, Shape};
 pub use pages::{ChunkKind, FreeChunk, HeapPages, PageSource};
+pub use partitions::DuplicateElement;
 pub use prefetch::prefetch;
 pub use radix_queue::{Locator, RadixQueue};
-pub use rank_tree::{ColdTreeBuilder, LeafRef, RankTree};
+pub use rank_tree::{ColdTreeBuilder, LeafRef, RankTree, RankTreeBuilder};
 pub use record::{Body, InnerSummary, NewBody, Stub};
 pub use slab::EntryId;
 pub use splice::Splice;

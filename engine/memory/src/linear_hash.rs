@@ -127,6 +127,13 @@ impl<B: Default> LinearHash<B> {
         self.note(fill);
     }
 
+    /// Replaces the empty bucket at `address` by one with `fill` elements.
+    pub(crate) fn set_bucket(&mut self, address: usize, bucket: B, fill: usize) {
+        *self.at_mut(address) = bucket;
+        self.elements += fill;
+        self.note(fill);
+    }
+
     /// Counts a removed element.
     pub(crate) fn removed(&mut self, fill: impl Fn(&B) -> usize) {
         self.removed_several(1, fill);

@@ -86,7 +86,7 @@ pub(super) struct Element {
 
 impl Element {
     #[inline(always)]
-    fn at(block: &[u8], start: usize, shape: Shape) -> Self {
+    pub(super) fn at(block: &[u8], start: usize, shape: Shape) -> Self {
         let field = Part::at(block, start + 1);
         let value = match shape {
             Shape::Members => Part::empty(field.end),

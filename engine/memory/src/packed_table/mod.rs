@@ -10,8 +10,11 @@
 //! An insertion or removal reallocates one block, and splits or joins at most two.
 
 mod block;
+mod builder;
 #[cfg(test)]
 mod tests;
+
+pub use builder::PackedTableBuilder;
 
 use crate::chunked_vec::heap_bytes;
 use crate::linear_hash::{LinearHash, Siblings};

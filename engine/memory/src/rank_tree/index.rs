@@ -7,6 +7,7 @@ use crate::chunked_vec::heap_bytes;
 use crate::hash::low_u32;
 use crate::linear_hash::{GROW, LinearHash, Siblings};
 use crate::mover::Mover;
+use crate::partitions::{DuplicateElement, Partitions};
 use crate::prefetch;
 use std::ops::Range;
 
@@ -66,10 +67,11 @@ impl Index {
             missing[table.address(hash)] += 1;
         }
         for (address, &count) in missing.iter().enumerate() {
-            table.at_mut(address).0 = std::iter::repeat_n(0, count).collect();
-            for fill in 1..=count {
-                table.added(fill);
-            }
+            table.set_bucket(
+                address,
+                Slots(std::iter::repeat_n(0, count).collect()),
+                count,
+            );
         }
 
         for (hash, leaf) in members {
@@ -80,6 +82,24 @@ impl Index {
 
         let slot_bytes = table.iter().map(Slots::bytes).sum();
         Self { table, slot_bytes }
+    }
+
+    /// One step of filling a new index from `partitions` of hashes with their leaves. For two equal hashes, `is_same` says
+    /// whether their leaves have the same member.
+    pub(super) fn fill_from(
+        &mut self,
+        partitions: &mut Partitions<(u32, u32)>,
+        is_same: impl Fn(u32, u32, u32) -> bool,
+    ) -> Result<(), DuplicateElement> {
+        let Some(partition) = partitions.take_next(&mut self.table) else {
+            return Ok(());
+        };
+        partitions.fill_buckets(&mut self.table, partition.into_iter(), is_same, |group| {
+            let slots = group.iter().map(|&(hash, leaf)| slot(hash.into(), leaf));
+            let slots = Slots(slots.collect());
+            self.slot_bytes += slots.bytes();
+            slots
+        })
     }
 
     pub(super) const fn len(&self) -> usize {

@@ -12,6 +12,7 @@
 //! removal rewrites one leaf. It moves at most half a leaf to another one, and then updates the index for the
 //! moved members.
 
+mod builder;
 mod cold;
 mod index;
 mod inner;
@@ -22,6 +23,7 @@ mod rebalance;
 mod tests;
 mod tree;
 
+pub use builder::RankTreeBuilder;
 pub use cold::{ColdTreeBuilder, LeafRef};
 
 use std::ops::Range;

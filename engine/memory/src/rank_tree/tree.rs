@@ -272,13 +272,36 @@ impl Tree {
                 member.as_ref(),
             );
         }
+        self.fill_leaf(self.last, members, tags);
+        self.last
+    }
 
-        let leaf = self.leaves.get_mut(self.last);
+    /// Like [`Self::push_leaf`], for `members` that sort before all others. The first leaf must be full, or the tree empty.
+    pub(super) fn push_leaf_front(
+        &mut self,
+        members: &[(&[u8], f64)],
+        tags: impl Iterator<Item = u8>,
+    ) -> u32 {
+        if self.len > 0 {
+            let (member, score) = members[members.len() - 1];
+            let leaf = self.first;
+            self.split(Spot { leaf, at: 0 }, score, member);
+        }
+        self.fill_leaf(self.first, members, tags);
+        self.first
+    }
+
+    fn fill_leaf(
+        &mut self,
+        id: u32,
+        members: &[(impl AsRef<[u8]>, f64)],
+        tags: impl Iterator<Item = u8>,
+    ) {
+        let leaf = self.leaves.get_mut(id);
         self.block_bytes -= leaf.bytes();
         leaf.fill(members, tags, &mut self.longs);
         self.block_bytes += leaf.bytes();
-        self.count(self.last, members.len().cast_signed());
-        self.last
+        self.count(id, members.len().cast_signed());
     }
 
     /// Adds a cold leaf with `len` members after all others, and returns its id.

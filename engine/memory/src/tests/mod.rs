@@ -1,5 +1,6 @@
 //! Tests of the store as a whole, against simple models.
 
+mod builders;
 mod capture;
 mod cold;
 mod compact;
