@@ -87,7 +87,7 @@ impl PushReader {
     }
 
     /// Creates a reader that only validates the snapshot: it does not keep large collections, so it needs little
-    /// memory. It does not always find duplicate members of such a collection.
+    /// memory. It misses most duplicate members of such a collection.
     #[must_use]
     pub fn for_check(options: ReadOptions) -> Option<Self> {
         let mut decoder = Decoder::new(options);

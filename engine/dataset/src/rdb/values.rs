@@ -4,6 +4,7 @@
 //! is read in steps, so that the server can handle clients while it loads a large collection.
 
 pub(super) mod array;
+mod bulk;
 mod pages;
 pub(super) mod stream;
 
@@ -17,13 +18,14 @@ use super::{VALKEY_VERSION, VALKEY_VERSIONS, VERSION_MAX, legacy, value_types};
 use crate::keyspace::cold::Tier;
 use crate::value::array::Array;
 use crate::value::restore::{
-    BuiltValue, DuplicateFinder, HashLoader, Limits, ListLoader, SetLoader, ZsetLoader,
-    array_value, hash_from_listpack, set_from_listpack, string_from_bytes, string_from_slice,
-    zset_from_listpack,
+    BuiltValue, DuplicateFinder, HashLoader, InvalidValue, Limits, ListLoader, SetLoader,
+    ZsetLoader, array_value, hash_from_listpack, set_from_listpack, string_from_bytes,
+    string_from_slice, zset_from_listpack,
 };
 use crate::value::set::set_from_intset;
 use crate::value::stream::Stream;
 use crate::value::{Kind, with_text};
+use bulk::Bulk;
 use dovetail_config::RdbVersionCheck;
 use dovetail_memory::listpack::foreign;
 use dovetail_seam::value_type::{ModuleId, ModuleItem};
@@ -99,6 +101,8 @@ pub(super) struct PartialValue {
     left: u64,
     /// Set once a step has read elements.
     pub(super) is_started: bool,
+    /// Set while the steps build the value from a [`Bulk`], and read nothing.
+    is_building: bool,
     paging: Option<Box<Paging>>,
 }
 
@@ -108,6 +112,8 @@ enum Parts {
     Set(SetLoader),
     Hash(HashLoader),
     Zset(ZsetLoader),
+    /// The elements of a large set, hash or sorted set, which then becomes one of the three above.
+    Bulk(Bulk),
     Array(Array),
     Stream(Stream),
     /// A stream whose nodes are all read; its consumer groups come next.
@@ -122,6 +128,7 @@ impl Parts {
     /// Creates an empty collection for the RDB type `kind`, with `left` elements to be read. `earliest`: see
     /// [`ElementReader::earliest`].
     fn new(kind: u8, left: u64, earliest: u64, limits: &Limits) -> StepResult<Self> {
+        let expected = usize::try_from(left).unwrap_or(usize::MAX);
         Ok(match value_types::kind(kind) {
             None | Some(Kind::String | Kind::Module) => {
                 return Err(RdbErrorKind::UnknownOpcode(kind));
@@ -129,11 +136,11 @@ impl Parts {
             Some(collection) if expire_times::may_have_expire_times(kind) => {
                 Self::Expiring(ElementReader::new(collection, left, earliest, limits))
             }
-            Some(Kind::List) => Self::List(ListLoader::default()),
-            Some(Kind::Set) => {
-                let expected = usize::try_from(left).unwrap_or(usize::MAX);
-                Self::Set(SetLoader::new(expected, &limits.set))
+            Some(collection) if let Some(bulk) = Bulk::new(collection, expected, limits) => {
+                Self::Bulk(bulk)
             }
+            Some(Kind::List) => Self::List(ListLoader::default()),
+            Some(Kind::Set) => Self::Set(SetLoader::new(expected, &limits.set)),
             Some(Kind::Hash) => Self::Hash(HashLoader::new(left, &limits.hash)),
             Some(Kind::SortedSet) => Self::Zset(ZsetLoader::new(left, &limits.zset)),
             Some(Kind::Array) => Self::Array(Array::new(limits.array)),
@@ -259,6 +266,7 @@ impl PartialValue {
             kind,
             left,
             is_started: false,
+            is_building: false,
             paging: None,
         }
     }
@@ -296,7 +304,11 @@ impl PartialValue {
         context: &mut DecodeContext,
         out: &mut Vec<u8>,
     ) -> StepResult<Progress> {
-        let count = self.left.min(STEP_ELEMENTS);
+        let count = if self.is_building {
+            0
+        } else {
+            self.left.min(STEP_ELEMENTS)
+        };
         let until = input.offset() + STEP_BYTES;
         let mut done = 0;
         while done < count && input.offset() < until {
@@ -305,11 +317,17 @@ impl PartialValue {
         }
 
         debug_assert!(
-            done > 0 || self.left == 0,
+            done > 0 || count == 0,
             "a step reads no element: the value would never be complete"
         );
         self.left -= done;
         self.is_started = true;
+
+        self.build_if_due(context)?;
+        if self.is_building {
+            return Ok(Progress::Parts(self));
+        }
+
         // With tiering, move a large collection to the cold store while it is read. `page_out`
         // returns false if it needs further steps to merge the parts that it has moved.
         if let Some(tier) = &context.tier
@@ -322,7 +340,8 @@ impl PartialValue {
             // When the snapshot is only being checked, discard the elements read so far. Keep a stream: its counters
             // must be compared with all its entries.
             if context.is_check && !matches!(self.parts, Parts::Stream(_)) {
-                self.parts = Parts::new(self.kind, self.left, 0, &context.limits)?;
+                let next = self.left.min(STEP_ELEMENTS);
+                self.parts = Parts::new(self.kind, next, 0, &context.limits)?;
             }
             return Ok(Progress::Parts(self));
         }
@@ -344,15 +363,13 @@ impl PartialValue {
                 Ok(hash.add(field, input.string()?, &context.limits.hash)?)
             })?,
             Parts::Zset(zset) => with_copied_string(input, out, |input, member| {
-                let score = match self.kind {
-                    value_types::ZSET => f64::from_le_bytes(input.array()?),
-                    _ => legacy::text_score(input)?,
-                };
+                let score = read_score(self.kind, input)?;
                 if let Some(tier) = &context.tier {
                     pages::page_in_place(zset, member, score, tier)?;
                 }
                 Ok(zset.add(member, score, &context.limits.zset)?)
             })?,
+            Parts::Bulk(bulk) => bulk.read_element(self.kind, input, &context.limits, out)?,
             Parts::Array(array) => array::add_element(array, input, context.limits.array)?,
             Parts::Stream(stream) => stream::add_node(stream, input, context.limits.stream_codec)?,
             Parts::Groups(_) | Parts::Module(..) => unreachable!("`read_more` reads them"),
@@ -375,6 +392,7 @@ impl PartialValue {
             Parts::Set(set) => set.finish(out),
             Parts::Hash(hash) => hash.finish(&limits.hash, seen, out),
             Parts::Zset(zset) => zset.finish(&limits.zset, seen, out),
+            Parts::Bulk(_) => unreachable!("it is built after its last element"),
             Parts::Array(array) => array_value(array),
             Parts::Stream(stream) => {
                 let groups = GroupsReader::begin(stream, self.kind, input)?;
@@ -386,6 +404,19 @@ impl PartialValue {
         };
         Ok(Progress::Done(built?))
     }
+}
+
+/// Reads a score of a sorted set with the type byte `kind`. It is never NaN.
+#[inline]
+fn read_score(kind: u8, input: &mut Input<'_>) -> StepResult<f64> {
+    let score = match kind {
+        value_types::ZSET => f64::from_le_bytes(input.array()?),
+        _ => legacy::text_score(input)?,
+    };
+    if score.is_nan() {
+        return Err(InvalidValue::Score.into());
+    }
+    Ok(score)
 }
 
 /// The types of list nodes: a single large element, or a listpack.

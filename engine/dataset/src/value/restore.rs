@@ -18,6 +18,7 @@ use bytes::Bytes;
 use dovetail_base::double::{DoubleText, integral, parse_score};
 use dovetail_base::number::parse_i64;
 use dovetail_config::Encodings;
+use dovetail_memory::DuplicateElement;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, HEAD_BYTES, Listpack, foreign};
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -124,6 +125,12 @@ pub enum InvalidValue {
 impl From<Unreadable> for InvalidValue {
     fn from(unreadable: Unreadable) -> Self {
         Self::Listpack(unreadable)
+    }
+}
+
+impl From<DuplicateElement> for InvalidValue {
+    fn from(_: DuplicateElement) -> Self {
+        Self::Duplicate
     }
 }
 
@@ -249,6 +256,9 @@ impl Slot {
 }
 
 impl DuplicateFinder {
+    /// Clearing this many slots costs less than the mispredicted branches of collisions in a smaller table.
+    const SLOTS_MIN: usize = 64;
+
     /// Makes a value with this `tag` from `pack`, and appends its bytes to `out`. Fails if a field or member occurs
     /// twice.
     fn accept(
@@ -294,7 +304,7 @@ impl DuplicateFinder {
             return false;
         }
 
-        let mask = (2 * count).next_power_of_two() - 1;
+        let mask = (2 * count).max(Self::SLOTS_MIN).next_power_of_two() - 1;
         self.slots.clear();
         self.slots.resize(mask + 1, Slot::default());
         debug_assert!(
@@ -307,9 +317,8 @@ impl DuplicateFinder {
             let next = pack.next(at);
             let element = &bytes[at..next];
             let hash = hasher.hash_one(element);
-            let [fingerprint, low_bits] =
-                [hash >> 32, hash].map(|bits| (bits & 0xffff_ffff) as u32);
-            let mut index = low_bits as usize & mask;
+            let fingerprint = (hash >> 32) as u32;
+            let mut index = fingerprint as usize & mask;
             while !self.slots[index].is_free() {
                 let slot = self.slots[index];
                 if slot.fingerprint == fingerprint

@@ -43,11 +43,17 @@ pub struct Table {
 impl Table {
     /// An empty table for a hash or a set, as `kind` says.
     pub(super) fn new(kind: Kind, hasher: &ElementHasher) -> Box<Self> {
+        let shape = match kind {
+            Kind::Hash => Shape::Pairs,
+            _ => Shape::Members,
+        };
+        Self::of(PackedTable::new(shape), hasher)
+    }
+
+    /// A table with `fields`, whose hashes come from `hasher`.
+    pub(crate) fn of(fields: PackedTable, hasher: &ElementHasher) -> Box<Self> {
         Box::new(Self {
-            fields: PackedTable::new(match kind {
-                Kind::Hash => Shape::Pairs,
-                _ => Shape::Members,
-            }),
+            fields,
             hasher: hasher.clone(),
             expire_times: None,
             pages: None,

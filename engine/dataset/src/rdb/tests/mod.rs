@@ -1,5 +1,6 @@
 //! Helpers for the tests of snapshots: small stores, hand-written files, and contents to compare.
 
+mod bulk;
 mod compressed;
 mod damage;
 mod examples;

@@ -52,7 +52,6 @@ pub(super) fn page_in_place(
     let mut from = PageFetch::new(tier, ReadMode::Blocking);
     if let ZsetLoader::Large(zset) = zset
         && zset.has_cold_pages()
-        && !score.is_nan()
     {
         zset.page_in_insertion(member, score, 1, &mut from);
     }

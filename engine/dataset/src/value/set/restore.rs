@@ -20,6 +20,11 @@ impl SetLoader {
         Self::of(OwnedSet::new(expected, limits))
     }
 
+    /// A set that begins with the members of `table`.
+    pub(crate) fn large(table: Box<Table>) -> Self {
+        Self::of(OwnedSet::Large(table))
+    }
+
     fn of(owned: OwnedSet) -> Self {
         let filter = Box::default();
         Self { owned, filter }

@@ -24,17 +24,18 @@ impl Zset {
     /// An empty sorted set.
     #[must_use]
     pub fn new(hasher: ElementHasher) -> Self {
-        Self {
-            ranked: RankTree::new(),
-            hasher,
-            pages: None,
-        }
+        Self::of(RankTree::new(), hasher)
     }
 
     /// A sorted set of distinct `members` with their scores, which must be in order.
     #[must_use]
     pub fn from_sorted(members: &[(impl AsRef<[u8]>, f64)], hasher: ElementHasher) -> Self {
         let ranked = RankTree::from_sorted(members, &|member| hasher.hash_one(member));
+        Self::of(ranked, hasher)
+    }
+
+    /// A sorted set with the members of `ranked`, whose hashes come from `hasher`.
+    pub(crate) const fn of(ranked: RankTree, hasher: ElementHasher) -> Self {
         Self {
             ranked,
             hasher,
