@@ -6,13 +6,16 @@ use crate::sys::linux::process::survives;
 use dovetail_base::Micros;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{RingFeatures, SystemError};
+use rustix::net::sockopt::set_socket_send_buffer_size;
 use std::collections::VecDeque;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::sync::OnceLock;
 
-/// The size of a test send that must not fit into the socket's send buffer.
-const LARGE: usize = 8 << 20;
+/// The send buffer of the test socket. It is small, because each start of a server has to overfill it.
+const SEND_BUFFER_BYTES: usize = 16 << 10;
+/// The size of a test send that must not fit into that buffer, although the kernel doubles it.
+const LARGE: usize = 16 * SEND_BUFFER_BYTES;
 
 /// A wait for a completion that should come at once.
 const SOON: Option<Micros> = Some(Micros::from_millis(100));
@@ -61,6 +64,7 @@ fn pair() -> Result<(Fd, Fd), SystemError> {
     let pair = UnixStream::pair().and_then(|(near, far)| {
         near.set_nonblocking(true)?;
         far.set_nonblocking(true)?;
+        set_socket_send_buffer_size(&near, SEND_BUFFER_BYTES)?;
         Ok((near.into(), far.into()))
     });
     pair.map_err(|error| crate::sys::system_error("socketpair", &error))
