@@ -302,6 +302,19 @@ fn a_blocked_primary_stays_unless_a_majority_has_much_faster_disks() {
 }
 
 #[test]
+fn a_blocked_primary_stays_if_the_other_disks_fail() {
+    let mut shard = Shard::start(3, &[]);
+    shard.disks[0].block_calls(Call::Write, SECOND.times(5));
+    for disk in &shard.disks[1..] {
+        disk.fail_often(Call::Write, 256, libc::ENOSPC);
+    }
+    let _client = shard.cluster.post(shard.primary, &["SET", "key", "1"]);
+    shard.cluster.run_for(SECOND.times(4));
+    let log = shard.cluster.event_log();
+    assert!(!log.contains(DISK_STALLS), "{log}");
+}
+
+#[test]
 fn a_slow_command_after_a_short_stall_is_not_blamed_on_the_disk() {
     let mut shard = Shard::start(3, &[]);
     shard.disks[0].block_calls(Call::Write, SECOND);

@@ -3,7 +3,7 @@
 //! Not here: how a save in the background begins (`begin_save`).
 
 use super::caches::Caches;
-use super::state::{PersistenceState, RunningSave, SaveHistory, SavedBy};
+use super::state::{PersistenceState, RunningSave, SYNC_BYTES, SaveHistory, SavedBy};
 use super::write_dataset::{SnapshotOptions, write_file};
 use crate::replication::{Replication, SavedBacklog, SnapshotParts};
 use dovetail_base::{Micros, Now};
@@ -224,7 +224,11 @@ impl PersistenceState {
     /// Writes the snapshot file in this process, and lets the backend install it.
     fn try_save_blocking(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
         let save = self.store.begin_save(context.now, SaveKind::Snapshot);
-        let save = save.map_err(|error| error.to_string())?;
+        let mut save = save.map_err(|error| error.to_string())?;
+        // The other members would take one long sync of the whole file for a stalled disk.
+        if context.replication.has_election() {
+            save.sync_bytes.get_or_insert(SYNC_BYTES);
+        }
 
         let mut options = context.snapshot_options();
         self.mark_file(&save, &mut options, context);

@@ -9,7 +9,7 @@ use super::{Election, heartbeat_period, timeout};
 use crate::replication::quorum::file;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
-use dovetail_quorum::{ServerId, Status};
+use dovetail_quorum::{Health, ServerId, Status};
 use dovetail_seam::log_event;
 use std::ops::Range;
 
@@ -169,12 +169,17 @@ impl Election {
         verdict
     }
 
-    /// Whether a majority without the `primary` answers heartbeats in time.
+    /// Whether a majority without the `primary` answers heartbeats in time, and can write to its disks.
     fn do_others_answer(&self, server: &ServerState, primary: ServerId) -> bool {
         let (now, own) = (server.now.monotonic, &self.own.status);
         let answers = |id| {
             let peer = self.peer(id).filter(|_| id != primary);
-            id == own.id() || peer.is_some_and(|peer| peer.answers(now, &server.config))
+            let status = match peer {
+                _ if id == own.id() => Some(own),
+                Some(peer) if peer.answers(now, &server.config) => peer.status(),
+                _ => None,
+            };
+            status.is_some_and(|status| status.health != Health::DiskFailed)
         };
         let members = own.members.as_ref();
         members.is_some_and(|members| members.has_majority(answers))
