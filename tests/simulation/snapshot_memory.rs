@@ -153,7 +153,7 @@ fn without_room_for_a_transfer_file_the_default_forks_if_that_is_safe() {
         rig.send(WRITER, "SYNC");
         rig.pass(1);
         assert_eq!(rig.number("total_forks"), forks, "{disk}, {available} MB");
-        assert!(rig.replies[WRITER].contains("$EOF:"));
+        assert_eq!(rig.number("sync_full"), 1);
     }
 }
 

@@ -6,7 +6,7 @@ pub(crate) use super::os::file::{expect_sequential, write_back};
 use super::{failed, os, retry_interrupted};
 use dovetail_seam::disk::DiskSpace;
 use dovetail_seam::poller::SystemError;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Access, Mode, OFlags};
 use std::fs::{self, DirBuilder, File, Metadata, Permissions, TryLockError};
 use std::io::Write as _;
 use std::os::fd::BorrowedFd;
@@ -50,6 +50,7 @@ pub(crate) fn space(path: &Path) -> Result<DiskSpace, SystemError> {
         free_bytes: stats.f_bavail.saturating_mul(stats.f_frsize),
         total_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
         is_in_memory: os::file::is_in_memory(path),
+        is_writable: rustix::fs::access(path, Access::WRITE_OK).is_ok(),
     })
 }
 

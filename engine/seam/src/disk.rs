@@ -67,6 +67,8 @@ pub struct DiskSpace {
     pub total_bytes: u64,
     /// Whether its files take memory instead, as on a tmpfs.
     pub is_in_memory: bool,
+    /// Whether this process may write at the given path. Unlike an attempt, asking does not wait for a frozen file system.
+    pub is_writable: bool,
 }
 
 /// Work for a background thread. It gets its own handle to the file system ([`Disk::new_handle`]).

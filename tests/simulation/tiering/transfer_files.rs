@@ -163,8 +163,40 @@ fn the_file_goes_when_the_next_save_needs_its_room() {
 }
 
 #[test]
+fn a_save_that_uses_the_reserved_room_drops_no_receiver() {
+    const HEADROOM_BYTES: u64 = 128 * MB;
+    let mut primary = Primary::with_keys(FEW_KEYS);
+    primary.expect_ok("SAVE");
+    let conn = primary.stalled_receiver();
+    let reserve = FEW_KEYS * VALUE_BYTES + 2 * MB + HEADROOM_BYTES;
+    primary
+        .files
+        .set_capacity(Some(primary.files.used() + reserve));
+
+    primary.expect_ok("CONFIG SET rdb-key-save-delay 10000");
+    primary.node.ask(primary.client, "BGSAVE");
+    await_end_of_save(&mut primary.node);
+    assert_eq!(keys_in(&receive(&mut primary.node, conn)), FEW_KEYS);
+}
+
+#[test]
+fn a_dropped_receiver_causes_no_save_on_a_disk_without_room() {
+    let mut primary = Primary::with_keys(MANY_KEYS);
+    primary.files.set_capacity(Some(MB));
+    let conn = ask_for_snapshot(&mut primary.node, "");
+    primary.node.stop_reading(conn, 0);
+    let renewals = Vec::from_iter((0..MANY_KEYS).map(|key| format!("EXPIRE key:{key} 3600")));
+    primary.node.ask_all(primary.client, &renewals);
+    assert_eq!(primary.node.take_bytes(conn), None);
+
+    let conn = ask_for_snapshot(&mut primary.node, "");
+    assert_eq!(keys_in(&receive(&mut primary.node, conn)), MANY_KEYS);
+    primary.expect_ok("SET key:0 new");
+}
+
+#[test]
 fn a_failed_file_refuses_no_write_and_the_next_attempt_does_without() {
-    for call in [Call::Write, Call::Read] {
+    for call in [Call::Open, Call::Write, Call::Read] {
         let mut primary = Primary::with_keys(FEW_KEYS);
         primary.files.fail_often(call, 256, libc::EIO);
         let conn = ask_for_snapshot(&mut primary.node, "");

@@ -300,8 +300,8 @@ impl PersistenceState {
         }
 
         let created = match file_bytes {
-            Some(bytes) => TransferFile::create(self, context.config, bytes),
-            None => Err("the last attempt has failed".to_owned()),
+            Some(bytes) => TransferFile::new(self, context.config, context.now, bytes),
+            None => Err("the last one has just failed".to_owned()),
         };
         let file = match created {
             Ok(file) => file,

@@ -4,6 +4,7 @@
 
 use super::caches::Caches;
 use super::state::{PersistenceState, RunningSave, SYNC_BYTES, SaveHistory, SavedBy};
+use super::transfer_file::TransferFile;
 use super::write_dataset::{SnapshotOptions, write_file};
 use crate::replication::{Replication, SavedBacklog, SnapshotParts};
 use dovetail_base::{Micros, Now};
@@ -50,10 +51,11 @@ pub(crate) struct SaveContext<'w> {
 }
 
 /// The result of a save in the background.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct FinishedSave {
-    /// The file that was written. `None` for a snapshot that was streamed to replicas.
+    /// The file that was written for the backend. `None` for a snapshot that only replicas get.
     pub(super) save: Option<Save>,
+    transfer_file: Option<TransferFile>,
     /// The error, if the save failed.
     pub(super) failure: Option<String>,
     /// How long it took to put the finished file in place under its final name.
@@ -61,9 +63,14 @@ pub(crate) struct FinishedSave {
 }
 
 impl FinishedSave {
-    /// The file that was written. `None` for a snapshot that was streamed to replicas.
+    /// The file that was written for the backend. `None` for a snapshot that only replicas get.
     pub(crate) const fn save(&self) -> Option<&Save> {
         self.save.as_ref()
+    }
+
+    /// The file that was written for replicas. They can open it until this result is dropped.
+    pub(crate) fn transfer_file(&self) -> Option<&Save> {
+        self.transfer_file.as_ref().map(TransferFile::save)
     }
 
     /// The error, if the save failed.
@@ -280,6 +287,7 @@ impl PersistenceState {
         let now = context.now.monotonic;
         Some(FinishedSave {
             save: running.save,
+            transfer_file: running.transfer_file,
             failure,
             taken_over_in: now.minus(running.written_at.unwrap_or(now)),
         })

@@ -7,8 +7,8 @@
 //! Not here: reading it (`replication::primary::transfer`).
 
 use super::state::{PersistenceState, SYNC_BYTES, folder};
+use dovetail_base::Now;
 use dovetail_config::Config;
-use dovetail_seam::disk::Open;
 use dovetail_seam::persistence::{Format, Save, SaveKind, SharedDisk, unfinished_stem};
 
 /// The room for what the AOF and other files gain between two checks of the free space.
@@ -22,13 +22,14 @@ pub(super) struct TransferFile {
 }
 
 impl TransferFile {
-    /// Creates an empty file for a snapshot of about `snapshot_bytes`.
+    /// Names the file for a snapshot of about `snapshot_bytes`. Its writer creates it, because that can wait for the disk.
     ///
     /// # Errors
     /// Why the disk is not usable for it.
-    pub(super) fn create(
+    pub(super) fn new(
         persistence: &PersistenceState,
         config: &Config,
+        now: Now,
         snapshot_bytes: u64,
     ) -> Result<Self, String> {
         // This file, and that of the next save.
@@ -36,7 +37,10 @@ impl TransferFile {
 
         let snapshot = config.persistence.dbfilename.to_text();
         let (stem, pid) = (unfinished_stem(&snapshot), persistence.pid);
-        let path = |stage: &str| folder(config).join(format!("temp-{stem}.{stage}.{pid}.rdb"));
+        // The time keeps receivers from opening the leftover of an earlier snapshot.
+        let time = now.unix_us;
+        let path =
+            |stage: &str| folder(config).join(format!("temp-{stem}.{stage}-{time}.{pid}.rdb"));
         let save = Save {
             purpose: SaveKind::Snapshot,
             format: Format::Rdb,
@@ -47,9 +51,6 @@ impl TransferFile {
         };
 
         let disk = SharedDisk::clone(&persistence.disk);
-        let created = disk.borrow_mut().open(&save.temporary, Open::Create);
-        let file = created.map_err(|error| error.to_string())?;
-        disk.borrow_mut().close(file);
         Ok(Self { disk, save })
     }
 
@@ -75,19 +76,40 @@ pub(crate) fn check_transfer_room(
     config: &Config,
     snapshot_bytes: u64,
 ) -> Result<(), String> {
+    let free_bytes = usable_bytes(persistence, config)?;
+    let needed_bytes = snapshot_bytes + HEADROOM_BYTES;
+    if free_bytes < needed_bytes {
+        return Err(format!(
+            "dir needs {} MB to leave room for the next save, and {} MB are free",
+            needed_bytes >> 20,
+            free_bytes >> 20
+        ));
+    }
+    Ok(())
+}
+
+/// Whether an ordinary save of about `snapshot_bytes` is likely to succeed. It needs less room than a transfer file, but its
+/// failure would stop all writes.
+pub(crate) fn has_room_to_save(
+    persistence: &PersistenceState,
+    config: &Config,
+    snapshot_bytes: u64,
+) -> bool {
+    let snapshots = &persistence.snapshots;
+    let has_saved = snapshots.count > 0 && snapshots.failure.is_none();
+    usable_bytes(persistence, config)
+        .is_ok_and(|free_bytes| has_saved || free_bytes >= snapshot_bytes)
+}
+
+/// The free bytes in `dir`, or why none of them can be used.
+fn usable_bytes(persistence: &PersistenceState, config: &Config) -> Result<u64, String> {
     let space = persistence.disk.borrow_mut().space(&folder(config));
     let space = space.map_err(|error| error.to_string())?;
     if space.is_in_memory {
         return Err("dir is on a file system in memory".to_owned());
     }
-
-    let needed_bytes = snapshot_bytes + HEADROOM_BYTES;
-    if space.free_bytes < needed_bytes {
-        return Err(format!(
-            "dir needs {} MB to leave room for the next save, and {} MB are free",
-            needed_bytes >> 20,
-            space.free_bytes >> 20
-        ));
+    if !space.is_writable {
+        return Err("dir is not writable".to_owned());
     }
-    Ok(())
+    Ok(space.free_bytes)
 }

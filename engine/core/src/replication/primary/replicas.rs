@@ -35,7 +35,7 @@ pub(crate) enum Stage {
     CatchingUp,
     /// The replica needs a full resync. The snapshot has not begun.
     WaitingForSnapshot(SyncCommand),
-    /// The replica waits while the background save with this number writes the snapshot to a file.
+    /// The replica waits until it can read what the background save with this number writes.
     WaitingForFile(u64),
     /// The background save with this number streams the snapshot to the replica, without a file.
     ReceivingSnapshot(u64),

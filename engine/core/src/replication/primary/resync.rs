@@ -11,7 +11,7 @@ use super::field_ttls::FieldTtls;
 use super::overruns::overrun_name;
 use super::replicas::{FullResync, Replica, SnapshotParts, Stage, SyncCommand};
 use super::send::drop_replica;
-use super::transfer::{Setback, Transfers, begin_sending_file, dataset_bytes};
+use super::transfer::{Setback, Transfers, begin_sending_file, snapshot_bytes};
 use crate::client::Clients;
 use crate::dispatch::flush_propagation;
 use crate::persistence::{FinishedSave, ReplicaSnapshot, report_fork, save_context, start_save};
@@ -150,7 +150,7 @@ impl Snapshots {
         // Prefer diskless if the snapshot omits some data: the server would load such a file at its next start.
         let is_complete = format == file_format && parts == SnapshotParts::ALL;
         let wants_diskless = server.config.replication.repl_diskless_sync;
-        let setback = self.transfers.take_setback();
+        let setback = self.transfers.take_setback(server.now.monotonic);
         let prefers_diskless =
             (wants_diskless && setback != Some(Setback::WritesWaited)) || !is_complete;
         let is_diskless = prefers_diskless && waiting.iter().all(|row| row.supports_eof);
@@ -161,7 +161,7 @@ impl Snapshots {
                 parts,
                 skips_compression: waiting.iter().all(|row| row.skips_compression),
                 skips_checksum: waiting.iter().all(|row| row.skips_checksum),
-                file_bytes: (setback != Some(Setback::Failed)).then(|| dataset_bytes(server)),
+                file_bytes: (setback != Some(Setback::Failed)).then(|| snapshot_bytes(server)),
             };
             self.start_diskless_snapshot(server, wanted)
         } else {
@@ -176,12 +176,7 @@ impl Snapshots {
 
         for row in waiting {
             match &done {
-                Ok(()) => {
-                    announce_snapshot(server, &row);
-                    if is_diskless {
-                        self.transfers.add_receiver(server, row.conn);
-                    }
-                }
+                Ok(()) => announce_snapshot(server, &row),
                 Err(why) => {
                     let line = format!("BGSAVE for replication failed: {why}");
                     drop_replica(&mut *server.host, &mut server.clients, row.conn, &line);
@@ -219,7 +214,10 @@ impl Snapshots {
 
         let (persistence, mut context) = save_context(&mut ctx);
         let started = persistence.start_replica_snapshot(&mut context, wanted);
-        let how = started.inspect_err(|_| self.transfers.note_failure())?;
+        let how = started.inspect_err(|_| {
+            self.transfers
+                .note_setback(Setback::Failed, ctx.now.monotonic)
+        })?;
         report_fork(&mut ctx);
         drop(ctx);
 
@@ -290,7 +288,7 @@ impl Snapshots {
         ended: &FinishedSave,
     ) {
         match ended.save() {
-            None => self.transfers.end_diskless(server, ended.failure()),
+            None => self.transfers.end_diskless(server, ended),
             Some(save) if save.purpose == SaveKind::Snapshot => {
                 begin_sending_file(server, save, ended.failure());
             }

@@ -10,7 +10,8 @@ use super::replicas::{FileTransfer, Replica, Stage};
 use super::resync::replica_name;
 use super::send::drop_replica;
 use crate::client::Clients;
-use crate::persistence::{RunningSave, check_save, check_transfer_room};
+use crate::memory::transient_bytes;
+use crate::persistence::{FinishedSave, check_save, check_transfer_room, has_room_to_save};
 use crate::replication::Replication;
 use crate::replication::stream::history::ReplicationId;
 use crate::server_state::{ServerState, TimeSlice};
@@ -32,6 +33,10 @@ pub(in crate::replication) const PIECE_STEPS: u64 = 1024;
 const PIECE_BYTES: u64 = 256 << 10;
 /// The free space is checked this often while there is a transfer file.
 const ROOM_CHECK_PERIOD: Micros = Micros::from_millis(20);
+/// The files that a save has replaced are freed in the background, within about this time.
+const REMOVAL_TIME: Micros = Micros::from_secs(5);
+/// A [`Setback`] concerns the receivers that try again, and not tomorrow's backup.
+const SETBACK_TIME: Micros = Micros::from_secs(60);
 
 /// Why the last diskless snapshot has not reached its receivers. The next one takes another way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,17 +54,21 @@ pub(super) struct Transfers {
     eof_mark: Option<ReplicationId>,
     /// How long writes have waited because a streamed snapshot keeps its buffers or the store for cold values full.
     held_writes: HeldWrites,
-    setback: Option<Setback>,
+    /// The last setback, and when it is forgotten.
+    setback: Option<(Setback, Micros)>,
     next_room_check: Micros,
+    /// Until this time, a save is using the room that was kept for it.
+    reserve_used_until: Micros,
 }
 
 impl Transfers {
-    pub(super) const fn take_setback(&mut self) -> Option<Setback> {
-        self.setback.take()
+    pub(super) fn take_setback(&mut self, now: Micros) -> Option<Setback> {
+        let (setback, until) = self.setback.take()?;
+        (now < until).then_some(setback)
     }
 
-    pub(super) const fn note_failure(&mut self) {
-        self.setback = Some(Setback::Failed);
+    pub(super) fn note_setback(&mut self, setback: Setback, now: Micros) {
+        self.setback = Some((setback, now.plus(SETBACK_TIME)));
     }
 
     pub(super) fn begin_diskless(&mut self, server: &mut ServerState) {
@@ -75,34 +84,45 @@ impl Transfers {
         self.eof_mark = None;
     }
 
-    /// Lets the replica `id` receive the diskless snapshot that has just begun.
-    pub(super) fn add_receiver(&mut self, server: &mut ServerState, id: ConnId) {
-        let mark = self.eof_mark.expect("a diskless snapshot has begun");
-        server.append_output(id, format!("$EOF:{mark}\r\n").as_bytes());
-
-        let writer = server.persistence.saves_begun();
-        let running = server.persistence.running_save();
-        let Some(save) = running.and_then(RunningSave::transfer_file) else {
-            return set_stage(server, id, Stage::ReceivingSnapshot(writer));
+    /// Begins to send the diskless snapshot to the replicas that wait for it, unless its `file` cannot be opened yet.
+    fn admit_receivers(&self, server: &mut ServerState, file: Option<&Save>) -> DiskResult<()> {
+        let Some(mark) = self.eof_mark else {
+            return Ok(());
         };
 
-        // A child may have finished and renamed the file already.
-        match open(server, &save.temporary).or_else(|_| open(server, &save.target)) {
-            Ok(opened) => {
-                let transfer = FileTransfer {
-                    writer: Some(writer),
-                    eof_mark: Some(mark),
-                    ..opened
-                };
-                set_stage(server, id, Stage::ReceivingFile(transfer));
-            }
-            Err(error) => self.drop_reader(server, id, &error.into()),
+        let writer = server.persistence.saves_begun();
+        for id in replicas_in(server, Stage::WaitingForFile(writer)) {
+            let stage = match file {
+                None => Stage::ReceivingSnapshot(writer),
+                Some(file) => {
+                    // The writer renames the file when it is complete.
+                    let opened =
+                        open(server, &file.temporary).or_else(|_| open(server, &file.target))?;
+                    Stage::ReceivingFile(FileTransfer {
+                        writer: Some(writer),
+                        eof_mark: Some(mark),
+                        ..opened
+                    })
+                }
+            };
+            server.append_output(id, format!("$EOF:{mark}\r\n").as_bytes());
+            set_stage(server, id, stage);
         }
+        Ok(())
     }
 
     /// Sends each receiver what it has room for. Returns whether the next iteration should try again at once.
     pub(super) fn send(&mut self, server: &mut ServerState) -> bool {
-        let mut has_sent = self.is_diskless_running() && self.stream(server);
+        let mut has_sent = false;
+        if self.is_diskless_running()
+            && let Some(running) = server.persistence.running_save()
+            && running.is_for_replicas()
+        {
+            let file = running.transfer_file().cloned();
+            // The writer may not have created the file yet. A lasting error is reported when the snapshot ends.
+            drop(self.admit_receivers(server, file.as_ref()));
+            has_sent = self.stream(server);
+        }
 
         let reads_file = |row: &Replica| matches!(row.stage, Stage::ReceivingFile(_));
         let readers = server.replication.replicas.conns(&reads_file);
@@ -123,38 +143,52 @@ impl Transfers {
     }
 
     fn drop_reader(&mut self, server: &mut ServerState, id: ConnId, error: &SeamError) {
-        self.note_failure();
+        self.note_setback(Setback::Failed, server.now.monotonic);
         let line = format!("Read error sending DB to replica: {error}");
         drop_replica(&mut *server.host, &mut server.clients, id, &line);
     }
 
     /// Drops the `readers` of transfer files if the AOF or the next save needs their room.
     fn give_up_if_disk_fills(&mut self, server: &mut ServerState, readers: &[ConnId]) {
-        if server.now.monotonic < self.next_room_check {
+        let now = server.now.monotonic;
+        let running = server.persistence.running_save();
+        if running.is_some_and(|save| !save.is_for_replicas()) {
+            self.reserve_used_until = now.plus(REMOVAL_TIME);
+        }
+        if now < self.next_room_check {
             return;
         }
-        self.next_room_check = server.now.monotonic.plus(ROOM_CHECK_PERIOD);
+        self.next_room_check = now.plus(ROOM_CHECK_PERIOD);
 
+        let estimate = snapshot_bytes(server);
         for &id in readers {
             let Some(transfer) = file_transfer(server, id).filter(|it| it.eof_mark.is_some())
             else {
                 continue;
             };
-            // Values that are compressed in memory can make a snapshot larger than its estimate.
-            let save_bytes = dataset_bytes(server).max(transfer.len);
-            if let Err(why) = check_transfer_room(&server.persistence, &server.config, save_bytes) {
-                self.note_failure();
-                let replica = replica_name(server, id);
-                let line = format!("Disconnecting replica {replica} to free its snapshot: {why}");
-                drop_replica(&mut *server.host, &mut server.clients, id, &line);
+            let reserve = if now < self.reserve_used_until {
+                0
+            } else {
+                estimate.max(transfer.len)
+            };
+            let Err(why) = check_transfer_room(&server.persistence, &server.config, reserve) else {
+                continue;
+            };
+
+            // Values that are compressed in memory can exceed the estimate, which would admit the same file again.
+            if transfer.len > estimate {
+                self.note_setback(Setback::Failed, now);
             }
+            let replica = replica_name(server, id);
+            let line = format!("Disconnecting replica {replica} to free its snapshot: {why}");
+            drop_replica(&mut *server.host, &mut server.clients, id, &line);
         }
     }
 
     /// Passes a streamed snapshot on, as fast as its slowest receiver accepts it. Returns whether anything was sent.
     fn stream(&mut self, server: &mut ServerState) -> bool {
         let stage = Stage::ReceivingSnapshot(server.persistence.saves_begun());
-        let receivers = server.replication.replicas.conns(&|row| row.stage == stage);
+        let receivers = replicas_in(server, stage);
         if receivers.is_empty() {
             return false;
         }
@@ -167,7 +201,7 @@ impl Transfers {
             let Some(piece) = server.persistence.take_replica_snapshot(&mut *server.host) else {
                 // The child may have finished: check now instead of waiting for the next cron cycle.
                 if let Some(ended) = check_save(server) {
-                    self.end_diskless(server, ended.failure());
+                    self.end_diskless(server, &ended);
                     return has_sent;
                 }
                 break;
@@ -196,13 +230,17 @@ impl Transfers {
         }
 
         self.held_writes = HeldWrites::default();
+        let estimate = snapshot_bytes(server);
+        if has_room_to_save(&server.persistence, &server.config, estimate) {
+            self.note_setback(Setback::WritesWaited, server.now.monotonic);
+        }
+
         let cause = if fills_store {
             "the cold values that its snapshot keeps have filled the store"
         } else {
             "the buffers of its snapshot are full"
         };
         for &id in receivers {
-            self.setback = Some(Setback::WritesWaited);
             let line = format!(
                 "Disconnecting replica {}: {cause}, and writes wait. A writable dir with more free space avoids this",
                 replica_name(server, id)
@@ -211,8 +249,12 @@ impl Transfers {
         }
     }
 
-    /// Tells the receivers of the diskless snapshot that it is complete, or disconnects them on `failure`.
-    pub(super) fn end_diskless(&mut self, server: &mut ServerState, failure: Option<&str>) {
+    /// Tells the receivers of the diskless snapshot that it is complete, or disconnects them if it has failed.
+    pub(super) fn end_diskless(&mut self, server: &mut ServerState, ended: &FinishedSave) {
+        let failure = ended.failure().map(str::to_owned).or_else(|| {
+            let admitted = self.admit_receivers(server, ended.transfer_file());
+            admitted.err().map(|error| error.to_string())
+        });
         let Some(mark) = self.eof_mark.take() else {
             return;
         };
@@ -221,7 +263,9 @@ impl Transfers {
         let is_receiver = |row: &Replica| row.stage.save_number() == writer;
         let receivers = server.replication.replicas.conns(&is_receiver);
         if let Some(why) = failure {
-            self.note_failure();
+            if ended.transfer_file().is_some() {
+                self.note_setback(Setback::Failed, server.now.monotonic);
+            }
             let line = format!("Background transfer error: {why}");
             server.host.log(log_event::REPLICA_SNAPSHOT_FAILED, &line);
             for id in receivers {
@@ -256,18 +300,21 @@ pub(in crate::replication) fn window_bytes(server: &ServerState) -> usize {
         .batch_bytes(QUIET_WINDOW_BYTES, WINDOW_BYTES_MAX)
 }
 
-/// About the size of all data, hot and cold. A snapshot is usually smaller.
-pub(super) fn dataset_bytes(server: &mut ServerState) -> u64 {
+/// Estimates a snapshot by the size of all data, hot and cold. That is usually too much.
+pub(super) fn snapshot_bytes(server: &mut ServerState) -> u64 {
     let tier = server.keyspace.tier();
     let cold_bytes = tier.map_or(0, |tier| tier.sizes().live_bytes + tier.sizes().saved_bytes);
-    server.used_memory() + cold_bytes
+    let used_bytes = server.used_memory();
+    let ctx = server.ctx();
+    used_bytes.saturating_sub(transient_bytes(&ctx.server, ctx.propagation, ctx.keyspace))
+        + cold_bytes
 }
 
 /// Opens the RDB file of `save` for each replica that waits for it, and sends its length. Drops
 /// these replicas if the save has failed.
 pub(super) fn begin_sending_file(server: &mut ServerState, save: &Save, failure: Option<&str>) {
     let stage = Stage::WaitingForFile(server.persistence.saves_begun());
-    for id in server.replication.replicas.conns(&|row| row.stage == stage) {
+    for id in replicas_in(server, stage) {
         let opened = match failure {
             Some(why) => Err(why.to_owned()),
             None => open(server, &save.target).map_err(|error| error.to_string()),
@@ -376,6 +423,10 @@ fn close_if_snapshot_only(replication: &mut Replication, clients: &mut Clients, 
     if row.is_some_and(|row| row.wants_snapshot_only) {
         clients.close_after_reply(id);
     }
+}
+
+fn replicas_in(server: &ServerState, stage: Stage) -> Vec<ConnId> {
+    server.replication.replicas.conns(&|row| row.stage == stage)
 }
 
 fn file_transfer(server: &mut ServerState, id: ConnId) -> Option<FileTransfer> {

@@ -801,6 +801,7 @@ impl Disk for SimDisk {
             free_bytes: total_bytes.saturating_sub(state.used()),
             total_bytes,
             is_in_memory: false,
+            is_writable: true,
         })
     }
 

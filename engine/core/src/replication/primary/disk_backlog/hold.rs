@@ -8,7 +8,6 @@
 
 use crate::replication::primary::replicas::{Replica, Stage};
 use crate::replication::primary::resync::replica_name;
-use crate::replication::primary::transfer::dataset_bytes;
 use crate::server_state::ServerState;
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::log_event;
@@ -34,7 +33,9 @@ fn has_disk_backlog(server: &ServerState) -> bool {
 
 /// The [`AofHold::end_offset`] for a snapshot at `offset`.
 fn end_offset(server: &mut ServerState, offset: u64) -> u64 {
-    let dataset_bytes = dataset_bytes(server);
+    let tier = server.keyspace.tier();
+    let cold_bytes = tier.map_or(0, |tier| tier.sizes().live_bytes + tier.sizes().saved_bytes);
+    let dataset_bytes = server.used_memory() + cold_bytes;
     offset.saturating_add(dataset_bytes.max(server.config.replication.repl_backlog_disk_size))
 }
 
