@@ -55,6 +55,55 @@ pub fn strip(file: &[u8]) -> Result<&[u8], Unreadable> {
     Ok(pack)
 }
 
+/// Reads the elements of an untrusted listpack one by one, for a caller that converts it in one pass.
+#[derive(Debug)]
+pub struct Elements<'a> {
+    rest: &'a [u8],
+    stated: u16,
+    count: usize,
+}
+
+impl<'a> Elements<'a> {
+    /// Begins to read `pack`, which [`strip`] has returned.
+    ///
+    /// # Errors
+    /// When it is too short to have a count.
+    pub fn new(pack: &'a [u8]) -> Result<Self, Unreadable> {
+        let (stated, rest) = pack.split_first_chunk().ok_or(Unreadable::Length)?;
+        Ok(Self {
+            rest,
+            stated: u16::from_le_bytes(*stated),
+            count: 0,
+        })
+    }
+
+    /// The size of the elements that were not read yet.
+    #[must_use]
+    #[inline]
+    pub const fn bytes_left(&self) -> usize {
+        self.rest.len()
+    }
+
+    /// The next element; `None` at the end.
+    ///
+    /// # Errors
+    /// When the element is invalid, or the listpack ends after another number of elements than it states.
+    #[inline(always)]
+    pub fn read(&mut self) -> Result<Option<Item<'a>>, Unreadable> {
+        let (item, len) = match self.rest {
+            [small @ ..=0x7f, 1, ..] => (Item::Int(i64::from(*small)), 2),
+            [_, ..] => element(self.rest)?,
+            [] if self.stated == COUNT_UNKNOWN || usize::from(self.stated) == self.count => {
+                return Ok(None);
+            }
+            [] => return Err(Unreadable::Count),
+        };
+        self.rest = &self.rest[len..];
+        self.count += 1;
+        Ok(Some(item))
+    }
+}
+
 /// Checks all elements of `pack`, which [`strip`] has returned, and calls `visit` for each.
 ///
 /// `is_integer`: whether a text is the decimal form of an integer, so that it should be stored as an integer.

@@ -24,6 +24,8 @@
 //! whole nodes, so clients see where a node ends. [`Node`] therefore counts the bytes of that listpack,
 //! and nodes are never merged.
 
+pub(super) mod listpack;
+
 use super::StreamId;
 use super::measured::Measured;
 use super::number::{self, push, push_text, take, take_text, text_len};
@@ -298,7 +300,7 @@ impl Node {
 
     /// Initialises an empty node. The names and the value lengths in `strings` become the ones that its entries can
     /// share.
-    pub(super) fn start<'w>(&mut self, strings: impl ExactSizeIterator<Item = &'w [u8]> + Clone) {
+    fn start<'w>(&mut self, strings: impl ExactSizeIterator<Item = &'w [u8]> + Clone) {
         let fields = strings.len() as u64 / 2;
         let names = EveryOther(strings.clone());
         let values = values_in(strings);
@@ -530,7 +532,7 @@ impl Node {
     }
 
     /// Overwrites the shared names with zeros if only removed entries had them. A name can be as private as a value.
-    pub(super) fn erase_unused_names(&mut self) {
+    fn erase_unused_names(&mut self) {
         if self.is_empty() {
             return;
         }
@@ -652,7 +654,7 @@ impl Node {
 }
 
 /// `value` as a signed integer element of a listpack. A difference that has wrapped around becomes negative.
-pub(super) fn int(value: u64) -> Item<'static> {
+fn int(value: u64) -> Item<'static> {
     Item::Int(value.cast_signed())
 }
 
@@ -738,6 +740,7 @@ impl IdStep {
         seq: None,
     };
 
+    #[inline]
     fn between(last: StreamId, id: StreamId) -> Self {
         debug_assert!(last < id, "{id:?} is not above {last:?}");
         let ms = id.ms - last.ms;
@@ -756,10 +759,14 @@ impl IdStep {
         1 + self.ms.map_or(0, number::len) + self.seq.map_or(0, number::len)
     }
 
+    #[inline]
     fn write(self, flags: u8, out: &mut Vec<u8>) {
         out.push(self.head | flags);
-        for number in [self.ms, self.seq].into_iter().flatten() {
-            push(out, number);
+        if let Some(ms) = self.ms {
+            push(out, ms);
+        }
+        if let Some(seq) = self.seq {
+            push(out, seq);
         }
     }
 }
