@@ -71,6 +71,30 @@ fn an_empty_replica_loads_the_snapshot_while_receiving_and_shows_it_when_complet
 }
 
 #[test]
+fn a_diskless_replica_asks_for_no_compression_and_accepts_a_refusal() {
+    for (load, command, is_asked) in [
+        ("disabled", "PING", false),
+        ("on-empty-db", "PING", true),
+        ("on-empty-db", "SET old 1", false),
+        ("swapdb", "SET old 1", true),
+    ] {
+        let (mut rig, client) = rig_with(&[(b"repl-diskless-load", load.as_bytes())]);
+        rig.run(client, &[command, "REPLICAOF 127.0.0.1 7000"]);
+        rig.end_iteration();
+        let primary = rig.last_outbound_peer();
+        rig.connected(primary, Ok(()));
+        rig.end_iteration();
+        let requests = rig.received(primary);
+        assert_eq!(requests.contains("rdb-no-compress"), is_asked, "{load}");
+
+        let refusals = "-ERR unknown\r\n".repeat(requests.matches('*').count() - 1);
+        rig.send(primary, format!("+PONG\r\n{refusals}").as_bytes());
+        rig.end_iteration();
+        assert!(rig.received(primary).contains("PSYNC"), "{load}");
+    }
+}
+
+#[test]
 fn swapdb_serves_the_old_data_until_the_new_data_is_complete() {
     let bytes = snapshot(&["MSET a 1 b 2"]);
     let (mut rig, client) = rig_with(&[(b"repl-diskless-load", b"swapdb")]);

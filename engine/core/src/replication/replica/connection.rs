@@ -4,7 +4,7 @@ use super::disconnect::{PrimaryLost, disconnect_replicas, on_primary_lost};
 use super::durable_offset::LoggedOffsets;
 use super::handshake::{Handshake, HandshakeEvent, ReplicaInfo};
 use super::primary_state::PrimaryConn;
-use super::receive_snapshot::receive_snapshot;
+use super::receive_snapshot::{receive_snapshot, wants_no_compression};
 use super::rewind::restart_handshakes;
 use super::sync_refusal::end_handshake;
 use crate::NEVER;
@@ -428,6 +428,7 @@ fn on_open(server: &mut ServerState, ticket: ConnectTicket) {
         version: READABLE_VERSION,
         is_in_cluster: server.cluster.is_some(),
         wants_snapshot_only: false,
+        wants_no_compression: wants_no_compression(server),
         seed_request: seed_request(server),
         modules: server
             .commands

@@ -43,6 +43,8 @@ pub struct ReplicaInfo {
     pub is_in_cluster: bool,
     /// The replica wants a snapshot and no changes after it.
     pub wants_snapshot_only: bool,
+    /// The replica asks for a snapshot without LZF compression, which saves CPU time on both sides.
+    pub wants_no_compression: bool,
     /// The names of the replica's modules, so that the primary can warn its operator of a missing one.
     pub modules: Vec<&'static str>,
     /// The capabilities with which the replica asks for a seed instead of an RDB snapshot, if it does.
@@ -163,6 +165,10 @@ impl Handshake {
         self.send_replconf(&[b"version", replica.version.as_bytes()], out);
         if replica.wants_snapshot_only {
             self.send_replconf(&[b"rdb-only", b"1"], out);
+        }
+        // Redis also sends `rdb-no-checksum`. Here the checksum decides whether a snapshot may replace the dataset.
+        if replica.wants_no_compression {
+            self.send_replconf(&[b"rdb-no-compress", b"1"], out);
         }
 
         self.send(Request::Info, &[b"INFO"], out);

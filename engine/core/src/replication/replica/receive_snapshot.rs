@@ -272,18 +272,29 @@ pub(in crate::replication) fn receive_snapshot(
     Ok(())
 }
 
+/// Whether a snapshot would be loaded while it is received, because the old dataset is empty or stays in service.
+fn loads_directly(server: &ServerState) -> bool {
+    let is_swapped = server.config.replication.repl_diskless_load == DisklessLoad::SwapDb;
+    let is_empty = server.keyspace.iter().all(Db::is_empty);
+    // Loading directly skips the check of the number of keys, which needs the whole file first.
+    is_empty || (is_swapped && server.replication.snapshot_keys_min() == 0)
+}
+
+/// Whether to ask for an uncompressed snapshot. As in Redis, the operator must have chosen diskless loading, because
+/// such a snapshot needs a faster network.
+pub(super) fn wants_no_compression(server: &ServerState) -> bool {
+    server.config.replication.repl_diskless_load != DisklessLoad::Disabled && loads_directly(server)
+}
+
 /// Opens a file for a snapshot of `len` bytes. Returns `None` if the snapshot is loaded while it is
-/// received, because the old dataset is empty or stays in service.
+/// received.
 fn prepare_snapshot_target(
     server: &mut ServerState,
     loader: &mut Loader,
     len: u64,
 ) -> Result<Option<ReceivedFile>, PrimaryLost> {
     let is_swapped = server.config.replication.repl_diskless_load == DisklessLoad::SwapDb;
-    let is_empty = server.keyspace.iter().all(Db::is_empty);
-    // Loading directly skips the check of the number of keys, which needs the whole file first.
-    let is_direct = is_empty || (is_swapped && server.replication.snapshot_keys_min() == 0);
-    if is_direct && loader.begin_async_loading(server, len) {
+    if loads_directly(server) && loader.begin_async_loading(server, len) {
         server
             .persistence
             .set_async_loading(is_swapped, &server.config);
