@@ -3,14 +3,14 @@
 //! Shape: a message has whole commands and whole transactions, so that other programs can read it by itself. Under
 //! load it has many. Only a change that is longer than a message is split. The engine says where changes end. The
 //! cutter parses the commands to find more ends only if very much has changed at once.
+//! Limits: between two calls, less than two messages are pending, however long a change is.
 
 use crate::message::{Changes, Part, Position};
 use crate::pipe::Received;
-use anyhow::{Context as _, Result};
+use crate::scanner::Scanner;
+use anyhow::Result;
 use bytes::Bytes;
-use dovetail_aof::{AofItem, Reader};
 use dovetail_base::DbIndex;
-use dovetail_base::number::parse_u64;
 use dovetail_core::psync::ReplicationId;
 use dovetail_seam::replication::{Boundary, Epoch};
 
@@ -22,7 +22,8 @@ const MESSAGE_BYTES: u64 = 256 << 10;
 pub(crate) struct Cutter {
     id: ReplicationId,
     epoch: Option<Epoch>,
-    pending: Vec<u8>,
+    /// The bytes that are in no message yet. Messages share this buffer, so a cut copies nothing.
+    pending: Bytes,
     /// The offset of the first pending byte.
     start: u64,
     /// The last known boundary between two changes.
@@ -31,18 +32,8 @@ pub(crate) struct Cutter {
     db: DbIndex,
     /// Whether the buffered bytes continue a long change, whose beginning went into an earlier message.
     is_inside_change: bool,
-    /// The state of the parser that searches for the ends of changes after `complete`, while a search runs.
-    search: Option<Search>,
-}
-
-/// Parses changes to find their ends.
-#[derive(Debug)]
-struct Search {
-    reader: Reader,
-    /// The stream offset up to which `reader` has been given bytes.
-    fed: u64,
-    /// The database that is selected after the last command.
-    db: DbIndex,
+    /// Searches for the ends of changes after `complete`, until the engine names one.
+    search: Option<Scanner>,
 }
 
 impl Cutter {
@@ -52,7 +43,7 @@ impl Cutter {
         Self {
             id: start.id,
             epoch,
-            pending: Vec::new(),
+            pending: Bytes::new(),
             start: offset,
             complete: Boundary { offset, db },
             db,
@@ -65,12 +56,12 @@ impl Cutter {
     ///
     /// # Errors
     /// When the bytes are not commands.
-    pub(crate) fn add(&mut self, mut received: Received, out: &mut Vec<Changes>) -> Result<()> {
-        if self.pending.is_empty() {
-            self.pending = received.bytes
+    pub(crate) fn add(&mut self, received: Received, out: &mut Vec<Changes>) -> Result<()> {
+        self.pending = if self.pending.is_empty() {
+            received.bytes.into()
         } else {
-            self.pending.append(&mut received.bytes)
-        }
+            [&self.pending[..], &received.bytes].concat().into()
+        };
 
         for boundary in received.boundaries {
             self.search_before(boundary.offset, out)?;
@@ -98,36 +89,16 @@ impl Cutter {
 
     /// Parses the bytes before offset `end` to find where changes end. Starts only if they would fill two messages.
     fn search_before(&mut self, end: u64, out: &mut Vec<Changes>) -> Result<()> {
-        let Boundary { offset, db } = self.complete;
         let mut search = match self.search.take() {
             Some(search) => search,
-            None if end < offset + 2 * MESSAGE_BYTES => return Ok(()),
-            None => Search {
-                reader: Reader::for_stream(offset).with_arg_limit(u64::MAX),
-                fed: offset,
-                db,
-            },
+            None if end < self.complete.offset + 2 * MESSAGE_BYTES => return Ok(()),
+            None => Scanner::new(self.complete),
         };
 
-        let unparsed = &self.pending[self.index_of(search.fed)..self.index_of(end)];
-        search.reader.push(unparsed);
-        search.fed = end;
-
-        let not_a_change = "the server has sent something that is no change";
-        while let Some(item) = search.reader.next_item().context(not_a_change)? {
-            if let AofItem::Command { args, .. } = item
-                && args.get(0).eq_ignore_ascii_case(b"select")
-            {
-                let db = args.try_get(1).and_then(parse_u64);
-                let db = db.and_then(|db| u32::try_from(db).ok());
-                search.db = db.map_or(search.db, DbIndex);
-            }
-            // A transaction is one change, so there is no boundary inside MULTI.
-            if search.reader.open_multi_offset().is_none() {
-                let offset = search.reader.offset();
-                let db = search.db;
-                self.add_boundary(Boundary { offset, db }, out);
-            }
+        while let Some(boundary) =
+            search.next_boundary(self.start, &self.pending[..self.index_of(end)])?
+        {
+            self.add_boundary(boundary, out);
         }
 
         self.search = Some(search);
@@ -169,8 +140,7 @@ impl Cutter {
 
     /// Puts everything before offset `end` into a message.
     fn emit(&mut self, end: u64, part: Part, next_db: DbIndex, out: &mut Vec<Changes>) {
-        let later = self.pending.split_off(self.index_of(end));
-        let bytes = std::mem::replace(&mut self.pending, later);
+        let bytes = self.pending.split_to(self.index_of(end));
         out.push(Changes {
             start: Position {
                 id: self.id,
@@ -179,7 +149,7 @@ impl Cutter {
             db: self.db.0,
             next_db: next_db.0,
             part,
-            bytes: Bytes::from(bytes),
+            bytes,
             epoch: self.epoch,
         });
         self.start = end;
@@ -298,6 +268,23 @@ mod tests {
                 cutter.add(received, &mut messages).unwrap();
             }
             check(&messages);
+        }
+    }
+
+    #[test]
+    fn the_messages_of_a_large_value_share_its_memory() {
+        let mut received = Received::default();
+        command(
+            &mut received.bytes,
+            [b"SET".as_slice(), b"k", &vec![0; 4 << 20]],
+        );
+        let memory = received.bytes.as_ptr_range();
+
+        let mut messages = Vec::new();
+        cutter().add(received, &mut messages).unwrap();
+        assert_eq!(messages.len(), 16);
+        for message in messages {
+            assert!(memory.contains(&message.bytes.as_ptr()));
         }
     }
 

@@ -10,6 +10,7 @@
 //! | `requests` | what servers ask the one that writes to the log |
 //! | `source` | asks the engine for its changes and for snapshots |
 //! | `cutter` | cuts the stream of changes into messages |
+//! | `scanner` | finds the ends of changes for the cutter |
 //! | `message` | the format of the messages |
 //! | `log` | finds positions in the log |
 //! | `tail` | reads the log in order |
@@ -34,6 +35,7 @@ mod pacing;
 mod pipe;
 mod publisher;
 mod requests;
+mod scanner;
 mod source;
 mod tail;
 

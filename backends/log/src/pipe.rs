@@ -2,7 +2,8 @@
 //!
 //! Shape: two ends share two queues. The engine never waits: it wakes the task only if that sleeps, so under load most
 //! iterations of the event loop cost it a lock and a copy.
-//! Limits: the task waits while the engine has not taken [`TO_ENGINE_BYTES_MAX`].
+//! Limits: the task waits while the engine has not taken [`TO_ENGINE_BYTES_MAX`]. It receives at most [`PIECE_BYTES`] at a
+//! time, so only the queue ever holds the whole of a large value.
 
 use bytes::Bytes;
 use dovetail_resp::ReplyBuf;
@@ -10,11 +11,16 @@ use dovetail_seam::poller::Wake;
 use dovetail_seam::replication::{Boundary, LinkConnection, LinkEvent};
 use std::collections::VecDeque;
 use std::fmt;
+use std::io::IoSlice;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// The maximum number of bytes that may wait for the engine to take them.
 const TO_ENGINE_BYTES_MAX: usize = 8 << 20;
+/// The maximum number of bytes that the task receives at once.
+pub(crate) const PIECE_BYTES: usize = 1 << 20;
+/// How many slices of the engine's output are looked up at once.
+const SLICES: usize = 64;
 /// The maximum number of empty buffers that are kept for the engine to reuse, and the maximum size of each.
 const SPARE_MAX: usize = 4;
 const SPARE_BYTES_MAX: usize = 512 << 10;
@@ -40,6 +46,9 @@ impl Received {
 
 #[derive(Debug, Default)]
 struct Queues {
+    /// Full pieces for the task. They come before `to_task`.
+    full: VecDeque<Received>,
+    /// The piece that the engine is filling.
     to_task: Received,
     /// Empty buffers for reuse, which saves requesting new pages from the system.
     spare: Vec<Vec<u8>>,
@@ -51,6 +60,20 @@ struct Queues {
     /// Set while the async task waits for bytes, so that the engine knows that it must wake the task.
     is_task_asleep: bool,
     has_engine_closed: bool,
+}
+
+impl Queues {
+    fn push_to_task(&mut self, mut bytes: &[u8]) {
+        // A piece stays open until another byte follows, so that it gets the boundary at its end.
+        while self.to_task.bytes.len() + bytes.len() > PIECE_BYTES {
+            let (now, later) = bytes.split_at(PIECE_BYTES - self.to_task.bytes.len());
+            self.to_task.bytes.extend_from_slice(now);
+            self.full.push_back(std::mem::take(&mut self.to_task));
+            self.to_task.bytes.reserve_exact(PIECE_BYTES);
+            bytes = later;
+        }
+        self.to_task.bytes.extend_from_slice(bytes);
+    }
 }
 
 #[derive(Debug)]
@@ -114,10 +137,17 @@ impl LinkConnection for EngineEnd {
     fn send(&mut self, output: &ReplyBuf, boundary: Option<Boundary>) {
         let mut queues = self.0.lock();
         queues.unsettled += output.len();
-        match output.as_contiguous() {
-            Some(bytes) => queues.to_task.bytes.extend_from_slice(bytes),
-            None => queues.to_task.bytes.extend_from_slice(&output.to_vec()),
+
+        let mut slices = [IoSlice::new(&[]); SLICES];
+        let mut copied = 0;
+        while copied < output.len() {
+            let count = output.slices(copied, &mut slices);
+            for slice in &slices[..count] {
+                queues.push_to_task(slice);
+                copied += slice.len();
+            }
         }
+
         queues.to_task.boundaries.extend(boundary);
         if std::mem::take(&mut queues.is_task_asleep) {
             self.0.arrived.notify_one();
@@ -146,6 +176,9 @@ impl TaskEnd {
         loop {
             {
                 let mut queues = self.0.lock();
+                if let Some(piece) = queues.full.pop_front() {
+                    return Ok(piece);
+                }
                 if !queues.to_task.bytes.is_empty() {
                     let next = Received {
                         bytes: queues.spare.pop().unwrap_or_default(),
@@ -282,6 +315,31 @@ pub(crate) mod tests {
         );
         assert_eq!(engine.next_event(), Some(LinkEvent::Closed));
         assert_eq!(engine.next_event(), None);
+    }
+
+    #[tokio::test]
+    async fn large_output_arrives_in_pieces_and_the_last_one_has_the_boundary() {
+        let mut large = ReplyBuf::new();
+        for byte in 0..128 {
+            large.tail().push(byte);
+            large.splice(vec![byte; PIECE_BYTES / 32 - 1].into());
+        }
+        let boundary = Boundary {
+            offset: large.len() as u64,
+            db: DbIndex(0),
+        };
+        let (mut engine, task) = pipe(Arc::<CountingWaker>::default());
+        engine.send(&large, Some(boundary));
+        drop(engine);
+
+        let mut all = Received::default();
+        while let Ok(piece) = task.receive().await {
+            assert_eq!(piece.bytes.len(), PIECE_BYTES);
+            assert_eq!(all.boundaries, []);
+            all.append(piece);
+        }
+        assert!(all.bytes == large.to_vec());
+        assert_eq!(all.boundaries, [boundary]);
     }
 
     #[tokio::test]

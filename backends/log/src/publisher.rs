@@ -14,6 +14,7 @@ use crate::fencing::Claim;
 use crate::log::End;
 use crate::message::{Announcement, Changes, Message, Position};
 use crate::pacing::Pacing;
+use crate::pipe::PIECE_BYTES;
 use crate::requests::Responder;
 use crate::source::{ALIVE_INTERVAL, Answer, Source, Wanted, ask};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -44,6 +45,9 @@ const RETRY_MAX: Duration = Duration::from_secs(8);
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
 /// The maximum number of messages that wait for their confirmation.
 const IN_FLIGHT_MAX: usize = 64;
+/// No further message is sent while so many bytes wait for their confirmation. The broker's client may copy them, and on
+/// a slow network the last of them must still be confirmed in time.
+const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 /// The minimum number of bytes of changes between two snapshots. The changes must also be at least as large as the
 /// last snapshot.
 const SNAPSHOT_INTERVAL_BYTES: u64 = 128 << 20;
@@ -369,12 +373,14 @@ impl<'a, B: Broker> Publisher<'a, B> {
 
         loop {
             if !received.bytes.is_empty() {
+                // Let changes collect briefly: one message costs as much as hundreds of changes.
+                if received.bytes.len() < PIECE_BYTES {
+                    next_read = Instant::now() + LINGER;
+                }
                 let mut messages = Vec::new();
                 self.cutter
                     .add(std::mem::take(&mut received), &mut messages)?;
                 self.queued.extend(messages);
-                // Let changes collect briefly: one message costs as much as hundreds of changes.
-                next_read = Instant::now() + LINGER;
             }
 
             self.continue_snapshot().await?;
@@ -405,7 +411,8 @@ impl<'a, B: Broker> Publisher<'a, B> {
     fn has_room(&self) -> bool {
         let may_pipeline = self.epoch.is_none() || B::Writer::IS_FENCED_BY_NAME;
         let in_flight_max = if may_pipeline { IN_FLIGHT_MAX } else { 1 };
-        self.unconfirmed.len() < in_flight_max
+        let lengths = self.unconfirmed.iter().map(|sent| sent.changes.bytes.len());
+        self.unconfirmed.len() < in_flight_max && lengths.sum::<usize>() < IN_FLIGHT_BYTES_MAX
     }
 
     /// Appends queued messages to the log, as long as there is room.
