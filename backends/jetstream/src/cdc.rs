@@ -7,11 +7,11 @@
 //! A purge breaks no chain, because the stream keeps its last sequence. But it removes the claim, and the server accepts a renewal only
 //! while the previous claim is still there.
 
+use crate::reader::Reader;
 use crate::{Address, COPIES, Connection};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use async_nats::HeaderMap;
 use async_nats::header::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE;
-use async_nats::jetstream::consumer::pull::OrderedConfig;
 use async_nats::jetstream::context::PublishErrorKind;
 use async_nats::jetstream::message::{PublishMessage, StreamMessage};
 use async_nats::jetstream::response::Response;
@@ -22,7 +22,7 @@ use dovetail_backends::cdc::{Broker, Claim, Lister, Writer};
 use dovetail_config::Cdc;
 use dovetail_seam::cdc::{Batch, Listed, Record, RecordKey, fingerprint};
 use dovetail_seam::error::{ErrorKind, SeamError};
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::TryStreamExt as _;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
 use std::fmt;
@@ -461,17 +461,12 @@ async fn list(connection: &Connection, out: &mut Lister) -> Result<()> {
     let end = stream.cached_info().state.last_sequence;
 
     // Without a filter, the read includes the claims. This session renews its own, so a message at or after `end` always arrives.
-    let consumer = stream
-        .create_consumer(OrderedConfig::default())
-        .await
-        .context("cannot read the stream")?;
-    let mut messages = consumer
-        .messages()
-        .await
-        .context("cannot read the stream")?;
+    let reader = Reader::open(connection, &stream, 1).await;
+    let mut reader = reader.context("cannot read the stream")?;
     loop {
-        let message = timeout(TIMEOUT, messages.next()).await.ok().flatten();
-        let message = message.context("cannot read the stream: NATS does not answer")??;
+        let next = timeout(TIMEOUT, reader.next()).await.ok();
+        let (sequence, message) =
+            next.context("cannot read the stream: NATS does not answer")??;
 
         let key = message
             .headers
@@ -485,12 +480,7 @@ async fn list(connection: &Connection, out: &mut Lister) -> Result<()> {
                 fingerprint: Some(fingerprint),
             })?;
         }
-        if message
-            .info()
-            .map_err(|error| anyhow!("{error}"))?
-            .stream_sequence
-            >= end
-        {
+        if sequence >= end {
             return Ok(());
         }
     }

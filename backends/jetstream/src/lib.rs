@@ -8,6 +8,7 @@
 mod address;
 mod cdc;
 mod connection;
+mod reader;
 
 pub use address::Address;
 pub use cdc::NatsTopic;
@@ -15,8 +16,6 @@ pub use connection::Connection;
 
 use anyhow::{Context as _, Result, anyhow};
 use async_nats::connection::State;
-use async_nats::jetstream::consumer::DeliverPolicy;
-use async_nats::jetstream::consumer::pull::OrderedConfig;
 use async_nats::jetstream::context::{
     CreateStreamError, CreateStreamErrorKind, GetStreamErrorKind, PublishError, PublishErrorKind,
 };
@@ -34,6 +33,7 @@ use dovetail_log::{
 };
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt as _, stream};
+use reader::Reader;
 use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
@@ -229,21 +229,12 @@ impl Broker for JetStream {
     }
 
     async fn read_from(&self, sequence: u64) -> Result<Messages> {
-        let config = OrderedConfig {
-            deliver_policy: DeliverPolicy::ByStartSequence {
-                start_sequence: sequence.max(1),
-            },
-            ..OrderedConfig::default()
-        };
-        let consumer = self.stream.create_consumer(config).await;
-        let consumer = consumer.map_err(|error| self.connection.explain(error.into()));
-        let consumer = consumer.context("cannot read the log")?;
-        let messages = consumer.messages().await.context("cannot read the log")?;
-        Ok(Box::pin(messages.map(|message| {
-            let message = message?;
-            let info = message.info().map_err(|error| anyhow!("{error}"))?;
+        let reader = Reader::open(&self.connection, &self.stream, sequence).await;
+        let reader = reader.context("cannot read the log")?;
+        Ok(Box::pin(stream::try_unfold(reader, async |mut reader| {
+            let (sequence, message) = reader.next().await?;
             let read = parse(message.headers.as_ref(), &message.payload);
-            Ok((info.stream_sequence, read))
+            Ok(Some(((sequence, read), reader)))
         })))
     }
 
