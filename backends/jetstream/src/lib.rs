@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod address;
+mod bucket;
 mod cdc;
 mod connection;
 mod reader;
@@ -26,6 +27,7 @@ use async_nats::jetstream::stream::{
 };
 use async_nats::jetstream::{self, Context, ErrorCode};
 use async_nats::{HeaderMap, RequestErrorKind};
+use bucket::Contents;
 use bytes::Bytes;
 use dovetail_log::{
     Announcement, Broker, Confirmation, Extent, Invalid, Message, Messages, Pieces, Requests,
@@ -50,6 +52,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const QUESTIONS: usize = 10;
 /// Bytes of a snapshot that are read at a time.
 const PIECE_BYTES: usize = 256 << 10;
+/// How long a download waits for a piece. The client would wait forever for one that was removed meanwhile.
+const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A handle to the log in NATS: its stream of messages, and its object store with snapshots.
 #[derive(Clone)]
@@ -143,6 +147,11 @@ impl JetStream {
             stream,
             name: name.to_owned(),
         })
+    }
+
+    async fn contents(&self) -> Result<Contents> {
+        let contents = Contents::read(&self.context, bucket(&self.name)).await;
+        contents.context("cannot list the snapshots")
     }
 
     /// The NATS subject on which the publisher answers other servers. These requests are not stored in the log.
@@ -260,10 +269,16 @@ impl Broker for JetStream {
             Err(error) if error.kind() == GetErrorKind::NotFound => return Ok(None),
             found => found?,
         };
+        // A primary that did not know of its successor yet may have taken the upload for an interrupted one.
+        if !self.contents().await?.has_all_pieces(&object.info) {
+            return Ok(None);
+        }
+
         let bytes = object.info.size as u64;
         let pieces = stream::try_unfold(object, async |mut object| {
             let mut piece = vec![0; PIECE_BYTES];
-            let len = object.read(&mut piece).await?;
+            let len = timeout(PIECE_TIMEOUT, object.read(&mut piece)).await;
+            let len = len.context("its next piece does not arrive")??;
             piece.truncate(len);
             Ok((len > 0).then_some((piece, object)))
         });
@@ -275,22 +290,26 @@ impl Broker for JetStream {
         found.map_or(0, |object| object.size as u64)
     }
 
-    async fn discard_snapshot(&self, name: &str) {
-        // This fails, harmlessly, if no part was stored.
-        let _ignored = self.snapshots.delete(name).await;
+    async fn remove_unannounced(&self) -> Result<()> {
+        let contents = self.contents().await?;
+        let objects = contents.objects().await?;
+        let last = self
+            .last_announcement()
+            .await?
+            .and_then(|(_, last)| objects.iter().position(|it| it.info.name == last.object));
+
+        let announced = last.map_or(0, |index| index + 1);
+        contents.remove_except(&objects[..announced]).await
     }
 
     async fn remove_before(&self, former: &Announcement, last: &Announcement) -> Result<()> {
         let purged = self.stream.purge().sequence(former.next_sequence).await;
         purged.map_err(|error| anyhow!("cannot shorten the log: {error}"))?;
-        let mut objects = self.snapshots.list().await?;
-        while let Some(object) = objects.next().await {
-            let name = object?.name;
-            if name != former.object && name != last.object {
-                self.snapshots.delete(&name).await?;
-            }
-        }
-        Ok(())
+
+        let contents = self.contents().await?;
+        let mut kept = contents.objects().await?;
+        kept.retain(|it| it.info.name == former.object || it.info.name == last.object);
+        contents.remove_except(&kept).await
     }
 
     async fn answer(&self, requests: Rc<Requests>) -> Result<LocalBoxFuture<'static, ()>> {

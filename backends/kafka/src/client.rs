@@ -9,6 +9,7 @@ use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::message::{Header, Headers as _, OwnedHeaders, OwnedMessage};
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer as _};
+use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
 use std::cell::Cell;
 use std::fmt;
@@ -195,6 +196,31 @@ impl Client {
         });
         let (low, high) = self.reached(found.await?)?;
         Ok(low..high)
+    }
+
+    /// Deletes the records before `offset`. Leaves them to the topic's retention if the brokers do not let this user delete.
+    pub(crate) async fn delete_before(&self, topic: Topic, offset: i64) -> Result<()> {
+        let name = self.address.topic(topic);
+        let mut partitions = TopicPartitionList::new();
+        partitions.add_partition_offset(&name, 0, Offset::Offset(offset))?;
+        let options = AdminOptions::new().request_timeout(Some(TIMEOUT));
+
+        let answer = self.admin.delete_records(&partitions, &options).await;
+        let deleted = answer.and_then(|list| {
+            list.elements()
+                .iter()
+                .try_for_each(TopicPartitionListElem::error)
+        });
+        match deleted {
+            // The client reports the error of any partition as `OffsetFetch`.
+            Err(KafkaError::AdminOp(code) | KafkaError::OffsetFetch(code)) => match code {
+                Code::TopicAuthorizationFailed
+                | Code::PolicyViolation
+                | Code::UnsupportedFeature => Ok(()),
+                _ => bail!("cannot delete from {name}: {code}"),
+            },
+            other => other.with_context(|| format!("cannot delete from {name}")),
+        }
     }
 
     /// The record at `offset`. `None` if it was deleted, is not written yet, or is the marker that ends a transaction.

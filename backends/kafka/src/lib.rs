@@ -159,12 +159,20 @@ impl Broker for Kafka {
         snapshots::bytes(name)
     }
 
-    /// Does nothing: the retention of the topic deletes the pieces.
-    async fn discard_snapshot(&self, _name: &str) {}
+    /// Kafka deletes only from the start of a topic, so pieces after an announced snapshot stay as long as it does.
+    async fn remove_unannounced(&self) -> Result<()> {
+        let pieces = self.0.offsets(Topic::Snapshots).await?;
+        if pieces.is_empty() || self.last_announcement().await?.is_some() {
+            return Ok(());
+        }
+        self.0.delete_before(Topic::Snapshots, pieces.end).await
+    }
 
-    /// Does nothing: the retention of the topics decides how long the changes can be read.
-    async fn remove_before(&self, _former: &Announcement, _last: &Announcement) -> Result<()> {
-        Ok(())
+    /// Removes only snapshots: the retention of their topic decides how long the changes can be read.
+    async fn remove_before(&self, former: &Announcement, last: &Announcement) -> Result<()> {
+        // The last snapshot may have the lower offset, if the topic was deleted and created again.
+        let kept = snapshots::offset(&former.object).min(snapshots::offset(&last.object));
+        self.0.delete_before(Topic::Snapshots, kept).await
     }
 
     async fn answer(&self, requests: Rc<Requests>) -> Result<LocalBoxFuture<'static, ()>> {

@@ -58,6 +58,10 @@ fn locate(name: &str) -> Option<(i64, u64)> {
     Some((rest.rsplit_once(':')?.1.parse().ok()?, bytes.parse().ok()?))
 }
 
+pub(crate) fn offset(name: &str) -> i64 {
+    locate(name).map_or(0, |(offset, _)| offset)
+}
+
 pub(crate) fn bytes(name: &str) -> u64 {
     locate(name).map_or(0, |(_, bytes)| bytes)
 }

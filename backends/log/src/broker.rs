@@ -74,7 +74,8 @@ pub trait Broker: Clone + 'static {
     /// Prepares to append messages. This may fence the writer of another server.
     async fn writer(&self) -> Result<Self::Writer>;
 
-    /// Stores all bytes of `content`. The name of the result begins with `name`.
+    /// Stores all bytes of `content`. The name of the result begins with `name`. If this fails or is cancelled, pieces
+    /// may stay in the broker.
     async fn put_snapshot(
         &self,
         name: &str,
@@ -84,10 +85,11 @@ pub trait Broker: Clone + 'static {
     async fn get_snapshot(&self, name: &str) -> Result<Option<(u64, Pieces)>>;
     /// The length of a snapshot. 0 if it is missing.
     async fn snapshot_bytes(&self, name: &str) -> u64;
-    /// Removes what a failed [`Self::put_snapshot`] has stored.
-    async fn discard_snapshot(&self, name: &str);
+    /// Removes the snapshots that were stored after the last announced one, whole or in part, by any process. A broker
+    /// that can only remove its oldest data may leave them to [`Self::remove_before`].
+    async fn remove_unannounced(&self) -> Result<()>;
     /// Removes the messages and snapshots that are older than the `former` snapshot. That one stays beside the `last`
-    /// one, because followers may still be loading it. A broker may leave this to its own retention.
+    /// one, because followers may still be loading it. A broker may leave the messages to its own retention.
     async fn remove_before(&self, former: &Announcement, last: &Announcement) -> Result<()>;
 
     /// Subscribes to the requests of other servers. The returned future answers them until it is dropped.

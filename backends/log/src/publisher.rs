@@ -16,7 +16,7 @@ use crate::message::{Announcement, Changes, Message, Position};
 use crate::pacing::Pacing;
 use crate::pipe::PIECE_BYTES;
 use crate::requests::Responder;
-use crate::source::{ALIVE_INTERVAL, Answer, Source, Wanted, ask};
+use crate::source::{ALIVE_INTERVAL, Answer, Source, Wanted, ask, remove_unannounced};
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_base::DbIndex;
 use dovetail_core::psync::{ReplicationId, SnapshotEnd};
@@ -25,7 +25,7 @@ use futures_util::stream::{FuturesOrdered, StreamExt as _};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::{JoinHandle, JoinSet, spawn_local};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
 /// Under load, changes are collected for this long before they are sent, because one message costs as much time as
@@ -164,7 +164,8 @@ struct Publisher<'a, B: Broker> {
     snapshot_bytes: u64,
     /// Bytes of changes since the last snapshot.
     since_snapshot: u64,
-    running_snapshot: Option<JoinHandle<Result<Stored>>>,
+    /// The upload, if one runs. It ends with the publisher, because no other would announce it.
+    running_snapshot: JoinSet<Result<Stored>>,
     /// A snapshot that is announced once the log has all changes before it.
     stored_snapshot: Option<Stored>,
     /// The tasks that remove old messages and snapshots in the background.
@@ -221,7 +222,7 @@ async fn publish<B: Broker>(
                 confirmed,
                 db: end.db,
                 next_sequence: end.last + 1,
-                last_snapshot,
+                last_snapshot: last_snapshot.clone(),
                 snapshot_bytes,
             }
         }
@@ -233,7 +234,7 @@ async fn publish<B: Broker>(
                 ));
             }
             control.note(format!("Writing a snapshot of {position} to the log"));
-            let stored = source.store_snapshot(&log, position, snapshot_end);
+            let stored = source.store_snapshot(control, &log, position, snapshot_end);
             let object = control.watch("a snapshot is being written", stored).await?;
 
             if matches!(snapshot_end, SnapshotEnd::Marker(_)) {
@@ -257,9 +258,9 @@ async fn publish<B: Broker>(
     requests.set_id(start.id);
     control.report_state("publishing");
     control.report_sequence(start.next_sequence - 1);
-    Publisher::new(control, client, log, writer, source, requests, start)
-        .run()
-        .await
+    let mut publisher = Publisher::new(control, client, log, writer, source, requests, start);
+    publisher.start_removal(last_snapshot);
+    publisher.run().await
 }
 
 /// Announces a snapshot from which the log starts over, whatever it held before.
@@ -343,7 +344,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
             last_snapshot: start.last_snapshot,
             snapshot_bytes: start.snapshot_bytes,
             since_snapshot: 0,
-            running_snapshot: None,
+            running_snapshot: JoinSet::new(),
             stored_snapshot: None,
             removal: JoinSet::new(),
             marks: VecDeque::new(),
@@ -566,18 +567,15 @@ impl<'a, B: Broker> Publisher<'a, B> {
         Ok(())
     }
 
-    const fn is_taking_snapshot(&self) -> bool {
-        self.running_snapshot.is_some() || self.stored_snapshot.is_some()
+    fn is_taking_snapshot(&self) -> bool {
+        !self.running_snapshot.is_empty() || self.stored_snapshot.is_some()
     }
 
     /// Starts a snapshot when one is due, and announces it once it is stored. New followers start from that
     /// snapshot, so older messages can be removed.
     async fn continue_snapshot(&mut self) -> Result<()> {
-        if let Some(running) = self
-            .running_snapshot
-            .take_if(|running| running.is_finished())
-        {
-            match running.await? {
+        if let Some(ended) = self.running_snapshot.try_join_next() {
+            match ended? {
                 Ok(stored) => self.stored_snapshot = Some(stored),
                 Err(error) => {
                     self.pacing.on_snapshot_ended(Instant::now());
@@ -616,14 +614,14 @@ impl<'a, B: Broker> Publisher<'a, B> {
         self.marks.clear();
         let control = Arc::clone(self.control);
         let log = self.log.clone();
-        self.running_snapshot = Some(spawn_local(async move {
+        self.running_snapshot.spawn_local(async move {
             let mut source = ask(&control, Wanted::SnapshotOnly).await?;
             let Answer::Snapshot(position, end) = source.answer else {
                 bail!("the server has sent none");
             };
-            let object = source.store_snapshot(&log, position, end).await?;
+            let object = source.store_snapshot(&control, &log, position, end).await?;
             Ok(Stored { position, object })
-        }));
+        });
         Ok(())
     }
 
@@ -665,18 +663,28 @@ impl<'a, B: Broker> Publisher<'a, B> {
         self.report_publishing();
         self.snapshot_bytes = stored.object.bytes;
 
-        if let Some(former) = self.last_snapshot.replace(announcement.clone()) {
-            let control = Arc::clone(self.control);
-            let log = self.log.clone();
-            self.removal.spawn_local(async move {
-                if let Err(error) = log.remove_before(&former, &announcement).await {
-                    // The removal is tried again after the next snapshot.
-                    let text = format!("Old messages and snapshots stay in the log: {error:#}");
-                    control.report_problem("publishing", text);
-                }
-            });
-        }
+        let former = self.last_snapshot.replace(announcement);
+        self.start_removal(former);
         Ok(())
+    }
+
+    /// Starts to remove what no follower needs: all before the `former` snapshot if a new one has followed it, and
+    /// otherwise what an earlier publisher was uploading when it ended.
+    fn start_removal(&mut self, former: Option<Announcement>) {
+        let control = Arc::clone(self.control);
+        let log = self.log.clone();
+        let snapshots = former.zip(self.last_snapshot.clone());
+
+        self.removal.spawn_local(async move {
+            let Some((former, last)) = snapshots.filter(|(former, last)| former != last) else {
+                return remove_unannounced(&control, &log).await;
+            };
+            if let Err(error) = log.remove_before(&former, &last).await {
+                // The removal is tried again after the next snapshot.
+                let text = format!("Old messages and snapshots stay in the log: {error:#}");
+                control.report_problem("publishing", text);
+            }
+        });
     }
 }
 

@@ -258,25 +258,40 @@ async fn read_reply(
     }
 }
 
+/// Removes interrupted snapshots from the broker. No upload of this server may be running.
+pub(crate) async fn remove_unannounced(control: &Control, log: &impl Broker) {
+    if let Err(error) = log.remove_unannounced().await {
+        control.warn(format!(
+            "Interrupted snapshots may stay in the broker until the next snapshot: {error:#}"
+        ));
+    }
+}
+
 impl Source {
     /// Stores the snapshot that the engine sends next, under a name made of `position`.
     ///
     /// # Errors
-    /// When the engine or the log fail. Nothing remains in the broker then.
+    /// When the engine or the log fail.
     pub(crate) async fn store_snapshot(
         &mut self,
+        control: &Control,
         log: &impl Broker,
         position: Position,
         end: SnapshotEnd,
     ) -> Result<StoredSnapshot> {
+        // What an earlier attempt has left may take the room that this one needs.
+        remove_unannounced(control, log).await;
+
         let name = format!("{}-{}.rdb", position.id, position.offset);
         let (writer, reader) = tokio::io::duplex(SNAPSHOT_BUFFER_BYTES);
-        let (fed, stored) = tokio::join!(self.feed(writer, end), log.put_snapshot(&name, reader));
-        let stored = fed.and(stored);
-        if stored.is_err() {
-            log.discard_snapshot(&name).await;
+        // An error cancels the upload, which would otherwise store the first part as a whole snapshot.
+        match tokio::try_join!(self.feed(writer, end), log.put_snapshot(&name, reader)) {
+            Ok(((), stored)) => Ok(stored),
+            Err(error) => {
+                remove_unannounced(control, log).await;
+                Err(error.context("cannot store a snapshot in the log"))
+            }
         }
-        stored.context("cannot store a snapshot in the log")
     }
 
     /// Copies the snapshot that the engine sends to `writer`. Fails if its checksum is wrong.
