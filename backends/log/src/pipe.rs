@@ -3,7 +3,7 @@
 //! Shape: two ends share two queues. The engine never waits: it wakes the task only if that sleeps, so under load most
 //! iterations of the event loop cost it a lock and a copy.
 //! Limits: the task waits while the engine has not taken [`TO_ENGINE_BYTES_MAX`]. It receives at most [`PIECE_BYTES`] at a
-//! time, so only the queue ever holds the whole of a large value.
+//! time, and the rest of a large value stays in the blocks that the queue shares with the backlog.
 
 use bytes::Bytes;
 use dovetail_resp::ReplyBuf;
@@ -12,13 +12,14 @@ use dovetail_seam::replication::{Boundary, LinkConnection, LinkEvent};
 use std::collections::VecDeque;
 use std::fmt;
 use std::io::IoSlice;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// The maximum number of bytes that may wait for the engine to take them.
 const TO_ENGINE_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of bytes that the task receives at once.
-pub(crate) const PIECE_BYTES: usize = 1 << 20;
+const PIECE_BYTES: usize = 1 << 20;
 /// How many slices of the engine's output are looked up at once.
 const SLICES: usize = 64;
 /// The maximum number of empty buffers that are kept for the engine to reuse, and the maximum size of each.
@@ -44,12 +45,51 @@ impl Received {
     }
 }
 
+/// Output that waits for the task. Only the output of a single call can be longer than [`PIECE_BYTES`].
+#[derive(Debug, Default)]
+struct Batch {
+    output: ReplyBuf,
+    /// The number of bytes that the task has received.
+    taken: usize,
+    boundaries: Vec<Boundary>,
+}
+
+impl Batch {
+    /// Takes the next piece, and returns what is left. The last piece has the boundaries.
+    fn take_piece(mut self) -> (Received, Option<Self>) {
+        let len = self.output.len();
+        let end = len.min(self.taken + PIECE_BYTES);
+        let bytes = if len <= PIECE_BYTES && self.output.as_contiguous().is_some() {
+            std::mem::take(self.output.tail())
+        } else {
+            copy(&self.output, self.taken..end)
+        };
+        self.taken = end;
+
+        let (boundaries, rest) = if end == len {
+            (self.boundaries, None)
+        } else {
+            (Vec::new(), Some(self))
+        };
+        (Received { bytes, boundaries }, rest)
+    }
+}
+
+fn copy(output: &ReplyBuf, range: Range<usize>) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(range.len());
+    let mut slices = [IoSlice::new(&[]); SLICES];
+    while bytes.len() < range.len() {
+        let count = output.slices_of(range.start + bytes.len()..range.end, &mut slices);
+        for slice in &slices[..count] {
+            bytes.extend_from_slice(slice);
+        }
+    }
+    bytes
+}
+
 #[derive(Debug, Default)]
 struct Queues {
-    /// Full pieces for the task. They come before `to_task`.
-    full: VecDeque<Received>,
-    /// The piece that the engine is filling.
-    to_task: Received,
+    to_task: VecDeque<Batch>,
     /// Empty buffers for reuse, which saves requesting new pages from the system.
     spare: Vec<Vec<u8>>,
     to_engine: VecDeque<LinkEvent>,
@@ -63,16 +103,15 @@ struct Queues {
 }
 
 impl Queues {
-    fn push_to_task(&mut self, mut bytes: &[u8]) {
-        // A piece stays open until another byte follows, so that it gets the boundary at its end.
-        while self.to_task.bytes.len() + bytes.len() > PIECE_BYTES {
-            let (now, later) = bytes.split_at(PIECE_BYTES - self.to_task.bytes.len());
-            self.to_task.bytes.extend_from_slice(now);
-            self.full.push_back(std::mem::take(&mut self.to_task));
-            self.to_task.bytes.reserve_exact(PIECE_BYTES);
-            bytes = later;
+    /// The last batch if it has room for `bytes` more, or else a new one.
+    fn batch_for(&mut self, bytes: usize) -> &mut Batch {
+        let has_room = |batch: &Batch| batch.output.len() + bytes <= PIECE_BYTES;
+        if !self.to_task.back().is_some_and(has_room) {
+            let mut batch = Batch::default();
+            *batch.output.tail() = self.spare.pop().unwrap_or_default();
+            self.to_task.push_back(batch);
         }
-        self.to_task.bytes.extend_from_slice(bytes);
+        self.to_task.back_mut().expect("there is a batch now")
     }
 }
 
@@ -135,20 +174,15 @@ impl LinkConnection for EngineEnd {
     }
 
     fn send(&mut self, output: &ReplyBuf, boundary: Option<Boundary>) {
-        let mut queues = self.0.lock();
-        queues.unsettled += output.len();
-
-        let mut slices = [IoSlice::new(&[]); SLICES];
-        let mut copied = 0;
-        while copied < output.len() {
-            let count = output.slices(copied, &mut slices);
-            for slice in &slices[..count] {
-                queues.push_to_task(slice);
-                copied += slice.len();
-            }
+        if output.is_empty() {
+            return;
         }
 
-        queues.to_task.boundaries.extend(boundary);
+        let mut queues = self.0.lock();
+        queues.unsettled += output.len();
+        let batch = queues.batch_for(output.len());
+        batch.output.append_copy(output);
+        batch.boundaries.extend(boundary);
         if std::mem::take(&mut queues.is_task_asleep) {
             self.0.arrived.notify_one();
         }
@@ -173,18 +207,20 @@ impl TaskEnd {
     /// # Errors
     /// When the engine has closed the connection and all its bytes were taken.
     pub(crate) async fn receive(&self) -> Result<Received, EngineHasClosed> {
+        // The copy is made without the lock, so that the engine does not wait for it.
+        let (piece, rest) = self.next_batch().await?.take_piece();
+        if let Some(rest) = rest {
+            self.0.lock().to_task.push_front(rest);
+        }
+        Ok(piece)
+    }
+
+    async fn next_batch(&self) -> Result<Batch, EngineHasClosed> {
         loop {
             {
                 let mut queues = self.0.lock();
-                if let Some(piece) = queues.full.pop_front() {
-                    return Ok(piece);
-                }
-                if !queues.to_task.bytes.is_empty() {
-                    let next = Received {
-                        bytes: queues.spare.pop().unwrap_or_default(),
-                        boundaries: Vec::new(),
-                    };
-                    return Ok(std::mem::replace(&mut queues.to_task, next));
+                if let Some(batch) = queues.to_task.pop_front() {
+                    return Ok(batch);
                 }
                 if queues.has_engine_closed {
                     return Err(EngineHasClosed);
@@ -193,6 +229,13 @@ impl TaskEnd {
             }
             self.0.arrived.notified().await;
         }
+    }
+
+    /// Whether the next piece is complete, so that waiting would not make it larger.
+    pub(crate) fn has_complete_piece(&self) -> bool {
+        let queues = self.0.lock();
+        let is_long = |batch: &Batch| batch.output.len() > PIECE_BYTES;
+        queues.to_task.len() > 1 || queues.to_task.front().is_some_and(is_long)
     }
 
     /// Gives the buffer of `bytes` back to the engine for reuse, unless it is still shared.
@@ -298,15 +341,11 @@ pub(crate) mod tests {
         assert_eq!(engine.unsent(), 0);
         let memory = received.bytes.as_ptr();
         task.reuse(received.bytes.into());
-        // The engine reuses the returned buffer, so the task gets it again within two `receive` calls.
-        let mut buffers = Vec::new();
-        for _ in 0..2 {
-            engine.send(&output(b"three"), None);
-            let received = task.receive().await.unwrap();
-            assert_eq!(received.bytes, b"three");
-            buffers.push(received.bytes);
-        }
-        assert_eq!(buffers[1].as_ptr(), memory);
+        // The engine reuses the returned buffer.
+        engine.send(&output(b"three"), None);
+        let received = task.receive().await.unwrap();
+        assert_eq!(received.bytes, b"three");
+        assert_eq!(received.bytes.as_ptr(), memory);
         task.send(b"ack".to_vec()).await.unwrap();
         drop(task);
         assert_eq!(
@@ -320,9 +359,9 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn large_output_arrives_in_pieces_and_the_last_one_has_the_boundary() {
         let mut large = ReplyBuf::new();
-        for byte in 0..128 {
+        for byte in 0..=255 {
             large.tail().push(byte);
-            large.splice(vec![byte; PIECE_BYTES / 32 - 1].into());
+            large.splice(vec![byte; PIECE_BYTES / 64 - 1].into());
         }
         let boundary = Boundary {
             offset: large.len() as u64,

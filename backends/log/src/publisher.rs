@@ -14,7 +14,6 @@ use crate::fencing::Claim;
 use crate::log::End;
 use crate::message::{Announcement, Changes, Message, Position};
 use crate::pacing::Pacing;
-use crate::pipe::PIECE_BYTES;
 use crate::requests::Responder;
 use crate::source::{ALIVE_INTERVAL, Answer, Source, Wanted, ask, remove_unannounced};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -375,7 +374,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
         loop {
             if !received.bytes.is_empty() {
                 // Let changes collect briefly: one message costs as much as hundreds of changes.
-                if received.bytes.len() < PIECE_BYTES {
+                if !self.source.pipe.has_complete_piece() {
                     next_read = Instant::now() + LINGER;
                 }
                 let mut messages = Vec::new();
