@@ -6,9 +6,9 @@ use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::field;
 use dovetail_tests::nats::{self, Cluster};
-use dovetail_tests::process::tail;
+use dovetail_tests::process::{free_port, tail};
 use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions};
-use dovetail_tests::replicas::{await_replication, quick_replication};
+use dovetail_tests::replicas::{await_replication, quick_replication, replicate_from};
 use dovetail_tests::setup::subject;
 use dovetail_tests::{Launch, Server, until};
 
@@ -104,6 +104,15 @@ pub(crate) fn restart(launch: &Launch, server: Server) -> Result<Server> {
     let mut server = launch.spawn_in(server.into_dir(), port)?;
     server.wait_ready()?;
     Ok(server)
+}
+
+/// Makes the primary start the log over with a snapshot, by giving it another history.
+pub(crate) fn force_snapshot(primary: &Server) -> Result<()> {
+    replicate_from(primary, free_port()?)?;
+    await_state(primary, "idle")?;
+    let mut client = primary.client()?;
+    client.expect("DEBUG CHANGE-REPL-ID", "+OK\r\n")?;
+    client.expect("REPLICAOF NO ONE", "+OK\r\n")
 }
 
 /// The network between one server and the log.

@@ -20,6 +20,7 @@ use dovetail_tests::{Server, until};
 
 /// The keys of the requests.
 const PRODUCE: i16 = 0;
+const LIST_OFFSETS: i16 = 2;
 const DELETE_TOPICS: i16 = 20;
 const DELETE_RECORDS: i16 = 21;
 
@@ -193,6 +194,30 @@ impl Broker {
         let reply = self.request(DELETE_RECORDS, 0, &body.concat())?;
         ensure!(reply.ends_with(&[0, 0]), "{}", reply.escape_ascii());
         Ok(())
+    }
+
+    pub(crate) fn count_records(&self, topic: &str) -> Result<u64> {
+        const NO_REPLICA: i32 = -1;
+        const LATEST: i64 = -1;
+        const EARLIEST: i64 = -2;
+
+        let offset_at = |time: i64| {
+            let one = 1_i32.to_be_bytes();
+            let body = [
+                &NO_REPLICA.to_be_bytes()[..],
+                &one,
+                &self.topic(topic)?,
+                &one,
+                &0_i32.to_be_bytes(),
+                &time.to_be_bytes(),
+            ];
+            let reply = self.request(LIST_OFFSETS, 1, &body.concat())?;
+            // After an error, the offset is -1.
+            let offset = i64::from_be_bytes(*reply.last_chunk().context("no offset")?);
+            u64::try_from(offset).with_context(|| reply.escape_ascii().to_string())
+        };
+        let first = offset_at(EARLIEST)?;
+        Ok(offset_at(LATEST)? - first)
     }
 
     pub(crate) fn delete_topic(&self, topic: &str) -> Result<()> {

@@ -1,22 +1,26 @@
 //! The broker of a test: NATS JetStream or Kafka.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use dovetail_tests::nats::Cluster;
 
 use crate::kafka::Broker;
 
 /// Declares each test for both logs. `on_kafka` takes any broker. `on_own_kafka` starts one that it can kill or damage.
+/// The tests take a [`Log`], or the type that stands before `=>`.
 macro_rules! each_log {
-    ($($on:ident: $($name:ident),+;)+) => {$($(
+    ($($on:ident: $($name:ident),+;)+) => {
+        each_log! { Log => $($on: $($name),+;)+ }
+    };
+    ($log:ident => $($on:ident: $($name:ident),+;)+) => {$($(
         mod $name {
             #[test]
             fn on_jetstream() -> anyhow::Result<()> {
-                super::$name($crate::log::Log::on_jetstream()?)
+                super::$name(super::$log::on_jetstream()?)
             }
 
             #[test]
             fn $on() -> anyhow::Result<()> {
-                super::$name($crate::log::Log::$on()?)
+                super::$name(super::$log::$on()?)
             }
         }
     )+)+};
@@ -118,6 +122,20 @@ impl Log {
                 jetstream(cluster, "$JS.API.STREAM.PURGE.OBJ_dovetail-snapshots", "")
             }
             Self::Kafka(broker) => broker.delete_records_before("snapshots", 1),
+        }
+    }
+
+    /// The room that all snapshots take. For Kafka, each piece counts as a full one.
+    pub(crate) fn snapshot_bytes(&self) -> Result<u64> {
+        const KAFKA_PIECE_BYTES: u64 = 512 << 10;
+        match self {
+            Self::JetStream(cluster) => {
+                let subject = "$JS.API.STREAM.INFO.OBJ_dovetail-snapshots";
+                let info = cluster.client()?.command(subject, "")?;
+                let (_, rest) = info.split_once("\"bytes\":").context("no size")?;
+                Ok(rest.split(',').next().unwrap_or_default().parse()?)
+            }
+            Self::Kafka(broker) => Ok(broker.count_records("snapshots")? * KAFKA_PIECE_BYTES),
         }
     }
 

@@ -10,6 +10,7 @@ mod failures;
 mod group;
 mod journal;
 mod kafka;
+mod limits;
 mod log;
 mod migration;
 mod quorum;

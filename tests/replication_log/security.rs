@@ -14,7 +14,7 @@ use dovetail_tests::replicas::ensure_same_digests;
 use dovetail_tests::{Launch, Server, until};
 
 use crate::cdc::await_field;
-use crate::group::{await_state, follower, launch, program};
+use crate::group::{await_state, follower, force_snapshot, launch, program};
 use crate::kafka::{Broker, installation, run};
 use crate::log::Place;
 
@@ -327,8 +327,15 @@ fn each_missing_acl_is_named_on_own_kafka() -> Result<()> {
 
     await_publishing(&mut primary)?;
     primary.client()?.expect("SET key 1", "+OK\r\n")?;
+    force_snapshot(&primary)?;
+    await_publishing(&mut primary)?;
     let copy = follower(&access)?.start()?;
-    patiently(|| ensure_same_digests(&[&primary, &copy]))
+    patiently(|| ensure_same_digests(&[&primary, &copy]))?;
+
+    // The ACL for deleting old snapshots is optional.
+    let output = primary.log();
+    ensure!(!output.contains("cannot delete from"), "{output}");
+    Ok(())
 }
 
 /// Also proves that the ACLs in the guide are enough.
