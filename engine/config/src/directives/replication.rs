@@ -66,7 +66,8 @@ group! {
 
         /// How a replica that already holds data loads a snapshot from its primary. `swapdb` loads it
         /// straight into memory and keeps serving the old data until loading finishes. All other values write
-        /// it to disk first. An empty replica always loads the snapshot directly.
+        /// it to disk first. An empty replica always loads the snapshot directly. With any value but `disabled`, a replica
+        /// that loads directly asks for an uncompressed snapshot, which saves CPU time and takes more bandwidth.
         repl_diskless_load: DisklessLoad = DisklessLoad::Disabled,
         "repl-diskless-load", choice::<DisklessLoad>(), Mutable(Storage), Live;
 
