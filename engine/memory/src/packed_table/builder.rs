@@ -7,6 +7,7 @@ use crate::hash::low_u32;
 use crate::partitions::{DuplicateElement, Partitions};
 
 const HASH_BYTES: usize = size_of::<u32>();
+const RECENT_HASHES: usize = 256;
 
 /// Builds the same table as insertions would, several times as fast. Push all fields, then advance until it is done.
 #[derive(Debug)]
@@ -14,6 +15,9 @@ pub struct PackedTableBuilder {
     table: PackedTable,
     /// For each element, the low bits of its hash, and then the bytes that it will have in its block.
     partitions: Partitions<u8>,
+    /// A direct-mapped cache of the hashes of the last fields.
+    recent: [u64; RECENT_HASHES],
+    has_repeated_hash: bool,
 }
 
 impl PackedTableBuilder {
@@ -22,6 +26,8 @@ impl PackedTableBuilder {
         Self {
             table: PackedTable::new(shape),
             partitions: Partitions::new(announced),
+            recent: [0; RECENT_HASHES],
+            has_repeated_hash: false,
         }
     }
 
@@ -30,8 +36,17 @@ impl PackedTableBuilder {
         self.table.memory() + self.partitions.bytes()
     }
 
+    /// Whether a field was almost certainly pushed twice. Advance then, to get the error: a few fields that repeat would
+    /// crowd into a few partitions, and take many times the memory of their input.
+    pub const fn has_repeated_hash(&self) -> bool {
+        self.has_repeated_hash
+    }
+
     /// Adds a field. A set ignores the value.
     pub fn push(&mut self, hash: u64, field: &[u8], value: &[u8]) {
+        let recent = &mut self.recent[low_u32(hash) as usize % RECENT_HASHES];
+        self.has_repeated_hash |= std::mem::replace(recent, hash) == hash;
+
         let PackedTable { longs, shape, .. } = &mut self.table;
         let field = PackedString::new(field, longs);
         let value = (*shape == Shape::Pairs).then(|| PackedString::new(value, longs));

@@ -71,6 +71,16 @@ fn assert_is_refused(kind: u8, elements: &[Element], why: InvalidValue) {
 }
 
 #[test]
+fn members_that_repeat_are_refused_before_they_pile_up() {
+    for different in [1, 300] {
+        let members = Vec::from_iter(elements(different).into_iter().cycle().take(20_000));
+        let file = file_with(SET, members.len(), &members);
+        let error = load_bytes(&file).unwrap_err();
+        assert!(error.offset < file.len() as u64 / 10, "{error}");
+    }
+}
+
+#[test]
 fn a_large_collection_has_all_its_elements() {
     for kind in [SET, HASH, ZSET] {
         for count in [513, 1024, 4200] {

@@ -1,7 +1,7 @@
 //! Reads a large set, hash or sorted set in bulk: it first collects the elements, and then builds the value in steps.
 //!
-//! The value is built before its last element if it must be paged out, or if a sorted set is not in the usual order. The
-//! remaining elements are then inserted one by one.
+//! The value is built before its last element if it must be paged out, seems to have a duplicate, or is a sorted set that is not
+//! in the usual order. The remaining elements are then inserted one by one.
 
 use super::{DecodeContext, PartialValue, Parts, read_score, with_copied_string};
 use crate::rdb::error::StepResult;
@@ -68,7 +68,9 @@ impl Bulk {
         let run_bytes = context.tier.as_ref().and_then(|tier| tier.run_bytes());
         let bytes_max = run_bytes.unwrap_or(usize::MAX);
         match self {
-            Self::Set(table) | Self::Hash(table) => table.memory() > bytes_max,
+            Self::Set(table) | Self::Hash(table) => {
+                table.memory() > bytes_max || table.has_repeated_hash()
+            }
             Self::Zset(zset) => zset.memory() > bytes_max || zset.is_stuck(),
         }
     }
