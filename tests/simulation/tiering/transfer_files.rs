@@ -64,7 +64,8 @@ impl Primary {
     /// Asserts that no file is left, that writes work, and that the next full resync succeeds.
     fn expect_recovery(&mut self) {
         await_end_of_save(&mut self.node);
-        assert_eq!(self.files.used(), 0);
+        self.node
+            .until("the file goes", |node| node.disks.files.used() == 0);
         self.expect_ok("SET key:0 new");
         let conn = ask_for_snapshot(&mut self.node, "");
         assert_eq!(keys_in(&receive(&mut self.node, conn)), FEW_KEYS);
@@ -182,7 +183,8 @@ fn a_save_that_uses_the_reserved_room_drops_no_receiver() {
 #[test]
 fn a_dropped_receiver_causes_no_save_on_a_disk_without_room() {
     let mut primary = Primary::with_keys(MANY_KEYS);
-    primary.files.set_capacity(Some(MB));
+    primary.expect_ok("SAVE");
+    primary.files.set_capacity(Some(primary.files.used() + MB));
     let conn = ask_for_snapshot(&mut primary.node, "");
     primary.node.stop_reading(conn, 0);
     let renewals = Vec::from_iter((0..MANY_KEYS).map(|key| format!("EXPIRE key:{key} 3600")));
@@ -220,6 +222,25 @@ fn a_receiver_that_leaves_does_not_make_the_server_wait_for_the_disk() {
     primary.files.set_job_steps(0..=0);
     primary.files.finish();
     primary.expect_recovery();
+}
+
+#[test]
+fn a_stalled_disk_holds_up_neither_a_flush_nor_the_next_attempt() {
+    let mut primary = Primary::with_keys(FEW_KEYS);
+    // The trailing space gives an empty argument.
+    primary.expect_ok("CONFIG SET repl-diskless-sync-delay 1 save ");
+    primary.files.set_job_steps(1_000_000..=1_000_000);
+    let conn = ask_for_snapshot(&mut primary.node, "");
+    primary
+        .node
+        .until("a write begins", |node| node.disks.files.is_busy());
+    primary.expect_ok("FLUSHALL");
+    primary.await_close(conn);
+
+    primary.expect_ok("SET key new");
+    let conn = ask_for_snapshot(&mut primary.node, "");
+    assert_eq!(keys_in(&receive(&mut primary.node, conn)), 1);
+    assert!(primary.files.is_busy());
 }
 
 #[test]

@@ -492,7 +492,8 @@ impl PersistenceState {
     /// databases that the save still needs.
     #[must_use]
     pub(crate) fn buffer_memory(&self, keyspace: &Keyspace) -> u64 {
-        (self.progress().buffer_memory + self.save_memory()) as u64 + keyspace.flushed_memory()
+        (self.progress().buffer_memory + self.save_memory() + self.cancelled_files.memory()) as u64
+            + keyspace.flushed_memory()
     }
 
     /// The memory in bytes that the running save uses for its buffers.

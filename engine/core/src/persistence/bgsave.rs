@@ -55,6 +55,7 @@ pub(crate) fn cancel_running_save(ctx: &mut ServerCtx<'_>) {
         context.host.log(event, line);
         persistence.cancel_save(&mut context);
     }
+    persistence.cancelled_files.remove_all();
 }
 
 /// Starts an AOF rewrite, or the write-back that precedes it.

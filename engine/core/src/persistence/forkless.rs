@@ -8,7 +8,7 @@
 //! A checkpoint is such a snapshot, in which `CheckpointWriter` takes the records whose values are in the store.
 //! Invariants: 1. while many bytes wait for the disk or the replicas, only records that a command is about to change
 //! are captured. 2. the file has its final name only when it is complete. 3. writers wait while the buffers, without
-//! their largest value, exceed their limit. Nothing waits for a stalled disk except those writers, and [`Slices::cancel`].
+//! their largest value, exceed their limit. Nothing waits for a stalled disk except those writers, and the cancelling of a save.
 //! Not here: when a slice runs, and for how long (`bgsave`); replicas that stop reading (`replication::primary::transfer`).
 
 use super::caches::Caches;
@@ -426,7 +426,7 @@ enum Stage {
     Captured,
     /// All data have been passed to the disk.
     HandedOver,
-    /// The snapshot was given up, because the disk stalls or no replica needs it. It ends when the running write returns.
+    /// The snapshot has failed because the disk stalls. It ends when the running write returns.
     Abandoned,
 }
 
@@ -583,23 +583,13 @@ impl Slices {
             return None;
         }
 
-        self.abandon(keyspace);
-        Some(stalled_disk())
-    }
-
-    /// Gives up a snapshot into a file, and frees its buffers. Unlike [`Self::cancel`], this does not wait for the disk.
-    pub(super) fn abandon(&mut self, keyspace: &mut Keyspace) {
         keyspace.end_capture();
         self.encoder.0.borrow_mut().discard();
         self.stage = Stage::Abandoned;
+        Some(stalled_disk())
     }
 
-    /// Whether the disk is busy with a write, at whose end it wakes the event loop.
-    pub(super) const fn is_writing(&self) -> bool {
-        self.writing_bytes > 0
-    }
-
-    /// Whether the snapshot was given up.
+    /// Whether [`Self::abandon_if_stalled`] has given the snapshot up.
     pub(super) fn is_abandoned(&self) -> bool {
         self.stage == Stage::Abandoned
     }
@@ -837,11 +827,9 @@ impl Slices {
         true
     }
 
-    /// Ends the snapshot before it is complete. The caller removes the file.
-    pub(super) fn cancel(&mut self, keyspace: &mut Keyspace) {
+    /// Ends the snapshot before it is complete. Returns the writer of its file, which may still be busy.
+    pub(super) fn cancel(&mut self, keyspace: &mut Keyspace) -> Option<Box<dyn BackgroundSave>> {
         keyspace.end_capture();
-        if let Some(file) = &mut self.file {
-            file.cancel();
-        }
+        self.file.take()
     }
 }

@@ -260,6 +260,7 @@ impl PersistenceState {
 
     /// Updates the progress of the save in the background. Returns the result once it has ended.
     pub(super) fn poll_save(&mut self, context: &mut SaveContext<'_>) -> Option<FinishedSave> {
+        self.cancelled_files.remove_written();
         let Some(end) = self.poll_end(context) else {
             self.abandon_stalled_save(context);
             return None;
@@ -301,7 +302,8 @@ impl PersistenceState {
         {
             if running.is_for_replicas() {
                 let line = format!("The snapshot for replicas is given up: {why}");
-                return context.log(log_event::REPLICA_SNAPSHOT_FAILED, &line);
+                context.log(log_event::REPLICA_SNAPSHOT_FAILED, &line);
+                return self.cancel_save(context);
             }
             let purpose = running.purpose();
             let what = format!("{} is given up", activity_name(purpose));
@@ -465,6 +467,7 @@ impl PersistenceState {
         keyspace.end_capture();
         // The disk threads do not exist in the forked child, and dropping the save could wait for them. So leak it.
         std::mem::forget(self.running.take());
+        std::mem::forget(std::mem::take(&mut self.cancelled_files));
     }
 
     /// Whether this process was forked for SCRIPT DEBUG. Its changes are discarded.
@@ -503,24 +506,21 @@ impl PersistenceState {
             context.keyspace.set_forked(false);
             match running.by {
                 SavedBy::Child(_) => context.host.kill_child(),
-                SavedBy::Slices(mut slices) => slices.cancel(context.keyspace),
+                SavedBy::Slices(mut slices) => {
+                    match (slices.cancel(context.keyspace), running.transfer_file) {
+                        (Some(writer), Some(file)) => {
+                            self.cancelled_files
+                                .add(writer, file, context.now.monotonic)
+                        }
+                        // The next save uses the same name, so the last write must have ended.
+                        (Some(mut writer), None) => writer.cancel(),
+                        (None, _) => {}
+                    }
+                }
             }
             if let Some(save) = running.save {
                 self.store.abort_save(context.now, save);
             }
-        }
-    }
-
-    /// Ends the snapshot whose last receiver has gone. That receiver may have timed out because the disk stalls, so this does not
-    /// wait for a write to the transfer file.
-    pub(crate) fn end_unneeded_save(&mut self, context: &mut SaveContext<'_>) {
-        match &mut self.running {
-            Some(RunningSave {
-                by: SavedBy::Slices(slices),
-                transfer_file: Some(_),
-                ..
-            }) if slices.is_writing() => slices.abandon(context.keyspace),
-            _ => self.cancel_save(context),
         }
     }
 

@@ -19,7 +19,7 @@ use super::replay_cost::ReplayCost;
 use super::schedule::SaveSchedule;
 use super::store::Store;
 use super::text_file::with_file;
-use super::transfer_file::TransferFile;
+use super::transfer_file::{CancelledFiles, TransferFile};
 use super::{aof_position, backend};
 use crate::replication::StreamPosition;
 use dovetail_base::{Micros, Now};
@@ -206,6 +206,7 @@ pub(crate) struct PersistenceState {
     /// Whether this process was forked for SCRIPT DEBUG; see [`Self::become_debug_child`].
     pub(super) is_debug_child: bool,
     pub(super) running: Option<RunningSave>,
+    pub(super) cancelled_files: CancelledFiles,
     pub(super) schedule: SaveSchedule,
     pub(super) erasure: ErasureState,
     /// Results of snapshots.
@@ -272,6 +273,7 @@ impl PersistenceState {
             aof_health: AofHealth::Working,
             is_debug_child: false,
             running: None,
+            cancelled_files: CancelledFiles::default(),
             schedule: SaveSchedule::default(),
             erasure: ErasureState::default(),
             snapshots: SaveHistory::default(),

@@ -7,12 +7,16 @@
 //! Not here: reading it (`replication::primary::transfer`).
 
 use super::state::{PersistenceState, SYNC_BYTES, folder};
-use dovetail_base::Now;
+use dovetail_base::{Micros, Now};
 use dovetail_config::Config;
+use dovetail_seam::disk::DiskSpace;
 use dovetail_seam::persistence::{Format, Save, SaveKind, SharedDisk, unfinished_stem};
+use dovetail_seam::save_file::BackgroundSave;
 
 /// The room for what the AOF and other files gain between two checks of the free space.
 const HEADROOM_BYTES: u64 = 128 << 20;
+/// If the last write to a cancelled file takes this long, the disk counts as stalled.
+const LAST_WRITE_MAX: Micros = Micros::from_millis(500);
 
 /// A transfer file that is being written. Dropping it removes its name.
 #[derive(Debug)]
@@ -32,6 +36,9 @@ impl TransferFile {
         now: Now,
         snapshot_bytes: u64,
     ) -> Result<Self, String> {
+        if persistence.cancelled_files.has_stalled(now.monotonic) {
+            return Err("the disk has not finished a write to the last one".to_owned());
+        }
         // This file, and that of the next save.
         check_transfer_room(persistence, config, 2 * snapshot_bytes)?;
 
@@ -67,6 +74,52 @@ impl Drop for TransferFile {
     }
 }
 
+/// The transfer files of cancelled snapshots whose last write has not returned. A server that needs no disk otherwise must not wait
+/// for one that stalls.
+#[derive(Debug, Default)]
+pub(super) struct CancelledFiles(Vec<CancelledFile>);
+
+#[derive(Debug)]
+struct CancelledFile {
+    writer: Box<dyn BackgroundSave>,
+    _file: TransferFile,
+    since: Micros,
+}
+
+impl CancelledFiles {
+    pub(super) fn add(&mut self, writer: Box<dyn BackgroundSave>, file: TransferFile, now: Micros) {
+        self.0.push(CancelledFile {
+            writer,
+            _file: file,
+            since: now,
+        });
+        self.remove_written();
+    }
+
+    pub(super) fn remove_written(&mut self) {
+        self.0
+            .retain_mut(|file| file.writer.is_ready() == Ok(false));
+    }
+
+    /// Waits for the disk, and removes all files.
+    pub(super) fn remove_all(&mut self) {
+        for mut file in self.0.drain(..) {
+            file.writer.cancel();
+        }
+    }
+
+    /// The bytes of the data that are being written.
+    pub(super) fn memory(&self) -> usize {
+        self.0.iter().map(|file| file.writer.memory()).sum()
+    }
+
+    fn has_stalled(&self, now: Micros) -> bool {
+        self.0
+            .iter()
+            .any(|file| now.minus(file.since) >= LAST_WRITE_MAX)
+    }
+}
+
 /// Checks that the disk has room for `snapshot_bytes` more, and for the growth of the AOF.
 ///
 /// # Errors
@@ -76,7 +129,15 @@ pub(crate) fn check_transfer_room(
     config: &Config,
     snapshot_bytes: u64,
 ) -> Result<(), String> {
-    let free_bytes = usable_bytes(persistence, config)?;
+    let DiskSpace {
+        free_bytes,
+        is_in_memory,
+        ..
+    } = writable_space(persistence, config)?;
+    if is_in_memory {
+        return Err("dir is on a file system in memory".to_owned());
+    }
+
     let needed_bytes = snapshot_bytes + HEADROOM_BYTES;
     if free_bytes < needed_bytes {
         return Err(format!(
@@ -95,21 +156,15 @@ pub(crate) fn has_room_to_save(
     config: &Config,
     snapshot_bytes: u64,
 ) -> bool {
-    let snapshots = &persistence.snapshots;
-    let has_saved = snapshots.count > 0 && snapshots.failure.is_none();
-    usable_bytes(persistence, config)
-        .is_ok_and(|free_bytes| has_saved || free_bytes >= snapshot_bytes)
+    writable_space(persistence, config).is_ok_and(|space| space.free_bytes >= snapshot_bytes)
 }
 
-/// The free bytes in `dir`, or why none of them can be used.
-fn usable_bytes(persistence: &PersistenceState, config: &Config) -> Result<u64, String> {
+/// The space in `dir`, or why none of it can be used.
+fn writable_space(persistence: &PersistenceState, config: &Config) -> Result<DiskSpace, String> {
     let space = persistence.disk.borrow_mut().space(&folder(config));
     let space = space.map_err(|error| error.to_string())?;
-    if space.is_in_memory {
-        return Err("dir is on a file system in memory".to_owned());
-    }
     if !space.is_writable {
         return Err("dir is not writable".to_owned());
     }
-    Ok(space.free_bytes)
+    Ok(space)
 }

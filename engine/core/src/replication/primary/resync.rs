@@ -277,7 +277,7 @@ impl Snapshots {
         server.host.log(log_event::SAVE_KILLED, line);
         let mut ctx = server.ctx();
         let (persistence, mut context) = save_context(&mut ctx);
-        persistence.end_unneeded_save(&mut context);
+        persistence.cancel_save(&mut context);
     }
 
     /// Handles the end of a snapshot: ends a diskless transfer, or begins to send the file to the replicas that wait
