@@ -135,6 +135,11 @@ fn a_primary_that_restarts_twice_after_losing_its_aof_reads_the_log_first(log: L
 /// another follower.
 fn replace_primary(log: &Log, signal: &str) -> Result<[Server; 3]> {
     let former = launch(log)?.option("appendonly", "yes").start()?;
+    replace(former, log, signal)
+}
+
+/// Like [`replace_primary`], for a primary that is running already.
+fn replace(former: Server, log: &Log, signal: &str) -> Result<[Server; 3]> {
     let (new, copy) = (follower(log)?.start()?, follower(log)?.start()?);
     former.client()?.expect("SET from former", "+OK\r\n")?;
     await_same_offset(&[&former, &new, &copy])?;
@@ -170,6 +175,20 @@ fn a_primary_that_was_replaced_during_a_pause_is_fenced(log: Log) -> Result<()> 
     servers[0].signal("CONT")?;
     servers[0].client()?.expect("SET from stale", "+OK\r\n")?;
     ensure_stays_out(servers)
+}
+
+/// The value takes many messages, so one of them expects the sequence at which the successor's messages end.
+#[test]
+fn jetstream_takes_no_part_of_a_long_change_from_a_replaced_primary() -> Result<()> {
+    let log = Log::on_jetstream()?;
+    // A refused heartbeat would stop the former primary before it gets the value.
+    let quiet = launch(&log)?.option("repl-ping-replica-period", "1000");
+    let [former, new, copy] = replace(quiet.start()?, &log, "STOP")?;
+
+    former.signal("CONT")?;
+    let request = format!("SET from {}", "x".repeat(4 << 20));
+    former.client()?.expect(&request, "+OK\r\n")?;
+    ensure_stays_out([former, new, copy])
 }
 
 fn a_replaced_primary_that_restarts_does_not_take_the_log_away(log: Log) -> Result<()> {

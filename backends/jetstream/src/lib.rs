@@ -371,7 +371,8 @@ impl Writer for JetStream {
         for (name, value) in message.headers() {
             headers.insert(name, value.as_str());
         }
-        // No message id: NATS would use it to drop duplicates, but followers detect those by their offsets.
+        // A chain of message IDs would allow pipelining, but a restarted replica of the stream may have forgotten the
+        // last ID. It then drops messages that its leader confirms.
         let message = PublishMessage::build()
             .headers(headers)
             .payload(message.payload())

@@ -107,8 +107,7 @@ pub trait Writer {
     /// Whether the primary needs a new writer after an error.
     const ENDS_WITH_AN_ERROR: bool;
     /// Whether the broker tells writers apart, and refuses all messages of a former one. A broker that only compares
-    /// sequences may accept a delayed message whose predecessor it has refused. So a primary that can be replaced at any
-    /// moment sends it one message at a time.
+    /// sequences may accept a message whose predecessor it has refused, so it gets one message at a time.
     const IS_FENCED_BY_NAME: bool = false;
 
     /// Sends `message` without waiting for its confirmation. `sequence` follows those of all messages before it. A broker

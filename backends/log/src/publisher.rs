@@ -1,7 +1,8 @@
 //! Writes the changes of a primary to the log.
 //!
 //! Shape: the publisher acts as a replica of the engine, and asks for all changes after the end of the log. If the
-//! engine no longer has them, or has another dataset, it sends a snapshot first. Messages are pipelined.
+//! engine no longer has them, or has another dataset, it sends a snapshot first. Messages are pipelined if the broker
+//! can fence them all; see [`Writer::IS_FENCED_BY_NAME`].
 //! Invariants: the engine keeps a change until the log has confirmed it. Only one of two primaries can write: the
 //! other one's next message is refused, and it stops. In a linearizable shard, the engine sends only changes that a
 //! majority has confirmed, and a snapshot is announced only when such changes have reached or passed it.
@@ -409,7 +410,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
 
     /// Whether another message may be sent before the log has confirmed the earlier ones.
     fn has_room(&self) -> bool {
-        let may_pipeline = self.epoch.is_none() || B::Writer::IS_FENCED_BY_NAME;
+        let may_pipeline = B::Writer::IS_FENCED_BY_NAME;
         let in_flight_max = if may_pipeline { IN_FLIGHT_MAX } else { 1 };
         let lengths = self.unconfirmed.iter().map(|sent| sent.changes.bytes.len());
         self.unconfirmed.len() < in_flight_max && lengths.sum::<usize>() < IN_FLIGHT_BYTES_MAX
