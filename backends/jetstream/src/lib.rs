@@ -15,7 +15,7 @@ pub use address::Address;
 pub use cdc::NatsTopic;
 pub use connection::Connection;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use async_nats::connection::State;
 use async_nats::jetstream::context::{
     CreateStreamError, CreateStreamErrorKind, GetStreamErrorKind, PublishError, PublishErrorKind,
@@ -54,6 +54,8 @@ const QUESTIONS: usize = 10;
 const PIECE_BYTES: usize = 256 << 10;
 /// How long a download waits for a piece. The client would wait forever for one that was removed meanwhile.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A primary that starts during an upload takes it for an interrupted one.
+const PIECES_REMOVED: &str = "another server has removed pieces of the new snapshot";
 
 /// A handle to the log in NATS: its stream of messages, and its object store with snapshots.
 #[derive(Clone)]
@@ -258,6 +260,10 @@ impl Broker for JetStream {
     ) -> Result<StoredSnapshot> {
         let object = self.snapshots.put(name, &mut content).await;
         let object = object.map_err(|error| self.connection.explain(anyhow!("{error}")))?;
+        ensure!(
+            self.contents().await?.has_all_pieces(&object),
+            PIECES_REMOVED
+        );
         Ok(StoredSnapshot {
             name: object.name,
             bytes: object.size as u64,
@@ -303,12 +309,17 @@ impl Broker for JetStream {
     }
 
     async fn remove_before(&self, former: &Announcement, last: &Announcement) -> Result<()> {
-        let purged = self.stream.purge().sequence(former.next_sequence).await;
-        purged.map_err(|error| anyhow!("cannot shorten the log: {error}"))?;
-
         let contents = self.contents().await?;
         let mut kept = contents.objects().await?;
         kept.retain(|it| it.info.name == former.object || it.info.name == last.object);
+        let newest = kept.iter().find(|it| it.info.name == last.object);
+        ensure!(
+            newest.is_some_and(|it| contents.has_all_pieces(&it.info)),
+            PIECES_REMOVED
+        );
+
+        let purged = self.stream.purge().sequence(former.next_sequence).await;
+        purged.map_err(|error| anyhow!("cannot shorten the log: {error}"))?;
         contents.remove_except(&kept).await
     }
 
