@@ -217,6 +217,7 @@ log_events! {
     FAILOVER_ABORTED Notice "failover-aborted" "The failover was aborted, and this server remains the primary.";
     QUORUM_CHANGED Notice "quorum-changed" "A majority confirmed this primary, or the shard's membership changed.";
     QUORUM_PROBLEM Warning "quorum-problem" "This server has lost its majority or its vote, its shard is not linearizable, or Sentinel tries to manage it.";
+    RESTART_WAITING Notice "restart-waiting" "After a start, writes wait briefly for replicas that may have newer data.";
     RESTART_FENCED Warning "restart-fenced" "The server is refusing commands after a crash, because a replica or the replication log may have newer writes.";
     WRITES_MAY_BE_LOST Warning "writes-may-be-lost" "This server is the primary, but may be missing the latest writes after a crash.";
 

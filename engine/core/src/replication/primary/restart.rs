@@ -71,7 +71,14 @@ fn begin_restart_check(server: &mut ServerState, storage: Storage) {
         server
             .host
             .log(log_event::REPLICATION_LOG.at(LogLevel::Notice), line);
+    } else if !is_empty {
+        let line = format!(
+            "Writes wait for up to {} seconds, in case a replica has newer data than this server has loaded",
+            REPLICA_WAIT.as_secs()
+        );
+        server.host.log(log_event::RESTART_WAITING, &line);
     }
+
     // Note a start with neither data nor history. INFO reports it, so that replicas keep their
     // data.
     if is_empty
