@@ -179,13 +179,24 @@ impl Round {
         prepare: &mut dyn FnMut(Trial<'_>, Option<T>) -> Result<T>,
         measure: &mut Measure<'_, T>,
     ) -> Result<()> {
+        self.measure_in_turns(1, prepare, measure)
+    }
+
+    /// Like [`Self::measure_prepared`], but the systems alternate, and each is measured `turns` times. So even a brief
+    /// disturbance hits all alike. The turns count as one value, because they share a process and its luck with memory.
+    pub(crate) fn measure_in_turns<T>(
+        &mut self,
+        turns: u32,
+        prepare: &mut dyn FnMut(Trial<'_>, Option<T>) -> Result<T>,
+        measure: &mut Measure<'_, T>,
+    ) -> Result<()> {
         ensure!(
             !self.systems.is_empty(),
             "nothing to measure: no server was found"
         );
 
         let scenarios = self.scenarios();
-        let bar = progress(scenarios.len() * self.systems.len());
+        let bar = progress(scenarios.len() * self.systems.len() * turns as usize);
         let mut kept: Vec<Option<T>> = self.systems.iter().map(|_| None).collect();
         let must_run_alone = self.must_run_alone();
         let mut data = Scenario::default();
@@ -209,7 +220,8 @@ impl Round {
                     self.attempt(scenario, index, &bar, |trial, _| prepare(trial, earlier));
             }
 
-            for &index in &order {
+            let there_and_back = order.iter().chain(order.iter().rev()).cycle();
+            for &index in there_and_back.take(order.len() * turns as usize) {
                 if must_run_alone[index] {
                     kept[index] =
                         self.attempt(scenario, index, &bar, |trial, _| prepare(trial, None));
@@ -228,6 +240,12 @@ impl Round {
         }
 
         bar.finish_and_clear();
+        if turns > 1 {
+            for row in std::mem::take(&mut self.results.rows) {
+                self.results.add_row(row);
+            }
+            self.results.rows.iter_mut().for_each(Row::summarize_turns);
+        }
         self.sort_rows(&scenarios);
         Ok(())
     }
@@ -377,6 +395,26 @@ mod tests {
             "a clients=2 bytes=9 Some(2.0)",
         ];
         assert_eq!(rows.collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn turns_alternate_and_count_as_one_value() {
+        let mut round = round("clients=1");
+        let mut seen = String::new();
+        let mut measure = |trial: Trial<'_>, (): &mut (), row: &mut Row| {
+            seen += &trial.system.name;
+            row.total("turns", 1.0);
+            Ok(())
+        };
+        round
+            .measure_in_turns(3, &mut |_, _| Ok(()), &mut measure)
+            .unwrap();
+        assert!(["abbaab", "baabba"].contains(&&*seen), "{seen}");
+        let rows = round.results.rows.iter();
+        assert_eq!(
+            Vec::from_iter(rows.map(|row| row.metrics[0].values.clone())),
+            [[3.0], [3.0]]
+        );
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The median of a few repeated measurements, its confidence interval, and a test of significance.
+//! The median of a few repeated measurements, and its confidence interval.
 
 /// The median, minimum and maximum of repeated measurements.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -57,7 +57,7 @@ impl Interval {
         let mut left_out = 0;
         loop {
             term += ((count - left_out) as f64 / (left_out + 1) as f64).ln();
-            if 2.0 * (tail + term.exp()) > SIGNIFICANT {
+            if 2.0 * (tail + term.exp()) > ERROR_RATE {
                 break;
             }
             tail += term.exp();
@@ -72,55 +72,8 @@ impl Interval {
     }
 }
 
-/// A difference counts as real, and not as noise, if its p-value is below this.
-const SIGNIFICANT: f64 = 0.05;
-
-/// The significance test uses at most this many measurements of each system.
-const MAX_ROUNDS: usize = 30;
-
-/// Whether the difference between two sets of measurements may be mere noise. Uses the exact two-sided Mann-Whitney
-/// test, which assumes nothing about how the values are distributed.
-pub(crate) fn is_noise(one: &[f64], other: &[f64]) -> bool {
-    let one = &one[..one.len().min(MAX_ROUNDS)];
-    let other = &other[..other.len().min(MAX_ROUNDS)];
-    // Counts how often a value of one system is above a value of the other. Equal values count as half, rounded
-    // towards the middle.
-    let pairs = one.iter().flat_map(|a| other.iter().map(move |b| (a, b)));
-    let mut above = 0;
-    let mut below = 0;
-    for (a, b) in pairs {
-        above += usize::from(a > b);
-        below += usize::from(a < b);
-    }
-    let ties = one.len() * other.len() - above - below;
-    let least = above.min(below) + ties.div_ceil(2);
-    let orders = orders(one.len(), other.len());
-    let all: f64 = orders.iter().sum();
-    let extreme: f64 = orders.iter().take(least + 1).sum();
-    2.0 * extreme / all > SIGNIFICANT
-}
-
-/// The distribution of the Mann-Whitney statistic. Element `k` is the number of orderings of `n` and `m` values in
-/// which the value of the first system is the larger one in exactly `k` pairs.
-fn orders(n: usize, m: usize) -> Vec<f64> {
-    // `rows[m]` is the distribution for the current `n` and for `m` values of the second system.
-    let mut rows = vec![vec![1.0]; m + 1];
-    for n in 1..=n {
-        for m in 1..=m {
-            // The largest value belongs either to the first system, where it exceeds all `m` others, or to the
-            // second.
-            let mut row = vec![0.0; n * m + 1];
-            for (count, orders) in rows[m].iter().enumerate() {
-                row[count + m] += orders;
-            }
-            for (count, orders) in rows[m - 1].iter().enumerate() {
-                row[count] += orders;
-            }
-            rows[m] = row;
-        }
-    }
-    rows.swap_remove(m)
-}
+/// An interval of a median misses it with at most this probability.
+const ERROR_RATE: f64 = 0.05;
 
 /// `a / b`, or `None` unless the result is finite and positive.
 pub(crate) fn ratio(a: f64, b: f64) -> Option<f64> {
@@ -151,24 +104,6 @@ mod tests {
         assert_eq!(ranks(6), Some((1.0, 6.0, 969.0)));
         assert_eq!(ranks(10), Some((2.0, 9.0, 979.0)));
         assert_eq!(ranks(100), Some((40.0, 61.0, 965.0)));
-    }
-
-    #[test]
-    fn orders_are_those_of_the_table_of_mann_and_whitney() {
-        assert_eq!(orders(2, 2), [1.0, 1.0, 2.0, 1.0, 1.0]);
-        assert_eq!(orders(3, 1), [1.0; 4]);
-        assert_eq!(orders(5, 4).iter().sum::<f64>(), 126.0);
-    }
-
-    #[test]
-    fn overlapping_measurements_are_noise() {
-        let low = [1.0, 2.0, 3.0, 4.0];
-        assert!(!is_noise(&low, &[5.0, 6.0, 7.0, 8.0]));
-        assert!(!is_noise(&[5.0, 6.0, 7.0, 8.0], &low));
-        assert!(is_noise(&low, &[3.5, 6.0, 7.0, 8.0]));
-        assert!(is_noise(&low, &low));
-        assert!(is_noise(&[1.0; 9], &[1.0; 9]));
-        assert!(is_noise(&[1.0; 3], &[2.0; 3]), "three rounds show nothing");
     }
 
     #[test]

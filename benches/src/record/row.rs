@@ -82,6 +82,18 @@ pub(crate) struct Metric {
     pub(crate) values: Vec<f64>,
 }
 
+impl Metric {
+    /// One number for all values.
+    fn summary(&self) -> f64 {
+        let values = self.values.iter().copied();
+        match self.kind {
+            MetricKind::Sum => values.sum(),
+            MetricKind::Highest => Stats::of(values).high,
+            _ => Stats::of(values).median,
+        }
+    }
+}
+
 /// How a metric is shown. `LowerIsBetter` and `HigherIsBetter` get a chart and a table that compare the systems. The
 /// other variants get a column in the table of details, with one number for all rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -248,13 +260,18 @@ impl Row {
 
     /// The metric `label`, summarized over all rounds; `None` if the row does not have it.
     pub(crate) fn value_of(&self, label: &str) -> Option<f64> {
-        let metric = self.metrics.iter().find(|known| known.label == label)?;
-        let values = metric.values.iter().copied();
-        Some(match metric.kind {
-            MetricKind::Sum => values.sum(),
-            MetricKind::Highest => Stats::of(values).high,
-            _ => Stats::of(values).median,
-        })
+        self.metric(label).map(Metric::summary)
+    }
+
+    pub(crate) fn metric(&self, label: &str) -> Option<&Metric> {
+        self.metrics.iter().find(|known| known.label == label)
+    }
+
+    /// Turns the values of several short turns into those of one round.
+    pub(crate) fn summarize_turns(&mut self) {
+        for metric in &mut self.metrics {
+            metric.values = vec![metric.summary()];
+        }
     }
 
     /// Rounds the values to so few digits that they come back from JSON unchanged. With all 17, the parser can be off by

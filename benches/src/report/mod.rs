@@ -17,7 +17,7 @@ mod marker;
 pub(crate) mod overview;
 mod page;
 mod pdf;
-mod pollers;
+mod screen;
 mod spec;
 mod sweeps;
 pub(crate) mod timeline;

@@ -3,7 +3,7 @@
 use super::blocks::{Block, blocks, common_parameters, shortened};
 use super::comparison::comparisons;
 use super::page::Page;
-use super::pollers::Findings;
+use super::screen::Screen;
 use super::spec::Summary;
 use super::{INVALID, Table, lessons, number, sweeps};
 use crate::compare::effect;
@@ -17,7 +17,8 @@ use crate::trace::attribution;
 pub(super) const METHOD: &str = "In each round all systems ran once, in a changing order, on the same machine and with the same \
     workload. Values are medians of the rounds. Brackets and error bars are confidence intervals of the median, from \
     order statistics. \"best\" names the best system, with its lead over the second best, or all systems whose \
-    difference from it is not significant (Mann-Whitney U test, 5 % level, not corrected for multiple comparisons). \
+    difference from it is not significant (signed-rank test on the ratios within each round, at the 1 % level from \
+    eight rounds on and at about 3 % before, not corrected for multiple comparisons). \
     Intervals and rankings need five rounds. A row that is INVALID is neither ranked nor drawn.";
 const SPEEDUP: &str = "\"speedup\" is the ratio between Dovetail and the best other server (peer) in that metric; above 1, Dovetail \
     is better. If several configurations of Dovetail ran, the first one counts. \"n.s.\" means not significant. Values that are \
@@ -127,14 +128,32 @@ pub(super) fn add_conditions(page: &mut Page, record: &Record) {
 
 /// The results of a run for the terminal. A warning about the build comes last, so that it does not scroll away.
 pub(crate) fn text(record: &Record) -> String {
-    let results = match lessons::experiments(record) {
-        Some(experiments) => lessons::text(&experiments),
-        None => tables(record),
+    let results = match (lessons::experiments(record), only_screen(record)) {
+        (Some(experiments), _) => lessons::text(&experiments),
+        (None, Some(screen)) => screen.text(&warnings(&record.sections[0])),
+        (None, None) => tables(record),
     };
     match record.build_warning() {
         Some(warning) => format!("{}\n\n{warning}", results.trim_end()),
         None => results,
     }
+}
+
+/// The screen of a run that consists of one of the four comparisons.
+fn only_screen(record: &Record) -> Option<Screen> {
+    match &record.sections[..] {
+        [section] => Screen::of(section),
+        _ => None,
+    }
+}
+
+/// The remarks that even a screen must show, because they limit its conclusion.
+fn warnings(section: &Section) -> Vec<String> {
+    section
+        .load_warning()
+        .into_iter()
+        .chain(caveats(section))
+        .collect()
 }
 
 fn tables(record: &Record) -> String {
@@ -145,8 +164,8 @@ fn tables(record: &Record) -> String {
             text += &summary.text();
             continue;
         }
-        if let Some(findings) = Findings::of(section) {
-            text += &format!("\n\n{}", findings.text());
+        if let Some(screen) = Screen::of(section) {
+            text += &format!("\n\n{}", screen.text(&[]));
         } else {
             for Block { title, table, .. } in blocks(section) {
                 text.extend(table.map(|table| format!("\n\n{title}{}", table.print())));
@@ -168,6 +187,9 @@ pub(crate) fn page(record: &Record) -> String {
         [section] => &section.title,
         _ => "Dovetail compared with other servers",
     });
+    for screen in record.sections.iter().filter_map(Screen::of) {
+        screen.add_to(&mut page);
+    }
     add_conditions(&mut page, record);
 
     let (measured, left_out): (Vec<&Section>, Vec<&Section>) =
@@ -232,9 +254,6 @@ fn add_section(page: &mut Page, section: &Section) {
 
     for line in remarks(section) {
         page.text(&line);
-    }
-    if let Some(findings) = Findings::of(section) {
-        findings.add_to(page);
     }
     // Comparisons that have only one small chart are shown side by side.
     let is_small = |block: &Block| block.charts.len() == 1 && block.exact.is_some();

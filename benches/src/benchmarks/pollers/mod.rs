@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
+use self::loads::Clients;
 pub(crate) use self::loads::{LOADS, Load};
 use super::common::{self, CORES, SECONDS};
 use super::requests::CPU;
@@ -18,19 +19,21 @@ use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, Server, System};
 
+pub(crate) const NAME: &str = "pollers";
+
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
-    name: "pollers",
+    name: NAME,
     title: "Which poller for which load",
-    text: "Each load runs in a closed loop over TCP, on a new server. The reference is a null responder with a thread \
+    text: "Each load runs in a closed loop over TCP, on new servers that take short turns. The reference is a null responder with a thread \
         per connection.",
     params: &[
         Parameter::text("load", "all", "what the clients do")
             .one_of(|| LOADS.iter().map(|load| load.name).collect()),
-        SECONDS.with_default("0.2"),
+        SECONDS.with_default("0.12"),
         CORES,
     ],
     has_servers: true,
-    rounds: 5,
+    rounds: 15,
     measure: round,
 };
 
@@ -38,11 +41,11 @@ pub(crate) const P50: &str = "p50 latency, us";
 pub(crate) const P99: &str = "p99 latency, us";
 pub(crate) const SYSCALLS: &str = "system calls per request";
 pub(crate) const PER_WAKEUP: &str = "requests per wakeup";
-pub(crate) const USER: &str = "user time of all rounds, s";
-pub(crate) const KERNEL: &str = "kernel time of all rounds, s";
 
 /// The loads have only one key, so they warm up quickly.
-const WARM_UP: Duration = Duration::from_millis(40);
+const WARM_UP: Duration = Duration::from_millis(15);
+/// In a round, each server gets its `seconds` in this many parts.
+const TURNS: u32 = 8;
 
 fn round(round: &mut Round) -> Result<()> {
     let program = std::env::current_exe().context("finding this program")?;
@@ -51,20 +54,33 @@ fn round(round: &mut Round) -> Result<()> {
         Kind::Null(THREADS.to_owned()),
         [&*program.to_string_lossy(), "null"],
     ));
-    round.measure_on_new_servers(measure)
+    round.measure_in_turns(TURNS, &mut prepare, &mut |trial, running, row| {
+        let Some((clients, server)) = running else {
+            return Ok(());
+        };
+        let length = trial.scenario.duration_of("seconds") / TURNS;
+        server.watched(|server| measure(server, clients, length, row))
+    })
 }
 
-fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
+/// A server with its connected clients. `None` if it cannot take the load.
+type Running = Option<(Clients, Server)>;
+
+fn prepare(trial: Trial<'_>, earlier: Option<Running>) -> Result<Running> {
+    drop(earlier);
     let load = Load::of(trial.scenario).context("unknown load")?;
     if trial.system.kind.is_null() && !load.suits_null_responder() {
-        return Ok(());
+        return Ok(None);
     }
 
-    let length = trial.scenario.duration_of("seconds");
-    let mut observer = server.client()?;
+    let server = trial.start_server(&[])?;
     let mut clients = load.connect(server.addr)?;
-    clients.run(WARM_UP.min(length))?;
+    clients.run(WARM_UP)?;
+    Ok(Some((clients, server)))
+}
 
+fn measure(server: &Server, clients: &mut Clients, length: Duration, row: &mut Row) -> Result<()> {
+    let mut observer = server.client()?;
     let before = observer.info("everything")?;
     let (outcome, usage) = server.process.usage_during(|| clients.run(length))?;
     let after = observer.info("everything")?;
@@ -84,9 +100,6 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         PER_WAKEUP,
         count("poller_waits").map(|waits| requests / waits),
     );
-    // One round has too few clock ticks to split its CPU time.
-    row.total(USER, usage.user);
-    row.total(KERNEL, usage.system);
     common::put_replies(row, &outcome.counts);
     Ok(())
 }

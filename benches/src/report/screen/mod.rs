@@ -1,0 +1,76 @@
+//! The result of one of the four comparisons, on one screen: the conclusion, one table, and the reason.
+//!
+//! Invariants: 1. an undecided result is never a recommendation; 2. a reason quotes the measured figures from which it follows;
+//! 3. an invalid row is not ranked.
+//! Not here: charts and all other metrics, which follow the screen on the HTML page.
+
+mod pollers;
+mod ranking;
+
+use super::Table;
+use super::advice::wrapped;
+use super::page::Page;
+use crate::benchmarks;
+use crate::record::{Row, Section};
+use crate::server::Kind;
+
+pub(super) struct Screen {
+    conclusion: String,
+    /// What was measured, and the units of the table.
+    caption: String,
+    table: Table,
+    reason: String,
+}
+
+impl Screen {
+    /// `None` for a section of another benchmark, or one that does not fit this form.
+    pub(super) fn of(section: &Section) -> Option<Self> {
+        match section.benchmark.as_str() {
+            benchmarks::pollers::NAME => pollers::screen(section),
+            _ => None,
+        }
+    }
+
+    /// The text for the terminal, which ends with the `warnings`.
+    pub(super) fn text(&self, warnings: &[String]) -> String {
+        let mut paragraphs = vec![
+            wrapped(&self.conclusion),
+            wrapped(&self.caption) + &self.table.print(),
+            wrapped(&self.reason),
+        ];
+        paragraphs.extend(warnings.iter().map(|warning| wrapped(warning)));
+        paragraphs.retain(|paragraph| !paragraph.is_empty());
+        paragraphs.join("\n\n")
+    }
+
+    pub(super) fn add_to(&self, page: &mut Page) {
+        page.statement("Conclusion.", &self.conclusion);
+        page.text(&self.caption);
+        page.table(&self.table);
+        page.text(&self.reason);
+    }
+}
+
+/// Names a variant of Dovetail by its settings, without the name of the compared `parameter`: `io_uring io-uring-multishot=no`.
+fn with_short_name(row: &Row, parameter: &str) -> Row {
+    let mut row = row.clone();
+    if matches!(row.kind, Kind::Dovetail(_)) && !row.settings.is_empty() {
+        let prefix = format!("{parameter}=");
+        let settings = row
+            .settings
+            .iter()
+            .map(|one| one.strip_prefix(&prefix).unwrap_or(one));
+        row.system = Vec::from_iter(settings).join(" ");
+    }
+    row
+}
+
+/// Joins `names` as in "a, b and c", with `conjunction` before the last.
+fn listed(names: &[&str], conjunction: &str) -> String {
+    match names {
+        [others @ .., last] if !others.is_empty() => {
+            format!("{} {conjunction} {last}", others.join(", "))
+        }
+        _ => names.concat(),
+    }
+}
