@@ -9,8 +9,8 @@ use super::stats::{MIN_ROUNDS, Stats};
 const EQUAL_RATIO: f64 = 1.05;
 /// An interval misses the true ratio with at most this probability, from eight rounds on. One screen has many comparisons.
 const ERROR_RATE: f64 = 0.01;
-/// Five rounds agree by chance once in 16 runs. Widening their range by this share at each end makes that about once in 30.
-const WIDENING_OF_FEWEST_ROUNDS: f64 = 0.1;
+/// Five rounds agree by chance once in 16 runs. So their range is widened at each end, by this many gaps to the next midpoint.
+const WIDENING_OF_FEWEST_ROUNDS: f64 = 1.5;
 /// The work grows with the third power of the rounds, so more than these are averaged in groups.
 const ROUNDS_MAX: usize = 100;
 /// Stands in for 0, which has no logarithm.
@@ -64,18 +64,19 @@ impl Ratio {
         midpoints.sort_by(f64::total_cmp);
 
         let left_out = midpoints_left_out(logs.len());
-        let (low, high) = (
-            midpoints[left_out],
-            midpoints[midpoints.len() - 1 - left_out],
-        );
-        let margin = match logs.len() {
-            MIN_ROUNDS => WIDENING_OF_FEWEST_ROUNDS * (high - low),
-            _ => 0.0,
+        let widening = if logs.len() == MIN_ROUNDS {
+            WIDENING_OF_FEWEST_ROUNDS
+        } else {
+            0.0
         };
+        let end = |outer: usize, inner: usize| {
+            (midpoints[outer] + widening * (midpoints[outer] - midpoints[inner])).exp()
+        };
+        let last = midpoints.len() - 1 - left_out;
         Some(Self {
-            estimate: Stats::of(midpoints).median.exp(),
-            low: (low - margin).exp(),
-            high: (high + margin).exp(),
+            estimate: Stats::of(midpoints.iter().copied()).median.exp(),
+            low: end(left_out, left_out + 1),
+            high: end(last, last - 1),
         })
     }
 
