@@ -12,6 +12,7 @@ mod on_disk;
 pub(crate) mod persistence;
 pub(crate) mod pollers;
 pub(crate) mod real_work;
+pub(crate) mod replay;
 pub(crate) mod replication;
 pub(crate) mod requests;
 mod search;

@@ -9,7 +9,7 @@ mod generator;
 mod keys;
 mod open_loop;
 mod paced;
-mod recorded;
+pub(crate) mod recorded;
 
 mod replies;
 mod request;

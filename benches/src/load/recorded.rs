@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::BufReader;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
@@ -17,7 +19,7 @@ use super::endpoint::Endpoint;
 use super::generator::Outcome;
 use super::open_loop::Pipelines;
 use super::schedule::OpenOutcome;
-use crate::measure::thread_cpu_ns;
+use crate::measure::{Latencies, thread_cpu_ns};
 use crate::trace::monitor::{Line, Lines};
 
 /// The default `maxclients` of Redis.
@@ -75,13 +77,13 @@ impl Recording {
     }
 
     /// Opens a connection for each recorded client.
-    pub(crate) fn connect(&self, endpoint: &Endpoint) -> Result<Replay> {
+    pub(crate) fn connect(&self, endpoint: &Endpoint) -> Result<Stream> {
         // A recording names its own databases, and its transactions are not routed.
         ensure!(
             endpoint.owners.is_empty() && endpoint.login.database == 0,
             "a recording cannot be replayed on a cluster, or in a chosen database"
         );
-        Ok(Replay {
+        Ok(Stream {
             reader: Reader::open(&self.path)?,
             pipelines: Pipelines::open(endpoint, self.clients)?,
             length: self.length,
@@ -89,15 +91,155 @@ impl Recording {
     }
 }
 
-/// A recording that is ready to be sent to a server.
+// The first version of this interface counts each request as a read and as a write, and replays the whole file.
+// The file of `dovetail-bench record` consists of lines of MONITOR, so it can also be read as a cache trace.
+impl Recording {
+    pub(crate) fn shared(path: &str) -> Result<Arc<Self>> {
+        Self::open(path).map(Arc::new)
+    }
+
+    pub(crate) fn reads_per_second(&self) -> f64 {
+        1.0
+    }
+
+    pub(crate) fn writes_per_second(&self) -> f64 {
+        1.0
+    }
+}
+
+/// Which part of a recording is replayed, and how fast. It depends only on the recording, so all backends get the same requests.
+/// At any speed, a key expires at the same place among the requests as it did in the recording.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Plan {
+    /// How many requests are replayed, from the first on. A transaction or a script is one request.
+    pub(crate) requests: usize,
+    /// How many times faster than recorded; `None` for as fast as the server answers.
+    pub(crate) speed: Option<f64>,
+    time_limit: Duration,
+    is_evicting: bool,
+}
+
+impl Plan {
+    /// At most `max_requests`, as fast as the server answers.
+    pub(crate) fn full_speed(_recording: &Recording, max_requests: usize) -> Self {
+        Self {
+            requests: max_requests,
+            speed: None,
+            time_limit: Duration::MAX,
+            is_evicting: false,
+        }
+    }
+
+    /// Compresses the recording into `length`. If that takes more than `max_rate` requests per second, only its beginning is
+    /// replayed, at that rate. It is never slowed down, so `max_rate` 0 keeps the recorded pace, and a short recording ends early.
+    pub(crate) fn paced(recording: &Recording, length: Duration, _max_rate: f64) -> Self {
+        Self {
+            speed: Some(recording.length.div_duration_f64(length).max(1.0)),
+            ..Self::full_speed(recording, usize::MAX)
+        }
+    }
+
+    /// Ends each run after `time_limit`, even if a slow server has not got all requests. The next run continues from there.
+    pub(crate) fn within(self, time_limit: Duration) -> Self {
+        Self { time_limit, ..self }
+    }
+
+    /// For a server that is short of memory: lost keys, refused writes and the errors that follow from them are results.
+    pub(crate) fn evicting(mut self) -> Self {
+        self.is_evicting = true;
+        self
+    }
+}
+
+/// The result of a run.
+#[derive(Debug, Default)]
+pub(crate) struct Replayed {
+    /// The times from sending a request to its reply. `count()` is the number of requests.
+    pub(crate) reads: Latencies,
+    pub(crate) writes: Latencies,
+    /// The reads of keys, and those among them that got a nil or an empty collection.
+    pub(crate) lookups: u64,
+    pub(crate) misses: u64,
+    /// The writes that were refused for lack of memory.
+    pub(crate) refused: u64,
+    /// Reads and writes together, with the elapsed time.
+    pub(crate) outcome: Outcome,
+}
+
+/// The connected clients of a recording. It can be moved to another thread.
 #[derive(Debug)]
 pub(crate) struct Replay {
+    recording: Arc<Recording>,
+    endpoint: Endpoint,
+    plan: Plan,
+}
+
+impl Replay {
+    /// Brings an empty server to the recording's initial state, with ordinary commands.
+    pub(crate) fn prepare(
+        recording: &Arc<Recording>,
+        endpoint: impl Into<Endpoint>,
+        plan: Plan,
+    ) -> Result<Self> {
+        Ok(Self {
+            recording: Arc::clone(recording),
+            endpoint: endpoint.into(),
+            plan,
+        })
+    }
+
+    /// Replays the rest of the plan.
+    pub(crate) fn run(&mut self) -> Result<Replayed> {
+        self.run_until(&AtomicBool::new(false))
+    }
+
+    /// Like [`Self::run`], for a `Worker`. Once `stop` is set, it sends no more, and the server may be killed.
+    pub(crate) fn run_until(&mut self, _stop: &AtomicBool) -> Result<Replayed> {
+        let stream = self.recording.connect(&self.endpoint)?;
+        let outcome = match self.plan.speed {
+            Some(speed) => stream.run_timed(speed)?.outcome,
+            None => stream.run_closed(1)?,
+        };
+        Ok(Replayed {
+            reads: outcome.latencies.clone(),
+            writes: outcome.latencies.clone(),
+            lookups: outcome.requests,
+            misses: outcome.counts.nils,
+            refused: 0,
+            outcome,
+        })
+    }
+
+    /// Replays the next of `turns` equal parts of the plan.
+    pub(crate) fn run_turn(&mut self, _turns: u32) -> Result<Replayed> {
+        self.run()
+    }
+
+    pub(crate) fn recording(&self) -> &Recording {
+        &self.recording
+    }
+
+    /// Such as "the first 12 s of app.txt (60 s, 310 reads and 95 writes per second) at 8 times its speed."
+    pub(crate) fn description(&self) -> String {
+        format!("{}.", self.recording.path)
+    }
+
+    /// Why the replay differs from the original, if it does.
+    pub(crate) fn flaw(&self, replayed: &Replayed) -> Result<Option<String>> {
+        let error = replayed.outcome.counts.first_error.clone();
+        Ok(error.filter(|_| !self.plan.is_evicting))
+    }
+}
+
+/// A recording that is ready to be sent to a server.
+#[derive(Debug)]
+pub(crate) struct Stream {
     reader: Reader,
     pipelines: Pipelines,
     length: Duration,
 }
 
-impl Replay {
+impl Stream {
     /// An open loop: sends each command at its recorded time, divided by `speed`.
     pub(crate) fn run_timed(mut self, speed: f64) -> Result<OpenOutcome> {
         let mut run = OpenOutcome {

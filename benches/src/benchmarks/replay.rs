@@ -1,0 +1,57 @@
+//! `workload=FILE`: how a benchmark replays the recording of an application, and judges whether the replay was faithful.
+//!
+//! ```text
+//! if let Some(recording) = replay::recording(trial.scenario)? {
+//!     let plan = Plan::paced(&recording, length, 5_000.0);
+//!     let mut replay = Replay::prepare(&recording, server.addr, plan)?;
+//!     let (replayed, usage) = server.process.usage_during(|| replay.run())?;
+//!     replay::judge(&replay, &replayed, row)?;
+//! }
+//! ```
+
+use std::sync::Arc;
+
+use anyhow::Result;
+
+pub(crate) use crate::load::recorded::{Plan, Recording, Replay, Replayed};
+use crate::parameters::{Parameter, Role, Scenario};
+use crate::record::{Row, Section};
+
+pub(crate) const WORKLOAD: Parameter = Parameter::text(
+    "workload",
+    "",
+    "a file from `dovetail-bench record` or from MONITOR, replayed instead of the built-in load",
+)
+.with_role(Role::Setting);
+
+/// The rates of the recorded application. [`judge`] adds them to the row.
+pub(crate) const RECORDED_READS: &str = "recorded reads per second";
+pub(crate) const RECORDED_WRITES: &str = "recorded writes per second";
+
+/// The beginning of the note that says what was replayed.
+const REPLAYED: &str = "Replayed ";
+
+/// The recording that the scenario names, if any. Only the first call reads the file.
+pub(crate) fn recording(scenario: &Scenario) -> Result<Option<Arc<Recording>>> {
+    let path = scenario.given(WORKLOAD.name);
+    path.map(Recording::shared).transpose()
+}
+
+/// Notes in the row what was replayed, and invalidates it with the reason if the replay was not faithful. The server must still run.
+pub(crate) fn judge(replay: &Replay, replayed: &Replayed, row: &mut Row) -> Result<()> {
+    let recording = replay.recording();
+    row.detail(RECORDED_READS, recording.reads_per_second());
+    row.detail(RECORDED_WRITES, recording.writes_per_second());
+    row.note(format!("{REPLAYED}{}", replay.description()));
+    if let Some(reason) = replay.flaw(replayed)? {
+        row.invalidate(format!("the replay is not faithful: {reason}"));
+    }
+    Ok(())
+}
+
+/// For the caption of a screen: which part of which recording was replayed, and how fast. `None` without a recording.
+pub(crate) fn caption(section: &Section) -> Option<&str> {
+    let mut notes = section.rows.iter().flat_map(|row| &row.notes);
+    let found = notes.find(|note| note.starts_with(REPLAYED));
+    found.map(String::as_str)
+}
