@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Parser, Subcommand};
 
 use crate::advise::AdviseArgs;
+use crate::advise::recorder::RecordArgs;
 use crate::notes::NOTES;
 use crate::server::Programs;
 
@@ -48,6 +49,8 @@ pub(crate) enum Task {
     Compare(Box<CompareArgs>),
     /// Watch a running Redis, Valkey or Dovetail, and predict how many values must be recomputed with other memory limits and eviction policies
     Advise(Box<AdviseArgs>),
+    /// Record the keys and the traffic of a running Redis, Valkey or Dovetail, for workload=FILE
+    Record(Box<RecordArgs>),
     /// List the suites, benchmarks, workloads, pollers and servers, or show the parameters of a benchmark or suite
     List {
         /// Benchmarks or suites whose parameters to show

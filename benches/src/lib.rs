@@ -70,6 +70,7 @@ fn run(task: Task) -> Result<ExitCode> {
     match task {
         Task::Compare(args) => compare::run(&args)?,
         Task::Advise(args) => advise::run(&args)?,
+        Task::Record(args) => advise::recorder::run(&args)?,
         Task::Named(args) => {
             let compare = ["dovetail-bench", "compare"].map(Into::into);
             return run(CommandLine::parse_from(compare.into_iter().chain(args)).task);

@@ -66,14 +66,15 @@ fn each_replay_starts_from_the_rdb_file() {
 1.000300 [3 127.0.0.1:1] "RENAME" "old" "new"
 1.000400 [3 127.0.0.1:1] "EXEC"
 1.000500 [0 127.0.0.1:2] "BLPOP" "queue" "0"
+1.000600 [3 127.0.0.1:1] "WAIT" "1" "0"
 "#;
     fs::write(folder.path().join("m.txt"), recording).unwrap();
     for benchmark in ["latency speed=1,2", "requests pipeline=1,2"] {
         let line = format!("{benchmark} workload=m.txt rdb=dump.rdb --rounds 1");
         let record = record(&folder, &line);
-        let replayed = r#""label":"replayed","kind":"median","values":[4.0]"#;
+        let replayed = r#""label":"replayed","kind":"median","values":[3.0]"#;
         assert_eq!(record.matches(replayed).count(), 2, "{record}");
-        assert!(record.contains("notreplayed:BLPOP(1)"), "{record}");
+        assert!(record.contains("notreplayed:WAIT(1)"), "{record}");
         assert!(!record.contains("\"errors\""), "{record}");
     }
 }

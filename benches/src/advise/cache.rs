@@ -350,7 +350,7 @@ fn known_policies(client: &mut Client, info: &Fields) -> Result<Vec<String>> {
 pub(super) struct Database {
     pub(super) number: u32,
     pub(super) keys: u64,
-    expiring: u64,
+    pub(super) expiring: u64,
 }
 
 pub(super) fn databases(info: &Fields) -> Vec<Database> {

@@ -6,8 +6,10 @@
 mod cache;
 pub(crate) mod forecast;
 mod idle;
+mod monitor;
 mod observation;
 mod peer_policies;
+pub(crate) mod recorder;
 mod recording;
 mod survivors;
 #[cfg(test)]
@@ -16,10 +18,14 @@ mod traffic;
 mod watch;
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_backends::sys::eventfd::Waker;
+use dovetail_backends::sys::signal;
 use dovetail_config::parse_memory;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use crate::report::{advice, print_text, write_text};
 use crate::server::{Remote, TlsFiles};
@@ -74,18 +80,10 @@ pub(crate) fn run(args: &AdviseArgs) -> Result<()> {
             args.maxmemory.is_none() && args.policy.is_none(),
             "--maxmemory and --policy are for recordings: a server reports its own settings"
         );
-        ensure!(
-            args.tls == TlsFiles::default() || args.source.starts_with("rediss://"),
-            "--cacert, --cert and --key would have no effect: they need a URL that begins with rediss://"
-        );
-
-        let minutes = args.minutes.unwrap_or(DEFAULT_MINUTES);
-        let time = Duration::try_from_secs_f64(60.0 * minutes).ok();
-        let time = time.filter(|time| !time.is_zero());
-        let remote = Remote::of_url(&args.source, "DOVETAIL_PASSWORD", &args.tls)?;
+        let remote = remote_of(&args.source, &args.tls)?;
         watch::run(
             &remote,
-            time.context("--minutes must be a positive number")?,
+            observation_time(args.minutes.unwrap_or(DEFAULT_MINUTES))?,
         )?
     } else {
         let path = Path::new(&args.source);
@@ -113,4 +111,32 @@ pub(crate) fn run(args: &AdviseArgs) -> Result<()> {
     let chart_path = matches!(written, Ok(Some(()))).then_some(args.chart.as_path());
     print_text(&advice::text(&forecast, chart_path));
     written.map(drop)
+}
+
+fn remote_of(url: &str, tls: &TlsFiles) -> Result<Remote> {
+    ensure!(
+        *tls == TlsFiles::default() || url.starts_with("rediss://"),
+        "--cacert, --cert and --key would have no effect: they need a URL that begins with rediss://"
+    );
+    Remote::of_url(url, "DOVETAIL_PASSWORD", tls)
+}
+
+fn observation_time(minutes: f64) -> Result<Duration> {
+    let time = Duration::try_from_secs_f64(60.0 * minutes).ok();
+    time.filter(|time| !time.is_zero())
+        .context("--minutes must be a positive number")
+}
+
+/// Shows a progress bar. The result returns true until `time` is over, or a signal arrives.
+fn countdown(time: Duration) -> Result<impl FnMut() -> bool> {
+    signal::install(&Arc::new(Waker::new()?))?;
+    let style = ProgressStyle::with_template("[{elapsed_precise}] {bar:30} {eta} left")?;
+    let bar = ProgressBar::new(time.as_secs())
+        .with_style(style)
+        .with_finish(ProgressFinish::AndClear);
+    let began = Instant::now();
+    Ok(move || {
+        bar.set_position(began.elapsed().as_secs());
+        began.elapsed() < time && signal::arrived() == signal::Arrived::default()
+    })
 }

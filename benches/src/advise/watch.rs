@@ -1,57 +1,32 @@
 //! Observes a running server: Dovetail through MEMORY TRACE, and the peers through MONITOR.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use dovetail_backends::sys::eventfd::Waker;
-use dovetail_backends::sys::signal;
+use anyhow::{Context as _, Result, ensure};
 use dovetail_engine::core::{KeyAccess, KeyUse};
-use dovetail_testkit::Value;
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::cache::{Cache, KeySample, databases, measure};
+use super::countdown;
 use super::idle::IdleTimes;
+use super::monitor::{MONITOR_WARNING, Monitor, Next, backlog_limit, without_unread_bytes};
 use super::observation::Observation;
 use super::survivors::spared_share;
 use crate::load::{Client, Endpoint};
 use crate::report::print_text;
 use crate::server::Remote;
-use crate::trace::monitor::{Decoder, KeyState, Line, Mention, Misses};
+use crate::trace::monitor::{Decoder, KeyState, Mention, Misses};
 
 /// The pause between two calls of MEMORY TRACE.
 const TRACE_PAUSE: Duration = Duration::from_millis(100);
-/// The pause after MONITOR has had little to show. It is short, because unread output uses the memory of the cache.
-const MONITOR_PAUSE: Duration = Duration::from_millis(5);
-const LITTLE_BYTES: usize = 32 << 10;
-/// The bounds of [`Backlog::limit`].
-const BACKLOG_LIMIT_MIN: u64 = 256 << 10;
-const BACKLOG_LIMIT_MAX: u64 = 32 << 20;
-/// The time between two checks of the backlog.
-const BACKLOG_INTERVAL: Duration = Duration::from_millis(20);
 /// Buffers that come and go can add fewer bytes than this to the memory.
 const LEAST_GROWTH: u64 = 512 << 10;
 /// The time between two readings of the server's totals.
 const TOTALS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The beginning of [`Monitor::marker`]. The Unix time at which the watcher has started follows.
-const MARKER_PREFIX: &str = "dovetail-bench advise ";
-
-const MONITOR_WARNING: &str = "This uses MONITOR, which can halve the throughput of a busy server, and sends all values over this \
-    connection. No key name or value is written anywhere.";
-
 /// Watches the server for `time`, or until a signal arrives.
 pub(super) fn run(remote: &Remote, time: Duration) -> Result<(Cache, Observation)> {
     observe(remote, time).map_err(without_unread_bytes)
-}
-
-/// If a connection breaks, its error quotes the incomplete reply, which can have key names and values.
-fn without_unread_bytes(error: anyhow::Error) -> anyhow::Error {
-    match format!("{error:#}").split_once("; unread:") {
-        Some((reason, _)) => anyhow!("{reason}"),
-        None => error,
-    }
 }
 
 fn observe(remote: &Remote, time: Duration) -> Result<(Cache, Observation)> {
@@ -76,21 +51,13 @@ fn observe(remote: &Remote, time: Duration) -> Result<(Cache, Observation)> {
     let source = if cache.is_dovetail {
         Source::Trace
     } else {
-        print_text(MONITOR_WARNING);
-        Source::monitor(&endpoint, backlog_limit(&cache))?
+        print_text(&format!(
+            "{MONITOR_WARNING} No key name or value is written anywhere."
+        ));
+        Source::monitor(&endpoint, backlog_limit(cache.maxmemory, cache.used))?
     };
 
-    signal::install(&Arc::new(Waker::new()?))?;
-    let style = ProgressStyle::with_template("[{elapsed_precise}] {bar:30} {eta} left")?;
-    let bar = ProgressBar::new(time.as_secs())
-        .with_style(style)
-        .with_finish(ProgressFinish::AndClear);
-    let began = Instant::now();
-    let observation = Watcher::new(client, source).watch(|| {
-        bar.set_position(began.elapsed().as_secs());
-        began.elapsed() < time && signal::arrived() == signal::Arrived::default()
-    });
-    drop(bar);
+    let observation = Watcher::new(client, source).watch(countdown(time)?);
     let mut observation =
         observation.context("the observation has failed, so there is no advice")?;
 
@@ -114,79 +81,14 @@ fn observe(remote: &Remote, time: Duration) -> Result<(Cache, Observation)> {
 
 enum Source {
     Trace,
-    Monitor(Box<Monitor>),
-}
-
-struct Monitor {
-    stream: Client,
-    backlog: Backlog,
-    decoder: Decoder,
-    /// The argument of the ECHO that marks how far the stream must be read.
-    marker: String,
-    /// The address under which the server shows the watcher's own commands.
-    own_address: Option<String>,
-}
-
-/// Watches the output of MONITOR that waits in the server, where it counts towards `maxmemory`.
-struct Backlog {
-    client_id: String,
-    /// With more bytes than this, the observation ends.
-    limit: u64,
-    check_due: Instant,
-}
-
-/// A quarter of the free memory, which leaves time to react. A full cache has none, and must spare a thousandth of its size.
-fn backlog_limit(cache: &Cache) -> u64 {
-    if cache.maxmemory == 0 {
-        return BACKLOG_LIMIT_MAX;
-    }
-    let free = cache.maxmemory.saturating_sub(cache.used);
-    (free / 4)
-        .max(cache.maxmemory / 1000)
-        .clamp(BACKLOG_LIMIT_MIN, BACKLOG_LIMIT_MAX)
-}
-
-impl Backlog {
-    /// Asks the server, because the bytes that have arrived over a slow link say nothing about those that wait.
-    fn is_too_large(&mut self, client: &mut Client) -> Result<bool> {
-        if Instant::now() < self.check_due {
-            return Ok(false);
-        }
-        let line = client
-            .call(&["CLIENT", "LIST", "ID", &self.client_id])?
-            .text();
-        self.check_due = Instant::now() + BACKLOG_INTERVAL;
-
-        let bytes = line
-            .split(' ')
-            .find_map(|field| field.strip_prefix("omem=")?.parse::<u64>().ok());
-        Ok(bytes.context("CLIENT LIST does not show the output buffer of MONITOR")? > self.limit)
-    }
+    Monitor(Box<Monitor>, Box<Decoder>),
 }
 
 impl Source {
     fn monitor(endpoint: &Endpoint, backlog_limit: u64) -> Result<Self> {
-        let mut stream = Client::connect(endpoint)?;
-        let backlog = Backlog {
-            client_id: stream.call_for_number(&["CLIENT", "ID"])?.to_string(),
-            limit: backlog_limit,
-            check_due: Instant::now(),
-        };
-        stream.call(&["MONITOR"])?;
-        Ok(Self::Monitor(Box::new(Monitor {
-            stream,
-            backlog,
-            decoder: Decoder::new(),
-            marker: format!("{MARKER_PREFIX}{}", UNIX_EPOCH.elapsed()?.as_nanos()),
-            own_address: None,
-        })))
+        let monitor = Monitor::start(endpoint, backlog_limit)?;
+        Ok(Self::Monitor(Box::new(monitor), Box::default()))
     }
-}
-
-/// What the watcher does after it has fetched some accesses.
-enum Next {
-    Pause(Duration),
-    Stop,
 }
 
 struct Watcher {
@@ -202,7 +104,7 @@ impl Watcher {
     fn new(client: Client, source: Source) -> Self {
         let misses = match source {
             Source::Trace => Misses::Reported,
-            Source::Monitor(_) => Misses::Inferred,
+            Source::Monitor(..) => Misses::Inferred,
         };
         Self {
             client,
@@ -236,8 +138,8 @@ impl Watcher {
             std::thread::sleep(pause);
         }
 
-        if let Source::Monitor(monitor) = &self.source {
-            self.observation.note_ignored(monitor.decoder.ignored);
+        if let Source::Monitor(_, decoder) = &self.source {
+            self.observation.note_ignored(decoder.ignored);
         }
         Ok(self.observation)
     }
@@ -260,7 +162,7 @@ impl Watcher {
     }
 
     fn fetch(&mut self) -> Result<Next> {
-        let Source::Monitor(monitor) = &mut self.source else {
+        let Source::Monitor(monitor, decoder) = &mut self.source else {
             let one_in = self.observation.one_in.to_string();
             let reply = self.client.call(&["MEMORY", "TRACE", &one_in])?;
             for record in reply.bytes().unwrap_or_default().chunks(KeyAccess::BYTES) {
@@ -271,9 +173,15 @@ impl Watcher {
             return Ok(Next::Pause(TRACE_PAUSE));
         };
 
-        self.client.call(&["ECHO", &monitor.marker])?;
         let highest_id = self.observation.highest_id();
-        let Some((mentions, bytes)) = monitor.read_to_marker(&mut self.client, highest_id)? else {
+        let mut mentions = Vec::new();
+        let next = monitor.catch_up(&mut self.client, |_, line, is_own| {
+            if !is_own {
+                mentions.extend(decoder.mentions(line, highest_id));
+            }
+            Ok(())
+        })?;
+        let Next::Pause(pause) = next else {
             let note = "The observation ended early, because the output of MONITOR piled up in the server, where it \
                 takes memory from the keys. Run advise closer to the server.";
             self.observation.notes.push(note.to_owned());
@@ -281,7 +189,7 @@ impl Watcher {
         };
 
         let mut measured = BTreeMap::new();
-        for (db, keys) in monitor.keys_to_measure(&mentions) {
+        for (db, keys) in keys_to_measure(decoder, &mentions) {
             let asked = Vec::from_iter(
                 keys.values()
                     .map(|&(key, wants_ttl)| (&key.name[..], wants_ttl)),
@@ -303,71 +211,27 @@ impl Watcher {
                     .ttl_ms
                     .and_then(|ttl| Some(now_ms + u64::try_from(ttl).ok()?)),
             });
-            self.observation.add(monitor.decoder.access(mention, state));
+            self.observation.add(decoder.access(mention, state));
         }
-        Ok(Next::Pause(if bytes < LITTLE_BYTES {
-            MONITOR_PAUSE
-        } else {
-            Duration::ZERO
-        }))
+        Ok(Next::Pause(pause))
     }
 }
 
 /// By database and ID: a mention of a key, and whether its TTL must be asked for.
 type KeysToMeasure<'a> = BTreeMap<u32, BTreeMap<u64, (&'a Mention, bool)>>;
 
-impl Monitor {
-    /// The sampled keys up to the next marker, and the bytes that were read. `None` if the backlog is too large.
-    fn read_to_marker(
-        &mut self,
-        client: &mut Client,
-        highest_id: u64,
-    ) -> Result<Option<(Vec<Mention>, usize)>> {
-        let mut mentions = Vec::new();
-        let mut bytes = 0;
-        while !self.backlog.is_too_large(client)? {
-            let reply = self
-                .stream
-                .answer()
-                .context("reading the output of MONITOR")?;
-            let Value::Simple(text) = reply else {
-                bail!("MONITOR has sent something other than a command");
-            };
-            bytes += text.len();
-            let line = Line::parse(&text).context("a line of MONITOR has an unknown format")?;
-
-            let argument = line.args.get(1).map_or(&[][..], Vec::as_slice);
-            if argument == self.marker.as_bytes() {
-                self.own_address = Some(line.client);
-                return Ok(Some((mentions, bytes)));
-            }
-            // Each watcher would take the other's PTTL commands for reads of the application. The later one gives way.
-            ensure!(
-                !argument.starts_with(MARKER_PREFIX.as_bytes())
-                    || argument > self.marker.as_bytes(),
-                "another advise is already watching this server"
-            );
-            // All clients of a Unix socket share one address, but the watcher uses TCP.
-            if self.own_address.as_ref() != Some(&line.client) {
-                mentions.extend(self.decoder.mentions(&line, highest_id));
-            }
+/// The keys that are new or have changed. The arguments show each TTL, unless it was set before the observation.
+fn keys_to_measure<'a>(decoder: &Decoder, mentions: &'a [Mention]) -> KeysToMeasure<'a> {
+    let mut all = KeysToMeasure::new();
+    for mention in mentions {
+        let is_new = !decoder.knows(mention.id);
+        if is_new || mention.kind != KeyUse::Read {
+            let keys = all.entry(mention.db).or_default();
+            keys.entry(mention.id)
+                .or_insert((mention, is_new && !mention.is_whole));
         }
-        Ok(None)
     }
-
-    /// The keys that are new or have changed. The arguments show each TTL, unless it was set before the observation.
-    fn keys_to_measure<'a>(&self, mentions: &'a [Mention]) -> KeysToMeasure<'a> {
-        let mut all = KeysToMeasure::new();
-        for mention in mentions {
-            let is_new = !self.decoder.knows(mention.id);
-            if is_new || mention.kind != KeyUse::Read {
-                let keys = all.entry(mention.db).or_default();
-                keys.entry(mention.id)
-                    .or_insert((mention, is_new && !mention.is_whole));
-            }
-        }
-        all
-    }
+    all
 }
 
 fn cached_keys(client: &mut Client) -> Result<u64> {
@@ -384,6 +248,7 @@ mod tests {
 
     use super::*;
     use crate::advise::idle::Fate;
+    use crate::advise::monitor::{BACKLOG_LIMIT_MAX, BACKLOG_LIMIT_MIN};
     use crate::trace::monitor::Fills;
 
     #[test]

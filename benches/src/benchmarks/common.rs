@@ -51,8 +51,6 @@ pub(super) const CORES: Parameter = Parameter::text(
 /// Shares of a core: a process counts as saturated above `SATURATED`, and as not saturated below `NOT_SATURATED`.
 const SATURATED: f64 = 0.95;
 const NOT_SATURATED: f64 = 0.90;
-/// The replay of a recording is invalid if more than this share of its replies are errors.
-const MAX_RECORDED_ERRORS: f64 = 0.01;
 
 /// Writes `keys` strings whose length is the parameter `bytes`. Returns the client that has written them.
 pub(super) fn fill_strings(
@@ -155,7 +153,7 @@ pub(super) fn generator(
         Traffic::Ycsb(core) => {
             Source::Ycsb(Ycsb::new(core, trial.scenario.u32_of("keys"), trial.seed).into())
         }
-        Traffic::Recorded(_) => bail!("only requests and latency replay a recording"),
+        Traffic::Recorded(_) => bail!("this benchmark cannot replay a recording"),
     };
 
     let mut generator = Generator::connect(addr, clients, source)?;
@@ -228,34 +226,6 @@ pub(super) fn put_replies(row: &mut Row, counts: &ReplyCounts) {
 pub(super) fn put_misses(row: &mut Row, workload: &Workload, counts: &ReplyCounts) {
     if workload.has_gets() && counts.nils > 0 && counts.strings == 0 {
         row.note(ALL_MISSED);
-    }
-}
-
-/// Reports the commands of a recording that were not replayed. Real traffic has some errors: if there are few, they are
-/// reported here and taken out of `outcome`, so that the row stays valid.
-pub(super) fn put_recording(row: &mut Row, workload: &Workload, outcome: &mut Outcome) {
-    let Some(recording) = workload.recording() else {
-        return;
-    };
-
-    row.detail("replayed", outcome.requests as f64);
-    let counts = &mut outcome.counts;
-    let skipped = &recording.skipped;
-    row.detail("not replayed", skipped.values().sum::<u64>() as f64);
-    if !skipped.is_empty() {
-        let names = skipped
-            .iter()
-            .map(|(name, count)| format!("{name} ({count})"));
-        row.note(format!(
-            "not replayed: {}",
-            Vec::from_iter(names).join(", ")
-        ));
-    }
-
-    let are_few = counts.errors as f64 <= MAX_RECORDED_ERRORS * counts.replies as f64;
-    if let Some(first) = counts.first_error.take_if(|_| are_few) {
-        row.total("errors", counts.errors as f64);
-        row.note(format!("the first error reply: {first}"));
     }
 }
 

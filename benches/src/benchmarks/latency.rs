@@ -6,6 +6,7 @@
 use anyhow::{Result, ensure};
 
 use super::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, WORKLOAD};
+use super::replay::{self, Plan, Replay};
 use super::requests::{CPU, DISTRIBUTION, Filled, NULL, PRELOAD, RDB, prepare};
 use crate::load::{Arrivals, Limit, OpenOutcome, Schedule, WARM_UP, workload};
 use crate::measure::Usage;
@@ -88,7 +89,7 @@ fn round(round: &mut Round) -> Result<()> {
         }
 
         let mut attempts = 1;
-        let (mut run, mut usage) = measure(trial, filled)?;
+        let (mut run, mut usage) = measure(trial, filled, row)?;
         // A stall of the generator says nothing about the server. A recording needs a new server for each replay.
         while attempts < ATTEMPTS
             && filled.workload.recording().is_none()
@@ -97,7 +98,7 @@ fn round(round: &mut Round) -> Result<()> {
         {
             attempts += 1;
             filled.fill(trial)?;
-            (run, usage) = measure(trial, filled)?;
+            (run, usage) = measure(trial, filled, row)?;
         }
 
         if is_generator_bound(trial, &run, usage) {
@@ -105,7 +106,6 @@ fn round(round: &mut Round) -> Result<()> {
         }
         put_run(row, &run, usage);
         row.total("repeated", (attempts > 1).then(|| f64::from(attempts - 1)));
-        common::put_recording(row, &filled.workload, &mut run.outcome);
         common::put_misses(row, &filled.workload, &run.outcome.counts);
         common::put_replies(row, &run.outcome.counts);
         Ok(())
@@ -173,19 +173,25 @@ fn ladder(peaks: &[f64]) -> Result<Vec<String>> {
 }
 
 /// Runs the open loop. Returns its result, and what the server has used for it.
-fn measure(trial: Trial<'_>, filled: &mut Filled) -> Result<(OpenOutcome, Usage)> {
+fn measure(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> Result<(OpenOutcome, Usage)> {
     let scenario = trial.scenario;
     let workload = &filled.workload;
     let (run, usage) = filled.server.watched(|server| {
         if let Some(recording) = workload.recording() {
-            let replay = recording.connect(&server.endpoint)?;
             let speed = scenario.number_of("speed");
-            let seconds = recording.length.as_secs_f64() / speed;
+            let mut replay = Replay::prepare(recording, server, Plan::open_loop(recording, speed))?;
+            let length = recording.length.div_f64(speed);
+            let seconds = length.as_secs_f64();
             print_text(&format!(
                 "replaying on {}: {seconds:.0} s",
                 trial.system.name
             ));
-            return server.usage_during(|| OpenOutcome::of(|| replay.run_timed(speed)));
+            let run = || {
+                let mut replayed = replay.run()?;
+                replay::judge_and_take_error(&replay, &mut replayed, row)?;
+                Ok(replayed.into_open(length))
+            };
+            return server.usage_during(|| OpenOutcome::of(run));
         }
 
         let schedule = Schedule {

@@ -43,8 +43,39 @@ pub(crate) fn judge(replay: &Replay, replayed: &Replayed, row: &mut Row) -> Resu
     row.detail(RECORDED_READS, recording.reads_per_second());
     row.detail(RECORDED_WRITES, recording.writes_per_second());
     row.note(format!("{REPLAYED}{}", replay.description()));
+    if !recording.skipped.is_empty() {
+        let names = recording
+            .skipped
+            .iter()
+            .map(|(name, count)| format!("{name} ({count})"));
+        row.note(format!(
+            "not replayed: {}",
+            Vec::from_iter(names).join(", ")
+        ));
+    }
+
+    let counts = &replayed.outcome.counts;
+    row.total(
+        "errors",
+        (counts.errors > 0).then_some(counts.errors as f64),
+    );
     if let Some(reason) = replay.flaw(replayed)? {
         row.invalidate(format!("the replay is not faithful: {reason}"));
+    }
+    Ok(())
+}
+
+/// Like [`judge`], for a benchmark that otherwise takes any error for a failure. Real traffic has a few, so this moves the first
+/// one from `replayed` into a note.
+pub(super) fn judge_and_take_error(
+    replay: &Replay,
+    replayed: &mut Replayed,
+    row: &mut Row,
+) -> Result<()> {
+    judge(replay, replayed, row)?;
+    row.detail("replayed", replayed.outcome.requests as f64);
+    if let Some(first) = replayed.outcome.counts.first_error.take() {
+        row.note(format!("the first error reply: {first}"));
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use dovetail_testkit::proxy::Proxy;
 
 use super::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, WORKLOAD};
+use super::replay::{self, Plan, Replay};
 use super::replication::ack::{self, ACK};
 use super::replication::group::Group;
 use crate::load::{
@@ -203,11 +204,12 @@ fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row
     let (endpoint, _proxies) = delayed(&server.endpoint, scenario.duration_of("rtt") / 2000)?;
 
     if let Some(recording) = workload.recording() {
-        let replay = recording.connect(&endpoint)?;
-        let run = || replay.run_closed(scenario.usize_of("pipeline"));
-        let (mut outcome, usage) = server.usage_during(run)?;
-        common::put_recording(row, workload, &mut outcome);
-        put_metrics(trial, row, workload, &outcome, usage);
+        let plan =
+            Plan::full_speed(recording, usize::MAX).with_depth(scenario.usize_of("pipeline"));
+        let mut replay = Replay::prepare(recording, endpoint, plan)?;
+        let (mut replayed, usage) = server.usage_during(|| replay.run())?;
+        replay::judge_and_take_error(&replay, &mut replayed, row)?;
+        put_metrics(trial, row, workload, &replayed.outcome, usage);
         return Ok(());
     }
 

@@ -1,123 +1,22 @@
 //! Sends requests when they are due, however many their connection has in flight.
 //!
-//! The replay of a recording does that, and so does a load in the background, which a slow server gets at the same
-//! rate as a fast one.
+//! So a slow server gets a load in the background at the same rate as a fast one.
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use dovetail_base::Micros;
 
 use super::connections::{Arrival, Connections, ensure_answers};
-use super::endpoint::Endpoint;
-use super::generator::Outcome;
 use super::replies::ReplyCounts;
 use super::request::Requests;
 use super::worker::Worker;
 
 /// The timeout of each wait for replies. After it, the thread sends the requests that have become due.
 const LONGEST_WAIT: Micros = Micros(1_000);
-
-/// Connections whose pipelines have no limit.
-#[derive(Debug)]
-pub(super) struct Pipelines {
-    connections: Connections,
-    /// For each request in flight on each connection, the time from which its latency counts; `None` if it is not
-    /// measured.
-    starts: Vec<VecDeque<Option<Instant>>>,
-    in_flight: usize,
-    /// The connections with requests that are written and not sent.
-    unsent: Vec<usize>,
-    /// The last reply, or the last request that found nothing in flight.
-    last_event: Instant,
-    outcome: Outcome,
-}
-
-impl Pipelines {
-    pub(super) fn open(addr: impl Into<Endpoint>, count: usize) -> Result<Self> {
-        Ok(Self {
-            connections: Connections::open(addr, count)?,
-            starts: vec![VecDeque::new(); count],
-            in_flight: 0,
-            unsent: Vec::new(),
-            last_event: Instant::now(),
-            outcome: Outcome::default(),
-        })
-    }
-
-    pub(super) fn in_flight(&self) -> usize {
-        self.in_flight
-    }
-
-    pub(super) fn in_flight_on(&self, index: usize) -> usize {
-        self.starts[index].len()
-    }
-
-    /// Lets `write` append requests to a connection. It returns their number.
-    pub(super) fn write(
-        &mut self,
-        index: usize,
-        start: Option<Instant>,
-        write: impl FnOnce(&mut Vec<u8>) -> u64,
-    ) {
-        if self.in_flight == 0 {
-            self.last_event = Instant::now();
-        }
-        for _ in 0..write(self.connections.output_of(index)) {
-            self.starts[index].push_back(start);
-            self.in_flight += 1;
-        }
-        self.unsent.push(index);
-    }
-
-    /// Sends what has been written. [`Self::receive`] must be called before the next send.
-    pub(super) fn send(&mut self) {
-        self.unsent.sort_unstable();
-        self.unsent.dedup();
-        for index in self.unsent.drain(..) {
-            self.connections.send_output(index);
-        }
-    }
-
-    /// Waits for events once and counts the replies. Returns whether anything has arrived.
-    pub(super) fn receive(&mut self, timeout: Micros) -> Result<bool> {
-        self.connections.await_events(timeout)?;
-        let mut has_arrived = false;
-        while let Some(arrival) = self.connections.arrival(&mut self.outcome.counts)? {
-            let (index, replies) = match arrival {
-                Arrival::Replies(index, replies) => (index, usize::try_from(replies)?),
-                Arrival::End(index) => bail!("the server closed connection {index}"),
-            };
-            ensure!(
-                replies <= self.starts[index].len(),
-                "the server sent more replies than there were requests"
-            );
-
-            has_arrived = true;
-            self.last_event = Instant::now();
-            self.in_flight -= replies;
-            for start in self.starts[index].drain(..replies).flatten() {
-                self.outcome.requests += 1;
-                self.outcome.latencies.record(self.last_event - start, 1);
-            }
-        }
-
-        if self.in_flight > 0 {
-            ensure_answers(self.last_event)?;
-        }
-        Ok(has_arrived)
-    }
-
-    /// The result of a run that has begun at `begin`.
-    pub(super) fn finish(mut self, begin: Instant) -> Outcome {
-        self.outcome.elapsed = self.last_event.duration_since(begin);
-        self.outcome
-    }
-}
 
 /// A load in the background, at a fixed rate. Its connections take turns, and its latency is not measured.
 #[derive(Clone, Copy, Debug)]
@@ -146,24 +45,36 @@ impl OpenLoop {
         addr: SocketAddr,
         mut requests: Requests,
     ) -> Result<Worker<ReplyCounts>> {
-        let mut pipelines = Pipelines::open(addr, self.connections)?;
+        let mut connections = Connections::open(addr, self.connections)?;
         Ok(Worker::start(move |stop| {
             let begin = Instant::now();
-            let mut batches = 0;
+            let mut last_event = begin;
+            let mut counts = ReplyCounts::default();
+            let (mut batches, mut sent) = (0, 0);
             loop {
+                if counts.replies >= sent {
+                    last_event = Instant::now();
+                }
                 if !stop.load(Ordering::Relaxed) {
                     let due = self.batches_due(begin.elapsed())?;
                     for index in (batches..due).map(|batch| batch % self.connections) {
-                        pipelines.write(index, None, |out| requests.write_batch(out));
+                        sent += requests.write_batch(connections.output_of(index));
                     }
-                    pipelines.send();
+                    (0..self.connections).for_each(|index| connections.send_output(index));
                     batches = due;
-                } else if pipelines.in_flight() == 0 {
-                    return Ok(pipelines.finish(begin).counts);
+                } else if counts.replies >= sent {
+                    return Ok(counts);
                 }
 
                 thread::sleep(self.pause);
-                pipelines.receive(LONGEST_WAIT)?;
+                connections.await_events(LONGEST_WAIT)?;
+                while let Some(arrival) = connections.arrival(&mut counts)? {
+                    match arrival {
+                        Arrival::Replies(..) => last_event = Instant::now(),
+                        Arrival::End(index) => bail!("the server closed connection {index}"),
+                    }
+                }
+                ensure_answers(last_event)?;
             }
         }))
     }

@@ -1,6 +1,7 @@
 //! The workloads: which commands a load sends, in which mix and order, and the data that must exist before.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Result, bail};
 
@@ -227,7 +228,7 @@ pub(crate) enum Traffic {
     /// From [`Workload::mix`].
     Mix,
     Ycsb(CoreWorkload),
-    Recorded(Recording),
+    Recorded(Arc<Recording>),
 }
 
 #[derive(Clone, Debug)]
@@ -262,7 +263,7 @@ impl Workload {
         if let Some(core) = ycsb::named(text) {
             workload.traffic = Traffic::Ycsb(core);
         } else if is_recording(text) {
-            workload.traffic = Traffic::Recorded(Recording::open(text)?);
+            workload.traffic = Traffic::Recorded(Recording::shared(text)?);
         } else if text.contains(' ') || text.bytes().all(|byte| byte.is_ascii_uppercase()) {
             workload.mix.push((Request::parse(text, value_bytes)?, 1));
         } else {
@@ -273,7 +274,7 @@ impl Workload {
         Ok(workload)
     }
 
-    pub(crate) fn recording(&self) -> Option<&Recording> {
+    pub(crate) fn recording(&self) -> Option<&Arc<Recording>> {
         match &self.traffic {
             Traffic::Recorded(recording) => Some(recording),
             _ => None,

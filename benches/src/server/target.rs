@@ -46,6 +46,10 @@ impl Target {
             target.client()?.info("keyspace")?.0.contains("keys="),
             "the server has loaded no key from {rdb}; with an AOF, a server may ignore the RDB file"
         );
+        // After loading the file of a primary, Dovetail holds writes while it waits for replicas. That must not be measured.
+        target
+            .client()?
+            .call(&["DEL", "dovetail-bench: no such key"])?;
         Ok(target)
     }
 

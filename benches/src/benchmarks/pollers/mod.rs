@@ -5,6 +5,7 @@
 
 mod loads;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -12,9 +13,11 @@ use anyhow::{Context as _, Result};
 use self::loads::Clients;
 pub(crate) use self::loads::{LOADS, Load};
 use super::common::{self, CORES, SECONDS};
+use super::replay::{self, Plan, Recording, Replay, WORKLOAD};
 use super::requests::CPU;
+use crate::load::Outcome;
 use crate::null::THREADS;
-use crate::parameters::Parameter;
+use crate::parameters::{Parameter, rounded_down, values_of};
 use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, Server, System};
@@ -29,6 +32,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     params: &[
         Parameter::text("load", "all", "what the clients do")
             .one_of(|| LOADS.iter().map(|load| load.name).collect()),
+        WORKLOAD.instead_of("load"),
         SECONDS.with_default("0.12"),
         CORES,
     ],
@@ -41,13 +45,24 @@ pub(crate) const P50: &str = "p50 latency, us";
 pub(crate) const P99: &str = "p99 latency, us";
 pub(crate) const SYSCALLS: &str = "system calls per request";
 pub(crate) const PER_WAKEUP: &str = "requests per wakeup";
+pub(crate) const READ_P50: &str = "p50 latency of reads, us";
+pub(crate) const READ_P99: &str = "p99 latency of reads, us";
+pub(crate) const WRITE_P50: &str = "p50 latency of writes, us";
+pub(crate) const WRITE_P99: &str = "p99 latency of writes, us";
+pub(crate) const CONNECTIONS: &str = "connections";
 
+/// Each server must get the same part of a recording. So `seconds` counts as a number of commands, at this rate.
+const REPLAYED_PER_SECOND: f64 = 150_000.0;
 /// The loads have only one key, so they warm up quickly.
 const WARM_UP: Duration = Duration::from_millis(15);
 /// In a round, each server gets its `seconds` in this many parts.
 const TURNS: u32 = 8;
 
 fn round(round: &mut Round) -> Result<()> {
+    if let [path] = values_of(&round.params, WORKLOAD.name) {
+        return replay_in_turns(&Recording::shared(path)?, round);
+    }
+
     let program = std::env::current_exe().context("finding this program")?;
     round.systems.push(System::new(
         "null-threads",
@@ -59,7 +74,36 @@ fn round(round: &mut Round) -> Result<()> {
             return Ok(());
         };
         let length = trial.scenario.duration_of("seconds") / TURNS;
-        server.watched(|server| measure(server, clients, length, row))
+        let run = || clients.run(length);
+        let outcome = server.watched(|server| measure(server, run, |outcome| outcome, row))?;
+        common::put_replies(row, &outcome.counts);
+        Ok(())
+    })
+}
+
+fn replay_in_turns(recording: &Arc<Recording>, round: &mut Round) -> Result<()> {
+    let mut prepare = |trial: Trial<'_>, _: Option<(Replay, Server)>| {
+        let commands = rounded_down(REPLAYED_PER_SECOND * trial.scenario.number_of("seconds"));
+        let plan = Plan::full_speed(recording, recording.requests_within(commands));
+        let server = trial.start_server(&[])?;
+        Ok((Replay::prepare(recording, server.addr, plan)?, server))
+    };
+
+    round.measure_in_turns(TURNS, &mut prepare, &mut |_, (replay, server), row| {
+        let run = || replay.run_turn(TURNS);
+        let replayed =
+            server.watched(|server| measure(server, run, |replayed| &replayed.outcome, row))?;
+        for (latencies, p50, p99) in [
+            (&replayed.reads, READ_P50, READ_P99),
+            (&replayed.writes, WRITE_P50, WRITE_P99),
+        ] {
+            if latencies.count() > 0 {
+                row.detail(p50, latencies.micros_at(50.0));
+                row.detail(p99, latencies.micros_at(99.0));
+            }
+        }
+        row.detail(CONNECTIONS, recording.connections as f64);
+        replay::judge(replay, &replayed, row)
     })
 }
 
@@ -79,14 +123,21 @@ fn prepare(trial: Trial<'_>, earlier: Option<Running>) -> Result<Running> {
     Ok(Some((clients, server)))
 }
 
-fn measure(server: &Server, clients: &mut Clients, length: Duration, row: &mut Row) -> Result<()> {
+/// Adds the cost of `run` to the row, and returns its result.
+fn measure<T>(
+    server: &Server,
+    run: impl FnOnce() -> Result<T>,
+    outcome_of: fn(&T) -> &Outcome,
+    row: &mut Row,
+) -> Result<T> {
     let mut observer = server.client()?;
     let before = observer.info("everything")?;
-    let (outcome, usage) = server.process.usage_during(|| clients.run(length))?;
+    let (result, usage) = server.process.usage_during(run)?;
     let after = observer.info("everything")?;
     // Other servers do not have these counters.
     let count = |name| Some((after.integer(name).ok()? - before.integer(name).ok()?) as f64);
 
+    let outcome = outcome_of(&result);
     let requests = outcome.requests as f64;
     let latencies = outcome.latencies.percentiles();
     row.lower_is_better(CPU, 1e6 * usage.cpu / requests);
@@ -100,6 +151,5 @@ fn measure(server: &Server, clients: &mut Clients, length: Duration, row: &mut R
         PER_WAKEUP,
         count("poller_waits").map(|waits| requests / waits),
     );
-    common::put_replies(row, &outcome.counts);
-    Ok(())
+    Ok(result)
 }

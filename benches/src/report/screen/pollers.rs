@@ -2,7 +2,10 @@
 
 use super::ranking::{Ranking, TOO_FEW_ROUNDS, cost_ratio, ratio_text};
 use super::{Screen, listed, with_short_name};
-use crate::benchmarks::pollers::{Load, P50, P99, PER_WAKEUP, SYSCALLS};
+use crate::benchmarks::pollers::{
+    CONNECTIONS, Load, P50, P99, PER_WAKEUP, READ_P50, READ_P99, SYSCALLS, WRITE_P50, WRITE_P99,
+};
+use crate::benchmarks::replay;
 use crate::benchmarks::requests::CPU;
 use crate::measure::{Ratio, Verdict};
 use crate::record::{Row, Section, distinct};
@@ -21,7 +24,8 @@ const MANY_LOADS: &str = "Server CPU time per request (p99 latency for the loads
 /// The rows of one load.
 struct Results {
     name: String,
-    load: &'static Load,
+    /// `None` for a recording.
+    load: Option<&'static Load>,
     rows: Vec<Row>,
 }
 
@@ -33,7 +37,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         let rows = section.rows.iter().filter(|row| row.scenario == *scenario);
         loads.push(Results {
             name: shown.short_name(),
-            load: Load::of(scenario)?,
+            load: Load::of(scenario),
             rows: rows.map(|row| with_short_name(row, "poller")).collect(),
         });
     }
@@ -45,14 +49,19 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     );
     let (caption, table) = match &loads[..] {
         [] => return None,
-        [only] => (only.caption(), only.table()),
+        [only] => (only.caption(section), only.table()),
         _ => (MANY_LOADS.to_owned(), summary(&loads, &systems)),
+    };
+    let flaw = section.rows.iter().find_map(|row| row.invalid.as_ref());
+    let conclusion = match flaw {
+        Some(flaw) if replay::caption(section).is_some() => format!("No verdict, because {flaw}."),
+        _ => conclusion(&loads, &systems),
     };
     let reasons = systems
         .iter()
         .filter_map(|system| reason_for_largest_loss(&loads, system));
     Some(Screen {
-        conclusion: conclusion(&loads, &systems),
+        conclusion,
         caption,
         table,
         reason: Vec::from_iter(reasons).join(" "),
@@ -140,11 +149,7 @@ fn summary(loads: &[Results], systems: &[&str]) -> Table {
     let mut table = Table::new(&[&["load"], systems].concat());
     for results in loads {
         let ranking = results.ranking();
-        let mark = if results.load.judged_by == P99 {
-            " *"
-        } else {
-            ""
-        };
+        let mark = if results.judged_by() == P99 { " *" } else { "" };
         let mut cells = vec![format!("{}{mark}", results.name)];
         for system in systems {
             cells.push(
@@ -158,7 +163,7 @@ fn summary(loads: &[Results], systems: &[&str]) -> Table {
                         Verdict::Ahead | Verdict::Behind => ratio_text(ratio),
                     },
                     (None, Some(row)) if row.invalid.is_none() => {
-                        format!("{} us", figure(row, results.load.judged_by))
+                        format!("{} us", figure(row, results.judged_by()))
                     }
                     (None, _) => INVALID.to_owned(),
                 },
@@ -189,38 +194,49 @@ fn reason_for_largest_loss(loads: &[Results], system: &str) -> Option<String> {
 }
 
 impl Results {
+    fn judged_by(&self) -> &'static str {
+        self.load.map_or(CPU, |load| load.judged_by)
+    }
+
     fn row(&self, system: &str) -> Option<&Row> {
         self.rows.iter().find(|row| row.system == system)
     }
 
     fn ratio(&self, system: &str, reference: &str) -> Option<Ratio> {
-        cost_ratio(self.row(system)?, self.row(reference)?, self.load.judged_by)
+        cost_ratio(self.row(system)?, self.row(reference)?, self.judged_by())
     }
 
     fn ranking(&self) -> Option<Ranking<'_>> {
-        Ranking::by(&self.rows, self.load.judged_by)
+        Ranking::by(&self.rows, self.judged_by())
     }
 
-    fn caption(&self) -> String {
+    fn caption(&self, section: &Section) -> String {
+        let load = match self.load {
+            Some(load) => format!("{}: {}.", self.name, load.text),
+            None => replay::caption(section).unwrap_or_default().to_owned(),
+        };
         format!(
-            "{}: {}. Times are in microseconds. CPU time and system calls are the server's, per request, and a batch is the \
-             requests of one wakeup.",
-            self.name, self.load.text
+            "{load} Times are in microseconds. CPU time and system calls are the server's, per request, and a batch is the \
+             requests of one wakeup."
         )
     }
 
     /// A line for each system.
     fn table(&self) -> Table {
-        let columns = [
-            ("CPU", CPU),
-            ("p50", P50),
-            ("p99", P99),
-            ("syscalls", SYSCALLS),
-            ("batch", PER_WAKEUP),
-        ];
+        let latencies: &[_] = match self.load {
+            Some(_) => &[("p50", P50), ("p99", P99)],
+            None => &[
+                ("read p50", READ_P50),
+                ("p99", READ_P99),
+                ("write p50", WRITE_P50),
+                ("p99", WRITE_P99),
+            ],
+        };
+        let counters = [("syscalls", SYSCALLS), ("batch", PER_WAKEUP)];
+        let columns = [&[("CPU", CPU)], latencies, &counters].concat();
         let mut header = vec![""];
         header.extend(columns.iter().map(|(heading, _)| *heading));
-        header.push(if self.load.judged_by == P99 {
+        header.push(if self.judged_by() == P99 {
             "p99 ratio"
         } else {
             "CPU ratio"
@@ -268,16 +284,15 @@ impl Results {
         let is_higher = |own, other| own > NOTABLE * other;
         let is_lower = |own, other| other > NOTABLE * own;
 
-        let (connections, batch) = (self.load.connections, row.value_of(PER_WAKEUP)?);
-        if scans(row)
-            && !leaders.iter().copied().any(scans)
-            && f64::from(connections) / batch >= LONG_SCAN
-        {
+        let of_load = self.load.map(|load| f64::from(load.connections));
+        let connections = row.value_of(CONNECTIONS).or(of_load)?;
+        let batch = row.value_of(PER_WAKEUP)?;
+        if scans(row) && !leaders.iter().copied().any(scans) && connections / batch >= LONG_SCAN {
             return Some(format!(
                 "the kernel checks all {connections} connections to find {batch:.1} requests"
             ));
         }
-        if self.load.judged_by == P99 {
+        if self.judged_by() == P99 {
             let (own, best) = differs(PER_WAKEUP, is_higher)?;
             return Some(format!(
                 "a client waits behind {own} requests per wakeup, {best}"

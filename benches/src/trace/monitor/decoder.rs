@@ -21,7 +21,7 @@ const TYPICAL_OVERHEAD: f64 = 56.0;
 
 /// What a command does to the expire time of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Expiry {
+pub(crate) enum Expiry {
     Keep,
     Clear,
     /// A Unix time in milliseconds.
@@ -41,7 +41,7 @@ pub(crate) struct Mention {
     pub(crate) micros: u64,
     /// The length of the name and of the arguments that belong to the key.
     written_bytes: usize,
-    expiry: Expiry,
+    pub(crate) expiry: Expiry,
 }
 
 /// The size and the expire time of a key. The decoder tracks them, because MONITOR shows no replies.
@@ -86,6 +86,12 @@ pub(crate) struct Decoder {
     pub(crate) reads: u64,
     /// The commands whose effect on the keys is not followed: FLUSHALL, FLUSHDB, SWAPDB, and unknown ones.
     pub(crate) ignored: u64,
+}
+
+impl Default for Decoder {
+    fn default() -> Self {
+        Self::new()
+    }
 }
 
 impl Decoder {
@@ -255,9 +261,11 @@ fn expiry_of(command: &str, args: &Args<'_>, now_ms: u64) -> Option<Expiry> {
 
     match command {
         "setex" | "expire" => at(b"ex", 2),
-        "psetex" | "pexpire" => at(b"px", 2),
         "expireat" => at(b"exat", 2),
         "pexpireat" => at(b"pxat", 2),
+        "restore" if args.get(2) == b"0" => Some(Expiry::Clear),
+        "restore" if (4..args.len()).any(|index| is(args.get(index), "absttl")) => at(b"pxat", 2),
+        "psetex" | "pexpire" | "restore" => at(b"px", 2),
         "persist" => Some(Expiry::Clear),
         "set" => option_from(3),
         "getex" => option_from(2),

@@ -8,7 +8,7 @@ use std::io::BufRead;
 
 use anyhow::Result;
 
-pub(crate) use self::decoder::{Decoder, KeyState, Mention};
+pub(crate) use self::decoder::{Decoder, Expiry, KeyState, Mention};
 pub(crate) use self::fills::{FILL_MICROS, Fills, Misses, Observed};
 pub(crate) use self::lines::{Line, Lines};
 use super::Trace;

@@ -1,0 +1,101 @@
+//! `record` writes the traffic of a running application to a file, whose replay ends with the same keys.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use dovetail_testkit::Server;
+use dovetail_testkit::process::{TempDir, free_port};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
+
+/// Replays `recording` with `pollers`. Returns the screen, on one line.
+fn replay(folder: &Path, recording: &str) -> String {
+    fs::write(folder.join("replayed.txt"), recording).expect("a writable folder");
+    let args = "pollers poller=poll workload=replayed.txt cores=free --rounds 1";
+    let output = Command::new(PROGRAM)
+        .current_dir(folder)
+        .args(args.split(' '))
+        .output()
+        .expect("the program runs");
+    Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace()).join(" ")
+}
+
+#[test]
+fn job_queue_with_loaded_scripts_replays_faithfully() {
+    let port = free_port().unwrap();
+    let mut command = Command::new(PROGRAM);
+    command.args(["serve", "--port", &port.to_string()]);
+    let mut server = Server::spawn(command, TempDir::new().unwrap(), port).unwrap();
+    server.wait_ready().unwrap();
+    let [mut producer, mut worker] = [(); 2].map(|()| server.client().unwrap());
+    for client in [&mut producer, &mut worker] {
+        client.call(&["SELECT", "3"]).unwrap();
+    }
+    let script = "redis.call('RENAME', KEYS[1], 'job') redis.call('LPUSH', 'queue', KEYS[1])";
+    let hash = producer.call(&["SCRIPT", "LOAD", script]).unwrap().text();
+    let jobs = Vec::from_iter((0..10).map(|job| format!("job \"{job}\"\n")));
+    for job in &jobs {
+        producer.call(&["SET", job, "data", "EX", "9000"]).unwrap();
+    }
+
+    let file = server.dir().join("app.txt");
+    let mut record = Command::new(PROGRAM);
+    record
+        .args([
+            "record",
+            "--minutes",
+            "10",
+            &format!("redis://127.0.0.1:{port}"),
+        ])
+        .arg(&file);
+    let mut recorder = record.stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(recorder.stdout.take().unwrap()).lines();
+    assert!(lines.any(|line| line.unwrap().starts_with("Recording for")));
+
+    // Each RENAME fails unless its key was restored, or the pop before it was served.
+    for job in &jobs {
+        worker.send_raw(b"BRPOPLPUSH queue taken 0\r\n").unwrap();
+        producer.call(&["EVALSHA", &hash, "1", job]).unwrap();
+        worker.read().unwrap();
+        worker.call(&["RENAME", "taken", job]).unwrap();
+    }
+    worker.call(&["BRPOP", "queue", "0.001"]).unwrap();
+    worker.call(&["GET", "job"]).unwrap();
+    let interrupt = format!("kill -TERM {}", recorder.id());
+    Command::new("sh")
+        .args(["-c", &interrupt])
+        .status()
+        .unwrap();
+    assert!(recorder.wait().unwrap().success());
+
+    assert_eq!(file.metadata().unwrap().permissions().mode() & 0o077, 0);
+    assert!(
+        !record.output().unwrap().status.success(),
+        "the file exists"
+    );
+    let recording = fs::read_to_string(&file).unwrap();
+    let screen = replay(server.dir(), &recording);
+    assert!(
+        screen.contains("scripts as transactions") && screen.contains("write p50"),
+        "{screen}"
+    );
+    assert!(!screen.contains("not faithful"), "{screen}");
+
+    for (recorded, changed, reason) in [
+        (
+            r#"keys\":11"#,
+            r#"keys\":20"#,
+            "it ends with 11 keys, and the original with 20",
+        ),
+        ("[3 recorder]", "[4 recorder]", "no such key"),
+    ] {
+        let screen = replay(server.dir(), &recording.replace(recorded, changed));
+        assert!(
+            screen.contains("No verdict") && screen.contains(reason),
+            "{screen}"
+        );
+    }
+}

@@ -1,0 +1,356 @@
+//! `dovetail-bench record`: writes the keys and the traffic of a running server into one file, for `workload=FILE`.
+//!
+//! The keys are copied while MONITOR runs, and each copy takes the place of its DUMP among the application's commands. A replay of
+//! this part so arrives at the state of one moment, and the server needs neither a fork nor a pause.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io::{BufWriter, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_config::parse_memory;
+use dovetail_config::text::quote;
+use dovetail_engine::core::KeyUse;
+use dovetail_testkit::Value;
+
+use super::cache::{ask_each, databases, measure};
+use super::monitor::{MONITOR_WARNING, Monitor, Next, backlog_limit, without_unread_bytes};
+use super::{countdown, observation_time, remote_of};
+use crate::load::recorded::{Mark, RECORDER};
+use crate::load::{Client, Endpoint};
+use crate::report::{capital, print_text};
+use crate::server::TlsFiles;
+use crate::trace::monitor::Decoder;
+
+/// The number of keys that are scanned and copied at a time.
+const BATCH_KEYS: usize = 128;
+/// The recording ends when the traffic has this size.
+const MAX_TRAFFIC_BYTES: usize = 512 << 20;
+
+/// The options of `record`.
+#[derive(clap::Args)]
+pub(crate) struct RecordArgs {
+    /// A server, given as redis://USER:PASSWORD@HOST:PORT, or rediss://... for TLS. Only HOST is required. You can also put
+    /// the password in the variable DOVETAIL_PASSWORD
+    url: String,
+    /// The file to create. It will hold keys and values, so only you can read it
+    file: PathBuf,
+    /// Record for this many minutes. Ctrl-C ends the recording early
+    #[arg(long, default_value_t = 1.0)]
+    minutes: f64,
+    /// Copy at most this much of the existing data. Each replay must restore it first
+    #[arg(long, value_name = "SIZE", default_value = "64mb")]
+    max_copy: String,
+    #[command(flatten)]
+    tls: TlsFiles,
+}
+
+impl std::fmt::Debug for RecordArgs {
+    /// Leaves out the URL, which may have a password.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RecordArgs").finish_non_exhaustive()
+    }
+}
+
+pub(crate) fn run(args: &RecordArgs) -> Result<()> {
+    let time = observation_time(args.minutes)?;
+    let max_copy =
+        parse_memory(args.max_copy.as_bytes()).context("--max-copy must be a size, such as 1gb")?;
+    let remote = remote_of(&args.url, &args.tls)?;
+    let endpoint = remote.own_endpoint()?;
+    ensure!(
+        endpoint.login.database == 0,
+        "MONITOR shows all databases: leave the number out of the URL"
+    );
+    let product = capital(&Client::connect(&endpoint)?.product_version());
+
+    // An existing file would keep its permissions.
+    let path = args.file.display();
+    let file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&args.file);
+    let file = file.with_context(|| format!("creating {path}"))?;
+    print_text(&format!(
+        "Copying the keys of {product} at {remote}.\n{MONITOR_WARNING}"
+    ));
+
+    let copied = Recorder::start(&endpoint, file).and_then(|recorder| recorder.copy_keys(max_copy));
+    if copied.is_err() {
+        fs::remove_file(&args.file)?;
+    }
+    let lines = copied
+        .and_then(|recorder| recorder.record(time))
+        .map_err(without_unread_bytes)?;
+    if lines == 0 {
+        fs::remove_file(&args.file)?;
+        bail!("no client has sent a command: record while the application runs");
+    }
+
+    print_text(&format!(
+        "Wrote {lines} commands to {path}. It holds your keys and values, so keep it private.\n\
+         Next, run `dovetail-bench pollers workload={path}`, or persistence, eviction or replication."
+    ));
+    Ok(())
+}
+
+/// A database and a name.
+type Key = (u32, Vec<u8>);
+
+struct Recorder {
+    client: Client,
+    monitor: Monitor,
+    file: BufWriter<File>,
+    /// The most bytes of replies that may wait in the server.
+    reply_limit: u64,
+    evicted_before: u64,
+    /// The TTL and the payload of each copy whose DUMP has not come through MONITOR yet.
+    copies: HashMap<Key, (i64, Value)>,
+    /// During the copy: how often the application has changed each key.
+    changes: Option<HashMap<Key, u64>>,
+    decoder: Decoder,
+    /// It takes the place of the recorder's next command.
+    mark: Option<Mark>,
+    has_ended: bool,
+    /// The application's commands, and their size.
+    lines: u64,
+    bytes: usize,
+}
+
+impl Recorder {
+    fn start(endpoint: &Endpoint, file: File) -> Result<Self> {
+        let mut client = Client::connect(endpoint)?;
+        // A copy should not count as a use for eviction. Servers before Redis 7.2 refuse this.
+        client.ask(&["CLIENT", "NO-TOUCH", "ON"])?;
+        let info = client.info("default")?;
+        let reply_limit = backlog_limit(info.integer("maxmemory")?, info.integer("used_memory")?);
+        Ok(Self {
+            client,
+            monitor: Monitor::start(endpoint, reply_limit)?,
+            file: BufWriter::new(file),
+            reply_limit,
+            evicted_before: info.integer("evicted_keys")?,
+            copies: HashMap::new(),
+            changes: Some(HashMap::new()),
+            decoder: Decoder::new(),
+            mark: Some(Mark::Copy),
+            has_ended: false,
+            lines: 0,
+            bytes: 0,
+        })
+    }
+
+    fn copy_keys(mut self, max_bytes: u64) -> Result<Self> {
+        self.catch_up()?;
+        let (mut room, mut left_out) = (max_bytes, 0);
+        for db in databases(&self.client.info("keyspace")?) {
+            let (mut cursor, mut seen) = (Some(b"0".to_vec()), 0);
+            while room > 0
+                && let Some(names) = self.scan(db.number, &mut cursor)?
+            {
+                seen += names.len() as u64;
+                left_out += self.copy(db.number, &names, &mut room)?;
+            }
+            if cursor.is_some() {
+                left_out += db.keys.saturating_sub(seen);
+            }
+        }
+
+        // A command such as LMOVE goes wrong in the replay if only one of its keys has been copied. So the busiest keys are
+        // copied again, together.
+        let mut busiest = Vec::from_iter(self.changes.take().unwrap_or_default());
+        busiest.sort_by_key(|&(_, changes)| Reverse(changes));
+        let mut names_by_db: HashMap<u32, Vec<Vec<u8>>> = HashMap::new();
+        for ((db, name), _) in busiest.into_iter().take(BATCH_KEYS) {
+            names_by_db.entry(db).or_default().push(name);
+        }
+        room = max_bytes;
+        for (db, names) in names_by_db {
+            self.copy(db, &names, &mut room)?;
+        }
+
+        if left_out > 0 {
+            print_text(&format!(
+                "Left out {left_out} keys that exceed --max-copy, or are too large to copy safely. A replay will not find them."
+            ));
+        }
+        self.mark = Some(Mark::Start { left_out });
+        self.catch_up()?;
+        Ok(self)
+    }
+
+    /// The next names of a scan. At its end, the cursor becomes `None`.
+    fn scan(&mut self, db: u32, cursor: &mut Option<Vec<u8>>) -> Result<Option<Vec<Vec<u8>>>> {
+        let Some(position) = cursor.take() else {
+            return Ok(None);
+        };
+        let count = BATCH_KEYS.to_string();
+        let request = vec![&b"SCAN"[..], &position, b"COUNT", count.as_bytes()];
+        let reply = ask_each(&mut self.client, db, &[request])?.remove(0);
+        let [next, names] = reply.elements() else {
+            bail!("SCAN: {}", reply.text());
+        };
+        self.catch_up()?;
+
+        *cursor = next.bytes().filter(|next| next != b"0").map(Vec::from);
+        Ok(Some(
+            names
+                .elements()
+                .iter()
+                .filter_map(Value::bytes)
+                .map(Vec::from)
+                .collect(),
+        ))
+    }
+
+    /// Copies keys as long as there is `room`. Returns how many it has left out.
+    fn copy(&mut self, db: u32, names: &[Vec<u8>], room: &mut u64) -> Result<u64> {
+        let asked = Vec::from_iter(names.iter().map(|name| (&name[..], false)));
+        let sizes = measure(&mut self.client, db, &asked)?;
+
+        let (mut batch, mut batch_bytes, mut left_out) = (Vec::new(), 0, 0);
+        for (name, size) in names.iter().zip(sizes) {
+            let bytes = u64::from(size.bytes);
+            if *room == 0 || bytes > self.reply_limit {
+                left_out += 1;
+                continue;
+            }
+            if batch_bytes + bytes > self.reply_limit {
+                self.dump(db, &std::mem::take(&mut batch))?;
+                batch_bytes = 0;
+            }
+            batch.push(&name[..]);
+            batch_bytes += bytes;
+            *room = room.saturating_sub(bytes);
+        }
+        self.dump(db, &batch)?;
+        Ok(left_out)
+    }
+
+    fn dump(&mut self, db: u32, names: &[&[u8]]) -> Result<()> {
+        let requests = names
+            .iter()
+            .flat_map(|&name| [vec![b"DUMP", name], vec![b"PTTL", name]]);
+        let replies = ask_each(&mut self.client, db, &Vec::from_iter(requests))?;
+        if let Some(error) = replies.iter().find(|reply| reply.is_error()) {
+            bail!(
+                "copying a key: {}. To record only the traffic, add --max-copy 0",
+                error.text()
+            );
+        }
+
+        for (name, [payload, ttl]) in names.iter().zip(replies.as_chunks().0) {
+            // For RESTORE, 0 means no TTL.
+            let ttl = ttl
+                .integer()
+                .filter(|&ttl| ttl != -1)
+                .map_or(0, |ttl| ttl.max(1));
+            self.copies
+                .insert((db, name.to_vec()), (ttl, payload.clone()));
+        }
+        self.catch_up().map(drop)
+    }
+
+    /// Records the traffic, and then the number of keys. Returns the number of commands.
+    fn record(mut self, time: Duration) -> Result<u64> {
+        let mut goes_on = countdown(time)?;
+        print_text(&format!(
+            "Recording for {:.0} s. Press Ctrl-C to stop earlier.",
+            time.as_secs_f64()
+        ));
+        self.lines = 0;
+        while goes_on() && self.bytes < MAX_TRAFFIC_BYTES {
+            let pause = self
+                .catch_up()
+                .context("the recording has ended early, but its file can be replayed")?;
+            std::thread::sleep(pause);
+        }
+        drop(goes_on);
+
+        self.remove_expired_keys()?;
+        self.catch_up()?;
+        let info = self.client.info("default")?;
+        self.mark = Some(Mark::End {
+            keys: databases(&info).iter().map(|db| db.keys).sum(),
+            evicted: info
+                .integer("evicted_keys")?
+                .saturating_sub(self.evicted_before),
+        });
+        self.catch_up()?;
+        self.file.flush()?;
+        Ok(self.lines)
+    }
+
+    /// The server counts an expired key until something, such as a scan, comes across it.
+    fn remove_expired_keys(&mut self) -> Result<()> {
+        // A longer scan would prolong the recording, and the keys that it has passed would expire meanwhile.
+        const MAX_KEYS: u64 = 1_000_000;
+        for db in databases(&self.client.info("keyspace")?) {
+            let mut cursor = (db.expiring > 0 && db.keys <= MAX_KEYS).then(|| b"0".to_vec());
+            while self.scan(db.number, &mut cursor)?.is_some() {}
+        }
+        Ok(())
+    }
+
+    /// Writes what the server has run until now. Returns how long the next call may wait.
+    fn catch_up(&mut self) -> Result<Duration> {
+        let next = self
+            .monitor
+            .catch_up(&mut self.client, |text, line, is_own| {
+                if self.has_ended {
+                    return Ok(());
+                }
+                if !is_own {
+                    if let Some(changes) = &mut self.changes {
+                        let mentions = self.decoder.mentions(line, u64::MAX).into_iter();
+                        for key in mentions.filter(|key| key.kind != KeyUse::Read) {
+                            *changes.entry((key.db, key.name)).or_default() += 1;
+                        }
+                    }
+                    self.lines += 1;
+                    self.bytes += text.len();
+                    self.file.write_all(text)?;
+                    return Ok(self.file.write_all(b"\n")?);
+                }
+
+                let mut write = |args: &[&[u8]]| {
+                    let (seconds, micros) = (line.time.as_secs(), line.time.subsec_micros());
+                    write!(self.file, "{seconds}.{micros:06} [{} {RECORDER}] ", line.db)?;
+                    self.file
+                        .write_all(&Vec::from_iter(args.iter().copied().map(quote)).join(&b' '))?;
+                    self.file.write_all(b"\n")
+                };
+                if let Some(mark) = self.mark.take() {
+                    self.has_ended = matches!(mark, Mark::End { .. });
+                    write(&[b"ECHO", &serde_json::to_vec(&mark)?])?;
+                } else if let [command, name] = &line.args[..]
+                    && command == b"DUMP"
+                    && let Some((ttl, payload)) = self.copies.remove(&(line.db, name.clone()))
+                {
+                    match payload.bytes() {
+                        Some(payload) => write(&[
+                            b"RESTORE",
+                            name,
+                            ttl.to_string().as_bytes(),
+                            payload,
+                            b"REPLACE",
+                        ])?,
+                        None => write(&[b"DEL", name])?,
+                    }
+                }
+                Ok(())
+            })?;
+
+        match next {
+            Next::Pause(pause) => Ok(pause),
+            Next::Stop => bail!(
+                "the output of MONITOR piled up in the server, where it takes memory from the keys: record closer to the server"
+            ),
+        }
+    }
+}

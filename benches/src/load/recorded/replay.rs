@@ -1,0 +1,413 @@
+//! Sends the steps of a recording to a server, in the order of the file, and sorts the replies into reads and writes.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail, ensure};
+use dovetail_base::Micros;
+use dovetail_testkit::value::write_request;
+
+use super::{Action, CONTROL, Plan, Recording};
+use crate::load::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
+use crate::load::replies::Scanner;
+use crate::load::{Client, Endpoint, OpenOutcome, Outcome, ReplyCounts};
+use crate::measure::{Latencies, thread_cpu_ns};
+
+/// With this many steps in flight, the replay waits for replies, so that its buffers stay bounded.
+const MAX_IN_FLIGHT: usize = 100_000;
+/// The most steps that are sent between two polls for replies.
+const MAX_BURST: usize = 256;
+/// The depth of the pipeline that restores the keys. Deeper ones would take memory from a server with `maxmemory`.
+const RESTORE_DEPTH: usize = 64;
+/// The longest sleep. After it, the replay checks whether it must stop.
+const MAX_SLEEP: Duration = Duration::from_millis(5);
+
+/// In a faithful replay, at most one in this many requests fails, and one in this many keys is missing or left over.
+const TOLERATED_ONE_IN: u64 = 100;
+/// A client that was blocked before the recording began takes a job unseen, so even a tiny dataset can differ by its queue.
+const TOLERATED_KEYS: u64 = 2;
+
+/// The result of a run.
+#[derive(Debug, Default)]
+pub(crate) struct Replayed {
+    /// The times from sending a request to its reply. Blocking commands are in neither, because they wait for other clients.
+    pub(crate) reads: Latencies,
+    pub(crate) writes: Latencies,
+    /// The reads of keys, and those among them that got a nil or an empty collection.
+    pub(crate) lookups: u64,
+    pub(crate) misses: u64,
+    /// The writes that were refused for lack of memory.
+    pub(crate) refused: u64,
+    /// All requests together, with the elapsed time.
+    pub(crate) outcome: Outcome,
+    /// The requests that got an error.
+    failed: u64,
+    /// See [`OpenOutcome`].
+    lags: Latencies,
+    busy: Duration,
+}
+
+impl Replayed {
+    /// The result of [`Plan::open_loop`], whose schedule has this `length`.
+    pub(crate) fn into_open(self, length: Duration) -> OpenOutcome {
+        OpenOutcome {
+            outcome: self.outcome,
+            length,
+            lags: self.lags,
+            busy: self.busy,
+            ..OpenOutcome::default()
+        }
+    }
+
+    fn add(&mut self, action: Action, latency: Duration, counts: ReplyCounts, is_empty: bool) {
+        match action {
+            Action::Lookup => {
+                self.lookups += 1;
+                self.misses += u64::from(is_empty || counts.nils > 0);
+                self.reads.record(latency, 1);
+            }
+            Action::Keyless => self.reads.record(latency, 1),
+            Action::Write => {
+                let error = counts.first_error.as_deref();
+                self.refused += u64::from(error.is_some_and(is_out_of_memory));
+                self.writes.record(latency, 1);
+            }
+            Action::Block | Action::Unblock(_) | Action::Upkeep => {}
+        }
+        self.failed += u64::from(counts.errors > 0);
+        self.outcome.counts.add(counts);
+    }
+}
+
+/// An EXEC that is refused has the code inside its own error.
+fn is_out_of_memory(error: &str) -> bool {
+    error.split(' ').any(|word| word == "OOM")
+}
+
+/// The state of one connection.
+#[derive(Clone, Debug, Default)]
+struct Lane {
+    /// The reply to CLIENT ID, if the connection has blocking commands.
+    id: String,
+    /// The steps that lack replies, with the times from which their latencies count.
+    sent: VecDeque<(usize, Instant)>,
+    scanner: Scanner,
+    /// The replies to the first of these steps.
+    counts: ReplyCounts,
+}
+
+/// The connected clients of a recording. It can be moved to another thread.
+#[derive(Debug)]
+pub(crate) struct Replay {
+    recording: Arc<Recording>,
+    endpoint: Endpoint,
+    plan: Plan,
+    connections: Connections,
+    lanes: Vec<Lane>,
+    /// The next step to send, and the one at which the plan ends.
+    next: usize,
+    end: usize,
+    /// The steps that are sent and not done.
+    in_flight: BTreeSet<usize>,
+    /// The first error on the connection that restores the keys.
+    control_error: Option<String>,
+}
+
+impl Replay {
+    /// Brings an empty server to the recording's initial state, with ordinary commands.
+    pub(crate) fn prepare(
+        recording: &Arc<Recording>,
+        endpoint: impl Into<Endpoint>,
+        plan: Plan,
+    ) -> Result<Self> {
+        let endpoint = endpoint.into();
+        // A recording names its own databases, and its transactions are not routed.
+        ensure!(
+            endpoint.owners.is_empty() && endpoint.login.database == 0,
+            "a recording cannot be replayed on a cluster, or in a chosen database"
+        );
+
+        let beyond = recording.requests().nth(plan.requests);
+        let mut replay = Self {
+            recording: Arc::clone(recording),
+            connections: Connections::open(&endpoint, recording.connections + 1)?,
+            lanes: vec![Lane::default(); recording.connections + 1],
+            endpoint,
+            plan,
+            next: 0,
+            end: beyond.map_or(recording.steps.len(), |(index, _)| index),
+            in_flight: BTreeSet::new(),
+            control_error: None,
+        };
+        replay.ask_for_ids()?;
+
+        // The application's own commands may fail here, because some of them come before the copies of their keys.
+        let restoring = Plan::full_speed(recording, 0).with_depth(RESTORE_DEPTH);
+        replay.run_to(recording.start, restoring, &AtomicBool::new(false))?;
+        Ok(replay)
+    }
+
+    fn ask_for_ids(&mut self) -> Result<()> {
+        let blocking = self.recording.steps[..self.end]
+            .iter()
+            .filter(|step| step.action == Action::Block);
+        let asking = BTreeSet::from_iter(blocking.map(|step| step.connection));
+        for &index in &asking {
+            write_request(&["CLIENT", "ID"], self.connections.output_of(index));
+            self.connections.send_output(index);
+        }
+
+        let begin = Instant::now();
+        let mut counts = ReplyCounts::default();
+        let mut keep_digits = |index: usize, bytes: &[u8]| {
+            let letters = bytes.iter().copied().map(char::from);
+            self.lanes[index]
+                .id
+                .extend(letters.filter(char::is_ascii_digit));
+        };
+        while counts.replies < asking.len() as u64 {
+            ensure_answers(begin)?;
+            self.connections.await_events(LONG_WAIT)?;
+            while self
+                .connections
+                .arrival_with(&mut counts, &mut keep_digits)?
+                .is_some()
+            {}
+        }
+        counts.ensure_accepted()
+    }
+
+    /// Replays the rest of the plan.
+    pub(crate) fn run(&mut self) -> Result<Replayed> {
+        self.run_until(&AtomicBool::new(false))
+    }
+
+    /// Like [`Self::run`], for a `Worker`. Once `stop` is set, it sends no more, and the server may be killed.
+    pub(crate) fn run_until(&mut self, stop: &AtomicBool) -> Result<Replayed> {
+        self.run_to(self.end, self.plan, stop)
+    }
+
+    /// Replays the next of `turns` equal parts of the plan.
+    pub(crate) fn run_turn(&mut self, turns: u32) -> Result<Replayed> {
+        let steps = (self.end - self.recording.start).div_ceil(turns as usize);
+        self.run_to(
+            self.end.min(self.next + steps),
+            self.plan,
+            &AtomicBool::new(false),
+        )
+    }
+
+    fn run_to(&mut self, mut end: usize, plan: Plan, stop: &AtomicBool) -> Result<Replayed> {
+        let recording = Arc::clone(&self.recording);
+        let origin = recording
+            .steps
+            .get(self.next)
+            .map(|step| step.time)
+            .unwrap_or_default();
+        let mut replayed = Replayed::default();
+        let mut written = Vec::new();
+        let cpu_before = thread_cpu_ns();
+        let begin = Instant::now();
+
+        let mut last_event = begin;
+        // Until this time the server has held the replay back, which is no lag of the generator.
+        let mut held_until = begin;
+        while self.next < end || !self.in_flight.is_empty() {
+            let now = Instant::now();
+            if stop.load(Ordering::SeqCst) || now - begin >= plan.time_limit {
+                end = self.next;
+            }
+
+            let mut sleep = Duration::ZERO;
+            for step in recording.steps[self.next..end].iter().take(MAX_BURST) {
+                let due = plan.speed.map_or(now, |speed| {
+                    begin + step.time.saturating_sub(origin).div_f64(speed)
+                });
+                if due > now {
+                    sleep = MAX_SLEEP.min(due - now);
+                    break;
+                }
+                if self.must_wait(plan) {
+                    (sleep, held_until) = (MAX_SLEEP, now);
+                    break;
+                }
+                self.write_next(if plan.is_open_loop { due } else { now });
+                written.push(step.connection);
+                replayed.outcome.requests += u64::from(step.is_request());
+                replayed
+                    .lags
+                    .record(now - due.max(held_until), step.is_request().into());
+            }
+
+            let has_sent = !written.is_empty();
+            written.sort_unstable();
+            written.dedup();
+            for index in written.drain(..) {
+                self.connections.send_output(index);
+            }
+            if plan.is_open_loop {
+                sleep = Duration::ZERO;
+            } else if self.next == end && !self.in_flight.is_empty() {
+                sleep = MAX_SLEEP;
+            }
+
+            let has_received = match self.receive(sleep, &mut replayed) {
+                Err(_) if stop.load(Ordering::SeqCst) => break,
+                result => result?,
+            };
+            if has_sent || has_received {
+                last_event = Instant::now();
+                replayed.busy += last_event - now;
+            } else if !self.in_flight.is_empty() {
+                ensure_answers(last_event)?;
+            }
+        }
+
+        replayed.outcome.elapsed = begin.elapsed();
+        replayed.outcome.generator_cpu_ns = thread_cpu_ns().saturating_sub(cpu_before);
+        replayed.outcome.latencies.add(&replayed.reads);
+        replayed.outcome.latencies.add(&replayed.writes);
+        Ok(replayed)
+    }
+
+    /// Whether the next step must wait for replies.
+    fn must_wait(&self, plan: Plan) -> bool {
+        let step = &self.recording.steps[self.next];
+        // Behind a long pipeline, the server could read the PING without the blocking command.
+        let depth = if step.action == Action::Block {
+            1
+        } else {
+            plan.depth
+        };
+        self.in_flight
+            .first()
+            .is_some_and(|&oldest| oldest < step.after)
+            || self.lanes[step.connection].sent.len() >= depth
+            || self.in_flight.len() >= MAX_IN_FLIGHT
+    }
+
+    fn write_next(&mut self, start: Instant) {
+        let index = self.next;
+        self.next += 1;
+
+        let step = &self.recording.steps[index];
+        let output = self.connections.output_of(step.connection);
+        match step.action {
+            Action::Unblock(blocked) if self.lanes[blocked].sent.is_empty() => return,
+            Action::Unblock(blocked) => {
+                write_request(&["CLIENT", "UNBLOCK", &self.lanes[blocked].id], output)
+            }
+            _ => output.extend_from_slice(&step.bytes),
+        }
+        self.lanes[step.connection].sent.push_back((index, start));
+        self.in_flight.insert(index);
+    }
+
+    /// Waits for events once. Returns whether anything has arrived.
+    fn receive(&mut self, timeout: Duration, replayed: &mut Replayed) -> Result<bool> {
+        self.connections
+            .await_events(Micros(timeout.as_micros().try_into()?))?;
+        let mut has_arrived = false;
+        let mut input = Vec::new();
+        loop {
+            input.clear();
+            let keep = |_, bytes: &[u8]| input.extend_from_slice(bytes);
+            match self
+                .connections
+                .arrival_with(&mut ReplyCounts::default(), keep)?
+            {
+                Some(Arrival::Replies(connection, _)) => {
+                    self.sort_replies(connection, &input, replayed)?
+                }
+                Some(Arrival::End(connection)) => {
+                    bail!("the server closed connection {connection}")
+                }
+                None => return Ok(has_arrived),
+            }
+            has_arrived = true;
+        }
+    }
+
+    fn sort_replies(
+        &mut self,
+        connection: usize,
+        input: &[u8],
+        replayed: &mut Replayed,
+    ) -> Result<()> {
+        let now = Instant::now();
+        let lane = &mut self.lanes[connection];
+        // A line ends at most one reply, so each error and each nil is counted for its own step.
+        for line in input.split_inclusive(|&byte| byte == b'\n') {
+            if lane.scanner.feed(line, &mut lane.counts)? == 0 {
+                continue;
+            }
+            let Some(&(index, start)) = lane.sent.front() else {
+                bail!("the server sent more replies than there were requests");
+            };
+
+            let step = &self.recording.steps[index];
+            let missing = u64::from(step.commands) - lane.counts.replies;
+            if missing == u64::from(step.action == Action::Block) {
+                self.in_flight.remove(&index);
+            }
+            if missing > 0 {
+                continue;
+            }
+
+            lane.sent.pop_front();
+            let counts = std::mem::take(&mut lane.counts);
+            if connection == CONTROL && self.control_error.is_none() {
+                self.control_error.clone_from(&counts.first_error);
+            }
+            let is_empty = matches!(line, b"_\r\n" | b"*0\r\n" | b"%0\r\n" | b"~0\r\n");
+            replayed.add(step.action, now - start, counts, is_empty);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn recording(&self) -> &Recording {
+        &self.recording
+    }
+
+    pub(crate) fn description(&self) -> String {
+        self.recording.description(self.plan)
+    }
+
+    /// Why the replay differs from the original, if it does. The number of keys is known only for the end of the recording.
+    pub(crate) fn flaw(&self, replayed: &Replayed) -> Result<Option<String>> {
+        if let Some(error) = &self.control_error
+            && !(self.plan.is_evicting && is_out_of_memory(error))
+        {
+            return Ok(Some(format!("a key was not restored or expired: {error}")));
+        }
+        if self.plan.is_evicting {
+            return Ok(None);
+        }
+
+        let (failed, requests) = (replayed.failed, replayed.outcome.requests);
+        if let Some(error) = &replayed.outcome.counts.first_error
+            && failed > requests / TOLERATED_ONE_IN
+        {
+            return Ok(Some(format!(
+                "{failed} of {requests} requests failed, the first with {error}"
+            )));
+        }
+
+        let recording = &self.recording;
+        let Some(original) = recording
+            .final_keys
+            .filter(|_| self.next == recording.steps.len())
+        else {
+            return Ok(None);
+        };
+        let keys = Client::connect(&self.endpoint)?.keys_in_all_databases()?;
+        let tolerance = TOLERATED_KEYS.max(original / TOLERATED_ONE_IN);
+        let least = original.saturating_sub(recording.left_out.unwrap_or(0) + tolerance);
+        let most = original + recording.evicted_keys + tolerance;
+        let is_close = (least..=most).contains(&keys);
+        Ok((!is_close)
+            .then(|| format!("it ends with {keys} keys, and the original with {original}")))
+    }
+}
