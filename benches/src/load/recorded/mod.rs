@@ -42,10 +42,8 @@ pub(crate) enum Mark {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
-    /// A request that reads keys, and changes none.
-    Lookup,
-    /// A request such as PING or PUBLISH. It counts as a read.
-    Keyless,
+    /// A request that changes no key.
+    Read,
     Write,
     /// A PING, and a blocking command without a timeout. The PONG shows that the server has got to the command.
     Block,
@@ -183,7 +181,6 @@ pub(crate) struct Plan {
     /// The most requests in flight on one connection.
     depth: usize,
     time_limit: Duration,
-    is_evicting: bool,
     /// Whether latencies count from the time at which a request was due. The replay then polls, and never sleeps.
     is_open_loop: bool,
 }
@@ -196,7 +193,6 @@ impl Plan {
             speed: None,
             depth: 1,
             time_limit: Duration::MAX,
-            is_evicting: false,
             is_open_loop: false,
         }
     }
@@ -236,11 +232,5 @@ impl Plan {
     /// Ends each run after `time_limit`, even if a slow server has not got all requests. The next run continues from there.
     pub(crate) fn within(self, time_limit: Duration) -> Self {
         Self { time_limit, ..self }
-    }
-
-    /// For a server that is short of memory: lost keys, refused writes and the errors that follow from them are results.
-    pub(crate) fn evicting(mut self) -> Self {
-        self.is_evicting = true;
-        self
     }
 }

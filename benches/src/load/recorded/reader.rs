@@ -93,10 +93,8 @@ impl Draft {
             Action::Upkeep
         } else if self.keys.iter().any(|&(_, is_changed)| is_changed) {
             Action::Write
-        } else if self.keys.is_empty() {
-            Action::Keyless
         } else {
-            Action::Lookup
+            Action::Read
         }
     }
 }
@@ -443,7 +441,7 @@ impl Reader {
         }
 
         self.bytes += size_of::<Step>() + draft.bytes.len();
-        self.recording.reads += u64::from(matches!(action, Action::Lookup | Action::Keyless));
+        self.recording.reads += u64::from(action == Action::Read);
         self.recording.writes += u64::from(action == Action::Write);
         self.recording.steps.push(Step {
             time: self.recording.length,

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
@@ -21,7 +20,7 @@ const MAX_IN_FLIGHT: usize = 100_000;
 const MAX_BURST: usize = 256;
 /// The depth of the pipeline that restores the keys. Deeper ones would take memory from a server with `maxmemory`.
 const RESTORE_DEPTH: usize = 64;
-/// The longest sleep. After it, the replay checks whether it must stop.
+/// The longest sleep. After it, the replay checks its time limit.
 const MAX_SLEEP: Duration = Duration::from_millis(5);
 
 /// In a faithful replay, at most one in this many requests fails, and one in this many keys is missing or left over.
@@ -35,11 +34,6 @@ pub(crate) struct Replayed {
     /// The times from sending a request to its reply. Blocking commands are in neither, because they wait for other clients.
     pub(crate) reads: Latencies,
     pub(crate) writes: Latencies,
-    /// The reads of keys, and those among them that got a nil or an empty collection.
-    pub(crate) lookups: u64,
-    pub(crate) misses: u64,
-    /// The writes that were refused for lack of memory.
-    pub(crate) refused: u64,
     /// All requests together, with the elapsed time.
     pub(crate) outcome: Outcome,
     /// The requests that got an error.
@@ -61,29 +55,15 @@ impl Replayed {
         }
     }
 
-    fn add(&mut self, action: Action, latency: Duration, counts: ReplyCounts, is_empty: bool) {
+    fn add(&mut self, action: Action, latency: Duration, counts: ReplyCounts) {
         match action {
-            Action::Lookup => {
-                self.lookups += 1;
-                self.misses += u64::from(is_empty || counts.nils > 0);
-                self.reads.record(latency, 1);
-            }
-            Action::Keyless => self.reads.record(latency, 1),
-            Action::Write => {
-                let error = counts.first_error.as_deref();
-                self.refused += u64::from(error.is_some_and(is_out_of_memory));
-                self.writes.record(latency, 1);
-            }
+            Action::Read => self.reads.record(latency, 1),
+            Action::Write => self.writes.record(latency, 1),
             Action::Block | Action::Unblock(_) | Action::Upkeep => {}
         }
         self.failed += u64::from(counts.errors > 0);
         self.outcome.counts.add(counts);
     }
-}
-
-/// An EXEC that is refused has the code inside its own error.
-fn is_out_of_memory(error: &str) -> bool {
-    error.split(' ').any(|word| word == "OOM")
 }
 
 /// The state of one connection.
@@ -98,7 +78,7 @@ struct Lane {
     counts: ReplyCounts,
 }
 
-/// The connected clients of a recording. It can be moved to another thread.
+/// The connected clients of a recording.
 #[derive(Debug)]
 pub(crate) struct Replay {
     recording: Arc<Recording>,
@@ -145,7 +125,7 @@ impl Replay {
 
         // The application's own commands may fail here, because some of them come before the copies of their keys.
         let restoring = Plan::full_speed(recording, 0).with_depth(RESTORE_DEPTH);
-        replay.run_to(recording.start, restoring, &AtomicBool::new(false))?;
+        replay.run_to(recording.start, restoring)?;
         Ok(replay)
     }
 
@@ -181,25 +161,16 @@ impl Replay {
 
     /// Replays the rest of the plan.
     pub(crate) fn run(&mut self) -> Result<Replayed> {
-        self.run_until(&AtomicBool::new(false))
-    }
-
-    /// Like [`Self::run`], for a `Worker`. Once `stop` is set, it sends no more, and the server may be killed.
-    pub(crate) fn run_until(&mut self, stop: &AtomicBool) -> Result<Replayed> {
-        self.run_to(self.end, self.plan, stop)
+        self.run_to(self.end, self.plan)
     }
 
     /// Replays the next of `turns` equal parts of the plan.
     pub(crate) fn run_turn(&mut self, turns: u32) -> Result<Replayed> {
         let steps = (self.end - self.recording.start).div_ceil(turns as usize);
-        self.run_to(
-            self.end.min(self.next + steps),
-            self.plan,
-            &AtomicBool::new(false),
-        )
+        self.run_to(self.end.min(self.next + steps), self.plan)
     }
 
-    fn run_to(&mut self, mut end: usize, plan: Plan, stop: &AtomicBool) -> Result<Replayed> {
+    fn run_to(&mut self, mut end: usize, plan: Plan) -> Result<Replayed> {
         let recording = Arc::clone(&self.recording);
         let origin = recording
             .steps
@@ -216,7 +187,7 @@ impl Replay {
         let mut held_until = begin;
         while self.next < end || !self.in_flight.is_empty() {
             let now = Instant::now();
-            if stop.load(Ordering::SeqCst) || now - begin >= plan.time_limit {
+            if now - begin >= plan.time_limit {
                 end = self.next;
             }
 
@@ -253,10 +224,7 @@ impl Replay {
                 sleep = MAX_SLEEP;
             }
 
-            let has_received = match self.receive(sleep, &mut replayed) {
-                Err(_) if stop.load(Ordering::SeqCst) => break,
-                result => result?,
-            };
+            let has_received = self.receive(sleep, &mut replayed)?;
             if has_sent || has_received {
                 last_event = Instant::now();
                 replayed.busy += last_event - now;
@@ -338,7 +306,7 @@ impl Replay {
     ) -> Result<()> {
         let now = Instant::now();
         let lane = &mut self.lanes[connection];
-        // A line ends at most one reply, so each error and each nil is counted for its own step.
+        // A line ends at most one reply, so each error is counted for its own step.
         for line in input.split_inclusive(|&byte| byte == b'\n') {
             if lane.scanner.feed(line, &mut lane.counts)? == 0 {
                 continue;
@@ -361,8 +329,7 @@ impl Replay {
             if connection == CONTROL && self.control_error.is_none() {
                 self.control_error.clone_from(&counts.first_error);
             }
-            let is_empty = matches!(line, b"_\r\n" | b"*0\r\n" | b"%0\r\n" | b"~0\r\n");
-            replayed.add(step.action, now - start, counts, is_empty);
+            replayed.add(step.action, now - start, counts);
         }
         Ok(())
     }
@@ -377,13 +344,8 @@ impl Replay {
 
     /// Why the replay differs from the original, if it does. The number of keys is known only for the end of the recording.
     pub(crate) fn flaw(&self, replayed: &Replayed) -> Result<Option<String>> {
-        if let Some(error) = &self.control_error
-            && !(self.plan.is_evicting && is_out_of_memory(error))
-        {
+        if let Some(error) = &self.control_error {
             return Ok(Some(format!("a key was not restored or expired: {error}")));
-        }
-        if self.plan.is_evicting {
-            return Ok(None);
         }
 
         let (failed, requests) = (replayed.failed, replayed.outcome.requests);

@@ -74,8 +74,8 @@ fn unknown_script_becomes_a_transaction() {
     ];
     let expected = [
         "Write 0: MULTI, INCR n, EXEC",
-        "Keyless 1: SCRIPT LOAD text",
-        &format!("Lookup 2: {known}"),
+        "Read 1: SCRIPT LOAD text",
+        &format!("Read 2: {known}"),
     ];
     assert_eq!(steps(&lines), expected);
 
