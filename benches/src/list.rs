@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use crate::benchmarks::eviction::sweep;
 use crate::benchmarks::{CATALOG, INTERNAL, Listed};
-use crate::compare::suite::{self, DURABILITY, REPORT, SUITES};
+use crate::compare::suite::{self, REPORT, SUITES};
 use crate::load::workload;
 use crate::notes::NOTES;
 use crate::parameters::{Parameters, texts_of, values_of};
@@ -22,7 +22,6 @@ pub(crate) fn everything(programs: &Programs, all: bool) -> Result<()> {
 
     line("suite", NOTES, "Eleven experiments on how Redis works");
     line("suite", REPORT, "Dovetail beside Redis and Valkey");
-    line("suite", DURABILITY, "Snapshots and AOFs side by side");
     for listed in CATALOG {
         match listed {
             Listed::Single(benchmark) => line("benchmark", benchmark.name, benchmark.title),
@@ -39,7 +38,7 @@ pub(crate) fn everything(programs: &Programs, all: bool) -> Result<()> {
         for benchmark in INTERNAL {
             line("internal", benchmark.name, benchmark.title);
         }
-        for (name, commands) in SUITES.iter().filter(|(name, _)| *name != DURABILITY) {
+        for (name, commands) in SUITES {
             line("internal", name, &commands.join("; "));
         }
     }

@@ -1,11 +1,15 @@
 //! The backends of this program, with those that another crate has added, and the server that runs with them.
 
+use std::cell::RefCell;
 use std::ffi::OsString;
 use std::process::ExitCode;
+use std::rc::Rc;
 use std::sync::OnceLock;
 
 use anyhow::{Result, anyhow, ensure};
+use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::poller::{AUTO, PollerEntry, STANDARD, choose};
+use dovetail_seam::persistence::{Format, Fsync, PersistenceEntry, Settings};
 use dovetail_server::Backends;
 
 use crate::benchmarks::eviction::reference::REFERENCES;
@@ -66,6 +70,27 @@ pub(crate) fn needs_server() -> bool {
             + backends.compressors().len()
     };
     count(backends()) > count(&Backends::default())
+}
+
+/// Whether a persistence backend has an AOF. Only an instance can tell, and opening one does not touch the disk.
+pub(crate) fn keeps_aof(backend: &PersistenceEntry) -> bool {
+    let settings = Settings {
+        dir: ".".into(),
+        pid: 0,
+        snapshot: "dump.rdb".to_owned(),
+        log: "appendonly.aof".to_owned(),
+        aof_folder: "appendonlydir".to_owned(),
+        fsync: Fsync::EverySec,
+        no_fsync_on_rewrite: false,
+        base_format: Format::Rdb,
+        timestamps: false,
+        checksums: false,
+        keeps_replaced_files: false,
+        snapshot_sync_bytes: None,
+        base_sync_bytes: None,
+    };
+    let disk = Rc::new(RefCell::new(SystemDisk::new()));
+    (backend.open)(disk, &settings).log().is_some()
 }
 
 /// The poller of that name, or the best one for `auto`. Fails if the kernel does not support it.

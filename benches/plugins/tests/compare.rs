@@ -147,45 +147,6 @@ fn cpu_time_of_requests_includes_the_snapshot_child() {
 }
 
 #[test]
-fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
-    let params = "fsync persistence-backend=aof,one-file appendfsync=no,always server=dovetail \
-        keys=10 clients=1 seconds=0.01 rate=500 uptime=2";
-    let record = compare(&folder("fsync"), params, &[]).unwrap();
-    assert_measured(&record, &["dovetail-aof no", "dovetail-one-file always"]);
-    let label = "acknowledged writes lost in an emulated power failure";
-    let all = values_of(&record, "acknowledged");
-    assert_eq!(values_of(&record, label), [all[0], 0.0, all[2], 0.0]);
-}
-
-#[test]
-fn kinds_of_persistence_are_compared_side_by_side_with_their_settings() {
-    let folder = folder("durability");
-    let params = "durability persistence=rdb,hybrid,aof-always,one-file-always server=dovetail keys=1000 rate=500 \
-        seconds=0.2 --export paper";
-    let record = compare(&folder, params, &[]).unwrap();
-    assert_measured(
-        &record,
-        &[
-            "dovetail-rdb",
-            "dovetail-hybrid",
-            "dovetail-one-file-always",
-        ],
-    );
-    assert_eq!(values_of(&record, "time to restart, s").len(), 4);
-    let lost = values_of(
-        &record,
-        "acknowledged writes lost in an emulated power failure",
-    );
-    assert_eq!(lost[2..], [0.0, 0.0]);
-
-    let table = read(&folder, "paper/snapshots-side-by-side.csv");
-    let header = ",system,CPU us/SET,longest pause ms,extra MB,disk B/SET,restart s,writes lost";
-    assert!(table.starts_with(header), "{table}");
-    let conditions = read(&folder, "paper/snapshots-conditions.txt");
-    assert!(conditions.contains("appendfsync always"), "{conditions}");
-}
-
-#[test]
 fn rewrite_shrinks_the_files_to_recover_from() {
     let params = "recovery persistence=rdb,aof,hybrid server=dovetail keys=1000 writes=4";
     let record = compare(&folder("recovery"), params, &[]).unwrap();

@@ -32,14 +32,14 @@ fn assert_confirmed(name: &str, params: &str, count: usize, lines: &[&str]) {
     }
 }
 
-const SMALL_FSYNC: &str = "appendfsync=no keys=100 clients=1 seconds=0.01";
+const SMALL_FSYNC: &str = "persistence=aof keys=100 clients=1 seconds=0.01 rate=1k";
 const SMALL_RECOVERY: &str = "persistence=rdb restart=before-rewrite keys=100";
 
 #[test]
 fn aof_has_effects_instead_of_requests() {
     let lines = ["\nSREM cards ", "\nPEXPIREAT name "];
-    // Only Dovetail's power failures are emulated, so only it takes these parameters.
-    let params = format!("{SMALL_FSYNC} uptime=0.01 rate=100");
+    // Only Dovetail's power failures are emulated, so only it takes this parameter.
+    let params = format!("{SMALL_FSYNC} uptime=0.01");
     assert_confirmed("fsync", &params, 1, &lines);
 }
 

@@ -37,14 +37,9 @@ pub(crate) static CATALOG: &[Listed] = &[
     Listed::Single(&stalls::BENCHMARK),
     Listed::Single(&expiry::BENCHMARK),
     Listed::Group("eviction", &[&eviction::BENCHMARK, &cache::BENCHMARK]),
-    Listed::Group(
-        "persistence",
-        &[
-            &persistence::fsync::BENCHMARK,
-            &persistence::snapshots::BENCHMARK,
-            &persistence::recovery::BENCHMARK,
-        ],
-    ),
+    Listed::Single(&persistence::BENCHMARK),
+    Listed::Single(&persistence::snapshots::BENCHMARK),
+    Listed::Single(&persistence::recovery::BENCHMARK),
     Listed::Group(
         "replication",
         &[

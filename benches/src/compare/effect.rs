@@ -73,6 +73,7 @@ const CONDITIONS: &[(&str, &str, Only)] = &[
     ("cache miss-ratio", "format columns header", Only::Unless("trace", "web12 orm-busy cloudphysics zipf scan shift")),
     ("miss-ratio", "bytes", Only::With("metadata", "charged")),
     ("on-disk", "length", Only::With("data", "hashes sorted-sets cold-hashes cold-sorted-sets")),
+    ("persistence", "keys bytes clients pipeline syscalls", Only::Without("workload")),
     ("resync", "rate bandwidth timeout", Only::Unless("missed", "0")),
     ("search", "seconds", Only::Unless("phase", "create scan add replace")),
     ("tiering", "passes", Only::With("phase", "hot cold")),
@@ -87,10 +88,10 @@ const CONDITIONS: &[(&str, &str, Only)] = &[
 
     ("cache turnover", "maxmemory-policy", Only::Never),
     ("turnover", "maxmemory", Only::Never),
-    ("fsync recovery consistency", "appendonly", Only::Never),
-    ("fsync recovery", "aof-use-rdb-preamble auto-aof-rewrite-percentage", Only::Never),
-    ("snapshots", "save", Only::Without("persistence")),
-    ("recovery", "appendfsync", Only::Never),
+    ("persistence recovery consistency", "appendonly", Only::Never),
+    ("persistence recovery", "aof-use-rdb-preamble auto-aof-rewrite-percentage", Only::Never),
+    ("persistence snapshots", "save", Only::Never),
+    ("persistence recovery", "appendfsync", Only::Never),
     ("consistency", "replica-announce-port", Only::Never),
     ("resync write-loss consistency failover", "repl-diskless-sync-delay", Only::Never),
     ("resync", "repl-backlog-size", Only::Without("backlog")),
@@ -335,7 +336,7 @@ impl Job {
                 "perf or strace, and a single server that the benchmark starts",
             ),
             (_, "cores", "shared") => (self.starts_server(), LOCAL_SERVER),
-            ("fsync", "rate" | "uptime", _) => (
+            ("persistence", "uptime", _) => (
                 self.has_dovetail(),
                 "server=dovetail, because only its power failures are emulated",
             ),
@@ -547,7 +548,8 @@ mod tests {
                 }
                 for param in names.split(' ') {
                     let is_used = |params| need_among(name, params, param, "1").is_none();
-                    let no_others = vec![("workload".to_owned(), vec!["get".to_owned()])];
+                    let mut no_others = vec![("workload".to_owned(), vec!["get".to_owned()])];
+                    no_others.retain(|(param, _)| param != other);
                     let all = [given.clone(), no_others.clone()].concat();
                     assert_eq!(
                         (is_used(&all), is_used(&no_others)),

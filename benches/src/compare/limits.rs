@@ -4,13 +4,13 @@ use dovetail_backends::poller::{AUTO, PollerEntry, choose};
 
 use super::Job;
 use crate::benchmarks::eviction::{self, METADATA};
-use crate::benchmarks::persistence::snapshots;
+use crate::benchmarks::persistence::{self, snapshots};
 use crate::parameters::values_of;
 use crate::plugins;
 
 const PARTIAL_CYCLES: &str = "persistence=rdb starts a snapshot one second after the last. The AOF is never rewritten \
     by itself unless the settings say so, and until then hybrid does the same work as aof-everysec. To compare them \
-    over whole cycles, run `dovetail-bench durability`.";
+    over the same period, run `dovetail-bench persistence`.";
 const FREE_METADATA: &str = "The metadata of a policy does not count towards the cache size, although it does in a \
     server. To compare at equal memory, add metadata=charged.";
 
@@ -25,7 +25,7 @@ impl Job {
             limits.extend(skipped_pollers(plugins::backends().pollers(), asked));
         }
         if !values_of(&of_servers, "persistence").is_empty()
-            && benchmark != snapshots::BENCHMARK.name
+            && ![persistence::NAME, snapshots::BENCHMARK.name].contains(&benchmark)
         {
             limits.push(PARTIAL_CYCLES.to_owned());
         }

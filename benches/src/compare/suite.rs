@@ -16,9 +16,6 @@ use crate::server::variants::{self, SERVER};
 /// The default suite: the most important results of all benchmarks. It runs if the user gives no parameters.
 pub(crate) const REPORT: &str = "report";
 
-/// The suite that compares the kinds of persistence over whole cycles.
-pub(crate) const DURABILITY: &str = "durability";
-
 /// The suites besides `report` and `notes`. Each has a name, and a command for each of its sections. One with the name
 /// of a benchmark gives it default parameters that choose servers.
 #[rustfmt::skip]
@@ -26,7 +23,7 @@ pub(crate) const SUITES: &[(&str, &[&str])] = &[
     ("pollers", &["pollers server=dovetail poller=all"]),
     ("wire", &["requests workload=ping,get,set,mixed80:20 pipeline=1,16,64 seconds=1 poller=all null=yes syscalls=yes"]),
     ("expiry", &["expiry expiry-cycle=ordered,sampled"]),
-    (DURABILITY, &["snapshots persistence=rdb,aof-everysec,hybrid,aof-always rate=20k seconds=2"]),
+    ("persistence", &["persistence server=dovetail persistence=all"]),
     ("tiering", &["tiering cold=none,log server=dovetail"]),
     ("tiering-10g", &["tiering cold=none,log server=dovetail keys=10M maxmemory=1073741824 seconds=2 passes=5 \
         phase=fill,hot,cold,resync,snapshot,restart,replace"]),

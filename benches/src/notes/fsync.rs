@@ -3,10 +3,10 @@
 use anyhow::Result;
 
 use super::demonstrations::aof;
-use super::peers::variant;
 use super::results::rounded;
 use super::{Exercise, Figure, Lesson, Peers, Place, Results, Verdict, server_name};
-use crate::benchmarks::persistence::fsync::{CPU, LOST, LOST_MS, THROUGHPUT};
+use crate::benchmarks::persistence::period::{SET_CPU, SET_THROUGHPUT};
+use crate::benchmarks::persistence::power_failure::{LOST, LOST_MS};
 use crate::record::Row;
 use crate::record::row::GENERATOR_BOUND;
 
@@ -77,18 +77,18 @@ pub(super) static LESSON: Lesson = Lesson {
         `fsync` has covered, and restarts it. This happens 1 to 2 seconds after the first write, at a different \
         moment in each round. It needs a record of the server's `fsync` calls, so it works only for Dovetail. If your \
         temporary directory is in memory, `fsync` costs nothing there: choose a directory on a disk with `--dir`.",
-    // With the warm-up, 0.9 s reach beyond the first second, so that they include one fsync of `everysec`.
-    command: "fsync server=dovetail keys=10k seconds=0.9 uptime=1",
+    // A whole second includes one fsync of `everysec`.
+    command: "persistence server=dovetail persistence=aof-no,aof-everysec,aof-always keys=10k bytes=16 rate=10k seconds=1 period=1",
     sizing: None,
-    full_command: "fsync keys=1M seconds=5 uptime=20",
+    full_command: "persistence persistence=aof-no,aof-everysec,aof-always keys=1M bytes=16 rate=10k seconds=5 uptime=20",
     peers: Peers::One,
-    seconds: 4.7,
+    seconds: 7.8,
     figure: Figure::Bars {
-        metric: THROUGHPUT,
+        metric: SET_THROUGHPUT,
         title: "Thousand writes per second",
         place,
     },
-    table: &[THROUGHPUT, LOST, LOST_MS, CPU],
+    table: &[SET_THROUGHPUT, LOST, LOST_MS, SET_CPU],
     verdict,
     peer_result,
 };
@@ -100,25 +100,25 @@ const ABOUT_A_SECOND_MS: f64 = 1500.0;
 const CHEAP: f64 = 1.25;
 
 fn place(results: &Results<'_>, row: &Row) -> Option<Place> {
-    let mode = variant(row);
+    let mode = row.system.rsplit(['-', ' ']).next()?;
     let group = match results.selected(mode).find_map(|row| row.value_of(LOST)) {
         Some(lost) => format!("{mode}: {} writes lost", rounded(lost)),
         None => mode.to_owned(),
     };
-    row.value_of(THROUGHPUT)?;
+    row.value_of(SET_THROUGHPUT)?;
     let bar = server_name(row);
     Some(Place { group, bar })
 }
 
 /// Compares the speed of `always` and `everysec` with `no`, without presenting noise as a difference.
 fn speeds(results: &Results<'_>) -> Result<[String; 2]> {
-    let no = results.sample("no", THROUGHPUT)?;
+    let no = results.sample("no", SET_THROUGHPUT)?;
     let is_bound = |mode| {
         let mut notes = results.selected(mode).flat_map(|row| &row.notes);
         notes.any(|note| note == GENERATOR_BOUND)
     };
     let speed = |mode| -> Result<String> {
-        let sample = results.sample(mode, THROUGHPUT)?;
+        let sample = results.sample(mode, SET_THROUGHPUT)?;
         let is_lower_bound = is_bound("no") && !is_bound(mode);
         let at_least = if is_lower_bound { "at least " } else { "" };
         Ok(if no.exceeds(sample, 1.0) {
@@ -142,7 +142,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     };
     let [no_ms, everysec_ms, _] = of_modes(LOST_MS)?;
     let [_, everysec_lost, always_lost] = of_modes(LOST)?;
-    let [no, everysec, always] = of_modes(THROUGHPUT)?;
+    let [no, everysec, always] = of_modes(SET_THROUGHPUT)?;
     let longest_ms = everysec_ms.max();
     let most_lost = always_lost.max();
 
@@ -184,7 +184,7 @@ mod tests {
     fn rows(lost_ms: [f64; 3], throughput: [f64; 3]) -> [Row; 3] {
         [(0, "no"), (1, "everysec"), (2, "always")].map(|(at, mode)| {
             let mut row = steady_row("", mode, LOST_MS, lost_ms[at]);
-            for (metric, value) in [(LOST, 10.0 * lost_ms[at]), (THROUGHPUT, throughput[at])] {
+            for (metric, value) in [(LOST, 10.0 * lost_ms[at]), (SET_THROUGHPUT, throughput[at])] {
                 row.metrics
                     .extend(steady_row("", mode, metric, value).metrics);
             }
@@ -222,7 +222,10 @@ mod tests {
 
     #[test]
     fn noise_between_no_and_everysec_is_no_difference() {
-        let verdict = judged([1500.0, 500.0, 0.0], [9.0, 8.9, 3.0]);
+        let mut rows = rows([1500.0, 500.0, 0.0], [9.0, 8.9, 3.0]);
+        // Each of the two is faster in some rounds.
+        rows[1].metrics.last_mut().unwrap().values.reverse();
+        let verdict = verdict(&Results(&rows)).unwrap();
         assert_eq!(verdict.support, Support::Confirmed);
         assert!(
             verdict

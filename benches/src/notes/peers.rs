@@ -48,7 +48,16 @@ fn version(name: &str) -> Vec<u32> {
 
 /// The server of a row without its settings, such as `Dovetail` or `Redis 7.0`.
 pub(crate) fn server_name(row: &Row) -> String {
-    readable(&row.system, &row.kind)
+    let mut name = row.system.as_str();
+    for (_, value) in row
+        .settings
+        .iter()
+        .rev()
+        .filter_map(|one| one.split_once('='))
+    {
+        name = name.strip_suffix(&format!("-{value}")).unwrap_or(name);
+    }
+    readable(name, &row.kind)
 }
 
 /// Like [`server_name`], for a system.

@@ -8,7 +8,6 @@ use super::comparison::{Comparison, comparisons};
 use super::spec::Summary;
 use super::{INVALID, Table, capital, curves, look, number, timeline, traces};
 use crate::benchmarks::eviction::{BYTE_MISS_RATIO, HIT_RATIO, MISS_RATIO};
-use crate::benchmarks::persistence::snapshots::{RESTART, TRADE_OFFS};
 use crate::measure::Stats;
 use crate::parameters::Scenario;
 use crate::record::row::Timeline;
@@ -32,7 +31,7 @@ pub(super) struct Block {
 }
 
 impl Block {
-    fn new(title: &str, table: Option<Table>) -> Self {
+    pub(super) fn new(title: &str, table: Option<Table>) -> Self {
         Self {
             title: title.to_owned(),
             caption: capital(title),
@@ -129,7 +128,6 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
         return blocks;
     }
 
-    blocks.extend(trade_offs(&rows).map(|table| Block::new("side by side", Some(table))));
     for comparison in comparisons(&rows) {
         let mut block = block_of(&comparison, &common);
         if [MISS_RATIO, BYTE_MISS_RATIO, HIT_RATIO].contains(&comparison.label.as_str()) {
@@ -239,25 +237,15 @@ fn exact_values(comparison: &Comparison, common: &Scenario) -> Table {
     table
 }
 
-/// What each kind of persistence costs and gives. `None` if the rows compare something else.
-fn trade_offs(rows: &[Row]) -> Option<Table> {
-    rows.iter().find_map(|row| row.value_of(RESTART))?;
-    table_of_rows(rows, &TRADE_OFFS)
-}
-
 /// The table of details: a line for each row, with its details and notes. `None` if no row has any.
 fn details(rows: &[Row]) -> Option<Table> {
     let metrics = rows.iter().flat_map(|row| &row.metrics);
     let metrics = metrics.filter(|one| !one.kind.is_ranked());
-    let columns = distinct(metrics.map(|one| (one.label.as_str(), one.label.as_str())));
-    table_of_rows(rows, &columns)
-}
+    let labels = distinct(metrics.map(|one| one.label.as_str()));
 
-/// A line for each row, with its notes. Each of `columns` has the label of a metric, and a heading.
-fn table_of_rows(rows: &[Row], columns: &[(&str, &str)]) -> Option<Table> {
     let has_notes = rows.iter().any(|row| !row.notes.is_empty());
     let mut header = vec!["", "system"];
-    header.extend(columns.iter().map(|&(_, heading)| heading));
+    header.extend(&labels);
     header.extend(has_notes.then_some("notes"));
     let mut table = Table::new(&header);
 
@@ -272,7 +260,7 @@ fn table_of_rows(rows: &[Row], columns: &[(&str, &str)]) -> Option<Table> {
         if row.invalid.is_some() {
             cells[1] += &format!(" ({INVALID})");
         }
-        cells.extend(columns.iter().map(|(label, _)| cell(row.value_of(label))));
+        cells.extend(labels.iter().map(|label| cell(row.value_of(label))));
         cells.extend(has_notes.then(|| row.notes.join("; ")));
         table.row(cells);
     }

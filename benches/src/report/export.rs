@@ -5,8 +5,9 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 
 use super::bars::{self, Titles};
-use super::blocks::{blocks, common_parameters};
+use super::blocks::{Block, blocks, common_parameters};
 use super::chart::HALF;
+use super::screen::Screen;
 use super::title::without_paths;
 use super::{
     Table, capital, lessons, overview, pdf, sweeps, timeline, traces, write_bytes, write_text,
@@ -144,7 +145,10 @@ fn files(section: &Section) -> Vec<File> {
             csv(&traces::stats_table(&section.traces)),
         ));
     }
-    for block in blocks(section) {
+
+    let side_by_side =
+        Screen::of(section).map(|screen| Block::new("side by side", Some(screen.table)));
+    for block in side_by_side.into_iter().chain(blocks(section)) {
         let title = &block.title;
         if let Some(table) = &block.table {
             let exact = block.exact.as_ref().unwrap_or(table);

@@ -62,15 +62,15 @@ pub(crate) fn similar(name: &str) -> Option<&'static str> {
     (shared(best) >= 4).then_some(best)
 }
 
-/// The server options for a kind of persistence with a log: `aof-` plus a value of `appendfsync`, `aof` (the same
-/// as `aof-everysec`), or `hybrid` (that with an RDB preamble). Empty for other kinds. Automatic rewrites are off: only
+/// The server options for a kind of persistence with a log: `aof`, or `hybrid` for one with an RDB preamble. A suffix such as
+/// `-always` sets `appendfsync`, which is otherwise `everysec`. Empty for other kinds. Automatic rewrites are off: only
 /// the benchmark starts one.
 pub(crate) fn aof_options(kind: &str) -> Vec<&str> {
-    let (sync, preamble) = match kind.strip_prefix("aof-") {
-        Some(sync) => (sync, "no"),
-        None if kind == "aof" => ("everysec", "no"),
-        None if kind == "hybrid" => ("everysec", "yes"),
-        None => return Vec::new(),
+    let (format, sync) = kind.split_once('-').unwrap_or((kind, "everysec"));
+    let preamble = match format {
+        "aof" => "no",
+        "hybrid" => "yes",
+        _ => return Vec::new(),
     };
     let log = ["--appendonly", "yes", "--appendfsync", sync];
     let base = ["--aof-use-rdb-preamble", preamble];
@@ -204,7 +204,7 @@ enum Effect {
 }
 
 impl Value {
-    /// Parses one value of the parameter `param`. `poller=all` gives several.
+    /// Parses one value of the parameter `param`. `poller=all` and `persistence=all` give several.
     fn parse(param: &str, text: &str) -> Result<Vec<Self>> {
         let known: Vec<Self> = match param {
             "poller" => plugins::backends()
@@ -212,7 +212,14 @@ impl Value {
                 .iter()
                 .map(|row| Self::new(row.name, Effect::Poller))
                 .collect(),
-            "persistence" => persistence_modes(),
+            "persistence" if text == "all" => return Ok(persistence_modes()),
+            "persistence" => {
+                let without_suffix = ["aof", "hybrid"].map(Self::of_persistence);
+                persistence_modes()
+                    .into_iter()
+                    .chain(without_suffix)
+                    .collect()
+            }
             "link" => {
                 let names = plugins::backends().links().iter().map(|row| row.name);
                 let links = names.map(|name| {
@@ -259,6 +266,10 @@ impl Value {
 
     fn dovetail_only(name: &str, options: &[&str]) -> Self {
         Self::new(name, Effect::DovetailOnly(owned(options)))
+    }
+
+    fn of_persistence(kind: &str) -> Self {
+        Self::new(kind, Effect::All(owned(&persistence_options(kind))))
     }
 
     fn of_tls(text: &str) -> Result<Vec<Self>> {
@@ -340,22 +351,32 @@ impl Value {
     }
 }
 
-/// The values of the parameter `persistence` that differ in the cost of a write.
-const PERSISTENCE: [&str; 5] = ["none", "rdb", "aof-no", "aof-everysec", "aof-always"];
-
-/// The values of the parameter `persistence`, with those for the kinds that another crate has added.
-fn persistence_modes() -> Vec<Value> {
-    let options = |kind| match kind {
+fn persistence_options(kind: &str) -> Vec<&str> {
+    match kind {
         "rdb" => vec!["--save", "1 1"],
         _ => aof_options(kind),
-    };
-    let built_in = PERSISTENCE.into_iter().chain(["aof", "hybrid"]);
-    let built_in = built_in.map(|kind| Value::new(kind, Effect::All(owned(&options(kind)))));
-    let mut known: Vec<Value> = built_in.collect();
+    }
+}
+
+/// The values that `persistence=all` stands for, with those for the kinds that another crate has added.
+fn persistence_modes() -> Vec<Value> {
+    let aof = ["aof-no", "aof-everysec", "aof-always"];
+    let hybrid = ["hybrid-no", "hybrid-everysec", "hybrid-always"];
+    let built_in = ["none", "rdb"].into_iter().chain(aof).chain(hybrid);
+
+    let mut known = Vec::from_iter(built_in.map(Value::of_persistence));
     for added in &plugins::backends().persistence()[PERSISTENCE_MODES.len()..] {
-        for kind in &PERSISTENCE[1..] {
+        let kinds: &[&str] = if plugins::keeps_aof(added) {
+            &aof
+        } else {
+            &["rdb"]
+        };
+        for kind in kinds {
             let name = format!("{}-{}", added.name, kind.trim_start_matches("aof-"));
-            let options = [options(kind), vec!["--persistence-backend", added.name]];
+            let options = [
+                persistence_options(kind),
+                vec!["--persistence-backend", added.name],
+            ];
             known.push(Value::dovetail_only(&name, &options.concat()));
         }
     }

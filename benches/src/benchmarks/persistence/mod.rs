@@ -1,28 +1,113 @@
-//! The benchmarks of persistence: fsync, snapshots and recovery.
+//! Compares the kinds of persistence: what each costs in a period with one save, and what a power failure takes.
 //!
 //! Servers are controlled only with directives, commands and INFO fields of Redis.
+//! Not here: the memory and the pauses of a save ([`snapshots`]), and the load time of each file format ([`recovery`]).
 
-pub(crate) mod fsync;
-mod power_failure;
+pub(crate) mod period;
+pub(crate) mod power_failure;
 pub(crate) mod recovery;
 pub(crate) mod snapshots;
 pub(crate) mod sync_journal;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
-use crate::round::Trial;
-use crate::server::variants::aof_options;
-use crate::server::{Server, await_idle};
+use self::power_failure::PowerFailure;
+use super::common::{BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS};
+use super::replay;
+use crate::load::Client;
+use crate::parameters::Parameter;
+use crate::round::{Benchmark, Round, Trial};
+use crate::server::{Kind, Server, await_idle, save};
 
-/// Starts an empty server with a persistence mode of [`aof_options`].
-fn start_with(trial: Trial<'_>, mode: &str) -> Result<Server> {
-    let options = aof_options(mode);
-    let server = trial.start_server(&options)?;
-    let info = await_idle(&mut server.client()?)?;
-    let enabled = info.field("aof_enabled").unwrap_or("0");
-    ensure!(
-        (enabled == "0") == options.is_empty(),
-        "the server was started for {mode}, but reports aof_enabled:{enabled}"
-    );
-    Ok(server)
+pub(crate) const NAME: &str = "persistence";
+
+pub(crate) static BENCHMARK: Benchmark = Benchmark {
+    name: NAME,
+    title: "Which persistence for which need",
+    text: "All servers get the same requests, and one snapshot or rewrite per period. The cost of a period is that of the \
+        save, plus that of a sample of the requests, scaled to the period. Throughput is measured in a closed loop. The loss \
+        is measured apart, and only for the Dovetail that is built into this program. The power failure is emulated: the \
+        server is killed shortly after a save, and its files are cut to what a completed fsync has covered.",
+    params: &[
+        replay::WORKLOAD,
+        Parameter::text(
+            "period",
+            "60",
+            "seconds from the start of one save to the start of the next",
+        )
+        .within(0.001, 1e5),
+        Parameter::integer(
+            "rate",
+            "3k",
+            "SETs per second, or the requests per second to which a recording is sped up",
+        )
+        .within(1.0, 1e6),
+        // A real server rewrites an AOF that has doubled, so the data must not be tiny beside the writes of a period.
+        KEYS.with_default("100k"),
+        BYTES.with_default("100"),
+        CLIENTS,
+        PIPELINE,
+        SECONDS.with_default("0.2"),
+        // After 30 s the kernel would have begun to write back, which the emulation ignores.
+        Parameter::text(
+            "uptime",
+            "1",
+            "the power fails within the second after this many seconds",
+        )
+        .within(0.0, 25.0),
+        SYSCALLS,
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 8,
+    measure: round,
+};
+
+fn round(round: &mut Round) -> Result<()> {
+    turn_off_save_rules(round);
+    round.measure_each(period::measure)?;
+
+    // The load is light, so all servers run at the same time, and each fails after the same uptime.
+    let mut begin = |trial: Trial<'_>, _| match trial.system.kind {
+        Kind::Dovetail(_) => PowerFailure::begin(trial).map(Some),
+        _ => Ok(None),
+    };
+    round.measure_prepared(
+        &mut begin,
+        &mut |trial, failure, row| match failure.take() {
+            Some(failure) => failure.finish(trial, row),
+            None => Ok(()),
+        },
+    )
+}
+
+/// Only the benchmark starts saves, so that all servers have the same schedule.
+fn turn_off_save_rules(round: &mut Round) {
+    for system in &mut round.systems {
+        *system = system.with_options(["--save", ""]);
+    }
+}
+
+/// Whether a system with these settings keeps any data on disk.
+fn is_persistent(settings: &[String]) -> bool {
+    settings.iter().all(|setting| setting != "persistence=none")
+}
+
+const SNAPSHOT: &str = "BGSAVE";
+const REWRITE: &str = "BGREWRITEAOF";
+
+/// The command that renews the files from which the server would restart. Waits until no save is running.
+fn save_command(client: &mut Client) -> Result<&'static str> {
+    let has_aof = await_idle(client)?.field("aof_enabled") == Some("1");
+    Ok(if has_aof { REWRITE } else { SNAPSHOT })
+}
+
+/// Runs the save with which a period begins, unless the system has no persistence.
+fn begin_period(trial: Trial<'_>, server: &Server) -> Result<()> {
+    if is_persistent(&trial.system.settings) {
+        let mut client = server.client()?;
+        let command = save_command(&mut client)?;
+        save(&mut client, command)?;
+    }
+    Ok(())
 }

@@ -10,15 +10,23 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use dovetail_testkit::process::TempDir;
 
-use super::sync_journal;
+use super::period::SAVE_TIME;
+use super::{begin_period, is_persistent, sync_journal};
 use crate::benchmarks::common::megabytes;
 use crate::load::{Client, ReplyCounts, Request, SET, Worker, key_name};
 use crate::record::Row;
 use crate::round::Trial;
-use crate::server::{Server, System};
+use crate::server::System;
 
 pub(crate) const LOST: &str = "acknowledged writes lost in an emulated power failure";
 pub(crate) const LOST_MS: &str = "age of the oldest lost write in an emulated power failure, ms";
+pub(crate) const KEPT: &str = "max kept";
+const UNSYNCED: &str = "unsynced MB";
+
+/// Linux writes a dirty page back by itself after about this many seconds (`vm.dirty_expire_centisecs`).
+const WRITEBACK_S: f64 = 30.0;
+/// A key that is written before the save, so every backend must keep it.
+const SAVED_KEY: &str = "saved";
 
 /// The pause between two pipelines of writes.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -26,6 +34,52 @@ const PAUSE: Duration = Duration::from_millis(1);
 const MAX_PIPELINE: u32 = 10_000;
 /// The number of keys that one EXISTS checks.
 const CHECKED_TOGETHER: usize = 500;
+
+/// What a power failure takes at the worst moment of a period.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Loss {
+    Nothing,
+    /// The backend syncs between saves. In the worst round, it has lost the writes of so many seconds.
+    SinceSync(f64),
+    /// No write after the save has survived in any round, so the loss grows with the period, to so many seconds.
+    SinceSave(f64),
+    Everything,
+}
+
+impl Loss {
+    /// Judges all rounds of a row. `None` if it has had no power failure.
+    pub(crate) fn of(row: &Row) -> Option<Self> {
+        let worst = |label| row.metric(label)?.values.iter().copied().reduce(f64::max);
+        if !is_persistent(&row.settings) {
+            return Some(Self::Everything);
+        }
+        if worst(LOST)? == 0.0 {
+            return Some(Self::Nothing);
+        }
+        if worst(KEPT)? > 0.0 {
+            return Some(Self::SinceSync(worst(LOST_MS)? / 1e3));
+        }
+
+        // A save protects nothing until it has ended, and the next one cannot begin earlier.
+        let save = row.value_of(SAVE_TIME).unwrap_or_default();
+        let unsaved = row.scenario.number_of("period").max(save) + save;
+        let was_in_page_cache = worst(UNSYNCED).is_some_and(|size| size > 0.0);
+        Some(Self::SinceSave(if was_in_page_cache {
+            unsaved.min(WRITEBACK_S)
+        } else {
+            unsaved
+        }))
+    }
+
+    /// The age of the oldest lost write. `None` if it has no limit.
+    pub(crate) const fn seconds(self) -> Option<f64> {
+        match self {
+            Self::Nothing => Some(0.0),
+            Self::SinceSync(seconds) | Self::SinceSave(seconds) => Some(seconds),
+            Self::Everything => None,
+        }
+    }
+}
 
 /// A server that takes writes until its power fails.
 #[derive(Debug)]
@@ -38,15 +92,10 @@ pub(super) struct PowerFailure {
 }
 
 impl PowerFailure {
-    /// Starts the server that is built into this program with the options of `system`, and with `old_keys` keys. Then
-    /// starts the writes. `uptime` runs on another thread, and the power fails when it returns.
-    pub(super) fn begin(
-        trial: Trial<'_>,
-        mut system: System,
-        old_keys: u32,
-        uptime: impl FnOnce(&Server) -> Result<()> + Send + 'static,
-    ) -> Result<Self> {
+    /// Starts the server that is built into this program, lets it save, and starts the writes. The power fails after the `uptime`.
+    pub(super) fn begin(trial: Trial<'_>) -> Result<Self> {
         let scenario = trial.scenario;
+        let mut system = trial.system.clone();
         let program = std::env::current_exe()?.to_string_lossy().into_owned();
         system.name += " (power failure)";
         system.command = vec![program, "serve".to_owned()];
@@ -55,17 +104,19 @@ impl PowerFailure {
         journaled.command.push(journal);
         let server = trial.testbed.start_empty(&journaled)?;
 
-        let bytes = scenario.usize_of("bytes");
-        server
-            .client()?
-            .repeat_command(old_keys, "SET old:__key__ __data__", bytes)?;
-        let request = Request::parse(SET, bytes)?;
+        server.client()?.call(&["SET", SAVED_KEY, "1"])?;
+        begin_period(trial, &server)?;
+        let request = Request::parse(SET, scenario.usize_of("bytes"))?;
         let writer = write_at_rate(server.addr, request, scenario.u32_of("rate"))?;
 
+        let uptime = scenario.duration_of("uptime") + part_of_second(trial.seed);
         let killer = Worker::start(move |_| {
             let mut server = server;
             // A server that has died earlier would show too little loss.
-            server.watched(uptime)?;
+            server.watched(|_| {
+                thread::sleep(uptime);
+                Ok(())
+            })?;
             Ok((Instant::now(), server.crash()))
         });
         Ok(Self {
@@ -83,7 +134,15 @@ impl PowerFailure {
         let testbed = trial.testbed;
         let server = testbed.start_in(&self.system, directory, testbed.pinning.server);
         let server = server.context("restarting after the power failure")?;
-        let kept = count_kept(&mut server.client()?, acknowledged.len())?;
+
+        let mut client = server.client()?;
+        let has_saved_key = client.call_for_number(&["EXISTS", SAVED_KEY])? == 1;
+        ensure!(
+            has_saved_key || !is_persistent(&self.system.settings),
+            "the power failure has taken a key that was saved"
+        );
+
+        let kept = count_kept(&mut client, acknowledged.len())?;
         let oldest = acknowledged.get(kept);
         let age = oldest.map_or(Duration::ZERO, |&at| failure.saturating_duration_since(at));
         let lost = (acknowledged.len() - kept) as f64;
@@ -91,7 +150,8 @@ impl PowerFailure {
         row.lower_is_better(LOST, lost);
         row.highest("max lost", lost);
         row.detail("acknowledged", acknowledged.len() as f64);
-        row.detail("unsynced MB", megabytes(discarded));
+        row.highest(KEPT, kept as f64);
+        row.detail(UNSYNCED, megabytes(discarded));
         Ok(())
     }
 }
@@ -111,7 +171,7 @@ fn backend_of(system: &System) -> String {
 
 /// A time below one second. Consecutive seeds spread evenly over the second (multiples of the golden ratio), so that
 /// a few rounds already meet all phases of `appendfsync everysec`.
-pub(super) fn part_of_second(seed: u64) -> Duration {
+fn part_of_second(seed: u64) -> Duration {
     let fraction = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
     Duration::from_nanos((fraction * 1_000_000_000) >> 32)
 }
@@ -170,6 +230,29 @@ fn count_kept(client: &mut Client, written: usize) -> Result<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::row::row;
+
+    #[test]
+    fn loss_without_syncs_grows_with_the_period_and_with_a_slower_save() {
+        for (scenario, kept, unsynced, save, expected) in [
+            ("period=60", 0.0, 0.0, 1.0, Loss::SinceSave(61.0)),
+            ("period=2", 0.0, 0.0, 1.0, Loss::SinceSave(3.0)),
+            ("period=2", 0.0, 0.0, 5.0, Loss::SinceSave(10.0)),
+            ("period=60", 0.0, 0.1, 1.0, Loss::SinceSave(WRITEBACK_S)),
+            ("period=60", 7.0, 0.1, 1.0, Loss::SinceSync(0.75)),
+        ] {
+            let mut row = row(scenario, "backend", LOST_MS, &[250.0, 750.0, 500.0]);
+            for (label, value) in [
+                (LOST, 9.0),
+                (KEPT, kept),
+                (UNSYNCED, unsynced),
+                (SAVE_TIME, save),
+            ] {
+                row.detail(label, value);
+            }
+            assert_eq!(Loss::of(&row), Some(expected));
+        }
+    }
 
     #[test]
     fn five_rounds_spread_their_failures_over_the_second() {

@@ -13,7 +13,7 @@ use crate::parameters::{Parameter, Role, Scenario};
 use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::variants::aof_options;
-use crate::server::{Server, save};
+use crate::server::{Server, await_idle, save};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "recovery",
@@ -70,7 +70,7 @@ fn round(round: &mut Round) -> Result<()> {
 /// Starts a server, and writes each key `writes` times.
 fn fill(trial: Trial<'_>) -> Result<Filled> {
     let scenario = trial.scenario;
-    let server = super::start_with(trial, &trial.system.variant)?;
+    let server = start_with(trial, &trial.system.variant)?;
     let mut client = server.client()?;
     let mut values = Values::of(scenario);
     for write in 1..=scenario.u32_of("writes") {
@@ -89,6 +89,19 @@ fn fill(trial: Trial<'_>) -> Result<Filled> {
         server: Some(server),
         is_rewritten: false,
     })
+}
+
+/// Starts an empty server with a persistence mode of [`aof_options`].
+fn start_with(trial: Trial<'_>, mode: &str) -> Result<Server> {
+    let options = aof_options(mode);
+    let server = trial.start_server(&options)?;
+    let info = await_idle(&mut server.client()?)?;
+    let enabled = info.field("aof_enabled").unwrap_or("0");
+    ensure!(
+        (enabled == "0") == options.is_empty(),
+        "the server was started for {mode}, but reports aof_enabled:{enabled}"
+    );
+    Ok(server)
 }
 
 /// Saves or rewrites as the scenario says, restarts the server, and measures its recovery.

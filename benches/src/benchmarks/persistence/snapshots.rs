@@ -1,8 +1,7 @@
-//! The cost of snapshots and AOF rewrites: CPU time, copy-on-write memory, pauses and bytes written.
+//! The cost of snapshots and AOF rewrites: CPU time, copy-on-write memory and pauses.
 //!
 //! Every server is started and filled, and goes through one cycle under steady SETs over all keys: a quiet period, and
-//! then a save. The quiet period is also the baseline for the cost of the save alone. If kinds of persistence are
-//! compared, a crash follows, which shows what each gives in return.
+//! then a save. The quiet period is also the baseline for the cost of the save alone.
 
 use std::sync::atomic::Ordering;
 use std::thread;
@@ -10,22 +9,21 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::power_failure::{LOST, PowerFailure, part_of_second};
+use super::{REWRITE, save_command, turn_off_save_rules};
 use crate::benchmarks::common::{BYTES, CORES, KEYS, RATE, fill_strings, megabytes, sets};
 use crate::load::{Client, Fields, KEY_BYTES, OpenLoop, Pace, ReplyCounts, Requests, Worker};
 use crate::measure::{Percentiles, Process, Usage};
-use crate::parameters::{Parameter, Scenario, values_of};
+use crate::parameters::{Parameter, Scenario};
 use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
-use crate::server::{Kind, Server, await_idle, save};
+use crate::server::{Server, save};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "snapshots",
     title: "Snapshots and AOF rewrites under writes",
     text: "Clients write to random keys during a whole cycle: a quiet period, and then BGSAVE, or BGREWRITEAOF if the \
         server has an AOF. The latency is that of a client that sends a GET every 0.5 ms. CPU times include all threads \
-        and child processes; that of a snapshot is what it adds to the quiet period's. If kinds of persistence are \
-        compared, the server is also killed and restarted, and Dovetail goes through an emulated power failure.",
+        and child processes; that of a snapshot is what it adds to the quiet period's.",
     params: &[
         Parameter::integer("size", "", "dataset size in bytes, keys included")
             .within(1.0, 1e13)
@@ -51,23 +49,7 @@ pub(crate) const EXTRA_PERCENT: &str = "peak memory overhead, % of RSS";
 pub(crate) const FORK_TIME: &str = "fork time (latest_fork_usec), us";
 pub(crate) const WRITTEN: &str = "SETs during the snapshot";
 pub(crate) const DURATION: &str = "snapshot duration, s";
-const CYCLE_CPU: &str = "CPU time per SET over a cycle, us";
-const CYCLE_PAUSE: &str = "longest pause in a cycle, ms";
-const CYCLE_BYTES: &str = "bytes written per SET over a cycle";
-pub(crate) const RESTART: &str = "time to restart, s";
 
-/// The metrics that the report shows side by side, each with a short heading.
-pub(crate) const TRADE_OFFS: [(&str, &str); 6] = [
-    (CYCLE_CPU, "CPU us/SET"),
-    (CYCLE_PAUSE, "longest pause ms"),
-    (EXTRA_MB, "extra MB"),
-    (CYCLE_BYTES, "disk B/SET"),
-    (RESTART, "restart s"),
-    (LOST, "writes lost"),
-];
-
-const SNAPSHOT: &str = "BGSAVE";
-const REWRITE: &str = "BGREWRITEAOF";
 /// The field of INFO that counts writes. A snapshot resets it, and a rewrite does not.
 const CHANGES: &str = "rdb_changes_since_last_save";
 
@@ -88,68 +70,12 @@ const PAUSE: Duration = Duration::from_millis(5);
 const PAUSE_TIMES: u32 = 4;
 
 fn round(round: &mut Round) -> Result<()> {
-    let kinds = values_of(&round.params, "persistence");
-    if kinds.is_empty() {
-        return round.measure_on_new_servers(measure_first_cycle);
-    }
-    ensure!(
-        kinds.iter().all(|kind| kind != "none"),
-        "persistence=none never saves, so it has no cycle: measure it with the benchmark requests"
-    );
-
-    // Only the benchmark starts saves, so that all kinds have the same schedule.
-    for system in &mut round.systems {
-        *system = system.with_options(["--save", ""]);
-    }
-    round.measure_each(measure_with_crashes)
-}
-
-fn measure_first_cycle(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let mut load = Load::start(trial, server)?;
-    load.measure_cycle(row)?;
-    load.finish()
-}
-
-/// Measures a cycle from the end of one save to the end of the next, then a restart, and then a power failure.
-fn measure_with_crashes(trial: Trial<'_>, row: &mut Row) -> Result<()> {
-    let Trial {
-        system,
-        scenario,
-        testbed,
-        ..
-    } = trial;
-    let keys = keys_of(scenario)?;
-
-    let mut server = trial.start_server(&[])?;
-    let (command, cycle) = server.watched(|server| {
+    turn_off_save_rules(round);
+    round.measure_on_new_servers(|trial, server, row| {
         let mut load = Load::start(trial, server)?;
-        let command = load.save_command;
-        save(&mut load.client, command)?;
-        let cycle = load.measure_cycle(row)?;
-        // On average, a crash finds the writes of half a cycle in the AOF.
-        thread::sleep(cycle / 2);
-        load.finish()?;
-        Ok((command, cycle))
-    })?;
-
-    let restarted = testbed.start_in(system, server.crash(), testbed.pinning.server)?;
-    restarted.client()?.ensure_keys(keys)?;
-    row.lower_is_better(RESTART, restarted.ready_after.as_secs_f64());
-    drop(restarted);
-
-    if system.kind == Kind::Peer || scenario.u32_of("rate") == 0 {
-        row.note("no power failure: it needs Dovetail, and writes");
-        return Ok(());
-    }
-    let since_save = cycle.mul_f64(part_of_second(trial.seed).as_secs_f64());
-    let failure = PowerFailure::begin(trial, system.clone(), keys, move |server| {
-        let mut client = server.client()?;
-        await_idle(&mut client)?;
-        save(&mut client, command)?;
-        thread::sleep(since_save);
-        Ok(())
-    })?;
-    failure.finish(trial, row)
+        load.measure_cycle(row)?;
+        load.finish()
+    })
 }
 
 fn keys_of(scenario: &Scenario) -> Result<u32> {
@@ -173,7 +99,7 @@ struct Load<'a> {
     keys: u32,
     writer: Worker<ReplyCounts>,
     save_command: &'static str,
-    /// The least memory that the server had before a save. What an earlier save has left behind is overhead, too.
+    /// The least memory that the server had before a save.
     base_bytes: u64,
 }
 
@@ -182,7 +108,7 @@ impl<'a> Load<'a> {
     fn start(trial: Trial<'a>, server: &'a Server) -> Result<Self> {
         let keys = keys_of(trial.scenario)?;
         let mut client = fill_strings(trial, server, keys)?;
-        let has_aof = await_idle(&mut client)?.field("aof_enabled") == Some("1");
+        let save_command = save_command(&mut client)?;
 
         let rate = trial.scenario.u32_of("rate");
         let writer = OpenLoop::of_one_writer(rate).send_to(server.addr, sets(trial, keys, 1)?)?;
@@ -193,13 +119,13 @@ impl<'a> Load<'a> {
             client,
             keys,
             writer,
-            save_command: if has_aof { REWRITE } else { SNAPSHOT },
+            save_command,
             base_bytes: server.process.bytes_with_children()?,
         })
     }
 
-    /// Measures a quiet period and the save after it. Returns how long both took.
-    fn measure_cycle(&mut self, row: &mut Row) -> Result<Duration> {
+    /// Measures a quiet period and the save after it.
+    fn measure_cycle(&mut self, row: &mut Row) -> Result<()> {
         let Self {
             trial,
             server,
@@ -208,10 +134,7 @@ impl<'a> Load<'a> {
             ..
         } = *self;
         let client = &mut self.client;
-        let disk_bytes = || server.process.fields_of("io")?.integer("write_bytes");
 
-        let bytes_at_start = disk_bytes()?;
-        let changes_at_start = client.info("persistence")?.integer(CHANGES)?;
         let (changes_at_save, quiet) = observe(trial, server, keys, || {
             thread::sleep(trial.scenario.duration_of("seconds"));
             client.info("persistence")?.integer(CHANGES)
@@ -221,14 +144,12 @@ impl<'a> Load<'a> {
         self.base_bytes = self.base_bytes.min(server.process.bytes_with_children()?);
         let peak = watch_peak(server.process);
         let (info, saving) = observe(trial, server, keys, || save(client, save_command))?;
-        let bytes = disk_bytes()?.saturating_sub(bytes_at_start);
         let extra = peak.finish()?.saturating_sub(self.base_bytes) as f64;
 
         let sets_while_saving = match save_command {
             REWRITE => info.integer(CHANGES)?.saturating_sub(changes_at_save),
             _ => info.integer(CHANGES)?,
         };
-        let sets = (changes_at_save.saturating_sub(changes_at_start) + sets_while_saving) as f64;
         let offered = trial.scenario.number_of("rate") * saving.wall_s;
         row.detail(WRITTEN, sets_while_saving as f64);
         if (sets_while_saving as f64) < (LEAST_OF_RATE * offered).floor() {
@@ -239,22 +160,7 @@ impl<'a> Load<'a> {
 
         row.lower_is_better(EXTRA_MB, extra / 1e6);
         row.lower_is_better(EXTRA_PERCENT, 100.0 * extra / self.base_bytes as f64);
-        self.put_save(row, &quiet, &saving, &info)?;
-
-        row.lower_is_better(CYCLE_CPU, 1e6 * (quiet.usage.cpu + saving.usage.cpu) / sets);
-        row.lower_is_better(
-            CYCLE_PAUSE,
-            quiet.latency_us.max.max(saving.latency_us.max) / 1e3,
-        );
-        if bytes > 0 {
-            row.lower_is_better(CYCLE_BYTES, bytes as f64 / sets);
-        } else {
-            row.note(
-                "the kernel counts no written bytes in this directory: choose a disk with --dir",
-            );
-        }
-        row.detail("SETs in the cycle", sets);
-        Ok(Duration::from_secs_f64(quiet.wall_s + saving.wall_s))
+        self.put_save(row, &quiet, &saving, &info)
     }
 
     /// Adds the cost of the save alone. `info` is from its end.

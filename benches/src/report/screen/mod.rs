@@ -4,6 +4,7 @@
 //! 3. an invalid row is not ranked.
 //! Not here: charts and all other metrics, which follow the screen on the HTML page.
 
+mod persistence;
 mod pollers;
 mod ranking;
 
@@ -18,7 +19,7 @@ pub(super) struct Screen {
     conclusion: String,
     /// What was measured, and the units of the table.
     caption: String,
-    table: Table,
+    pub(super) table: Table,
     reason: String,
 }
 
@@ -26,6 +27,7 @@ impl Screen {
     /// `None` for a section of another benchmark, or one that does not fit this form.
     pub(super) fn of(section: &Section) -> Option<Self> {
         match section.benchmark.as_str() {
+            benchmarks::persistence::NAME => persistence::screen(section),
             benchmarks::pollers::NAME => pollers::screen(section),
             _ => None,
         }
