@@ -215,7 +215,7 @@ pub(super) fn of(mut cache: Cache, observation: &Observation) -> Result<Forecast
     } else if updates > UPDATES_MAX * (updates + whole.recomputed) {
         Verdict::Updates
     } else {
-        let (mut sizes, mut curves) = model.simulate(&forecast.policies())?;
+        let (mut sizes, mut curves) = model.simulate(&forecast.cache.candidates())?;
         if let Some(simulated) = calibrate(&mut sizes, &mut curves, forecast.real_misses) {
             Verdict::Misfit(simulated)
         } else {
@@ -234,22 +234,6 @@ pub(super) fn of(mut cache: Cache, observation: &Observation) -> Result<Forecast
         }
     };
     Ok(forecast)
-}
-
-impl Forecast {
-    /// State can be needed long after the observation, so no simulation shows that another policy would keep it.
-    fn may_compare_policies(&self) -> bool {
-        let has_state = self.state.is_some_and(|state| state.is_in_scope);
-        self.cache.policy != NO_EVICTION && (!has_state || !self.cache.protected.is_empty())
-    }
-
-    /// The policies to simulate, starting with the baseline. A risky one must not tempt the user with its hit ratio.
-    fn policies(&self) -> Vec<String> {
-        if !self.may_compare_policies() {
-            return vec![self.cache.baseline().to_owned()];
-        }
-        self.cache.candidates()
-    }
 }
 
 impl State {
@@ -600,9 +584,9 @@ impl<'a> Model<'a> {
 
     /// Prefers another policy only if it is safe and clearly better.
     fn verdict(&self, forecast: &Forecast) -> Result<Verdict> {
-        // The trace does not show whether the state is in a protected database, so that only allows a comparison.
-        if !forecast.may_compare_policies() || forecast.state.is_some_and(|state| state.is_in_scope)
-        {
+        // State can be needed long after the observation, so no simulation shows that another policy would keep it.
+        let has_state = forecast.state.is_some_and(|state| state.is_in_scope);
+        if has_state || self.cache.policy == NO_EVICTION {
             return Ok(Verdict::Risky);
         }
         // A cache that is not full evicts nothing, so its policy makes no difference.

@@ -244,6 +244,7 @@ fn better_policy_is_recommended_only_if_it_cannot_evict_sessions() {
     assert_eq!(with_sessions(0).verdict, Verdict::Change(1));
 
     let text = text_without_command(&with_sessions(3_600_000));
+    assert!(text.contains("volatile-lirs"), "{text}");
     assert!(
         text.contains("0.25 MB, or 1% of the memory") && text.contains("protected database"),
         "{text}"

@@ -294,7 +294,8 @@ fn conclusion(forecast: &Forecast) -> String {
              To let a cache evict, give it its own server, or on Dovetail its own database.".to_owned()
         }
         Verdict::Risky => {
-            "Keep the policy: another one might evict more of the state.".to_owned() + &with_more_memory(forecast, 0)
+            "Keep the policy, unless the application can lose that state: one with more hits might evict more of it.".to_owned()
+                + &with_more_memory(forecast, 0)
         }
         Verdict::StateUnknown => {
             "Keep the policy, unless you know that the cache holds no sessions or other state. In this traffic, \
