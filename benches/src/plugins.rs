@@ -59,10 +59,11 @@ pub(crate) fn backends() -> &'static Backends {
     BACKENDS.get_or_init(Backends::default)
 }
 
-/// Whether another crate has added a backend that can be measured only in a server: all but policies and indexes.
+/// Whether another crate has added a backend that is measured in a server: all but indexes.
 pub(crate) fn needs_server() -> bool {
     let count = |backends: &Backends| {
         backends.pollers().len()
+            + backends.eviction_policies().len()
             + backends.persistence().len()
             + backends.ack_policies().len()
             + backends.links().len()

@@ -67,10 +67,11 @@ enum Only {
 /// The benchmarks, or `*` for all, with parameters or directives that they use only under a condition.
 #[rustfmt::skip]
 const CONDITIONS: &[(&str, &str, Only)] = &[
-    ("cache", "flush", Only::Beside("live")),
-    ("cache miss-ratio", "keys", Only::With("trace", "zipf scan shift")),
-    ("cache miss-ratio", "skew", Only::With("trace", "zipf scan")),
-    ("cache miss-ratio", "format columns header", Only::Unless("trace", "web12 orm-busy cloudphysics zipf scan shift")),
+    ("eviction", "flush", Only::Beside("live")),
+    ("eviction", "with-ttl ttls permanent bytes warm-up requests traces format columns header", Only::Without("workload")),
+    ("eviction miss-ratio", "keys", Only::With("trace", "zipf scan shift")),
+    ("eviction miss-ratio", "skew", Only::With("trace", "zipf scan")),
+    ("eviction miss-ratio", "format columns header", Only::Unless("trace", "web12 orm-busy cloudphysics zipf scan shift")),
     ("miss-ratio", "bytes", Only::With("metadata", "charged")),
     ("on-disk", "length", Only::With("data", "hashes sorted-sets cold-hashes cold-sorted-sets")),
     ("persistence", "keys bytes clients pipeline syscalls", Only::Without("workload")),
@@ -86,7 +87,7 @@ const CONDITIONS: &[(&str, &str, Only)] = &[
     ("vectors", "M", Only::Unless("type", "ft-flat")),
     ("vectors", "M", Only::Unless("index", "flat")),
 
-    ("cache turnover", "maxmemory-policy", Only::Never),
+    ("eviction turnover", "maxmemory-policy", Only::Never),
     ("turnover", "maxmemory", Only::Never),
     ("persistence recovery consistency", "appendonly", Only::Never),
     ("persistence recovery", "aof-use-rdb-preamble auto-aof-rewrite-percentage", Only::Never),
@@ -214,7 +215,7 @@ fn need_of_policies(policies: &[String], param: &str) -> Option<String> {
             let is_of_plugin = POLICIES.iter().all(|known| known.name != entry.name);
             is_of_plugin || is_listed(entry.name, users)
         }
-        _ => false,
+        _ => name == "all",
     };
     let is_used = policies.is_empty() || policies.iter().any(may_use);
     (!is_used).then(|| format!("policy={}", users.replace(' ', " or ")))
@@ -242,7 +243,7 @@ impl Only {
                 format!("a value of {other} besides {}", list.replace(' ', ", "))
             }
             Self::Beside(other) => format!("the parameter {other}"),
-            Self::Without(other) => format!("a run without {other}, which sets the same directive"),
+            Self::Without(other) => format!("a run without {other}, which already decides that"),
             Self::Never => {
                 "another benchmark, because this one sets that directive itself".to_owned()
             }
@@ -255,10 +256,9 @@ impl Job {
         values_of(&self.invocation.params, param)
     }
 
-    /// The servers that are measured. `index` and `live` replace those that the job has found.
+    /// The servers that are measured. `index` replaces those that the job has found.
     fn servers(&self) -> &[System] {
-        let has_only_live = !self.values("live").is_empty() && self.values(SERVER).is_empty();
-        if has_only_live || !self.values("index").is_empty() {
+        if !self.values("index").is_empty() {
             return &[];
         }
         &self.systems
@@ -425,19 +425,14 @@ mod tests {
     #[test]
     fn options_for_local_servers_are_refused_where_none_starts() {
         let remote = format!("requests {REMOTE}");
-        let others = [
-            "engine",
-            "vectors index=hnsw",
-            "cache live=127.0.0.1:1",
-            &remote,
-        ];
+        let others = ["engine", "vectors index=hnsw", &remote];
         for (name, value) in [("--server", "x"), ("--peer", "a=b"), ("--dir", ".")] {
             for line in others {
                 assert_refused(&format!("{line} {name} {value}"), name);
             }
             checked(&format!("requests {name} {value}")).unwrap();
         }
-        for line in &others[..3] {
+        for line in &others[..2] {
             assert_refused(&format!("{line} {REMOTE}"), "--remote");
         }
     }
@@ -453,7 +448,6 @@ mod tests {
             ("requests shards=2 REMOTE", "shards=2", "server=dovetail"),
             ("requests tls=no,yes REMOTE", "tls=yes", "server=dovetail"),
             ("requests null=yes REMOTE", "null=yes", "server=null"),
-            ("cache live=127.0.0.1:1 hz=20", "hz=20", "server=dovetail"),
             (
                 "poller=poll --peer old=x",
                 "--peer old",

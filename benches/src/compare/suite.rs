@@ -21,6 +21,7 @@ pub(crate) const REPORT: &str = "report";
 #[rustfmt::skip]
 pub(crate) const SUITES: &[(&str, &[&str])] = &[
     ("pollers", &["pollers server=dovetail poller=all"]),
+    ("eviction", &["eviction server=dovetail"]),
     ("wire", &["requests workload=ping,get,set,mixed80:20 pipeline=1,16,64 seconds=1 poller=all null=yes syscalls=yes"]),
     ("expiry", &["expiry expiry-cycle=ordered,sampled"]),
     ("persistence", &["persistence server=dovetail persistence=all"]),
@@ -42,8 +43,8 @@ pub(crate) const SUITES: &[(&str, &[&str])] = &[
 const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["cold"], "tiering"),
     (&["index"], "vectors"),
-    (&["policy", SERVER], "cache"),
-    (&["live"], "cache"),
+    (&["policy", SERVER], "eviction"),
+    (&["live"], "eviction"),
     (&["policy"], "miss-ratio"),
     (&["trace"], "miss-ratio"),
     (&["traces"], "miss-ratio"),
@@ -128,13 +129,13 @@ pub(crate) fn selected_by(params: &Parameters) -> Entry {
         .iter()
         .any(|policy| cache::is_directive_value(policy));
     if command == "miss-ratio" && is_directive && !has(&"cache") {
-        return entry(&format!("cache {SERVER}=dovetail"));
+        return entry(&format!("eviction {SERVER}=dovetail"));
     }
 
     // If the user compares Dovetail's own variants, leave out other servers by default: they take most of the time.
     let is_backend = |param: &str| param == "ack" || variants::is_known(param);
     let compares_backends = params.iter().any(|(param, _)| is_backend(param));
-    if compares_backends && !["miss-ratio", "cache"].contains(&command) {
+    if compares_backends && !["miss-ratio", "eviction"].contains(&command) {
         entry(&format!("{command} {SERVER}=dovetail"))
     } else {
         entry(command)
@@ -347,9 +348,9 @@ mod tests {
     fn parameters_select_what_is_measured() {
         for (text, begin) in [
             ("policy=lfu,s3fifo trace=zipf", "miss-ratio"),
-            ("policy=noeviction,allkeys-lru", "cache server=dovetail"),
+            ("policy=noeviction,allkeys-lru", "eviction server=dovetail"),
             ("policy=volatile-ttl cache=1%,10%", "miss-ratio"),
-            ("policy=lfu server=redis", "cache"),
+            ("policy=lfu server=redis", "eviction"),
             ("ack=async,quorum clients=1", "write-loss server=dovetail"),
             (
                 "snapshot=fork,slices size=1G,2G",

@@ -58,7 +58,7 @@ pub(super) static LESSON: Lesson = Lesson {
         task: "In the experiment, `volatile-ttl` matches `volatile-lru`. With `trace=zipf`, the same keys stay \
             popular all the time. Which policy wins now?",
         commands: &[
-            "dovetail-bench cache server=dovetail policy=volatile-lru,volatile-ttl with-ttl=100 trace=zipf keys=5k \
+            "dovetail-bench eviction policy=volatile-lru,volatile-ttl ttls=equal permanent=0 trace=zipf keys=5k \
              requests=50k bytes=4k --rounds 1",
         ],
         answer: "`volatile-lru`, by a few points. It keeps the popular keys, while `volatile-ttl` evicts each of them \
@@ -74,12 +74,12 @@ pub(super) static LESSON: Lesson = Lesson {
     ],
     method: "The client reads keys, and writes each one that it misses. The popular keys change twenty times. The TTL \
         is one day, so no key expires. All servers get the same `maxmemory`, which holds about a tenth of the keys.",
-    command: "cache server=dovetail \
+    command: "eviction server=dovetail \
         policy=noeviction,volatile-lru,volatile-random,volatile-ttl,allkeys-lru,allkeys-random with-ttl=100,50,0 \
-        trace=shift keys=5k requests=16k bytes=4k rate=200k",
+        ttls=equal permanent=0 trace=shift keys=5k requests=16k bytes=4k rate=200k",
     sizing: None,
-    full_command: "cache policy=noeviction,volatile-lru,volatile-random,volatile-ttl,allkeys-lru,allkeys-random \
-        with-ttl=0,50,100 trace=shift keys=100k requests=400k bytes=1k",
+    full_command: "eviction policy=noeviction,volatile-lru,volatile-random,volatile-ttl,allkeys-lru,allkeys-random \
+        with-ttl=0,50,100 ttls=equal permanent=0 trace=shift keys=100k requests=400k bytes=1k",
     peers: Peers::One,
     seconds: 2.5,
     figure: Figure::Bars {

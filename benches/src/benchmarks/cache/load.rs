@@ -1,9 +1,9 @@
-//! Uses a server as a cache, as clients do: GET, and SET of missing keys.
+//! Uses a server as applications do: it refills a cache entry after a miss, and cannot get a permanent key back.
 //!
-//! The requests of a batch are sent together. A batch ends early if a key repeats, and missing keys
-//! are written before the next batch reads. So every GET has the same result as for a client that
-//! waits for each reply.
+//! The requests of a batch are sent together. A batch ends early if a key repeats after a lookup, and missing keys
+//! are written before the next batch. So every GET has the same result as for a client that waits for each reply.
 
+use std::collections::HashSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -11,129 +11,140 @@ use anyhow::Result;
 use dovetail_testkit::Value;
 use dovetail_testkit::value::write_request;
 
+use super::application::{Action, Application, Step};
 use crate::load::{Client, ReplyCounts, key_name, value};
 
 /// The client sleeps only if its next request is due later than this: a sleep is too imprecise for shorter waits.
 const SHORT: Duration = Duration::from_micros(100);
-
-/// The TTL of the keys that have one, in seconds. It is so long that no key expires.
-const TTL: &str = "86400";
-
-/// The value that SET writes for each key.
-#[derive(Clone, Debug)]
-pub(super) struct Values {
-    /// The longest value. The others are its prefixes.
-    longest: String,
-    /// The length of each key's value.
-    sizes: Vec<u32>,
-}
-
-impl Values {
-    pub(super) fn new(sizes: Vec<u32>) -> Self {
-        let longest = value(sizes.iter().copied().max().unwrap_or(0) as usize);
-        Self { longest, sizes }
-    }
-
-    pub(super) fn of(&self, key: u32) -> &str {
-        &self.longest[..self.sizes[key as usize] as usize]
-    }
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct CacheLoad<'a> {
-    /// The key of each request.
-    pub(super) keys: &'a [u32],
-    pub(super) values: Values,
-    /// The percentage of the keys that are written with a TTL.
-    pub(super) ttl_percent: u32,
-    /// The number of GETs at the start whose hits do not count.
-    pub(super) warm_up: usize,
-    /// The most requests that are sent together.
-    pub(super) depth: usize,
-    /// Requests per second; infinite for no limit.
-    pub(super) rate: f64,
-}
+/// A batch ends at this size of its values, because the server's buffers take memory from the keys.
+const BATCH_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Answered {
-    /// GETs after the warm-up that hit.
+    pub(super) lookups: u64,
     pub(super) hits: u64,
-    /// The SETs that have succeeded, without and with a TTL. Each has created a key.
-    pub(super) stored: [u64; 2],
-    /// The SETs that got an OOM error.
+    /// The refills that have succeeded, without and with a TTL. Each has created a key.
+    pub(super) refilled: [u64; 2],
+    /// All SETs, and those that got an OOM error.
+    pub(super) writes: u64,
     pub(super) refused: u64,
+    /// The permanent keys that the server should have, and those that it has lost at some time.
+    pub(super) entrusted: HashSet<u32>,
+    pub(super) lost: HashSet<u32>,
     /// Counts all other error replies.
     pub(super) failed: ReplyCounts,
-    /// GETs per second.
-    pub(super) rate: f64,
 }
 
-impl Answered {
-    fn fail(&mut self, error: &[u8]) {
-        self.failed.errors += 1;
-        let text = || String::from_utf8_lossy(error).into_owned();
-        self.failed.first_error.get_or_insert_with(text);
-    }
+pub(super) struct CacheLoad<'a> {
+    client: &'a mut Client,
+    /// The most steps that are sent together.
+    depth: usize,
+    /// The other values are its prefixes.
+    longest_value: String,
+    pub(super) answered: Answered,
 }
 
-impl CacheLoad<'_> {
-    /// Whether a key is written with a TTL. Any hundred keys in a row have the share, evenly spread.
-    fn has_ttl(&self, key: u32) -> bool {
-        key % 100 * self.ttl_percent % 100 < self.ttl_percent
+impl<'a> CacheLoad<'a> {
+    pub(super) fn new(client: &'a mut Client, application: &Application, depth: usize) -> Self {
+        Self {
+            client,
+            depth,
+            longest_value: value(application.largest_value()),
+            answered: Answered::default(),
+        }
     }
 
-    /// Sends a GET for each key at the given rate, in pipelines. Each pipeline begins with the SETs
-    /// of the keys that the previous one has missed.
-    pub(super) fn send_all(&self, client: &mut Client) -> Result<Answered> {
-        let mut answered = Answered::default();
-        let mut next = 0;
-        let mut missed = Vec::new();
-        let mut requests = Vec::new();
+    /// Sends `rate` steps per second, in pipelines. Each pipeline begins with the refills for the previous one.
+    pub(super) fn send(&mut self, steps: &[Step], rate: f64) -> Result<()> {
         let begin = Instant::now();
+        let mut next = 0;
+        let mut refills = Vec::new();
+        let mut requests = Vec::new();
 
-        while next < self.keys.len() || !missed.is_empty() {
-            requests.clear();
-            let sets = std::mem::take(&mut missed);
-            let from = next;
-            for &key in &sets {
-                let set = ["SET", &key_name(key), self.values.of(key), "EX", TTL];
-                let args = if self.has_ttl(key) {
-                    &set[..]
-                } else {
-                    &set[..3]
+        while next < steps.len() || !refills.is_empty() {
+            let due = begin + Duration::from_secs_f64(next as f64 / rate);
+            let mut batch: Vec<Step> = std::mem::take(&mut refills);
+            let mut bytes = 0;
+            for step in steps[next..].iter().take(self.depth) {
+                let may_need_refill = |earlier: &Step| {
+                    earlier.key == step.key && matches!(earlier.action, Action::Lookup(_))
                 };
-                write_request(args, &mut requests);
-            }
-            // A repeated key ends the pipeline: its second GET would miss before the SET is sent.
-            while next < self.keys.len()
-                && next - from < self.depth
-                && !self.keys[from..next].contains(&self.keys[next])
-            {
-                write_request(&["GET", &key_name(self.keys[next])], &mut requests);
+                if bytes >= BATCH_BYTES || batch.iter().any(may_need_refill) {
+                    break;
+                }
+                batch.push(*step);
+                bytes += u64::from(step.bytes());
                 next += 1;
             }
 
-            await_time(begin + Duration::from_secs_f64(from as f64 / self.rate));
-            client.send_requests(&requests)?;
-
-            for key in sets {
-                match client.answer()? {
-                    Value::Error(error) if error.starts_with(b"OOM") => answered.refused += 1,
-                    Value::Error(error) => answered.fail(&error),
-                    _ => answered.stored[usize::from(self.has_ttl(key))] += 1,
-                }
+            requests.clear();
+            for &step in &batch {
+                self.encode(step, &mut requests);
             }
-            for (position, &key) in (from..).zip(&self.keys[from..next]) {
-                match client.answer()? {
-                    Value::Error(error) => answered.fail(&error),
-                    Value::NullBulk => missed.push(key),
-                    _ => answered.hits += u64::from(position >= self.warm_up),
+            await_time(due);
+            self.client.send_requests(&requests)?;
+
+            for step in batch {
+                refills.extend(self.answered.count(step, &self.client.answer()?));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks which permanent keys are left.
+    pub(super) fn finish(mut self) -> Result<Answered> {
+        let keys = self.answered.entrusted.iter();
+        let checks = Vec::from_iter(keys.map(|&key| Action::Check.on(key)));
+        self.send(&checks, f64::INFINITY)?;
+        Ok(self.answered)
+    }
+
+    fn encode(&self, step: Step, out: &mut Vec<u8>) {
+        let key = key_name(step.key);
+        match step.action {
+            Action::Lookup(_) | Action::Read => write_request(&["GET", &key], out),
+            Action::Check => write_request(&["EXISTS", &key], out),
+            Action::Delete => write_request(&["DEL", &key], out),
+            Action::Refill(object) | Action::Store(object) => {
+                let value = &self.longest_value[..object.bytes as usize];
+                match object.ttl_seconds() {
+                    Some(ttl) => write_request(&["SET", &key, value, "EX", &ttl.to_string()], out),
+                    None => write_request(&["SET", &key, value], out),
                 }
             }
         }
+    }
+}
 
-        answered.rate = self.keys.len() as f64 / begin.elapsed().as_secs_f64();
-        Ok(answered)
+impl Answered {
+    /// Counts the reply to a step. Returns the refill that it calls for.
+    fn count(&mut self, Step { key, action }: Step, reply: &Value) -> Option<Step> {
+        self.lookups += u64::from(matches!(action, Action::Lookup(_)));
+        self.writes += u64::from(matches!(action, Action::Refill(_) | Action::Store(_)));
+
+        match (action, reply) {
+            (_, Value::Error(error)) if error.starts_with(b"OOM") => self.refused += 1,
+            (_, Value::Error(_)) => {
+                self.failed.errors += 1;
+                self.failed.first_error.get_or_insert_with(|| reply.text());
+            }
+            (Action::Lookup(object), Value::NullBulk) => {
+                return Some(Action::Refill(object).on(key));
+            }
+            (Action::Lookup(_), _) => self.hits += 1,
+            (Action::Refill(object), _) => self.refilled[usize::from(object.expiry.is_some())] += 1,
+            (Action::Store(_), _) => {
+                self.entrusted.insert(key);
+            }
+            (Action::Check | Action::Delete, Value::Integer(0)) => {
+                self.lost.extend(self.entrusted.take(&key));
+            }
+            (Action::Delete, _) => {
+                self.entrusted.remove(&key);
+            }
+            (Action::Check | Action::Read, _) => {}
+        }
+        None
     }
 }
 
@@ -149,10 +160,10 @@ fn await_time(due: Instant) {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
     use std::io::{BufRead as _, BufReader, Write as _};
     use std::net::{SocketAddr, TcpListener};
 
+    use super::super::application::Object;
     use super::*;
 
     /// A server for one connection that knows GET and SET, and replies with an error to SETs of the
@@ -188,36 +199,46 @@ mod tests {
         addr
     }
 
-    fn run(keys: &[u32], warm_up: usize, depth: usize, refused: Option<u32>) -> Answered {
-        let load = CacheLoad {
-            keys,
-            values: Values::new(vec![1; 4]),
-            ttl_percent: 50,
-            warm_up,
-            depth,
-            rate: f64::INFINITY,
+    fn run(keys: &[u32], depth: usize, refused: Option<u32>) -> Answered {
+        let lookup = |&key: &u32| {
+            let expiry = key.is_multiple_of(2).then_some(0);
+            Action::Lookup(Object { bytes: 0, expiry }).on(key)
         };
-        load.send_all(&mut Client::connect(serve(refused)).unwrap())
-            .unwrap()
+        let mut client = Client::connect(serve(refused)).unwrap();
+        let mut load = CacheLoad::new(&mut client, &Application::default(), depth);
+        load.send(&Vec::from_iter(keys.iter().map(lookup)), f64::INFINITY)
+            .unwrap();
+        load.answered
     }
 
     #[test]
     fn batched_gets_have_the_same_hits_as_single_gets() {
         for depth in [1, 2, 3, 16] {
-            let answered = run(&[0, 1, 0, 2, 2, 1, 3, 0], 0, depth, None);
-            assert_eq!((answered.hits, answered.stored), (4, [2, 2]), "{depth}");
+            let answered = run(&[0, 1, 0, 2, 2, 1, 3, 0], depth, None);
+            assert_eq!((answered.hits, answered.refilled), (4, [2, 2]), "{depth}");
         }
     }
 
     #[test]
-    fn hits_of_the_warm_up_do_not_count() {
-        assert_eq!(run(&[0, 1, 0, 1, 0], 3, 2, None).hits, 2);
+    fn only_a_key_that_was_stored_and_not_deleted_can_be_lost() {
+        let store = Action::Store(Object::default());
+        let mut answered = Answered::default();
+        answered.count(store.on(0), &Value::Error(b"OOM".to_vec()));
+        for key in [1, 2] {
+            answered.count(store.on(key), &Value::Simple(b"OK".to_vec()));
+        }
+        answered.count(Action::Delete.on(1), &Value::Integer(1));
+
+        for key in 0..3 {
+            answered.count(Action::Check.on(key), &Value::Integer(0));
+        }
+        assert_eq!(answered.lost, [2].into());
     }
 
     #[test]
     fn refused_writes_are_no_failures() {
-        let answered = run(&[0, 1, 0, 1], 0, 2, Some(1));
+        let answered = run(&[0, 1, 0, 1], 2, Some(1));
         assert_eq!((answered.hits, answered.refused), (1, 2));
-        assert_eq!((answered.stored, answered.failed.errors), ([0, 1], 0));
+        assert_eq!((answered.refilled, answered.failed.errors), ([0, 1], 0));
     }
 }

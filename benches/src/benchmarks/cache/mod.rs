@@ -1,53 +1,60 @@
-//! Measures eviction policies over sockets: servers are used as a cache, all with the same `maxmemory` and at the
-//! same request rate.
+//! The comparison `eviction`: policies in real servers, all with the same `maxmemory` and at the same request rate.
 //!
 //! A new server is started for each measurement. A server that the user has started is emptied instead.
 
+mod application;
 mod load;
+mod recorded;
 
+use std::collections::{HashMap, HashSet};
 use std::net::ToSocketAddrs as _;
+use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dovetail_seam::eviction::Scope;
-use dovetail_testkit::value::write_request;
+use dovetail_backends::eviction::POLICIES;
+use dovetail_seam::eviction::{NO_EVICTION, Scope, maxmemory_policies};
 
-use self::load::{Answered, CacheLoad, Values};
+use self::application::{Action, Application, Step};
+use self::load::{Answered, CacheLoad};
 use super::common::{CORES, PIPELINE, megabytes, put_errors, values_beside};
 use super::eviction::loaded::selection;
 use super::eviction::replay::{Policy, Settings};
 use super::eviction::sweep::{self, Variant};
 use super::eviction::{
     COLUMNS, FORMAT, HEADER, HIT_RATIO, SKEW, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, WARM_UP,
-    trace_of, warm_up_of,
+    warm_up_of,
 };
-use crate::load::{Client, key_name};
+use super::replay::WORKLOAD;
+use crate::load::Client;
 use crate::measure::Process;
-use crate::parameters::{Parameter, Role, Scenario, number, values_of};
+use crate::parameters::{Parameter, Role, Scenario, number, owned, values_of};
 use crate::plugins;
 use crate::record::row::ALL_MISSED;
 use crate::record::{Row, distinct};
-use crate::report::print_text;
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, System};
 use crate::trace::Trace;
 
+pub(crate) const NAME: &str = "eviction";
+
 pub(super) static BENCHMARK: Benchmark = Benchmark {
-    name: "cache",
-    title: "Hit ratios of servers as a look-aside cache",
-    text: "A trace is replayed against each server: a GET, and a SET after a miss. All servers get the same request \
-        rate and the same maxmemory, which is a share of the working set.",
+    name: NAME,
+    title: "Which eviction policy for which need",
+    text: "A client reads cache entries, and stores each one that it misses. It also has permanent keys, which it cannot \
+        recompute. All servers get the same request rate and the same maxmemory.",
     params: &[
         Parameter::text(
             "policy",
             "",
-            "values of maxmemory-policy, with or without allkeys-; default: all of Dovetail's",
+            "values of maxmemory-policy, with or without allkeys-, or all; default: six classic ones, three modern ones, and yours",
         )
         .with_role(Role::List),
+        WORKLOAD.instead_of(TRACE.name),
         TRACE,
         Parameter::text(
             "share",
-            "10",
-            "maxmemory, in percent of what the working set takes in the most compact peer",
+            "",
+            "the cache entries that fit into maxmemory beside the permanent keys, in percent; default: 10, or 30 of a recording",
         )
         .percent_within(0.0001, 1e4),
         Parameter::integer("maxmemory", "", "the memory limit in bytes")
@@ -55,14 +62,18 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
             .instead_of("share"),
         Parameter::integer(
             WITH_TTL,
-            "0",
-            "the keys that are written with a TTL, in percent",
+            "100",
+            "the cache entries that are written with a TTL, in percent",
         )
         .within(0.0, 100.0),
+        Parameter::text("ttls", "different", "whether those TTLs are from one to seven days, or all one day")
+            .one_of(|| vec!["different", "equal"]),
+        Parameter::text(PERMANENT, "2", "keys without a TTL that are written once, per 100 cache entries")
+            .percent_within(0.0, 100.0),
         Parameter::integer(
             "bytes",
             "",
-            "one size for all values; default: the sizes of the trace, or 200 if it has none",
+            "one size for all values; default: the sizes of the trace, or 1k if it has none",
         )
         .within(0.0, 5e8)
         .with_role(Role::Data),
@@ -70,9 +81,9 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         Parameter::integer(
             "rate",
             "",
-            "GETs per second; default: 90 % of the slowest server's throughput",
+            "requests per second; default: 90 % of the slowest server's throughput",
         ),
-        Parameter::integer("gets", "1M", "maximum number of GETs per trace")
+        Parameter::integer("gets", "", "the most requests to replay; default: 1M of a trace, 60k of a recording")
             .with_role(Role::Setting),
         Parameter::text(
             "live",
@@ -92,50 +103,73 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         CORES,
     ],
     has_servers: true,
-    rounds: 1,
+    rounds: 6,
     measure: round,
 };
 
 pub(crate) const WITH_TTL: &str = "with-ttl";
-/// The labels of the results that show what a policy does when memory is full.
+const PERMANENT: &str = "permanent";
+
+/// The labels of the results.
+pub(crate) const MISSES: &str = "misses, %";
+pub(crate) const LOST: &str = "permanent keys lost";
+pub(crate) const PERMANENT_KEYS: &str = "permanent keys";
+pub(crate) const CPU: &str = "server CPU time per request, including refills, us";
+pub(crate) const MAXMEMORY: &str = "maxmemory";
 pub(crate) const REFUSED: &str = "refused writes, %";
 pub(crate) const EVICTED_WITH_TTL: &str = "evicted with TTL";
 pub(crate) const EVICTED_WITHOUT_TTL: &str = "evicted without TTL";
 pub(crate) const KEYS_AT_END: &str = "keys";
 
-/// The size of the values if neither the trace nor the parameter `bytes` gives one.
-const DEFAULT_BYTES: u32 = 200;
+/// The policies that are compared by default: the six strategies of the notes, and modern algorithms with both scopes.
+#[rustfmt::skip]
+const CLASSIC: [&str; 6] = [NO_EVICTION, "volatile-ttl", "volatile-random", "allkeys-random", "volatile-lru", "allkeys-lru"];
+const MODERN: [&str; 3] = ["sieve", "s3fifo", "wtinylfu"];
 
-/// The most requests of the preparatory run that measures how many GETs per second a server can answer.
+/// The defaults of the parameter `share`. A recording is short, so it has seen only the more popular keys.
+const TRACE_SHARE: f64 = 10.0;
+const RECORDING_SHARE: f64 = 30.0;
+/// The default of the parameter `gets` for a trace.
+const TRACE_GETS: u32 = 1_000_000;
+/// The most requests of the preparatory run that measures how many a server can answer per second.
 const TRIAL_REQUESTS: usize = 100_000;
 
 /// The request rate for all servers, as a share of the slowest server's speed.
 const RATE_SHARE: f64 = 0.9;
 
-/// The labels of the preparatory measurements: `used_memory` of the empty server, its growth when all keys are
-/// written, and GETs per second.
-const EMPTY: &str = "empty";
+/// The labels of the preparatory measurements: `used_memory` without the cache entries, its growth when they are
+/// written, and requests per second.
+const FIXED: &str = "fixed";
 const GROWTH: &str = "growth";
 const SPEED: &str = "speed";
 
-/// Measures in three passes: the memory that each trace needs without a limit, the highest rate of
-/// each server, and then the hit ratio of each policy, with one `maxmemory` and rate for all.
+/// Measures in three passes: the memory that the keys need without a limit, the highest rate of
+/// each server, and then each policy, with one `maxmemory` and rate for all.
 fn round(round: &mut Round) -> Result<()> {
     let policies = policies(values_of(&round.params, "policy"));
     let variants = sweep::variants_of(round.benchmark, &round.params, &policies)?;
-    let traces = load_reads(round)?;
-    let live = values_of(&round.params, "live");
-    if !live.is_empty() && values_of(&round.params, "server").is_empty() {
-        round.systems.clear();
-    }
-    let running = live.iter().map(|text| running_server(text));
-    round.systems.extend(running);
+    let live = values_of(&round.params, "live").iter();
+    round.systems.extend(live.map(|text| running_server(text)));
     let contenders = contenders(&round.systems, &variants)?;
 
-    print_text("Step 1 of 3: measuring how much memory the keys take in each server");
+    let traces = load_reads(round)?;
+    let trace_of = |scenario: &Scenario| {
+        traces
+            .iter()
+            .find(|trace| trace.name() == scenario.text_of(TRACE.name))
+    };
+    let mut applications = HashMap::new();
+    for scenario in round.scenarios() {
+        let application = match trace_of(&scenario) {
+            Some(trace) => Application::of_trace(trace, &scenario)?,
+            None => recorded::application(&scenario)?,
+        };
+        applications.insert(scenario, application);
+    }
+
     round.measure_each(|trial, row| {
         with_cache(trial, |client, _| {
-            fill(trial, client, trace_of(trial, &traces)?, row)
+            fill(trial, client, &applications[trial.scenario], row)
         })
     })?;
     let sizes = std::mem::take(&mut round.results.rows);
@@ -143,29 +177,17 @@ fn round(round: &mut Round) -> Result<()> {
         return Ok(());
     }
 
-    print_text("Step 2 of 3: choosing a request rate that every server can sustain");
     round.measure_each(|trial, row| {
-        let trace = trace_of(trial, &traces)?;
-        let maxmemory = maxmemory(trial, &sizes)?;
         if trial.scenario.given("rate").is_some() {
             return Ok(());
         }
-        // The server's highest rate of GETs is measured under the first policy that it accepts.
         with_cache(trial, |client, _| {
-            let mut limited = policies
-                .iter()
-                .map(|policy| limit(client, maxmemory, policy));
-            if limited.any(|result| result.is_ok()) {
-                let mut keys = trace.read_keys()?;
-                keys.truncate(TRIAL_REQUESTS);
-                let answered = cache_load(trial, trace, &keys, f64::INFINITY)?.send_all(client)?;
-                row.detail(SPEED, answered.rate);
-            }
+            limit(client, maxmemory(trial, &sizes)?, "allkeys-lru")?;
+            row.detail(SPEED, speed(trial, client, &applications[trial.scenario])?);
             Ok(())
         })
     })?;
     let speeds = std::mem::take(&mut round.results.rows);
-
     let rate_of = |scenario: &Scenario| {
         let rows = speeds.iter().filter(|row| row.scenario == *scenario);
         let slowest = rows.filter_map(|row| row.value_of(SPEED)).reduce(f64::min);
@@ -173,32 +195,42 @@ fn round(round: &mut Round) -> Result<()> {
     };
 
     round.systems = contenders.iter().map(|one| one.system.clone()).collect();
-    announce_replays(round, &traces, rate_of);
     round.measure_each(|trial, row| {
         let contender = contenders
             .iter()
             .find(|one| one.system.name == trial.system.name);
-        let Contender {
-            server, variant, ..
-        } = contender.context("the system is unknown")?;
-        let rate = rate_of(trial.scenario).context("no server has any of the policies")?;
-        let trace = trace_of(trial, &traces)?;
+        let contender = contender.context("the system is unknown")?;
+        let rate = rate_of(trial.scenario).context("no server's speed could be measured")?;
         let maxmemory = maxmemory(trial, &sizes)?;
 
         with_cache(trial, |client, process| {
-            limit(client, maxmemory, &variant.policy)?;
-            measure(trial, client, process, trace, rate, row)
+            limit(client, maxmemory, &contender.variant.policy)?;
+            measure(
+                trial,
+                client,
+                process,
+                &applications[trial.scenario],
+                rate,
+                row,
+            )
         })?;
-        row.detail("maxmemory", maxmemory);
+        row.detail(MAXMEMORY, maxmemory);
 
-        let is_same = |other: &Row| other.system == *server;
-        let growth = values_beside(row, &sizes, GROWTH, is_same).next();
-        let empty = values_beside(row, &sizes, EMPTY, is_same).next();
-        let share = growth
-            .zip(empty)
-            .map(|(growth, empty)| (maxmemory - empty) / growth);
-        simulate(trial, variant, trace, share, row)?;
-        row.detail("B/key", growth.map(|bytes| bytes / trace.distinct() as f64));
+        let is_same = |other: &Row| other.system == contender.server;
+        let size = |label| values_beside(row, &sizes, label, is_same).next();
+        if trial.is_first
+            && let Some(trace) = trace_of(trial.scenario)
+            && let Some((growth, fixed)) = size(GROWTH).zip(size(FIXED))
+        {
+            simulate(
+                trial,
+                &contender.variant,
+                trace,
+                (maxmemory - fixed) / growth,
+                row,
+            )?;
+            row.detail("B/key", growth / trace.distinct() as f64);
+        }
         Ok(())
     })?;
 
@@ -267,25 +299,15 @@ fn contenders(servers: &[System], variants: &[Variant]) -> Result<Vec<Contender>
     Ok(all)
 }
 
-/// Says how long the measurements will take. They run at fixed rates, so that is known in advance.
-fn announce_replays(round: &Round, traces: &[Trace], rate_of: impl Fn(&Scenario) -> Option<f64>) {
-    let seconds_of = |scenario: &Scenario| {
-        let trace = traces
-            .iter()
-            .find(|trace| trace.name() == scenario.text_of("trace"))?;
-        Some(trace.stats.requests as f64 / rate_of(scenario)?)
-    };
-    let scenarios = round.scenarios();
-    let replays = scenarios.len() * round.systems.len();
-    let seconds = scenarios.iter().filter_map(seconds_of).sum::<f64>() * round.systems.len() as f64;
-    print_text(&format!(
-        "Step 3 of 3: measuring hit ratios (replays: {replays}, at least {seconds:.0} s in total)"
-    ));
-}
-
 /// Loads the reads of the traces. They keep their sizes unless the parameter `bytes` replaces them.
 fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
-    let gets = round.scenarios()[0].u32_of("gets");
+    let scenario = round.scenarios().remove(0);
+    if scenario.given(WORKLOAD.name).is_some() {
+        return Ok(Vec::new());
+    }
+    let gets = scenario
+        .given("gets")
+        .map_or(TRACE_GETS, |_| scenario.u32_of("gets"));
     let has_one_size = !values_of(&round.params, "bytes").is_empty();
 
     let selection = selection(round, Some(gets))?;
@@ -327,22 +349,22 @@ pub(crate) fn is_directive_value(policy: &str) -> bool {
 
 /// Converts the values of the parameter `policy` to values of `maxmemory-policy`.
 fn policies(given: &[String]) -> Vec<String> {
-    let mut names: Vec<&str> = given.iter().map(String::as_str).collect();
-    if names.is_empty() {
-        let rows = plugins::backends()
-            .eviction_policies()
-            .iter()
-            .filter(|row| !row.volatile_only);
-        names.extend(rows.map(|row| row.name));
+    let entries = plugins::backends().eviction_policies();
+    let all = maxmemory_policies(entries);
+    if given.is_empty() {
+        let added = entries[POLICIES.len()..].iter().map(|entry| entry.name);
+        let scoped = MODERN.into_iter().chain(added).flat_map(|name| {
+            [Scope::Volatile, Scope::AllKeys].map(|scope| format!("{}{name}", scope.prefix()))
+        });
+        let existing = scoped.filter(|name| all.contains(name));
+        return owned(&CLASSIC).into_iter().chain(existing).collect();
     }
-    let complete = |name: &str| {
-        if is_directive_value(name) {
-            name.to_owned()
-        } else {
-            format!("allkeys-{name}")
-        }
-    };
-    names.into_iter().map(complete).collect()
+
+    distinct(given.iter().flat_map(|name| match name.as_str() {
+        "all" => all.clone(),
+        name if is_directive_value(name) => vec![name.to_owned()],
+        name => vec![format!("allkeys-{name}")],
+    }))
 }
 
 /// Describes a server that the user has started, given as `ADDR` or `NAME=ADDR`.
@@ -399,22 +421,36 @@ fn with_cache(
     result.and(restored)
 }
 
-/// Writes all keys of a trace with `maxmemory 0`, and records how much `used_memory` grows.
-fn fill(trial: Trial<'_>, client: &mut Client, trace: &Trace, row: &mut Row) -> Result<()> {
+/// Writes the working set with `maxmemory 0`, and records how much `used_memory` grows.
+fn fill(
+    trial: Trial<'_>,
+    client: &mut Client,
+    application: &Application,
+    row: &mut Row,
+) -> Result<()> {
     client.configure("maxmemory", "0")?;
-    let empty = client.info("memory")?.integer("used_memory")?;
-    let keys = u32::try_from(trace.distinct())?;
-    let values = values_of_keys(trial, trace)?;
-    client.send_each(keys, |key, out| {
-        write_request(&["SET", &key_name(key), values.of(key)], out);
-    })?;
-    let full = client.info("memory")?.integer("used_memory")?;
-    row.detail(EMPTY, empty as f64);
-    row.detail(GROWTH, full.saturating_sub(empty) as f64);
+    let mut memory_after = |writes: &[Step]| {
+        cache_load(trial, client, application).send(writes, f64::INFINITY)?;
+        client.info("memory")?.integer("used_memory")
+    };
+
+    let keys = application.working_set();
+    let empty = memory_after(&[])?;
+    let with_permanent = memory_after(&keys.permanent)?;
+    let full = memory_after(&keys.entries)?;
+
+    // Without a cache, the policies differ only if the permanent keys do not fit.
+    let fixed = if keys.entries.is_empty() {
+        empty
+    } else {
+        with_permanent
+    };
+    row.detail(FIXED, fixed as f64);
+    row.detail(GROWTH, full.saturating_sub(fixed) as f64);
     Ok(())
 }
 
-/// The default `maxmemory` for all servers: the memory of the empty reference server, plus a share of what all keys
+/// The default `maxmemory` for all servers: the fixed memory of the reference server, plus a share of what the cache entries
 /// take in it. The reference is the other server that needs the least memory, or Dovetail if there is none.
 fn maxmemory(trial: Trial<'_>, sizes: &[Row]) -> Result<f64> {
     if trial.scenario.given("maxmemory").is_some() {
@@ -423,11 +459,17 @@ fn maxmemory(trial: Trial<'_>, sizes: &[Row]) -> Result<f64> {
     let rows = sizes.iter().filter(|row| row.scenario == *trial.scenario);
     let sizes = rows.filter_map(|row| {
         let is_dovetail = row.kind != Kind::Peer;
-        Some((is_dovetail, row.value_of(GROWTH)?, row.value_of(EMPTY)?))
+        Some((is_dovetail, row.value_of(GROWTH)?, row.value_of(FIXED)?))
     });
     let best = sizes.reduce(|one, other| if other < one { other } else { one });
-    let (_, growth, empty) = best.context("no server could be filled")?;
-    Ok((empty + growth * trial.scenario.number_of("share") / 100.0).floor())
+    let (_, growth, fixed) = best.context("no server could be filled")?;
+
+    let default = match trial.scenario.given(WORKLOAD.name) {
+        Some(_) => RECORDING_SHARE,
+        None => TRACE_SHARE,
+    };
+    let share = number(trial.scenario.text_of("share")).unwrap_or(default);
+    Ok((fixed + growth * share / 100.0).floor())
 }
 
 fn limit(client: &mut Client, maxmemory: f64, policy: &str) -> Result<()> {
@@ -439,31 +481,21 @@ fn limit(client: &mut Client, maxmemory: f64, policy: &str) -> Result<()> {
     client.configure("maxmemory", &maxmemory.to_string())
 }
 
-fn values_of_keys(trial: Trial<'_>, trace: &Trace) -> Result<Values> {
-    if trace.has_sizes() {
-        return Ok(Values::new(trace.largest_sizes()?));
-    }
-    let bytes = match trial.scenario.given("bytes") {
-        Some(_) => trial.scenario.u32_of("bytes"),
-        None => DEFAULT_BYTES,
-    };
-    Ok(Values::new(vec![bytes; trace.distinct()]))
-}
-
 fn cache_load<'a>(
     trial: Trial<'_>,
-    trace: &Trace,
-    keys: &'a [u32],
-    rate: f64,
-) -> Result<CacheLoad<'a>> {
-    Ok(CacheLoad {
-        keys,
-        values: values_of_keys(trial, trace)?,
-        ttl_percent: trial.scenario.u32_of(WITH_TTL),
-        warm_up: usize::try_from(warm_up_of(trial.scenario, trace)?)?,
-        depth: trial.scenario.usize_of("pipeline"),
-        rate,
-    })
+    client: &'a mut Client,
+    application: &Application,
+) -> CacheLoad<'a> {
+    CacheLoad::new(client, application, trial.scenario.usize_of("pipeline"))
+}
+
+/// The most steps per second that the server takes.
+fn speed(trial: Trial<'_>, client: &mut Client, application: &Application) -> Result<f64> {
+    let steps = &application.steps[..application.steps.len().min(TRIAL_REQUESTS)];
+    let mut load = cache_load(trial, client, application);
+    let begin = Instant::now();
+    load.send(steps, f64::INFINITY)?;
+    Ok(steps.len() as f64 / begin.elapsed().as_secs_f64())
 }
 
 /// Adds the hit ratios that the simulator gets with a cache as large as the server's. `share` is the part of all objects
@@ -472,11 +504,11 @@ fn simulate(
     trial: Trial<'_>,
     variant: &Variant,
     trace: &Trace,
-    share: Option<f64>,
+    share: f64,
     row: &mut Row,
 ) -> Result<()> {
     let capacity = if trace.has_sizes() {
-        share.map(|share| share * trace.footprint() as f64)
+        Some(share * trace.footprint() as f64)
     } else {
         row.value_of(KEYS_AT_END)
     };
@@ -511,46 +543,66 @@ fn simulate(
     Ok(())
 }
 
-/// Sends the reads of the trace at `rate`, and adds the hit ratio and the costs to the row.
+/// Sends the steps of the application at `rate`, and adds the misses, the losses and the costs to the row.
 fn measure(
     trial: Trial<'_>,
     client: &mut Client,
     process: Option<Process>,
-    trace: &Trace,
+    application: &Application,
     rate: f64,
     row: &mut Row,
 ) -> Result<()> {
     let evicted = |client: &mut Client| client.info("stats")?.integer("evicted_keys");
     let usage = || process.map(Process::usage).transpose();
+    let steps = &application.steps;
+    let (warm_up, counted) = steps.split_at(application.warm_up);
 
     let evicted_before = evicted(client)?;
-    let gets = trace.read_keys()?;
-    let before = usage()?;
-    let load = cache_load(trial, trace, &gets, rate)?;
-    let answered = load.send_all(client)?;
-    let counted = (gets.len() - load.warm_up) as f64;
-    let requests = gets.len() as f64;
-    let both = usage()?.zip(before);
+    let mut load = cache_load(trial, client, application);
+    let (begin, before) = (Instant::now(), usage()?);
+    load.send(warm_up, rate)?;
+    (load.answered.lookups, load.answered.hits) = (0, 0);
+    load.send(counted, rate)?;
+    let cpu = usage()?
+        .zip(before)
+        .map(|(after, before)| after.cpu - before.cpu);
+    let seconds = begin.elapsed().as_secs_f64();
+    let answered = load.finish()?;
 
-    row.higher_is_better(HIT_RATIO, 100.0 * answered.hits as f64 / counted);
-    row.lower_is_better(
-        "server CPU time per GET, including SETs on a miss, us",
-        both.map(|(after, before)| 1e6 * (after.cpu - before.cpu) / requests),
+    let hit_ratio = 100.0 * answered.hits as f64 / answered.lookups as f64;
+    let stores = steps
+        .iter()
+        .filter(|step| matches!(step.action, Action::Store(_)));
+    let permanent: HashSet<u32> = stores.map(|step| step.key).collect();
+    row.note(&application.description);
+    row.higher_is_better(HIT_RATIO, hit_ratio);
+    row.lower_is_better(CPU, cpu.map(|cpu| 1e6 * cpu / steps.len() as f64));
+    row.detail(MISSES, 100.0 - hit_ratio);
+    row.detail(
+        REFUSED,
+        100.0 * answered.refused as f64 / answered.writes as f64,
     );
-    put_writes(client, &answered, row)?;
-    let evicted = evicted(client)?.saturating_sub(evicted_before);
-    row.detail("evicted", evicted as f64);
+    row.highest(LOST, answered.lost.len() as f64);
+    row.detail(PERMANENT_KEYS, permanent.len() as f64);
+
+    if trial.scenario.given(WORKLOAD.name).is_none() {
+        put_entries(client, &answered, row)?;
+    }
+    row.detail(
+        "evicted",
+        evicted(client)?.saturating_sub(evicted_before) as f64,
+    );
     row.detail("used MB", client.used_memory()?.map(megabytes));
-    row.detail("k ops/s", answered.rate / 1e3);
+    row.detail("k ops/s", steps.len() as f64 / seconds / 1e3);
     put_errors(row, &answered.failed);
-    if answered.hits == 0 {
+    if answered.hits == 0 && answered.lookups > 0 {
         row.note(ALL_MISSED);
     }
     Ok(())
 }
 
-/// Adds how many writes were refused, how many keys were evicted, and how many remain.
-fn put_writes(client: &mut Client, answered: &Answered, row: &mut Row) -> Result<()> {
+/// Adds how many cache entries of a trace were evicted, and how many remain.
+fn put_entries(client: &mut Client, answered: &Answered, row: &mut Row) -> Result<()> {
     let info = client.info("keyspace")?;
     let count = |name: &str| {
         let mut counts = info.field("db0").unwrap_or_default().split(',');
@@ -558,11 +610,10 @@ fn put_writes(client: &mut Client, answered: &Answered, row: &mut Row) -> Result
             .find_map(|field| field.strip_prefix(name))
             .map_or(Ok(0), str::parse::<u64>)
     };
-    let (keys, expiring) = (count("keys=")?, count("expires=")?);
+    let keys = count("keys=")?.saturating_sub(answered.entrusted.len() as u64);
+    let expiring = count("expires=")?;
 
-    let [without_ttl, with_ttl] = answered.stored;
-    let sets = without_ttl + with_ttl + answered.refused;
-    row.detail(REFUSED, 100.0 * answered.refused as f64 / sets as f64);
+    let [without_ttl, with_ttl] = answered.refilled;
     // No key expires or is deleted, so each key that was created and is gone was evicted.
     row.detail(EVICTED_WITH_TTL, with_ttl.saturating_sub(expiring) as f64);
     row.detail(
@@ -595,6 +646,13 @@ mod tests {
             is_first: true,
         };
         with_cache(trial, |_, _| Ok(())).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn all_stands_for_every_value_of_the_directive() {
+        let all = policies(&owned(&["lru", "all"]));
+        assert_eq!(all.len(), maxmemory_policies(POLICIES).len());
+        assert!(policies(&[]).iter().all(|name| all.contains(name)));
     }
 
     #[test]

@@ -40,7 +40,7 @@ use self::workers::{Plan, Setup};
 use crate::parameters::{Parameter, Role, Scenario, owned, seconds, values_of};
 use crate::plugins;
 use crate::record::{Row, distinct};
-use crate::round::{Benchmark, Round, Trial};
+use crate::round::{Benchmark, Round};
 use crate::server::{Kind, System};
 use crate::trace::{Format, Trace};
 
@@ -115,7 +115,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         Parameter::text(
             "policy",
             "",
-            "policies to compare; default: all that can evict any key",
+            "policies to compare; default: all, which stands for those that can evict any key",
         )
         .one_of(policy_names)
         .with_role(Role::List),
@@ -203,6 +203,7 @@ fn policy_names() -> Vec<&'static str> {
         LazyLock::new(|| maxmemory_policies(plugins::backends().eviction_policies()));
     let mut names = policies_for_all_keys();
     names.extend(FULL.iter().map(String::as_str));
+    names.push("all");
     names
 }
 
@@ -221,13 +222,15 @@ fn system_of(variant: &Variant) -> System {
 
 /// The policies that the user has asked for, or else all. `belady` is left to [`baselines_of`].
 fn policies_of(round: &Round) -> Vec<String> {
-    let given = values_of(&round.params, "policy");
-    if !given.is_empty() {
-        return given.to_vec();
-    }
     let mut all = policies_for_all_keys();
     all.retain(|&name| name != "belady");
-    owned(&all)
+    match values_of(&round.params, "policy") {
+        [] => owned(&all),
+        given => distinct(given.iter().flat_map(|name| match name.as_str() {
+            "all" => owned(&all),
+            name => owned(&[name]),
+        })),
+    }
 }
 
 /// The policies that are added to those of the user.
@@ -263,13 +266,6 @@ pub(super) fn warm_up_of(scenario: &Scenario, trace: &Trace) -> Result<u64> {
         trace.name()
     );
     Ok(warm_up)
-}
-
-/// Finds the trace that the measurement's parameter `trace` names.
-pub(super) fn trace_of<'a>(trial: Trial<'_>, traces: &'a [Trace]) -> Result<&'a Trace> {
-    let name = trial.scenario.text_of("trace");
-    let trace = traces.iter().find(|trace| trace.name() == name);
-    trace.with_context(|| format!("the trace {name} was not loaded"))
 }
 
 /// Replays each trace through each policy, in all rounds that the run allows at once.

@@ -5,6 +5,7 @@
 //! Not here: charts and all other metrics, which follow the screen on the HTML page.
 
 mod persistence;
+mod eviction;
 mod pollers;
 mod ranking;
 
@@ -28,6 +29,7 @@ impl Screen {
     pub(super) fn of(section: &Section) -> Option<Self> {
         match section.benchmark.as_str() {
             benchmarks::persistence::NAME => persistence::screen(section),
+            benchmarks::cache::NAME => eviction::screen(section),
             benchmarks::pollers::NAME => pollers::screen(section),
             _ => None,
         }
