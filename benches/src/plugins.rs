@@ -14,7 +14,7 @@ use dovetail_server::Backends;
 
 use crate::benchmarks::eviction::reference::REFERENCES;
 use crate::benchmarks::persistence::sync_journal;
-use crate::benchmarks::replication::link;
+use crate::benchmarks::replication::{ack, broker};
 use crate::benchmarks::vectors::indexes;
 
 /// The value of the parameter `ack` for writes that are followed by WAIT.
@@ -37,8 +37,7 @@ pub(crate) fn install(backends: Backends) -> Result<()> {
 fn check_names(backends: &Backends) -> Result<()> {
     let policies = backends.eviction_policies().iter().map(|row| row.name);
     ensure_unique("policy", policies.chain(REFERENCES.map(|row| row.0)))?;
-    let acks = backends.ack_policies().iter().map(|row| row.name);
-    ensure_unique("ack", acks.chain([WAIT, LEASE, LOG]))?;
+    ensure_unique("ack", ack::names(backends))?;
     ensure_unique("index", indexes::index_types(backends).map(|row| row.name))
 }
 
@@ -107,7 +106,7 @@ pub(crate) fn default_poller() -> &'static str {
 /// Runs Dovetail's server with all backends until it is stopped. `journaled` names a persistence backend whose fsyncs
 /// can be recorded.
 pub(crate) fn serve(journaled: Option<&str>, mut options: Vec<OsString>) -> Result<ExitCode> {
-    let all = link::add_if_asked(*backends())?;
+    let all = broker::add_if_asked(*backends())?;
     let all = journaled.map_or(Ok(all), |name| sync_journal::add_to(all, name))?;
     options.insert(0, "dovetail-server".into());
     Ok(dovetail_server::main_with(options, all))

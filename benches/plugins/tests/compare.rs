@@ -160,13 +160,6 @@ fn rewrite_shrinks_the_files_to_recover_from() {
 }
 
 #[test]
-fn plugin_ack_policy_releases_writes_that_replicas_have() {
-    let params = "ack=first-replica clients=2 seconds=0.1 repl-ack-timeout-ms=60000";
-    let record = compare(&folder("ack"), params, &[]).unwrap();
-    assert_measured(&record, &["dovetail-60000 first-replica"]);
-}
-
-#[test]
 fn requests_are_measured_with_replicas() {
     let params = "requests server=dovetail ack=wait,quorum workload=set keys=100 seconds=0.1 repl-ack-timeout-ms=60000";
     let record = compare(&folder("replicas"), params, &[]).unwrap();
@@ -178,12 +171,6 @@ fn history_around_a_restart_is_recorded_and_checked() {
     let params = "consistency server=dovetail ack=async fault=kill seconds=0.2 down-after=60k";
     let record = compare(&folder("consistency"), params, &[]).unwrap();
     assert_measured(&record, &["dovetail-POLLER async"]);
-}
-
-#[test]
-fn writes_reach_replicas_through_the_log() {
-    let record = compare(&folder("log"), "ack=log rate=100 seconds=0.1", &[]).unwrap();
-    assert_measured(&record, &["dovetail-POLLER log"]);
 }
 
 #[test]

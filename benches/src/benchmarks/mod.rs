@@ -45,7 +45,7 @@ pub(crate) static CATALOG: &[Listed] = &[
         "replication",
         &[
             &replication::resync::BENCHMARK,
-            &replication::write_loss::BENCHMARK,
+            &replication::modes::BENCHMARK,
             &replication::consistency::BENCHMARK,
             &replication::failover::BENCHMARK,
             &replication::lock::BENCHMARK,

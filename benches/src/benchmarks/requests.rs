@@ -11,8 +11,8 @@ use dovetail_testkit::proxy::Proxy;
 
 use super::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, WORKLOAD};
 use super::replay::{self, Plan, Replay};
-use super::replication::ack::{self, ACK};
-use super::replication::group::Group;
+use super::replication::ack::{self, ACK, REPLICAS};
+use super::replication::deployment::Deployment;
 use crate::load::{
     Client, Endpoint, Limit, Outcome, ReplyCounts, Times, Traffic, Workload, Ycsb, workload,
 };
@@ -132,8 +132,8 @@ fn start(trial: Trial<'_>) -> Result<(Target, Vec<Server>)> {
     let rdb = trial.scenario.given("rdb");
     if ack::of(trial.system).is_some() && !trial.system.kind.is_null() {
         ensure!(rdb.is_none(), "give either 'ack' or 'rdb'");
-        let group = Group::with_ack(trial)?;
-        return Ok((group.primary.into(), group.replicas));
+        let (primary, others) = Deployment::start(trial, REPLICAS, None)?.into_servers();
+        return Ok((primary.into(), others));
     }
     let target = match rdb {
         Some(rdb) if !trial.system.kind.is_null() => {

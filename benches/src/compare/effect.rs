@@ -30,7 +30,7 @@ const LOCAL_SERVER: &str = "a server that the benchmark starts";
 /// The options that can lack an effect. The others name files to write, or need one of these options.
 #[rustfmt::skip]
 const OPTIONS: &[Measuring] = &[
-    Measuring { name: "server", is_given: |args| args.programs.server.is_some(), applies: |_, job| job.starts_dovetail(),
+    Measuring { name: "server", is_given: |args| args.programs.server.is_some(), applies: |_, job| job.has_dovetail(),
         needs: "a Dovetail server that the benchmark starts" },
     Measuring { name: "peer", is_given: |args| !args.programs.peers.is_empty(), applies: |_, job| job.starts_server(),
         needs: LOCAL_SERVER },
@@ -75,6 +75,7 @@ const CONDITIONS: &[(&str, &str, Only)] = &[
     ("miss-ratio", "bytes", Only::With("metadata", "charged")),
     ("on-disk", "length", Only::With("data", "hashes sorted-sets cold-hashes cold-sorted-sets")),
     ("persistence", "keys bytes clients pipeline syscalls", Only::Without("workload")),
+    ("replication", "broker", Only::With("ack", "log")),
     ("resync", "rate bandwidth timeout", Only::Unless("missed", "0")),
     ("search", "seconds", Only::Unless("phase", "create scan add replace")),
     ("tiering", "passes", Only::With("phase", "hot cold")),
@@ -94,12 +95,11 @@ const CONDITIONS: &[(&str, &str, Only)] = &[
     ("persistence snapshots", "save", Only::Never),
     ("persistence recovery", "appendfsync", Only::Never),
     ("consistency", "replica-announce-port", Only::Never),
-    ("resync write-loss consistency failover", "repl-diskless-sync-delay", Only::Never),
+    ("resync replication consistency failover", "repl-diskless-sync-delay", Only::Never),
     ("resync", "repl-backlog-size", Only::Without("backlog")),
     ("resync", "client-output-buffer-limit", Only::Without("buffer")),
     ("memory", "tracking-table-max-keys", Only::Without("tracking")),
-    ("requests consistency failover", "replication-mode replication-copies", Only::Unless("ack", "quorum all lease")),
-    ("write-loss", "replication-mode replication-copies", Only::Unless("ack", "quorum all")),
+    ("requests replication consistency failover", "replication-mode replication-copies", Only::Unless("ack", "quorum all lease")),
     ("*", "io-threads", Only::Without("threads")),
     ("*", "snapshot-method", Only::Without("snapshot")),
     ("*", "tiered-store", Only::Without("cold")),
@@ -271,13 +271,6 @@ impl Job {
     pub(super) fn has_dovetail(&self) -> bool {
         let mut servers = self.servers().iter();
         servers.any(|system| matches!(system.kind, Kind::Dovetail(_)))
-    }
-
-    /// Whether it runs the program of `--server`. The log of `write-loss` exists only in this program.
-    fn starts_dovetail(&self) -> bool {
-        let has_only_log =
-            self.invocation.benchmark.name == "write-loss" && self.values("ack") == ["log"];
-        self.has_dovetail() && !has_only_log
     }
 
     fn measures(&self, peer: &System) -> bool {

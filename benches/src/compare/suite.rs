@@ -22,6 +22,7 @@ pub(crate) const REPORT: &str = "report";
 pub(crate) const SUITES: &[(&str, &[&str])] = &[
     ("pollers", &["pollers server=dovetail poller=all"]),
     ("eviction", &["eviction server=dovetail"]),
+    ("replication", &["replication server=dovetail"]),
     ("wire", &["requests workload=ping,get,set,mixed80:20 pipeline=1,16,64 seconds=1 poller=all null=yes syscalls=yes"]),
     ("expiry", &["expiry expiry-cycle=ordered,sampled"]),
     ("persistence", &["persistence server=dovetail persistence=all"]),
@@ -53,7 +54,7 @@ const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["snapshot-method"], "snapshots"),
     (&["size"], "snapshots"),
     (&["restart"], "recovery"),
-    (&["ack"], "write-loss"),
+    (&["ack"], "replication"),
     // Persistence and links affect only writes, so measure SET.
     (&["persistence"], "requests workload=set"),
     (&["link"], "requests workload=set"),
@@ -351,7 +352,7 @@ mod tests {
             ("policy=noeviction,allkeys-lru", "eviction server=dovetail"),
             ("policy=volatile-ttl cache=1%,10%", "miss-ratio"),
             ("policy=lfu server=redis", "eviction"),
-            ("ack=async,quorum clients=1", "write-loss server=dovetail"),
+            ("ack=async,quorum clients=1", "replication server=dovetail"),
             (
                 "snapshot=fork,slices size=1G,2G",
                 "snapshots server=dovetail",
@@ -426,7 +427,7 @@ mod tests {
                 "give either 'size' or 'keys'",
             ),
             ("memory", "shape=round", "known are str16, "),
-            ("write-loss", "delay=201", "is not a number from 0 to 200"),
+            ("replication", "delay=201", "is not a number from 0 to 200"),
         ] {
             let error = asked(suite, text).unwrap_err().to_string();
             assert!(error.contains(part), "{text}: {error}");

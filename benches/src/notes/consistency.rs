@@ -5,7 +5,7 @@ use anyhow::Result;
 use super::demonstrations::partition;
 use super::peers::variant;
 use super::{Exercise, Figure, Lesson, Peers, Results, Verdict, server_name};
-use crate::benchmarks::replication::write_loss::{LAG, LATENCY, LOST};
+use crate::benchmarks::replication::modes::{LAG, LATENCY, LOST};
 use crate::record::Row;
 use crate::report::timeline::{Lane, LaneGroup, Lanes, Segment, TimeScale, Tone};
 
@@ -47,10 +47,10 @@ pub(super) static LESSON: Lesson = Lesson {
         "`WAIT` costs the same round trip, and loses nothing here, but only because the experiment promotes the most \
          up-to-date replica. In a real failure, the other replica can be promoted, and nothing makes it fetch the \
          writes that it missed. Other clients can also read a write before any replica has it.",
-        "**Eventual** takes twice as long as weak to reach the replicas, because a write makes two hops. It still \
-         loses only ten writes, not twenty: those on the first hop, which have not reached the log. So the log does \
-         not prevent the loss. Its benefit is that the primary sends each write only once, however many replicas \
-         there are.",
+        "**Eventual** takes over twice as long as weak to reach the replicas: a write waits a few milliseconds for \
+         its batch, and then makes two hops. It loses only the writes that have not reached the log, and none on the \
+         second hop. So the log does not prevent the loss. Its benefit is that the primary sends each write only \
+         once, however many replicas there are.",
     ],
     demonstrations: &[
         &partition::ASYNC,
@@ -62,7 +62,7 @@ pub(super) static LESSON: Lesson = Lesson {
         task: "Move the replicas further away, from 10 ms to 30 ms. Predict the write latency and the lost writes of \
             both modes, at 1,000 writes per second.",
         commands: &[
-            "dovetail-bench write-loss server=dovetail ack=async,quorum delay=30 rate=1k clients=100 --rounds 1",
+            "dovetail-bench replication server=dovetail ack=async,quorum delay=30 rate=1k clients=100 --rounds 1",
         ],
         answer: "`async` still replies at once, but loses about 30 writes. `quorum` still loses none, but a write \
             takes about 60 ms. Distance costs either data or time.",
@@ -81,16 +81,16 @@ pub(super) static LESSON: Lesson = Lesson {
             "engine/core/src/replication/primary/wait.rs",
         ),
         (
-            "The log that stands in for Kafka",
-            "benches/src/benchmarks/replication/log.rs",
+            "Writing changes to the log",
+            "backends/log/src/publisher.rs",
         ),
     ],
     method: "A proxy delays all data between the servers, and drops the data in flight when the primary fails. The \
-        clients have no delay. The quorum is Dovetail's `replication-mode quorum`, and the log is kept in the memory \
-        of the benchmark. Redis and Valkey have neither, so they run only the other two cases.",
-    command: "write-loss server=dovetail ack=quorum,wait,async,log delay=10 rate=1k clients=100 seconds=0.4",
+        clients have no delay. The quorum is Dovetail's `replication-mode quorum`, and the log is its replication \
+        log, over an emulated broker. Redis and Valkey have neither, so they run only the other two cases.",
+    command: "replication server=dovetail ack=quorum,wait,async,log delay=10 rate=1k clients=100 seconds=0.4",
     sizing: None,
-    full_command: "write-loss ack=quorum,all,wait,async,log delay=1,5,20 rate=10k clients=1k seconds=3",
+    full_command: "replication ack=quorum,all,wait,async,log delay=1,5,20 rate=10k clients=1k seconds=3",
     peers: Peers::One,
     seconds: 3.5,
     figure: Figure::Timeline(timeline),

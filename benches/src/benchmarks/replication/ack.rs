@@ -1,27 +1,42 @@
-//! The parameter `ack`: when a write counts as acknowledged, and the options that the servers need for that.
+//! The parameter `ack`: when a write counts as acknowledged, how it reaches the replicas, and the options for that.
 
 use anyhow::{Result, ensure};
+use dovetail_server::Backends;
 
 use crate::parameters::{Parameter, Role, owned, values_of};
-use crate::plugins::{self, LEASE, WAIT};
+use crate::plugins::{self, LEASE, LOG, WAIT};
 use crate::round::Round;
 use crate::server::{Kind, System};
 
 pub(crate) const ACK: Parameter = Parameter::text(
     "ack",
     "",
-    "with two replicas: the replication-mode, WAIT 1 after writes (wait), or quorum with leases for reads (lease)",
+    "how writes are replicated: a replication-mode, quorum with leases for reads (lease), WAIT 1 after writes (wait), \
+     the replication log, or another link",
 )
-.one_of(|| {
-    let policies = plugins::backends().ack_policies().iter();
-    policies.map(|row| row.name).chain([WAIT, LEASE]).collect()
-})
+.one_of(|| names(plugins::backends()).collect())
 .with_role(Role::List);
 
 pub(crate) const REPLICAS: usize = 2;
 
 /// The option for `ack=lease`, unless the user gives that directive.
 const LEASE_OPTION: [&str; 2] = ["--quorum-lease-ms", "500"];
+
+/// How changes reach the replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    Direct,
+    Log,
+    /// Through the named link, which another crate has added.
+    Outside(&'static str),
+}
+
+/// The values of `ack`.
+pub(crate) fn names(backends: &Backends) -> impl Iterator<Item = &'static str> {
+    let policies = backends.ack_policies().iter().map(|row| row.name);
+    let links = backends.links().iter().map(|row| row.name);
+    policies.chain([LEASE, WAIT, LOG]).chain(links)
+}
 
 /// Gives each system a copy for each value of `ack`, if the parameter has any.
 pub(crate) fn split_systems(round: &mut Round) {
@@ -43,8 +58,21 @@ pub(crate) fn waits(system: &System) -> bool {
     of(system) == Some(WAIT)
 }
 
-/// The system with the options for its value of `ack`. The primary and its replicas need the same.
+pub(super) fn route(system: &System) -> Route {
+    let mut links = plugins::backends().links().iter();
+    match links.find(|link| of(system) == Some(link.name)) {
+        Some(link) => Route::Outside(link.name),
+        None if of(system) == Some(LOG) => Route::Log,
+        None => Route::Direct,
+    }
+}
+
+/// The system with the options for its value of `ack`. The primary and its direct replicas need the same.
 pub(crate) fn configured(system: &System, replicas: usize) -> Result<System> {
+    ensure!(
+        route(system) == Route::Direct,
+        "not supported: Sentinel does not promote the followers of a link"
+    );
     let mode = match of(system) {
         None | Some("async" | WAIT) => return Ok(system.clone()),
         Some(LEASE) => "quorum",

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::ack::{self, ACK};
+use super::ack::{self, ACK, REPLICAS};
 use super::group::Group;
 use super::sentinels::{self, DOWN_AFTER, NAME, SENTINELS};
 use super::{PARALLEL, measure_in_steps};
@@ -69,7 +69,10 @@ struct Deployment {
 type Event = (&'static str, Instant);
 
 fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
-    let group = Group::with_ack(trial)?;
+    let system = &ack::configured(trial.system, REPLICAS)?;
+    let mut group = Group::of_primary(Trial { system, ..trial })?;
+    group.add_replicas(Trial { system, ..trial }, REPLICAS, group.primary.addr)?;
+    group.await_writes()?;
     ensure!(
         !group.is_linearizable()?,
         "not supported: Sentinel does not fail over a linearizable shard. Use ack=async or ack=wait"

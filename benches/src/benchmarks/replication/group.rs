@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::Result;
 use dovetail_testkit::proxy::Proxy;
 
-use super::ack::{self, REPLICAS};
 use crate::load::{Client, Fields, wait_until};
 use crate::round::Trial;
 use crate::server::Server;
@@ -31,16 +30,6 @@ impl Group {
             primary: trial.start_server(&NO_SYNC_DELAY)?,
             replicas: Vec::new(),
         })
-    }
-
-    /// Starts a primary and two replicas with the options for the parameter `ack`, and waits until it takes writes.
-    pub(crate) fn with_ack(trial: Trial<'_>) -> Result<Self> {
-        let system = &ack::configured(trial.system, REPLICAS)?;
-        let trial = Trial { system, ..trial };
-        let mut group = Self::of_primary(trial)?;
-        group.add_replicas(trial, REPLICAS, group.primary.addr)?;
-        group.await_writes()?;
-        Ok(group)
     }
 
     /// Waits until a write reaches all replicas. A primary may begin to send changes only some time after a full resync.

@@ -1,17 +1,17 @@
-//! Replication: resyncs, lost writes, consistency, failover by Sentinel, and a lock with a TTL.
+//! Replication: the comparison of its modes, resyncs, consistency, failover by Sentinel, and a lock with a TTL.
 //!
 //! Servers are controlled only with commands and INFO fields of Redis.
 
 pub(crate) mod ack;
+pub(crate) mod broker;
 pub(crate) mod consistency;
+pub(crate) mod deployment;
 pub(crate) mod failover;
 pub(crate) mod group;
-pub(crate) mod link;
 pub(crate) mod lock;
-mod log;
+pub(crate) mod modes;
 pub(crate) mod resync;
 pub(crate) mod sentinels;
-pub(crate) mod write_loss;
 
 use std::thread;
 

@@ -8,6 +8,7 @@ mod persistence;
 mod eviction;
 mod pollers;
 mod ranking;
+mod replication;
 
 use super::Table;
 use super::advice::wrapped;
@@ -31,6 +32,7 @@ impl Screen {
             benchmarks::persistence::NAME => persistence::screen(section),
             benchmarks::cache::NAME => eviction::screen(section),
             benchmarks::pollers::NAME => pollers::screen(section),
+            benchmarks::replication::modes::NAME => replication::screen(section),
             _ => None,
         }
     }

@@ -1,0 +1,51 @@
+//! The benchmark `replication` fails a real primary in each mode, with the policy and the link of this crate.
+
+use std::fs;
+use std::process::Command;
+
+use dovetail_testkit::process::TempDir;
+
+const RECORDING: &str = r#"1.000000 [0 127.0.0.1:1] "SET" "a" "1"
+1.000000 [0 127.0.0.1:1] "GET" "a"
+"#;
+
+/// Runs one short round, in which nothing may fail. Returns what it has printed.
+fn run(command: &str) -> String {
+    let folder = TempDir::new().expect("a folder can be made");
+    fs::write(folder.path().join("app.txt"), RECORDING).expect("the folder can be written");
+    let short = "clients=2 seconds=0.05 cores=free repl-ack-timeout-ms=60000 --rounds 1";
+    let output = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"))
+        .current_dir(folder.path())
+        .args(command.split(' ').chain(short.split(' ')))
+        .output()
+        .expect("the program runs");
+    assert!(output.status.success(), "{output:?}");
+
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(!printed.contains("Not measured"), "{printed}");
+    printed
+}
+
+#[test]
+fn log_and_outside_backends_are_compared_with_a_majority() {
+    let screen = run("replication ack=quorum,first-replica,log,to-file rate=100");
+    let lost = |mode: &str| {
+        let (_, cells) = screen.split_once(&format!("{mode}  ")).expect(&screen);
+        cells.split_whitespace().nth(4).unwrap().parse::<f64>().ok()
+    };
+    assert_eq!(lost("quorum"), Some(0.0), "{screen}");
+    assert_eq!(lost("first-replica"), Some(0.0), "{screen}");
+    assert!(lost("log (emulated broker)").is_some(), "{screen}");
+    assert_eq!(lost("to-file"), None, "{screen}");
+}
+
+#[test]
+fn recording_is_replayed_before_the_failure() {
+    let screen = run("replication ack=async workload=app.txt rate=100");
+    assert!(screen.contains("Replayed "), "{screen}");
+}
+
+#[test]
+fn requests_are_measured_with_the_log() {
+    run("requests server=dovetail ack=log workload=set keys=100");
+}

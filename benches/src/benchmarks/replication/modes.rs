@@ -1,0 +1,361 @@
+//! Compares the modes of replication: write latency, replica lag, and acknowledged writes lost with the primary.
+//!
+//! Only numbered writes show what was lost. So a recording gives the latencies and the CPU time, and numbered SETs follow it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail, ensure};
+use dovetail_testkit::Value;
+use dovetail_testkit::value::request;
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+
+use super::ack::{self, ACK};
+use super::deployment::{Deployment, TIMEOUT};
+use super::group::Group;
+use crate::benchmarks::common::{CLIENTS, CORES, SECONDS};
+use crate::benchmarks::replay::{self, Plan, Recording, Replay, WORKLOAD};
+use crate::load::{Acknowledged, Client, Worker, Writers, Written, wait_until, writer_key};
+use crate::measure::Latencies;
+use crate::parameters::{Parameter, Role, values_of};
+use crate::record::Row;
+use crate::round::{Benchmark, Round, Trial};
+use crate::server::Server;
+
+pub(crate) const NAME: &str = "replication";
+
+pub(crate) static BENCHMARK: Benchmark = Benchmark {
+    name: NAME,
+    title: "Write latency, replica lag and lost writes",
+    text: "Clients write to a primary until its machine fails; the replica with the largest offset is promoted. A write \
+        is acknowledged when the primary has it (async, log), when WAIT reports a replica (wait), or when a majority \
+        (quorum, lease) or all of the servers have it. With log, replicas follow Dovetail's replication log, whose \
+        broker is emulated unless `broker` names a real one.",
+    params: &[
+        ACK.with_default("all"),
+        WORKLOAD,
+        Parameter::text(
+            "broker",
+            "",
+            "a nats:// or kafka:// URL for ack=log, instead of the emulated broker; the server needs that feature",
+        )
+        .checked_by(without_login)
+        .with_role(Role::Setting),
+        Parameter::text(
+            "delay",
+            "1",
+            "one-way network delay between servers, and to the emulated broker, in milliseconds",
+        )
+        .within(0.0, 200.0),
+        Parameter::integer("rate", "2k", "SETs per second; 0 is a closed loop").within(0.0, 1e8),
+        Parameter::integer("replicas", "2", "replicas of the primary").within(1.0, 100.0),
+        CLIENTS,
+        SECONDS.with_default("0.6"),
+        CORES,
+    ],
+    has_servers: true,
+    rounds: 8,
+    measure: round,
+};
+
+pub(crate) const LATENCY: &str = "p50 write latency, ms";
+pub(crate) const READ_LATENCY: &str = "p50 read latency, ms";
+pub(crate) const LAG: &str = "p50 replica lag, ms";
+pub(crate) const LOST: &str = "acknowledged writes lost";
+pub(crate) const CPU: &str = "primary CPU us/request";
+
+/// The note of a mode that guarantees to keep acknowledged writes.
+pub(crate) const LINEARIZABLE: &str = "linearizable";
+/// The note of a mode whose changes pass no proxy.
+pub(crate) const UNDELAYED: &str = "`delay` does not apply, and no data in flight is dropped";
+
+/// Each writer has only one key, so the load warms up quickly.
+const WARM_UP: Duration = Duration::from_millis(30);
+/// The pause after a probe is random, so that neither the probes nor the failure keep step with the batches of a log.
+const PROBE_PAUSE_MAX: Duration = Duration::from_millis(10);
+/// A row is invalid if less than this share of the offered load could be sent. A brief stall just before the failure
+/// must not suffice.
+const SUSTAINED: f64 = 0.8;
+
+fn without_login(url: &str) -> Result<String> {
+    ensure!(
+        !["@", "password", "secret", ".pem="]
+            .iter()
+            .any(|part| url.contains(part)),
+        "the report would show the login in broker=: use a test broker that needs none"
+    );
+    Ok(url.to_owned())
+}
+
+fn round(round: &mut Round) -> Result<()> {
+    ack::split_systems(round);
+    if !values_of(&round.params, WORKLOAD.name).is_empty() {
+        round.systems.retain(|system| !ack::waits(system));
+        ensure!(
+            !round.systems.is_empty(),
+            "ack=wait cannot add WAIT to a recording"
+        );
+    }
+    round.measure_each(measure)
+}
+
+/// What the clients have waited, and the CPU time that the primary has spent on each request, in seconds.
+struct Costs {
+    writes: Latencies,
+    reads: Latencies,
+    cpu: f64,
+}
+
+fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
+    let scenario = trial.scenario;
+    let recording = replay::recording(scenario)?;
+    let delay = scenario.duration_of("delay") / 1000;
+    let mut deployment = Deployment::start(trial, scenario.usize_of("replicas"), Some(delay))?;
+    if deployment.group.is_linearizable()? {
+        row.note(LINEARIZABLE);
+    }
+    if deployment.bypasses_proxies() {
+        row.note(UNDELAYED);
+    }
+
+    let length = scenario.duration_of("seconds");
+    let costs = match recording {
+        Some(recording) => {
+            let costs = run_recording(trial, &recording, &deployment.group.primary, row)?;
+            write_until_failure(trial, &mut deployment, length / 3, row)?;
+            costs
+        }
+        None => write_until_failure(trial, &mut deployment, length, row)?,
+    };
+
+    row.lower_is_better(LATENCY, median_ms(&costs.writes));
+    row.lower_is_better(READ_LATENCY, median_ms(&costs.reads));
+    // As in `latency`, a percentile needs ten samples beyond it.
+    if costs.writes.count() >= 1000 {
+        row.detail("p99 write ms", costs.writes.micros_at(99.0) / 1e3);
+    }
+    row.detail(CPU, 1e6 * costs.cpu);
+    Ok(())
+}
+
+fn median_ms(latencies: &Latencies) -> Option<f64> {
+    (latencies.count() > 0).then(|| latencies.micros_at(50.0) / 1e3)
+}
+
+fn run_recording(
+    trial: Trial<'_>,
+    recording: &Arc<Recording>,
+    primary: &Server,
+    row: &mut Row,
+) -> Result<Costs> {
+    let length = trial.scenario.duration_of("seconds");
+    let plan = Plan::paced(recording, length, trial.scenario.number_of("rate"));
+    let mut replay = Replay::prepare(recording, primary.addr, plan.within(length * 3 / 2))?;
+    let (replayed, usage) = primary.process.usage_during(|| replay.run())?;
+    replay::judge(&replay, &replayed, row)?;
+    Ok(Costs {
+        cpu: usage.cpu / replayed.outcome.requests as f64,
+        writes: replayed.writes,
+        reads: replayed.reads,
+    })
+}
+
+/// Sends numbered writes, fails the primary after `length`, and adds the lag and the loss to the row.
+fn write_until_failure(
+    trial: Trial<'_>,
+    deployment: &mut Deployment,
+    length: Duration,
+    row: &mut Row,
+) -> Result<Costs> {
+    let group = &deployment.group;
+    let mut probe = Probe::connect(group)?;
+    // A primary may begin to send changes only some time after the full resync.
+    for _ in &group.replicas {
+        probe.lag()?;
+    }
+    let acknowledged = if ack::waits(trial.system) {
+        Acknowledged::ByWait
+    } else {
+        Acknowledged::ByReply
+    };
+    let clients = trial.scenario.usize_of("clients");
+    let rate = trial.scenario.u32_of("rate");
+    let mut writers = Writers::connect(group.primary.addr, clients, acknowledged, rate)?;
+    let begin = Instant::now();
+    writers.write_until(&|| begin.elapsed() >= WARM_UP)?;
+
+    let answered = Arc::clone(&writers.answered);
+    let writing = Worker::start(move |stop| writers.write_until(&|| stop.load(Ordering::SeqCst)));
+    let probed = group
+        .primary
+        .process
+        .usage_during(|| probe.run(length, trial.seed));
+
+    // Reading the CPU time has kept the writers from their core. A failure right now would find too few writes in flight.
+    let before = answered.load(Ordering::SeqCst);
+    let has_written = || Ok(answered.load(Ordering::SeqCst) > before || writing.is_finished());
+    wait_until(TIMEOUT, "no write was answered", has_written)?;
+    let has_ended_early = writing.is_finished();
+
+    // Replies that come after this do not count, so no write counts as lost that was acknowledged after the failure.
+    writing.ask_to_stop();
+    deployment.fail_primary()?;
+    let written = writing.finish()?;
+    let (Probed { lags, reads }, usage) = probed?;
+    ensure!(!has_ended_early, "the server closed a connection");
+    if let Some(refusal) = &written.first_refusal {
+        bail!("{} writes were refused: {refusal}", written.refused);
+    }
+    ensure!(written.count > 0, "no write was acknowledged");
+
+    if let Some(mut promoted) = deployment.promote()? {
+        let lost = lost_writes(&written, &mut promoted)?;
+        row.lower_is_better(LOST, lost);
+        row.lower_is_better(LAG, median_ms(&lags));
+        row.highest("max lag ms", lags.percentiles().max / 1e3);
+        row.total("kills", 1.0);
+        row.total("kills with loss", f64::from(lost > 0.0));
+    }
+
+    let per_second = |writes: u64| writes as f64 / written.elapsed.as_secs_f64();
+    match rate {
+        0 => row.higher_is_better(
+            "throughput, acknowledged writes/s",
+            per_second(written.count),
+        ),
+        _ => row.detail("sent writes/s", per_second(written.sent)),
+    }
+    if per_second(written.sent) < SUSTAINED * f64::from(rate) {
+        row.invalidate("the offered load was not sustained: lower `rate`, or add `clients`");
+    }
+    Ok(Costs {
+        cpu: usage.cpu / (written.sent + lags.count() + reads.count()) as f64,
+        writes: written.latencies,
+        reads,
+    })
+}
+
+/// Every writer overwrites its own key with increasing numbers, so its loss is the last acknowledged number minus the
+/// stored one.
+fn lost_writes(written: &Written, promoted: &mut Client) -> Result<f64> {
+    let mut lost = 0.0;
+    for (writer, &last) in written.last.iter().enumerate() {
+        let stored = match promoted.call(&["GET", &writer_key(writer)])? {
+            Value::NullBulk => 0,
+            reply => reply.text().parse()?,
+        };
+        lost += f64::from(last.saturating_sub(stored));
+    }
+    Ok(lost)
+}
+
+/// Measures the replica lag: the time from sending a write to the primary until a client of a replica has read it.
+/// That client blocks in XREAD, so no polling interval is part of the result.
+struct Probe {
+    primary: Client,
+    replicas: Vec<Client>,
+    count: usize,
+}
+
+impl Probe {
+    fn connect(group: &Group) -> Result<Self> {
+        let replicas = group.replicas.iter().map(|replica| {
+            let mut client = replica.client()?;
+            // A replica of a linearizable shard answers reads only after this. Other servers may reject it.
+            client.ask(&["READONLY"])?;
+            Ok(client)
+        });
+        Ok(Self {
+            primary: group.primary.client()?,
+            replicas: replicas.collect::<Result<_>>()?,
+            count: 0,
+        })
+    }
+
+    /// The lag of one write. The replicas take turns.
+    fn lag(&mut self) -> Result<Duration> {
+        let index = self.count % self.replicas.len();
+        let replica = &mut self.replicas[index];
+        let last = self.count.to_string();
+        self.count += 1;
+        let next = format!("{}-0", self.count);
+
+        let timeout = TIMEOUT.as_millis().to_string();
+        let read = ["XREAD", "BLOCK", &timeout, "STREAMS", "probe", &last];
+        replica.send_requests(&request(&read))?;
+
+        let write = request(&["XADD", "probe", "MAXLEN", "1", &next, "f", "v"]);
+        let begin = Instant::now();
+        self.primary.send_requests(&write)?;
+        let seen = replica.answer()?;
+        let lag = begin.elapsed();
+
+        let reply = self.primary.answer()?;
+        ensure!(!reply.is_error(), "XADD: {}", reply.text());
+        ensure!(
+            !seen.elements().is_empty(),
+            "a write has not reached a replica: XREAD replied {seen:?}"
+        );
+        Ok(lag)
+    }
+
+    /// Measures a read on the primary and the lag, again and again.
+    fn run(&mut self, length: Duration, seed: u64) -> Result<Probed> {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut probed = Probed::default();
+        let begin = Instant::now();
+        while probed.reads.count() == 0 || begin.elapsed() < length {
+            let sent = Instant::now();
+            self.primary.call(&["GET", &writer_key(0)])?;
+            probed.reads.record(sent.elapsed(), 1);
+
+            if !self.replicas.is_empty() {
+                probed.lags.record(self.lag()?, 1);
+            }
+            thread::sleep(rng.random_range(Duration::ZERO..PROBE_PAUSE_MAX));
+        }
+        Ok(probed)
+    }
+}
+
+#[derive(Default)]
+struct Probed {
+    lags: Latencies,
+    reads: Latencies,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::benchmarks;
+
+    #[test]
+    fn all_benchmarks_take_the_modes_that_this_one_compares() {
+        let compared = BENCHMARK.params[0]
+            .checked(&BENCHMARK.params[0].default_values())
+            .unwrap();
+        assert_eq!(compared.join(" "), "async quorum all lease wait log");
+
+        let params = benchmarks::all().flat_map(|benchmark| benchmark.params);
+        for ack in params.filter(|param| param.name == ACK.name) {
+            assert_eq!(ack.allowed_names(), compared);
+            assert_eq!(ack.checked(&["all".to_owned()]).unwrap(), ["all"]);
+        }
+    }
+
+    #[test]
+    fn login_of_a_broker_is_refused_without_being_quoted() {
+        for url in ["nats://me:sesame@log", "kafka://log?sasl.password=sesame"] {
+            assert!(
+                !without_login(url)
+                    .unwrap_err()
+                    .to_string()
+                    .contains("sesame")
+            );
+        }
+        without_login("nats://log:4222").unwrap();
+    }
+}
