@@ -3,60 +3,91 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Command, FromArgMatches as _, Subcommand};
 
 use crate::advise::AdviseArgs;
 use crate::advise::recorder::RecordArgs;
+use crate::compare::suite::BUILT_IN;
 use crate::notes::NOTES;
 use crate::server::Programs;
+use crate::{benchmarks, list};
 
-/// The text at the top of `--help`.
-const ABOUT: &str = "\
-Runs the same workload on several servers, and compares throughput, latency, CPU time and memory
+const ABOUT: &str =
+    "Compares Dovetail's backends on the same workload, and says which to use and why";
 
+const EXAMPLES: &str = "\
 Examples:
-  Start here. Run eleven experiments on how Redis works, and write notes.html:
+  Start with one of the first four commands. Each takes up to two minutes, prints its conclusion,
+  and writes the charts to compare.html:
+    dovetail-bench pollers
+  Compare on the traffic of your own application, in a file that `record` has written:
+    dovetail-bench persistence workload=FILE
+  Run any benchmark of `list` by its name, here with every combination of two parameters:
+    dovetail-bench requests workload=get,set clients=1,16
+  Show the parameters of a benchmark:
+    dovetail-bench requests --help
+  Run eleven experiments on how Redis works, and write notes.html:
     dovetail-bench notes
-  List the benchmarks, then the parameters of one of them:
-    dovetail-bench list
-    dovetail-bench list memory
-  Run a benchmark with a different parameter:
-    dovetail-bench memory keys=5M
-  Compare two pollers on every combination of workload and number of clients:
-    dovetail-bench compare poller=epoll,io_uring workload=get,set clients=1,16
-  Find the best eviction policy and memory limit for a running cache:
-    dovetail-bench advise redis://localhost
-
-You can omit `compare` before the name of a benchmark or suite.
 
 The benchmarks use the dovetail-server next to this program, or a built-in copy if there is none. \
 Other servers, called peers, are found in PATH and in the subdirectories of $DOVETAIL_PEERS.";
 
-/// Runs the same workload on several servers, and compares throughput, latency, CPU time and memory.
-#[derive(Debug, Parser)]
-#[command(name = "dovetail-bench", version, max_term_width = 100)]
-#[command(long_about = ABOUT)]
-pub(crate) struct CommandLine {
-    /// What to do.
-    #[command(subcommand)]
-    pub(crate) task: Task,
+/// Parses a command line, which begins with the name of the program.
+pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Task, clap::Error> {
+    let matches = command().try_get_matches_from(words)?;
+    match matches.subcommand() {
+        Some((name, rest)) if !Task::has_subcommand(name) => {
+            let mut args = CompareArgs::from_arg_matches(rest)?;
+            args.params.insert(0, name.to_owned());
+            Ok(Task::Compare(Box::new(args)))
+        }
+        _ => Task::from_arg_matches(&matches),
+    }
 }
 
-/// The subcommands.
+/// Each benchmark and suite is a subcommand, which is short for `compare` with its name.
+fn command() -> Command {
+    let titles = benchmarks::all().map(|benchmark| (benchmark.name, benchmark.title));
+    let named = titles.chain(BUILT_IN).map(|(name, title)| {
+        Command::new(name)
+            .about(title)
+            .hide(!benchmarks::is_main(name))
+            .defer(with_parameters)
+    });
+
+    Task::augment_subcommands(Command::new("dovetail-bench").subcommands(named))
+        .version(env!("CARGO_PKG_VERSION"))
+        .about(ABOUT)
+        .after_help(EXAMPLES)
+        .max_term_width(100)
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+}
+
+/// Completes the subcommand of a benchmark or suite. Its help begins with its parameters.
+fn with_parameters(command: Command) -> Command {
+    let about = list::description(command.get_name()).unwrap_or_else(|error| error.to_string());
+    let params = "Parameters from above. Separate several values with commas to measure each";
+    CompareArgs::augment_args(command)
+        .about(about)
+        .mut_arg("params", |arg| arg.help(params))
+}
+
+/// The subcommands besides the benchmarks and suites.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
-    /// Compare Dovetail's backends with each other and with other servers, and write an HTML report
+    /// Record the keys and the traffic of a running Redis, Valkey or Dovetail, for workload=FILE
+    Record(Box<RecordArgs>),
+    /// Run several benchmarks for one report, or show and join the results of earlier runs
     Compare(Box<CompareArgs>),
     /// Watch a running Redis, Valkey or Dovetail, and predict how many values must be recomputed with other memory limits and eviction policies
     Advise(Box<AdviseArgs>),
-    /// Record the keys and the traffic of a running Redis, Valkey or Dovetail, for workload=FILE
-    Record(Box<RecordArgs>),
-    /// List the suites, benchmarks, workloads, pollers and servers, or show the parameters of a benchmark or suite
+    /// List the benchmarks, suites, workloads, pollers and servers, or show the parameters of a benchmark or suite
     List {
         /// Benchmarks or suites whose parameters to show
         #[arg(conflicts_with_all = ["all", "server", "peers", "urls"])]
         names: Vec<String>,
-        /// Also list the benchmarks and suites that are meant for developing Dovetail
+        /// Also list the benchmarks that are meant for developing Dovetail
         #[arg(long)]
         all: bool,
         #[command(flatten)]
@@ -94,16 +125,13 @@ pub(crate) enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         options: Vec<OsString>,
     },
-    /// `compare` with the name of a benchmark or suite.
-    #[command(external_subcommand)]
-    Named(Vec<OsString>),
 }
 
 /// The options of `compare`.
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
-    /// Parameters to compare, such as poller=epoll,io_uring workload=get,set clients=1,16. You can also name benchmarks,
-    /// suites, and files written by --json, whose results are included if they are comparable [default: report]
+    /// Benchmarks or suites with their parameters, such as `requests latency workload=get,set`. You can also name files
+    /// written by --json, whose results are included if they are comparable
     #[arg(value_name = "NAME=VALUES")]
     pub(crate) params: Vec<String>,
     /// The servers.
@@ -112,7 +140,7 @@ pub(crate) struct CompareArgs {
     /// Run for this many minutes: skip benchmarks that do not fit, and repeat rounds until the time is up
     #[arg(long, conflicts_with = "rounds")]
     pub(crate) minutes: Option<f64>,
-    /// Measure each row this many times [default: depends on the benchmark; see `list`]
+    /// Measure each row this many times [default: depends on the benchmark]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: Option<u32>,
     /// Run the suite in this JSON file, which has the same format as benches/suites/report.json
@@ -176,12 +204,34 @@ impl CompareArgs {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
 
     #[test]
     fn command_line_is_well_formed() {
-        CommandLine::command().debug_assert();
+        command().debug_assert();
+    }
+
+    fn help(line: &str) -> String {
+        parse(line.split(' ').map(Into::into))
+            .unwrap_err()
+            .to_string()
+    }
+
+    #[test]
+    fn help_begins_with_the_main_comparisons() {
+        let help = help("dovetail-bench --help");
+        let (_, commands) = help.split_once("Commands:\n").unwrap();
+        for (line, benchmark) in commands.lines().zip(benchmarks::MAIN) {
+            assert!(line.trim_start().starts_with(benchmark.name), "{help}");
+        }
+        assert!(!help.contains("turnover"), "{help}");
+    }
+
+    #[test]
+    fn help_of_a_benchmark_has_its_parameters_and_the_options() {
+        let help = help("dovetail-bench pollers --help");
+        for part in ["load=", "noisy-neighbour", "poller=all", "--rounds"] {
+            assert!(help.contains(part), "{part} in {help}");
+        }
     }
 }

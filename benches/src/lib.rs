@@ -26,7 +26,6 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::Parser as _;
 use dovetail_backends::sys::alloc::Counting;
 
 pub use dovetail_backends as backends;
@@ -36,7 +35,7 @@ pub use dovetail_resp as resp;
 pub use dovetail_seam as seam;
 pub use dovetail_server::{BackendError, Backends, LinkEntry};
 
-use args::{CommandLine, Task};
+use args::Task;
 
 /// The same allocator as in the server, so that the null responder and the `engine` benchmark are
 /// comparable to it.
@@ -44,7 +43,7 @@ use args::{CommandLine, Task};
 static ALLOCATOR: Counting = Counting;
 
 /// Runs the benchmarks that the arguments of the process ask for, and prints an error if there was
-/// one. `compare` takes each of the `backends` by its name. A process can call this only once.
+/// one. The benchmarks take each of the `backends` by its name. A process can call this only once.
 ///
 /// ```no_run
 /// use dovetail_bench::seam::replication::{ASYNCHRONOUS, AckPolicyEntry};
@@ -52,13 +51,16 @@ static ALLOCATOR: Counting = Counting;
 ///
 /// fn main() -> Result<std::process::ExitCode, BackendError> {
 ///     let mine = AckPolicyEntry::new("mine", ASYNCHRONOUS.open);
-///     // `compare ack=quorum,mine` then measures both acknowledgement policies.
+///     // `replication ack=quorum,mine` then measures both acknowledgement policies.
 ///     Ok(dovetail_bench::main_with(Backends::default().with_ack_policy(mine)?))
 /// }
 /// ```
 #[must_use]
 pub fn main_with(backends: Backends) -> ExitCode {
-    let ended = plugins::install(backends).and_then(|()| run(CommandLine::parse().task));
+    let ended = plugins::install(backends).and_then(|()| {
+        let task = args::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+        run(task)
+    });
     ended.unwrap_or_else(|error| {
         // If standard error is closed, the exit code still reports the failure.
         writeln!(std::io::stderr(), "Error: {error:#}").ok();
@@ -69,12 +71,8 @@ pub fn main_with(backends: Backends) -> ExitCode {
 fn run(task: Task) -> Result<ExitCode> {
     match task {
         Task::Compare(args) => compare::run(&args)?,
-        Task::Advise(args) => advise::run(&args)?,
         Task::Record(args) => advise::recorder::run(&args)?,
-        Task::Named(args) => {
-            let compare = ["dovetail-bench", "compare"].map(Into::into);
-            return run(CommandLine::parse_from(compare.into_iter().chain(args)).task);
-        }
+        Task::Advise(args) => advise::run(&args)?,
         Task::List {
             names,
             all,

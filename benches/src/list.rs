@@ -3,44 +3,33 @@
 use anyhow::Result;
 
 use crate::benchmarks::eviction::sweep;
-use crate::benchmarks::{CATALOG, INTERNAL, Listed};
-use crate::compare::suite::{self, REPORT, SUITES};
+use crate::benchmarks::{CATALOG, INTERNAL, MAIN};
+use crate::compare::suite::{self, BUILT_IN, Invocation};
 use crate::load::workload;
-use crate::notes::NOTES;
 use crate::parameters::{Parameters, texts_of, values_of};
 use crate::plugins;
 use crate::report::print_text;
-use crate::round::Benchmark;
 use crate::server::Programs;
 use crate::server::variants;
 
-/// Prints the suites, benchmarks, workloads, pollers and servers. `all` adds those for work on Dovetail itself.
+/// Prints the benchmarks, suites, workloads, pollers and servers. `all` adds those for work on Dovetail itself.
 pub(crate) fn everything(programs: &Programs, all: bool) -> Result<()> {
     let line = |kind: &str, name: &str, text: &str| {
         print_text(format!("{kind:<10} {name:<16} {text}").trim_end())
     };
 
-    line("suite", NOTES, "Eleven experiments on how Redis works");
-    line("suite", REPORT, "Dovetail beside Redis and Valkey");
-    for listed in CATALOG {
-        match listed {
-            Listed::Single(benchmark) => line("benchmark", benchmark.name, benchmark.title),
-            Listed::Group(name, tests) => {
-                line("benchmark", name, "");
-                for test in *tests {
-                    line("", &format!("  {}", test.name), test.title);
-                }
-            }
+    let internal = if all { INTERNAL } else { &[] };
+    for (kind, benchmarks) in [
+        ("start here", MAIN),
+        ("benchmark", CATALOG),
+        ("internal", internal),
+    ] {
+        for benchmark in benchmarks {
+            line(kind, benchmark.name, benchmark.title);
         }
     }
-
-    if all {
-        for benchmark in INTERNAL {
-            line("internal", benchmark.name, benchmark.title);
-        }
-        for (name, commands) in SUITES {
-            line("internal", name, &commands.join("; "));
-        }
+    for (name, title) in BUILT_IN {
+        line("suite", name, title);
     }
 
     line("workloads", &workload::names().join(" "), "");
@@ -54,57 +43,76 @@ pub(crate) fn everything(programs: &Programs, all: bool) -> Result<()> {
         line("server", &system.name, &system.command.join(" "));
     }
 
-    print_text("\n`dovetail-bench list NAME` shows the parameters of a benchmark or suite.");
+    print_text(
+        "\n`dovetail-bench NAME` runs a benchmark or suite, and `NAME --help` shows its parameters.\n\
+        `dovetail-bench record` records the traffic of your application, for workload=FILE.",
+    );
     Ok(())
 }
 
 /// Prints the parameters of benchmarks or suites, with their default values.
 pub(crate) fn parameters(names: &[String]) -> Result<()> {
     for name in names {
-        for invocation in suite::invocations(suite::named(name)?, &Parameters::new())? {
-            let benchmark = invocation.benchmark;
-            let title = benchmark.title;
-            let rounds = benchmark.rounds;
-            let text = benchmark.text;
-            let name = benchmark.name;
-            print_text(&format!("{name}: {title}; rounds: {rounds}\n{text}\n"));
-
-            for param in benchmark.params {
-                let values = values_of(&invocation.params, param.name).join(",");
-                let default = format!("{}={values}", param.name);
-                let allowed = param.allowed_names().join(", ");
-                let allowed = if allowed.is_empty() || param.default == "all" {
-                    String::new()
-                } else {
-                    format!(" ({allowed})")
-                };
-                print_text(&format!("  {default:<24} {}{allowed}", param.help));
-            }
-
-            for text in texts_of(&invocation.server_parameters()) {
-                print_text(&format!("  {text}"));
-            }
-            if benchmark.has_servers {
-                print_text(&format!("  {}", variants::help()));
-            }
-            policy_parameters(benchmark);
-            print_text("");
-        }
+        print_text(&(description(name)? + "\n"));
     }
     Ok(())
 }
 
-/// Prints the parameters of the eviction policies, if the benchmark can sweep them.
-fn policy_parameters(benchmark: &Benchmark) {
-    let all = sweep::available(benchmark);
-    if !all.is_empty() {
-        print_text(
-            "\nParameters of policies. Give several values to compare them; the name of the policy is optional.",
-        );
+/// Describes a benchmark, or each section of a suite, with its parameters and their default values.
+pub(crate) fn description(name: &str) -> Result<String> {
+    let invocations = suite::invocations(suite::named(name)?, &Parameters::new())?;
+    Ok(Vec::from_iter(invocations.iter().map(describe)).join("\n\n"))
+}
+
+fn describe(invocation: &Invocation) -> String {
+    let benchmark = invocation.benchmark;
+    let (name, title, text) = (invocation.section_name(), benchmark.title, benchmark.text);
+    let rounds = invocation.default_rounds();
+    let mut lines = vec![format!(
+        "{name}: {title}; rounds: {rounds}\n{text}\n\nParameters, with their defaults:"
+    )];
+
+    for param in benchmark.params {
+        let values = values_of(&invocation.params, param.name).join(",");
+        let allowed = param.allowed_names();
+        let help = if allowed.is_empty() || allowed.join(",") == values {
+            param.help.to_owned()
+        } else {
+            format!("{} ({})", param.help, allowed.join(", "))
+        };
+        lines.push(parameter_line(&format!("{}={values}", param.name), &help));
     }
-    for (name, parameter) in all {
-        let default = format!("{name}={}", parameter.default);
+
+    let of_servers = texts_of(&invocation.server_parameters());
+    lines.extend(of_servers.iter().map(|text| format!("  {text}")));
+    if benchmark.has_servers {
+        lines.push(format!("\n{}", variants::help()));
+    }
+
+    let of_policies = sweep::available(benchmark);
+    if !of_policies.is_empty() {
+        let heading = "\nParameters of policies. Give several values to compare them; the name of the policy is optional.";
+        lines.push(heading.to_owned());
+    }
+    for (name, parameter) in of_policies {
         let (help, min, max) = (parameter.help, parameter.min, parameter.max);
-        print_text(&format!("  {default:<24} {help} ({min} to {max})"));
+        let default = format!("{name}={}", parameter.default);
+        lines.push(parameter_line(
+            &default,
+            &format!("{help} ({min} to {max})"),
+        ));
+    }
+    lines.join("\n")
+}
+
+/// Puts `help` into the second column, or below the parameter if either is too long for that.
+fn parameter_line(default: &str, help: &str) -> String {
+    const FIRST_COLUMN: usize = 24;
+    const SECOND_COLUMN: usize = 72;
+
+    if default.len() > FIRST_COLUMN || help.len() > SECOND_COLUMN {
+        format!("  {default}\n  {:FIRST_COLUMN$} {help}", "")
+    } else {
+        format!("  {default:FIRST_COLUMN$} {help}")
     }
 }

@@ -46,7 +46,7 @@ pub(crate) fn run(workspace: &Workspace, folder: &Path) -> Result<()> {
     create(workspace, folder).with_context(|| format!("making a crate in {shown}"))?;
     println!(
         "{shown}/src has an example for each seam. For a first answer:\n\n    cd {shown}\n    \
-         cargo run --release -- compare policy=lru,two-choices trace=web12"
+         cargo run --release -- miss-ratio policy=lru,two-choices trace=web12"
     );
     Ok(())
 }

@@ -3,7 +3,7 @@
 use dovetail_bench::base::ConnId;
 use dovetail_bench::seam::replication::{AckPolicy, AckPolicyEntry};
 
-/// The value of `replication-mode`, and the name in `compare ack=first-replica`.
+/// The value of `replication-mode`, and the name in `replication ack=first-replica`.
 const NAME: &str = "first-replica";
 
 pub(crate) const ENTRY: AckPolicyEntry =

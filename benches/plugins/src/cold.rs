@@ -16,7 +16,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The store, with the name that selects it on the command line: `compare cold=slots`.
+/// The store, with the name that selects it on the command line: `tiering cold=slots`.
 pub(crate) const STORE: ColdStoreEntry = ColdStoreEntry::new("slots", |settings| {
     Ok(embedded_stores::open(KIND, settings))
 });

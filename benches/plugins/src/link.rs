@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The name is the value of `replication-link`, and the one in `compare link=to-file`.
+/// The name is the value of `replication-link`, and the one in `requests link=to-file`.
 pub(crate) const ENTRY: LinkEntry = LinkEntry::new("to-file", open);
 /// A snapshot and the commands after it, which another program can follow.
 pub(crate) const FILE: &str = "changes.aof";

@@ -1,13 +1,14 @@
 //! A backend for each seam, compared with those of Dovetail. Change one, or add yours, and run one of these lines:
 //!
-//!     cargo run --release -- compare policy=lru,two-choices trace=web12
-//!     cargo run --release -- compare poller=epoll,spinning clients=1,16
-//!     cargo run --release -- compare persistence=aof-always,one-file-always
-//!     cargo run --release -- compare ack=quorum,first-replica
-//!     cargo run --release -- compare link=none,to-file
-//!     cargo run --release -- compare cold=log,slots
-//!     cargo run --release -- compare real-work workload=cache value-compression=none,lz4,prefix
-//!     cargo run --release -- compare index=flat,hnsw,signs
+//!     cargo run --release -- pollers
+//!     cargo run --release -- persistence
+//!     cargo run --release -- eviction
+//!     cargo run --release -- replication
+//!     cargo run --release -- miss-ratio policy=lru,two-choices trace=web12
+//!     cargo run --release -- requests server=dovetail workload=set link=none,to-file
+//!     cargo run --release -- tiering cold=log,slots
+//!     cargo run --release -- real-work workload=cache value-compression=none,lz4,prefix
+//!     cargo run --release -- vectors index=flat,hnsw,signs
 //!
 //! It is also a server in which directives name them, at the start or by CONFIG SET:
 //!

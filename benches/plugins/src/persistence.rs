@@ -10,7 +10,7 @@ use dovetail_bench::seam::persistence::{
 use std::path::PathBuf;
 use std::task::Poll;
 
-/// The value of `persistence-backend`. `compare` takes it with a value of `appendfsync` as a suffix: `one-file-always`.
+/// The value of `persistence-backend`. A benchmark takes it with a value of `appendfsync` as a suffix: `one-file-always`.
 const NAME: &str = "one-file";
 const FILE: &str = "one-file.log";
 const SECOND: u64 = 1_000_000;

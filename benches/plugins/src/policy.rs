@@ -7,7 +7,7 @@ use dovetail_bench::seam::eviction::{
     Candidates, EvictionPolicy, Parameter, Pick, PolicyEntry, PolicyMemory, PolicySettings, Touch,
 };
 
-/// A benchmark can sweep this number: `compare policy=two-choices choices=1,2,8 trace=web12`.
+/// A benchmark can sweep this number: `miss-ratio policy=two-choices choices=1,2,8 trace=web12`.
 const CHOICES: Parameter = Parameter::integer(
     "choices",
     2,

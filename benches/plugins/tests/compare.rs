@@ -60,7 +60,7 @@ fn plugin_policy_replays_a_folder_of_traces_for_a_paper() {
     let folder = folder("policy");
     write_trace(&folder, "a.csv", 2);
     write_trace(&folder, "b.csv", 4);
-    let params = "policy=lru,two-choices traces=. columns=2 cache=50% --export paper";
+    let params = "miss-ratio policy=lru,two-choices traces=. columns=2 cache=50% --export paper";
     assert_measured(
         &compare(&folder, params, &[]).unwrap(),
         &["lru", "two-choices"],
@@ -88,7 +88,7 @@ fn plugin_policy_replays_a_folder_of_traces_for_a_paper() {
 fn small_trace_in_the_current_folder_gets_a_reason() {
     let folder = folder("small");
     write_trace(&folder, "keys.csv", 1);
-    let error = compare(&folder, "trace=keys.csv columns=2", &[]).unwrap_err();
+    let error = compare(&folder, "miss-ratio trace=keys.csv columns=2", &[]).unwrap_err();
     let reason =
         "keys.csv has 100 keys, so a cache of 30 % would hold fewer than 40: try cache=40% or more";
     assert!(error.contains(reason), "{error}");
@@ -98,7 +98,7 @@ fn small_trace_in_the_current_folder_gets_a_reason() {
 
 #[test]
 fn plugin_poller_serves_clients_beside_epoll() {
-    let params = "poller=epoll,spinning keys=1000 clients=2 seconds=0.1";
+    let params = "requests server=dovetail poller=epoll,spinning keys=1000 clients=2 seconds=0.1";
     let record = compare(&folder("poller"), params, &[]).unwrap();
     assert_measured(&record, &["dovetail-epoll", "dovetail-spinning"]);
 }
@@ -106,7 +106,7 @@ fn plugin_poller_serves_clients_beside_epoll() {
 #[test]
 fn plugin_persistence_and_link_get_the_writes() {
     let folder = folder("writes");
-    let params = "persistence=one-file-no link=to-file keys=1000 clients=2 seconds=0.1";
+    let params = "requests server=dovetail workload=set persistence=one-file-no link=to-file keys=1000 clients=2 seconds=0.1";
     // The files are kept if the server works in this folder. Its own one is one level below.
     let record = compare(&folder, params, &["--dir", ".", "dir=.."]).unwrap();
     assert!(record.contains("\"remarks\":[]"), "{record}");
@@ -182,7 +182,7 @@ fn plugin_server_is_measured_in_resyncs_and_with_locks() {
 
 #[test]
 fn stores_go_through_all_phases_of_tiering() {
-    let params = "cold=none,log,slots keys=6k maxmemory=4M seconds=0.05 passes=1 replacements=1 duration=0.3 rate=2k --dir .";
+    let params = "tiering cold=none,log,slots keys=6k maxmemory=4M seconds=0.05 passes=1 replacements=1 duration=0.3 rate=2k --dir .";
     let record = compare(&folder("tiering"), params, &[]).unwrap();
     assert_measured(&record, &["dovetail-log", "dovetail-slots"]);
     for metric in ["CPU vs cold=none", "write amplification", "checked replies"] {
@@ -205,7 +205,7 @@ fn each_kind_of_data_is_loaded_changed_and_recovered() {
 #[test]
 fn plugin_index_is_drawn_beside_the_graph() {
     let folder = folder("index");
-    let params = "index=hnsw,signs keys=200 dimension=8 M=4,8 --export paper";
+    let params = "vectors index=hnsw,signs keys=200 dimension=8 M=4,8 --export paper";
     assert_measured(&compare(&folder, params, &[]).unwrap(), &["hnsw", "signs"]);
     let chart = read(&folder, "paper/vectors-memory-against-recall.svg");
     assert!(chart.contains("hnsw") && chart.contains("signs"), "{chart}");

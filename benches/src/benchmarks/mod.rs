@@ -25,62 +25,44 @@ pub(crate) mod vectors;
 
 use crate::round::Benchmark;
 
-/// The benchmarks that users see.
-pub(crate) static CATALOG: &[Listed] = &[
-    Listed::Single(&requests::BENCHMARK),
-    Listed::Single(&pollers::BENCHMARK),
-    Listed::Single(&real_work::BENCHMARK),
-    Listed::Single(&latency::BENCHMARK),
-    Listed::Single(&spec::BENCHMARK),
-    Listed::Single(&memory::BENCHMARK),
-    Listed::Single(&turnover::BENCHMARK),
-    Listed::Single(&stalls::BENCHMARK),
-    Listed::Single(&expiry::BENCHMARK),
-    Listed::Single(&cache::BENCHMARK),
-    Listed::Single(&eviction::BENCHMARK),
-    Listed::Single(&persistence::BENCHMARK),
-    Listed::Single(&persistence::snapshots::BENCHMARK),
-    Listed::Single(&persistence::recovery::BENCHMARK),
-    Listed::Group(
-        "replication",
-        &[
-            &replication::resync::BENCHMARK,
-            &replication::modes::BENCHMARK,
-            &replication::consistency::BENCHMARK,
-            &replication::failover::BENCHMARK,
-            &replication::lock::BENCHMARK,
-        ],
-    ),
-    Listed::Single(&tiering::BENCHMARK),
-    Listed::Single(&on_disk::BENCHMARK),
-    Listed::Single(&search::BENCHMARK),
-    Listed::Single(&vectors::BENCHMARK),
+/// The comparisons of the four traits. `--help` and `list` begin with them, and each prints only one screen.
+pub(crate) static MAIN: &[&Benchmark] = &[
+    &pollers::BENCHMARK,
+    &persistence::BENCHMARK,
+    &cache::BENCHMARK,
+    &replication::modes::BENCHMARK,
+];
+
+/// The other benchmarks that users see.
+pub(crate) static CATALOG: &[&Benchmark] = &[
+    &requests::BENCHMARK,
+    &real_work::BENCHMARK,
+    &latency::BENCHMARK,
+    &spec::BENCHMARK,
+    &memory::BENCHMARK,
+    &turnover::BENCHMARK,
+    &stalls::BENCHMARK,
+    &expiry::BENCHMARK,
+    &eviction::BENCHMARK,
+    &persistence::snapshots::BENCHMARK,
+    &persistence::recovery::BENCHMARK,
+    &replication::resync::BENCHMARK,
+    &replication::consistency::BENCHMARK,
+    &replication::failover::BENCHMARK,
+    &replication::lock::BENCHMARK,
+    &tiering::BENCHMARK,
+    &on_disk::BENCHMARK,
+    &search::BENCHMARK,
+    &vectors::BENCHMARK,
 ];
 
 /// The benchmarks for work on Dovetail itself. Only `list --all` shows them.
 pub(crate) static INTERNAL: &[&Benchmark] = &[&engine::BENCHMARK, &tls_handshakes::BENCHMARK];
 
-/// An entry of the catalog.
-#[derive(Debug)]
-pub(crate) enum Listed {
-    Single(&'static Benchmark),
-    /// A name that runs several tests. Each also runs alone, under its own name.
-    Group(&'static str, &'static [&'static Benchmark]),
-}
-
-/// All benchmarks and tests that have a name of their own.
 pub(crate) fn all() -> impl Iterator<Item = &'static Benchmark> {
-    let listed = CATALOG.iter().flat_map(|listed| match listed {
-        Listed::Single(benchmark) => std::slice::from_ref(benchmark),
-        Listed::Group(_, tests) => tests,
-    });
-    listed.chain(INTERNAL).copied()
+    MAIN.iter().chain(CATALOG).chain(INTERNAL).copied()
 }
 
-/// The tests of the group with this name.
-pub(crate) fn group(name: &str) -> Option<&'static [&'static Benchmark]> {
-    CATALOG.iter().find_map(|listed| match *listed {
-        Listed::Group(known, tests) if known == name => Some(tests),
-        _ => None,
-    })
+pub(crate) fn is_main(name: &str) -> bool {
+    MAIN.iter().any(|benchmark| benchmark.name == name)
 }

@@ -345,10 +345,10 @@ impl Job {
 
 #[cfg(test)]
 mod tests {
-    use clap::{Args as _, Parser as _};
+    use clap::Args as _;
 
     use super::*;
-    use crate::args::{CommandLine, Task};
+    use crate::args::{self, Task};
     use crate::benchmarks;
     use crate::compare::suite::{self, REPORT, SUITES};
     use crate::notes::LESSONS;
@@ -359,7 +359,7 @@ mod tests {
 
     fn arguments(line: &str) -> Result<Box<CompareArgs>> {
         let words = format!("dovetail-bench compare {line}");
-        match CommandLine::try_parse_from(words.split_whitespace())?.task {
+        match args::parse(words.split_whitespace().map(Into::into))? {
             Task::Compare(args) => Ok(args),
             other => bail!("{other:?}"),
         }
@@ -442,7 +442,7 @@ mod tests {
             ("requests tls=no,yes REMOTE", "tls=yes", "server=dovetail"),
             ("requests null=yes REMOTE", "null=yes", "server=null"),
             (
-                "poller=poll --peer old=x",
+                "pollers poller=poll --peer old=x",
                 "--peer old",
                 "server=old,dovetail",
             ),
@@ -490,13 +490,17 @@ mod tests {
             ("miss-ratio keys=9", "keys=9", " trace=shift"),
             ("miss-ratio keys=9 trace=zipf.csv", "keys=9", ",zipf"),
             ("miss-ratio skew=1 trace=shift", "skew=1", ",scan"),
-            ("eviction skew=1", "skew=1", " trace=zipf"),
+            ("miss-ratio skew=1", "skew=1", " trace=zipf"),
             (
                 "miss-ratio samples=9 policy=sieve,fifo",
                 "samples=9",
                 ",volatile-lru",
             ),
-            ("lfu-log-factor=9 policy=lru", "lfu-log-factor=9", ",lfu"),
+            (
+                "miss-ratio lfu-log-factor=9 policy=lru",
+                "lfu-log-factor=9",
+                ",lfu",
+            ),
         ] {
             assert_refused(line, what);
             checked(&format!("{line}{remedy}")).unwrap();

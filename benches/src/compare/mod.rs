@@ -136,13 +136,8 @@ fn invocations(args: &CompareArgs, texts: &[&str]) -> Result<Vec<Invocation>> {
     for name in names {
         entries.extend(suite::named(name)?);
     }
-    if entries.is_empty() && args.suite.is_none() {
-        entries = if params.is_empty() {
-            suite::named(suite::REPORT)?
-        } else {
-            vec![suite::selected_by(&params)]
-        };
-    }
+    ensure!(!entries.is_empty(), suite::missing_benchmark(&params));
+
     let mut invocations = suite::invocations(entries, &params)?;
     suite::keep_named(&mut invocations, &args.names)?;
     Ok(invocations)

@@ -5,59 +5,32 @@
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 
+use crate::benchmarks;
 use crate::benchmarks::eviction::sweep;
-use crate::benchmarks::{self, cache};
 use crate::notes::{self, LESSONS, Lesson, NOTES, Peers};
 use crate::parameters::{Parameter, Parameters, Role, parse_parameters, values_of};
 use crate::round::Benchmark;
 use crate::server::System;
 use crate::server::variants::{self, SERVER};
 
-/// The default suite: the most important results of all benchmarks. It runs if the user gives no parameters.
+/// The suite with the most important results of all benchmarks.
 pub(crate) const REPORT: &str = "report";
 
-/// The suites besides `report` and `notes`. Each has a name, and a command for each of its sections. One with the name
-/// of a benchmark gives it default parameters that choose servers.
+/// The names and titles of the suites that need no file.
+pub(crate) const BUILT_IN: [(&str, &str); 2] = [
+    (NOTES, "Eleven experiments on how Redis works"),
+    (REPORT, "Dovetail beside Redis and Valkey"),
+];
+
+/// What the name of a benchmark stands for on the command line, if it has default parameters that choose servers.
 #[rustfmt::skip]
 pub(crate) const SUITES: &[(&str, &[&str])] = &[
     ("pollers", &["pollers server=dovetail poller=all"]),
+    ("persistence", &["persistence server=dovetail persistence=all"]),
     ("eviction", &["eviction server=dovetail"]),
     ("replication", &["replication server=dovetail"]),
-    ("wire", &["requests workload=ping,get,set,mixed80:20 pipeline=1,16,64 seconds=1 poller=all null=yes syscalls=yes"]),
     ("expiry", &["expiry expiry-cycle=ordered,sampled"]),
-    ("persistence", &["persistence server=dovetail persistence=all"]),
     ("tiering", &["tiering cold=none,log server=dovetail"]),
-    ("tiering-10g", &["tiering cold=none,log server=dovetail keys=10M maxmemory=1073741824 seconds=2 passes=5 \
-        phase=fill,hot,cold,resync,snapshot,restart,replace"]),
-    ("tiering-hour", &["tiering cold=log server=dovetail keys=10M maxmemory=1073741824 phase=soak duration=3600"]),
-    ("search-1m", &["search keys=1M phase=create,scan"]),
-    ("types", &[
-        "requests pipeline=16 seconds=0.3 workload=json-get,json-set,json-get-nested,json-set-nested,json-resize,\
-            json-get-whole,json-set-whole,json-get-nested-whole,json-set-nested-whole,bf-add,bf-exists,ts-add,ts-range1000",
-        "memory shape=json-tiny,json-flat,json-nested,json-ints1000,json-floats1000",
-        "stalls during=json-orders,json-numbers,json-members keys=625k batch=1",
-    ]),
-];
-
-/// Chooses the benchmark if the user names none. Each row has parameter names and a benchmark; the first row wins
-/// whose parameters are all on the command line.
-const SELECTED_BY: &[(&[&str], &str)] = &[
-    (&["cold"], "tiering"),
-    (&["index"], "vectors"),
-    (&["policy", SERVER], "eviction"),
-    (&["live"], "eviction"),
-    (&["policy"], "miss-ratio"),
-    (&["trace"], "miss-ratio"),
-    (&["traces"], "miss-ratio"),
-    (&["cache"], "miss-ratio"),
-    (&["snapshot"], "snapshots"),
-    (&["snapshot-method"], "snapshots"),
-    (&["size"], "snapshots"),
-    (&["restart"], "recovery"),
-    (&["ack"], "replication"),
-    // Persistence and links affect only writes, so measure SET.
-    (&["persistence"], "requests workload=set"),
-    (&["link"], "requests workload=set"),
 ];
 
 /// A section of a suite. A missing name, title or text is taken from its benchmark.
@@ -92,7 +65,7 @@ pub(crate) struct Invocation {
     pub(crate) params: Parameters,
 }
 
-/// Returns the sections of the built-in suite or the group of tests `name`. Any other name gives one section, for that benchmark.
+/// Returns the sections of the built-in suite `name`. Any other name gives one section, for that benchmark.
 pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
     if name == REPORT {
         let text = include_str!("../../suites/report.json");
@@ -110,37 +83,32 @@ pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
         };
         return Ok(LESSONS.iter().map(of_lesson).collect());
     }
-    if let Some(tests) = benchmarks::group(name) {
-        return Ok(tests.iter().map(|test| entry(test.name)).collect());
-    }
     Ok(match SUITES.iter().find(|(suite, _)| *suite == name) {
         Some((_, commands)) => commands.iter().copied().map(entry).collect(),
         None => vec![entry(name)],
     })
 }
 
-/// Chooses the benchmark from the parameters, for a command line that names no benchmark or suite.
-pub(crate) fn selected_by(params: &Parameters) -> Entry {
-    let has = |param: &&str| !values_of(params, param).is_empty();
-    let row = SELECTED_BY.iter().find(|(group, _)| group.iter().all(has));
-    let command = row.map_or("requests", |(_, command)| command);
+/// The error message for a command line that names no benchmark. It lists those that accept all of `params`.
+pub(crate) fn missing_benchmark(params: &Parameters) -> String {
+    let accepts_all = |benchmark: &&Benchmark| {
+        params
+            .iter()
+            .all(|(param, _)| understands(benchmark, param))
+    };
+    let names =
+        Vec::from_iter(benchmarks::all().filter(accepts_all).map(|one| one.name)).join(", ");
 
-    // Values of `maxmemory-policy` are compared in servers, unless the size of a simulated cache is given.
-    let is_directive = values_of(params, "policy")
-        .iter()
-        .any(|policy| cache::is_directive_value(policy));
-    if command == "miss-ratio" && is_directive && !has(&"cache") {
-        return entry(&format!("eviction {SERVER}=dovetail"));
-    }
-
-    // If the user compares Dovetail's own variants, leave out other servers by default: they take most of the time.
-    let is_backend = |param: &str| param == "ack" || variants::is_known(param);
-    let compares_backends = params.iter().any(|(param, _)| is_backend(param));
-    if compares_backends && !["miss-ratio", "eviction"].contains(&command) {
-        entry(&format!("{command} {SERVER}=dovetail"))
+    let hint = if params.is_empty() {
+        format!("There are {names}")
+    } else if names.is_empty() {
+        "None takes all of these parameters".to_owned()
     } else {
-        entry(command)
-    }
+        format!("These take your parameters: {names}")
+    };
+    format!(
+        "name a benchmark, as in `dovetail-bench BENCHMARK NAME=VALUES`. {hint}. `dovetail-bench list` describes them."
+    )
 }
 
 /// The section that runs `command`: a benchmark with its parameters.
@@ -321,11 +289,7 @@ mod tests {
     /// The benchmark and the given parameters of each invocation.
     fn asked(suite: &str, text: &str) -> Result<Vec<String>> {
         let params = parse_parameters(text.split_whitespace())?;
-        let entries = if suite.is_empty() {
-            vec![selected_by(&params)]
-        } else {
-            named(suite)?
-        };
+        let entries = named(suite)?;
         let line =
             |one: &Invocation| format!("{} {}", one.benchmark.name, texts_of(&one.given).join(" "));
         Ok(invocations(entries, &params)?.iter().map(line).collect())
@@ -333,38 +297,33 @@ mod tests {
 
     #[test]
     fn every_suite_and_every_benchmark_is_valid() {
-        let plans = SUITES.iter().map(|(name, _)| *name).chain([
-            REPORT,
-            NOTES,
-            "eviction",
-            "persistence",
-            "replication",
-        ]);
-        for name in plans.chain(benchmarks::all().map(|benchmark| benchmark.name)) {
+        for (name, _) in SUITES {
+            benchmark(name).unwrap();
+        }
+        for name in benchmarks::all()
+            .map(|benchmark| benchmark.name)
+            .chain([REPORT, NOTES])
+        {
             asked(name, "").expect(name);
         }
     }
 
     #[test]
-    fn parameters_select_what_is_measured() {
-        for (text, begin) in [
-            ("policy=lfu,s3fifo trace=zipf", "miss-ratio"),
-            ("policy=noeviction,allkeys-lru", "eviction server=dovetail"),
-            ("policy=volatile-ttl cache=1%,10%", "miss-ratio"),
-            ("policy=lfu server=redis", "eviction"),
-            ("ack=async,quorum clients=1", "replication server=dovetail"),
-            (
-                "snapshot=fork,slices size=1G,2G",
-                "snapshots server=dovetail",
-            ),
-            ("cold=none,log phase=hot", "tiering server=dovetail"),
-            ("index=flat,hnsw", "vectors"),
-            ("link=none", "requests workload=set server=dovetail"),
-            ("threads=1,2", "requests server=dovetail"),
-            ("server=dovetail,redis", "requests"),
-            ("clients=1", "requests"),
+    fn suite_file_of_the_data_types_is_valid() {
+        let entries = serde_json::from_str(include_str!("../../suites/types.json")).unwrap();
+        invocations(entries, &Parameters::new()).unwrap();
+    }
+
+    #[test]
+    fn parameters_alone_get_the_benchmarks_that_take_them() {
+        for (text, part) in [
+            ("", "There are pollers, "),
+            ("policy=lru baselines=fifo", "parameters: miss-ratio."),
+            ("index=flat", "parameters: vectors."),
+            ("index=flat policy=lru", "None takes"),
         ] {
-            assert_eq!(asked("", text).unwrap(), [format!("{begin} {text}")]);
+            let error = missing_benchmark(&parse_parameters(text.split_whitespace()).unwrap());
+            assert!(error.contains(part), "{text}: {error}");
         }
     }
 
@@ -374,8 +333,9 @@ mod tests {
             asked("miss-ratio", "traces=x cache=1%").unwrap(),
             ["miss-ratio traces=x cache=1%"]
         );
-        let persist = asked("persistence", "bytes=99 restart=after-rewrite").unwrap();
-        assert_eq!(persist[2..], ["recovery bytes=99 restart=after-rewrite"]);
+        let report = asked(REPORT, "shape=int8").unwrap();
+        let changed = Vec::from_iter(report.iter().filter(|line| line.contains("shape=")));
+        assert_eq!(changed, ["memory keys=500k shape=int8"]);
     }
 
     #[test]
@@ -408,19 +368,23 @@ mod tests {
     fn errors_name_the_parameters_that_would_be_right() {
         for (suite, text, part) in [
             ("epoll", "", "is not of the form"),
-            ("", "poller=epoll,", "empty value"),
-            ("", "poller=epoll poller=poll", "given twice"),
+            ("requests", "poller=epoll,", "empty value"),
+            ("requests", "poller=epoll poller=poll", "given twice"),
             (
-                "",
+                "requests",
                 "pollers=epoll,poll",
                 "the directives that they have. Did you mean poller?",
             ),
             (
-                "",
+                "snapshots",
                 "snapshot=fork clients=1",
                 "Its parameters are size, keys, bytes, rate",
             ),
-            ("", "policy=lru poller=epoll", "'poller' is not a parameter"),
+            (
+                "miss-ratio",
+                "policy=lru poller=epoll",
+                "'poller' is not a parameter",
+            ),
             (
                 "snapshots",
                 "size=1M keys=5",

@@ -4,8 +4,8 @@
 //! 3. an invalid row is not ranked.
 //! Not here: charts and all other metrics, which follow the screen on the HTML page.
 
-mod persistence;
 mod eviction;
+mod persistence;
 mod pollers;
 mod ranking;
 mod replication;
