@@ -16,6 +16,15 @@ fn every_load_is_measured_with_its_counters() {
         .unwrap();
     assert!(output.status.success(), "{output:?}");
 
+    // Standard output has only the screen.
+    for aside in ["GB of memory", "round 1 of 1", "written: "] {
+        let has_it = |bytes| String::from_utf8_lossy(bytes).contains(aside);
+        assert!(
+            has_it(&output.stderr) && !has_it(&output.stdout),
+            "{output:?}"
+        );
+    }
+
     // The reference has no fan-out.
     let record = fs::read_to_string(folder.path().join("record.json")).unwrap();
     assert_eq!(record.matches("requests per wakeup").count(), 7 + 6);

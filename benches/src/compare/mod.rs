@@ -18,7 +18,7 @@ use dovetail_backends::sys::file::is_device_or_pipe;
 use self::progress::{Outlook, Progress};
 use self::suite::Invocation;
 use crate::args::CompareArgs;
-use crate::benchmarks::eviction;
+use crate::benchmarks::{self, eviction};
 use crate::measure::{CpuTimes, Machine, Process};
 use crate::parameters::{Scenario, parse_parameters, shell_line, texts_of, values_of};
 use crate::record::journal::Output;
@@ -85,13 +85,21 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
 
     save(args, &record, Results::Final)?;
     print_text(&overview::text(&record));
-    print_text(&format!("\nwritten: {}", args.page().display()));
+    print_aside(&record, &format!("\nwritten: {}", args.page().display()));
     if let Some(folder) = &args.export {
         export::write(folder, &record)?;
         let folder = folder.display();
-        print_text(&format!("written: charts and tables in {folder}"));
+        print_aside(&record, &format!("written: charts and tables in {folder}"));
     }
     Ok(())
+}
+
+/// Prints a text that is no result. One of the four comparisons only logs it, so that its screen stands alone.
+fn print_aside(record: &Record, text: &str) {
+    match &record.sections[..] {
+        [only] if benchmarks::is_main(&only.benchmark) && !only.is_lesson => progress::log(text),
+        _ => print_text(text),
+    }
 }
 
 /// Whether more rounds may follow the results that are saved.
@@ -173,7 +181,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
         jobs.push(Job::new(args, invocation, &servers)?);
     }
     effect::check(args, &jobs)?;
-    print_text(&overview::about(&record).join("\n"));
+    print_aside(&record, &overview::about(&record).join("\n"));
     for (job, section) in jobs.iter().zip(&mut record.sections) {
         section.limits = job.limits();
         section.transcripts = lessons::demonstrate(args, &job.invocation, &servers)?;
@@ -211,9 +219,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
             }
 
             has_run = true;
-            let time_left = progress::time_left_at_start(&outlook);
-            print_text(&format!("== {} ({status}, {time_left})", section.title));
-            let progress = Progress::show(start, outlook);
+            let progress = Progress::show(format!("{}, {status}", section.name), start, outlook);
 
             // Without a time estimate, the first round gets a deadline, because it may not fit into the time limit.
             let needs_deadline = number == 0 && expected.is_none();

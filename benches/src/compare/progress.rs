@@ -1,6 +1,6 @@
 //! Shows the progress of a run and the time that remains: as a bar on a terminal, and as occasional lines in a pipe.
 
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -25,6 +25,15 @@ pub(crate) fn steps(count: usize) -> ProgressBar {
 
 fn current_steps() -> MutexGuard<'static, Option<ProgressBar>> {
     STEPS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Writes a line about the course of the run to standard error, unless that is a terminal, which keeps only the results.
+pub(crate) fn log(line: &str) {
+    let mut stderr = std::io::stderr();
+    if !stderr.is_terminal() {
+        // A closed pipe must not end the run.
+        writeln!(stderr, "{line}").ok();
+    }
 }
 
 /// The work that remains when a round begins.
@@ -68,15 +77,20 @@ pub(super) struct Progress {
 
 impl Progress {
     /// Starts the display for a round of the run that began at `run_start`.
-    pub(super) fn show(run_start: Instant, outlook: Outlook) -> Self {
+    pub(super) fn show(label: String, run_start: Instant, outlook: Outlook) -> Self {
+        log(&format!(
+            "== {label}: {}",
+            time_left(outlook.seconds_left(0.0, 0.0))
+        ));
+
         *current_steps() = None;
         let (stop, stopped) = channel();
         let round_start = Instant::now();
 
         let thread = thread::spawn(move || {
-            let style = ProgressStyle::with_template("{bar:30} {wide_msg}");
+            let style = ProgressStyle::with_template("{bar:20} {prefix}: {wide_msg}");
             let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
-            let bar = ProgressBar::new(100).with_style(style);
+            let bar = ProgressBar::new(100).with_style(style).with_prefix(label);
             let is_pipe = bar.is_hidden();
             let pause = if is_pipe { PRINT_EVERY } else { DRAW_EVERY };
 
@@ -91,8 +105,7 @@ impl Progress {
                 }
                 if is_pipe {
                     let (_, line) = status(run_start, round_start, &outlook);
-                    // A closed pipe must not end the run.
-                    writeln!(std::io::stderr(), "   {line}").ok();
+                    log(&format!("   {line}"));
                 }
             }
             bar.finish_and_clear();
@@ -130,11 +143,6 @@ fn status(run_start: Instant, round_start: Instant, outlook: &Outlook) -> (u32, 
     let times = format!("{} so far, {}", duration(elapsed), time_left(left));
     let percent = crate::parameters::rounded_down(100.0 * share);
     (percent, format!("{times}  {step}").trim_end().to_owned())
-}
-
-/// The time that remains when a round begins, in words.
-pub(super) fn time_left_at_start(outlook: &Outlook) -> String {
-    time_left(outlook.seconds_left(0.0, 0.0))
 }
 
 fn time_left(seconds: Option<f64>) -> String {
