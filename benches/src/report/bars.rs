@@ -21,6 +21,8 @@ const ROW: f64 = 18.0;
 const GAP: f64 = 8.0;
 /// The shortest axis. A figure with long names grows to make room for it.
 const MIN_AXIS: f64 = 110.0;
+/// A group whose longest bar would fill less of an axis than this is too small to read on it.
+const MIN_SHARE_OF_AXIS: f64 = 1.0 / 3.0;
 /// The width of a figure that spans a document. A wider one would be scaled down, and its text with it.
 pub(super) const DOCUMENT: f64 = 700.0;
 
@@ -113,6 +115,23 @@ pub(super) fn share_scale(groups: &mut [Group]) {
     for group in groups {
         group.scale = Some(scale);
     }
+}
+
+/// Lets only groups of a similar size share a scale, so that one costly scenario does not shrink the others to slivers.
+pub(super) fn with_readable_scales(mut groups: Vec<Group>) -> Vec<Group> {
+    let own_scale = |group: &Group| Scale::of(group.bars.iter());
+    let mut largest_first = Vec::from_iter(&mut groups);
+    largest_first.sort_by(|one, other| own_scale(other).most.total_cmp(&own_scale(one).most));
+
+    let mut scale: Option<Scale> = None;
+    for group in largest_first {
+        let own = own_scale(group);
+        if scale.is_none_or(|shared| own.most < MIN_SHARE_OF_AXIS * shared.most) {
+            scale = Some(own);
+        }
+        group.scale = scale;
+    }
+    groups
 }
 
 impl Bar {
@@ -432,6 +451,20 @@ mod tests {
         assert_eq!(lengths(&svg), [100.0, 400.0]);
         assert_eq!(svg.matches(">Time (s)<").count(), 1);
         assert!(svg.contains(">INVALID<") && !svg.contains(">99"), "{svg}");
+    }
+
+    #[test]
+    fn only_groups_of_a_similar_size_share_a_scale() {
+        let groups = [4.0, 100.0, 8.0, 60.0].map(|value| {
+            let mut group = group();
+            group.bars[1].value = value;
+            group
+        });
+        let groups = with_readable_scales(groups.into());
+        assert_eq!(
+            Vec::from_iter(groups.iter().map(Group::most)),
+            [8.0, 100.0, 8.0, 100.0]
+        );
     }
 
     #[test]

@@ -45,7 +45,7 @@ impl Block {
         let mut block = Self::new(&comparison.label, Some(table));
         match curves::of_comparison(comparison) {
             Some(charts) => block.charts = charts,
-            None => block.bars = bars::groups(comparison),
+            None => block.bars = bars::with_readable_scales(bars::groups(comparison)),
         }
         block
     }
