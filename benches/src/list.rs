@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use crate::benchmarks::eviction::sweep;
+use crate::benchmarks::miss_ratio::sweep;
 use crate::benchmarks::{CATALOG, INTERNAL, MAIN};
 use crate::compare::suite::{self, BUILT_IN, Invocation};
 use crate::load::workload;

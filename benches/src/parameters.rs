@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::benchmarks::eviction::{CACHE, CacheSize};
+use crate::benchmarks::miss_ratio::{CACHE, CacheSize};
 use crate::record::distinct;
 
 /// Parameters with their values, in the order in which they were given.

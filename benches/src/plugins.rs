@@ -12,7 +12,7 @@ use dovetail_backends::poller::{AUTO, PollerEntry, STANDARD, choose};
 use dovetail_seam::persistence::{Format, Fsync, PersistenceEntry, Settings};
 use dovetail_server::Backends;
 
-use crate::benchmarks::eviction::reference::REFERENCES;
+use crate::benchmarks::miss_ratio::reference::REFERENCES;
 use crate::benchmarks::persistence::sync_journal;
 use crate::benchmarks::replication::{ack, broker};
 use crate::benchmarks::vectors::indexes;

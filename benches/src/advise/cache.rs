@@ -6,7 +6,7 @@ use dovetail_testkit::Value;
 use dovetail_testkit::value::write_request;
 
 use super::peer_policies;
-use crate::benchmarks::eviction::replay::{Policy, Settings};
+use crate::benchmarks::miss_ratio::replay::{Policy, Settings};
 use crate::load::{Client, Fields};
 use crate::parameters::{owned, rounded_down};
 use crate::plugins;

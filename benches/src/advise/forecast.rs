@@ -19,7 +19,7 @@ pub(crate) use super::cache::{Cache, Directive};
 use super::idle::{self, Resident};
 use super::observation::Observation;
 use super::traffic::{self, StateKeys, Work};
-use crate::benchmarks::eviction::replay::{Outcome, Settings};
+use crate::benchmarks::miss_ratio::replay::{Outcome, Settings};
 use crate::parameters::rounded_down;
 use crate::trace::monitor::{Misses, Observed};
 use crate::trace::{Op, Trace};

@@ -1,13 +1,12 @@
 //! The benchmarks. Each has its parameters, and a function that returns rows of metrics.
 
-pub(crate) mod cache;
-
 mod common;
 mod engine;
 pub(crate) mod eviction;
 pub(crate) mod expiry;
 mod latency;
 mod memory;
+pub(crate) mod miss_ratio;
 mod on_disk;
 pub(crate) mod persistence;
 pub(crate) mod pollers;
@@ -29,7 +28,7 @@ use crate::round::Benchmark;
 pub(crate) static MAIN: &[&Benchmark] = &[
     &pollers::BENCHMARK,
     &persistence::BENCHMARK,
-    &cache::BENCHMARK,
+    &eviction::BENCHMARK,
     &replication::modes::BENCHMARK,
 ];
 
@@ -43,7 +42,7 @@ pub(crate) static CATALOG: &[&Benchmark] = &[
     &turnover::BENCHMARK,
     &stalls::BENCHMARK,
     &expiry::BENCHMARK,
-    &eviction::BENCHMARK,
+    &miss_ratio::BENCHMARK,
     &persistence::snapshots::BENCHMARK,
     &persistence::recovery::BENCHMARK,
     &replication::resync::BENCHMARK,

@@ -8,7 +8,7 @@ use dovetail_backends::eviction::POLICIES;
 
 use super::Job;
 use crate::args::CompareArgs;
-use crate::benchmarks::eviction::{self, replay::Policy};
+use crate::benchmarks::miss_ratio::{self, replay::Policy};
 use crate::load::workload;
 use crate::measure::COUNTER;
 use crate::parameters::{Parameters, Scenario, parse_parameters, values_of};
@@ -179,7 +179,7 @@ fn need_among(benchmark: &str, params: &Parameters, param: &str, value: &str) ->
         }
     }
 
-    if benchmark == eviction::BENCHMARK.name {
+    if benchmark == miss_ratio::BENCHMARK.name {
         return need_of_policies(values_of(params, "policy"), param);
     }
     if !is_listed(benchmark, WITH_WORKLOADS) || param == "workload" {

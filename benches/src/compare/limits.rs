@@ -3,7 +3,7 @@
 use dovetail_backends::poller::{AUTO, PollerEntry, choose};
 
 use super::Job;
-use crate::benchmarks::eviction::{self, METADATA};
+use crate::benchmarks::miss_ratio::{self, METADATA};
 use crate::benchmarks::persistence::{self, snapshots};
 use crate::parameters::values_of;
 use crate::plugins;
@@ -29,7 +29,7 @@ impl Job {
         {
             limits.push(PARTIAL_CYCLES.to_owned());
         }
-        if benchmark == eviction::BENCHMARK.name
+        if benchmark == miss_ratio::BENCHMARK.name
             && values_of(&self.invocation.params, METADATA.name).is_empty()
         {
             limits.push(FREE_METADATA.to_owned());

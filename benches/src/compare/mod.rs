@@ -18,7 +18,7 @@ use dovetail_backends::sys::file::is_device_or_pipe;
 use self::progress::{Outlook, Progress};
 use self::suite::Invocation;
 use crate::args::CompareArgs;
-use crate::benchmarks::{self, eviction};
+use crate::benchmarks::{self, miss_ratio};
 use crate::measure::{CpuTimes, Machine, Process};
 use crate::parameters::{Scenario, parse_parameters, shell_line, texts_of, values_of};
 use crate::record::journal::Output;
@@ -338,7 +338,7 @@ impl Job {
 
     /// Whether the job is a sweep that runs to its end in one go. Under a time limit, it runs round by round instead.
     fn is_whole_sweep(&self, args: &CompareArgs) -> bool {
-        self.invocation.benchmark.name == eviction::BENCHMARK.name && args.minutes.is_none()
+        self.invocation.benchmark.name == miss_ratio::BENCHMARK.name && args.minutes.is_none()
     }
 
     /// The number of rounds that [`Self::run_round`] measures.

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 
 use crate::benchmarks;
-use crate::benchmarks::eviction::sweep;
+use crate::benchmarks::miss_ratio::sweep;
 use crate::notes::{self, LESSONS, Lesson, NOTES, Peers};
 use crate::parameters::{Parameter, Parameters, Role, parse_parameters, values_of};
 use crate::round::Benchmark;

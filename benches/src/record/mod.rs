@@ -16,7 +16,7 @@ pub(crate) use self::coverage::{Coverage, Shards};
 pub(crate) use self::row::{Curve, MetricKind, Plot, Row};
 pub(crate) use self::settings::Settings;
 pub(crate) use self::transcript::Transcript;
-use crate::benchmarks::eviction::{self, CACHE, CPU, CPU_OVER_RANDOM};
+use crate::benchmarks::miss_ratio::{self, CACHE, CPU, CPU_OVER_RANDOM};
 use crate::measure::{DISTURBING_PERCENT, Machine};
 use crate::parameters::{Parameters, Scenario, shell_line, texts_of};
 use crate::report::{read_text, write_text};
@@ -173,7 +173,7 @@ impl Record {
 impl Section {
     /// Whether the section has the results of `miss-ratio`.
     pub(crate) fn is_sweep(&self) -> bool {
-        self.benchmark == eviction::BENCHMARK.name
+        self.benchmark == miss_ratio::BENCHMARK.name
     }
 
     /// Whether the section has too many traces to show each of them.

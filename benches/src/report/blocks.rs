@@ -7,7 +7,7 @@ use super::chart::Chart;
 use super::comparison::{Comparison, comparisons};
 use super::spec::Summary;
 use super::{INVALID, Table, capital, curves, look, number, timeline, traces};
-use crate::benchmarks::eviction::{BYTE_MISS_RATIO, HIT_RATIO, MISS_RATIO};
+use crate::benchmarks::miss_ratio::{BYTE_MISS_RATIO, HIT_RATIO, MISS_RATIO};
 use crate::measure::Stats;
 use crate::parameters::Scenario;
 use crate::record::row::Timeline;
@@ -270,7 +270,7 @@ fn details(rows: &[Row]) -> Option<Table> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::benchmarks::eviction::AGAINST_FIFO;
+    use crate::benchmarks::miss_ratio::AGAINST_FIFO;
     use crate::record::row::row;
 
     #[test]

@@ -12,7 +12,7 @@ use super::title::without_paths;
 use super::{
     Table, capital, lessons, overview, pdf, sweeps, timeline, traces, write_bytes, write_text,
 };
-use crate::benchmarks::eviction;
+use crate::benchmarks::miss_ratio;
 use crate::record::{Record, Section};
 
 /// The tallest plot in a figure that is one column wide, in pixels.
@@ -97,7 +97,7 @@ fn stamp_of(record: &Record, section: &Section, title: &str) -> Option<&'static 
         return Some("UNOPTIMIZED BUILD");
     }
     // Other programs cannot change a simulated miss ratio.
-    let is_timed = !section.is_sweep() || title.starts_with(eviction::CPU);
+    let is_timed = !section.is_sweep() || title.starts_with(miss_ratio::CPU);
     (is_timed && section.load_warning().is_some()).then_some("DISTURBED RUN")
 }
 

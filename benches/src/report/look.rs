@@ -396,7 +396,7 @@ fn with_server_name(name: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::benchmarks::eviction::reference::REFERENCES;
+    use crate::benchmarks::miss_ratio::reference::REFERENCES;
     use crate::record::distinct;
 
     fn looks(names: &[&str]) -> Vec<Look> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Table;
 use super::comparison::Comparison;
-use crate::benchmarks::eviction::{
+use crate::benchmarks::miss_ratio::{
     AGAINST_FIFO, BYTE_MISS_RATIO, CACHE, CacheSize, MISS_RATIO, SKIPPED,
 };
 use crate::measure::Stats;

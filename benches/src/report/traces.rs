@@ -3,7 +3,7 @@
 use super::boxes::{BoxPlot, Distribution};
 use super::comparison::{Comparison, Line, Score, comparisons};
 use super::{Table, optional};
-use crate::benchmarks::eviction::{
+use crate::benchmarks::miss_ratio::{
     ABOVE_FIFO, AGAINST_FIFO, BELOW_BELADY, CPU, CacheSize, GAP, MEMORY, MISS_RATIO, MOST_STEPS,
 };
 use crate::parameters::Scenario;

@@ -1,154 +1,98 @@
-//! Miss-ratio curves of eviction policies: traces are replayed through all policies in this process.
+//! The comparison `eviction`: policies in real servers, all with the same `maxmemory` and at the same request rate.
 //!
-//! The cache starts empty, and all reads after the warm-up count. After a miss, the object is stored, as a look-aside client would.
+//! A new server is started for each measurement. A server that the user has started is emptied instead.
 
-#[cfg(test)]
-mod agreement;
-mod cache;
-mod expiry;
-mod fifo;
-mod key_map;
-#[cfg(test)]
-mod libcachesim;
-pub(super) mod loaded;
-mod metadata;
-pub(crate) mod reference;
-pub(crate) mod replay;
-mod results;
-mod runner;
-mod sampling;
-mod served;
-mod shard;
-mod size;
-pub(crate) mod sweep;
-mod workers;
+mod application;
+mod load;
+mod recorded;
 
-use std::sync::LazyLock;
+use std::collections::{HashMap, HashSet};
+use std::net::ToSocketAddrs as _;
+use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
-use dovetail_seam::eviction::{Scope, maxmemory_policies};
+use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_backends::eviction::POLICIES;
+use dovetail_seam::eviction::{NO_EVICTION, Scope, maxmemory_policies};
 
-use self::metadata::CHARGED;
-pub(crate) use self::metadata::METADATA;
-use self::reference::REFERENCES;
-use self::replay::{Outcome, Policy, Settings};
-pub(crate) use self::results::SKIPPED;
-use self::shard::Shard;
-pub(crate) use self::size::{CACHE, CacheSize};
-use self::sweep::Variant;
-use self::workers::{Plan, Setup};
-use crate::parameters::{Parameter, Role, Scenario, owned, seconds, values_of};
+use self::application::{Action, Application, Step};
+use self::load::{Answered, CacheLoad};
+use super::common::{CORES, PIPELINE, megabytes, put_errors, values_beside};
+use super::miss_ratio::loaded::selection;
+use super::miss_ratio::replay::{Policy, Settings};
+use super::miss_ratio::sweep::{self, Variant};
+use super::miss_ratio::{
+    COLUMNS, FORMAT, HEADER, HIT_RATIO, SKEW, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, WARM_UP,
+    warm_up_of,
+};
+use super::replay::WORKLOAD;
+use crate::load::Client;
+use crate::measure::Process;
+use crate::parameters::{Parameter, Role, Scenario, number, owned, values_of};
 use crate::plugins;
+use crate::record::row::ALL_MISSED;
 use crate::record::{Row, distinct};
-use crate::round::{Benchmark, Round};
+use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, System};
-use crate::trace::{Format, Trace};
+use crate::trace::Trace;
 
-/// The parameters that choose traces.
-pub(super) const TRACE: Parameter = Parameter::text(
-    "trace",
-    "web12",
-    "files, web12, orm-busy, cloudphysics, or synthetic: zipf, scan, shift",
-)
-.with_role(Role::Data);
-pub(super) const TRACES: Parameter = Parameter::text("traces", "", "a directory with trace files")
-    .with_role(Role::Setting)
-    .instead_of("trace");
-pub(super) const FORMAT: Parameter = Parameter::text(
-    "format",
-    "",
-    "the format of trace files whose names do not tell it",
-)
-.one_of(Format::names)
-.with_role(Role::Setting);
-pub(super) const HEADER: Parameter = Parameter::switch(
-    "header",
-    "whether text files begin with a header; default: detected",
-);
-pub(super) const COLUMNS: Parameter = Parameter::text(
-    "columns",
-    "",
-    "the columns of text files, from 1: KEY or KEY:SIZE",
-)
-.with_role(Role::Setting);
-pub(super) const TRACE_KEYS: Parameter =
-    Parameter::integer("keys", "", "keys of synthetic traces; default 100k")
-        .within(1.0, 1e8)
-        .with_role(Role::Setting);
-pub(super) const SKEW: Parameter = Parameter::text(
-    "skew",
-    "",
-    "the Zipf exponent of the traces zipf and scan; default 0.99",
-)
-.within(0.0, 3.0)
-.with_role(Role::Setting);
-const SAMPLE: Parameter = Parameter::text(
-    "sample",
-    "",
-    "replay only this percentage of the keys, in a cache that is as much smaller; default: all",
-)
-.percent_within(0.0001, 100.0)
-.with_role(Role::Setting);
-pub(super) const TRACE_REQUESTS: Parameter = Parameter::integer(
-    "requests",
-    "",
-    "the most requests of each trace; default: all, and 1M of synthetic ones",
-)
-.with_role(Role::Setting);
+pub(crate) const NAME: &str = "eviction";
 
-pub(super) const WARM_UP: Parameter = Parameter::count_or_percent(
-    "warm-up",
-    "requests that fill the cache but do not count, such as 100k, 20% or 10min of the trace; default: none",
-);
-
-/// A trace with more requests than this is long: by default it gets no `belady`, which is slow, and deterministic policies
-/// replay it only once.
-const LONG_TRACE: usize = 5_000_000;
-
-pub(crate) static BENCHMARK: Benchmark = Benchmark {
-    name: "miss-ratio",
-    title: "Miss-ratio curves of eviction policies",
-    text: "Trace-driven simulation, in-process, with the policy code of the server. belady is the offline optimum, \
-        unless objects have sizes or TTLs. cache is the cache size: a percentage of the working set, a number of \
-        objects, or bytes.",
+pub(super) static BENCHMARK: Benchmark = Benchmark {
+    name: NAME,
+    title: "Which eviction policy for which need",
+    text: "A client reads cache entries, and stores each one that it misses. It also has permanent keys, which it cannot \
+        recompute. All servers get the same request rate and the same maxmemory.",
     params: &[
         Parameter::text(
             "policy",
             "",
-            "policies to compare; default: all, which stands for those that can evict any key",
+            "values of maxmemory-policy, with or without allkeys-, or all; default: six classic ones, three modern ones, and yours",
         )
-        .one_of(policy_names)
         .with_role(Role::List),
-        Parameter::text(
-            "baselines",
-            "",
-            "policies to add for comparison; default: fifo, and belady for traces of up to 5M requests",
-        )
-        .one_of(|| vec!["fifo", "belady", "none"])
-        .with_role(Role::List),
+        WORKLOAD.instead_of(TRACE.name),
         TRACE,
         Parameter::text(
-            CACHE,
-            "0.3%,1%,3%,10%,30%",
-            "cache size: of the working set (10%), in objects, ignoring their sizes (1000), or in bytes (64mb)",
+            "share",
+            "",
+            "the cache entries that fit into maxmemory beside the permanent keys, in percent; default: 10, or 30 of a recording",
         )
-        .checked_by(CacheSize::normalized),
-        METADATA,
-        metadata::BYTES,
-        WARM_UP,
+        .percent_within(0.0001, 1e4),
+        Parameter::integer("maxmemory", "", "the memory limit in bytes")
+            .within(1.0, 1e13)
+            .instead_of("share"),
+        Parameter::integer(
+            WITH_TTL,
+            "100",
+            "the cache entries that are written with a TTL, in percent",
+        )
+        .within(0.0, 100.0),
+        Parameter::text("ttls", "different", "whether those TTLs are from one to seven days, or all one day")
+            .one_of(|| vec!["different", "equal"]),
+        Parameter::text(PERMANENT, "2", "keys without a TTL that are written once, per 100 cache entries")
+            .percent_within(0.0, 100.0),
+        Parameter::integer(
+            "bytes",
+            "",
+            "one size for all values; default: the sizes of the trace, or 1k if it has none",
+        )
+        .within(0.0, 5e8)
+        .with_role(Role::Data),
+        PIPELINE.with_default("16"),
         Parameter::integer(
             "rate",
-            "10k",
-            "simulated requests per second, for the LRU clock, the LFU decay, and TTLs if a trace has no times",
+            "",
+            "requests per second; default: 90 % of the slowest server's throughput",
         ),
-        Parameter::integer("samples", "5", "maxmemory-samples").within(1.0, 64.0),
-        Parameter::integer("lfu-log-factor", "10", "how slowly LFU counters grow").within(0.0, 1e9),
-        Parameter::integer(
-            "lfu-decay-time",
-            "1",
-            "minutes after which LFU counters decrease; 0 for never",
+        Parameter::integer("gets", "", "the most requests to replay; default: 1M of a trace, 60k of a recording")
+            .with_role(Role::Setting),
+        Parameter::text(
+            "live",
+            "",
+            "running servers, as [NAME=]HOST:PORT; their keys are deleted",
         )
-        .within(0.0, 1e9),
+        .with_role(Role::List),
+        Parameter::switch("flush", "allow a running server that has keys"),
+        WARM_UP,
         TRACES,
         FORMAT,
         COLUMNS,
@@ -156,398 +100,614 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         TRACE_KEYS,
         SKEW,
         TRACE_REQUESTS,
-        SAMPLE,
-        Parameter::integer(
-            "threads",
-            "",
-            "replays at a time, each of which needs memory; default: one for each core",
-        )
-        .within(1.0, runner::MAX_THREADS as f64)
-        .with_role(Role::Execution),
-        Parameter::text(
-            "shard",
-            "",
-            "the share of the traces that this job takes, such as 2/8; compare joins the --json files",
-        )
-        .checked_by(Shard::normalized)
-        .with_role(Role::Execution),
+        CORES,
     ],
-    has_servers: false,
-    rounds: 5,
+    has_servers: true,
+    rounds: 6,
     measure: round,
 };
 
-/// The labels of the results that the report also summarizes over all traces.
-pub(crate) const AGAINST_FIFO: &str = "miss ratio, % of FIFO";
-pub(crate) const CPU: &str = "CPU time per request, ns";
-pub(crate) const CPU_OVER_RANDOM: &str = "ns over random";
-pub(crate) const MEMORY: &str = "metadata per key, bytes";
-pub(crate) const ABOVE_FIFO: &str = "points above FIFO";
-pub(crate) const BELOW_BELADY: &str = "points below Belady";
-pub(crate) const GAP: &str = "gap closed %";
-pub(crate) const MOST_STEPS: &str = "max steps";
-pub(crate) const HIT_RATIO: &str = "hit ratio, %";
-pub(crate) const MISS_RATIO: &str = "miss ratio, %";
-pub(crate) const BYTE_MISS_RATIO: &str = "byte miss ratio, %";
+pub(crate) const WITH_TTL: &str = "with-ttl";
+const PERMANENT: &str = "permanent";
 
-/// The policies that may evict any key, by their names without `allkeys-`, and the reference policies.
-fn policies_for_all_keys() -> Vec<&'static str> {
-    let rows = plugins::backends().eviction_policies().iter();
-    let served = rows.filter(|row| !row.volatile_only).map(|row| row.name);
-    served.chain(REFERENCES.map(|row| row.0)).collect()
-}
+/// The labels of the results.
+pub(crate) const MISSES: &str = "misses, %";
+pub(crate) const LOST: &str = "permanent keys lost";
+pub(crate) const PERMANENT_KEYS: &str = "permanent keys";
+pub(crate) const CPU: &str = "server CPU time per request, including refills, us";
+pub(crate) const MAXMEMORY: &str = "maxmemory";
+pub(crate) const REFUSED: &str = "refused writes, %";
+pub(crate) const EVICTED_WITH_TTL: &str = "evicted with TTL";
+pub(crate) const EVICTED_WITHOUT_TTL: &str = "evicted without TTL";
+pub(crate) const KEYS_AT_END: &str = "keys";
 
-/// The values of the parameter `policy`: also those of `maxmemory-policy`.
-fn policy_names() -> Vec<&'static str> {
-    static FULL: LazyLock<Vec<String>> =
-        LazyLock::new(|| maxmemory_policies(plugins::backends().eviction_policies()));
-    let mut names = policies_for_all_keys();
-    names.extend(FULL.iter().map(String::as_str));
-    names.push("all");
-    names
-}
+/// The policies that are compared by default: the six strategies of the notes, and modern algorithms with both scopes.
+#[rustfmt::skip]
+const CLASSIC: [&str; 6] = [NO_EVICTION, "volatile-ttl", "volatile-random", "allkeys-random", "volatile-lru", "allkeys-lru"];
+const MODERN: [&str; 3] = ["sieve", "s3fifo", "wtinylfu"];
 
-/// Describes a policy as a system to measure. Belady's algorithm is not ranked, because no real cache can run it.
-fn system_of(variant: &Variant) -> System {
-    let name = variant.name();
-    let kind = if variant.policy == "belady" {
-        Kind::Null(name.clone())
-    } else {
-        Kind::Dovetail(name.clone())
-    };
-    let mut system = System::new(&name, kind, []);
-    system.settings.clone_from(&variant.settings);
-    system
-}
+/// The defaults of the parameter `share`. A recording is short, so it has seen only the more popular keys.
+const TRACE_SHARE: f64 = 10.0;
+const RECORDING_SHARE: f64 = 30.0;
+/// The default of the parameter `gets` for a trace.
+const TRACE_GETS: u32 = 1_000_000;
+/// The most requests of the preparatory run that measures how many a server can answer per second.
+const TRIAL_REQUESTS: usize = 100_000;
 
-/// The policies that the user has asked for, or else all. `belady` is left to [`baselines_of`].
-fn policies_of(round: &Round) -> Vec<String> {
-    let mut all = policies_for_all_keys();
-    all.retain(|&name| name != "belady");
-    match values_of(&round.params, "policy") {
-        [] => owned(&all),
-        given => distinct(given.iter().flat_map(|name| match name.as_str() {
-            "all" => owned(&all),
-            name => owned(&[name]),
-        })),
-    }
-}
+/// The request rate for all servers, as a share of the slowest server's speed.
+const RATE_SHARE: f64 = 0.9;
 
-/// The policies that are added to those of the user.
-fn baselines_of(round: &Round) -> Vec<String> {
-    match values_of(&round.params, "baselines") {
-        [] => owned(&["fifo", "belady"]),
-        given => given
-            .iter()
-            .filter(|name| *name != "none")
-            .cloned()
-            .collect(),
-    }
-}
+/// The labels of the preparatory measurements: `used_memory` without the cache entries, its growth when they are
+/// written, and requests per second.
+const FIXED: &str = "fixed";
+const GROWTH: &str = "growth";
+const SPEED: &str = "speed";
 
-fn is_long(trace: &Trace) -> bool {
-    trace.stats.requests > LONG_TRACE
-}
-
-/// The number of requests that the parameter `warm-up` stands for. Fails if none would be left.
-pub(super) fn warm_up_of(scenario: &Scenario, trace: &Trace) -> Result<u64> {
-    let requests = trace.timeline.end().requests;
-    let warm_up = match seconds(scenario.text_of(WARM_UP.name)) {
-        Some(seconds) => trace
-            .timeline
-            .requests_within(seconds)
-            .context(trace.name().to_owned())?,
-        None => scenario.part_of(WARM_UP.name, requests),
-    };
-    ensure!(
-        warm_up < requests,
-        "warm-up={} leaves none of the {requests} requests of {}: choose a shorter one, such as warm-up=20%",
-        scenario.text_of(WARM_UP.name),
-        trace.name()
-    );
-    Ok(warm_up)
-}
-
-/// Replays each trace through each policy, in all rounds that the run allows at once.
+/// Measures in three passes: the memory that the keys need without a limit, the highest rate of
+/// each server, and then each policy, with one `maxmemory` and rate for all.
 fn round(round: &mut Round) -> Result<()> {
-    // A typing error should show before a large trace is read.
-    let policies = policies_of(round);
-    let mut variants = sweep::variants_of(round.benchmark, &round.params, &policies)?;
-    let baselines = baselines_of(round);
-    variants.extend(baselines.iter().map(|name| Variant::plain(name)));
-    let variants = distinct(variants);
+    let policies = policies(values_of(&round.params, "policy"));
+    let variants = sweep::variants_of(round.benchmark, &round.params, &policies)?;
+    let live = values_of(&round.params, "live").iter();
+    round.systems.extend(live.map(|text| running_server(text)));
+    let contenders = contenders(&round.systems, &variants)?;
 
-    let is_belady_optional = values_of(&round.params, "baselines").is_empty()
-        && !policies.iter().any(|name| name == "belady");
-    let is_slow_baseline = |variant: &Variant| is_belady_optional && variant.policy == "belady";
-    let selection = loaded::selection(round, None)?;
-
-    // The scenarios are the same for all traces, so one name stands for all.
-    let params = round.params.clone();
-    round.set_values(TRACE.name, vec![String::new()]);
-    let scenarios = round.scenarios();
-    round.params = params;
-
-    let plan = Plan {
-        selection,
-        scenarios,
-        slow_baseline: variants.iter().position(is_slow_baseline),
-        variants,
-        rounds: round.number..round.number + round.rounds,
-        seed: round.seed,
-        deadline: round.deadline,
+    let traces = load_reads(round)?;
+    let trace_of = |scenario: &Scenario| {
+        traces
+            .iter()
+            .find(|trace| trace.name() == scenario.text_of(TRACE.name))
     };
-    round.results = runner::run(round, &plan)?;
+    let mut applications = HashMap::new();
+    for scenario in round.scenarios() {
+        let application = match trace_of(&scenario) {
+            Some(trace) => Application::of_trace(trace, &scenario)?,
+            None => recorded::application(&scenario)?,
+        };
+        applications.insert(scenario, application);
+    }
+
+    round.measure_each(|trial, row| {
+        with_cache(trial, |client, _| {
+            fill(trial, client, &applications[trial.scenario], row)
+        })
+    })?;
+    let sizes = std::mem::take(&mut round.results.rows);
+    if sizes.is_empty() {
+        return Ok(());
+    }
+
+    round.measure_each(|trial, row| {
+        if trial.scenario.given("rate").is_some() {
+            return Ok(());
+        }
+        with_cache(trial, |client, _| {
+            limit(client, maxmemory(trial, &sizes)?, "allkeys-lru")?;
+            row.detail(SPEED, speed(trial, client, &applications[trial.scenario])?);
+            Ok(())
+        })
+    })?;
+    let speeds = std::mem::take(&mut round.results.rows);
+    let rate_of = |scenario: &Scenario| {
+        let rows = speeds.iter().filter(|row| row.scenario == *scenario);
+        let slowest = rows.filter_map(|row| row.value_of(SPEED)).reduce(f64::min);
+        number(scenario.text_of("rate")).or(slowest.map(|rate| RATE_SHARE * rate))
+    };
+
+    round.systems = contenders.iter().map(|one| one.system.clone()).collect();
+    round.measure_each(|trial, row| {
+        let contender = contenders
+            .iter()
+            .find(|one| one.system.name == trial.system.name);
+        let contender = contender.context("the system is unknown")?;
+        let rate = rate_of(trial.scenario).context("no server's speed could be measured")?;
+        let maxmemory = maxmemory(trial, &sizes)?;
+
+        with_cache(trial, |client, process| {
+            limit(client, maxmemory, &contender.variant.policy)?;
+            measure(
+                trial,
+                client,
+                process,
+                &applications[trial.scenario],
+                rate,
+                row,
+            )
+        })?;
+        row.detail(MAXMEMORY, maxmemory);
+
+        let is_same = |other: &Row| other.system == contender.server;
+        let size = |label| values_beside(row, &sizes, label, is_same).next();
+        if trial.is_first
+            && let Some(trace) = trace_of(trial.scenario)
+            && let Some((growth, fixed)) = size(GROWTH).zip(size(FIXED))
+        {
+            simulate(
+                trial,
+                &contender.variant,
+                trace,
+                (maxmemory - fixed) / growth,
+                row,
+            )?;
+            row.detail("B/key", growth / trace.distinct() as f64);
+        }
+        Ok(())
+    })?;
+
+    round.derive_detail("points above best peer", |row, all| {
+        let is_same_policy_peer =
+            |peer: &Row| peer.kind == Kind::Peer && policy_setting(peer) == policy_setting(row);
+        Some(
+            row.value_of(HIT_RATIO)?
+                - values_beside(row, all, HIT_RATIO, is_same_policy_peer).reduce(f64::max)?,
+        )
+    });
     Ok(())
 }
 
-/// Adds the results that compare a policy with `fifo`, `belady` and `random`, as far as those have run. The rows are those
-/// of one scenario in one round.
-fn relate_to_baselines(rows: &mut [Row]) {
-    let value_of_policy = |policy: &str, label: &str| {
-        let row = rows.iter().find(|row| row.system == policy)?;
-        row.value_of(label)
-    };
-    let fifo = value_of_policy("fifo", HIT_RATIO);
-    let belady = value_of_policy("belady", HIT_RATIO);
-    // The policy `random` keeps no metadata.
-    let random = value_of_policy("random", CPU);
-    let minus = |one: Option<f64>, other: Option<f64>| Some(one? - other?);
-
-    for row in rows {
-        let hits = row.value_of(HIT_RATIO);
-        let above_fifo = minus(hits, fifo);
-        row.detail(ABOVE_FIFO, above_fifo);
-        row.detail(BELOW_BELADY, minus(belady, hits));
-        let gap = above_fifo.zip(minus(belady, fifo));
-        row.detail(GAP, gap.map(|(closed, whole)| 100.0 * closed / whole));
-        row.detail(CPU_OVER_RANDOM, minus(row.value_of(CPU), random));
-
-        let both = row.value_of(MISS_RATIO).zip(above_fifo);
-        row.lower_is_better(
-            AGAINST_FIFO,
-            both.map(|(misses, above)| 100.0 * (misses / (misses + above))),
-        );
-        // It is shown right after the miss ratio.
-        if row.value_of(AGAINST_FIFO).is_some() {
-            row.metrics[1..].rotate_right(1);
-        }
-    }
+fn policy_setting(row: &Row) -> Option<&String> {
+    row.settings
+        .iter()
+        .find(|setting| setting.starts_with("policy="))
 }
 
-fn settings_of(setup: &Setup, variant: &Variant) -> Settings {
-    let scenario = &setup.scenario;
-    Settings {
-        rate: scenario.u32_of("rate"),
-        samples: scenario.u32_of("samples"),
-        log_factor: scenario.u32_of("lfu-log-factor"),
-        decay_minutes: scenario.u32_of("lfu-decay-time"),
-        parameters: variant.values,
-        warm_up: setup.warm_up,
-    }
+/// A server with a policy.
+struct Contender {
+    system: System,
+    /// The name of the server without the policy.
+    server: String,
+    variant: Variant,
 }
 
-/// Whether each round needs its own replay. For a deterministic policy, that only measures the CPU time again, which is not
-/// reported for the reference policies, and not worth the time of a long trace.
-fn is_worth_repeating(setup: &Setup, variant: &Variant) -> Result<bool> {
-    let policy = Policy::named(&variant.policy)?;
-    let is_timed = matches!(policy, Policy::Served(..)) && !is_long(&setup.trace);
-    Ok(is_timed || !policy.is_deterministic(&settings_of(setup, variant))?)
-}
-
-/// Replays a trace through a policy.
-fn replay_of(setup: &Setup, variant: &Variant, seed: u64) -> Result<(Policy, Outcome)> {
-    let policy = Policy::named(&variant.policy)?;
-    let settings = settings_of(setup, variant);
-    let replay = |capacity| policy.replay(&setup.trace, capacity, &settings, seed);
-    let outcome = if setup.scenario.text_of(METADATA.name) == CHARGED {
-        let unit_bytes = metadata::unit_bytes(&setup.scenario, &setup.trace);
-        metadata::replay_charged(policy, setup.capacity, unit_bytes, replay)?
-    } else {
-        replay(setup.capacity)?
-    };
+/// Pairs each server with each variant of the policies. Only Dovetail has parameters, so a peer runs each policy once.
+fn contenders(servers: &[System], variants: &[Variant]) -> Result<Vec<Contender>> {
+    let is_swept = variants.iter().any(|variant| variant.values.is_some());
     ensure!(
-        outcome.reads > 0,
-        "no read follows the warm-up: choose a shorter one"
+        !is_swept || servers.iter().any(|server| server.kind != Kind::Peer),
+        "the parameters of policies apply only to a Dovetail server that the benchmark starts: add server=dovetail"
     );
-    Ok((policy, outcome))
-}
 
-/// The results of one round. It has no CPU time if it reuses the outcome of an earlier round.
-fn row_of(
-    setup: &Setup,
-    variant: &Variant,
-    policy: Policy,
-    outcome: &Outcome,
-    is_timed: bool,
-) -> Row {
-    let trace = &*setup.trace;
-    let mut row = Row::new(&setup.scenario, &system_of(variant));
-    put_counts(&mut row, trace, setup.capacity, outcome);
-    if is_timed && let Some(cost) = outcome.cost {
-        row.lower_is_better(CPU, cost.run_ns as f64 / trace.stats.requests as f64);
-    }
-    put_cost(&mut row, trace, policy, outcome);
-
-    if variant.policy == "belady" && (trace.has_sizes() || trace.has_ttls()) {
-        row.note("no bound: objects have sizes or TTLs");
-    }
-    if setup.scenario.text_of(METADATA.name) == CHARGED {
-        row.detail("cached keys", outcome.cached_keys as f64);
-        if matches!(policy, Policy::Reference(_)) {
-            row.note("not charged: only the simulator has this policy");
+    let plain = distinct(
+        variants
+            .iter()
+            .map(|variant| Variant::plain(&variant.policy)),
+    );
+    let mut all = Vec::new();
+    for server in servers {
+        let own = if server.kind == Kind::Peer {
+            &plain
+        } else {
+            variants
+        };
+        for variant in own {
+            let mut system = match variant.values {
+                Some(_) => {
+                    server.with_options(["--maxmemory-policy-parameters", &variant.directive()])
+                }
+                None => server.clone(),
+            };
+            system.name = format!("{} {}", server.name, variant.name());
+            system.settings.push(format!("policy={}", variant.policy));
+            system.settings.extend_from_slice(&variant.settings);
+            all.push(Contender {
+                system,
+                server: server.name.clone(),
+                variant: variant.clone(),
+            });
         }
     }
-    if setup.ignores_sizes {
-        row.note("sizes are ignored: each object counts as 1");
-    }
-    if setup.capacity > trace.footprint() {
-        row.note("the cache is larger than the working set");
-    }
-    row.round_for_json();
-    row
+    Ok(all)
 }
 
-/// Adds the miss ratios, and the counts behind them.
-fn put_counts(row: &mut Row, trace: &Trace, capacity: u64, outcome: &Outcome) {
-    let percent = |part: u64, whole: u64| 100.0 * part as f64 / whole as f64;
-    row.lower_is_better(
-        MISS_RATIO,
-        percent(outcome.reads - outcome.hits, outcome.reads),
-    );
-    if trace.has_sizes() {
-        let missed = outcome.read_bytes - outcome.hit_bytes;
-        row.lower_is_better(BYTE_MISS_RATIO, percent(missed, outcome.read_bytes));
+/// Loads the reads of the traces. They keep their sizes unless the parameter `bytes` replaces them.
+fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
+    let scenario = round.scenarios().remove(0);
+    if scenario.given(WORKLOAD.name).is_some() {
+        return Ok(Vec::new());
     }
-    row.detail(HIT_RATIO, percent(outcome.hits, outcome.reads));
-    row.detail("capacity", capacity as f64);
-    if trace.sampled_share() < 1.0 {
-        row.note("estimated from a sample of the keys");
+    let gets = scenario
+        .given("gets")
+        .map_or(TRACE_GETS, |_| scenario.u32_of("gets"));
+    let has_one_size = !values_of(&round.params, "bytes").is_empty();
+
+    let selection = selection(round, Some(gets))?;
+    let sources = selection.sources()?;
+    let names = sources.iter().map(|source| source.name.clone());
+    round.set_values("trace", names.collect());
+
+    let mut all = Vec::new();
+    for source in &sources {
+        let trace = selection.load_one(source)?;
+        if trace.stats.operations.is_some() {
+            let remark = format!(
+                "{}: only its reads are sent; miss-ratio replays all operations",
+                trace.name()
+            );
+            round.results.remarks.push(remark);
+        }
+        let mut reads = if trace.has_sizes() && !has_one_size {
+            trace.reads_with_sizes(gets as usize)?
+        } else {
+            let mut keys = trace.read_keys()?;
+            keys.truncate(gets as usize);
+            Trace::of_keys(trace.name(), &keys)?
+        };
+        reads.stats.read_as.clone_from(&trace.stats.read_as);
+        reads.timeline.copy_times_of_reads(&trace.timeline);
+        all.push(reads);
     }
-    row.detail("hits", outcome.hits as f64);
-    row.detail("evictions", outcome.evictions as f64);
-    row.detail(
-        "expired",
-        trace.has_ttls().then_some(outcome.expired as f64),
-    );
-    row.detail(
-        "refused writes",
-        (outcome.refused > 0).then_some(outcome.refused as f64),
-    );
-    let unknown = outcome.fills_of_unknown_ttl;
-    row.detail(
-        "fills of unknown TTL, %",
-        (unknown > 0).then(|| percent(unknown, outcome.fills)),
-    );
+
+    round.results.traces = all.iter().map(|trace| trace.stats.clone()).collect();
+    Ok(all)
 }
 
-/// Adds the memory and the steps of a policy of the server, and notes on keys that it could not evict.
-fn put_cost(row: &mut Row, trace: &Trace, policy: Policy, outcome: &Outcome) {
-    let (Policy::Served(_, scope), Some(cost)) = (policy, outcome.cost) else {
-        return;
+/// Whether `policy` is a whole value of `maxmemory-policy`, and not only the name of an algorithm.
+pub(crate) fn is_directive_value(policy: &str) -> bool {
+    let prefixes = ["allkeys-", "volatile-", "noeviction"];
+    prefixes.iter().any(|prefix| policy.starts_with(prefix))
+}
+
+/// Converts the values of the parameter `policy` to values of `maxmemory-policy`.
+fn policies(given: &[String]) -> Vec<String> {
+    let entries = plugins::backends().eviction_policies();
+    let all = maxmemory_policies(entries);
+    if given.is_empty() {
+        let added = entries[POLICIES.len()..].iter().map(|entry| entry.name);
+        let scoped = MODERN.into_iter().chain(added).flat_map(|name| {
+            [Scope::Volatile, Scope::AllKeys].map(|scope| format!("{}{name}", scope.prefix()))
+        });
+        let existing = scoped.filter(|name| all.contains(name));
+        return owned(&CLASSIC).into_iter().chain(existing).collect();
+    }
+
+    distinct(given.iter().flat_map(|name| match name.as_str() {
+        "all" => all.clone(),
+        name if is_directive_value(name) => vec![name.to_owned()],
+        name => vec![format!("allkeys-{name}")],
+    }))
+}
+
+/// Describes a server that the user has started, given as `ADDR` or `NAME=ADDR`.
+fn running_server(text: &str) -> System {
+    let (name, addr) = text.split_once('=').unwrap_or((text, text));
+    let mut system = System::new(name, Kind::Peer, []);
+    system.running_at = Some(addr.to_owned());
+    system
+}
+
+/// Runs `work` with an empty server, and with its process if that is on this machine. The settings of a running server are
+/// restored even after an error.
+fn with_cache(
+    trial: Trial<'_>,
+    work: impl FnOnce(&mut Client, Option<Process>) -> Result<()>,
+) -> Result<()> {
+    let Some(addr) = &trial.system.running_at else {
+        let mut server = trial.start_server(&[])?;
+        return server.watched(|server| work(&mut server.client()?, Some(server.process)));
     };
-    if scope == Scope::Volatile && !trace.has_ttls() {
-        row.note("no key has a TTL, so none is evicted");
-    }
-    if scope == Scope::Volatile && outcome.fills_of_unknown_ttl > 0 {
-        row.note("keys that are read before their first write get no TTL, and cannot be evicted");
+
+    let found = addr.to_socket_addrs().into_iter().flatten().next();
+    let addr = found.with_context(|| format!("'{addr}' is not the HOST:PORT of a server"))?;
+    let mut client = Client::connect(addr).with_context(|| format!("connecting to {addr}"))?;
+    let keys = client.keys_in_all_databases()?;
+    ensure!(
+        keys == 0 || trial.scenario.text_of("flush") == "yes",
+        "it has {keys} keys, which would be deleted; flush=yes allows this"
+    );
+
+    // A process ID means something only on this machine.
+    let process = match client.info("server")?.integer("process_id") {
+        Ok(id) if addr.ip().is_loopback() => Some(Process(u32::try_from(id)?)),
+        _ => None,
+    };
+    let name = &trial.system.name;
+    let version = client.product_version();
+    trial.testbed.note_version(name, &version, process);
+
+    let mut settings = Vec::new();
+    for name in ["maxmemory", "maxmemory-policy"] {
+        match client.call(&["CONFIG", "GET", name])?.elements() {
+            [_, value] => settings.push((name, value.text())),
+            other => bail!("CONFIG GET {name}: {other:?}"),
+        }
     }
 
-    let marks = metadata::mark_bytes(policy, outcome);
-    let per_key = |bytes: u64| (bytes + marks) as f64 / outcome.cached_keys as f64;
-    row.lower_is_better(MEMORY, per_key(cost.bytes));
-    row.detail("peak B/key", per_key(cost.bytes_peak));
-    row.highest("p99.9 steps", cost.steps_p999 as f64);
-    row.highest(MOST_STEPS, cost.steps_max as f64);
+    client.call(&["FLUSHALL"])?;
+    let result = work(&mut client, process);
+    let restored = client.call(&["FLUSHALL"]).and_then(|_| {
+        let restore = |(name, value): (&str, String)| client.configure(name, &value);
+        settings.into_iter().try_for_each(restore)
+    });
+    result.and(restored)
+}
+
+/// Writes the working set with `maxmemory 0`, and records how much `used_memory` grows.
+fn fill(
+    trial: Trial<'_>,
+    client: &mut Client,
+    application: &Application,
+    row: &mut Row,
+) -> Result<()> {
+    client.configure("maxmemory", "0")?;
+    let mut memory_after = |writes: &[Step]| {
+        cache_load(trial, client, application).send(writes, f64::INFINITY)?;
+        client.info("memory")?.integer("used_memory")
+    };
+
+    let keys = application.working_set();
+    let empty = memory_after(&[])?;
+    let with_permanent = memory_after(&keys.permanent)?;
+    let full = memory_after(&keys.entries)?;
+
+    // Without a cache, the policies differ only if the permanent keys do not fit.
+    let fixed = if keys.entries.is_empty() {
+        empty
+    } else {
+        with_permanent
+    };
+    row.detail(FIXED, fixed as f64);
+    row.detail(GROWTH, full.saturating_sub(fixed) as f64);
+    Ok(())
+}
+
+/// The default `maxmemory` for all servers: the fixed memory of the reference server, plus a share of what the cache entries
+/// take in it. The reference is the other server that needs the least memory, or Dovetail if there is none.
+fn maxmemory(trial: Trial<'_>, sizes: &[Row]) -> Result<f64> {
+    if trial.scenario.given("maxmemory").is_some() {
+        return Ok(trial.scenario.number_of("maxmemory"));
+    }
+    let rows = sizes.iter().filter(|row| row.scenario == *trial.scenario);
+    let sizes = rows.filter_map(|row| {
+        let is_dovetail = row.kind != Kind::Peer;
+        Some((is_dovetail, row.value_of(GROWTH)?, row.value_of(FIXED)?))
+    });
+    let best = sizes.reduce(|one, other| if other < one { other } else { one });
+    let (_, growth, fixed) = best.context("no server could be filled")?;
+
+    let default = match trial.scenario.given(WORKLOAD.name) {
+        Some(_) => RECORDING_SHARE,
+        None => TRACE_SHARE,
+    };
+    let share = number(trial.scenario.text_of("share")).unwrap_or(default);
+    Ok((fixed + growth * share / 100.0).floor())
+}
+
+fn limit(client: &mut Client, maxmemory: f64, policy: &str) -> Result<()> {
+    let reply = client.ask(&["CONFIG", "SET", "maxmemory-policy", policy])?;
+    if reply.is_error() {
+        // Cut off the list of all valid names that some servers append to the error.
+        bail!("{}", reply.text().split(" - ").next().unwrap_or_default());
+    }
+    client.configure("maxmemory", &maxmemory.to_string())
+}
+
+fn cache_load<'a>(
+    trial: Trial<'_>,
+    client: &'a mut Client,
+    application: &Application,
+) -> CacheLoad<'a> {
+    CacheLoad::new(client, application, trial.scenario.usize_of("pipeline"))
+}
+
+/// The most steps per second that the server takes.
+fn speed(trial: Trial<'_>, client: &mut Client, application: &Application) -> Result<f64> {
+    let steps = &application.steps[..application.steps.len().min(TRIAL_REQUESTS)];
+    let mut load = cache_load(trial, client, application);
+    let begin = Instant::now();
+    load.send(steps, f64::INFINITY)?;
+    Ok(steps.len() as f64 / begin.elapsed().as_secs_f64())
+}
+
+/// Adds the hit ratios that the simulator gets with a cache as large as the server's. `share` is the part of all objects
+/// that fits into the server's `maxmemory`.
+fn simulate(
+    trial: Trial<'_>,
+    variant: &Variant,
+    trace: &Trace,
+    share: f64,
+    row: &mut Row,
+) -> Result<()> {
+    let capacity = if trace.has_sizes() {
+        Some(share * trace.footprint() as f64)
+    } else {
+        row.value_of(KEYS_AT_END)
+    };
+    let Some(capacity) = capacity else {
+        return Ok(());
+    };
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "a positive size"
+    )]
+    let capacity = capacity.max(1.0) as u64;
+
+    let mut columns = vec![
+        ("LRU hit %", "exact-lru", None),
+        ("Belady hit %", "belady", None),
+    ];
+    // A peer's policy of the same name is other code, and the simulated keys have no TTLs.
+    let own = variant.policy.as_str();
+    if trial.system.kind != Kind::Peer && own.starts_with(Scope::AllKeys.prefix()) {
+        columns.insert(0, ("simulated hit %", own, variant.values));
+    }
+    for (label, policy, parameters) in columns {
+        let settings = Settings {
+            parameters,
+            warm_up: warm_up_of(trial.scenario, trace)?,
+            ..Settings::DEFAULT
+        };
+        let outcome = Policy::named(policy)?.replay(trace, capacity, &settings, trial.seed)?;
+        row.detail(label, 100.0 * outcome.hits as f64 / outcome.reads as f64);
+    }
+    Ok(())
+}
+
+/// Sends the steps of the application at `rate`, and adds the misses, the losses and the costs to the row.
+fn measure(
+    trial: Trial<'_>,
+    client: &mut Client,
+    process: Option<Process>,
+    application: &Application,
+    rate: f64,
+    row: &mut Row,
+) -> Result<()> {
+    let evicted = |client: &mut Client| client.info("stats")?.integer("evicted_keys");
+    let usage = || process.map(Process::usage).transpose();
+    let steps = &application.steps;
+    let (warm_up, counted) = steps.split_at(application.warm_up);
+
+    let evicted_before = evicted(client)?;
+    let mut load = cache_load(trial, client, application);
+    let (begin, before) = (Instant::now(), usage()?);
+    load.send(warm_up, rate)?;
+    (load.answered.lookups, load.answered.hits) = (0, 0);
+    load.send(counted, rate)?;
+    let cpu = usage()?
+        .zip(before)
+        .map(|(after, before)| after.cpu - before.cpu);
+    let seconds = begin.elapsed().as_secs_f64();
+    let answered = load.finish()?;
+
+    let hit_ratio = 100.0 * answered.hits as f64 / answered.lookups as f64;
+    let stores = steps
+        .iter()
+        .filter(|step| matches!(step.action, Action::Store(_)));
+    let permanent: HashSet<u32> = stores.map(|step| step.key).collect();
+    row.note(&application.description);
+    row.higher_is_better(HIT_RATIO, hit_ratio);
+    row.lower_is_better(CPU, cpu.map(|cpu| 1e6 * cpu / steps.len() as f64));
+    row.detail(MISSES, 100.0 - hit_ratio);
+    row.detail(
+        REFUSED,
+        100.0 * answered.refused as f64 / answered.writes as f64,
+    );
+    row.highest(LOST, answered.lost.len() as f64);
+    row.detail(PERMANENT_KEYS, permanent.len() as f64);
+
+    if trial.scenario.given(WORKLOAD.name).is_none() {
+        put_entries(client, &answered, row)?;
+    }
+    row.detail(
+        "evicted",
+        evicted(client)?.saturating_sub(evicted_before) as f64,
+    );
+    row.detail("used MB", client.used_memory()?.map(megabytes));
+    row.detail("k ops/s", steps.len() as f64 / seconds / 1e3);
+    put_errors(row, &answered.failed);
+    if answered.hits == 0 && answered.lookups > 0 {
+        row.note(ALL_MISSED);
+    }
+    Ok(())
+}
+
+/// Adds how many cache entries of a trace were evicted, and how many remain.
+fn put_entries(client: &mut Client, answered: &Answered, row: &mut Row) -> Result<()> {
+    let info = client.info("keyspace")?;
+    let count = |name: &str| {
+        let mut counts = info.field("db0").unwrap_or_default().split(',');
+        counts
+            .find_map(|field| field.strip_prefix(name))
+            .map_or(Ok(0), str::parse::<u64>)
+    };
+    let keys = count("keys=")?.saturating_sub(answered.entrusted.len() as u64);
+    let expiring = count("expires=")?;
+
+    let [without_ttl, with_ttl] = answered.refilled;
+    // No key expires or is deleted, so each key that was created and is gone was evicted.
+    row.detail(EVICTED_WITH_TTL, with_ttl.saturating_sub(expiring) as f64);
+    row.detail(
+        EVICTED_WITHOUT_TTL,
+        (without_ttl + expiring).saturating_sub(keys) as f64,
+    );
+    row.detail(KEYS_AT_END, keys as f64);
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::net::TcpListener;
+
+    use dovetail_seam::eviction::ParameterValues;
+
     use super::*;
-    use crate::compare::suite;
-    use crate::parameters::parse_parameters;
+    use crate::server::Testbed;
+
+    fn error_with(text: &str) -> String {
+        let system = &running_server(text);
+        let scenario = &Scenario::default();
+        let testbed = &Testbed::default();
+        let trial = Trial {
+            system,
+            scenario,
+            testbed,
+            seed: 1,
+            is_first: true,
+        };
+        with_cache(trial, |_, _| Ok(())).unwrap_err().to_string()
+    }
 
     #[test]
-    fn only_belady_is_left_out_of_the_ranking() {
-        let is_ranked = |name| !system_of(&Variant::plain(name)).kind.is_null();
+    fn all_stands_for_every_value_of_the_directive() {
+        let all = policies(&owned(&["lru", "all"]));
+        assert_eq!(all.len(), maxmemory_policies(POLICIES).len());
+        assert!(policies(&[]).iter().all(|name| all.contains(name)));
+    }
+
+    #[test]
+    fn only_dovetail_runs_each_variant_of_a_policy() {
+        let variants = ["kin=0.1", "kin=0.2"].map(|setting| Variant {
+            settings: vec![setting.to_owned()],
+            values: Some(ParameterValues::default()),
+            ..Variant::plain("allkeys-2q")
+        });
+        let servers = [
+            System::new("dovetail", Kind::Dovetail(String::new()), []),
+            System::new("redis", Kind::Peer, []),
+        ];
+        let all = contenders(&servers, &variants).unwrap();
+        let names = Vec::from_iter(all.iter().map(|one| one.system.name.as_str()));
         assert_eq!(
-            ["fifo", "exact-lfu", "lru", "belady"].map(is_ranked),
-            [true, true, true, false]
+            names,
+            [
+                "dovetail allkeys-2q kin=0.1",
+                "dovetail allkeys-2q kin=0.2",
+                "redis allkeys-2q"
+            ]
         );
+        let options = r#"["--maxmemory-policy-parameters", "2q.kin=0.2"]"#;
+        assert!(format!("{:?}", all[1].system).contains(options));
+        assert!(contenders(&servers[1..], &variants).is_err());
     }
 
     #[test]
-    fn memory_of_a_policy_is_measured_on_more_threads_than_the_allocator_has_counters() {
-        let trace = Trace::of(&Vec::from_iter(0..20), &[1; 20]);
-        let policy = Policy::named("sieve").unwrap();
-        let bytes = || {
-            let outcome = policy.replay(&trace, 10, &Settings::DEFAULT, 1).unwrap();
-            outcome.cost.unwrap().bytes
-        };
-
-        let expected = bytes();
-        assert!(expected > 0);
-        for _ in 0..75 {
-            std::thread::scope(|scope| {
-                let threads = [(); 4].map(|()| scope.spawn(bytes));
-                assert_eq!(threads.map(|thread| thread.join().unwrap()), [expected; 4]);
-            });
+    fn running_server_is_given_as_address_with_an_optional_name() {
+        assert_eq!(running_server("old=127.0.0.1:7").name, "old");
+        assert_eq!(running_server("127.0.0.1:8").name, "127.0.0.1:8");
+        for bad in ["x=", "127.0.0.1", "x=127.0.0.1:port"] {
+            assert!(error_with(bad).contains("HOST:PORT"), "{bad}");
         }
     }
 
     #[test]
-    fn burst_of_evictions_does_not_move_the_whole_window_of_wtinylfu() {
-        // The small keys fill the cache, and the last key displaces most of them.
-        let mut sizes = vec![1; 60_000];
-        sizes.push(50_000);
-        let trace = Trace::of(&Vec::from_iter(0..=60_000), &sizes);
-        let policy = Policy::named("wtinylfu").unwrap();
-        let outcome = policy
-            .replay(&trace, 60_000, &Settings::DEFAULT, 1)
-            .unwrap();
-        let steps = outcome.cost.unwrap().steps_p999;
-        assert_eq!(outcome.evictions, 50_000);
-        assert!(steps < 4, "{steps}");
-    }
-
-    #[test]
-    fn warm_up_is_a_count_or_a_percentage_and_leaves_some_requests() {
-        let trace = Trace::of(&[0; 2000], &[1]);
-        let warm_up = |text: &str| {
-            let params = parse_parameters([format!("warm-up={text}").as_str()])?;
-            let invocation = suite::invocations(suite::named("miss-ratio")?, &params)?.remove(0);
-            let value = values_of(&invocation.params, "warm-up").concat();
-            warm_up_of(&Scenario(vec![("warm-up".to_owned(), value)]), &trace)
-        };
-        let valid = ["0", "1.5k", "12.5%"].map(|text| warm_up(text).unwrap());
-        assert_eq!(valid, [0, 1500, 250]);
-        for wrong in ["2k", "100%", "0.2", "-1%", "half"] {
-            assert!(warm_up(wrong).is_err(), "{wrong}");
-        }
-    }
-
-    #[test]
-    fn warm_up_in_time_needs_a_trace_with_times() {
-        let line = |at: u32| format!("{},a,1,1,0,get,0\n", 30 * at);
-        let timed = Trace::of_csv(&(0..1000).map(line).collect::<String>());
-        let warm_up = |text: &str, trace: &Trace| {
-            let value = WARM_UP.checked(&owned(&[text]))?.concat();
-            warm_up_of(&Scenario(vec![("warm-up".to_owned(), value)]), trace)
-        };
-        let valid = ["45s", "10min", "1.5h"].map(|text| warm_up(text, &timed).unwrap());
-        assert_eq!(valid, [2, 20, 180]);
-
-        let untimed = Trace::of(&[0; 2000], &[1]);
-        for (text, trace, part) in [
-            ("1d", &timed, "leaves none of the 1000 requests"),
-            ("10m", &timed, "10M for requests, or 10min"),
-            ("10M", &timed, "leaves none"),
-            ("3601s", &timed, "whole minutes"),
-            ("0.5s", &timed, "neither"),
-            ("10min", &untimed, "t: has no times"),
-        ] {
-            let error = format!("{:#}", warm_up(text, trace).unwrap_err());
-            assert!(error.contains(part), "{error}");
-        }
+    fn running_server_with_keys_in_any_database_is_not_flushed() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            stream
+                .write_all(b"$22\r\ndb3:keys=5,expires=0\r\n\r\n:0\r\n")
+                .unwrap();
+            let mut asked = String::new();
+            stream.read_to_string(&mut asked).unwrap();
+            asked
+        });
+        let error = error_with(&addr);
+        assert!(
+            error.contains("has 5 keys") && error.contains("flush=yes"),
+            "{error}"
+        );
+        assert!(server.join().unwrap().ends_with("DBSIZE\r\n"));
     }
 }

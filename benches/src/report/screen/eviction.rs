@@ -4,7 +4,7 @@ use dovetail_seam::eviction::{NO_EVICTION, Scope};
 
 use super::ranking::{Ranking, TOO_FEW_ROUNDS, cost_ratio};
 use super::{Screen, listed, with_short_name};
-use crate::benchmarks::cache::{CPU, LOST, MAXMEMORY, MISSES, PERMANENT_KEYS, REFUSED};
+use crate::benchmarks::eviction::{CPU, LOST, MAXMEMORY, MISSES, PERMANENT_KEYS, REFUSED};
 use crate::measure::Verdict;
 use crate::record::{Row, Section};
 use crate::report::{INVALID, Table, number};

@@ -30,7 +30,7 @@ impl Screen {
     pub(super) fn of(section: &Section) -> Option<Self> {
         match section.benchmark.as_str() {
             benchmarks::persistence::NAME => persistence::screen(section),
-            benchmarks::cache::NAME => eviction::screen(section),
+            benchmarks::eviction::NAME => eviction::screen(section),
             benchmarks::pollers::NAME => pollers::screen(section),
             benchmarks::replication::modes::NAME => replication::screen(section),
             _ => None,

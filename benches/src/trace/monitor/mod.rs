@@ -85,7 +85,7 @@ impl Trace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::benchmarks::eviction::replay::{Policy, Settings};
+    use crate::benchmarks::miss_ratio::replay::{Policy, Settings};
 
     #[test]
     fn recording_of_a_cache_has_only_the_misses_of_first_reads() {

@@ -5,7 +5,7 @@
 use anyhow::Result;
 
 use super::{PERMANENT, WITH_TTL};
-use crate::benchmarks::eviction::warm_up_of;
+use crate::benchmarks::miss_ratio::warm_up_of;
 use crate::parameters::{Scenario, rounded_down};
 use crate::trace::Trace;
 
