@@ -17,7 +17,7 @@ fn every_load_is_measured_with_its_counters() {
     assert!(output.status.success(), "{output:?}");
 
     // Standard output has only the screen.
-    for aside in ["GB of memory", "round 1 of 1", "written: "] {
+    for aside in ["GB of memory", "round 1 of 1"] {
         let has_it = |bytes| String::from_utf8_lossy(bytes).contains(aside);
         assert!(
             has_it(&output.stderr) && !has_it(&output.stdout),

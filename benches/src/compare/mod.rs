@@ -85,11 +85,11 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
 
     save(args, &record, Results::Final)?;
     print_text(&overview::text(&record));
-    print_aside(&record, &format!("\nwritten: {}", args.page().display()));
+    print_text(&format!("\nwritten: {}", args.page().display()));
     if let Some(folder) = &args.export {
         export::write(folder, &record)?;
         let folder = folder.display();
-        print_aside(&record, &format!("written: charts and tables in {folder}"));
+        print_text(&format!("written: charts and tables in {folder}"));
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ mod syscalls;
 pub(crate) use self::latency::{Latencies, Percentiles};
 pub(crate) use self::machine::Machine;
 pub(crate) use self::other_load::{CpuTimes, DISTURBING_PERCENT};
-pub(crate) use self::paired::{Ratio, Verdict, is_noise};
+pub(crate) use self::paired::{EQUAL_RATIO, Ratio, Verdict, is_noise};
 pub(crate) use self::process::{Process, ThreadClock, ThreadTimes, Usage, thread_cpu_ns, timed};
 pub(crate) use self::stats::{Interval, MIN_ROUNDS, Stats, ratio};
 pub(crate) use self::syscalls::COUNTER;

@@ -6,7 +6,7 @@
 use super::stats::{MIN_ROUNDS, Stats};
 
 /// A smaller ratio decides nothing in practice.
-const EQUAL_RATIO: f64 = 1.05;
+pub(crate) const EQUAL_RATIO: f64 = 1.05;
 /// An interval misses the true ratio with at most this probability, from eight rounds on. One screen has many comparisons.
 const ERROR_RATE: f64 = 0.01;
 /// Five rounds agree by chance once in 16 runs. So their range is widened at each end, by this many gaps to the next midpoint.

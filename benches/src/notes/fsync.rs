@@ -7,6 +7,7 @@ use super::results::rounded;
 use super::{Exercise, Figure, Lesson, Peers, Place, Results, Verdict, server_name};
 use crate::benchmarks::persistence::period::{SET_CPU, SET_THROUGHPUT};
 use crate::benchmarks::persistence::power_failure::{LOST, LOST_MS};
+use crate::measure::EQUAL_RATIO;
 use crate::record::Row;
 use crate::record::row::GENERATOR_BOUND;
 
@@ -121,7 +122,7 @@ fn speeds(results: &Results<'_>) -> Result<[String; 2]> {
         let sample = results.sample(mode, SET_THROUGHPUT)?;
         let is_lower_bound = is_bound("no") && !is_bound(mode);
         let at_least = if is_lower_bound { "at least " } else { "" };
-        Ok(if no.exceeds(sample, 1.0) {
+        Ok(if no.exceeds(sample, EQUAL_RATIO) {
             format!(
                 "{at_least}{:.0} % slower than `no`",
                 100.0 * (1.0 - sample.median() / no.median())
