@@ -10,6 +10,15 @@ use anyhow::{Result, ensure};
 use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::{Setup, one_poller};
 
+/// Creates a named pipe. A file at `path` is removed first.
+fn make_pipe(path: &Path) -> Result<()> {
+    if path.exists() {
+        fs::remove_file(path)?;
+    }
+    ensure!(Command::new("mkfifo").arg(path).status()?.success());
+    Ok(())
+}
+
 /// A named pipe with a reader.
 struct Pipe {
     path: PathBuf,
@@ -17,12 +26,8 @@ struct Pipe {
 }
 
 impl Pipe {
-    /// Creates the pipe. A file at `path` is removed first.
     fn at(path: &Path) -> Result<Self> {
-        if path.exists() {
-            fs::remove_file(path)?;
-        }
-        ensure!(Command::new("mkfifo").arg(path).status()?.success());
+        make_pipe(path)?;
         // Opening a pipe for both directions does not wait for another process.
         let reader = File::options().read(true).write(true).open(path)?;
         let path = path.to_owned();
@@ -83,8 +88,9 @@ fn config_rewrite_and_acl_save_write_to_a_pipe(setup: &Setup) -> Result<()> {
         client.expect(command, "+OK\r\n")?;
         pipe.ensure_got(wanted)?;
 
-        // Without a reader, the server must not wait for one.
-        drop(pipe);
+        // Without a reader, the server must not wait for one. Closing ours would not do: a process that another test is
+        // starting can still have a copy of it.
+        make_pipe(&path)?;
         ensure!(client.say(command)?.is_error(), "{command}");
     }
     Ok(())
