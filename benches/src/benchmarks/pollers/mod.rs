@@ -37,7 +37,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         CORES,
     ],
     has_servers: true,
-    rounds: 15,
+    rounds: 12,
     measure: round,
 };
 
