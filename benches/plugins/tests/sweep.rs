@@ -108,7 +108,7 @@ fn bad_traces_are_skipped_unless_there_is_no_other() {
         .run(&format!("{SWEEP} trace=traces/scan.txt"))
         .unwrap_err();
     assert!(
-        error.starts_with("Error: traces/scan.txt: no key repeats"),
+        error.contains("\nError: traces/scan.txt: no key repeats"),
         "{error}"
     );
 }

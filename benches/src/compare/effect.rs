@@ -540,7 +540,8 @@ mod tests {
                 for param in names.split(' ') {
                     let is_used = |params| need_among(name, params, param, "1").is_none();
                     let mut no_others = vec![("workload".to_owned(), vec!["get".to_owned()])];
-                    no_others.retain(|(param, _)| param != other);
+                    no_others
+                        .retain(|(param, _)| param != other && is_listed(name, WITH_WORKLOADS));
                     let all = [given.clone(), no_others.clone()].concat();
                     assert_eq!(
                         (is_used(&all), is_used(&no_others)),

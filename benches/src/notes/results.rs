@@ -4,7 +4,7 @@ use std::fmt;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use crate::measure::{MIN_ROUNDS, Stats, is_noise};
+use crate::measure::{MIN_ROUNDS, Ratio, Stats};
 use crate::record::{Row, distinct};
 use crate::report::thousands;
 use crate::report::timeline::{Lane, LaneGroup};
@@ -125,9 +125,9 @@ impl Sample<'_> {
         Stats::of(self.0.iter().copied()).high
     }
 
-    /// Whether the median is more than `factor` times that of `other`, and the difference is significant.
+    /// Whether the values are more than `factor` times those of `other` in the same rounds, and the difference is significant.
     pub(crate) fn exceeds(self, other: Self, factor: f64) -> bool {
-        self.median() > factor * other.median() && !is_noise(self.0, other.0)
+        Ratio::of(self.0, other.0).is_some_and(|ratio| ratio.estimate > factor && ratio.low > 1.0)
     }
 }
 

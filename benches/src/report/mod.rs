@@ -168,7 +168,9 @@ impl Table {
         for row in &self.rows {
             let mut line = String::new();
             for (column, (cell, &width)) in row.iter().zip(&widths).enumerate() {
-                let is_left_aligned = column == 0 || cell.contains(' ') && column + 1 == row.len();
+                let is_figure = cell.ends_with(" us") || !cell.contains(char::is_alphabetic);
+                let is_prose = cell.contains(' ') && !is_figure;
+                let is_left_aligned = column == 0 || is_prose && column + 1 == row.len();
                 line += &if is_left_aligned {
                     format!("{cell:<width$}  ")
                 } else {

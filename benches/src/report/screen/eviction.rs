@@ -5,7 +5,7 @@ use dovetail_seam::eviction::{NO_EVICTION, Scope};
 use super::ranking::{Ranking, TOO_FEW_ROUNDS, cost_ratio};
 use super::{Screen, listed, with_short_name};
 use crate::benchmarks::eviction::{CPU, LOST, MAXMEMORY, MISSES, PERMANENT_KEYS, REFUSED};
-use crate::measure::Verdict;
+use crate::measure::{EQUAL_RATIO, Verdict};
 use crate::record::{Row, Section};
 use crate::report::{INVALID, Table, number};
 use crate::server::Kind;
@@ -190,9 +190,9 @@ fn choice<'a>(rows: &[&'a Row]) -> Option<(&'a Row, String)> {
         ));
     }
 
-    // Among policies with about the same misses, the CPU time decides if it can.
+    // Among policies with about the same misses, the CPU time decides if it is certainly 5 % lower.
     let is_cheaper =
-        |row| cost_ratio(row, ranking.best, CPU).is_some_and(|cpu| cpu.verdict() == Verdict::Ahead);
+        |row| cost_ratio(row, ranking.best, CPU).is_some_and(|cpu| cpu.high * EQUAL_RATIO < 1.0);
     let mut others = ranking.others.iter();
     let cheaper =
         others.find(|(row, misses)| misses.verdict() == Verdict::Within && is_cheaper(row));

@@ -22,6 +22,9 @@ const COLUMNS: [(&str, &str); 4] = [
     ("CPU us", CPU),
 ];
 
+/// A lease trusts the clocks. That is worth the risk only if reads take at most this share of their time without one.
+const LEASE_READ_RATIO_MAX: f64 = 0.5;
+
 /// The modes for the two needs.
 #[derive(Clone, Copy)]
 struct Choice<'a> {
@@ -85,7 +88,12 @@ fn best<'a>(rows: impl Iterator<Item = &'a Row>, usual: &str) -> Option<&'a Row>
     rows.sort_by_key(|row| !has_ack(row, usual));
     rows.into_iter().reduce(|best, row| {
         let is = |wanted, label| verdict(row, best, label) == Some(wanted);
-        let gains = is(Verdict::Ahead, LATENCY) || is(Verdict::Ahead, READ_LATENCY);
+        let gains = if has_ack(row, LEASE) {
+            cost_ratio(row, best, READ_LATENCY)
+                .is_some_and(|ratio| ratio.high <= LEASE_READ_RATIO_MAX)
+        } else {
+            is(Verdict::Ahead, LATENCY) || is(Verdict::Ahead, READ_LATENCY)
+        };
         let mut costs = [LATENCY, READ_LATENCY, LAG, LOST].into_iter();
         // `all` is behind in availability, which is not measured here.
         let loses = has_ack(row, "all") || costs.any(|label| is(Verdict::Behind, label));
@@ -275,7 +283,7 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             (("all", [1.8, 2.0, 1.0, 0.0]), "Use quorum", "async replies in 0.100 ms, and loses 2.00 writes"),
-            ((LEASE, [2.0, 2.0, 1.0, 0.0]), "Use quorum", "Use async"),
+            ((LEASE, [2.0, 1.8, 1.0, 0.0]), "Use quorum", "Use async"),
             ((LEASE, [2.0, 0.1, 1.0, 0.0]), "Use lease", "reads in 0.100 ms and quorum in 2.00"),
             (("wait", [1.5, 0.1, 1.0, 0.0]), "Use quorum", "wait lost nothing here, but without a guarantee"),
             ((LOG, [0.05, 0.1, 5.0, 7.0]), "Use async", "log (emulated broker)"),
