@@ -4,7 +4,7 @@
 //! this part so arrives at the state of one moment, and the server needs neither a fork nor a pause.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -165,7 +165,7 @@ impl Recorder {
         // copied again, together.
         let mut busiest = Vec::from_iter(self.changes.take().unwrap_or_default());
         busiest.sort_by_key(|&(_, changes)| Reverse(changes));
-        let mut names_by_db: HashMap<u32, Vec<Vec<u8>>> = HashMap::new();
+        let mut names_by_db: BTreeMap<u32, Vec<Vec<u8>>> = BTreeMap::new();
         for ((db, name), _) in busiest.into_iter().take(BATCH_KEYS) {
             names_by_db.entry(db).or_default().push(name);
         }
