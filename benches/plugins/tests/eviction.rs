@@ -7,15 +7,15 @@ use dovetail_testkit::process::TempDir;
 
 /// The output of one round. The file `app.txt` has the `recording`.
 fn run(params: &str, recording: &str) -> String {
-    let folder = TempDir::new().unwrap();
-    fs::write(folder.path().join("app.txt"), recording).unwrap();
+    let folder = TempDir::new().expect("a folder can be made");
+    fs::write(folder.path().join("app.txt"), recording).expect("the folder can be written");
     let output = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"))
         .current_dir(folder.path())
         .args(format!("eviction {params} rate=1M cores=free --rounds 1").split(' '))
         .output()
-        .unwrap();
+        .expect("the program runs");
     assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap()
+    String::from_utf8(output.stdout).expect("the output is text")
 }
 
 /// Whether the policy has refused writes, and whether it has lost permanent keys.
