@@ -87,6 +87,8 @@ const WARM_UP_DIVISOR: u32 = 4;
 const IDLE_FOR: Duration = Duration::from_millis(110);
 const IDLE_SHARE: f64 = 0.05;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// With compression, a new server holds 4 MB of samples for two seconds before it trains a dictionary and frees them.
+const SAMPLING_TIME: Duration = Duration::from_millis(2100);
 
 /// A filled server, and the application that uses it.
 struct Application {
@@ -167,6 +169,11 @@ fn fill(server: &Target, workload: &mut dyn Workload, data: &mut Data) -> Result
         let empty = Memory::read(server, &mut client)?;
         send_items(workload, items, data, &mut client)?;
         await_idle(server)?;
+        let compression = client.info("compression");
+        if compression.is_ok_and(|info| info.field("compression_samples_memory").is_some()) {
+            thread::sleep(SAMPLING_TIME);
+            await_idle(server)?;
+        }
         let filled = Memory::read(server, &mut client)?;
         item_size = Some(ItemSize {
             resident: common::growth_of_each(empty.resident, filled.resident, items),
