@@ -99,3 +99,25 @@ fn job_queue_with_loaded_scripts_replays_faithfully() {
         );
     }
 }
+
+#[test]
+fn missing_or_empty_recording_gives_one_error() {
+    let folder = TempDir::new().unwrap();
+    fs::write(folder.path().join("empty.txt"), "").unwrap();
+
+    for benchmark in ["pollers", "persistence", "eviction", "replication"] {
+        for (file, reason) in [
+            ("missing.txt", "No such file"),
+            ("empty.txt", "it has no command"),
+        ] {
+            let output = Command::new(PROGRAM)
+                .current_dir(folder.path())
+                .args([benchmark, &format!("workload={file}"), "cores=free"])
+                .output()
+                .unwrap();
+            let errors = String::from_utf8_lossy(&output.stderr);
+            assert!(!output.status.success(), "{output:?}");
+            assert_eq!(errors.matches(reason).count(), 1, "{output:?}");
+        }
+    }
+}

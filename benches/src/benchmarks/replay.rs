@@ -1,7 +1,7 @@
 //! `workload=FILE`: how a benchmark replays the recording of an application, and judges whether the replay was faithful.
 //!
 //! ```text
-//! if let Some(recording) = replay::recording(trial.scenario)? {
+//! if let Some(recording) = replay::recording(round)? {
 //!     let plan = Plan::paced(&recording, length, 5_000.0);
 //!     let mut replay = Replay::prepare(&recording, server.addr, plan)?;
 //!     let (replayed, usage) = server.process.usage_during(|| replay.run())?;
@@ -14,8 +14,9 @@ use std::sync::Arc;
 use anyhow::Result;
 
 pub(crate) use crate::load::recorded::{Plan, Recording, Replay, Replayed};
-use crate::parameters::{Parameter, Role, Scenario};
+use crate::parameters::{Parameter, Role, values_of};
 use crate::record::{Row, Section};
+use crate::round::Round;
 
 pub(crate) const WORKLOAD: Parameter = Parameter::text(
     "workload",
@@ -31,10 +32,11 @@ pub(crate) const RECORDED_WRITES: &str = "recorded writes per second";
 /// The beginning of the note that says what was replayed.
 const REPLAYED: &str = "Replayed ";
 
-/// The recording that the scenario names, if any. Only the first call reads the file.
-pub(crate) fn recording(scenario: &Scenario) -> Result<Option<Arc<Recording>>> {
-    let path = scenario.given(WORKLOAD.name);
-    path.map(Recording::shared).transpose()
+/// The recording that the parameters name, if any. Only the first call reads the file. Call it before the trials, so that a bad
+/// file ends the run with one error.
+pub(crate) fn recording(round: &Round) -> Result<Option<Arc<Recording>>> {
+    let path = values_of(&round.params, WORKLOAD.name).first();
+    path.map(|path| Recording::shared(path)).transpose()
 }
 
 /// Notes in the row what was replayed, and invalidates it with the reason if the replay was not faithful. The server must still run.

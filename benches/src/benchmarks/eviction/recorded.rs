@@ -124,6 +124,11 @@ fn evicted_meanwhile(path: &str) -> Result<u64> {
 fn derive(reader: impl BufRead, limit: usize, evicted: u64) -> Result<Application> {
     let budget = BYTES_PER_REQUEST * limit as u64;
     let mut recorded = Recorded::read(reader, limit, budget)?;
+    ensure!(
+        !recorded.requests.is_empty(),
+        "it has no command that uses a key"
+    );
+
     recorded.gather_evidence(evicted);
     ensure!(
         recorded.count(Evidence::NeverWritten) < recorded.keys.len(),

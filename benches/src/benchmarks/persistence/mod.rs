@@ -64,8 +64,9 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
 };
 
 fn round(round: &mut Round) -> Result<()> {
+    let recording = replay::recording(round)?;
     turn_off_save_rules(round);
-    round.measure_each(period::measure)?;
+    round.measure_each(|trial, row| period::measure(trial, recording.as_ref(), row))?;
 
     // The load is light, so all servers run at the same time, and each fails after the same uptime.
     let mut begin = |trial: Trial<'_>, _| match trial.system.kind {

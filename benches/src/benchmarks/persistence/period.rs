@@ -62,10 +62,13 @@ impl Cost {
     }
 }
 
-pub(super) fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
-    let recording = replay::recording(trial.scenario)?;
+pub(super) fn measure(
+    trial: Trial<'_>,
+    recording: Option<&Arc<Recording>>,
+    row: &mut Row,
+) -> Result<()> {
     let mut server = trial.start_server(&[])?;
-    if let Some(recording) = &recording {
+    if let Some(recording) = recording {
         server.watched(|server| measure_paced_replay(trial, recording, server, row))?;
         // Each replay needs the initial state of the recording.
         server = trial.start_server(&[])?;

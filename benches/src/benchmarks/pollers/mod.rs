@@ -17,7 +17,7 @@ use super::replay::{self, Plan, Recording, Replay, WORKLOAD};
 use super::requests::CPU;
 use crate::load::Outcome;
 use crate::null::THREADS;
-use crate::parameters::{Parameter, rounded_down, values_of};
+use crate::parameters::{Parameter, rounded_down};
 use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, Server, System};
@@ -59,8 +59,8 @@ const WARM_UP: Duration = Duration::from_millis(15);
 const TURNS: u32 = 8;
 
 fn round(round: &mut Round) -> Result<()> {
-    if let [path] = values_of(&round.params, WORKLOAD.name) {
-        return replay_in_turns(&Recording::shared(path)?, round);
+    if let Some(recording) = replay::recording(round)? {
+        return replay_in_turns(&recording, round);
     }
 
     let program = std::env::current_exe().context("finding this program")?;

@@ -20,7 +20,7 @@ use crate::benchmarks::common::{CLIENTS, CORES, SECONDS};
 use crate::benchmarks::replay::{self, Plan, Recording, Replay, WORKLOAD};
 use crate::load::{Acknowledged, Client, Worker, Writers, Written, wait_until, writer_key};
 use crate::measure::Latencies;
-use crate::parameters::{Parameter, Role, values_of};
+use crate::parameters::{Parameter, Role};
 use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::Server;
@@ -91,15 +91,16 @@ fn without_login(url: &str) -> Result<String> {
 }
 
 fn round(round: &mut Round) -> Result<()> {
+    let recording = replay::recording(round)?;
     ack::split_systems(round);
-    if !values_of(&round.params, WORKLOAD.name).is_empty() {
+    if recording.is_some() {
         round.systems.retain(|system| !ack::waits(system));
         ensure!(
             !round.systems.is_empty(),
             "ack=wait cannot add WAIT to a recording"
         );
     }
-    round.measure_each(measure)
+    round.measure_each(|trial, row| measure(trial, recording.as_ref(), row))
 }
 
 /// What the clients have waited, and the CPU time that the primary has spent on each request, in seconds.
@@ -109,9 +110,8 @@ struct Costs {
     cpu: f64,
 }
 
-fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
+fn measure(trial: Trial<'_>, recording: Option<&Arc<Recording>>, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
-    let recording = replay::recording(scenario)?;
     let delay = scenario.duration_of("delay") / 1000;
     let mut deployment = Deployment::start(trial, scenario.usize_of("replicas"), Some(delay))?;
     if deployment.group.is_linearizable()? {
@@ -124,7 +124,7 @@ fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let length = scenario.duration_of("seconds");
     let costs = match recording {
         Some(recording) => {
-            let costs = run_recording(trial, &recording, &deployment.group.primary, row)?;
+            let costs = run_recording(trial, recording, &deployment.group.primary, row)?;
             write_until_failure(trial, &mut deployment, length / 3, row)?;
             costs
         }
