@@ -27,6 +27,8 @@ use crate::report::number;
 pub(crate) const RECORDER: &str = "recorder";
 /// The connection for the steps that no recorded client has sent.
 const CONTROL: usize = 0;
+/// A part does not stand for its recording if their shares of writes differ by more than this factor.
+const ATYPICAL: f64 = 2.0;
 
 /// The parts of a file from `record`. Each mark is the argument of an ECHO, in JSON.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -135,11 +137,15 @@ impl Recording {
         measured.filter(|(_, step)| step.is_request())
     }
 
-    /// Such as "the first 12.0 s of app.txt (310 reads and 95.0 writes per second) at full speed."
+    /// Such as "the first 12.0 of the 60.0 s of app.txt (310 reads and 95.0 writes per second) at full speed."
     fn description(&self, plan: Plan) -> String {
+        let length = number(self.length.as_secs_f64());
         let part = match self.requests().nth(plan.requests) {
-            Some((_, next)) => format!("the first {}", number(next.time.as_secs_f64())),
-            None => format!("all {}", number(self.length.as_secs_f64())),
+            Some((_, next)) => format!(
+                "the first {} of the {length}",
+                number(next.time.as_secs_f64())
+            ),
+            None => format!("all {length}"),
         };
         let pace = match plan.speed {
             Some(1.0) => "its own speed".to_owned(),
@@ -167,7 +173,27 @@ impl Recording {
                 self.clients, self.connections
             ));
         }
-        clauses.join(", ") + "."
+
+        let mut text = clauses.join(", ") + ".";
+        text.extend(self.warning_about_first(plan.requests));
+        text
+    }
+
+    /// A sentence to append if the first `requests` have a very different share of writes than the whole recording.
+    fn warning_about_first(&self, requests: usize) -> Option<String> {
+        let count = |action| {
+            let steps = self.requests().take(requests);
+            steps.filter(|(_, step)| step.action == action).count() as u64
+        };
+        let percent = |writes: u64, reads: u64| 100.0 * writes as f64 / (writes + reads) as f64;
+        let part = percent(count(Action::Write), count(Action::Read));
+        let whole = percent(self.writes, self.reads);
+
+        let is_atypical = part > ATYPICAL * whole || whole > ATYPICAL * part;
+        is_atypical.then(|| {
+            let [part, whole] = [part, whole].map(number);
+            format!(" This part is not typical: it has {part} % writes, against {whole} % overall. Raise seconds to replay more.")
+        })
     }
 }
 

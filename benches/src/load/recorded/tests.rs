@@ -111,6 +111,17 @@ fn paced_plan_compresses_up_to_its_rate() {
     }
 }
 
+#[test]
+fn description_names_the_part_and_warns_if_it_is_not_typical() {
+    let recording = recording(&["0 a DEL k", "2 a GET k", "4 a GET k", "8 a GET k"]);
+    let [short, long] =
+        [1, 3].map(|requests| recording.description(Plan::full_speed(&recording, requests)));
+
+    assert!(short.starts_with("the first 2.00 of the 8.00 s"), "{short}");
+    assert!(short.contains("100 % writes, against 25.0 %"), "{short}");
+    assert!(!long.contains("not typical"), "{long}");
+}
+
 const MONITOR: &str = r#"OK
 7.000000 [0 127.0.0.1:1] "EXEC"
 7.000010 [2 127.0.0.1:1] "SET" "a b" "] \"x"
