@@ -60,3 +60,14 @@ fn recorded_queue_must_not_be_evicted() {
     assert_eq!(harm(&text, "noeviction"), [true, false], "{text}");
     assert_eq!(harm(&text, "allkeys-lru"), [false, true], "{text}");
 }
+
+#[test]
+fn screen_of_a_trace_file_comes_first_and_says_how_it_was_read() {
+    let text = run(
+        "trace=app.txt policy=lru share=10000",
+        &"1\n2\n3\n".repeat(9),
+    );
+
+    assert!(text.starts_with("No verdict"), "{text}");
+    assert_eq!(text.matches("as text").count(), 1, "{text}");
+}

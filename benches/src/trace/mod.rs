@@ -33,7 +33,6 @@ pub(crate) use self::stats::TraceStats;
 use self::synthetic::{SHAPES, Synthetic};
 pub(crate) use self::text::TextOptions;
 use self::timeline::Timeline;
-use crate::report::print_text;
 
 /// The traces that are built into this program. They are licensed under CC BY 4.0, see
 /// `benches/traces/ATTRIBUTION.md`.
@@ -430,20 +429,14 @@ impl TraceSelection {
         sources.iter().map(|source| self.load_one(source)).collect()
     }
 
-    /// Loads one of [`Self::sources`], and prints how its file was read. Fails if the file is damaged or ambiguous.
+    /// Loads one of [`Self::sources`]. Fails if the file is damaged or ambiguous.
     pub(crate) fn load_one(&self, Source { name, path, .. }: &Source) -> Result<Trace> {
-        let trace = match path {
-            Some(path) => {
-                files::read(name, path, self).with_context(|| path.display().to_string())?
-            }
+        match path {
+            Some(path) => files::read(name, path, self).with_context(|| path.display().to_string()),
             None => self
                 .without_file(name)?
-                .context("the trace is not built in")?,
-        };
-        if let Some(reading) = trace.stats.reading() {
-            print_text(&reading);
+                .context("the trace is not built in"),
         }
-        Ok(trace)
     }
 
     fn builder(&self) -> Result<Builder> {

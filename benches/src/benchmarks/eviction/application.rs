@@ -104,8 +104,12 @@ impl Application {
             steps.push(Action::Lookup(object).on(key));
         }
 
+        let reading = match trace.stats.read_as.as_str() {
+            "" => String::new(),
+            format => format!(", read as {format}"),
+        };
         let description = format!(
-            "{}: {entries} cache entries, {percent} % with {ttls} TTLs, and {permanent} permanent keys without a TTL.",
+            "{}{reading}: {entries} cache entries, {percent} % with {ttls} TTLs, and {permanent} permanent keys without a TTL.",
             trace.name()
         );
         Ok(Self {

@@ -17,6 +17,7 @@ use super::sweep::Variant;
 use super::{is_long, is_worth_repeating, replay_of, row_of, warm_up_of};
 use crate::parameters::Scenario;
 use crate::record::add_new;
+use crate::report::print_text;
 use crate::round::order;
 use crate::trace::{Source, Trace, TraceSelection};
 
@@ -140,6 +141,10 @@ impl Plan {
 
     fn tasks_of(&self, unloaded: &Unloaded) -> Result<(Loaded, Vec<Task>)> {
         let trace = Arc::new(self.selection.load_one(&unloaded.source)?);
+        if let Some(reading) = trace.stats.reading() {
+            print_text(&reading);
+        }
+
         let mut remarks = Vec::new();
         let setups = self.setups(&trace, &mut remarks)?;
         ensure!(!setups.is_empty(), remarks.join("; "));
