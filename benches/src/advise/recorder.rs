@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_config::parse_memory;
@@ -30,6 +30,8 @@ use crate::trace::monitor::Decoder;
 const BATCH_KEYS: usize = 128;
 /// The recording ends when the traffic has this size.
 const MAX_TRAFFIC_BYTES: usize = 512 << 20;
+/// The longest scan for expired keys. MONITOR stays on meanwhile, although the time is up or the user has pressed Ctrl-C.
+const MAX_FINAL_SCAN: Duration = Duration::from_secs(5);
 
 /// The options of `record`.
 #[derive(clap::Args)]
@@ -150,7 +152,9 @@ impl Recorder {
         let (mut room, mut left_out) = (max_bytes, 0);
         for db in databases(&self.client.info("keyspace")?) {
             let (mut cursor, mut seen) = (Some(b"0".to_vec()), 0);
+            // A slow copy of a busy server must leave room in the file for the measured part.
             while room > 0
+                && self.bytes < MAX_TRAFFIC_BYTES / 2
                 && let Some(names) = self.scan(db.number, &mut cursor)?
             {
                 seen += names.len() as u64;
@@ -176,7 +180,7 @@ impl Recorder {
 
         if left_out > 0 {
             print_text(&format!(
-                "Left out {left_out} keys that exceed --max-copy, or are too large to copy safely. A replay will not find them."
+                "Left out {left_out} keys because of --max-copy, their size, or heavy traffic. A replay will not find them."
             ));
         }
         self.mark = Some(Mark::Start { left_out });
@@ -288,11 +292,10 @@ impl Recorder {
 
     /// The server counts an expired key until something, such as a scan, comes across it.
     fn remove_expired_keys(&mut self) -> Result<()> {
-        // A longer scan would prolong the recording, and the keys that it has passed would expire meanwhile.
-        const MAX_KEYS: u64 = 1_000_000;
+        let deadline = Instant::now() + MAX_FINAL_SCAN;
         for db in databases(&self.client.info("keyspace")?) {
-            let mut cursor = (db.expiring > 0 && db.keys <= MAX_KEYS).then(|| b"0".to_vec());
-            while self.scan(db.number, &mut cursor)?.is_some() {}
+            let mut cursor = (db.expiring > 0).then(|| b"0".to_vec());
+            while Instant::now() < deadline && self.scan(db.number, &mut cursor)?.is_some() {}
         }
         Ok(())
     }
