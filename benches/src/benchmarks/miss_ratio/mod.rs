@@ -259,6 +259,7 @@ pub(super) fn warm_up_of(scenario: &Scenario, trace: &Trace) -> Result<u64> {
             .context(trace.name().to_owned())?,
         None => scenario.part_of(WARM_UP.name, requests),
     };
+
     ensure!(
         warm_up < requests,
         "warm-up={} leaves none of the {requests} requests of {}: choose a shorter one, such as warm-up=20%",
@@ -360,12 +361,14 @@ fn replay_of(setup: &Setup, variant: &Variant, seed: u64) -> Result<(Policy, Out
     let policy = Policy::named(&variant.policy)?;
     let settings = settings_of(setup, variant);
     let replay = |capacity| policy.replay(&setup.trace, capacity, &settings, seed);
+
     let outcome = if setup.scenario.text_of(METADATA.name) == CHARGED {
         let unit_bytes = metadata::unit_bytes(&setup.scenario, &setup.trace);
         metadata::replay_charged(policy, setup.capacity, unit_bytes, replay)?
     } else {
         replay(setup.capacity)?
     };
+
     ensure!(
         outcome.reads > 0,
         "no read follows the warm-up: choose a shorter one"
@@ -404,6 +407,7 @@ fn row_of(
     if setup.capacity > trace.footprint() {
         row.note("the cache is larger than the working set");
     }
+
     row.round_for_json();
     row
 }
@@ -419,11 +423,13 @@ fn put_counts(row: &mut Row, trace: &Trace, capacity: u64, outcome: &Outcome) {
         let missed = outcome.read_bytes - outcome.hit_bytes;
         row.lower_is_better(BYTE_MISS_RATIO, percent(missed, outcome.read_bytes));
     }
+
     row.detail(HIT_RATIO, percent(outcome.hits, outcome.reads));
     row.detail("capacity", capacity as f64);
     if trace.sampled_share() < 1.0 {
         row.note("estimated from a sample of the keys");
     }
+
     row.detail("hits", outcome.hits as f64);
     row.detail("evictions", outcome.evictions as f64);
     row.detail(
@@ -434,6 +440,7 @@ fn put_counts(row: &mut Row, trace: &Trace, capacity: u64, outcome: &Outcome) {
         "refused writes",
         (outcome.refused > 0).then_some(outcome.refused as f64),
     );
+
     let unknown = outcome.fills_of_unknown_ttl;
     row.detail(
         "fills of unknown TTL, %",

@@ -174,11 +174,8 @@ fn measure_paced_replay(
     row: &mut Row,
 ) -> Result<()> {
     let scenario = trial.scenario;
-    let plan = Plan::paced(
-        recording,
-        scenario.duration_of("seconds"),
-        scenario.number_of("rate"),
-    );
+    let length = scenario.duration_of("seconds");
+    let plan = Plan::paced(recording, length, scenario.number_of("rate"));
     let mut replay = Replay::prepare(recording, server.addr, plan)?;
 
     settle_files(server)?;
@@ -195,12 +192,8 @@ fn measure_paced_replay(
 
     let save = measure_save(trial, server, row)?;
     let per_period = recording.writes_per_second() * scenario.number_of("period");
-    put_period(
-        row,
-        save,
-        sample,
-        per_period / replayed.writes.count() as f64,
-    );
+    let samples = per_period / replayed.writes.count() as f64;
+    put_period(row, save, sample, samples);
     Ok(())
 }
 
@@ -211,18 +204,12 @@ fn measure_fast_replay(
     server: &Server,
     row: &mut Row,
 ) -> Result<()> {
-    let scenario = trial.scenario;
-    let length = scenario.duration_of("seconds");
-    let rate = recording.reads_per_second() + recording.writes_per_second();
-    let first_half = rounded_down(rate * scenario.number_of("period") / 2.0) as usize;
-    let affordable = recording.requests_within(rounded_down(FULL_SPEED * length.as_secs_f64()));
-    let plan = Plan::full_speed(recording, first_half.min(affordable).max(1)).within(length);
-
+    let plan = fast_plan(recording, trial.scenario);
     let mut replay = Replay::prepare(recording, server.addr, plan)?;
     begin_period(trial, server)?;
     let mut replayed = replay.run()?;
     row.higher_is_better(
-        throughput_label(scenario),
+        throughput_label(trial.scenario),
         replayed.outcome.per_second() / 1e3,
     );
     replay::judge(&replay, &replayed, row)?;
@@ -236,6 +223,15 @@ fn measure_fast_replay(
     }
     row.detail(LOGGED, writes as f64);
     Ok(())
+}
+
+/// The requests of half a period, or as many as fit into `seconds`.
+fn fast_plan(recording: &Recording, scenario: &Scenario) -> Plan {
+    let length = scenario.duration_of("seconds");
+    let rate = recording.reads_per_second() + recording.writes_per_second();
+    let first_half = rounded_down(rate * scenario.number_of("period") / 2.0) as usize;
+    let affordable = recording.requests_within(rounded_down(FULL_SPEED * length.as_secs_f64()));
+    Plan::full_speed(recording, first_half.min(affordable).max(1)).within(length)
 }
 
 fn measure_save(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<Cost> {

@@ -3,7 +3,7 @@
 use dovetail_seam::eviction::{NO_EVICTION, Scope};
 
 use super::ranking::{Ranking, TOO_FEW_ROUNDS, cost_ratio};
-use super::{Screen, listed, with_short_name};
+use super::{Screen, figure, listed, with_short_name};
 use crate::benchmarks::eviction::{CPU, LOST, MAXMEMORY, MISSES, PERMANENT_KEYS, REFUSED};
 use crate::measure::{EQUAL_RATIO, Verdict};
 use crate::record::{Row, Section};
@@ -51,10 +51,6 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         table: table(&rows),
         reason: reasons.join(" "),
     })
-}
-
-fn figure(row: &Row, label: &str) -> String {
-    row.value_of(label).map_or("-".to_owned(), number)
 }
 
 /// Whether the row has refused writes or lost keys, depending on `label`.
@@ -203,6 +199,7 @@ fn choice<'a>(rows: &[&'a Row]) -> Option<(&'a Row, String)> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::testing::text_of;
     use super::*;
     use crate::record::row::row;
 
@@ -226,11 +223,7 @@ mod tests {
                 row.note("A trace.");
                 row
             });
-        let section = Section {
-            rows: rows.collect(),
-            ..Section::default()
-        };
-        screen(&section).unwrap().text(&[]).replace('\n', " ")
+        text_of(screen, &Vec::from_iter(rows))
     }
 
     #[test]

@@ -10,16 +10,16 @@ mod pollers;
 mod ranking;
 mod replication;
 
-use super::Table;
 use super::advice::wrapped;
 use super::page::Page;
+use super::{Table, number};
 use crate::benchmarks;
 use crate::record::{Row, Section};
 use crate::server::Kind;
 
 pub(super) struct Screen {
     conclusion: String,
-    /// What was measured, and the units of the table.
+    /// The text above the table, which describes the load and gives the units.
     caption: String,
     pub(super) table: Table,
     reason: String,
@@ -71,6 +71,11 @@ fn with_short_name(row: &Row, parameter: &str) -> Row {
     row
 }
 
+/// The value of the metric `label`, or a dash if the row has none.
+fn figure(row: &Row, label: &str) -> String {
+    row.value_of(label).map_or("-".to_owned(), number)
+}
+
 /// Joins `names` as in "a, b and c", with `conjunction` before the last.
 fn listed(names: &[&str], conjunction: &str) -> String {
     match names {
@@ -78,5 +83,25 @@ fn listed(names: &[&str], conjunction: &str) -> String {
             format!("{} {conjunction} {last}", others.join(", "))
         }
         _ => names.concat(),
+    }
+}
+
+#[cfg(test)]
+mod testing {
+    use super::{Row, Screen, Section};
+
+    /// A `cost` in each round, with this relative `noise`, on a machine that keeps slowing down.
+    pub(super) fn drifting(rounds: u32, cost: f64, noise: f64) -> Vec<f64> {
+        let rounds = (1..=rounds).zip([1.0 + noise, 1.0 - noise].into_iter().cycle());
+        Vec::from_iter(rounds.map(|(drift, noise)| cost * noise * f64::from(drift)))
+    }
+
+    /// The `screen` of these rows, on one line.
+    pub(super) fn text_of(screen: fn(&Section) -> Option<Screen>, rows: &[Row]) -> String {
+        let section = Section {
+            rows: rows.to_vec(),
+            ..Section::default()
+        };
+        screen(&section).unwrap().text(&[]).replace('\n', " ")
     }
 }

@@ -1,7 +1,7 @@
 //! The screen of `persistence`: the cheapest backend for each loss that an application can bear.
 
 use super::ranking::{Ranking, TOO_FEW_ROUNDS, cost_ratio, ratio_text};
-use super::{Screen, listed, with_short_name};
+use super::{Screen, figure, listed, with_short_name};
 use crate::benchmarks::persistence::NAME;
 use crate::benchmarks::persistence::period::{
     CPU, LOGGED, P50, P99, READ_P99, RESTART, SAVE_MB, WRITE_RATE, WRITTEN, throughput_label,
@@ -10,7 +10,7 @@ use crate::benchmarks::persistence::power_failure::Loss;
 use crate::benchmarks::replay;
 use crate::measure::{Ratio, Verdict};
 use crate::record::{Row, Section};
-use crate::report::{INVALID, Table, number, thousands};
+use crate::report::{INVALID, Table, thousands};
 
 /// A metric by which backends are chosen, and how a reason names it.
 struct Criterion {
@@ -194,24 +194,20 @@ fn lost_writes(row: &Row) -> Option<String> {
     })
 }
 
-fn figure(row: &Row, label: &str) -> String {
-    row.value_of(label).map_or("-".to_owned(), number)
-}
-
 fn count(value: f64) -> String {
     thousands(&format!("{value:.0}"))
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::testing::drifting;
     use super::*;
     use crate::benchmarks::persistence::power_failure::{KEPT, LOST, LOST_MS};
     use crate::record::row::row;
 
     /// A backend on a drifting machine, whose latency has this relative `noise`.
     fn backend(name: &str, loss: Loss, p50: f64, noise: f64, restart: f64) -> Row {
-        let rounds = (1..=8).zip([1.0 + noise, 1.0 - noise].into_iter().cycle());
-        let latencies = Vec::from_iter(rounds.map(|(drift, noise)| p50 * noise * f64::from(drift)));
+        let latencies = drifting(8, p50, noise);
         let mut row = row("period=60", name, P50, &latencies);
         for _ in latencies {
             row.lower_is_better(RESTART, restart);

@@ -1,7 +1,7 @@
 //! The screen of `pollers`: which poller to use, and which counter says why.
 
 use super::ranking::{Ranking, TOO_FEW_ROUNDS, cost_ratio, ratio_text};
-use super::{Screen, listed, with_short_name};
+use super::{Screen, figure, listed, with_short_name};
 use crate::benchmarks::pollers::{
     CONNECTIONS, Load, P50, P99, PER_WAKEUP, READ_P50, READ_P99, SYSCALLS, WRITE_P50, WRITE_P99,
 };
@@ -52,6 +52,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         [only] => (only.caption(section), only.table()),
         _ => (MANY_LOADS.to_owned(), summary(&loads, &systems)),
     };
+
     let flaw = section.rows.iter().find_map(|row| row.invalid.as_ref());
     let conclusion = match flaw {
         Some(flaw) if replay::caption(section).is_some() => format!("No verdict, because {flaw}."),
@@ -113,6 +114,7 @@ fn conclusion(loads: &[Results], systems: &[&str]) -> String {
         1 => format!(" {} is behind.", behind[0]),
         _ => format!(" {} are behind.", listed(&behind, "and")),
     };
+
     match leaders[1..] {
         [] if loads.len() == 1 => {
             format!("Use {first}: it is ahead of {}.", listed(&behind, "and"))
@@ -152,30 +154,12 @@ fn summary(loads: &[Results], systems: &[&str]) -> Table {
         let mark = if results.judged_by() == P99 { " *" } else { "" };
         let mut cells = vec![format!("{}{mark}", results.name)];
         for system in systems {
-            cells.push(
-                match (
-                    ranking.as_ref().and_then(|it| it.ratio_of(system)),
-                    results.row(system),
-                ) {
-                    (Some(ratio), _) => match ratio.verdict() {
-                        Verdict::Within => format!("={}", ratio_text(ratio)),
-                        Verdict::Undecided => format!("?{}", ratio_text(ratio)),
-                        Verdict::Ahead | Verdict::Behind => ratio_text(ratio),
-                    },
-                    (None, Some(row)) if row.invalid.is_none() => {
-                        format!("{} us", figure(row, results.judged_by()))
-                    }
-                    (None, _) => INVALID.to_owned(),
-                },
-            );
+            let ratio = ranking.as_ref().and_then(|it| it.ratio_of(system));
+            cells.push(results.summary_cell(system, ratio));
         }
         table.row(cells);
     }
     table
-}
-
-fn figure(row: &Row, label: &str) -> String {
-    row.value_of(label).map_or("-".to_owned(), number)
 }
 
 fn reason_for_largest_loss(loads: &[Results], system: &str) -> Option<String> {
@@ -221,6 +205,23 @@ impl Results {
         )
     }
 
+    /// The marked `ratio` of a system to the best one, or else its own figure.
+    fn summary_cell(&self, system: &str, ratio: Option<Ratio>) -> String {
+        if let Some(ratio) = ratio {
+            let mark = match ratio.verdict() {
+                Verdict::Within => "=",
+                Verdict::Undecided => "?",
+                Verdict::Ahead | Verdict::Behind => "",
+            };
+            return format!("{mark}{}", ratio_text(ratio));
+        }
+
+        match self.row(system) {
+            Some(row) if row.invalid.is_none() => format!("{} us", figure(row, self.judged_by())),
+            _ => INVALID.to_owned(),
+        }
+    }
+
     /// A line for each system.
     fn table(&self) -> Table {
         let latencies: &[_] = match self.load {
@@ -234,6 +235,7 @@ impl Results {
         };
         let counters = [("syscalls", SYSCALLS), ("batch", PER_WAKEUP)];
         let columns = [&[("CPU", CPU)], latencies, &counters].concat();
+
         let mut header = vec![""];
         header.extend(columns.iter().map(|(heading, _)| *heading));
         header.push(if self.judged_by() == P99 {
@@ -265,21 +267,14 @@ impl Results {
             .iter()
             .filter(|(_, ratio)| ratio.verdict() != Verdict::Behind);
         let leaders = Vec::from_iter(others.map(|(row, _)| *row).chain([ranking.best]));
+
         let differs = |label, is_notable: fn(f64, f64) -> bool| {
             let own = row.value_of(label)?;
             let mut values = leaders.iter().map(|leader| leader.value_of(label));
-            values
-                .all(|value| value.is_some_and(|value| is_notable(own, value)))
-                .then(|| {
-                    (
-                        number(own),
-                        format!(
-                            "against {} with {}",
-                            figure(ranking.best, label),
-                            ranking.best.system
-                        ),
-                    )
-                })
+            let stands_out = values.all(|value| value.is_some_and(|value| is_notable(own, value)));
+            let best = ranking.best;
+            let against = format!("against {} with {}", figure(best, label), best.system);
+            stands_out.then(|| (number(own), against))
         };
         let is_higher = |own, other| own > NOTABLE * other;
         let is_lower = |own, other| other > NOTABLE * own;
@@ -292,12 +287,14 @@ impl Results {
                 "the kernel checks all {connections} connections to find {batch:.1} requests"
             ));
         }
+
         if self.judged_by() == P99 {
             let (own, best) = differs(PER_WAKEUP, is_higher)?;
             return Some(format!(
                 "a client waits behind {own} requests per wakeup, {best}"
             ));
         }
+
         if let Some((own, best)) = differs(SYSCALLS, is_higher) {
             return Some(format!("it makes {own} system calls per request, {best}"));
         }
@@ -313,6 +310,7 @@ fn scans(row: &Row) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::super::testing::{drifting, text_of};
     use super::*;
     use crate::record::row::row;
 
@@ -324,19 +322,13 @@ mod tests {
     /// The screen on one line, for a machine whose speed drifts.
     fn text(rounds: u32, measured: &[Measured]) -> String {
         let rows = measured.iter().map(|&(load, poller, cost, noise, calls)| {
-            let rounds = (1..=rounds).zip([1.0 + noise, 1.0 - noise].into_iter().cycle());
-            let values =
-                Vec::from_iter(rounds.map(|(drift, noise)| cost * noise * f64::from(drift)));
+            let values = drifting(rounds, cost, noise);
             let mut row = row(&format!("load={load}"), poller, CPU, &values);
             row.detail(SYSCALLS, calls);
             row.detail(PER_WAKEUP, 1.0);
             row
         });
-        let section = Section {
-            rows: rows.collect(),
-            ..Section::default()
-        };
-        screen(&section).unwrap().text(&[]).replace('\n', " ")
+        text_of(screen, &Vec::from_iter(rows))
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Invariant: a mode counts as safe only if its shard is linearizable. A few failures without a loss prove nothing.
 
 use super::ranking::{TOO_FEW_ROUNDS, cost_ratio, ratio_text};
-use super::{Screen, listed, with_short_name};
+use super::{Screen, figure, listed, with_short_name};
 use crate::benchmarks::replay::{self, RECORDED_WRITES};
 use crate::benchmarks::replication::modes::{
     CPU, LAG, LATENCY, LINEARIZABLE, LOST, READ_LATENCY, UNDELAYED,
@@ -160,10 +160,6 @@ fn name(row: &Row) -> String {
     format!("{}{broker}{mark}", row.system)
 }
 
-fn figure(row: &Row, label: &str) -> String {
-    row.value_of(label).map_or("-".to_owned(), number)
-}
-
 fn loss(row: &Row) -> String {
     mean_loss(row).map_or("-".to_owned(), number)
 }
@@ -247,6 +243,7 @@ fn reason(rows: &[Row], choice: Choice<'_>, scenario: &Scenario) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::super::testing::text_of;
     use super::*;
     use crate::record::row::row;
 
@@ -256,7 +253,7 @@ mod tests {
     const ASYNC: Measured = ("async", [0.1, 0.1, 1.0, 2.0]);
     const QUORUM: Measured = ("quorum", [2.0, 2.0, 1.0, 0.0]);
 
-    fn section(measured: &[Measured]) -> Section {
+    fn rows(measured: &[Measured]) -> Vec<Row> {
         let rows = measured.iter().map(|&(ack, values)| {
             let mut row = row("rate=2k replicas=2 delay=1", ack, "", &[]);
             row.settings.push(format!("ack={ack}"));
@@ -268,14 +265,7 @@ mod tests {
             }
             row
         });
-        Section {
-            rows: rows.collect(),
-            ..Section::default()
-        }
-    }
-
-    fn text(section: &Section) -> String {
-        screen(section).unwrap().text(&[]).replace('\n', " ")
+        rows.collect()
     }
 
     #[test]
@@ -290,22 +280,22 @@ mod tests {
             (("mine", [0.05, 0.1, 1.0, 2.0]), "Use mine", "mine replies in 0.050 ms"),
         ];
         for (third, advice, part) in cases {
-            let text = text(&section(&[third, ASYNC, QUORUM]));
+            let text = text_of(screen, &rows(&[third, ASYNC, QUORUM]));
             assert!(text.contains(advice) && text.contains(part), "{text}");
         }
     }
 
     #[test]
     fn one_loss_noise_or_an_unfaithful_replay_prevent_the_advice() {
-        let mut lossy = section(&[ASYNC, QUORUM]);
-        lossy.rows[1].lower_is_better(LOST, 1.0);
-        assert!(!text(&lossy).contains("Use "));
+        let mut lossy = rows(&[ASYNC, QUORUM]);
+        lossy[1].lower_is_better(LOST, 1.0);
+        assert!(!text_of(screen, &lossy).contains("Use "));
 
-        let mut noisy = section(&[ASYNC, QUORUM]);
-        noisy.rows[0].metrics[0].values[..3].fill(9.0);
-        assert!(text(&noisy).contains("Whether async writes faster is undecided"));
+        let mut noisy = rows(&[ASYNC, QUORUM]);
+        noisy[0].metrics[0].values[..3].fill(9.0);
+        assert!(text_of(screen, &noisy).contains("Whether async writes faster is undecided"));
 
-        noisy.rows[0].invalidate("the replay is not faithful");
-        assert!(text(&noisy).starts_with("No verdict: some results are invalid"));
+        noisy[0].invalidate("the replay is not faithful");
+        assert!(text_of(screen, &noisy).starts_with("No verdict: some results are invalid"));
     }
 }
