@@ -24,8 +24,8 @@ pub(crate) const NAME: &str = "persistence";
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: NAME,
     title: "Which persistence for which need",
-    text: "All servers get the same requests, and one snapshot or rewrite per period. The cost of a period is that of the \
-        save, plus that of a sample of the requests, scaled to the period. Throughput is measured in a closed loop. The loss \
+    text: "All servers get the same requests, and one snapshot or rewrite per period. A period costs one \
+        save, plus a sample of the requests that is scaled to the period. Throughput is measured in a closed loop. The loss \
         is measured apart, and only for the Dovetail that is built into this program. The power failure is emulated: the \
         server is killed shortly after a save, and its files are cut to what a completed fsync has covered.",
     params: &[

@@ -29,7 +29,7 @@ pub(crate) const NAME: &str = "replication";
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: NAME,
-    title: "Write latency, replica lag and lost writes",
+    title: "Which replication mode for which need",
     text: "Clients write to a primary until its machine fails; the replica with the largest offset is promoted. A write \
         is acknowledged when the primary has it (async, log), when WAIT reports a replica (wait), or when a majority \
         (quorum, lease) or all of the servers have it. With log, replicas follow Dovetail's replication log, whose \
