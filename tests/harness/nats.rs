@@ -20,6 +20,7 @@ pub struct Cluster {
 #[derive(Debug)]
 struct NatsServer {
     port: u16,
+    monitor_port: u16,
     words: Vec<String>,
     child: Option<Child>,
     _dir: TempDir,
@@ -66,7 +67,10 @@ impl Cluster {
         for (index, port) in ports.iter().enumerate() {
             let dir = TempDir::new()?;
             let store = dir.path().display();
-            let mut line = format!("-js -sd {store} -a 127.0.0.1 -p {port} -n server-{index}");
+            let monitor_port = free_port()?;
+            let mut line = format!(
+                "-js -sd {store} -a 127.0.0.1 -p {port} -m {monitor_port} -n server-{index}"
+            );
             if count > 1 {
                 let cluster = &routes[index];
                 let _infallible = write!(
@@ -77,6 +81,7 @@ impl Cluster {
             }
             let mut server = NatsServer {
                 port: *port,
+                monitor_port,
                 words: line.split(' ').map(str::to_owned).collect(),
                 child: None,
                 _dir: dir,
@@ -138,14 +143,46 @@ impl Cluster {
     /// # Errors
     /// When it has none.
     pub fn kill_leader(&mut self, stream: &str) -> Result<usize> {
-        let leader = until("a leader", || {
+        let leader = self.leader(stream)?;
+        self.kill(leader);
+        Ok(leader)
+    }
+
+    /// The index of the leader of a stream.
+    ///
+    /// # Errors
+    /// When it has none.
+    pub fn leader(&self, stream: &str) -> Result<usize> {
+        until("a leader", || {
             let info = self.ask_soon(&format!("$JS.API.STREAM.INFO.{stream}"));
             let info = info.unwrap_or_default();
             let name = info.split("\"leader\":\"server-").nth(1);
             Ok(name.and_then(|name| name.split('"').next()?.parse::<usize>().ok()))
-        })?;
-        self.servers[leader].kill();
-        Ok(leader)
+        })
+    }
+
+    /// The number of messages that one server has in its own copies of all streams.
+    ///
+    /// # Errors
+    /// When it does not answer.
+    pub fn stored_messages(&self, index: usize) -> Result<u64> {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.servers[index].monitor_port))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.write_all(b"GET /jsz HTTP/1.0\r\n\r\n")?;
+        number_in(&std::io::read_to_string(stream)?, "messages")
+    }
+
+    /// Shuts a server down in order, and waits for its end.
+    ///
+    /// # Errors
+    /// When it does not run, or does not end.
+    pub fn stop(&mut self, index: usize) -> Result<()> {
+        self.signal(index, "TERM")?;
+        let server = &mut self.servers[index];
+        let child = server.child.as_mut().context("the server does not run")?;
+        until("the end of NATS", || Ok(child.try_wait()?))?;
+        server.child = None;
+        Ok(())
     }
 
     /// Kills a server.
@@ -183,6 +220,16 @@ impl Cluster {
 pub fn addresses(ports: impl Iterator<Item = u16>) -> String {
     let addresses = ports.map(|port| format!("nats://127.0.0.1:{port}"));
     addresses.collect::<Vec<_>>().join(",")
+}
+
+/// The number in the first field with this `name` in an answer of NATS.
+///
+/// # Errors
+/// When there is none.
+pub fn number_in(json: &str, name: &str) -> Result<u64> {
+    let rest = json.split(&format!("\"{name}\":")).nth(1);
+    let number = rest.and_then(|rest| rest.split([',', '}']).next()?.trim().parse().ok());
+    number.with_context(|| format!("no {name} in {json}"))
 }
 
 /// A connection in the text protocol of NATS.

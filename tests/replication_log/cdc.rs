@@ -7,9 +7,10 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_tests::durable::field;
 use dovetail_tests::mirror::Mirror;
-use dovetail_tests::nats::Cluster;
+use dovetail_tests::nats::{self, Cluster};
 use dovetail_tests::process::{TempDir, free_port, tail};
 use dovetail_tests::programs::{Background, python_program, run};
+use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
 };
@@ -568,6 +569,62 @@ fn a_stream_that_drops_old_messages_is_refused_on_jetstream() -> Result<()> {
 #[test]
 fn shards_share_a_replicated_stream_on_jetstream() -> Result<()> {
     sqlite_follows_a_cluster_through_resharding(Log::JetStream(Cluster::start(3)?))
+}
+
+/// A replica that restarts between two pipelined messages must judge their conditions as its leader did.
+#[test]
+fn a_restarted_replica_of_the_stream_has_all_records_on_jetstream() -> Result<()> {
+    const KEYS: u64 = 500;
+    /// The claim and the padding.
+    const OTHER_MESSAGES: u64 = 2;
+
+    let mut cluster = Cluster::start(3)?;
+    let proxy = Proxy::to(cluster.ports().next().context("no port")?)?;
+    let server = Launch::new(&program()?)
+        .option("cdc-url", &format!("nats://127.0.0.1:{}", proxy.port()))
+        .option("cdc-topic", "shop")
+        .start()?;
+    await_field(&server, "cdc_caught_up", "1")?;
+    let replica = if cluster.leader("shop")? == 1 { 2 } else { 1 };
+    let await_records = |cluster: &Cluster, count| {
+        until(&format!("{count} records in the replica"), || {
+            let stored = cluster.stored_messages(replica).unwrap_or_default();
+            Ok((stored >= count + OTHER_MESSAGES).then_some(()))
+        })
+    };
+
+    // On a slow connection, the replica stops while a window is on its way.
+    let slow = ProxyConditions {
+        bytes_per_second: Some(100_000),
+        ..ProxyConditions::default()
+    };
+    proxy.set(Direction::ToServer, slow);
+    let pairs: String = (0..KEYS).map(|key| format!(" {key} value")).collect();
+    say_all(&mut server.client()?, &[&format!("MSET{pairs}")])?;
+    await_records(&cluster, 10)?;
+    cluster.stop(replica)?;
+    await_field(&server, "cdc_caught_up", "1")?;
+
+    cluster.restart(replica)?;
+    await_records(&cluster, KEYS)
+}
+
+/// A former writer can have a whole window on its way, even if its claim is gone.
+#[test]
+fn a_new_writer_begins_after_any_delayed_window_on_jetstream() -> Result<()> {
+    const WINDOW_MESSAGES: u64 = 256;
+
+    let cluster = Cluster::start(1)?;
+    let mut client = cluster.client()?;
+    let log = Log::JetStream(cluster);
+    let server = launch(&log)?.start()?;
+    say_all(&mut server.client()?, &["SET k v"])?;
+    await_field(&server, "cdc_caught_up", "1")?;
+
+    let query = r#"{"last_by_subj":"dovetail.0.k"}"#;
+    let record = client.command("$JS.API.STREAM.MSG.GET.dovetail", query)?;
+    ensure!(nats::number_in(&record, "seq")? > WINDOW_MESSAGES, record);
+    Ok(())
 }
 
 /// Commits an old value of the key `k`, and then aborts a copy of its present record.

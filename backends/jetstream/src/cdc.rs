@@ -1,18 +1,23 @@
 //! A JetStream stream for change data capture. It has a subject for each key, and keeps only the last message of each.
 //!
-//! Shape: a writer publishes *chains*. The first message of a chain expects the stream to end at a sequence at which the writer was
-//! not fenced, and each further one expects the ID of its predecessor. So any message of another writer breaks the chain, and the
-//! writer checks its claim before it goes on. The claims are headers of empty messages in the same stream, and replacing a claim by
-//! a message without that header fences its writer.
-//! A purge breaks no chain, because the stream keeps its last sequence. But it removes the claim, and the server accepts a renewal only
-//! while the previous claim is still there.
+//! Shape: a writer pipelines a *window* of messages, and waits for all answers. The first message expects the stream to end at a
+//! sequence at which the writer was not fenced, and each further one expects the next sequence. If another writer takes one of these
+//! places, the server refuses the message that was meant for it. The writer then checks its claim, and sends that message again.
+//! The claims are headers of empty messages in the same stream, and replacing a claim by a message without that header fences its writer.
+//!
+//! The messages after a refused one can still be stored. So a window has no two messages whose order matters, and a new writer pads
+//! the stream until it is past the last window of any fenced writer. Expecting the ID of the previous message would avoid both, but
+//! a replica of the stream can forget that ID, and then drops messages that its leader confirms.
+//!
+//! A purge disturbs no window, because the stream keeps its last sequence. But it removes the claim, and the server accepts a renewal
+//! only while the previous claim is still there.
 
 use crate::reader::Reader;
 use crate::{Address, COPIES, Connection};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use async_nats::HeaderMap;
 use async_nats::header::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE;
-use async_nats::jetstream::context::PublishErrorKind;
+use async_nats::jetstream::context::{PublishAckFuture, PublishErrorKind};
 use async_nats::jetstream::message::{PublishMessage, StreamMessage};
 use async_nats::jetstream::response::Response;
 use async_nats::jetstream::stream::{LastRawMessageErrorKind, Stream};
@@ -25,6 +30,7 @@ use dovetail_seam::error::{ErrorKind, SeamError};
 use futures_util::TryStreamExt as _;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
@@ -44,9 +50,10 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'}');
 /// A longer Redis key is replaced by its hash in the subject, because NATS limits the length of a line.
 const SUBJECT_KEY_BYTES_MAX: usize = 512;
-/// A chain has at most this many messages, or little more than this many bytes. Other shards can write between two chains.
-const CHAIN_MESSAGES: usize = 256;
-const CHAIN_BYTES: usize = 1 << 20;
+/// A window has at most this many messages. All writers of a stream must agree on it, because it is also the length of the padding.
+const WINDOW_MESSAGES: usize = 256;
+/// A window has little more than this many bytes. Other shards can write between two windows.
+const WINDOW_BYTES: usize = 1 << 20;
 /// How long a deletion stays in the stream, if the server supports TTLs for messages (NATS 2.11).
 const DELETION_TTL: &str = "24h";
 /// How long a writer or a listing goes on without progress.
@@ -150,10 +157,17 @@ impl Writer for StreamWriter {
     fn fence(&mut self, writer: &str) -> Result<(), SeamError> {
         self.client.run(self.appender.fence(writer))
     }
+
+    fn complete_fences(&mut self) -> Result<(), SeamError> {
+        self.client.run(self.appender.pad())
+    }
 }
 
-/// A message without the headers that make it part of a chain.
+/// A message without the sequence that it expects.
 struct Outgoing {
+    /// `None` for a claim.
+    key: Option<RecordKey>,
+    deletes_part: bool,
     subject: String,
     headers: HeaderMap,
     payload: Bytes,
@@ -167,10 +181,8 @@ struct Appender {
     supports_ttls: bool,
     /// The sequence of this writer's latest claim.
     claim_sequence: Option<u64>,
-    /// The last sequence of the stream at a moment when this writer was not fenced. `None` after a broken chain.
+    /// The last sequence of the stream at a moment when this writer was not fenced. `None` after a refused message.
     last_sequence: Option<u64>,
-    /// The number of messages that were sent. It makes their IDs unique.
-    sent: u64,
 }
 
 impl Appender {
@@ -203,7 +215,6 @@ impl Appender {
             supports_ttls: config["allow_msg_ttl"] == true,
             claim_sequence: None,
             last_sequence: None,
-            sent: 0,
         })
     }
 
@@ -220,28 +231,32 @@ impl Appender {
                 .next_if(|next| next.key == record.key && next.value.is_none())
                 .is_some();
 
-            let mut message = self.message_of(record)?;
-            if self.supports_ttls && is_deletion {
-                message.headers.insert("Nats-TTL", DELETION_TTL);
-            }
+            let message = self.message_of(record, is_deletion)?;
             bytes += message.payload.len();
             messages.push(message);
 
-            if messages.len() == CHAIN_MESSAGES || bytes >= CHAIN_BYTES || records.peek().is_none()
+            if messages.len() == WINDOW_MESSAGES
+                || bytes >= WINDOW_BYTES
+                || records.peek().is_none()
             {
-                self.append(&std::mem::take(&mut messages)).await?;
+                self.append(std::mem::take(&mut messages)).await?;
                 bytes = 0;
             }
         }
         Ok(())
     }
 
-    fn message_of(&self, record: Record<'_>) -> Result<Outgoing> {
+    fn message_of(&self, record: Record<'_>, is_deletion: bool) -> Result<Outgoing> {
         let key = RecordKey::parse(record.key).context("a record has an invalid key")?;
         let mut headers = HeaderMap::new();
         headers.insert(KEY_HEADER, str::from_utf8(record.key)?);
+        if self.supports_ttls && is_deletion {
+            headers.insert("Nats-TTL", DELETION_TTL);
+        }
         Ok(Outgoing {
             subject: subject_of(&self.topic, &key),
+            deletes_part: is_deletion && key.part > 0,
+            key: Some(key),
             headers,
             payload: Bytes::copy_from_slice(record.value.unwrap_or_default()),
         })
@@ -254,22 +269,26 @@ impl Appender {
             headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, previous.to_string());
         }
         let message = Outgoing {
+            key: None,
+            deletes_part: false,
             subject: self.subject_of_claim(&self.writer),
             headers,
             payload: Bytes::new(),
         };
-        self.append(&[message]).await?;
+        self.append(vec![message]).await?;
         self.claim_sequence = self.last_sequence;
         Ok(())
     }
 
-    /// Publishes `messages` in order, in as many chains as it takes.
-    async fn append(&mut self, mut messages: &[Outgoing]) -> Result<()> {
+    /// Publishes `messages` in as many windows as it takes. There must be at most [`WINDOW_MESSAGES`].
+    async fn append(&mut self, mut messages: Vec<Outgoing>) -> Result<()> {
         let mut last_progress = Instant::now();
         while !messages.is_empty() {
-            let stored = self.send_chain(messages).await?;
-            messages = &messages[stored..];
-            if stored > 0 {
+            let stored = self.send_window(&messages).await?;
+            for &index in stored.iter().rev() {
+                messages.remove(index);
+            }
+            if !stored.is_empty() {
                 last_progress = Instant::now();
             }
             ensure!(
@@ -280,53 +299,60 @@ impl Appender {
         Ok(())
     }
 
-    /// Returns how many of `messages` the stream has stored before the chain broke.
-    async fn send_chain(&mut self, messages: &[Outgoing]) -> Result<usize> {
+    /// Sends the next window of `messages`. Returns the indexes of those that the stream has stored, in ascending order.
+    async fn send_window(&mut self, messages: &[Outgoing]) -> Result<Vec<usize>> {
         let last_sequence = match self.last_sequence.take() {
             Some(sequence) => sequence,
             None => self.unfenced_sequence().await?,
         };
 
-        let mut acks = Vec::with_capacity(messages.len());
-        let mut previous_id = None;
-        for message in messages {
-            self.sent += 1;
-            let id = format!("{}.{}", self.writer, self.sent);
+        let window = next_window(messages);
+        let mut acks = Vec::with_capacity(window.len());
+        for (&index, expected) in window.iter().zip(last_sequence..) {
+            let message = &messages[index];
             let publish = PublishMessage::build()
                 .headers(message.headers.clone())
-                .payload(message.payload.clone());
-            let publish = match previous_id.replace(id.clone()) {
-                Some(previous) => publish.expected_last_message_id(previous),
-                None => publish.expected_last_sequence(last_sequence),
-            };
-            let sent = self
-                .context
-                .send_publish(message.subject.clone(), publish.message_id(id));
-            let sent = timeout(TIMEOUT, sent)
-                .await
-                .context("NATS does not answer")?;
-            acks.push(sent.map_err(|error| match error.kind() {
-                PublishErrorKind::MaxPayloadExceeded => anyhow!(
-                    "a record is too large, so lower cdc-max-record-size or raise max_payload"
-                ),
-                _ => error.into(),
-            })?);
+                .payload(message.payload.clone())
+                .expected_last_sequence(expected);
+            acks.push((index, self.send(message.subject.clone(), publish).await?));
         }
 
-        let (mut stored, mut sequence) = (0, last_sequence);
-        for ack in acks {
+        let mut stored = Vec::with_capacity(window.len());
+        for (index, ack) in acks {
             match ack.await {
-                Ok(ack) => (stored, sequence) = (stored + 1, ack.sequence),
-                Err(error)
-                    if matches!(
-                        error.kind(),
-                        PublishErrorKind::WrongLastSequence | PublishErrorKind::WrongLastMessageId
-                    ) => {}
+                Ok(_) => stored.push(index),
+                Err(error) if error.kind() == PublishErrorKind::WrongLastSequence => {}
                 Err(error) => return Err(error).context("cannot write to the stream"),
             }
         }
-        self.last_sequence = (stored == messages.len()).then_some(sequence);
+        self.last_sequence = (stored == window).then_some(last_sequence + window.len() as u64);
         Ok(stored)
+    }
+
+    async fn send(&self, subject: String, message: PublishMessage) -> Result<PublishAckFuture> {
+        let sent = timeout(TIMEOUT, self.context.send_publish(subject, message))
+            .await
+            .context("NATS does not answer")?;
+        sent.map_err(|error| match error.kind() {
+            PublishErrorKind::MaxPayloadExceeded => {
+                anyhow!("a record is too large, so lower cdc-max-record-size or raise max_payload")
+            }
+            _ => error.into(),
+        })
+    }
+
+    /// Uses up every sequence that a writer without a claim can still expect. The stream keeps only the last of these messages.
+    async fn pad(&mut self) -> Result<()> {
+        self.last_sequence = None;
+        let subject = self.subject_of_claim("padding");
+        let mut acks = Vec::with_capacity(WINDOW_MESSAGES);
+        for _ in 0..WINDOW_MESSAGES {
+            acks.push(self.send(subject.clone(), PublishMessage::build()).await?);
+        }
+        for ack in acks {
+            ack.await.context("cannot fence the previous writer")?;
+        }
+        Ok(())
     }
 
     /// The last sequence of the stream. The claim is checked afterwards, so a fence either fails this call or has a higher sequence.
@@ -384,7 +410,7 @@ impl Appender {
     }
 
     async fn fence(&self, writer: &str) -> Result<()> {
-        // Purging alone would break no chain, because it adds no message.
+        // Purging alone would disturb no window, because it adds no message.
         let subject = self.subject_of_claim(writer);
         let ack = self.context.publish(subject.clone(), Bytes::new()).await?;
         ack.await.context("cannot fence the previous writer")?;
@@ -395,6 +421,24 @@ impl Appender {
             .context("cannot remove a claim")?;
         Ok(())
     }
+}
+
+/// The indexes of the messages that can be stored in any order: the first one of each Redis key.
+///
+/// If that deletes a part, the deletions of parts right after it are included, because a value can leave thousands of them.
+fn next_window(messages: &[Outgoing]) -> Vec<usize> {
+    let mut only_deletes_parts = BTreeMap::new();
+    let mut window = Vec::new();
+    for (index, message) in messages.iter().enumerate() {
+        let key = message.key.as_ref().map(|key| (key.db, &key.name));
+        let so_far = only_deletes_parts.get(&key).copied();
+        let continues_run = message.deletes_part && so_far.unwrap_or(true);
+        if so_far.is_none() || continues_run {
+            window.push(index);
+        }
+        only_deletes_parts.insert(key, continues_run);
+    }
+    window
 }
 
 /// Returns the description of the stream. The client's own type for it has no field for the TTLs of messages.
@@ -414,8 +458,6 @@ async fn find_or_create(context: &Context, topic: &str) -> Result<Value> {
         "subjects": [format!("{topic}.>"), format!("{topic}-writers.*")],
         "retention": "limits",
         "max_msgs_per_subject": 1,
-        // The IDs only link the messages of a chain, so the server need not remember them for long.
-        "duplicate_window": Duration::from_secs(1).as_nanos(),
         "allow_msg_ttl": true,
         "num_replicas": COPIES,
     });
@@ -489,6 +531,31 @@ async fn list(connection: &Connection, out: &mut Lister) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_window_has_no_two_messages_whose_order_matters() {
+        let message = |name: &str, part: u64, deletes_part| {
+            let key = format!(r#"{{"payload":{{"db":0,"key":"{name}","part":{part}}}}}"#);
+            Outgoing {
+                key: RecordKey::parse(key.as_bytes()),
+                deletes_part,
+                subject: String::new(),
+                headers: HeaderMap::new(),
+                payload: Bytes::new(),
+            }
+        };
+        let messages = [
+            message("a", 0, false),
+            message("a", 1, false),
+            message("a", 2, true),
+            message("b", 1, true),
+            message("b", 2, true),
+            message("b", 1, false),
+            message("b", 1, true),
+            message("c", 0, false),
+        ];
+        assert_eq!(next_window(&messages), [0, 3, 4, 7]);
+    }
 
     #[test]
     fn any_key_is_one_token_of_a_subject() {

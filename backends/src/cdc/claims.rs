@@ -59,7 +59,7 @@ impl Claims {
         for rival in self.rivals(writer, &gained)? {
             writer.fence(&rival.writer)?;
         }
-        Ok(())
+        writer.complete_fences()
     }
 
     pub(super) fn until_renewal(&self) -> Duration {

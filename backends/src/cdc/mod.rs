@@ -71,11 +71,20 @@ pub trait Writer {
     /// When they cannot be read.
     fn claims(&mut self) -> Result<Vec<Claim>, SeamError>;
 
-    /// Makes sure that the broker stores nothing more from another writer, and then removes its claim.
+    /// Stops another writer for good, and then removes its claim. Its records can still arrive until [`Self::complete_fences`].
     ///
     /// # Errors
     /// When that fails.
     fn fence(&mut self, writer: &str) -> Result<(), SeamError>;
+
+    /// Makes sure that the broker stores nothing more from any writer that has lost its claim, whoever has removed it.
+    /// A broker whose fences work at once has nothing to do.
+    ///
+    /// # Errors
+    /// When that fails.
+    fn complete_fences(&mut self) -> Result<(), SeamError> {
+        Ok(())
+    }
 }
 
 /// A row in the table of claims.
