@@ -15,7 +15,7 @@ pub(crate) struct Described {
     pub(crate) info: ObjectInfo,
     /// The subject and the sequence of its description.
     subject: String,
-    sequence: u64,
+    pub(crate) sequence: u64,
 }
 
 /// What an object store contains at one moment.

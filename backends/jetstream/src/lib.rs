@@ -297,13 +297,17 @@ impl Broker for JetStream {
     }
 
     async fn remove_unannounced(&self) -> Result<()> {
+        let before = self.last_announcement().await?;
         let contents = self.contents().await?;
         let objects = contents.objects().await?;
-        let last = self
-            .last_announcement()
-            .await?
-            .and_then(|(_, last)| objects.iter().position(|it| it.info.name == last.object));
+        let last = self.last_announcement().await?;
+        // Another primary has announced a snapshot meanwhile, and the list may lack it.
+        if last.as_ref().map(|(sequence, _)| *sequence) != before.map(|(sequence, _)| sequence) {
+            return Ok(());
+        }
 
+        let last =
+            last.and_then(|(_, last)| objects.iter().position(|it| it.info.name == last.object));
         let announced = last.map_or(0, |index| index + 1);
         contents.remove_except(&objects[..announced]).await
     }
@@ -311,12 +315,11 @@ impl Broker for JetStream {
     async fn remove_before(&self, former: &Announcement, last: &Announcement) -> Result<()> {
         let contents = self.contents().await?;
         let mut kept = contents.objects().await?;
-        kept.retain(|it| it.info.name == former.object || it.info.name == last.object);
         let newest = kept.iter().find(|it| it.info.name == last.object);
-        ensure!(
-            newest.is_some_and(|it| contents.has_all_pieces(&it.info)),
-            PIECES_REMOVED
-        );
+        let newest = newest.filter(|it| contents.has_all_pieces(&it.info));
+        let newest = newest.context(PIECES_REMOVED)?.sequence;
+        // Later snapshots belong to a successor that this server does not know of yet.
+        kept.retain(|it| it.info.name == former.object || it.sequence >= newest);
 
         let purged = self.stream.purge().sequence(former.next_sequence).await;
         purged.map_err(|error| anyhow!("cannot shorten the log: {error}"))?;
