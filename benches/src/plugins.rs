@@ -86,6 +86,7 @@ pub(crate) fn keeps_aof(backend: &PersistenceEntry) -> bool {
         timestamps: false,
         checksums: false,
         keeps_replaced_files: false,
+        waiting_bytes_max: 256 << 20,
         snapshot_sync_bytes: None,
         base_sync_bytes: None,
     };

@@ -78,7 +78,8 @@ pub use get_set::{Changes, matching};
 pub use history::{HistoryLimits, HistoryRetention};
 pub use lists::{
     Addresses, ClaimedVersion, ClientClass, MAX_BIND_ADDRESSES, OomScores, OutputLimit,
-    OutputLimits, Percentiles, ReplicaOf, SavePoint, SavePoints, ShutdownOptions, SlotStats,
+    OutputLimits, Percentiles, ReplicaOf, STANDARD_OUTPUT_LIMITS, SavePoint, SavePoints,
+    ShutdownOptions, SlotStats,
 };
 pub use load::{ConfigSource, LoadError, fatal_headline};
 pub use members::{MemberAddress, MemberList};

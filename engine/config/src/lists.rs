@@ -115,7 +115,8 @@ pub enum ClientClass {
 /// The output limits of all classes, indexed by [`ClientClass`].
 pub type OutputLimits = [OutputLimit; 3];
 
-pub(super) const STANDARD_OUTPUT_LIMITS: OutputLimits = [
+/// The default of `client-output-buffer-limit`.
+pub const STANDARD_OUTPUT_LIMITS: OutputLimits = [
     limit(0, 0, 0),
     limit(256 << 20, 64 << 20, 60),
     limit(32 << 20, 8 << 20, 60),

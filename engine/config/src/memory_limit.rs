@@ -13,6 +13,20 @@ pub struct MemoryLimit {
     pub is_auto: bool,
 }
 
+impl MemoryLimit {
+    /// Reduces the usual size of a buffer, in bytes, to what `maxmemory auto` has room for.
+    #[must_use]
+    pub fn fit_buffer(self, usual_bytes: u64) -> u64 {
+        // Several buffers can be full at once, and each is in memory twice while it grows.
+        const BUFFER_SHARE: u64 = 16;
+        if self.is_auto && self.bytes > 0 {
+            usual_bytes.min(self.bytes / BUFFER_SHARE)
+        } else {
+            usual_bytes
+        }
+    }
+}
+
 impl From<u64> for MemoryLimit {
     fn from(bytes: u64) -> Self {
         Self {

@@ -87,6 +87,7 @@ impl<P: TestFolder> Fixture<P> {
             timestamps: false,
             checksums: false,
             keeps_replaced_files: false,
+            waiting_bytes_max: 256 << 20,
             snapshot_sync_bytes: Some(1 << 20),
             base_sync_bytes: None,
         };

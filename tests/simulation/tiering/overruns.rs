@@ -76,6 +76,42 @@ fn a_full_resync_that_has_exceeded_the_output_limit_ends_at_the_second_attempt()
 }
 
 #[test]
+fn a_replica_may_use_free_memory_but_not_the_last_of_it() {
+    const DEFAULT: &str = "client-output-buffer-limit replica 256mb 64mb 60\n";
+    for (lines, stays) in [
+        (DEFAULT, false),
+        (&format!("{DEFAULT}appendonly yes\n"), true),
+        (&format!("{DEFAULT}repl-backlog-size 10mb\n"), true),
+        ("client-output-buffer-limit replica 10mb 0 0\n", true),
+        ("client-output-buffer-limit replica 0 0 0\n", true),
+    ] {
+        let mut primary = Primary::with(lines);
+        primary.node.process.set_available_memory(32 << 20);
+        let replica = primary.ask_for_snapshot();
+        for _ in 0..15 {
+            assert!(primary.write(replica), "{lines}");
+        }
+
+        primary.node.process.set_used_memory(31 << 20);
+        assert_eq!(primary.write(replica), stays, "{lines}");
+    }
+}
+
+#[test]
+fn full_resyncs_that_do_not_fit_into_memory_back_off() {
+    let mut primary = Primary::with("client-output-buffer-limit replica 256mb 64mb 60\n");
+    primary.node.process.set_available_memory(1 << 20);
+    primary.node.process.set_used_memory(1 << 20);
+    for _ in 0..2 {
+        let replica = primary.ask_for_snapshot();
+        assert!(primary.has_snapshot(replica) && !primary.write(replica));
+    }
+
+    let replica = primary.ask_for_snapshot();
+    assert!(!primary.has_snapshot(replica));
+}
+
+#[test]
 fn full_resyncs_that_cannot_end_become_rare() {
     let mut primary = Primary::new();
     primary.node.process.set_available_memory(0);

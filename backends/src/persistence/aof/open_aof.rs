@@ -27,10 +27,6 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::task::Poll;
 
-/// If more bytes than this wait for the disk, the event loop waits too: clients that do not read replies could
-/// otherwise fill the memory.
-const WAITING_BYTES_MAX: usize = 256 << 20;
-
 /// Whether the manifest lists the current incremental file, so that a restart would load it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Listing {
@@ -199,7 +195,8 @@ impl OpenAof {
             None => self.writer.push(now, records, end, &self.settings),
         }
         self.work(now);
-        if self.writer.waiting_bytes() + self.held_bytes() > WAITING_BYTES_MAX {
+        let waiting = self.writer.waiting_bytes() + self.held_bytes();
+        if waiting as u64 > self.settings.waiting_bytes_max {
             self.finish_jobs();
         }
     }

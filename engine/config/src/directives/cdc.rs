@@ -35,7 +35,8 @@ group! {
 
         /// Memory for changes that the broker has not stored yet. When it is full, the server stops tracking
         /// changes and later compares the whole topic with the dataset. It does not count towards `maxmemory`.
-        buffer_size: u64 = 64 << 20,
+        /// With `maxmemory auto`, the default is limited to a sixteenth of maxmemory.
+        buffer_size: u64 = Cdc::DEFAULT_BUFFER_SIZE,
         "cdc-buffer-size", memory(16 << 10), Mutable, Live;
 
         /// A collection up to this size in bytes is published as a whole after each change. For a larger one, the
@@ -48,4 +49,9 @@ group! {
         max_record_size: u32 = 512 << 10,
         "cdc-max-record-size", Kind::Memory { low: 64 << 10, high: 64 << 20 }, StartOnly, Live;
     }
+}
+
+impl Cdc {
+    /// The default of `cdc-buffer-size`, in bytes.
+    pub const DEFAULT_BUFFER_SIZE: u64 = 64 << 20;
 }

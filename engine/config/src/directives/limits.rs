@@ -36,6 +36,7 @@ group! {
         /// exceeded the soft limit for the given number of seconds; 0 means no limit. Setting one class does
         /// not change the others. A replica's snapshot does not count. If the writes during a full resync
         /// exceed the limit, that replica's next attempt can buffer them in a quarter of the free memory.
+        /// With the default for replicas, the slowest one also reaches its limit when memory runs out.
         output_buffer: OutputLimits = STANDARD_OUTPUT_LIMITS,
         "client-output-buffer-limit",
         Kind::List { shape: "class, hard limit, soft limit, soft seconds; for one or more classes" },

@@ -52,7 +52,8 @@ group! {
         /// copy-on-write view of memory. `slices` writes from the server process, in short time slices
         /// between requests. Slices need little memory and work where forking is not allowed, but they take
         /// CPU time away from clients, and clients wait while a large value is written. `auto` uses slices if
-        /// a copy of the data would not fit into memory, in a shard that elects its primary, and with tiering
+        /// a copy of the data would not fit into memory beside the output limit of any replicas,
+        /// in a shard that elects its primary, and with tiering
         /// once half of `maxmemory` is in use. It also uses them above 512 MB (128 MB with one CPU), unless
         /// clients change a collection so large that a fork is the shorter pause. Otherwise it forks. The
         /// setting also applies to full resyncs, and to AOF rewrites with `aof-use-rdb-preamble yes`.

@@ -215,7 +215,11 @@ fn journal_of(server: &mut ServerState) -> SharedJournal {
 }
 
 fn half_buffer(config: &Config) -> usize {
-    usize::try_from(config.cdc.buffer_size / 2).unwrap_or(usize::MAX)
+    let mut bytes = config.cdc.buffer_size;
+    if bytes == dovetail_config::Cdc::DEFAULT_BUFFER_SIZE {
+        bytes = config.memory.maxmemory.fit_buffer(bytes);
+    }
+    usize::try_from(bytes / 2).unwrap_or(usize::MAX)
 }
 
 /// Shows `problem` in INFO, and logs it unless it is known already.

@@ -114,13 +114,22 @@ pub(crate) fn check_output_limit(server: &mut ServerState, id: ConnId) {
         false
     };
 
-    if (over_hard || soft_time_is_up) && !leave_changes_to_aof(server, id) {
-        server.stats.add(Counter::OutputLimitCloses, 1);
+    if over_hard || soft_time_is_up {
         let reason = format!("output of {used} bytes is over client-output-buffer-limit");
-        server.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
-        // If this was a replica in a full resync, keep its next resync from failing the same way.
-        note_overrun(server, id);
+        end_output_at_limit(server, id, &reason);
     }
+}
+
+/// Frees the output of a connection that may not have more. That closes it, unless it is a replica that can go on from the AOF.
+pub(crate) fn end_output_at_limit(server: &mut ServerState, id: ConnId, reason: &str) {
+    if leave_changes_to_aof(server, id) {
+        return;
+    }
+
+    server.stats.add(Counter::OutputLimitCloses, 1);
+    server.log_and_close(id, log_event::CLIENT_DROPPED, reason);
+    // If this was a replica in a full resync, keep its next resync from failing the same way.
+    note_overrun(server, id);
 }
 
 /// Whether a client has sent nothing for longer than `timeout`, and waits for nothing.

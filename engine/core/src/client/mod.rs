@@ -47,7 +47,8 @@ pub(crate) use discovery_port::check_discovery_command;
 pub(crate) use eviction::{has_clients_to_close, limit_clients};
 pub(crate) use flags::SessionFlags;
 pub(crate) use limits::{
-    check_output_limit, on_cron, on_drained, on_filling, on_stalled, restart_idle_times,
+    check_output_limit, end_output_at_limit, on_cron, on_drained, on_filling, on_stalled,
+    restart_idle_times,
 };
 pub(crate) use messages::{keep_own_messages, send_message};
 pub(crate) use output::{Outputs, limit_late_reply, limit_shared_values};

@@ -12,7 +12,7 @@ use crate::replication::SnapshotParts;
 use crate::server_state::Budget;
 use bytes::Bytes;
 use dovetail_base::Micros;
-use dovetail_config::{Permission, SnapshotMethod};
+use dovetail_config::{ClientClass, Permission, SnapshotMethod};
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, Writer};
@@ -69,7 +69,19 @@ impl SaveContext<'_> {
     /// The reason why `snapshot-method auto` does not fork, if there is one. It depends on sizes and never on measured times, so
     /// that an operator can predict it.
     fn obstacle_to_fork(&mut self) -> Option<String> {
-        self.danger_of_fork().or_else(|| self.pause_of_fork())
+        self.danger_of_fork()
+            .or_else(|| self.cost_for_replicas())
+            .or_else(|| self.pause_of_fork())
+    }
+
+    /// Why a fork would leave replicas less memory than their output limit, if it would.
+    fn cost_for_replicas(&mut self) -> Option<String> {
+        let stats = self.host.process_stats();
+        let limit = self.config.limits.output_limit(ClientClass::Replica);
+        let needed = (stats.rss + stats.used_memory).saturating_add(limit.hard_bytes);
+        let is_tight = stats.available_memory > 0 && needed > stats.available_memory;
+        (is_tight && !self.replication.replicas().is_empty())
+            .then(|| "replicas may need the memory that a child process would take".to_owned())
     }
 
     /// Why a fork could do lasting harm, if it could.

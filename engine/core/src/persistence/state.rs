@@ -42,6 +42,8 @@ use std::rc::Rc;
 const UNLOGGED_REPLY_DELAY: Micros = Micros::from_secs(1);
 /// With incremental fsync, a snapshot or base file is synced each time this many bytes were written.
 pub(super) const SYNC_BYTES: u64 = 4 << 20;
+/// How many bytes of changes may wait for the disk, if there is enough memory.
+const AOF_BUFFER_BYTES: u64 = 256 << 20;
 
 /// The commands that persistence refuses at the moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -147,6 +149,11 @@ impl RunningSave {
     pub(crate) fn purpose(&self) -> SaveKind {
         let save = self.save.as_ref();
         save.map_or(SaveKind::Snapshot, |save| save.purpose)
+    }
+
+    /// Whether a child process writes it.
+    pub(crate) const fn is_forked(&self) -> bool {
+        matches!(self.by, SavedBy::Child(_))
     }
 
     /// The file from which replicas read this snapshot as it grows. `None` if they take it from memory.
@@ -758,6 +765,7 @@ pub(super) fn settings(config: &Config, pid: u32) -> Settings {
         keeps_replaced_files: directives.aof_disable_auto_gc,
         snapshot_sync_bytes: sync_bytes(directives.rdb_save_incremental_fsync),
         base_sync_bytes: sync_bytes(directives.aof_rewrite_incremental_fsync),
+        waiting_bytes_max: config.memory.maxmemory.fit_buffer(AOF_BUFFER_BYTES),
     }
 }
 

@@ -202,6 +202,7 @@ impl Replicator {
         if !server.replication.backlog.is_empty() {
             describe_before_trimming(server);
             server.replication.trim(&server.config);
+            primary::memory_limit::limit_replica_memory(server);
         }
         if server.now.monotonic >= self.next_second {
             self.next_second = server.now.monotonic.plus(Micros::from_secs(1));

@@ -32,6 +32,9 @@ pub struct Settings {
     pub snapshot_sync_bytes: Option<u64>,
     /// Write the base file of the AOF back to the disk each time this many bytes were written.
     pub base_sync_bytes: Option<u64>,
+    /// If more bytes of changes than this wait for the disk, appending waits too. Clients that do not read their replies
+    /// could otherwise fill the memory.
+    pub waiting_bytes_max: u64,
 }
 
 /// When the AOF is synced, so that it survives a power failure (`appendfsync`).

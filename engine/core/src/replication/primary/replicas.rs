@@ -503,9 +503,14 @@ impl Replicas {
     /// The oldest offset that the backlog must keep for a replica. Bytes that still wait in a connection's output
     /// count as needed: they share the backlog's memory, and would otherwise be counted as data.
     pub(in crate::replication) fn oldest_needed_offset(&self) -> Option<u64> {
+        self.slowest().map(|(offset, _)| offset)
+    }
+
+    /// That offset, and the replica that needs it.
+    pub(in crate::replication) fn slowest(&self) -> Option<(u64, ConnId)> {
         let needed = self.iter().filter_map(|row| {
             let needed = row.needed_offset()?;
-            Some(needed.saturating_sub(row.unsent_bytes))
+            Some((needed.saturating_sub(row.unsent_bytes), row.conn))
         });
         needed.min()
     }

@@ -259,6 +259,11 @@ pub(in crate::replication) fn check_replicas(server: &mut ServerState) {
     server.replication.sample_stream(server.now.monotonic, used);
 
     let rows: Vec<_> = server.replication.replicas.iter().cloned().collect();
+    if !rows.is_empty() {
+        // `CONFIG SET maxmemory auto` makes the host read the limit of its container again.
+        server.replication.available_memory = server.host.process_stats().available_memory;
+    }
+
     for row in rows {
         let Some(conn) = server.clients.get(row.conn) else {
             continue;
@@ -343,13 +348,13 @@ pub(crate) fn note_overrun(server: &mut ServerState, id: ConnId) {
     let name = overrun_name(row, &server.clients);
     let overruns = &mut server.replication.overruns;
     let next = match overruns.add(name, server.now.monotonic).as_secs() {
-        0 => "The next attempt will be allowed to buffer more".to_owned(),
+        0 => "The next attempt will be allowed to buffer more, if there is room".to_owned(),
         secs => format!(
             "The next attempt is delayed by {secs} s. Raise the limit, or reduce the write rate"
         ),
     };
     let line = format!(
-        "The writes buffered during the full resync of replica {replica} exceed client-output-buffer-limit. {next}"
+        "The writes buffered during the full resync of replica {replica} exceed client-output-buffer-limit or the free memory. {next}"
     );
     server.host.log(log_event::REPLICA_DROPPED, &line);
 }

@@ -81,8 +81,8 @@ pub(crate) fn leave_changes_to_aof(server: &mut ServerState, id: ConnId) -> bool
     }
 
     let line = format!(
-        "The writes during the full resync of replica {} have reached client-output-buffer-limit, so it will get them \
-         from the AOF",
+        "The writes during the full resync of replica {} have reached client-output-buffer-limit or filled the memory, \
+         so it will get them from the AOF",
         replica_name(server, id)
     );
     server.host.log(log_event::REPLICA_FULL_RESYNC, &line);

@@ -1,0 +1,72 @@
+//! Keeps the changes that wait for replicas within the memory of the container or machine.
+//!
+//! Shape: a small container gets no smaller output limit, because full resyncs would then fail although there is room.
+//! Replicas may use whatever is free. When memory runs out, the one that is furthest behind has reached its limit, with the
+//! usual consequences: it continues from the AOF, or it reconnects, and backs off if that keeps happening (`overruns`).
+//!
+//! Invariant: a replica always gets the `client-output-buffer-limit` and `repl-backlog-size` that the operator has set. It
+//! loses only what the server adds to them, for a burst or a second attempt.
+
+use crate::client::end_output_at_limit;
+use crate::server_state::ServerState;
+use dovetail_config::{ClientClass, STANDARD_OUTPUT_LIMITS, SnapshotMethod};
+
+/// A replica may always be behind by the available memory divided by this. Dropping it would free too little.
+const GUARANTEED_SHARE: u64 = 32;
+/// The available memory divided by this stays free, for the kernel's buffers and the writes of one iteration.
+const RESERVE_SHARE: u64 = 16;
+
+/// Stops keeping changes for the slowest replica if memory is running out.
+#[inline]
+pub(in crate::replication) fn limit_replica_memory(server: &mut ServerState) {
+    let guaranteed = server.replication.available_memory / GUARANTEED_SHARE;
+    if guaranteed > 0 && server.replication.backlog.memory() as u64 > guaranteed {
+        check_slowest_replica(server, guaranteed);
+    }
+}
+
+#[cold]
+fn check_slowest_replica(server: &mut ServerState, guaranteed: u64) {
+    let replication = &server.replication;
+    let Some((offset, id)) = replication.replicas.slowest() else {
+        return;
+    };
+    let behind = replication.backlog.end().saturating_sub(offset);
+    let kept = behind.saturating_sub(replication.backlog_bytes(&server.config));
+
+    let limit = server.config.limits.output_limit(ClientClass::Replica);
+    let is_default = limit == STANDARD_OUTPUT_LIMITS[ClientClass::Replica as usize];
+    let promised = match limit.hard_bytes {
+        _ if is_default => guaranteed,
+        0 => u64::MAX,
+        bytes => bytes,
+    };
+    let is_closing = !server.has_output_room(id, usize::MAX);
+    if kept < promised || is_closing || has_room(server) {
+        return;
+    }
+
+    // The allocator may still hold the pages of an earlier attempt.
+    server.host.purge_memory();
+    if !has_room(server) {
+        let reason =
+            format!("it is {behind} bytes behind, and the server is running out of memory");
+        end_output_at_limit(server, id, &reason);
+    }
+}
+
+fn has_room(server: &mut ServerState) -> bool {
+    let stats = server.host.process_stats();
+    let mut needed = stats.rss.max(stats.used_memory);
+
+    // `snapshot-method auto` has forked because there was room for a copy of the data, so that room is taken.
+    let has_child = server
+        .persistence
+        .running_save()
+        .is_some_and(|save| save.is_forked());
+    if has_child && server.config.persistence.snapshot_method == SnapshotMethod::Auto {
+        let changes = server.replication.backlog.memory() as u64;
+        needed += stats.used_memory.saturating_sub(changes);
+    }
+    needed + stats.available_memory / RESERVE_SHARE <= stats.available_memory
+}
