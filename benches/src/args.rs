@@ -1,7 +1,7 @@
 //! The command line.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, Command, FromArgMatches as _, Subcommand};
 
@@ -18,7 +18,7 @@ const ABOUT: &str =
 const EXAMPLES: &str = "\
 Examples:
   Start with one of the first four commands. Each takes up to two minutes, prints its conclusion,
-  and writes the charts to compare.html:
+  and writes the charts to a page with its name, here pollers.html:
     dovetail-bench pollers
   Compare on the traffic of your own application, in a file that `record` has written:
     dovetail-bench persistence workload=FILE
@@ -164,7 +164,7 @@ pub(crate) struct CompareArgs {
     /// Write all measurements to this JSON file
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Write the HTML report to this file [default: compare.html; notes.html for notes]
+    /// Write the HTML report to this file [default: NAME.html for the four comparisons and notes, otherwise compare.html]
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Also write each chart as SVG and PDF, and each table as CSV and LaTeX, into this directory
@@ -174,14 +174,17 @@ pub(crate) struct CompareArgs {
 
 impl CompareArgs {
     /// The path of the HTML report.
-    pub(crate) fn page(&self) -> &Path {
-        let is_notes = self.params.iter().any(|name| name == NOTES);
-        let default = if is_notes {
-            "notes.html"
-        } else {
-            "compare.html"
+    pub(crate) fn page(&self) -> PathBuf {
+        let names = self.params.iter().filter(|word| !word.contains('='));
+        let names = Vec::from_iter(names.map(String::as_str));
+        let name = match names[..] {
+            [only] if benchmarks::is_main(only) => only,
+            _ if names.contains(&NOTES) => NOTES,
+            _ => "compare",
         };
-        self.html.as_deref().unwrap_or(Path::new(default))
+        self.html
+            .clone()
+            .unwrap_or_else(|| format!("{name}.html").into())
     }
 
     /// Returns the given options for servers, cores and the directory, for a command that repeats the run.

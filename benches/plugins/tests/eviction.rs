@@ -57,6 +57,8 @@ fn recorded_queue_must_not_be_evicted() {
     );
 
     assert!(text.contains("Use noeviction"), "{text}");
+    assert!(!text.contains("permanent"), "{text}");
+    assert!(text.contains("written: eviction.html"), "{text}");
     assert_eq!(harm(&text, "noeviction"), [true, false], "{text}");
     assert_eq!(harm(&text, "allkeys-lru"), [false, true], "{text}");
 }

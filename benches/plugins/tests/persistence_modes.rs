@@ -41,7 +41,7 @@ fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
     assert!(
         screen
             .replace('\n', " ")
-            .contains("a period of 5 s with one save"),
+            .contains("scaled to 5 s with one save"),
         "{screen}"
     );
 

@@ -1,7 +1,8 @@
 //! `record` writes the traffic of a running application to a file, whose replay ends with the same keys.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -79,10 +80,11 @@ fn job_queue_with_loaded_scripts_replays_faithfully() {
     let recording = fs::read_to_string(&file).unwrap();
     let screen = replay(server.dir(), &recording);
     assert!(
-        screen.contains("scripts as transactions") && screen.contains("write p50"),
+        screen.contains("without Lua's CPU time") && screen.contains("write p50"),
         "{screen}"
     );
     assert!(!screen.contains("not faithful"), "{screen}");
+    assert!(!screen.contains("truncated"), "{screen}");
 
     for (recorded, changed, reason) in [
         (
@@ -98,6 +100,30 @@ fn job_queue_with_loaded_scripts_replays_faithfully() {
             "{screen}"
         );
     }
+}
+
+#[test]
+fn web_server_is_not_recorded() {
+    let folder = TempDir::new().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("redis://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        let (mut socket, _) = listener.accept()?;
+        socket.write_all(b"<html>\r\n")?;
+        std::io::copy(&mut socket, &mut std::io::sink())
+    });
+
+    let output = Command::new(PROGRAM)
+        .current_dir(folder.path())
+        .args(["record", &url, "app.txt"])
+        .output()
+        .unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(errors.contains("not a Redis-compatible server"), "{errors}");
+    assert!(
+        output.stdout.is_empty() && !errors.contains("html"),
+        "{output:?}"
+    );
 }
 
 #[test]

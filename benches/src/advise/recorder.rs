@@ -68,7 +68,7 @@ pub(crate) fn run(args: &RecordArgs) -> Result<()> {
         endpoint.login.database == 0,
         "MONITOR shows all databases: leave the number out of the URL"
     );
-    let product = capital(&Client::connect(&endpoint)?.product_version());
+    let product = product_at(&endpoint).with_context(|| format!("cannot record {remote}"))?;
 
     // An existing file would keep its permissions.
     let path = args.file.display();
@@ -99,6 +99,18 @@ pub(crate) fn run(args: &RecordArgs) -> Result<()> {
          Next, run `dovetail-bench pollers workload={path}`, or persistence, eviction or replication."
     ));
     Ok(())
+}
+
+/// The name and the version of the server. Fails if something else listens there, or if it refuses INFO.
+fn product_at(endpoint: &Endpoint) -> Result<String> {
+    let mut client = Client::connect(endpoint)?;
+    match client.ask(&["INFO", "server"]) {
+        Ok(reply) if reply.is_error() => bail!("INFO: {}", reply.text()),
+        Ok(_) => Ok(capital(&client.product_version())),
+        // The TLS handshake may have failed, and its error says why.
+        Err(error) if endpoint.tls.is_some() => Err(error),
+        Err(_) => bail!("it is not a Redis-compatible server, or it needs TLS (rediss://)"),
+    }
 }
 
 /// A database and a name.

@@ -85,7 +85,7 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
 
     save(args, &record, Results::Final)?;
     print_text(&overview::text(&record));
-    print_text(&format!("\nwritten: {}", args.page().display()));
+    print_text(&format!("written: {}", args.page().display()));
     if let Some(folder) = &args.export {
         export::write(folder, &record)?;
         let folder = folder.display();
@@ -122,8 +122,8 @@ fn save(args: &CompareArgs, record: &Record, results: Results) -> Result<()> {
     if let Some(path) = json {
         record.write_to(path)?;
     }
-    if results == Results::Final || !is_device_or_pipe(args.page()) {
-        write_text(args.page(), &overview::page(record))?;
+    if results == Results::Final || !is_device_or_pipe(&args.page()) {
+        write_text(&args.page(), &overview::page(record))?;
     }
     Ok(())
 }

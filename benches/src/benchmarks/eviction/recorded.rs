@@ -5,7 +5,7 @@
 //! cache entry or a permanent key, and is deleted at the place in the recording where it has expired.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, HashMap};
+use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read as _, Seek as _, SeekFrom};
 
@@ -15,7 +15,7 @@ use dovetail_engine::core::{KeyAccess, KeyUse};
 
 use super::application::{Action, Application, Object, Step};
 use crate::benchmarks::replay::WORKLOAD;
-use crate::load::recorded::{Mark, RECORDER};
+use crate::load::recorded::{Mark, RECORDER, TRUNCATED};
 use crate::parameters::Scenario;
 use crate::trace::Op;
 use crate::trace::monitor::{Decoder, Fills, Line, Lines, Misses, Observed};
@@ -85,6 +85,8 @@ struct Recorded {
     /// Their IDs are replaced by the indexes of `keys`.
     requests: Vec<Observed>,
     keys: Vec<Key>,
+    /// Whether `record` has written the file.
+    is_from_record: bool,
 }
 
 pub(super) fn application(scenario: &Scenario) -> Result<Application> {
@@ -102,8 +104,8 @@ pub(super) fn application(scenario: &Scenario) -> Result<Application> {
     read().context(path.to_owned())
 }
 
-/// How many keys the recorded server has evicted, according to the last line of a file from `record`.
-fn evicted_meanwhile(path: &str) -> Result<u64> {
+/// How many keys the recorded server has evicted, according to the end mark. `None` if the file has none.
+fn evicted_meanwhile(path: &str) -> Result<Option<u64>> {
     const TAIL_BYTES: u64 = 256;
     let mut file = File::open(path)?;
     let mut tail = Vec::new();
@@ -115,13 +117,13 @@ fn evicted_meanwhile(path: &str) -> Result<u64> {
     let last = tail.rsplit(|&byte| byte == b'\n').find_map(Line::parse);
     Ok(
         match last.and_then(|line| serde_json::from_slice(line.args.last()?).ok()) {
-            Some(Mark::End { evicted, .. }) => evicted,
-            _ => 0,
+            Some(Mark::End { evicted, .. }) => Some(evicted),
+            _ => None,
         },
     )
 }
 
-fn derive(reader: impl BufRead, limit: usize, evicted: u64) -> Result<Application> {
+fn derive(reader: impl BufRead, limit: usize, evicted: Option<u64>) -> Result<Application> {
     let budget = BYTES_PER_REQUEST * limit as u64;
     let mut recorded = Recorded::read(reader, limit, budget)?;
     ensure!(
@@ -129,7 +131,7 @@ fn derive(reader: impl BufRead, limit: usize, evicted: u64) -> Result<Applicatio
         "it has no command that uses a key"
     );
 
-    recorded.gather_evidence(evicted);
+    recorded.gather_evidence(evicted.unwrap_or(0));
     ensure!(
         recorded.count(Evidence::NeverWritten) < recorded.keys.len(),
         "no verdict: the recording has no writes, so it does not show what the application can recompute"
@@ -141,21 +143,8 @@ fn derive(reader: impl BufRead, limit: usize, evicted: u64) -> Result<Applicatio
         ..Application::default()
     };
     application.warm_up = application.steps.len() / WARM_UP_DIVISOR;
-    let scaled = match scale_up(&mut application, budget) {
-        1 => String::new(),
-        factor => format!(" of {factor} times their size"),
-    };
-    let ends = recorded.requests.first().zip(recorded.requests.last());
-    application.description = format!(
-        "{:.0} s of the recording: {} cache entries and {} permanent keys (written without a miss), as strings{scaled}.",
-        ends.map_or(0, |(first, last)| last.micros.saturating_sub(first.micros)) as f64 / 1e6,
-        recorded.count(Evidence::Refilled),
-        recorded.count(Evidence::Permanent)
-    );
-    if evicted > 0 {
-        application.description +=
-            " The recorded server was evicting, so updated sessions look like cache entries.";
-    }
+    let factor = scale_up(&mut application, budget);
+    application.description = recorded.description(&application.steps, factor, evicted);
     Ok(application)
 }
 
@@ -199,6 +188,7 @@ impl Recorded {
         let Self {
             mut requests,
             mut keys,
+            mut is_from_record,
         } = Self::default();
         let mut lines = Lines::new(reader);
         let mut decoder = Decoder::new();
@@ -210,6 +200,7 @@ impl Recorded {
             && bytes < budget
             && let Some(line) = lines.read()?
         {
+            is_from_record |= line.client == RECORDER;
             // Some caches keep each entry in a hash. Other partial writes build on the old value.
             let fills_hash = ["hset", "hmset"].iter().any(|name| is(&line.args[0], name));
             for mention in decoder.mentions(&line, u64::MAX) {
@@ -259,7 +250,49 @@ impl Recorded {
             copy: Some(copy),
             ..Key::default()
         }));
-        Ok(Self { requests, keys })
+        Ok(Self {
+            requests,
+            keys,
+            is_from_record,
+        })
+    }
+
+    /// The caption for the `steps`, whose values are `factor` times larger than recorded.
+    fn description(&self, steps: &[Step], factor: u32, evicted: Option<u64>) -> String {
+        let ends = self.requests.first().zip(self.requests.last());
+        let mut text = format!(
+            "{:.0} s of the recording: {} cache entries and {} irreplaceable keys",
+            ends.map_or(0, |(first, last)| last.micros.saturating_sub(first.micros)) as f64 / 1e6,
+            self.count(Evidence::Refilled),
+            self.count(Evidence::Permanent)
+        );
+        let stores_ttl =
+            |step: &&Step| matches!(step.action, Action::Store(object) if object.expiry.is_some());
+        let with_ttl: HashSet<u32> = steps
+            .iter()
+            .filter(stores_ttl)
+            .map(|step| step.key)
+            .collect();
+        if !with_ttl.is_empty() {
+            text += &format!(
+                " ({} with a TTL, which volatile-* may evict)",
+                with_ttl.len()
+            );
+        }
+
+        text += ". Strings stand in for the values";
+        if factor > 1 {
+            text += &format!(", made {factor} times larger because there is too little data");
+        }
+        text += ".";
+
+        match evicted {
+            None if self.is_from_record => text + TRUNCATED,
+            None | Some(0) => text,
+            Some(_) => {
+                text + " The recorded server was evicting, so updated sessions look like cache entries."
+            }
+        }
     }
 
     fn count(&self, evidence: Evidence) -> usize {
@@ -417,7 +450,7 @@ mod tests {
             }
         }
 
-        let steps = derive(text.as_bytes(), REQUESTS, 0)?.steps;
+        let steps = derive(text.as_bytes(), REQUESTS, None)?.steps;
         let own = steps.iter().filter(|step| step.key == 0);
         let names = own.map(|step| {
             format!("{:?}", step.action)
@@ -454,6 +487,23 @@ mod tests {
             (0, "GET lock,SETEX lock 99 v;DEL lock", "Check Store Delete"),
         ] {
             assert_eq!(actions(entries, commands).unwrap(), expected, "{commands}");
+        }
+    }
+
+    #[test]
+    fn caption_counts_the_ttls_and_reports_a_missing_end_mark() {
+        let text = r#"1.000000 [0 recorder] "RESTORE" "queue" "0" "v"
+2.000000 [0 lua] "SETEX" "result" "99" "v"
+"#;
+        for evicted in [None, Some(0)] {
+            let caption = derive(text.as_bytes(), REQUESTS, evicted)
+                .unwrap()
+                .description;
+            assert!(
+                caption.contains("2 irreplaceable keys (1 with a TTL"),
+                "{caption}"
+            );
+            assert_eq!(caption.contains(TRUNCATED), evicted.is_none(), "{caption}");
         }
     }
 

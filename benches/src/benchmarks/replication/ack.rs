@@ -67,6 +67,29 @@ pub(super) fn route(system: &System) -> Route {
     }
 }
 
+/// The directives that select this value of `ack`, as a user would write them.
+pub(crate) fn directives(ack: &str, replicas: usize) -> String {
+    let is_link = plugins::backends()
+        .links()
+        .iter()
+        .any(|link| link.name == ack);
+    match ack {
+        "async" => "`replication-mode async`".to_owned(),
+        WAIT => "`replication-mode async`, and WAIT 1 after each write".to_owned(),
+        LOG => "`replication-log URL`".to_owned(),
+        LEASE => format!(
+            "{}, `quorum-lease-ms {}`",
+            directives("quorum", replicas),
+            LEASE_OPTION[1]
+        ),
+        link if is_link => format!("`replication-link {link}`"),
+        mode => format!(
+            "`replication-mode {mode}`, `replication-copies {}`",
+            replicas + 1
+        ),
+    }
+}
+
 /// The system with the options for its value of `ack`. The primary and its direct replicas need the same.
 pub(crate) fn configured(system: &System, replicas: usize) -> Result<System> {
     ensure!(

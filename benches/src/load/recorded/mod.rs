@@ -25,6 +25,8 @@ use crate::report::number;
 
 /// The client of the lines that `record` adds to those of MONITOR: copies of keys, and marks.
 pub(crate) const RECORDER: &str = "recorder";
+/// What a caption appends if a file from `record` lacks [`Mark::End`].
+pub(crate) const TRUNCATED: &str = " The file is truncated.";
 /// The connection for the steps that no recorded client has sent.
 const CONTROL: usize = 0;
 /// A part does not stand for its recording if their shares of writes differ by more than this factor.
@@ -164,9 +166,6 @@ impl Recording {
             Some(keys) => clauses.push(format!("without {keys} of its initial keys")),
             None => clauses.push("without its initial keys".to_owned()),
         }
-        if self.has_unknown_scripts {
-            clauses.push("with scripts as transactions of their commands".to_owned());
-        }
         if self.clients > self.connections {
             clauses.push(format!(
                 "with {} clients on {} connections",
@@ -175,6 +174,12 @@ impl Recording {
         }
 
         let mut text = clauses.join(", ") + ".";
+        if self.left_out.is_some() && self.final_keys.is_none() {
+            text += TRUNCATED;
+        }
+        if self.has_unknown_scripts {
+            text += " A script counts as one request and runs as a transaction, without Lua's CPU time.";
+        }
         text.extend(self.warning_about_first(plan.requests));
         text
     }

@@ -122,6 +122,20 @@ fn description_names_the_part_and_warns_if_it_is_not_typical() {
     assert!(!long.contains("not typical"), "{long}");
 }
 
+#[test]
+fn file_with_a_start_mark_and_no_end_mark_is_called_truncated() {
+    let lines = [
+        r#"1 recorder ECHO {\"start\":{\"left_out\":0}}"#,
+        "2 a GET k",
+        r#"3 recorder ECHO {\"end\":{\"keys\":0,\"evicted\":0}}"#,
+    ];
+    for (part, is_truncated) in [(0..3, false), (0..2, true), (1..2, false)] {
+        let recording = recording(&lines[part]);
+        let text = recording.description(Plan::full_speed(&recording, 1));
+        assert_eq!(text.contains(TRUNCATED), is_truncated, "{text}");
+    }
+}
+
 const MONITOR: &str = r#"OK
 7.000000 [0 127.0.0.1:1] "EXEC"
 7.000010 [2 127.0.0.1:1] "SET" "a b" "] \"x"

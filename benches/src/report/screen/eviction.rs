@@ -5,6 +5,7 @@ use dovetail_seam::eviction::{NO_EVICTION, Scope};
 use super::ranking::{Ranking, TOO_FEW_ROUNDS, cost_ratio};
 use super::{Screen, figure, listed, with_short_name};
 use crate::benchmarks::eviction::{CPU, LOST, MAXMEMORY, MISSES, PERMANENT_KEYS, REFUSED};
+use crate::benchmarks::replay::WORKLOAD;
 use crate::measure::{EQUAL_RATIO, Verdict};
 use crate::record::{Row, Section};
 use crate::report::{INVALID, Table, number};
@@ -53,6 +54,14 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     })
 }
 
+/// The word for the keys that cannot be recomputed. Those of a recording may have a TTL, so "permanent" would mislead.
+fn adjective(row: &Row) -> &'static str {
+    match row.scenario.given(WORKLOAD.name) {
+        Some(_) => "irreplaceable",
+        None => "permanent",
+    }
+}
+
 /// Whether the row has refused writes or lost keys, depending on `label`.
 fn has(row: &Row, label: &str) -> bool {
     row.value_of(label).is_some_and(|value| value > 0.0)
@@ -73,7 +82,7 @@ fn table(rows: &[Row]) -> Table {
         "",
         "misses %",
         "refused %",
-        "permanent lost",
+        &format!("{} lost", adjective(&rows[0])),
         "CPU us",
         "ratio of misses",
     ]);
@@ -98,7 +107,7 @@ fn table(rows: &[Row]) -> Table {
 /// The conclusion and its reasons, if the application recomputes nothing.
 fn advice_without_cache(rows: &[&Row]) -> (String, Vec<String>) {
     let conclusion = format!(
-        "Use {NO_EVICTION}, with enough memory: nothing in the recording shows that the application can recompute an evicted key."
+        "Use {NO_EVICTION}, with enough memory: nothing shows that the application can recompute a lost key."
     );
     let loss = worst(rows, LOST).map(|row| {
         format!(
@@ -113,9 +122,10 @@ fn advice_without_cache(rows: &[&Row]) -> (String, Vec<String>) {
 fn loss(row: &Row) -> String {
     let count = |label| row.value_of(label).unwrap_or(0.0);
     format!(
-        "loses {} of {} permanent keys",
+        "loses {} of {} {} keys",
         count(LOST),
-        count(PERMANENT_KEYS)
+        count(PERMANENT_KEYS),
+        adjective(row)
     )
 }
 
@@ -160,7 +170,8 @@ fn advice_for_cache(rows: &[&Row]) -> (String, Vec<String>) {
         format!("give them a database with {NO_EVICTION} (maxmemory-policy-db)")
     };
     let conclusion = format!(
-        "If any key may be lost, {for_cache}. To keep the permanent keys, {for_permanent}."
+        "If any key may be lost, {for_cache}. To keep the {} keys, {for_permanent}.",
+        adjective(best)
     );
     (conclusion, reasons)
 }

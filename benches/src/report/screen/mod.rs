@@ -39,12 +39,13 @@ impl Screen {
 
     /// The text for the terminal, which ends with the `warnings`.
     pub(super) fn text(&self, warnings: &[String]) -> String {
+        let remarks = [&self.reason].into_iter().chain(warnings);
+        let remarks = Vec::from_iter(remarks.map(|remark| wrapped(remark))).join("\n");
         let mut paragraphs = vec![
             wrapped(&self.conclusion),
             wrapped(&self.caption) + &self.table.print(),
-            wrapped(&self.reason),
+            remarks.trim_start().to_owned(),
         ];
-        paragraphs.extend(warnings.iter().map(|warning| wrapped(warning)));
         paragraphs.retain(|paragraph| !paragraph.is_empty());
         paragraphs.join("\n\n")
     }

@@ -47,7 +47,10 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
 
     let (conclusion, reason) = match obstacle(&rows) {
         Some(obstacle) => (obstacle, String::new()),
-        None => advice(&rows),
+        None => {
+            let (conclusion, reason) = advice(&rows);
+            (conclusion, format!("{reason} {}", directives(first)))
+        }
     };
     Some(Screen {
         conclusion,
@@ -55,6 +58,15 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         table: table(&rows),
         reason,
     })
+}
+
+/// How to configure the built-in backends.
+fn directives(row: &Row) -> String {
+    let period = row.scenario.number_of("period").ceil();
+    format!(
+        "For aof-X, set `appendonly yes`, `appendfsync X` and `aof-use-rdb-preamble no` (`yes` for hybrid-X). For rdb, set \
+         `save {period} 1`."
+    )
 }
 
 /// Why the rows allow no verdict, if they do not.
@@ -146,12 +158,15 @@ fn caption(section: &Section, row: &Row) -> String {
     let [period, rate, bytes, keys] =
         ["period", "rate", "bytes", "keys"].map(|param| row.scenario.text_of(param));
     let load = match replay::caption(section) {
-        Some(replayed) => format!("{replayed} Reads show their p99."),
+        Some(replayed) if row.metric(READ_P99).is_some() => {
+            format!("{replayed} Reads show their p99.")
+        }
+        Some(replayed) => replayed.to_owned(),
         None => format!("{rate} SETs/s of {bytes} bytes on {keys} keys."),
     };
     let logged = count(row.value_of(LOGGED).unwrap_or_default());
     format!(
-        "{load} CPU seconds, MB written and the most writes lost in an emulated power failure are scaled to a period of \
+        "{load} CPU seconds, MB written and the most writes lost in an emulated power failure are scaled to \
          {period} s with one save. Write latency is in us, top speed in k/s, and a restart, {logged} writes after the save, in ms."
     )
 }
@@ -200,7 +215,7 @@ fn count(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::drifting;
+    use super::super::testing::{drifting, text_of};
     use super::*;
     use crate::benchmarks::persistence::power_failure::{KEPT, LOST, LOST_MS};
     use crate::record::row::row;
@@ -238,6 +253,21 @@ mod tests {
             assert_eq!(conclusion, format!("To lose no write, {end}"));
             assert!(reason.contains(part), "{reason}");
         }
+    }
+
+    #[test]
+    fn screen_has_the_directives_and_explains_only_its_own_columns() {
+        let mut rows =
+            ["aof-always", "hybrid-always"].map(|name| backend(name, Loss::Nothing, 1.0, 0.0, 1.0));
+        rows[0].note("Replayed all.");
+        let text = text_of(screen, &rows);
+        assert!(
+            text.contains("`save 60 1`") && !text.contains("Reads"),
+            "{text}"
+        );
+
+        rows[0].detail(READ_P99, 1.0);
+        assert!(text_of(screen, &rows).contains("Reads show their p99"));
     }
 
     #[test]

@@ -58,14 +58,11 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         Some(flaw) if replay::caption(section).is_some() => format!("No verdict, because {flaw}."),
         _ => conclusion(&loads, &systems),
     };
-    let reasons = systems
-        .iter()
-        .filter_map(|system| reason_for_largest_loss(&loads, system));
     Some(Screen {
         conclusion,
         caption,
         table,
-        reason: Vec::from_iter(reasons).join(" "),
+        reason: reasons(&loads, &systems),
     })
 }
 
@@ -162,6 +159,19 @@ fn summary(loads: &[Results], systems: &[&str]) -> Table {
     table
 }
 
+/// A sentence for each reason, with all systems to which it applies.
+fn reasons(loads: &[Results], systems: &[&str]) -> String {
+    let reason_of = |system: &&str| reason_for_largest_loss(loads, system);
+    let mut sentences = Vec::new();
+    for reason in distinct(systems.iter().filter_map(reason_of)) {
+        let mut names = systems.to_vec();
+        names.retain(|system| reason_of(system).as_ref() == Some(&reason));
+        let verb = if names.len() == 1 { "is" } else { "are" };
+        sentences.push(format!("{} {verb} {reason}.", listed(&names, "and")));
+    }
+    sentences.join(" ")
+}
+
 fn reason_for_largest_loss(loads: &[Results], system: &str) -> Option<String> {
     let losses = loads.iter().filter_map(|results| {
         let ratio = results.ranking()?.ratio_of(system)?;
@@ -172,8 +182,8 @@ fn reason_for_largest_loss(loads: &[Results], system: &str) -> Option<String> {
     let reason = results.reason(system);
     let reason = reason.as_deref().unwrap_or("the counters do not show why");
     Some(match loads {
-        [_] => format!("{system} is behind: {reason}."),
-        _ => format!("{system} loses most under {}: {reason}.", results.name),
+        [_] => format!("behind: {reason}"),
+        _ => format!("furthest behind under {}: {reason}", results.name),
     })
 }
 
@@ -268,9 +278,17 @@ impl Results {
             .filter(|(_, ratio)| ratio.verdict() != Verdict::Behind);
         let leaders = Vec::from_iter(others.map(|(row, _)| *row).chain([ranking.best]));
 
+        // Nor does a counter explain the gap if another system has the same count and a smaller gap.
+        let is_better = |other: &&Row| {
+            let ratio = self.ratio(system, &other.system);
+            ratio.is_some_and(|ratio| ratio.verdict() == Verdict::Behind)
+        };
+        let better = ranking.others.iter().map(|(row, _)| *row).filter(is_better);
+        let rivals = Vec::from_iter(better.chain(leaders.iter().copied()));
+
         let differs = |label, is_notable: fn(f64, f64) -> bool| {
             let own = row.value_of(label)?;
-            let mut values = leaders.iter().map(|leader| leader.value_of(label));
+            let mut values = rivals.iter().map(|rival| rival.value_of(label));
             let stands_out = values.all(|value| value.is_some_and(|value| is_notable(own, value)));
             let best = ranking.best;
             let against = format!("against {} with {}", figure(best, label), best.system);
@@ -296,10 +314,14 @@ impl Results {
         }
 
         if let Some((own, best)) = differs(SYSCALLS, is_higher) {
-            return Some(format!("it makes {own} system calls per request, {best}"));
+            return Some(format!(
+                "the server makes {own} system calls per request, {best}"
+            ));
         }
         let (own, best) = differs(PER_WAKEUP, is_lower)?;
-        Some(format!("it serves {own} requests per wakeup, {best}"))
+        Some(format!(
+            "the server handles {own} requests per wakeup, {best}"
+        ))
     }
 }
 
@@ -335,7 +357,9 @@ mod tests {
     fn conclusion_and_reason_follow_the_figures() {
         let idle = ("idle", "epoll", 1.0, 0.0, 3.0);
         #[rustfmt::skip]
-        let cases: [(&[Measured], _, _); 7] = [
+        let cases: [(&[Measured], _, _); 8] = [
+            (&[("busy", "ring", 0.9, 0.0, 1.0), ("busy", "poll", 1.2, 0.0, 3.0), ("busy", "select", 1.3, 0.0, 3.0)],
+                "Use ring:", "1.00 with ring. poll and select are behind: the counters do not show why."),
             (&[("busy", "select", 1.2, 0.02, 3.0)], "Use epoll:", "the counters do not show why"),
             (&[("busy", "ring", 0.9, 0.02, 1.0)], "Use ring:", "3.00 system calls per request, against 1.00"),
             (&[("busy", "ring", 0.99, 0.02, 1.0)], "Use epoll or ring:", "within 5 %"),

@@ -5,6 +5,7 @@
 use super::ranking::{TOO_FEW_ROUNDS, cost_ratio, ratio_text};
 use super::{Screen, figure, listed, with_short_name};
 use crate::benchmarks::replay::{self, RECORDED_WRITES};
+use crate::benchmarks::replication::ack;
 use crate::benchmarks::replication::modes::{
     CPU, LAG, LATENCY, LINEARIZABLE, LOST, READ_LATENCY, UNDELAYED,
 };
@@ -107,13 +108,19 @@ fn conclusion(rows: &[Row], choice: Choice<'_>) -> String {
         return "No verdict: some results are invalid, for the reasons below.".to_owned();
     }
 
-    let for_safety =
-        |safe: &Row| format!("Use {} if no acknowledged write may be lost.", safe.system);
+    let for_safety = |safe: &Row| {
+        format!(
+            "Use {} if no acknowledged write may be lost.",
+            with_directives(safe)
+        )
+    };
     match (choice.safe, choice.fast) {
         (Some(safe), Some(fast)) => {
             let name = &fast.system;
             let for_speed = match verdict(fast, safe, LATENCY) {
-                Some(Verdict::Ahead) => format!("Use {name} if latency matters more."),
+                Some(Verdict::Ahead) => {
+                    format!("Use {} if latency matters more.", with_directives(fast))
+                }
                 Some(Verdict::Within | Verdict::Behind) => format!("{name} writes no faster."),
                 Some(Verdict::Undecided) | None => {
                     format!("Whether {name} writes faster is undecided.")
@@ -129,11 +136,20 @@ fn conclusion(rows: &[Row], choice: Choice<'_>) -> String {
     }
 }
 
+/// The name of a mode, and how to configure it.
+fn with_directives(row: &Row) -> String {
+    let replicas = row.scenario.usize_of("replicas");
+    match row.settings.iter().find_map(|one| one.strip_prefix("ack=")) {
+        Some(mode) => format!("{} ({})", row.system, ack::directives(mode, replicas)),
+        None => row.system.clone(),
+    }
+}
+
 fn caption(section: &Section, scenario: &Scenario, rows: &[Row]) -> String {
     let [rate, replicas, delay] = ["rate", "replicas", "delay"].map(|name| scenario.text_of(name));
     let mut text = match replay::caption(section) {
         Some(replayed) => {
-            format!("{replayed} Lag and loss are for {rate} SETs per second after it.")
+            format!("{replayed} Lag and loss are for {rate} SETs per second afterwards.")
         }
         None => format!("{rate} SETs per second until the primary's machine fails."),
     };
@@ -273,7 +289,8 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             (("all", [1.8, 2.0, 1.0, 0.0]), "Use quorum", "async replies in 0.100 ms, and loses 2.00 writes"),
-            ((LEASE, [2.0, 1.8, 1.0, 0.0]), "Use quorum", "Use async"),
+            ((LEASE, [2.0, 1.8, 1.0, 0.0]), "Use quorum", "Use async (`replication-mode async`)"),
+            ((LEASE, [2.0, 0.1, 1.0, 0.0]), "Use lease", "(`replication-mode quorum`, `replication-copies 3`, `quorum-lease-ms 500`)"),
             ((LEASE, [2.0, 0.1, 1.0, 0.0]), "Use lease", "reads in 0.100 ms and quorum in 2.00"),
             (("wait", [1.5, 0.1, 1.0, 0.0]), "Use quorum", "wait lost nothing here, but without a guarantee"),
             ((LOG, [0.05, 0.1, 5.0, 7.0]), "Use async", "log (emulated broker)"),
