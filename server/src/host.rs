@@ -96,6 +96,7 @@ pub(crate) struct ServerHost {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemorySample {
     allocator: alloc::Figures,
+    used_bytes: u64,
     resident_bytes: u64,
     machine_bytes: u64,
     /// On the monotonic clock.
@@ -106,15 +107,20 @@ impl ServerHost {
     /// Taking a sample costs more than the rest of INFO MEMORY, so a burst of requests shares one.
     fn recent_memory_sample(&mut self) -> MemorySample {
         const AGE_MAX: Micros = Micros::from_millis(10);
+        // Large writes can fill the rest of a small container within that time.
+        const GROWTH_MAX: u64 = 1 << 20;
 
         let now = clock::monotonic();
+        let used_bytes = self.used_memory();
         if let Some(sample) = self.memory_sample
             && now.minus(sample.taken_at) < AGE_MAX
+            && used_bytes < sample.used_bytes + GROWTH_MAX
         {
             return sample;
         }
         *self.memory_sample.insert(MemorySample {
             allocator: alloc::figures(),
+            used_bytes,
             resident_bytes: system::resident_bytes(),
             machine_bytes: system::total_memory_bytes(),
             taken_at: now,

@@ -17,6 +17,8 @@ const SAVED_PERCENT: u64 = 60;
 /// snapshot.
 const UNSAVED_PERCENT: u64 = 80;
 const MIB: u64 = 1 << 20;
+/// With less memory, [`UNSAVED_PERCENT`] leaves too little for the program itself and one slow peer.
+const UNSAVED_BYTES_MIN: u64 = 384 * MIB;
 
 /// The memory and CPU time that this process may use.
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +65,7 @@ impl Resources {
     pub(crate) fn choose(&self, config: &mut Config) {
         let all = self.memory_bytes();
         if config.memory.maxmemory.is_auto && config.memory.maxmemory.bytes == 0 {
-            let share = all / 100 * percent(config);
+            let share = all / 100 * percent(config, all);
             // Use at least 1 MiB, because 0 would mean no limit.
             config.memory.maxmemory.bytes = (share / MIB).max(1) * MIB;
         }
@@ -107,7 +109,8 @@ impl Resources {
                 } else {
                     "buffers and new replicas need room too"
                 };
-                format!("maxmemory is {bytes}, {}% of it: {why}", percent(config))
+                let percent = percent(config, self.memory_bytes());
+                format!("maxmemory is {bytes}, {percent}% of it: {why}")
             }
             (false, 0) => "maxmemory is not set".to_owned(),
             (false, _) => format!("maxmemory is {bytes}"),
@@ -137,8 +140,8 @@ fn saves(config: &Config) -> bool {
     this.appendonly || this.backend != BackendName::AUTO || !this.save.0.is_empty()
 }
 
-fn percent(config: &Config) -> u64 {
-    if saves(config) {
+fn percent(config: &Config, all_bytes: u64) -> u64 {
+    if saves(config) || all_bytes < UNSAVED_BYTES_MIN {
         SAVED_PERCENT
     } else {
         UNSAVED_PERCENT
@@ -186,6 +189,7 @@ mod tests {
                     307mb, 60% of it: saving the data needs room for copies";
         assert_eq!((bytes, lines), (307, vec![line.to_owned()]));
         assert_eq!(chosen(Some(512 << 20), AUTO, false).0, 409);
+        assert_eq!(chosen(Some(192 << 20), AUTO, false).0, 115);
     }
 
     #[test]

@@ -14,7 +14,7 @@ group! {
         /// Memory limit for the dataset; 0 means no limit. At the limit, the server evicts keys or refuses
         /// writes according to `maxmemory-policy`. With `tiered-store`, it first moves values to disk. `auto`
         /// uses 60% of the container's or machine's memory if persistence is on, because saving needs room
-        /// for copies, and 80% otherwise.
+        /// for copies, or with less than 384 MB. Otherwise it is 80%.
         maxmemory: MemoryLimit = MemoryLimit { bytes: 0, is_auto: false },
         "maxmemory", Kind::OrAuto(&memory(0)), Mutable, Live;
 

@@ -197,12 +197,13 @@ impl Replicator {
         self.snapshots.continue_sending_snapshots(server);
         self.disk_backlog.serve_replicas(server);
         let has_more_keys = quorum::repair::restate_keys(server);
+        let growth = self.sender.growth(&server.replication);
         self.sender.send_changes(server);
         self.sender.has_more_to_send |= has_more_keys;
         if !server.replication.backlog.is_empty() {
             describe_before_trimming(server);
             server.replication.trim(&server.config);
-            primary::memory_limit::limit_replica_memory(server);
+            primary::memory_limit::limit_replica_memory(server, growth);
         }
         if server.now.monotonic >= self.next_second {
             self.next_second = server.now.monotonic.plus(Micros::from_secs(1));

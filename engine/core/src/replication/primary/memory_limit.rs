@@ -13,26 +13,30 @@ use dovetail_config::{ClientClass, STANDARD_OUTPUT_LIMITS, SnapshotMethod};
 
 /// A replica may always be behind by the available memory divided by this. Dropping it would free too little.
 const GUARANTEED_SHARE: u64 = 32;
-/// The available memory divided by this stays free, for the kernel's buffers and the writes of one iteration.
+/// The available memory divided by this stays free, for example for the kernel's buffers.
 const RESERVE_SHARE: u64 = 16;
+/// The writes of the next iteration need room too, as requests and as changes.
+const COPIES_OF_WRITES: u64 = 2;
 
-/// Stops keeping changes for the slowest replica if memory is running out.
+/// Stops keeping changes for the slowest replica if memory is running out. The stream has grown by `growth` bytes in this
+/// iteration.
 #[inline]
-pub(in crate::replication) fn limit_replica_memory(server: &mut ServerState) {
+pub(in crate::replication) fn limit_replica_memory(server: &mut ServerState, growth: u64) {
     let guaranteed = server.replication.available_memory / GUARANTEED_SHARE;
     if guaranteed > 0 && server.replication.backlog.memory() as u64 > guaranteed {
-        check_slowest_replica(server, guaranteed);
+        check_slowest_replica(server, guaranteed, growth);
     }
 }
 
 #[cold]
-fn check_slowest_replica(server: &mut ServerState, guaranteed: u64) {
+fn check_slowest_replica(server: &mut ServerState, guaranteed: u64, growth: u64) {
     let replication = &server.replication;
     let Some((offset, id)) = replication.replicas.slowest() else {
         return;
     };
     let behind = replication.backlog.end().saturating_sub(offset);
-    let kept = behind.saturating_sub(replication.backlog_bytes(&server.config));
+    // No replica has had the time to take the changes of this iteration.
+    let kept = behind.saturating_sub(replication.backlog_bytes(&server.config).max(growth));
 
     let limit = server.config.limits.output_limit(ClientClass::Replica);
     let is_default = limit == STANDARD_OUTPUT_LIMITS[ClientClass::Replica as usize];
@@ -42,22 +46,22 @@ fn check_slowest_replica(server: &mut ServerState, guaranteed: u64) {
         bytes => bytes,
     };
     let is_closing = !server.has_output_room(id, usize::MAX);
-    if kept < promised || is_closing || has_room(server) {
+    if kept < promised || is_closing || has_room(server, growth) {
         return;
     }
 
     // The allocator may still hold the pages of an earlier attempt.
     server.host.purge_memory();
-    if !has_room(server) {
+    if !has_room(server, growth) {
         let reason =
             format!("it is {behind} bytes behind, and the server is running out of memory");
         end_output_at_limit(server, id, &reason);
     }
 }
 
-fn has_room(server: &mut ServerState) -> bool {
+fn has_room(server: &mut ServerState, growth: u64) -> bool {
     let stats = server.host.process_stats();
-    let mut needed = stats.rss.max(stats.used_memory);
+    let mut needed = stats.rss.max(stats.used_memory) + COPIES_OF_WRITES * growth;
 
     // `snapshot-method auto` has forked because there was room for a copy of the data, so that room is taken.
     let has_child = server

@@ -55,6 +55,12 @@ impl Sender {
         }
     }
 
+    /// By how many bytes the stream has grown since the last call of [`Self::send_changes`].
+    #[inline]
+    pub(in crate::replication) fn growth(&self, replication: &Replication) -> u64 {
+        replication.backlog.end().saturating_sub(self.last_end)
+    }
+
     /// Sends every replica the changes that it lacks.
     #[inline]
     pub(in crate::replication) fn send_changes(&mut self, server: &mut ServerState) {
