@@ -436,7 +436,7 @@ pub(super) fn measure(
         // A key whose slot has moved counts as missing. Other messages are cut, because they may repeat its name.
         ensure!(
             error.starts_with("MOVED ") || error.starts_with("ASK "),
-            "advise needs MEMORY USAGE and PTTL: {}",
+            "the user must be allowed to run MEMORY USAGE and PTTL on all keys: {}",
             error.split(['\'', ',']).next().unwrap_or_default()
         );
     }

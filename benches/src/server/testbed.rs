@@ -2,7 +2,9 @@
 
 use std::cell::RefCell;
 use std::fs::File;
+use std::fs::{Permissions, set_permissions};
 use std::io::{self, Read as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
@@ -52,7 +54,10 @@ impl Testbed {
 
     /// Creates an empty directory on the disk that is measured.
     pub(crate) fn scratch(&self) -> Result<TempDir> {
-        TempDir::new_in(&self.parent)
+        let folder = TempDir::new_in(&self.parent)?;
+        // A server that replays a recording saves the data of a real application.
+        set_permissions(folder.path(), Permissions::from_mode(0o700))?;
+        Ok(folder)
     }
 
     /// Starts a server without data, on the servers' core.
