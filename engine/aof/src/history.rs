@@ -14,6 +14,14 @@ pub const TEMPORARY: &str = "temp-history";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timeline(pub u64);
 
+impl Timeline {
+    /// The unix second in which it began, or a later one if its server had already used that second.
+    #[must_use]
+    pub const fn second(self) -> u64 {
+        self.0 >> u32::BITS
+    }
+}
+
 /// The role of the server that has written a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {

@@ -91,10 +91,14 @@ impl Diary {
     fn write(&mut self, secs: u64) {
         for _ in 0..secs {
             self.idle(1);
-            let second = self.second();
-            self.ask(&format!("SET at:{second} x"));
-            self.written.insert(second);
+            self.write_now();
         }
+    }
+
+    fn write_now(&mut self) {
+        let second = self.second();
+        self.ask(&format!("SET at:{second} x"));
+        self.written.insert(second);
     }
 
     /// Writes and deletes a value of 10 kB, once a second.
@@ -155,10 +159,17 @@ impl Diary {
         }
 
         let number = |line: &str, prefix| line.strip_prefix(prefix)?.parse::<u64>().ok();
-        let lines = text
-            .lines()
-            .take_while(|line| number(line, "#TS:") <= Some(second));
-        Some(lines.filter_map(|line| number(line, "at:")).collect())
+        let mut keys = BTreeSet::new();
+        let mut pending = BTreeSet::new();
+        let mut time = 0;
+        for line in text.lines() {
+            time = number(line, "#TS:").unwrap_or(time);
+            pending.extend(number(line, "at:"));
+            if time <= second {
+                keys.append(&mut pending);
+            }
+        }
+        Some(keys)
     }
 
     /// Restores each covered second, compares it with the writes, and returns those seconds.
@@ -215,18 +226,64 @@ fn an_idle_server_covers_its_time_with_few_files() {
 }
 
 #[test]
-fn a_restart_continues_the_timeline_and_does_not_cover_the_downtime() {
+fn a_restart_continues_the_timeline_and_covers_the_downtime_of_a_lone_primary() {
+    for is_alone in [true, false] {
+        let mut diary = Diary::new(1);
+        if !is_alone {
+            let replica = diary.node.connect();
+            diary.node.send(replica, &["PSYNC ? -1"]);
+        }
+        diary.write(7);
+        let killed = diary.second();
+
+        let mut diary = diary.restart(|_| {});
+        diary.expect_progress();
+        assert_eq!(diary.covered().is_superset(&diary.written), is_alone);
+        assert_eq!(diary.covered().contains(&(killed + 1)), is_alone);
+        assert_eq!(diary.timelines(), 1);
+    }
+}
+
+#[test]
+fn the_second_of_a_quick_restart_has_the_writes_after_it() {
     let mut diary = Diary::new(1);
     diary.write(6);
+    diary.idle(1);
     diary.node.send(diary.conn, &["SHUTDOWN"]);
     diary.node.tick();
-    let stopped = diary.second();
+    let (stopped, now) = (diary.second(), diary.node.now);
+    assert_eq!(diary.covered().last(), Some(&(stopped - 1)));
+    diary.node.kill();
 
-    let mut diary = diary.restart(|_| {});
+    let mut diary = Diary::start(diary.disk, now, diary.written);
+    diary.write_now();
+    assert_eq!(diary.second(), stopped);
     diary.expect_progress();
     assert!(diary.covered().is_superset(&diary.written));
-    assert!(!diary.covered().contains(&(stopped + 1)));
     assert_eq!(diary.timelines(), 1);
+}
+
+#[test]
+fn a_corrected_clock_begins_a_timeline_that_has_all_earlier_writes() {
+    for restarts in [false, true] {
+        let mut diary = Diary::new(1);
+        diary.write(2);
+        diary.node.clock_error = Micros::from_secs(100);
+        diary.write(6);
+        diary.node.clock_error = Micros(0);
+        if restarts {
+            diary = diary.restart(|_| {});
+        }
+        diary.idle(3);
+        let idle = diary.second();
+        diary.write(6);
+        assert_eq!(diary.timelines(), 2);
+
+        // The first timeline has the same seconds, by the wrong clock.
+        let first = diary.catalog().bases[0].to_string();
+        diary.disk.delete_file(&Path::new(HISTORY).join(first));
+        assert!(diary.covered().contains(&idle));
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use dovetail_backends::cold::value_log::{LogSizes, LogStore};
 use dovetail_backends::eviction::POLICIES;
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::replication::ACK_POLICIES;
-use dovetail_base::{ConnId, ListenerId, Micros};
+use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_engine::{Engine, EngineOptions, options};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::cold::ColdStore;
@@ -96,6 +96,8 @@ pub(super) struct Node {
     pub(super) disks: Disks,
     pub(super) meter: Rc<Meter>,
     pub(super) now: Micros,
+    /// How far the wall clock is ahead of the true time.
+    pub(super) clock_error: Micros,
     /// The attempts of the engine to connect to its primary, which the test must answer.
     pub(super) dialled: Vec<ConnectTicket>,
     /// The connections from which the engine wants no bytes now.
@@ -155,6 +157,7 @@ impl Node {
             disks: disks.clone(),
             meter,
             now,
+            clock_error: Micros(0),
             dialled: Vec::new(),
             paused: Vec::new(),
             out: Outbox::default(),
@@ -230,8 +233,14 @@ impl Node {
         }
     }
 
+    fn clock(&self) -> Now {
+        let mut now = at(self.now.0);
+        now.unix_us += self.clock_error.0;
+        now
+    }
+
     fn event(&mut self, event: Event<'_>) {
-        let now = at(self.now.0);
+        let now = self.clock();
         self.due = self.now;
         self.call(|engine, out| engine.on_event(now, event, out));
     }
@@ -409,7 +418,7 @@ impl Node {
 
     /// Ends an iteration without moving the clock.
     pub(super) fn tick(&mut self) {
-        let now = at(self.now.0);
+        let now = self.clock();
         let mut received = std::mem::take(&mut self.received);
         self.meter.measure(|| {
             self.engine.end_iteration(now, &mut self.out);

@@ -162,10 +162,20 @@ impl Writer {
         self.batch.end = end;
         self.batch.since.get_or_insert(now.monotonic);
         self.end_retry_pause();
-        if records.is_empty() {
-            return;
+        if !records.is_empty() {
+            self.push_annotated(now, records, settings);
         }
+    }
 
+    /// Adds a timestamp without a change, unless the file has one for this second. The last change ends at `end`.
+    pub(super) fn push_timestamp(&mut self, now: Now, end: u64, settings: &Settings) {
+        if self.second != Some(now.unix_secs()) {
+            self.push(now, &[], end, settings);
+            self.push_annotated(now, &[], settings);
+        }
+    }
+
+    fn push_annotated(&mut self, now: Now, records: &[u8], settings: &Settings) {
         let bytes = &mut self.batch.bytes;
         let from = bytes.len();
         let second = now.unix_secs();

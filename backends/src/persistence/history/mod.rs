@@ -7,7 +7,7 @@
 //! Invariants:
 //! - A file gets its name when its bytes are durable, and a base after its cold files. The names are the only stored state, so
 //!   the process can die at any point.
-//! - A timeline continues only if the AOF is known to continue its last bytes.
+//! - A timeline continues only if the AOF is known to continue its last bytes, and the clock repeats none of its seconds.
 
 mod expiry;
 mod staging;
@@ -158,6 +158,12 @@ impl Archive {
         let Some(base) = last.filter(|base| base.seq <= update.base_seq) else {
             return Ok(None);
         };
+        let covered_until = self
+            .last_covering(base.timeline)
+            .map_or(0, |last| last.covers.end);
+        if update.unix_secs < covered_until.max(base.time) {
+            return Ok(None);
+        }
         if base.seq == update.base_seq && aof_base.checksum(&update.files)? != Some(base.checksum) {
             return Ok(None);
         }
@@ -184,14 +190,13 @@ impl Archive {
         Ok((cursor.seq >= update.base_seq).then_some(cursor))
     }
 
-    /// Begins a timeline that sorts after all others, even if the clock has gone back.
+    /// Begins a timeline that sorts after all others and their seconds, even if the clock has gone back.
     fn new_timeline(&self, update: &Update) -> Cursor {
         let of_base = self.catalog.bases.last().map(|base| base.timeline);
         let of_segment = self.catalog.segments.last().map(|segment| segment.timeline);
-        let last_secs = of_base
-            .max(of_segment)
-            .map_or(0, |last| last.0 >> u32::BITS);
-        let secs = update.unix_secs.max(last_secs + 1);
+        let last = of_base.max(of_segment).unwrap_or(Timeline(0));
+        let covered_until = self.last_covering(last).map_or(0, |last| last.covers.end);
+        let secs = update.unix_secs.max(last.second() + 1).max(covered_until);
         Cursor {
             timeline: Timeline((secs << u32::BITS) | (update.request.nonce >> u32::BITS)),
             start: 0,
@@ -263,15 +268,29 @@ impl Archive {
     fn uncovered(&self, update: &Update, timeline: Timeline) -> Range<u64> {
         let covers = &update.request.covers;
         let last = self.segments_after(timeline, 0).last();
-        let since = covers.start.max(last.map_or(0, |last| last.covers.end));
+        let covered_until = last.map_or(0, |last| last.covers.end);
+        let was_primary = self
+            .last_covering(timeline)
+            .is_some_and(|last| last.role == Role::Primary);
+        let since = if update.request.covers_downtime && was_primary {
+            covered_until
+        } else {
+            covered_until.max(covers.start)
+        };
         since..covers.end.max(since)
+    }
+
+    /// The last segment that covers any second, from `timeline` on.
+    fn last_covering(&self, timeline: Timeline) -> Option<&Segment> {
+        let mut segments = self.segments_after(timeline, 0).iter();
+        segments.rfind(|segment| !segment.covers.is_empty())
     }
 
     /// Whether the seconds `covers` get an empty segment now, instead of waiting for the next one.
     fn is_worth_a_file(&self, update: &Update, covers: &Range<u64>) -> bool {
         // The second of the last change was not over when that change was archived.
         let completes_change = covers.start <= self.changed_at + 1;
-        let begins_span = covers.start == update.request.covers.start;
+        let begins_span = covers.start <= update.request.covers.start;
         let is_long = covers.end - covers.start >= IDLE_SECS;
         !covers.is_empty() && (completes_change || begins_span || update.ends_span || is_long)
     }

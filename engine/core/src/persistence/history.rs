@@ -71,6 +71,12 @@ impl CurrentSpan {
     }
 
     fn update(&mut self, ctx: &ServerCtx<'_>) {
+        let has_clock_gone_back = ctx.now.unix_secs() < self.secs.end;
+        if has_clock_gone_back {
+            self.secs = 0..0;
+            self.has_ended = true;
+        }
+
         let replication = &ctx.server.replication;
         let Some(at) = replication.last_known_current(ctx.now.monotonic) else {
             self.has_ended = true;
@@ -105,11 +111,15 @@ pub(crate) fn keep_history(ctx: &mut ServerCtx<'_>) {
 
     let mut span = history.map_or(CurrentSpan::none(ctx.now), |history| history.span);
     span.update(ctx);
+    // No other server can have taken writes for a lone primary, so its log has them all.
+    let is_alone = !ctx.server.replication.has_stream() && !ctx.config.cluster.cluster_enabled;
     let request = HistoryRequest {
         dir: history_dir(ctx.config),
         limits,
         covers: span.secs.clone(),
         is_replica: span.online_since.is_some(),
+        // While the history was off, only this directive has put timestamps into the log.
+        covers_downtime: is_alone && ctx.config.persistence.aof_timestamp_enabled,
         nonce: ctx.rng.bits(),
     };
 

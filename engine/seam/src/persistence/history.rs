@@ -36,10 +36,12 @@ pub struct HistoryRequest {
     pub dir: PathBuf,
     /// How much to keep.
     pub limits: HistoryLimits,
-    /// The latest span of unix seconds in which this server had the current data. No other seconds may be offered for a restore.
+    /// The latest span of unix seconds in which this server had the current data.
     pub covers: Range<u64>,
     /// Whether the server was a replica during that span.
     pub is_replica: bool,
+    /// Whether the seconds before that span may be restored too, if the log continues that of a primary without a break.
+    pub covers_downtime: bool,
     /// A random number, which tells the files of this server from those of others.
     pub nonce: u64,
 }

@@ -109,6 +109,10 @@ impl History for OpenAof {
         if self.listing != Listing::Listed {
             return HistoryStatus::default();
         }
+        if self.has_clock_gone_back() {
+            // The next archiver finds out whether the timeline can continue, as after a restart.
+            self.stop_history();
+        }
         let new = || Box::new(Archiver::new(Jobs::new(self.folder_jobs.new_handle())));
         let mut archiver = self.archiver.take().unwrap_or_else(new);
 
@@ -120,6 +124,11 @@ impl History for OpenAof {
                 .use_mark(&mut archiver, &request, cold_files)
                 .is_ready()
         {
+            if archiver.mark.is_none() {
+                // This tells a restore that all earlier changes are in the past, even if a wrong clock has stamped them.
+                self.writer
+                    .push_timestamp(now, self.appended, &self.settings);
+            }
             archiver.mark = Some(self.mark(request));
         }
 
@@ -157,7 +166,7 @@ impl OpenAof {
 
     /// Archives the rest of an AOF whose changes are all written, and waits for the disk.
     pub(super) fn close_history(&mut self) {
-        if self.syncs.failure().is_some() {
+        if self.syncs.failure().is_some() || self.has_clock_gone_back() {
             return;
         }
         let is_ready =
@@ -172,9 +181,9 @@ impl OpenAof {
             ..
         }) = archiver.mark.clone()
         {
-            // No more changes follow, so the second of the last ones is complete. They came within a second after the mark.
+            // The present second is not complete: the next process may add changes to it.
             if !request.is_replica && request.covers.end == unix_secs {
-                request.covers.end = self.now.unix_secs().min(unix_secs + 1) + 1;
+                request.covers.end = self.now.unix_secs().min(unix_secs + 1);
             }
             let update = self.history_update(&self.mark(request), true, None);
             archiver.start_job(update);
@@ -182,6 +191,11 @@ impl OpenAof {
         self.archiver = Some(archiver);
         self.finish_history_job();
         self.finish_jobs();
+    }
+
+    fn has_clock_gone_back(&self) -> bool {
+        let mark = self.archiver.as_ref().and_then(|it| it.mark.as_ref());
+        mark.is_some_and(|mark| self.now.unix_secs() < mark.unix_secs)
     }
 
     /// Starts a job for the last mark if one is due. `Pending` if the job has to wait, so that the mark must stay.
