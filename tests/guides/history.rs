@@ -3,7 +3,7 @@
 use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Result, ensure};
 use dovetail_tests::durable::{contents, field};
 use dovetail_tests::{Client, until};
 
@@ -45,7 +45,7 @@ pub(crate) fn await_history(client: &mut Client) -> Result<()> {
 
 pub(crate) fn undo_a_flush(site: &Site) -> Result<()> {
     let (db1, db2) = (start(site, 1, "")?, start(site, 2, "replicaof db1 6379")?);
-    let mut expected = populate(db1)?;
+    let old = populate(db1)?;
     site.features.await_effect(db1)?;
     await_link(db2)?;
     let before = quiet_second(db1)?;
@@ -55,24 +55,19 @@ pub(crate) fn undo_a_flush(site: &Site) -> Result<()> {
     rewrite(db1)?;
     rewrite(db1)?;
     write_documents(&mut client, 0..10, "later")?;
+    let too_late = quiet_second(db1)?;
+    let flushed = contents(&mut client)?;
+    client.expect("SET last write", "+OK\r\n")?;
     await_history(&mut client)?;
-    let old = expected.clone();
-    expected.extend(contents(&mut client)?);
 
-    let [list, restore, swap] = blocks(UNDO)?;
-    let [leave_out] = blocks("history.md#leave-out-a-flush")?;
+    let [list, _, swap] = blocks(UNDO)?;
     let listed = db1.follow(&list)?;
-    let flush = listed
-        .lines()
-        .find_map(|line| line.strip_suffix("FLUSHALL"));
-    let leave_out = leave_out.with("2027-01-01 14:03:07", flush.context("a flush")?.trim())?;
+    ensure!(listed.contains("FLUSHALL"), "{listed}");
 
     // The second restore reaches back into the timeline that the first one has left.
-    for (restore, expected) in [
-        (leave_out, expected),
-        (restore.with(EXAMPLE_TIME, &before)?, old),
-    ] {
-        db1.follow(&restore)?;
+    for (time, expected) in [(too_late, flushed), (before, old)] {
+        let [_, restore, _] = blocks(UNDO)?;
+        db1.follow(&restore.with(EXAMPLE_TIME, &time)?)?;
         db1.follow(&quoted(UNDO, "redis-cli -h db2 REPLICAOF NO")?)?;
         db1.follow(&swap)?;
         db1.follow(&quoted(UNDO, "redis-cli -h db2 REPLICAOF db1")?)?;

@@ -82,7 +82,7 @@ scenarios! {
     repair_a_value: backup::damaged_value,
         ["backup.md#if-a-value-is-damaged", "tiering.md#check-and-repair-a-checkpoint"] if tiered;
 
-    history_undoes_a_flush: history::undo_a_flush, ["history.md#undo-an-accident", "history.md#leave-out-a-flush"];
+    history_undoes_a_flush: history::undo_a_flush, ["history.md#undo-an-accident"];
     history_has_some_keys: history::some_keys,
         ["history.md#bring-back-some-keys", "history.md#keys-that-have-expired-since"];
     history_outlives_its_machine: history::lost_machine,

@@ -124,7 +124,8 @@ fn folder_of_store(path: &Path, given: Option<&Path>) -> PathBuf {
     )
 }
 
-fn open(path: &Path) -> Result<Reader<SourceFile>, Unreadable> {
+/// Opens a checkpoint or a snapshot.
+pub(crate) fn open(path: &Path) -> Result<Reader<SourceFile>, Unreadable> {
     Ok(Reader::new(SourceFile::open(path)?, read_options(1)).accepting_checkpoint())
 }
 

@@ -97,7 +97,7 @@ pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::R
         ..Counter::default()
     };
 
-    let count = |item: AofItem<'_>, at: Position| counter.count_item(item, at.cut);
+    let count = |item: AofItem<'_>, cut| counter.count_item(item, cut);
     let end = scan(&mut reader, |room| source.fill(room), count)?;
 
     counter.leave_database();
@@ -112,28 +112,17 @@ pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::R
     })
 }
 
-/// Where an item is in its file.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Position {
-    /// The offset of its first byte.
-    pub(crate) start: u64,
-    /// The length of the file without the item, its transaction, and everything after it.
-    pub(crate) cut: u64,
-}
-
 /// Passes each item to `visit`, until `fill` has no more bytes. Returns how they end, or why they are not an AOF.
+/// `visit` also gets the length of the file without the item, its transaction, and everything after it.
 pub(crate) fn scan<E>(
     reader: &mut Reader,
     mut fill: impl FnMut(&mut [u8]) -> Result<usize, E>,
-    mut visit: impl FnMut(AofItem<'_>, Position),
+    mut visit: impl FnMut(AofItem<'_>, u64),
 ) -> Result<Result<Tail, AofError>, E> {
     loop {
-        let at = Position {
-            start: reader.offset(),
-            cut: reader.cut_at(),
-        };
+        let cut = reader.cut_at();
         match reader.next_item() {
-            Ok(Some(item)) => visit(item, at),
+            Ok(Some(item)) => visit(item, cut),
             Ok(None) => match fill(reader.room())? {
                 0 => return Ok(reader.end()),
                 got => reader.mark_filled(got),

@@ -55,8 +55,9 @@ Restoring:
   nothing there, so the server can keep running. The result is a new directory for a server with
   `appendonly yes`. It has the data as they were at the end of the given second.
 
-  A TIME is local unless it has a zone: '2027-01-01 14:02', '2027-01-01 14:02:59 +01:00', or unix
-  seconds. If it cannot be restored, the error names the nearest time that can.
+  A TIME is local unless it has a zone: '2027-01-01 14:02', '2027-01-01 14:02:59 +01:00', unix
+  seconds, or a time from the server's log. If it cannot be restored, the error names the nearest
+  time that can.
 
 Checkpoints:
   A checkpoint's cold values are in the server's tiered-dir, so stop the server even for a check.
@@ -124,9 +125,6 @@ pub struct Arguments {
     /// The second to restore, or `latest`
     #[arg(long, value_name = "TIME", requires = "restore")]
     pub to: Option<String>,
-    /// Leave out the FLUSHALL or FLUSHDB of this second, and keep the later writes
-    #[arg(long, value_name = "TIME", requires = "restore")]
-    pub without_flush: Option<String>,
     /// Use only this timeline of the history
     #[arg(long, value_name = "ID", requires = "restore")]
     #[arg(value_parser = |digits: &str| u64::from_str_radix(digits, 16))]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::ops::Range;
+use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -53,26 +54,38 @@ impl History {
     }
 
     fn base(&mut self, time: u64, commands: &[&str]) -> Result<PathBuf> {
+        self.base_with(time, BaseFormat::Commands, &records(commands))
+    }
+
+    fn base_with(&mut self, time: u64, format: BaseFormat, bytes: &[u8]) -> Result<PathBuf> {
         self.seq += 1;
         self.checksums = ChecksumWriter::new();
-        let bytes = records(commands);
         let base = Base {
             timeline: self.timeline,
             start: self.offset,
             time,
             seq: self.seq,
             len: bytes.len() as u64,
-            checksum: FileChecksum::of(&bytes),
+            checksum: FileChecksum::of(bytes),
             cold_files: 0,
-            format: BaseFormat::Commands,
+            format,
         };
-        self.put(&base.to_string(), &bytes)
+        self.put(&base.to_string(), bytes)
     }
 
     /// Adds a segment that has `commands` in each of its seconds.
     fn segment(&mut self, covers: Range<u64>, commands: &[&str]) -> Result<PathBuf> {
+        self.segment_with(covers.clone(), covers, commands)
+    }
+
+    fn segment_with(
+        &mut self,
+        covers: Range<u64>,
+        stamps: Range<u64>,
+        commands: &[&str],
+    ) -> Result<PathBuf> {
         let mut bytes = Vec::new();
-        for second in covers.clone() {
+        for second in stamps {
             let from = bytes.len();
             write::timestamp(&mut bytes, second.cast_signed());
             bytes.extend(records(commands));
@@ -145,6 +158,13 @@ impl History {
         Ok(())
     }
 
+    fn output_of_restore(&self, options: &str) -> Result<String> {
+        let dir = TempDir::new()?;
+        let (said, is_restored) = self.run(options, Some(dir.path().join("restored")))?;
+        ensure!(is_restored, "{said}");
+        Ok(said)
+    }
+
     fn expect_list(&self, expected: &str) -> Result<()> {
         let (said, _) = self.run("", None)?;
         ensure!(said.contains(expected), "{said}");
@@ -204,7 +224,7 @@ fn a_damaged_file_counts_as_missing() -> Result<()> {
 }
 
 #[test]
-fn one_flush_is_left_out_and_the_later_writes_stay() -> Result<()> {
+fn flushes_are_listed_and_restoring_their_second_warns() -> Result<()> {
     let mut history = History::new()?;
     history.base(10, &["SET n 100"])?;
     history.segment(10..12, &["INCR n", "SET word FLUSHALL"])?;
@@ -217,10 +237,72 @@ fn one_flush_is_left_out_and_the_later_writes_stay() -> Result<()> {
     history.expect_list(
         "primary\n  12  FLUSHALL\n  15  FLUSHDB of database 3\n  16  FLUSHDB of database 0\n",
     )?;
-    history.expect_count("--without-flush 12 --to 15", 106)?;
-    history.expect_count("--without-flush 12", 1)?;
-    history.expect_count("--without-flush 16", 5)?;
-    history.expect_refusal("--without-flush 13", "has no flush at 13")
+    ensure!(!history.output_of_restore("--to 11")?.contains("Warning"));
+    let said = history.output_of_restore("--to 12")?;
+    ensure!(
+        said.contains("FLUSHALL\nTo undo it, restore '11'"),
+        "{said}"
+    );
+    Ok(())
+}
+
+#[test]
+fn a_base_without_segments_restores_the_second_in_which_it_was_taken() -> Result<()> {
+    let mut history = History::new()?;
+    let commands = b"#TS:7\r\n*3\r\n$3\r\nSET\r\n$1\r\nn\r\n$1\r\n7\r\n";
+    history.base_with(10, BaseFormat::Commands, commands)?;
+    fs::remove_file(history.segment(10..20, &["INCR n"])?)?;
+    history.base(20, &["SET n 19"])?;
+    history.segment(20..25, &["INCR n"])?;
+    fs::remove_file(history.segment(25..30, &["INCR n"])?)?;
+    let rdb = b"REDIS0009\xfa\x05ctime\x0230\x00\x01n\x0230\xff\0\0\0\0\0\0\0\0";
+    history.base_with(33, BaseFormat::Rdb, rdb)?;
+
+    history.expect_list(
+        "  07  to  07  as a snapshot\n  20  to  24  as a primary\n  30  to  30  as a snapshot",
+    )?;
+    history.expect_refusal("--to 10", "are '07' and '20'")?;
+    history.expect_refusal("--to 33", "time that works is '30'")?;
+    ensure!(
+        history
+            .output_of_restore("--to 7")?
+            .contains("this is a snapshot")
+    );
+    history.expect_count("--to 7", 7)?;
+    history.expect_count("--to latest", 30)
+}
+
+#[test]
+fn the_timestamps_of_a_clock_that_was_ahead_do_not_end_a_restore() -> Result<()> {
+    let (mut history, _) = History::counting()?;
+    history.timeline = Timeline(30 << u32::BITS);
+    history.base(15, &["SET n 100"])?;
+    history.segment_with(15..15, 28..30, &["INCR n"])?;
+    for (covers, stamps) in [(15..15, 15..18), (15..20, 18..20)] {
+        history.seq += 1;
+        history.checksums = ChecksumWriter::new();
+        history.segment_with(covers, stamps, &["INCR n"])?;
+    }
+
+    history.expect_refusal("--to 16", "several timelines")?;
+    history.expect_refusal("--to latest", "several timelines")?;
+    history.expect_count(&format!("--to 16 --timeline {}", history.timeline), 104)
+}
+
+#[test]
+fn a_restore_is_private_and_follows_no_symbolic_link() -> Result<()> {
+    let (history, [base, ..]) = History::counting()?;
+    let dir = TempDir::new()?;
+    let target = dir.path().join("restored");
+    history.run("--to 12", Some(target.clone()))?;
+    for folder in [aof_folder(&target), target] {
+        ensure!(folder.metadata()?.mode() & 0o777 == 0o700);
+    }
+
+    let outside = dir.path().join("outside");
+    fs::rename(&base, &outside)?;
+    symlink(outside, base)?;
+    history.expect_refusal("--to 12", "it is not a regular file")
 }
 
 #[test]
@@ -236,7 +318,7 @@ fn a_primary_is_preferred_and_two_primaries_need_a_choice() -> Result<()> {
     history.expect_list("  05  to  27  as a replica\n  28  to  34  as a primary")?;
     history.expect_count("--to 7", 107)?;
     history.expect_count("--to 27", 27)?;
-    history.expect_refusal("--to 28", "several servers were primaries")?;
+    history.expect_refusal("--to 28", "several timelines")?;
     history.expect_count("--to 28 --timeline 0000000000000002", 128)
 }
 

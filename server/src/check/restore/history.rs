@@ -1,6 +1,6 @@
 //! Finds the seconds that a history can restore, and the files that each one needs.
 
-use super::read::DamagedFile;
+use super::read::{DamagedFile, snapshot_second};
 use crate::repair::io_error;
 use crate::text_report::date_text;
 use anyhow::{Context as _, Error, Result, anyhow, bail};
@@ -17,8 +17,6 @@ pub(super) struct Goal {
     pub(super) second: i64,
     /// Whether to keep the writes that follow, of a second that the history does not have completely.
     pub(super) is_latest: bool,
-    /// The second whose flushes are left out.
-    pub(super) without_flush: Option<i64>,
 }
 
 /// A base, and segments that follow it without a gap.
@@ -26,14 +24,24 @@ pub(super) struct Goal {
 pub(super) struct Chain<'h> {
     pub(super) base: &'h Base,
     pub(super) segments: &'h [Segment],
+    /// The second in which the base was taken. It is only set if the segments restore no second.
+    snapshot: Option<i64>,
+}
+
+/// What a second is restored from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    /// A base alone, which has the data of one moment within the second.
+    Snapshot,
+    /// A base and the log of a server that had this role at that time.
+    Log(Role),
 }
 
 /// The files for a [`Goal`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan<'h> {
     pub(super) chain: Chain<'h>,
-    /// The role that their server had at that time.
-    pub(super) role: Role,
+    pub(super) source: Source,
 }
 
 impl<'h> Chain<'h> {
@@ -43,9 +51,21 @@ impl<'h> Chain<'h> {
     }
 
     /// The seconds that the chain can restore if it ends with `segment`. There may be none.
-    pub(super) fn seconds(self, segment: &Segment) -> Range<i64> {
+    fn seconds(self, segment: &Segment) -> Range<i64> {
         let first = segment.covers.start.max(self.base.time);
         signed(first)..signed(segment.covers.end)
+    }
+
+    /// All seconds that the chain can restore, in ranges that are not empty.
+    pub(super) fn ranges(self) -> impl Iterator<Item = (Range<i64>, Source)> {
+        let of_log = move |segment: &Segment| (self.seconds(segment), Source::Log(segment.role));
+        let of_snapshot = |second: i64| (second..second.saturating_add(1), Source::Snapshot);
+        let all = self
+            .segments
+            .iter()
+            .map(of_log)
+            .chain(self.snapshot.map(of_snapshot));
+        all.filter(|(seconds, _)| !seconds.is_empty())
     }
 
     pub(super) fn is_checkpoint(self) -> bool {
@@ -53,13 +73,26 @@ impl<'h> Chain<'h> {
     }
 
     fn plan(mut self, goal: &Goal) -> Option<Plan<'h>> {
+        if self.snapshot == Some(goal.second) {
+            if !goal.is_latest {
+                self.segments = &[];
+            }
+            return Some(Plan {
+                chain: self,
+                source: Source::Snapshot,
+            });
+        }
+
         let covers = |segment| self.seconds(segment).contains(&goal.second);
         let last = self.segments.iter().rposition(covers)?;
-        let role = self.segments[last].role;
+        let source = Source::Log(self.segments[last].role);
         if !goal.is_latest {
             self.segments = &self.segments[..=last];
         }
-        Some(Plan { chain: self, role })
+        Some(Plan {
+            chain: self,
+            source,
+        })
     }
 }
 
@@ -95,7 +128,7 @@ impl History {
             catalog
                 .segments
                 .retain(|segment| segment.timeline.0 == wanted);
-            if catalog.segments.is_empty() {
+            if catalog.bases.is_empty() && catalog.segments.is_empty() {
                 bail!("{shown} has no timeline {wanted:016x}");
             }
         }
@@ -114,14 +147,38 @@ impl History {
         cold_files.retain(|file| file.to_string() != damaged.name);
     }
 
-    /// The last second that any segment covers. It may lie beyond a gap, so that `latest` never drops writes silently.
+    /// The last second of the history. It may lie beyond a gap, so that `latest` never drops writes silently.
     pub(super) fn last_second(&self) -> Result<i64> {
         let segments = self.catalog.segments.iter();
-        let last = segments
-            .filter_map(|segment| segment.covers.clone().next_back())
+        let last_logged = segments
+            .filter_map(|it| Some((signed(it.covers.clone().next_back()?), it.timeline)))
             .max();
-        last.map(signed)
-            .context("the history has no complete second yet")
+        let snapshots: Vec<_> = self
+            .chains()
+            .filter_map(|it| Some((it.snapshot?, it.base.timeline)))
+            .collect();
+        let (logged, timeline) = last_logged
+            .or_else(|| snapshots.iter().copied().max())
+            .context("the history has no complete second yet")?;
+        let own_snapshots = snapshots.iter().filter(|(_, owner)| *owner == timeline);
+        let last = own_snapshots
+            .map(|(second, _)| *second)
+            .fold(logged, i64::max);
+
+        // A timeline that has begun later can have earlier seconds, if the clock was corrected.
+        let bases = self.catalog.bases.iter();
+        let beginnings = bases.map(|base| (signed(base.timeline.second()), base.timeline));
+        let others = beginnings
+            .chain(snapshots)
+            .filter(|(_, owner)| *owner != timeline);
+        if let Some((second, rival)) = others.max()
+            && second > last
+        {
+            bail!(
+                "several timelines may be the latest. Add --timeline {timeline}, or --timeline {rival} for the newer files"
+            );
+        }
+        Ok(last)
     }
 
     /// The longest chain of each complete base, by timeline and then oldest first.
@@ -145,36 +202,42 @@ impl History {
             offset = next.end();
             end += 1;
         }
-        Chain {
+
+        let mut chain = Chain {
             base,
             segments: &all[first..end],
+            snapshot: None,
+        };
+        if chain.ranges().next().is_none() {
+            chain.snapshot = snapshot_second(&self.folder, base);
         }
+        chain
     }
 
     /// Chooses the files for `goal`: those of a primary if possible, and the last base that will do.
     pub(super) fn plan(&self, goal: &Goal) -> Result<Plan<'_>> {
-        let mut chains: Vec<_> = self.chains().collect();
-        if let Some(flush) = goal.without_flush {
-            // A later base already lacks the flushed keys.
-            chains.retain(|chain| signed(chain.base.time) < flush);
-            if chains.is_empty() {
-                bail!("the history has no data from before {}", date_text(flush));
-            }
-        }
-
+        let chains: Vec<_> = self.chains().collect();
         let plans: Vec<_> = chains.iter().filter_map(|chain| chain.plan(goal)).collect();
-        let mut of_primaries = plans.iter().filter(|plan| plan.role == Role::Primary);
-        let Some(best) = of_primaries.next_back().or(plans.last()) else {
+        let rank = |plan: &&Plan<'_>| {
+            let is_of_primary = plan.source == Source::Log(Role::Primary);
+            let has_log = plan.source != Source::Snapshot;
+            // A base from the same second could hide a flush, of which the user must be warned.
+            let shows_flushes = signed(plan.chain.base.time) < goal.second;
+            (is_of_primary, has_log, shows_flushes)
+        };
+        let Some(best) = plans.iter().max_by_key(rank) else {
             return Err(not_covered(&chains, goal.second));
         };
 
         let timeline = best.chain.base.timeline;
-        if let Some(rival) = of_primaries.find(|plan| plan.chain.base.timeline != timeline) {
+        let is_rival =
+            |plan: &&Plan<'_>| plan.source == best.source && plan.chain.base.timeline != timeline;
+        if best.source != Source::Log(Role::Replica)
+            && let Some(rival) = plans.iter().find(is_rival)
+        {
             let time = date_text(goal.second);
             let rival = rival.chain.base.timeline;
-            bail!(
-                "several servers were primaries at {time}. Add --timeline {rival} or --timeline {timeline}"
-            );
+            bail!("several timelines have {time}. Add --timeline {rival} or --timeline {timeline}");
         }
         Ok(*best)
     }
@@ -182,13 +245,10 @@ impl History {
 
 /// The error for a second that none of `chains` can restore. It names the nearest ones that they can.
 fn not_covered(chains: &[Chain<'_>], second: i64) -> Error {
-    let ranges = chains
-        .iter()
-        .flat_map(|chain| chain.segments.iter().map(|segment| chain.seconds(segment)))
-        .filter(|seconds| !seconds.is_empty());
-    let lasts = ranges.clone().map(|seconds| seconds.end - 1);
+    let ranges = || chains.iter().flat_map(|chain| chain.ranges());
+    let lasts = ranges().map(|(seconds, _)| seconds.end - 1);
     let before = lasts.filter(|last| *last < second).max();
-    let firsts = ranges.map(|seconds| seconds.start);
+    let firsts = ranges().map(|(seconds, _)| seconds.start);
     let after = firsts.filter(|first| *first > second).min();
 
     let time = date_text(second);
@@ -203,7 +263,7 @@ fn not_covered(chains: &[Chain<'_>], second: i64) -> Error {
             "the usable history begins after {time}. The nearest time that works is '{after}'"
         ),
         (None, None) => {
-            anyhow!("no time works, because no complete base has a log that follows it")
+            anyhow!("no time works, because the history has no usable base")
         }
     }
 }

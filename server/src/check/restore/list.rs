@@ -1,6 +1,6 @@
 //! Lists the ranges of time that a history can restore, and its flushes.
 
-use super::history::{Chain, History};
+use super::history::{Chain, History, Source};
 use super::read::{DamagedFile, Flush, FlushFinder, Input};
 use crate::print;
 use crate::report::Status;
@@ -37,21 +37,22 @@ pub(super) fn list(mut history: History) -> Result<Status> {
 
         let timeline = chains[0].base.timeline;
         print(&format!("Timeline {timeline}\n"));
-        for (seconds, role) in ranges {
+        for (seconds, source) in ranges {
             let first = date_text(seconds.start);
             let last = date_text(seconds.end - 1);
-            let role = match role {
-                Role::Primary => "primary",
-                Role::Replica => "replica",
+            let source = match source {
+                Source::Log(Role::Primary) => "primary",
+                Source::Log(Role::Replica) => "replica",
+                Source::Snapshot => "snapshot",
             };
-            print(&format!("  {first}  to  {last}  as a {role}\n"));
+            print(&format!("  {first}  to  {last}  as a {source}\n"));
         }
         for flush in findings.flushes.get(&timeline).into_iter().flatten() {
             print(&format!("  {flush}\n"));
         }
     }
     if !has_ranges {
-        bail!("no time works, because no complete base has a log that follows it");
+        bail!("no time works, because the history has no usable base");
     }
 
     print("To restore, add: --to 'TIME' NEW-DIR\n");
@@ -96,18 +97,13 @@ fn read_all(history: &History) -> Result<Findings> {
 }
 
 /// The longest ranges that the chains of one timeline can restore, oldest first.
-fn ranges_of(chains: &[Chain<'_>]) -> Vec<(Range<i64>, Role)> {
+fn ranges_of(chains: &[Chain<'_>]) -> Vec<(Range<i64>, Source)> {
     let mut ranges = Vec::new();
     for chain in chains {
-        let all = chain
-            .segments
-            .iter()
-            .map(|segment| (chain.seconds(segment), segment.role));
-        ranges.extend(all.filter(|(seconds, _)| !seconds.is_empty()));
-
+        ranges.extend(chain.ranges());
         ranges.sort_by_key(|(seconds, _)| seconds.start);
-        ranges.dedup_by(|(next, next_role), (kept, role)| {
-            let continues = next_role == role && next.start <= kept.end;
+        ranges.dedup_by(|(next, next_source), (kept, source)| {
+            let continues = next_source == source && next.start <= kept.end;
             if continues {
                 kept.end = kept.end.max(next.end);
             }

@@ -2,7 +2,7 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | `history` | chooses the files for a time, from their names alone |
+//! | `history` | chooses the files for a time |
 //! | `read` | reads and verifies those files |
 //! | `list` | shows the ranges and the flushes |
 //! | `output` | writes the new directory |
@@ -11,6 +11,7 @@
 //! Invariants:
 //! - The history is only read. The output shares with it only files that no server writes to again.
 //! - The output gets its name when it is verified and durable.
+//! - Root may restore a history that another user can write to. So no symbolic link in it is followed, and the output is private.
 //! - A damaged file counts as a missing one, so another base or timeline can take its place.
 //!
 //! Cost: the files are read once, and no command is executed.
@@ -25,20 +26,19 @@ mod time;
 use super::print;
 use super::report::Status;
 use super::text_report::date_text;
-use anyhow::{Result, bail};
+use anyhow::Result;
 use dovetail_aof::history::Role;
 use dovetail_server::command_line::check::Arguments;
-use history::{Goal, History, Plan};
+use history::{Goal, History, Plan, Source};
 use read::{DamagedFile, Flush};
 use std::io::{self, Write as _};
 use std::path::Path;
 
 /// Lists or restores, as the command line says.
 pub(crate) fn run(args: &Arguments) -> Status {
-    let has_goal = args.to.is_some() || args.without_flush.is_some();
-    let outcome = match (&*args.files, has_goal) {
-        ([folder], false) => History::open(folder, args.timeline).and_then(list::list),
-        ([folder, target], true) => restore(folder, target, args),
+    let outcome = match (&*args.files, &args.to) {
+        ([folder], None) => History::open(folder, args.timeline).and_then(list::list),
+        ([folder, target], Some(_)) => restore(folder, target, args),
         _ => {
             warn(
                 "Use `--restore HISTORY` to list the times, or `--restore HISTORY --to TIME NEW-DIR`.",
@@ -59,17 +59,13 @@ fn restore(folder: &Path, target: &Path, args: &Arguments) -> Result<Status> {
     let goal = Goal {
         second: to.map_or_else(|| history.last_second(), time::parse)?,
         is_latest: to.is_none(),
-        without_flush: args.without_flush.as_deref().map(time::parse).transpose()?,
     };
-    if goal.without_flush > Some(goal.second) && !goal.is_latest {
-        bail!("the time of --without-flush is after that of --to");
-    }
 
     loop {
         let plan = history.plan(&goal)?;
         match output::write(&history, &plan, &goal, target, args.allow_loss) {
-            Ok(left_out) => {
-                report(&plan, &goal, &left_out, target);
+            Ok(flush) => {
+                report(&plan, &goal, flush, target);
                 return Ok(Status::Whole);
             }
             Err(error) => {
@@ -81,18 +77,28 @@ fn restore(folder: &Path, target: &Path, args: &Arguments) -> Result<Status> {
     }
 }
 
-fn report(plan: &Plan<'_>, goal: &Goal, left_out: &[Flush], target: &Path) {
+fn report(plan: &Plan<'_>, goal: &Goal, flush: Option<Flush>, target: &Path) {
     let target = target.display();
     let time = date_text(goal.second);
     let timeline = plan.chain.base.timeline;
     print(&format!(
         "Restored {time} of timeline {timeline} into {target}.\n"
     ));
-    for flush in left_out {
-        print(&format!("Left out: {flush}\n"));
+    match plan.source {
+        Source::Log(Role::Primary) => {}
+        Source::Log(Role::Replica) => {
+            print("This is what a replica had received by then. Its primary may have been ahead.\n")
+        }
+        Source::Snapshot => warn(
+            "Warning: this is a snapshot from within that second, so it may lack the last writes of the second. \
+             If its server was a replica, the primary may have been ahead.",
+        ),
     }
-    if plan.role == Role::Replica {
-        print("This is what a replica had received by then. Its primary may have been ahead.\n");
+    if let Some(flush) = flush {
+        let before = date_text(flush.second - 1);
+        warn(&format!(
+            "Warning: the result has the data after this flush: {flush}\nTo undo it, restore '{before}'."
+        ));
     }
 
     let tiering = if plan.chain.is_checkpoint() {
@@ -102,7 +108,8 @@ fn report(plan: &Plan<'_>, goal: &Goal, left_out: &[Flush], target: &Path) {
     };
     print(&format!(
         "To look at the data, run:\n  \
-         dovetail-server --port 6390 --dir {target} --appendonly yes{tiering} --save '' --import-mode yes\n\
+         dovetail-server --dir {target} --port 0 --unixsocket socket --appendonly yes{tiering} --save '' --import-mode yes\n  \
+         redis-cli -s {target}/socket\n\
          Without import-mode, a server deletes the keys whose TTL has passed since then.\n"
     ));
 }

@@ -1,21 +1,23 @@
 //! Builds the directory of a server from the files of a history.
 
 use super::history::{Chain, Goal, History, Plan};
-use super::read::{Flush, FlushFinder, Input, damaged};
+use super::read::{Flush, FlushFinder, Input, damaged, expect_same_file, open};
 use crate::checkpoint;
 use crate::folder::folder_of;
-use crate::log::Position;
 use crate::repair::io_error;
 use crate::report::Damage;
-use crate::text_report::date_text;
 use anyhow::{Result, bail};
 use dovetail_aof::history::Base;
 use dovetail_aof::{AofItem, Manifest, ManifestEntry, names};
 use dovetail_config::{Persistence, Tiered};
-use std::fs::{self, File};
+use std::fmt::Display;
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
+
+/// The mode of all new directories. The inner ones need it too, because the operator moves them out.
+const PRIVATE: u32 = 0o700;
 
 /// Fails unless `target` is a new name outside of the directory `history`.
 pub(super) fn refuse_target(target: &Path, history: &Path) -> Result<()> {
@@ -30,33 +32,40 @@ pub(super) fn refuse_target(target: &Path, history: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Creates `target`, and returns the flushes that it has left out. After an error, nothing remains.
+/// Creates `target`, and returns the first flush in the restored second. After an error, nothing remains.
 pub(super) fn write(
     history: &History,
     plan: &Plan<'_>,
     goal: &Goal,
     target: &Path,
     allows_loss: bool,
-) -> Result<Vec<Flush>> {
-    let Chain { base, segments } = plan.chain;
+) -> Result<Option<Flush>> {
+    let Chain { base, segments, .. } = plan.chain;
     let parent = folder_of(target);
-    let root = tempfile::TempDir::with_prefix_in("temp-restore-", parent)
+    let root = tempfile::Builder::new()
+        .prefix("temp-restore-")
+        .permissions(Permissions::from_mode(PRIVATE))
+        .tempdir_in(parent)
         .map_err(failed("write to", parent))?;
     let defaults = Persistence::default();
     let prefix = defaults.appendfilename.to_string();
     let folder = root.path().join(defaults.appenddirname.to_string());
-    fs::create_dir(&folder).map_err(failed("create", &folder))?;
+    create_folder(&folder)?;
 
     // With the old numbers, a server could mistake the result for the AOF of the timeline, and continue that.
     let seqs = history.catalog.segments.iter().map(|segment| segment.seq);
-    let first_seq = seqs.fold(base.seq, u64::max).saturating_add(1);
+    let base_seqs = history.catalog.bases.iter().map(|base| base.seq);
+    let first_seq = seqs
+        .chain(base_seqs)
+        .fold(base.seq, u64::max)
+        .saturating_add(1);
     let lens = segments.iter().map(|segment| segment.len);
     let mut input = Input::new(&history.folder, lens.chain([base.len]));
 
     let base_name = names::base(&prefix, first_seq, base.format);
     let base_path = folder.join(&base_name);
     input.verify_base(base, history.catalog.cold_files_of(base))?;
-    link_or_copy(&history.folder.join(base.to_string()), &base_path)?;
+    link_or_copy(history, base, base.len, &base_path)?;
     if plan.chain.is_checkpoint() {
         let store = root.path().join(Tiered::default().dir.to_string());
         write_store(history, base, &store)?;
@@ -69,29 +78,22 @@ pub(super) fn write(
         base: Some(ManifestEntry::new(base_name, first_seq)),
         ..Manifest::default()
     };
-    let mut left_out = Vec::new();
+    let mut ending = Ending::default();
     for (seq, segments) in (first_seq..=u64::MAX).zip(plan.chain.files()) {
         let name = names::incr(&prefix, seq);
         let path = folder.join(&name);
-        let file = File::create_new(&path).map_err(failed("create", &path))?;
-        let mut edits = Edits::default();
-        input.read_log(segments, &file, |item, at| edits.note(item, at, goal))?;
-        edits.apply(&file).map_err(failed("write", &path))?;
-
+        let copy = File::create_new(&path).map_err(failed("create", &path))?;
+        let file = manifest.incrs.len();
+        input.read_log(segments, copy, |item, len| {
+            ending.note(item, Cut { file, len }, goal)
+        })?;
         manifest.incrs.push(ManifestEntry::new(name, seq));
-        left_out.extend(edits.flushes);
-        if edits.cut.is_some() {
-            break;
-        }
     }
-    if let Some(second) = goal.without_flush
-        && left_out.is_empty()
-    {
-        let time = date_text(second);
-        bail!(
-            "timeline {} has no flush at {time}. `--restore HISTORY` lists the flushes",
-            base.timeline
-        );
+    if let Some(cut) = ending.cut.filter(|_| !goal.is_latest) {
+        cut.apply(&folder, &mut manifest)?;
+    }
+    for entry in &manifest.incrs {
+        sync(&folder.join(&entry.name))?;
     }
 
     let path = folder.join(names::manifest(&prefix));
@@ -101,16 +103,13 @@ pub(super) fn write(
     sync(root.path())?;
     fs::rename(root.path(), target).map_err(failed("create", target))?;
     sync(parent)?;
-    Ok(left_out)
+    Ok(ending.flush)
 }
 
 fn write_store(history: &History, base: &Base, store: &Path) -> Result<()> {
-    fs::create_dir(store).map_err(failed("create", store))?;
+    create_folder(store)?;
     for cold in history.catalog.cold_files_of(base) {
-        link_or_copy(
-            &history.folder.join(cold.to_string()),
-            &store.join(&cold.name),
-        )?;
+        link_or_copy(history, cold, cold.len, &store.join(&cold.name))?;
     }
     sync(store)
 }
@@ -126,62 +125,70 @@ fn verify_store(base: &Base, checkpoint: &Path, store: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The changes that the copy of an incremental file needs.
+/// Finds the end of the goal's second in the log.
 #[derive(Debug, Default)]
-struct Edits {
+struct Ending {
     finder: FlushFinder,
-    /// The flushes to leave out.
-    flushes: Vec<Flush>,
-    /// The offsets of the checksum lines after them. Checksums are chained, so none of these would match.
-    checksum_lines: Vec<u64>,
-    /// The length of the file without the writes after the goal, if it has any.
-    cut: Option<u64>,
+    /// The first flush in that second.
+    flush: Option<Flush>,
+    /// Where the later writes begin, if there are any.
+    cut: Option<Cut>,
 }
 
-impl Edits {
+impl Ending {
     #[inline]
-    fn note(&mut self, item: AofItem<'_>, at: Position, goal: &Goal) {
-        if self.cut.is_some() {
-            return;
-        }
+    fn note(&mut self, item: AofItem<'_>, before: Cut, goal: &Goal) {
         match item {
-            AofItem::Timestamp(second) if second > goal.second && !goal.is_latest => {
-                self.cut = Some(at.cut)
+            AofItem::Timestamp(second) if second > goal.second => {
+                self.cut = self.cut.or(Some(before))
             }
-            AofItem::Verified(_) if !self.flushes.is_empty() => self.checksum_lines.push(at.start),
-            _ => {
-                if let Some(flush) = self.finder.pass(item)
-                    && goal.without_flush == Some(flush.second)
-                {
-                    self.flushes.push(flush);
-                }
-            }
+            // Any later time before this one came from a clock that was ahead.
+            AofItem::Timestamp(_) => self.cut = None,
+            _ => {}
         }
-    }
-
-    /// Edits and syncs the file. What is left out becomes an annotation of the same length, which servers ignore.
-    fn apply(&self, file: &File) -> io::Result<()> {
-        for Flush { bytes, .. } in &self.flushes {
-            let width = bytes.clone().count() - "\r\n".len();
-            let annotation = format!("{:width$}\r\n", "#flush left out");
-            file.write_all_at(annotation.as_bytes(), bytes.start)?;
+        if let Some(flush) = self.finder.pass(item)
+            && flush.second == goal.second
+        {
+            self.flush.get_or_insert(flush);
         }
-        for start in &self.checksum_lines {
-            file.write_all_at(b"#--", *start)?;
-        }
-        if let Some(len) = self.cut {
-            file.set_len(len)?;
-        }
-        file.sync_all()
     }
 }
 
-fn link_or_copy(source: &Path, path: &Path) -> Result<()> {
-    // Resolve it first: a hard link to a relative symbolic link would point elsewhere.
-    let source = source.canonicalize().map_err(failed("find", source))?;
-    if fs::hard_link(&source, path).is_err() {
-        let copy = || io::copy(&mut File::open(&source)?, &mut File::create_new(path)?);
-        copy().map_err(failed("copy", &source))?;
+/// A place in the new AOF: after `len` bytes of the incremental file with the index `file`.
+#[derive(Clone, Copy, Debug)]
+struct Cut {
+    file: usize,
+    len: u64,
+}
+
+impl Cut {
+    /// Removes everything after this place.
+    fn apply(self, folder: &Path, manifest: &mut Manifest) -> Result<()> {
+        for later in manifest.incrs.split_off(self.file + 1) {
+            let path = folder.join(later.name);
+            fs::remove_file(&path).map_err(failed("remove", &path))?;
+        }
+
+        let path = folder.join(&manifest.incrs[self.file].name);
+        let file = File::options().write(true).open(&path);
+        file.and_then(|file| file.set_len(self.len))
+            .map_err(failed("truncate", &path))
+    }
+}
+
+fn create_folder(path: &Path) -> Result<()> {
+    let created = DirBuilder::new().mode(PRIVATE).create(path);
+    created.map_err(failed("create", path))
+}
+
+fn link_or_copy(history: &History, name: &impl Display, len: u64, path: &Path) -> Result<()> {
+    let mut file = open(&history.folder, name, len)?;
+    let source = history.folder.join(name.to_string());
+    if fs::hard_link(&source, path).is_ok() {
+        expect_same_file(name, &file, path)?;
+    } else {
+        let copied = File::create_new(path).and_then(|mut copy| io::copy(&mut file, &mut copy));
+        copied.map_err(failed("copy", &source))?;
     }
     sync(path)
 }

@@ -1,21 +1,26 @@
 //! Reads the files of a history, compares them with their names, and finds the flushes in them.
 
-use crate::log::{Position, scan};
+use crate::checkpoint;
+use crate::log::scan;
 use crate::repair::io_error;
 use crate::source::ProgressMeter;
-use crate::text_report::date_text;
+use crate::text_report::{date_text, seconds_of};
 use anyhow::{Context as _, Error, Result};
 use dovetail_aof::history::{Base, ColdFile, Segment};
+use dovetail_aof::names::BaseFormat;
 use dovetail_aof::{AofItem, FileChecksum, Reader, Tail};
 use dovetail_base::number::parse_u64;
+use dovetail_dataset::rdb::Event;
 use dovetail_resp::Args;
 use std::fmt;
 use std::fs::{self, File};
-use std::io::{ErrorKind, Read as _, Write};
-use std::ops::Range;
+use std::io::{self, ErrorKind, Read as _, Write};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 const PIECE_BYTES: usize = 1 << 20;
+/// A timestamp annotation is no longer than this.
+const TIMESTAMP_BYTES: u64 = 32;
 
 /// A file that cannot be used. Unlike other errors, this one need not end a restore.
 #[derive(Debug)]
@@ -40,13 +45,11 @@ pub(super) fn damaged(file: impl fmt::Display, why: impl fmt::Display) -> Error 
 }
 
 /// A `FLUSHALL` or `FLUSHDB` in an incremental file.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Flush {
     pub(super) second: i64,
     /// `None` for all databases.
     db: Option<u64>,
-    /// Its place in the file.
-    pub(super) bytes: Range<u64>,
 }
 
 impl fmt::Display for Flush {
@@ -72,15 +75,15 @@ impl FlushFinder {
     pub(super) fn pass(&mut self, item: AofItem<'_>) -> Option<Flush> {
         match item {
             AofItem::Timestamp(second) => self.second = second,
-            AofItem::Command { args, start, end } if args.len() <= 2 => {
-                return self.command(args, start..end);
+            AofItem::Command { args, .. } if args.len() <= 2 => {
+                return self.command(args);
             }
             _ => {}
         }
         None
     }
 
-    fn command(&mut self, args: Args<'_>, bytes: Range<u64>) -> Option<Flush> {
+    fn command(&mut self, args: Args<'_>) -> Option<Flush> {
         let is = |name: &[u8]| args.get(0).eq_ignore_ascii_case(name);
         if is(b"SELECT") && args.len() == 2 {
             self.db = parse_u64(args.get(1))?;
@@ -88,7 +91,6 @@ impl FlushFinder {
         (is(b"FLUSHALL") || is(b"FLUSHDB")).then(|| Flush {
             second: self.second,
             db: is(b"FLUSHDB").then_some(self.db),
-            bytes,
         })
     }
 }
@@ -107,22 +109,6 @@ impl<'h> Input<'h> {
         Self { folder, meter }
     }
 
-    fn open(&self, name: impl fmt::Display, len: u64) -> Result<File> {
-        let path = self.folder.join(name.to_string());
-        // Look first: opening a named pipe would block.
-        match fs::metadata(&path) {
-            Ok(found) if !found.is_file() => Err(damaged(name, "it is not a regular file")),
-            Ok(found) if found.len() != len => Err(damaged(
-                name,
-                format!("it has {} bytes instead of {len}", found.len()),
-            )),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                Err(damaged(name, "it has just been deleted"))
-            }
-            _ => File::open(&path).map_err(|error| io_error("open", &path, &error)),
-        }
-    }
-
     /// Verifies a base, and the lengths of its cold files.
     pub(super) fn verify_base<'c>(
         &mut self,
@@ -130,10 +116,10 @@ impl<'h> Input<'h> {
         cold_files: impl Iterator<Item = &'c ColdFile>,
     ) -> Result<()> {
         for cold in cold_files {
-            self.open(cold, cold.len)?;
+            open(self.folder, cold, cold.len)?;
         }
 
-        let mut file = self.open(base, base.len)?;
+        let mut file = open(self.folder, base, base.len)?;
         let mut checksum = FileChecksum::default();
         let mut piece = vec![0; PIECE_BYTES];
         while let got @ 1.. = file
@@ -151,7 +137,7 @@ impl<'h> Input<'h> {
         &mut self,
         segments: &[Segment],
         mut copy: impl Write,
-        mut visit: impl FnMut(AofItem<'_>, Position),
+        mut visit: impl FnMut(AofItem<'_>, u64),
     ) -> Result<()> {
         let len = segments
             .iter()
@@ -160,7 +146,7 @@ impl<'h> Input<'h> {
         let mut reader = Reader::new(0).with_file_len(len);
 
         for segment in segments {
-            let mut file = self.open(segment, segment.len)?;
+            let mut file = open(self.folder, segment, segment.len)?;
             let mut checksum = FileChecksum::default();
             let fill = |room: &mut [u8]| {
                 let got = file.read(room).map_err(|error| damaged(segment, error))?;
@@ -183,6 +169,56 @@ impl<'h> Input<'h> {
         }
         Ok(())
     }
+}
+
+/// Opens the file `name` of the history in `folder`. It must be a regular file of `len` bytes.
+pub(super) fn open(folder: &Path, name: impl fmt::Display, len: u64) -> Result<File> {
+    let path = folder.join(name.to_string());
+    let failed = |error: io::Error| match error.kind() {
+        ErrorKind::NotFound => damaged(&name, "it has just been deleted"),
+        _ => io_error("open", &path, &error),
+    };
+
+    // Look first: opening a named pipe would block.
+    let found = fs::symlink_metadata(&path).map_err(failed)?;
+    if !found.is_file() {
+        return Err(damaged(name, "it is not a regular file"));
+    }
+    if found.len() != len {
+        let why = format!("it has {} bytes instead of {len}", found.len());
+        return Err(damaged(name, why));
+    }
+
+    let file = File::open(&path).map_err(failed)?;
+    expect_same_file(name, &file, &path)?;
+    Ok(file)
+}
+
+/// Fails unless `path` itself is the open `file`. Somebody may have put a symbolic link in its place.
+pub(super) fn expect_same_file(name: impl fmt::Display, file: &File, path: &Path) -> Result<()> {
+    match (file.metadata(), path.symlink_metadata()) {
+        (Ok(open), Ok(named)) if (open.dev(), open.ino()) == (named.dev(), named.ino()) => Ok(()),
+        _ => Err(damaged(name, "it has just been replaced")),
+    }
+}
+
+/// The second in which the snapshot in `base` was taken, if its header says so. The time in its name can be much later.
+pub(super) fn snapshot_second(folder: &Path, base: &Base) -> Option<i64> {
+    let file = open(folder, base, base.len).ok()?;
+    if base.format == BaseFormat::Commands {
+        let mut head = Vec::new();
+        file.take(TIMESTAMP_BYTES).read_to_end(&mut head).ok()?;
+        let line = head.split(|byte| *byte == b'\r').next()?;
+        return seconds_of(line.strip_prefix(b"#TS:")?);
+    }
+
+    let mut reader = checkpoint::open(&folder.join(base.to_string())).ok()?;
+    while let Event::Aux { name, value } = reader.next().ok()? {
+        if name == b"ctime" {
+            return seconds_of(value);
+        }
+    }
+    None
 }
 
 fn expect_checksum(file: impl fmt::Display, found: &FileChecksum, expected: u64) -> Result<()> {

@@ -4,8 +4,14 @@ use anyhow::{Result, bail};
 use dovetail_backends::sys::clock::local_time;
 
 const DAY_SECS: i64 = 24 * 3600;
+const MONTHS: [&str; 12] = [
+    "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
+];
+/// The length of a unix time in milliseconds, from 2001 to 2286.
+const UNIX_MS_DIGITS: usize = 13;
 
 /// Parses unix seconds, or a date and time such as `2027-01-01 14:02`. Seconds and a zone may follow.
+/// It also accepts each `log-timestamp-format`, and drops the milliseconds.
 pub(super) fn parse(text: &str) -> Result<i64> {
     let offset_at = |time: i64| local_time(time.max(0).cast_unsigned()).offset_secs.into();
     parse_in_zone(text, offset_at)
@@ -16,7 +22,12 @@ fn parse_in_zone(text: &str, offset_at: impl Fn(i64) -> i64) -> Result<i64> {
     if let Ok(unix_secs) = text.parse::<u32>() {
         return Ok(unix_secs.into());
     }
-    let Some((on_clock, zone)) = split(text) else {
+    if text.len() == UNIX_MS_DIGITS
+        && let Ok(unix_ms @ 0..) = text.parse::<i64>()
+    {
+        return Ok(unix_ms / 1000);
+    }
+    let Some((on_clock, zone)) = split(text).or_else(|| split(&with_iso_date(text)?)) else {
         bail!(
             "'{text}' is not a time. Write it like '2027-01-01 14:02' or '2027-01-01 14:02:59 +01:00', \
              as unix seconds, or as 'latest'"
@@ -37,6 +48,15 @@ fn parse_in_zone(text: &str, offset_at: impl Fn(i64) -> i64) -> Result<i64> {
         [time] => Ok(time),
         _ => bail!("the clocks changed around '{text}'. Add the zone, such as +01:00"),
     }
+}
+
+/// Turns the date of a log line, as in `01 Jan 2027 14:02:59.123`, into `2027-1-01`.
+fn with_iso_date(text: &str) -> Option<String> {
+    let [day, month, year, rest] = text.splitn(4, ' ').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let month = MONTHS.iter().position(|name| *name == month)? + 1;
+    Some(format!("{year}-{month}-{day} {rest}"))
 }
 
 /// The unix time that the text would mean in UTC, and the offset of its zone if it has one.
@@ -65,8 +85,10 @@ fn numbers(text: &str, separator: char) -> Option<Vec<i64>> {
 }
 
 fn seconds_of_day(clock: &str) -> Option<i64> {
+    let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
+    let fraction: u32 = fraction.parse().ok()?;
     match numbers(clock, ':')?[..] {
-        [hour @ 0..24, minute @ 0..60] => Some(hour * 3600 + minute * 60),
+        [hour @ 0..24, minute @ 0..60] if fraction == 0 => Some(hour * 3600 + minute * 60),
         [hour @ 0..24, minute @ 0..60, second @ 0..60] => Some(hour * 3600 + minute * 60 + second),
         _ => None,
     }
@@ -109,6 +131,9 @@ mod tests {
     fn a_time_is_local_unless_it_names_its_zone() {
         for text in [
             "1798812120",
+            "1798812120999",
+            "01 Jan 2027 15:02:00.999",
+            "2027-01-01T15:02:00.999+01:00",
             "2027-01-01 15:02",
             "2027-01-01T14:02:00Z",
             "2027-01-01 10:32:00 -03:30",
@@ -122,6 +147,7 @@ mod tests {
     fn impossible_and_ambiguous_times_are_refused() {
         for text in [
             "14:02",
+            "2027-01-01 14:02.59",
             "2027-02-29 14:02",
             "2027-01-01 24:00",
             "2027-01-01 2:02 pm",
