@@ -1,8 +1,7 @@
 //! The environment of the servers in a round: their cores and directories. Also records which programs ran.
 
 use std::cell::RefCell;
-use std::fs::File;
-use std::fs::{Permissions, set_permissions};
+use std::fs::{File, Permissions, set_permissions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
