@@ -3,6 +3,7 @@
 //! Invariant: wherever possible, a configuration file is replaced as a whole rather than modified in place.
 
 use crate::backends::Backends;
+use crate::container;
 use crate::invocation::Sources;
 use crate::resources::Resources;
 use crate::test_server::harmless::{OWN_FILE, keep_harmless};
@@ -38,7 +39,7 @@ pub(crate) struct Loaded {
 /// # Errors
 /// With the full text for standard error: the wrong line, its location and the reason.
 pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<Loaded> {
-    let mut config = if sources.is_container {
+    let mut config = if container::is_inside() {
         Config::in_container(Resources::now().has_limit())
     } else {
         Config::default()

@@ -1,9 +1,9 @@
-//! `--check-ready` and `--check-alive`: asks the server that runs with the same configuration for its health. The
-//! container image has no other program that could do this.
+//! `--check-ready` and `--check-alive`: asks the server that runs with the same configuration for its health.
 
 use crate::backends::Backends;
 use crate::config_file;
-use crate::invocation::{self, Invocation, Question, Sources};
+use crate::container;
+use crate::invocation::{Invocation, Question, Sources};
 use crate::listeners::Bind;
 use crate::secrets;
 use crate::sentinel;
@@ -11,11 +11,8 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::tls::encrypt_to_itself;
 use dovetail_config::Config;
 use dovetail_resp::split_header;
-use std::ffi::OsString;
-use std::fs;
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
-use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
@@ -29,7 +26,7 @@ const REPLY_BYTES_MAX: u64 = 1 << 16;
 pub(crate) fn check(question: Question, server: Invocation, backends: &Backends) -> Result<()> {
     let mut server = match server {
         Invocation::Server(sources) if sources == Sources::default() => {
-            first_process().unwrap_or(Invocation::Server(sources))
+            container::find_server().unwrap_or(Invocation::Server(sources))
         }
         other => other,
     };
@@ -73,17 +70,6 @@ struct Answer {
     pong: String,
     /// The reply to INFO replication; empty if it was an error.
     replication: String,
-}
-
-/// Parses the command line of process 1, which is the server in a container. `None` if it runs another program.
-fn first_process() -> Option<Invocation> {
-    let is_ours = fs::read_link("/proc/1/exe").ok()? == std::env::current_exe().ok()?;
-    let args = fs::read("/proc/1/cmdline").ok()?;
-    let args = args.strip_suffix(b"\0").unwrap_or(&args);
-    let args = args.split(|byte| *byte == 0);
-    let mut args = args.map(|arg| OsString::from_vec(arg.to_vec())).collect();
-    secrets::restore_arguments_of_first_process(&mut args);
-    is_ours.then(|| invocation::parse(args).ok()).flatten()
 }
 
 /// Asks the server over TCP, or else over TLS, or else over its unix socket.

@@ -1,7 +1,6 @@
 //! Parses the arguments of the server into an `Invocation`: a configuration file, directives as
 //! options, `--version` and `--help`.
 
-use crate::entrypoint;
 use anyhow::{Result, bail};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -18,8 +17,6 @@ pub(crate) enum Invocation {
     Sentinel(Sources),
     /// Run a health check against the server that these arguments would start.
     Check(Question, Box<Self>),
-    /// Run another program with its arguments instead of this one.
-    Other(Vec<OsString>),
 }
 
 /// The kind of health check: `--check-ready` or `--check-alive`.
@@ -34,8 +31,6 @@ pub(crate) enum Question {
 /// Where the configuration comes from. Later sources override earlier ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sources {
-    /// Whether the defaults are those of the container image, instead of those of `dovetail.conf`.
-    pub(crate) is_container: bool,
     /// Whether the arguments have `--test-server`.
     pub(crate) is_test_server: bool,
     pub(crate) file: Option<PathBuf>,
@@ -55,19 +50,12 @@ pub(crate) struct Sources {
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Invocation> {
     let mut arguments = arguments.into_iter();
     let program = arguments.next().unwrap_or_default();
-    let args: Vec<OsString> = arguments.collect();
-    if !entrypoint::is_entrypoint(&program) {
-        return parse_args(&program, args, false);
-    }
-    match entrypoint::wanted(&args) {
-        Some((program, arguments)) => parse_args(program.as_ref(), arguments.to_vec(), true),
-        None => Ok(Invocation::Other(args)),
-    }
+    parse_args(&program, arguments.collect())
 }
 
 /// Parses the arguments after the name of the `program`, by the rules of `redis-server`: a file or
 /// `-` for standard input, then directives as options, then perhaps `-`.
-fn parse_args(program: &OsStr, mut args: Vec<OsString>, is_container: bool) -> Result<Invocation> {
+fn parse_args(program: &OsStr, mut args: Vec<OsString>) -> Result<Invocation> {
     if let Some(help) = parse_help(&args) {
         return Ok(help);
     }
@@ -79,7 +67,7 @@ fn parse_args(program: &OsStr, mut args: Vec<OsString>, is_container: bool) -> R
     };
     if let Some(question) = question {
         args.remove(0);
-        let server = parse_args(program, args, is_container)?;
+        let server = parse_args(program, args)?;
         return Ok(Invocation::Check(question, Box::new(server)));
     }
 
@@ -91,7 +79,6 @@ fn parse_args(program: &OsStr, mut args: Vec<OsString>, is_container: bool) -> R
     let is_sentinel = has_sentinel_flag || program.as_bytes().ends_with(b"sentinel");
     let is_test_server = args.extract_if(.., |arg| arg == "--test-server").count() > 0;
     let mut sources = Sources {
-        is_container,
         is_test_server,
         ..Sources::default()
     };

@@ -5,7 +5,7 @@
 //! | `startup` | the start and the end of the program |
 //! | `command_line` | the definition of the command lines: options and their help |
 //! | `invocation` | parses the arguments of the server into the task that they ask for |
-//! | `entrypoint` | the arguments of a container |
+//! | `container` | recognizes a container, and finds its server |
 //! | `health` | asks a running server how it is |
 //! | `config_file` | reads the configuration from files, standard input and options; rewrites the file |
 //! | `backends` | the registry of backends, in which directives find them by name |
@@ -45,8 +45,8 @@ mod cluster;
 mod cold;
 pub mod command_line;
 mod config_file;
+mod container;
 mod daemon;
-mod entrypoint;
 mod error;
 mod event_loop;
 mod health;

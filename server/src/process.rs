@@ -1,6 +1,7 @@
-//! Settings of the process: the pid file, the limit of open descriptors, and kernel settings.
+//! Settings of the process: the pid file, the limit of open descriptors, the working directory, and kernel settings.
 
 use crate::config_file::reason;
+use crate::container;
 use crate::logging::Log;
 use anyhow::{Result, bail};
 use dovetail_backends::sys::cpus::{self, CpuSet, Part};
@@ -8,6 +9,7 @@ use dovetail_backends::sys::{NEEDS_LINUX, process as system, socket};
 use dovetail_config::Config;
 use dovetail_seam::log_event::{self, LogLevel};
 use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
@@ -225,6 +227,44 @@ pub(crate) fn backlog_warning(config: &Config) -> Option<String> {
              is set to the lower value of {limit}."
         )
     })
+}
+
+/// Warns if the server is to save, but cannot create files in its working directory.
+///
+/// # Errors
+/// In a container, instead of the warning. A container that cannot save is killed at its next stop, with all its data.
+pub(crate) fn check_folder(config: &Config, log: &Log) -> Result<()> {
+    if !config.persistence.appendonly && config.persistence.save.0.is_empty() {
+        return Ok(());
+    }
+    let Err(error) = tempfile::tempfile_in(".") else {
+        return Ok(());
+    };
+    // A server on a full disk still serves reads, and recovers when there is room.
+    if matches!(
+        error.kind(),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+    ) {
+        return Ok(());
+    }
+
+    let folder = std::env::current_dir().unwrap_or_default();
+    let problem = format!(
+        "Can't save in the folder '{}': {}",
+        folder.display(),
+        reason(&error)
+    );
+    let alternative = "To run without saving, pass --save '' --appendonly no";
+    if container::is_inside() {
+        bail!(
+            "{problem}. Mount a writable volume there, and give it to the container's user, which is 999 by default: \
+             with chown on the host, or with fsGroup in Kubernetes. {alternative}"
+        );
+    }
+    let line =
+        format!("WARNING: {problem}. Let the server write there, or change dir. {alternative}");
+    log.line(log_event::SAVE_FAILED, &line);
+    Ok(())
 }
 
 #[cfg(test)]

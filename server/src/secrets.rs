@@ -1,9 +1,10 @@
 //! Keeps passwords out of the command line, which every user of the machine can read.
 //!
 //! A secret directive can come from an environment variable instead, which only the process's own user can read.
-//! Most servers overwrite their command line with a title. Process 1 of a container cannot, because the health check
+//! Most servers overwrite their command line with a title. The server of a container cannot, because the health check
 //! needs its arguments, so it moves them into the environment.
 
+use crate::container;
 use crate::invocation::{Invocation, Sources};
 use crate::test_server::harmless::is_harmless;
 use dovetail_config::{Kind, text};
@@ -14,7 +15,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::{env, fs, io};
 
-/// The variable in which process 1 keeps its arguments, quoted as in a configuration file.
+/// The variable in which a container's server keeps its arguments, quoted as in a configuration file.
 const HIDDEN_ARGUMENTS: &str = "DOVETAIL_HIDDEN_ARGUMENTS";
 
 /// Adds the secret directives from variables such as `DOVETAIL_REQUIREPASS`. They override the configuration file,
@@ -44,7 +45,7 @@ pub(crate) fn add_from_environment(sources: &mut Sources) {
     sources.options = options;
 }
 
-/// If this is process 1 and `args` have a password, executes the program again with the arguments in the environment.
+/// If this is a container and `args` have a password, executes the program again with the arguments in the environment.
 /// Returns if there is no need for that.
 ///
 /// # Errors
@@ -55,7 +56,7 @@ pub(crate) fn hide_arguments(args: &[OsString], invocation: &Invocation) -> io::
     };
     // The arguments differ if they are hidden already, or if a program that embeds the server has made them up.
     let is_command_line = env::args_os().eq(args.iter().cloned());
-    if std::process::id() != 1 || !is_command_line || !has_password(sources) {
+    if !container::is_inside() || !is_command_line || !has_password(sources) {
         return Ok(());
     }
 
@@ -78,16 +79,16 @@ fn has_password(sources: &Sources) -> bool {
 
 /// Completes the command line of this process with the arguments that [`hide_arguments`] has hidden.
 pub(crate) fn restore_own_arguments(args: &mut Vec<OsString>) {
-    if std::process::id() == 1
+    if container::is_inside()
         && let Some(hidden) = env::var_os(HIDDEN_ARGUMENTS)
     {
         restore(args, &hidden);
     }
 }
 
-/// Like [`restore_own_arguments`], for a health check that has read the command line of process 1.
-pub(crate) fn restore_arguments_of_first_process(args: &mut Vec<OsString>) {
-    let environment = fs::read("/proc/1/environ").unwrap_or_default();
+/// Like [`restore_own_arguments`], for a health check that has read the command line of the process `pid`.
+pub(crate) fn restore_arguments_of(pid: u32, args: &mut Vec<OsString>) {
+    let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
     let prefix = format!("{HIDDEN_ARGUMENTS}=");
     let mut variables = environment.split(|byte| *byte == 0);
     if let Some(hidden) = variables.find_map(|variable| variable.strip_prefix(prefix.as_bytes())) {

@@ -5,7 +5,6 @@ use crate::backends::Backends;
 use crate::command_line::server::{help, help_on};
 use crate::config_file::{self, Loaded, reason};
 use crate::daemon::Launcher;
-use crate::entrypoint;
 use crate::error::message;
 use crate::health;
 use crate::host::StopSource;
@@ -60,7 +59,6 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
         Invocation::Check(question, server) => {
             health::check(question, *server, &backends).map(|()| ExitCode::SUCCESS)
         }
-        Invocation::Other(args) => entrypoint::run_other(&args).map(|()| ExitCode::SUCCESS),
         Invocation::Server(mut sources) => {
             let test = TestProcess::prepare(&mut sources, Kind::Server)?;
             let loaded = config_file::load(&sources, &backends)?;
@@ -251,6 +249,7 @@ fn run(
 
     let config = &settings.config;
     let log = &settings.log;
+    process::check_folder(config, log)?;
     process::apply_kernel_settings(config);
     process::assign_cpus(config, log);
 

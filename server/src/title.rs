@@ -1,5 +1,6 @@
 //! The title of the server's process (`set-proc-title`, `proc-title-template`).
 
+use crate::container;
 use crate::logging::Log;
 use dovetail_backends::sys::title::ProcessTitle;
 use dovetail_backends::sys::{IS_PORTABLE, NEEDS_LINUX};
@@ -16,12 +17,12 @@ pub(crate) struct Title {
 
 impl Title {
     /// Takes over the memory of the command line for the title, if `config` allows that. Call it before the process
-    /// has other threads. Returns `None` for process 1, whose arguments the health checks of a container need
+    /// has other threads. Returns `None` in a container, whose health check needs the arguments
     /// (see `secrets`).
     pub(crate) fn take_over(config: &Config, log: &Log) -> Option<Self> {
         // `set-proc-title` is on by default, so only a template shows that the operator cares about the title.
         Self::report_if_ignored(&Config::default(), config, log);
-        if std::process::id() == 1 {
+        if container::is_inside() {
             return None;
         }
         let program = std::env::args_os().next()?;

@@ -161,7 +161,7 @@ fn command_with(config: &Config, left_out: &[LeftOut]) -> Command {
         .arg(flag(
             "check-ready",
             "Check a running server, and exit with 0 if it is serving data or 1 if not. FILE and the directives \
-             identify the server. Without them, check the container's PID 1",
+             identify the server. Without them, check the container's server",
         ))
         .arg(flag(
             "check-alive",
