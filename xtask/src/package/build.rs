@@ -25,7 +25,7 @@ pub(crate) enum Target {
 }
 
 impl Target {
-    fn host() -> Result<Self> {
+    pub(super) fn host() -> Result<Self> {
         match (consts::OS, consts::ARCH) {
             ("linux", "x86_64") => Ok(Self::Amd64),
             ("linux", "aarch64") => Ok(Self::Arm64),

@@ -51,6 +51,10 @@ pub(crate) struct PackageArgs {
     /// The cargo profile for `static` and `deb`: `dist` is what is shipped.
     #[arg(long, default_value = "dist")]
     profile: String,
+    /// Make the base of `image` with debootstrap, instead of pulling it from a registry. This needs root, and builds the
+    /// image only for this processor.
+    #[arg(long, conflicts_with = "target")]
+    local_base: bool,
     /// Also test the results. For `deb` (about 500 MB) and `image`, this needs root.
     #[arg(long)]
     check: bool,
@@ -94,9 +98,9 @@ pub(crate) fn run(workspace: &Workspace, args: &PackageArgs) -> Result<()> {
         }
     }
     if wants(Kind::Image) {
-        image::build(workspace)?;
+        image::build(workspace, args.local_base)?;
         if args.check {
-            image::check(workspace, build.target)?;
+            image::check()?;
             chart::check(workspace)?;
         }
     }
