@@ -25,7 +25,7 @@ jobs:
         id: list
         shell: bash
         run: |
-          suites=$(cargo x test --list | awk '/with --long/ && !/^(setup|build)-/ { print $1 }' |
+          suites=$(cargo x test --list | awk '/with --long/ && !/^(setup-|build-|containers)/ { print $1 }' |
             jq --raw-input --null-input --compact-output '[inputs, "full-depth", "differential", "fuzz"]')
           echo "suites=$suites" >>"$GITHUB_OUTPUT"
 
@@ -58,3 +58,15 @@ jobs:
         with:
           name: logs-${{ matrix.suite }}
           path: target/x
+
+  # The suite's lab needs cgroups v1, which these machines lack. So this job uses their Docker, and skips Kubernetes.
+  containers:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      - run: cargo x package static --profile release
+      - run: cargo x containers --existing docker --programs target/release --base docker.io/library/debian:12-slim

@@ -1,6 +1,11 @@
 """The fixtures that say where the tests run. `run.py` passes the options."""
 
+from collections.abc import Iterator
+from pathlib import Path
+
 import pytest
+
+from compose import Project
 from support import IMAGE, LAB, run
 
 
@@ -15,11 +20,15 @@ def image(pytestconfig: pytest.Config) -> str:
     return str(pytestconfig.getoption("image"))
 
 
-@pytest.fixture(scope="session")
-def docker(pytestconfig: pytest.Config) -> None:
-    """For tests that use `docker`."""
+@pytest.fixture
+def project(pytestconfig: pytest.Config, tmp_path: Path, image: str) -> Iterator[Project]:
+    """An empty Compose project, for tests on Docker."""
     if pytestconfig.getoption("existing") == "kubernetes":
         pytest.skip("this run has no Docker engine")
+
+    project = Project(tmp_path, image)
+    yield project
+    project.remove()
 
 
 @pytest.fixture(scope="session")

@@ -12,6 +12,7 @@ mod audit;
 mod book;
 mod client_suites;
 mod compressed;
+mod containers;
 mod docs;
 mod fakeredis_projects;
 mod guides;
@@ -110,6 +111,14 @@ enum Task {
     /// Compare the predictions of `advise` with what real cache libraries recompute (needs root on Debian 12). This builds
     /// nothing: it tests the programs in target/ci.
     AdvisedApplications,
+    /// Test the image on Docker, and the Helm chart on Kubernetes. This compiles nothing: without options, it tests the
+    /// programs in target/ci.
+    #[command(disable_help_flag = true)]
+    Containers {
+        /// The options of tests/containers/run.py, such as `--programs FOLDER -k FILTER`.
+        #[arg(allow_hyphen_values = true)]
+        options: Vec<String>,
+    },
     /// Run scenarios with Python libraries in the simulator and on Redis 8.8, and compare them (needs root on Debian 12). This
     /// builds nothing.
     SimulatorScenarios {
@@ -200,6 +209,7 @@ fn run(task: Task) -> Result<()> {
         Task::Python { programs } => python::test(&workspace, programs),
         Task::FakeredisProjects => fakeredis_projects::test(&workspace),
         Task::AdvisedApplications => advised_applications::test(&workspace),
+        Task::Containers { options } => containers::test(&workspace, &options),
         Task::SimulatorScenarios { programs } => simulator_scenarios::run(&workspace, programs),
         Task::ClientSuites { clients } => client_suites::run(&workspace, &clients),
         Task::Wheel(args) => wheel::make(&workspace, &args),

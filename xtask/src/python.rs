@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 
+use crate::containers;
 use crate::programs::renew;
 use crate::setup::{self, npm_install, pip_install};
 use crate::workspace::{Workspace, program, run_visibly};
@@ -70,10 +71,6 @@ pub(crate) fn test(workspace: &Workspace, programs: Option<PathBuf>) -> Result<(
     let linters = installed(workspace, "python-linters", LINTERS, pip_install)?;
     let node = installed(workspace, "python-node", NODE, npm_install)?;
 
-    for arguments in ["format --no-cache --check", "check --no-cache"] {
-        run_visibly(program(linters.join("bin/ruff"), arguments).current_dir(&package))?;
-    }
-
     let path = env::join_paths([&package, &libraries, &linters])?;
     let python = |arguments: &str| {
         let mut command = program("python3", arguments);
@@ -83,7 +80,20 @@ pub(crate) fn test(workspace: &Workspace, programs: Option<PathBuf>) -> Result<(
         command.env_remove("PYTHONDONTWRITEBYTECODE");
         command
     };
-    run_visibly(python("-m mypy --cache-dir").arg(workspace.target.join("mypy")))?;
+
+    // The suite `containers` runs rarely, so its code is checked here too.
+    for folder in [PACKAGE, containers::FOLDER] {
+        let cache = workspace.target.join("mypy").join(folder);
+        let folder = workspace.root.join(folder);
+        for arguments in ["format --no-cache --check", "check --no-cache"] {
+            run_visibly(program(linters.join("bin/ruff"), arguments).current_dir(&folder))?;
+        }
+        run_visibly(
+            python("-m mypy --cache-dir")
+                .arg(cache)
+                .current_dir(&folder),
+        )?;
+    }
 
     // The package is not installed, so pytest cannot find the plugin by itself.
     let mut pytest = python("-m pytest --quiet --numprocesses 3");

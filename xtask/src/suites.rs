@@ -655,8 +655,15 @@ pub(crate) const SUITES: &[Suite] = &[
     suite(
         "package",
         "can it be installed where there is no Rust, and does it start there?",
-        one!(Xtask, "package static deb image --check --profile release"),
+        one!(Xtask, "package static deb image --check --local-base --profile release"),
     )
+    .long(),
+    suite(
+        "containers",
+        "does the image replace Redis's on Docker, and does the Helm chart work on Kubernetes?",
+        one!(XtaskAsDebianRoot, "containers"),
+    )
+    .needs(&["build"])
     .long(),
     suite(
         "arm64",

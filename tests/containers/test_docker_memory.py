@@ -1,0 +1,108 @@
+"""With the image's defaults, one frozen follower or client gets no container killed for lack of memory."""
+
+import os
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Any
+
+import pytest
+
+from compose import Container, Project, Service
+from support import run, wait_for
+
+pytestmark = pytest.mark.parametrize("limit", [192, 512, 2048], ids="{}mb".format)
+
+VALUE = os.urandom(100_000)
+VALUES_PER_MEGABYTE = 10
+
+
+def limited(megabytes: int, command: str | None = None) -> Service:
+    return {"mem_limit": f"{megabytes}m", "memswap_limit": f"{megabytes}m", "command": command}
+
+
+class Dataset:
+    """Fills about 80% of a server's `maxmemory`."""
+
+    def __init__(self, client: Any) -> None:
+        self.client = client
+        self.megabytes = int(client.info("memory")["maxmemory"] * 0.8) >> 20
+        self.write(self.megabytes)
+
+    def write(self, megabytes: int) -> None:
+        """Writes the same keys again and again, so that only buffers grow."""
+        for batch in range(megabytes):
+            self.client.mset({f"{batch % self.megabytes}:{index}": VALUE for index in range(VALUES_PER_MEGABYTE)})
+
+
+@contextmanager
+def frozen(container: Container) -> Iterator[None]:
+    run("docker", "pause", container.name)
+    try:
+        yield
+    finally:
+        run("docker", "unpause", container.name)
+
+
+def assert_none_killed(*containers: Container) -> None:
+    for container in containers:
+        state = container.inspect("State")
+        assert state["Running"] and not state["OOMKilled"], f"{container.name} was killed: {state}"
+
+
+def freeze_follower(primary: Container, follower: Container, limit: int) -> None:
+    """Writes more than the limit while the follower is frozen, and then lets it catch up."""
+    writer, reader = primary.client(), follower.client()
+
+    def catch_up(stage: str) -> None:
+        writer.set("stage", stage)
+        wait_for(f"the follower to be {stage}", lambda: reader.get("stage") == stage, seconds=300)
+
+    try:
+        catch_up("connected")
+        dataset = Dataset(writer)
+        catch_up("filled")
+        with frozen(follower):
+            dataset.write(limit * 3 // 2)
+        catch_up("back")
+    finally:
+        # This explains a broken connection better than its exception does.
+        assert_none_killed(primary, follower)
+
+
+def test_frozen_replica(project: Project, limit: int) -> None:
+    primary, replica = project.up({"primary": limited(limit), "replica": limited(limit, "--replicaof primary 6379")})
+    freeze_follower(primary, replica, limit)
+
+
+def test_frozen_member(project: Project, limit: int) -> None:
+    # With a long timeout, a busy machine causes no election.
+    shard = "--quorum-members a:6379 b:6379 c:6379 --quorum-election-timeout-ms 10000"
+    members = project.up({name: limited(limit, f"{shard} --replica-announce-ip {name}") for name in "abc"})
+    wait_for("all votes", lambda: all(member.client().info("replication")["quorum_has_vote"] for member in members))
+
+    primary, follower, other = sorted(members, key=lambda member: member.client().info("replication")["role"] != "master")
+    freeze_follower(primary, follower, limit)
+    assert_none_killed(other)
+
+
+@pytest.mark.parametrize("kind", ["reader", "subscriber", "monitor"])
+def test_frozen_client(project: Project, limit: int, kind: str) -> None:
+    container = project.start(**limited(limit))
+    client = container.client()
+    Dataset(client)
+
+    values = limit * VALUES_PER_MEGABYTE * 3 // 2
+    requests = {"reader": b"GETRANGE 0:0 1 -1\r\n" * values, "subscriber": b"SUBSCRIBE news\r\n", "monitor": b"MONITOR\r\n"}
+    try:
+        with socket.create_connection((container.address(), 6379), timeout=60) as link:
+            # The server may stop reading from this client, or close its connection.
+            with suppress(TimeoutError, ConnectionError):
+                link.sendall(requests[kind])
+                link.recv(1)
+
+            for _ in range(values):
+                client.publish("news", VALUE)
+            assert client.ping()
+    finally:
+        assert_none_killed(container)
