@@ -55,8 +55,10 @@ def freeze_follower(primary: Container, follower: Container, limit: int) -> None
     writer, reader = primary.client(), follower.client()
 
     def catch_up(stage: str) -> None:
-        writer.set("stage", stage)
-        wait_for(f"the follower to be {stage}", lambda: reader.get("stage") == stage, seconds=300)
+        # A member that is not the primary serves no reads, so compare offsets.
+        wait_for(f"the follower to be {stage}", lambda: reader.info("replication")["master_link_status"] == "up", seconds=300)
+        offset = writer.info("replication")["master_repl_offset"]
+        wait_for(f"the follower to be {stage}", lambda: reader.info("replication")["slave_repl_offset"] >= offset, seconds=300)
 
     try:
         catch_up("connected")
