@@ -18,6 +18,47 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 
+{{- /* What all pods share. Together with dovetail.container, it meets the Pod Security Standard "restricted". */ -}}
+{{- define "dovetail.pod" -}}
+automountServiceAccountToken: false
+# A service named dovetail would add variables that begin with DOVETAIL_, like those of the server.
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  {{- with .Values.user }}
+  runAsUser: {{ int64 . }}
+  {{- end }}
+  {{- with .Values.group }}
+  runAsGroup: {{ int64 . }}
+  fsGroup: {{ int64 . }}
+  fsGroupChangePolicy: OnRootMismatch
+  {{- end }}
+  seccompProfile:
+    type: RuntimeDefault
+{{- with .Values.imagePullSecrets }}
+imagePullSecrets:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
+{{- define "dovetail.container" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+{{- end -}}
+
 {{- /* A stateful set. Arguments: root, role (primary, replica or member), count, and the options of the role. */ -}}
 {{- define "dovetail.servers" -}}
 {{- $root := .root -}}
@@ -33,7 +74,7 @@ metadata:
     {{- include "dovetail.labels" $root | nindent 4 }}
     app.kubernetes.io/component: {{ .role }}
 spec:
-  replicas: {{ .count }}
+  replicas: {{ if $values.maintenance }}0{{ else }}{{ .count }}{{ end }}
   serviceName: {{ ternary (printf "%s-members" $name) $own $isMember }}
   # No member is ready until a majority runs, so they must not wait for each other.
   podManagementPolicy: Parallel
@@ -52,68 +93,47 @@ spec:
         app.kubernetes.io/component: {{ .role }}
       annotations:
         # New settings restart the servers.
-        checksum/config: {{ toYaml $values.config | sha256sum }}
+        checksum/config: {{ include "dovetail.config" $root | sha256sum }}
     spec:
-      automountServiceAccountToken: false
+      {{- include "dovetail.pod" $root | nindent 6 }}
       # Saving the data takes time.
       terminationGracePeriodSeconds: 300
-      {{- with $values.imagePullSecrets }}
-      imagePullSecrets:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        {{- with $values.user }}
-        runAsUser: {{ . }}
-        {{- end }}
-        {{- with $values.group }}
-        runAsGroup: {{ . }}
-        fsGroup: {{ . }}
-        fsGroupChangePolicy: OnRootMismatch
-        {{- end }}
-        seccompProfile:
-          type: RuntimeDefault
       containers:
         - name: dovetail
-          image: "{{ $values.image.repository }}:{{ $values.image.tag | default $root.Chart.AppVersion }}"
-          imagePullPolicy: {{ $values.image.pullPolicy }}
+          {{- include "dovetail.container" $root | nindent 10 }}
           args:
             - /etc/dovetail/dovetail.conf
             {{- range .options }}
             - {{ . | quote }}
             {{- end }}
-          {{- with $values.passwordSecret }}
-          # Every user of the node could read an argument. The probes get these variables too.
           env:
-            - name: DOVETAIL_REQUIREPASS
+            - name: POD_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
+            {{- if $values.passwordSecret }}
+            # Every user of the node could read a password in an argument.
+            {{- range list "DOVETAIL_REQUIREPASS" "DOVETAIL_MASTERAUTH" "REDISCLI_AUTH" }}
+            - name: {{ . }}
               valueFrom:
                 secretKeyRef:
-                  name: {{ . }}
+                  name: {{ $values.passwordSecret }}
                   key: password
-            - name: DOVETAIL_MASTERAUTH
-              valueFrom:
-                secretKeyRef:
-                  name: {{ . }}
-                  key: password
-          {{- end }}
+            {{- end }}
+            {{- end }}
           ports:
             - name: redis
               containerPort: 6379
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
           # A server that loads its data is alive, but not ready. A member stays alive without a primary.
           livenessProbe:
             exec:
-              command: [/usr/bin/dovetail-server, --check-alive]
+              command: [dovetail-server, --check-alive]
             periodSeconds: 10
             timeoutSeconds: 10
             failureThreshold: 6
           readinessProbe:
             exec:
-              command: [/usr/bin/dovetail-server, --check-ready]
+              command: [dovetail-server, --check-ready]
             periodSeconds: 5
             timeoutSeconds: 5
           resources:
@@ -121,20 +141,34 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
+            # The probes read this file too. With subPath, it keeps the settings that the server has started with,
+            # so a wrong directive in an upgrade cannot fail the probes of all running servers.
             - name: config
-              mountPath: /etc/dovetail
+              mountPath: /etc/dovetail/dovetail.conf
+              subPath: dovetail.conf
+            - name: socket
+              mountPath: /run/dovetail
+            {{- if $values.tlsSecret }}
+            - name: tls-secret
+              mountPath: /etc/dovetail/tls
+            {{- end }}
+            {{- with $values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: config
           configMap:
             name: {{ $name }}
-      {{- with $values.nodeSelector }}
-      nodeSelector:
+        - name: socket
+          emptyDir: {}
+        {{- with $values.tlsSecret }}
+        - name: tls-secret
+          secret:
+            secretName: {{ . }}
+        {{- end }}
+        {{- with $values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with $values.tolerations }}
-      tolerations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+        {{- end }}
       {{- with $values.affinity }}
       affinity:
         {{- toYaml . | nindent 8 }}

@@ -1,12 +1,6 @@
 {{- if .Values.members }}
 {{- $name := include "dovetail.name" . }}
 {{- $count := int .Values.members }}
-{{- if or (lt $count 3) (gt $count 15) }}
-{{- fail "members must be 3 to 15, or 0 for a primary without failover" }}
-{{- end }}
-{{- if .Values.replicas }}
-{{- fail "set either members or replicas: the members that are not the primary are its replicas" }}
-{{- end }}
 {{- $options := list "--quorum-members" }}
 {{- range until $count }}
 {{- $options = append $options (printf "%s-%d.%s-members.%s.svc:6379" $name . $name $.Release.Namespace) }}

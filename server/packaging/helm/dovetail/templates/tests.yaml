@@ -8,14 +8,33 @@ metadata:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: hook-succeeded,before-hook-creation
 spec:
+  {{- include "dovetail.pod" . | nindent 2 }}
   restartPolicy: Never
   containers:
     - name: ask
-      image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+      {{- include "dovetail.container" . | nindent 6 }}
+      # The service leads only to servers that are ready.
       command:
-        - /usr/bin/dovetail-server
-        - --check-ready
-        - --port
-        - "{{ .Values.service.port }}"
-        - --bind
-        - {{ include "dovetail.name" . }}
+        - sh
+        - -c
+        - >-
+          redis-cli -h {{ include "dovetail.name" . }} -p {{ .Values.service.port }}
+          {{- if .Values.tlsSecret }} --tls --cert /tls/tls.crt --key /tls/tls.key --cacert /tls/ca.crt{{ end }}
+          PING | grep PONG
+      {{- with .Values.passwordSecret }}
+      env:
+        - name: REDISCLI_AUTH
+          valueFrom:
+            secretKeyRef:
+              name: {{ . }}
+              key: password
+      {{- end }}
+  {{- with .Values.tlsSecret }}
+      volumeMounts:
+        - name: tls-secret
+          mountPath: /tls
+  volumes:
+    - name: tls-secret
+      secret:
+        secretName: {{ . }}
+  {{- end }}
