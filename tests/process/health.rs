@@ -27,7 +27,7 @@ fn server_that_loads_is_alive_but_not_ready(setup: &Setup) -> Result<()> {
     client.expect("AUTH secret", "+OK\r\n")?;
     client.expect("DEBUG POPULATE 1000 key 1000", "+OK\r\n")?;
     let port = server.port().to_string();
-    let arguments = |question| [question, "--port", &port, "--requirepass", "secret"];
+    let arguments = |question| [question, "--port", &port];
     for question in ["--check-ready", "--check-alive"] {
         ensure!(check(setup, &arguments(question))? == (0, String::new()));
     }
@@ -39,7 +39,7 @@ fn server_that_loads_is_alive_but_not_ready(setup: &Setup) -> Result<()> {
         .option("key-load-delay", "100000")
         .option("loading-process-events-interval-bytes", "1024");
     let server = launch.spawn_in(server.into_dir(), port.parse()?)?;
-    let refusal = "not ready: LOADING Redis is loading the dataset in memory";
+    let refusal = "not ready: loading";
     until("the server to answer", || {
         let (code, text) = check(setup, &arguments("--check-ready"))?;
         ensure!(code == 1, "ready after {text}");
@@ -49,6 +49,25 @@ fn server_that_loads_is_alive_but_not_ready(setup: &Setup) -> Result<()> {
     ensure!(code == 0, "{text}");
     drop(server);
     Ok(())
+}
+
+fn cluster_node_is_ready_until_it_belongs_to_a_cluster_that_is_down(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let server = setup
+        .launch()
+        .option("cluster-enabled", "yes")
+        .option("cluster-port", &free_port()?.to_string())
+        .start()?;
+    let arguments = ["--check-ready", "--port", &server.port().to_string()];
+    ensure!(check(setup, &arguments)? == (0, String::new()));
+
+    server.client()?.expect("CLUSTER ADDSLOTS 0", "+OK\r\n")?;
+    until("the node to miss the other slots", || {
+        let (code, text) = check(setup, &arguments)?;
+        Ok((code == 1 && text == "not ready: cluster").then_some(()))
+    })
 }
 
 fn check_fails_if_nothing_listens(setup: &Setup) -> Result<()> {
@@ -99,6 +118,7 @@ fn server_that_only_encrypts_is_asked_with_its_own_certificate(setup: &Setup) ->
 
 one_poller!(
     server_that_loads_is_alive_but_not_ready,
+    cluster_node_is_ready_until_it_belongs_to_a_cluster_that_is_down,
     check_fails_if_nothing_listens,
     server_with_a_unix_socket_only_is_found,
     server_that_only_encrypts_is_asked_with_its_own_certificate,

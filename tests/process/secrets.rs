@@ -17,15 +17,14 @@ fn the_server_and_its_health_check_take_the_password_from_the_environment(
     ensure!(client.say("AUTH older")?.is_error());
     ensure!(client.call(&["AUTH", PASSWORD])?.text() == "OK");
 
-    // Only a health check that has logged in learns that this replica has no data.
+    // A health check needs no password to learn that this replica has no data.
     client.expect("REPLICAOF 127.0.0.1 1", "+OK\r\n")?;
     client.expect("CONFIG SET replica-serve-stale-data no", "+OK\r\n")?;
     let checked = Command::new(&setup.program)
         .args(["--check-ready", "--port", &server.port().to_string()])
-        .env("DOVETAIL_REQUIREPASS", PASSWORD)
         .output()?;
     let why = String::from_utf8_lossy(&checked.stderr);
-    ensure!(why.contains("MASTERDOWN"), "{checked:?}");
+    ensure!(why.contains("not ready: connecting"), "{checked:?}");
     Ok(())
 }
 

@@ -114,6 +114,8 @@ fn traffic_on_a_primary_that_restarts_empty_does_not_replace_the_data_of_a_repli
     )?;
     other.expect("GET k", "$1\r\nv\r\n")?;
     client.expect("GET k", "$3\r\nnew\r\n")?;
+    other.expect("HELLO READY", "+diverged\r\n")?;
+    client.expect("HELLO READY", "+ready\r\n")?;
 
     // The next restart does not make the new keys pass for the old ones.
     client.expect("SAVE", "+OK\r\n")?;

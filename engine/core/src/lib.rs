@@ -34,6 +34,7 @@ mod persistence;
 mod prefix_table;
 mod process;
 mod pubsub;
+mod readiness;
 mod replication;
 mod scripting;
 mod server_state;

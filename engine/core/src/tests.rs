@@ -32,6 +32,7 @@ mod modules;
 mod older_servers;
 mod open_slots;
 mod propagation;
+mod readiness;
 mod received;
 mod received_files;
 mod redirects;

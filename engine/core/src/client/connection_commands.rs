@@ -7,6 +7,7 @@ use crate::acl::log_denial;
 use crate::cluster::NO_MIGRATION_WITH_REDIS;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
 use crate::pubsub::drop_subscriptions;
+use crate::readiness;
 use crate::replication::warn_of_sentinel;
 use crate::replication::{is_busy_notice, on_busy_notice};
 use crate::tracking::stop_tracking;
@@ -140,8 +141,13 @@ fn echo(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// `HELLO [protover [AUTH username password] [SETNAME name]]`. If one option is invalid, none of them
-/// takes effect.
+/// takes effect. `HELLO READY` only asks for the server's readiness.
 fn hello(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    if readiness::is_probe(args) {
+        readiness::answer_probe(ctx);
+        return Ok(());
+    }
+
     let protocol = match args.try_get(1).map(parse_i64) {
         None => None,
         Some(None) => return refuse("ERR Protocol version is not an integer or out of range"),

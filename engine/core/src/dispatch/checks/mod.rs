@@ -48,6 +48,7 @@ use crate::client::{
 };
 use crate::evict::{Eviction, OUT_OF_MEMORY};
 use crate::persistence::PersistenceRestriction;
+use crate::readiness;
 use crate::replication::{
     FailoverPhase, ReplicationId, ReplicationRestriction, check_publisher, is_busy_notice,
     no_quorum_error,
@@ -230,8 +231,9 @@ pub(crate) fn admit_client(
     // A replica's commands are postponed only if they write: it must still acknowledge earlier changes during a
     // pause.
     if !flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE) {
-        let must_wait =
-            must_wait_for_pause(ctx, request) && !is_busy_notice(ctx.server.replication, args);
+        let must_wait = must_wait_for_pause(ctx, request)
+            && !is_busy_notice(ctx.server.replication, args)
+            && !readiness::is_probe(args);
         if must_wait && !ctx.server.clients.is_paused() {
             return Err(Refusal::Postponed(Awaited::FlowControl));
         }

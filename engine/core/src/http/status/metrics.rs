@@ -4,11 +4,12 @@
 //! this server. Metrics that redis_exporter lacks have the prefix `dovetail_`.
 //! Source: prometheus.io/docs/instrumenting/exposition_formats
 
-use super::{readiness, reports};
+use super::reports;
 use crate::admin::{MetricKind, Sample, SampleValue, View, samples};
 use crate::ctx::ServerCtx;
 use crate::memory::Usage;
 use crate::persistence::folder;
+use crate::readiness;
 use crate::replication::{Replica, replica_address};
 use crate::stats::{CommandStats, Histogram};
 use crate::tiering::{STATES, state};

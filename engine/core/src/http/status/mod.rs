@@ -7,10 +7,10 @@
 
 mod metrics;
 mod overview;
-mod readiness;
 
 use super::endpoint::{Content, HttpEndpoint};
 use crate::ctx::ServerCtx;
+use crate::readiness;
 use bytes::Bytes;
 use dovetail_command::module::report::{Audience, Report};
 

@@ -1,10 +1,11 @@
 //! `/overview.json`: the data for the status page. The page requests it once a second, and computes rates from the
 //! differences.
 
-use super::{readiness, reports};
+use super::reports;
 use crate::admin::{InfoFields, SampleValue, View};
 use crate::ctx::ServerCtx;
 use crate::memory::Usage;
+use crate::readiness;
 use crate::replication::replica_address;
 use crate::stats::{Counter, SlowEntry};
 use crate::tiering::{info::tiered, state};

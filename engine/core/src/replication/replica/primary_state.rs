@@ -334,6 +334,12 @@ impl Primary {
         refusal.is_some() && !handshake.is_complete && self.promotion == Promotion::NotNeeded
     }
 
+    /// Whether this replica does not follow the primary, in order to keep its own data.
+    #[must_use]
+    pub(crate) const fn is_refused(&self) -> bool {
+        self.refusal.is_some()
+    }
+
     /// Whether the primary has lost data that this replica can give back. The replica then offers them instead of
     /// syncing.
     #[must_use]
