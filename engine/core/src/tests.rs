@@ -25,6 +25,7 @@ mod framing;
 mod http_clients;
 mod import_mode;
 mod key_trace;
+mod late_offers;
 mod links;
 mod migrate;
 mod migrate_in_units;

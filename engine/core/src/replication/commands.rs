@@ -359,6 +359,7 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
         return refuse("ERR Only a server in quorum-members can give data back");
     }
 
+    restart::reopen_check_if_empty(ctx);
     let check = ctx.server.replication.restart_check.as_mut();
     let Some((check, address)) = check.zip(address.as_ref()) else {
         if let Some(address) = address

@@ -5,11 +5,12 @@
 //! the replica, and becomes the primary again ([`Recovery`]). Meanwhile it refuses commands; if that takes long,
 //! Sentinel promotes the replica. A replication log is such a replica, and one that is known to exist: the server serves
 //! no data before the log has answered.
+//! A server that has started empty reopens the check for a late offer, as long as no client has changed its data.
 //! Not here: whom to wait for (`trust`), and the errors that clients get (`restriction`).
 
 use super::stall::sentinel_clients;
 use crate::NEVER;
-use crate::client::WritePause;
+use crate::client::{WritePause, pause_writes};
 use crate::ctx::ServerCtx;
 use crate::dispatch::{flush_propagation, update_recording};
 use crate::replication::Replication;
@@ -89,11 +90,32 @@ fn begin_restart_check(server: &mut ServerState, storage: Storage) {
     }
 
     let changes = server.keyspace.change_count();
+    // An intact AOF without keys shows that they were deleted, and a log tells for itself what is missing.
+    let may_have_lost_all = is_empty && storage == Storage::Doubtful && log == LogWait::Over;
+    server.replication.changes_at_empty_start = may_have_lost_all.then_some(changes);
+
     // A server with data holds back writes until the check is over.
     let holds_writes = !is_empty;
     let check = RestartCheck::new(server.now.monotonic, changes, holds_writes, log);
     server.replication.restart_check = Some(check);
     hold_writes(server);
+}
+
+/// Begins the check again for an offer that comes after its end, if this primary is still as empty as it has started.
+pub(in crate::replication) fn reopen_check_if_empty(ctx: &mut ServerCtx<'_>) {
+    let changes = ctx.keyspace.change_count();
+    let replication = &mut *ctx.server.replication;
+    let is_untouched = replication.changes_at_empty_start == Some(changes)
+        && ctx.keyspace.iter().all(Db::is_empty);
+    if !is_untouched || replication.restart_check.is_some() {
+        return;
+    }
+
+    let holds_writes = true;
+    let check = RestartCheck::new(ctx.now.monotonic, changes, holds_writes, LogWait::Over);
+    replication.restart_check = Some(check);
+    // The next request of this iteration may be a write.
+    pause_writes(ctx, WritePause::RestartCheck);
 }
 
 /// After a restart, ends the wait for replicas when it is over, and recovers from them the data that this server has
@@ -165,6 +187,9 @@ fn end_restart_check(server: &mut ServerState) {
 
 /// Handles the offer of another server that has data which this server has lost.
 fn accept_offer(server: &mut ServerState, offer: Offer) {
+    // The replica repeats its offer. If each one counted, data that cannot be copied would keep clients out forever.
+    server.replication.changes_at_empty_start = None;
+
     let Some(check) = &mut server.replication.restart_check else {
         return;
     };

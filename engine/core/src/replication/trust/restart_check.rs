@@ -2,8 +2,8 @@
 //!
 //! Shape: the check begins at startup, and ends when enough replicas have connected, or after some seconds. During
 //! the check, a replica that has such data offers them ([`RestartCheck::add_offer`]). Later offers are refused,
-//! because this server may have accepted new writes by then. A server with a replication log also waits for the answer
-//! of that log ([`LogWait`]).
+//! unless this server has started empty and has accepted no write: then they begin a new check. A server with a
+//! replication log also waits for the answer of that log ([`LogWait`]).
 
 use super::resume::LogWait;
 use crate::replication::stream::history::ReplicationId;

@@ -1,0 +1,47 @@
+//! A primary has started empty, and a replica offers the lost data long afterwards.
+
+use super::replication::{HISTORY, info, rig_with};
+use super::*;
+
+/// Lets an hour pass, and offers data as a replica. Returns the reply.
+fn offer_late(rig: &mut Rig) -> String {
+    rig.advance_ms(3_600_000);
+    let replica = rig.connect();
+    rig.run(replica, &["REPLCONF listening-port 7001"]);
+    rig.run(replica, &[&format!("REPLCONF keeps-data {HISTORY}:100")])
+}
+
+#[test]
+fn a_primary_without_writes_tries_once_to_recover() {
+    let (mut rig, client) = rig_with(&[(b"min-replicas-to-write", b"1")]);
+    rig.run(client, &["GET k", "SET k refused", "PUBLISH news hello"]);
+    assert_eq!(offer_late(&mut rig), "+OK\r\n");
+    rig.advance_ms(2000);
+    assert_eq!(info(&mut rig, client, "master_port"), "7001");
+
+    // The replica never answers.
+    assert!(offer_late(&mut rig).starts_with("-ERR"));
+    assert_eq!(info(&mut rig, client, "role"), "master");
+}
+
+#[test]
+fn writes_wait_after_a_late_offer() {
+    let (mut rig, client) = rig_with(&[]);
+    assert_eq!(offer_late(&mut rig), "+OK\r\n");
+    assert_eq!(rig.run(client, &["SET k v"]), "");
+}
+
+#[test]
+fn a_write_or_an_operator_keeps_the_primary_empty() {
+    for (requests, error) in [
+        (["SET k v", "DEL k"].as_slice(), "-ERR"),
+        (&["FLUSHALL"], "-ERR"),
+        (&["REPLICAOF NO ONE"], "-ERR"),
+        (&["ACL SETUSER default -replicaof"], "-NOPERM"),
+    ] {
+        let (mut rig, client) = rig_with(&[]);
+        rig.run(client, requests);
+        assert!(offer_late(&mut rig).starts_with(error), "{requests:?}");
+        assert_eq!(rig.run(client, &["SET k v"]), "+OK\r\n");
+    }
+}
