@@ -36,6 +36,7 @@ mod propagation;
 mod readiness;
 mod received;
 mod received_files;
+mod reconnecting;
 mod redirects;
 mod replication;
 mod reply_limits;

@@ -53,6 +53,8 @@ impl PendingRequest {
 pub(crate) struct NodeConnection {
     node_id: NodeId,
     kind: ConnectionKind,
+    /// The address to which the name of the node resolved when this connection was opened.
+    pub(crate) peer: Endpoint,
     pub(crate) started_at: Micros,
     /// When the last bytes arrived.
     pub(crate) received_at: Micros,
@@ -104,6 +106,7 @@ impl NodeConnections {
         let connection = NodeConnection {
             node_id,
             kind,
+            peer: peer.clone(),
             started_at: now,
             received_at: now,
             own_ip,

@@ -17,6 +17,8 @@ use std::rc::Rc;
 
 /// A pub/sub connection counts as broken after this many periods without a hello.
 const SILENT_HELLOS: u64 = 3;
+/// How long a node may leave a connection unanswered before its name is looked up again.
+const LOOK_UP_AGAIN_AFTER: Micros = Micros::from_secs(2);
 /// How many characters of this sentinel's id go into the names of its connections.
 const ID_CHARS_IN_NAME: usize = 8;
 
@@ -177,6 +179,7 @@ impl Node {
         down_after: Micros,
         state: &mut SentinelState,
     ) -> Vec<LogEvent> {
+        let has_moved = self.has_moved(state);
         let old_enough = |ticket| {
             let connection = state.connections.connection(ticket);
             connection.filter(|connection| {
@@ -194,15 +197,29 @@ impl Node {
             .is_some_and(|connection| state.since(connection.received_at) > silence_max);
 
         let mut events = Vec::new();
-        if is_command_silent {
+        if is_command_silent || has_moved {
             state.connections.close_now(self.command_connection);
             events.push(log_event::MINUS_CMD_LINK_RECONNECTION);
         }
-        if is_pubsub_silent {
+        if is_pubsub_silent || (has_moved && self.pubsub_connection.is_some()) {
             state.connections.close_now(self.pubsub_connection);
             events.push(log_event::MINUS_PUBSUB_LINK_RECONNECTION);
         }
         events
+    }
+
+    /// Whether the node does not answer, and its name now resolves to another address.
+    fn has_moved(&self, state: &mut SentinelState) -> bool {
+        let Some(connection) = state.connections.connection(self.command_connection) else {
+            return false;
+        };
+        let age = state.since(connection.started_at);
+        if self.unanswered_for(state).min(age) <= LOOK_UP_AGAIN_AFTER {
+            return false;
+        }
+
+        let found = state.host.resolve(&self.address.host, self.address.port);
+        matches!(found, Lookup::Known(new) if new != connection.peer)
     }
 
     /// Opens the missing connections, at most once per `period`.

@@ -46,6 +46,8 @@ pub(in crate::replication) const BEHIND_BYTES_MAX: usize = 256 << 10;
 const READABLE_VERSION: &str = "9.0.0";
 /// How often the result of a DNS lookup is checked.
 const LOOKUP_PERIOD: Micros = Micros::from_millis(20);
+/// How late the primary may be with an answer or a PING before its name is looked up again.
+const LOOK_UP_AGAIN_AFTER: Micros = Micros::from_secs(2);
 /// How often a replica that is not connected because it lacks room checks whether it has room again.
 const ROOM_PERIOD: Micros = Micros::from_millis(100);
 
@@ -117,8 +119,14 @@ impl Follower {
     }
 
     /// Sends something to the primary every second, and closes the connection if the primary was silent for
-    /// `repl-timeout`.
+    /// too long, or has moved.
     fn keep_connection_alive(&mut self, server: &mut ServerState) {
+        if has_primary_moved(server) {
+            let line = "MASTER is silent, and its name has a new address: connecting to that one";
+            on_primary_lost(server, &PrimaryLost::new(line));
+            return;
+        }
+
         let now = server.now.monotonic;
         let timeout = server.repl_timeout();
         let Some(primary) = server.replication.primary.as_deref_mut() else {
@@ -129,7 +137,8 @@ impl Follower {
         };
 
         let is_loading = matches!(primary.conn, PrimaryConn::Loading(..));
-        if !is_loading && now.minus(primary.last_heard) > timeout {
+        let is_silent = !is_loading && now.minus(primary.last_heard) > timeout;
+        if is_silent || primary.is_connect_overdue(now) {
             let line = match primary.conn {
                 PrimaryConn::Online(..) => "MASTER timeout: no data nor PING received...",
                 PrimaryConn::Receiving(..) => {
@@ -306,6 +315,38 @@ pub(in crate::replication) fn next_contact(replication: &Replication) -> Micros 
         PrimaryConn::Online(..) if primary.awaits_first_change => primary.next_ack,
         _ => NEVER,
     }
+}
+
+/// Whether the primary is late, and its name now resolves to another address. A machine that vanishes closes no
+/// connection, and silence alone could also mean a slow link or a busy primary.
+fn has_primary_moved(server: &mut ServerState) -> bool {
+    let Some(primary) = server.replication.primary() else {
+        return false;
+    };
+    let usual_silence = match primary.conn {
+        PrimaryConn::Down(_) | PrimaryConn::Loading(..) => return false,
+        PrimaryConn::Connecting(_) => Micros(0),
+        PrimaryConn::Handshaking(..) | PrimaryConn::Receiving(..) | PrimaryConn::Online(..) => {
+            Micros::from_secs(
+                server
+                    .config
+                    .replication
+                    .repl_ping_replica_period_secs
+                    .into(),
+            )
+        }
+    };
+    let silence = server.now.monotonic.minus(primary.last_heard);
+    let is_late = silence > usual_silence.plus(LOOK_UP_AGAIN_AFTER);
+    let Some(old) = primary.peer.as_ref().filter(|_| is_late) else {
+        return false;
+    };
+
+    let found = match server.replication.endpoint_of_primary() {
+        Some(of_member) => Lookup::Known(of_member),
+        None => server.host.resolve(&primary.host.to_text(), primary.port),
+    };
+    matches!(found, Lookup::Known(new) if new != *old)
 }
 
 /// Resolves the primary's address and opens a connection, or schedules another attempt.

@@ -101,6 +101,10 @@ const RETRY: Micros = Micros::from_secs(1);
 const TRANSIENT_DOUBLINGS_MAX: u32 = 3;
 const UNSUPPORTED_DOUBLINGS_MAX: u32 = 10;
 
+/// How long the first attempt to connect may take. The kernel would keep trying a dead route for minutes, whereas a load
+/// balancer gives a new attempt a new route. The time doubles whenever it runs out, so a slow link connects too.
+const FIRST_CONNECT_TIMEOUT: Micros = Micros::from_secs(3);
+
 /// After this many connections in a row that have lasted less than `RETRY` and brought no change,
 /// the next attempt no longer follows at once.
 const SHORT_CONNECTIONS_MAX: u32 = 4;
@@ -188,6 +192,8 @@ pub(crate) struct Primary {
     pub(in crate::replication) conn: PrimaryConn,
     /// When the primary last sent something.
     pub(in crate::replication) last_heard: Micros,
+    /// How long an attempt to connect may take, unless `repl-timeout` is shorter.
+    connect_timeout: Micros,
     /// Since when the replica has not been online.
     pub(in crate::replication) down_since: Micros,
     /// When the replica last came online.
@@ -239,6 +245,7 @@ impl Primary {
             peer: None,
             conn: PrimaryConn::Down(now),
             last_heard: now,
+            connect_timeout: FIRST_CONNECT_TIMEOUT,
             down_since: now,
             online_since: now,
             stop_reason: None,
@@ -405,6 +412,14 @@ impl Primary {
         self.unapplied = Vec::new();
     }
 
+    /// Whether an attempt to connect has taken so long that a new one should replace it. A FAILOVER has only
+    /// one attempt, which gets the full `repl-timeout`.
+    pub(super) fn is_connect_overdue(&self, now: Micros) -> bool {
+        matches!(self.conn, PrimaryConn::Connecting(_))
+            && self.promotion == Promotion::NotNeeded
+            && now.minus(self.last_heard) > self.connect_timeout
+    }
+
     /// Ends the handshake: the next byte from the primary belongs to its snapshot.
     pub(in crate::replication) fn begin_receiving(
         &mut self,
@@ -544,6 +559,12 @@ impl Primary {
             !error.is_empty(),
             "the log would not say why the connection has ended"
         );
+
+        self.connect_timeout = if self.is_connect_overdue(now) {
+            self.connect_timeout.times(2)
+        } else {
+            FIRST_CONNECT_TIMEOUT
+        };
 
         let lifetime = now.minus(self.online_since);
         // A connection that has outlasted its probation resets the backoff.
