@@ -204,6 +204,8 @@ fn is_lazy(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
 /// nothing here, because operators use it to empty the replicas too.
 fn finish(ctx: &mut ServerCtx<'_>, is_lazy: bool) -> Outcome {
     ctx.propagation.force();
+    // Even if there was no key to remove, the client does not want a replica to bring the old ones back.
+    ctx.server.replication.refuse_late_offers();
     // Fail all running slot imports, because the flush has removed their keys. Slot exports detect the flush
     // themselves.
     ctx.server

@@ -103,6 +103,11 @@ impl Replication {
         self.restart_check.is_some()
     }
 
+    /// Notes that this server is not to take back the data that it may have lost, even though it is still empty.
+    pub(crate) const fn refuse_late_offers(&mut self) {
+        self.changes_at_empty_start = None;
+    }
+
     /// Whether this primary has restarted, and serves no data until its replication log has confirmed them.
     pub(crate) fn awaits_log(&self) -> bool {
         let check = self.restart_check.as_ref();

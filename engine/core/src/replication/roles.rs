@@ -25,7 +25,7 @@ use dovetail_seam::replication::LINK_HOST;
 /// a partial resync, unless it has changed data on its own.
 pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     ctx.server.replication.restart_check = None;
-    ctx.server.replication.changes_at_empty_start = None;
+    ctx.server.replication.refuse_late_offers();
     ctx.config.replication.replicaof = ReplicaOf(None);
     ctx.server.replication.must_compare = false;
     // The changes that this server has executed as a replica are in its backlog already, so only
@@ -151,7 +151,7 @@ fn follow(
 
     ctx.config.replication.replicaof = ReplicaOf(Some((host, port)));
     ctx.server.replication.restart_check = None;
-    ctx.server.replication.changes_at_empty_start = None;
+    ctx.server.replication.refuse_late_offers();
     ctx.server.replication.is_complete = false;
     ctx.server.replication.must_compare = false;
     let old_primary = ctx.server.replication.primary.replace(Box::new(primary));

@@ -152,7 +152,7 @@ pub(crate) struct Replication {
     /// The replication ID with which this primary has started, if it had neither data nor a history then.
     pub(super) blank_id: Option<ReplicationId>,
     /// The dataset's change counter when this primary started empty. While the counter stays there, it has nothing to lose,
-    /// and accepts a late offer of its lost data. `None` once it has acted on an offer, or was given a role.
+    /// and accepts a late offer of its lost data. `None` once it has acted on an offer, was flushed, or was given a role.
     pub(super) changes_at_empty_start: Option<u64>,
     /// Whether the server's log says already that a replica has offered lost data too late.
     pub(super) has_reported_conflict: bool,

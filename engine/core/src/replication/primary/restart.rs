@@ -188,7 +188,7 @@ fn end_restart_check(server: &mut ServerState) {
 /// Handles the offer of another server that has data which this server has lost.
 fn accept_offer(server: &mut ServerState, offer: Offer) {
     // The replica repeats its offer. If each one counted, data that cannot be copied would keep clients out forever.
-    server.replication.changes_at_empty_start = None;
+    server.replication.refuse_late_offers();
 
     let Some(check) = &mut server.replication.restart_check else {
         return;

@@ -252,7 +252,7 @@ fn carry_out(server: &mut ServerState, action: CampaignAction) {
         &server.config,
     )));
     replication.restart_check = None;
-    replication.changes_at_empty_start = None;
+    replication.refuse_late_offers();
     replication.is_complete = true;
     server.host.log(log_event::QUORUM_CHANGED, &line);
     file::save(server);
