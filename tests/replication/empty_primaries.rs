@@ -64,7 +64,10 @@ fn await_no_rewrite(server: &Server) -> Result<()> {
 fn a_primary_that_restarts_without_data_gets_them_back_from_its_replica(
     setup: &Setup,
 ) -> Result<()> {
-    let launch = without_disk(setup).option("min-replicas-to-write", "1");
+    // As behind a load balancer, the replica cannot recognize its primary by the address.
+    let launch = without_disk(setup)
+        .option("min-replicas-to-write", "1")
+        .option("replica-announce-port", "1");
     let primary = launch.start()?;
     let copies =
         replica(setup, "disabled").option("replicaof", &format!("127.0.0.1 {}", primary.port()));

@@ -495,6 +495,7 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
     }
 
     let row = ctx.server.replication.replicas.get_mut(ctx.conn);
+    let wants_data_back = row.as_ref().is_some_and(|row| row.is_recovering);
     let (port, ballot) = row.map_or((0, None), |row| (row.port, row.ballot));
     if ctx.server.replication.has_diverged_keys() {
         if ballot.is_some_and(|ballot| ballot.is_of_nominee()) {
@@ -508,7 +509,8 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
     if let Some(primary) = ctx.server.replication.primary.as_deref()
         && !primary.is_online()
     {
-        let is_own_primary = primary.is_served_by(&peer, port);
+        // Behind a load balancer or a port mapping, the primary calls from another address than this replica knows.
+        let is_own_primary = wants_data_back || primary.is_served_by(&peer, port);
         // There are two exceptions. This server's own primary may get back data that it has lost,
         // and a nominee (a primary that awaits its majority) may copy this server's data.
         let is_recovering = is_own_primary && primary.needs_data();

@@ -167,6 +167,8 @@ pub(crate) struct Replica {
     pub(in crate::replication) address: Bytes,
     /// The replica can receive a snapshot whose length is not known in advance (`capa eof`).
     pub(in crate::replication) supports_eof: bool,
+    /// The replica is this server's own primary, which wants its lost data back (`capa recovery`).
+    pub(in crate::replication) is_recovering: bool,
     /// The replica accepts a new replication ID in the reply to PSYNC (`capa psync2`).
     pub(in crate::replication) supports_psync2: bool,
     /// The replica can read the expire times of hash fields and set members in a snapshot (`capa element-deadlines`).
@@ -222,6 +224,7 @@ impl Replica {
             port: 0,
             address: Bytes::new(),
             supports_eof: false,
+            is_recovering: false,
             supports_psync2: false,
             reads_element_expire_times: false,
             seed_format: None,
@@ -249,6 +252,7 @@ impl Replica {
     /// Notes a capability that the replica has announced with REPLCONF. Unknown ones are ignored.
     pub(in crate::replication) fn add_capability(&mut self, name: &[u8]) {
         self.supports_eof |= name.eq_ignore_ascii_case(b"eof");
+        self.is_recovering |= name.eq_ignore_ascii_case(b"recovery");
         self.supports_psync2 |= name.eq_ignore_ascii_case(b"psync2");
         self.reads_element_expire_times |= name.eq_ignore_ascii_case(b"element-deadlines");
         if let Some(format) = name.strip_prefix(SEED_CAPA.as_bytes())

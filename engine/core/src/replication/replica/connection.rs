@@ -470,6 +470,7 @@ fn on_open(server: &mut ServerState, ticket: ConnectTicket) {
         is_in_cluster: server.cluster.is_some(),
         wants_snapshot_only: false,
         wants_no_compression: wants_no_compression(server),
+        is_recovering: server.replication.is_copying_lost_data(),
         seed_request: seed_request(server),
         modules: server
             .commands

@@ -45,6 +45,8 @@ pub struct ReplicaInfo {
     pub wants_snapshot_only: bool,
     /// The replica asks for a snapshot without LZF compression, which saves CPU time on both sides.
     pub wants_no_compression: bool,
+    /// The replica is a primary that copies its lost data back from its own replica.
+    pub is_recovering: bool,
     /// The names of the replica's modules, so that the primary can warn its operator of a missing one.
     pub modules: Vec<&'static str>,
     /// The capabilities with which the replica asks for a seed instead of an RDB snapshot, if it does.
@@ -157,6 +159,7 @@ impl Handshake {
         let modules = replica.modules.iter();
         let modules: Vec<String> = modules.map(|name| format!("{MODULE_CAPA}{name}")).collect();
         let capabilities = ["eof", "psync2", "element-deadlines"].into_iter();
+        let capabilities = capabilities.chain(replica.is_recovering.then_some("recovery"));
         let seed = &replica.seed_request;
         self.asks_for_seed = !seed.is_empty();
         let capabilities = capabilities.chain(modules.iter().chain(seed).map(String::as_str));
