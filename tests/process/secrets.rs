@@ -8,9 +8,7 @@ use dovetail_tests::{Setup, one_poller};
 
 const PASSWORD: &str = "open \"sesame\"";
 
-fn the_server_and_its_health_check_take_the_password_from_the_environment(
-    setup: &Setup,
-) -> Result<()> {
+fn the_server_takes_the_password_from_the_environment(setup: &Setup) -> Result<()> {
     let launch = setup.launch().env("DOVETAIL_REQUIREPASS", PASSWORD);
     let server = launch.config("requirepass older\n").start()?;
     let mut client = server.client()?;
@@ -77,7 +75,7 @@ fn a_line_break_in_an_address_forges_no_line(setup: &Setup) -> Result<()> {
 }
 
 one_poller!(
-    the_server_and_its_health_check_take_the_password_from_the_environment,
+    the_server_takes_the_password_from_the_environment,
     an_empty_variable_does_not_remove_the_password,
     a_password_that_the_primary_repeats_is_not_logged,
     a_line_break_in_an_address_forges_no_line,

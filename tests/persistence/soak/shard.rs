@@ -60,8 +60,8 @@ impl<'a> Shard<'a> {
 
     /// Configures each server to keep its role after a restart.
     fn write_roles(&mut self) {
-        // A replica gives lost writes back only to a server with the address of its primary, which here is that of the proxy.
-        // In a quorum, the votes decide that, and each member must announce its real port.
+        // The primary announces the port at which its replica knows it, which here is that of the proxy.
+        // In a quorum, each member must announce its real port.
         let public_port = self.proxy(REPLICA).port().to_string();
         let announced = (!self.round.has_quorum()).then_some(public_port.as_str());
         (self.primary()).set_for_next_start("replica-announce-port", announced);
