@@ -15,7 +15,8 @@ for way in fork slices; do
 	until ask INFO persistence | grep rdb_bgsave_in_progress:0; do sleep 0.1; done
 	ask INFO persistence | grep rdb_last_bgsave_status:ok
 done
-until ls /var/lib/dovetail/history/*.base.rdb; do sleep 0.1; done
+[ ! -e /var/lib/dovetail/appendonlydir ]
+[ ! -e /var/lib/dovetail/history ]
 ask CONFIG SET metrics-port 9121
 ask CONFIG REWRITE
 
@@ -28,6 +29,17 @@ while [ "$(main_pid dovetail-server)" = "$killed" ]; do sleep 0.1; done
 wait_for_server
 ask GET greeting | grep hello
 ask CONFIG GET metrics-port | grep 9121
+
+# The two commented lines turn the history on. Losing them, as with a replaced configuration file, loses no data.
+ask CONFIG SET appendonly yes
+until ls /var/lib/dovetail/appendonlydir/*.base.rdb && ask INFO persistence | grep aof_rewrite_in_progress:0; do sleep 0.1; done
+sed -i -E 's/^# (appendonly|history-retention) /\1 /' /etc/dovetail/dovetail.conf
+systemctl restart dovetail-server
+until ls /var/lib/dovetail/history/*.base.rdb; do sleep 0.1; done
+ask APPEND greeting again
+sed -i -E '/^(appendonly|history-retention) /d' /etc/dovetail/dovetail.conf
+systemctl restart dovetail-server
+ask GET greeting | grep helloagain
 
 # The server begins a new log when the old one has another name.
 logrotate --force /etc/logrotate.d/dovetail
