@@ -122,7 +122,7 @@ fn start_uploads(machine: &Machine) -> Result<()> {
 
 /// Waits until the bucket has the files that the history has now.
 fn await_uploads(machine: &Machine) -> Result<()> {
-    let script = "ls /var/lib/dovetail/history | grep -v ^temp >wanted
+    let script = "ls /var/lib/dovetail/history | grep -v -e ^temp -e ^pin >wanted
         while rclone lsf s3:dovetail/shard1 | sort | comm -13 - wanted | grep -q .; do sleep 0.5; done";
     machine.run(script).map(drop)
 }

@@ -155,6 +155,8 @@ impl Config {
         pairs: &[(&[u8], &[u8])],
         locality: Locality,
     ) -> Result<Changes, SetError> {
+        let allows_protected = self.security.enable_protected_configs.allows(locality);
+
         // Check the names first.
         let mut rows: Vec<(&'static str, &'static Directive)> = Vec::with_capacity(pairs.len());
         for (name, _) in pairs {
@@ -163,7 +165,6 @@ impl Config {
             if row.mutability == Mutability::StartOnly {
                 return refuse(ConfigError::Invalid("can't set immutable config"));
             }
-            let allows_protected = self.security.enable_protected_configs.allows(locality);
             if row.mutability == Mutability::Protected && !allows_protected {
                 return refuse(ConfigError::Invalid("can't set protected config"));
             }
@@ -179,6 +180,17 @@ impl Config {
             row.set(&mut next, &[value], Source::Client)
                 .and_then(|()| row.check_feature(&next))
                 .map_err(|reason| SetError::Failed { name, reason })?;
+        }
+
+        // A lower limit deletes the only copy of the past.
+        let retention = next.persistence.history_retention;
+        if retention.is_below(self.persistence.history_retention) && !allows_protected {
+            return Err(SetError::Failed {
+                name: "history-retention",
+                reason: ConfigError::Invalid(
+                    "can't lower or turn off protected config without enable-protected-configs",
+                ),
+            });
         }
 
         let given = rows.clone();

@@ -272,7 +272,7 @@ impl Engine {
             if let Some(ended) = check_save(server) {
                 self.replicator.on_save_ended(server, &ended);
             }
-            keep_history(&mut server.ctx());
+            keep_history(server);
             begin_due_save(&mut server.ctx());
         }
 

@@ -209,7 +209,9 @@ fn an_erasure_counts_as_a_rewrite_and_says_when_it_was_cancelled() {
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn an_erasure_is_incomplete_until_the_history_has_expired_or_is_purged() {
     for is_purged in [false, true] {
-        let mut rig = with_deleted_secrets("appendonly yes\nhistory-retention 8s 1gb");
+        let mut rig = with_deleted_secrets(
+            "appendonly yes\nhistory-retention 8s 1gb\nenable-protected-configs yes",
+        );
         assert_eq!(erase(&mut rig), "incomplete");
         if is_purged {
             rig.ask("CONFIG SET history-retention off");

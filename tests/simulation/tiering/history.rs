@@ -3,7 +3,7 @@
 use super::node::{Disks, Node};
 use crate::recovery::server::at;
 use dovetail_aof::FileChecksum;
-use dovetail_aof::history::{Catalog, Segment};
+use dovetail_aof::history::{Base, Catalog, Segment};
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::disk::Disk as _;
 use dovetail_tests::Value;
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 const HISTORY: &str = "/data/history";
-const CONFIG: &str = "persistence-backend aof\nappendfsync always\nhistory-retention 1h 1gb\n";
+const CONFIG: &str = "persistence-backend aof\nappendfsync always\nhistory-retention 1h 1gb\nenable-protected-configs yes\n";
 
 /// The names in the history directory.
 fn names(disk: &SimDisk) -> Vec<String> {
@@ -152,10 +152,21 @@ impl Diary {
             if segment.timeline == base.timeline
                 && (base.start..last.end()).contains(&segment.start)
             {
+                // Thinning removes a log up to the next base.
+                let begins_here =
+                    |it: &Base| (it.timeline, it.start) == (base.timeline, segment.start);
+                if segment.start > end && catalog.bases.iter().any(begins_here) {
+                    return None;
+                }
                 assert_eq!(segment.start, end, "the log has a gap or an overlap");
                 text += &self.read(segment, segment.checksum);
                 end = segment.end();
             }
+        }
+
+        if end < last.end() {
+            assert_eq!(last.len, 0, "the log ends early");
+            return None;
         }
 
         let number = |line: &str, prefix| line.strip_prefix(prefix)?.parse::<u64>().ok();
@@ -353,7 +364,7 @@ fn history_that_exceeds_its_size_or_the_disk_is_dropped_with_an_alert() {
     const BYTES: u64 = 500_000;
     for (size, capacity) in [(BYTES, None), (BYTES * 100, Some(BYTES))] {
         let mut diary = Diary::new(1);
-        diary.set_retention(&format!("1h {size}"));
+        diary.set_retention(&format!("1h {size}b"));
         diary.disk.set_capacity(capacity);
         diary.churn(80);
         diary.expect_progress();
@@ -365,6 +376,121 @@ fn history_that_exceeds_its_size_or_the_disk_is_dropped_with_an_alert() {
         diary.idle(6);
         assert!(!diary.has_alert("history-short"));
     }
+}
+
+#[test]
+fn a_flush_pins_the_seconds_before_it_across_crashes_and_later_flushes() {
+    let mut diary = Diary::new(1);
+    diary.churn(3);
+    let good = diary.second();
+    let mut pins = BTreeSet::new();
+    for _ in 0..2 {
+        diary.idle(6);
+        // The keys of the diary stay, so that all seconds can be compared.
+        for command in ["SELECT 1", "SET other x", "FLUSHDB"] {
+            diary.ask(command);
+        }
+        diary = diary.restart(|_| {});
+        diary.set_retention("1h 80kb");
+        diary.churn(20);
+        assert!(diary.has_alert("history-short"));
+        assert!(diary.covered().contains(&good));
+        pins.extend(
+            names(&diary.disk)
+                .into_iter()
+                .filter(|name| name.starts_with("pin.")),
+        );
+    }
+    assert_eq!(pins.len(), 1);
+
+    diary.set_retention("7d 20kb");
+    diary.write(6);
+    assert!(diary.has_alert("history-failed"));
+    diary.node.now = diary.node.now.plus(Micros::from_secs(24 * 3600));
+    diary.write(6);
+    diary.expect_progress();
+    assert!(!diary.covered().contains(&good));
+}
+
+#[test]
+fn five_restores_leave_the_seconds_before_the_first_one() {
+    let mut diary = Diary::new(1);
+    diary.churn(3);
+    diary.expect_progress();
+    let before = diary.catalog();
+    for _ in 0..5 {
+        diary = diary.restart(|disk| {
+            let aof = Path::new("/data/appendonlydir");
+            for name in disk.clone().file_names(aof).expect("the disk works") {
+                disk.delete_file(&aof.join(name));
+            }
+        });
+        diary.set_retention("1h 60kb");
+        diary.churn(6);
+    }
+    assert!(diary.has_alert("history-short"));
+    assert!(diary.catalog().bases.starts_with(&before.bases));
+    assert!(diary.catalog().segments.starts_with(&before.segments));
+}
+
+#[test]
+fn the_oldest_base_outlasts_a_runaway_writer() {
+    let mut diary = Diary::new(1);
+    diary.set_retention("1h 3kb");
+    diary.write(2);
+    let oldest = diary.catalog().bases.remove(0);
+    diary.churn(31);
+    assert_eq!(diary.catalog().bases[0], oldest);
+    assert!(diary.has_alert("history-short") && !diary.has_alert("history-damaged"));
+}
+
+#[test]
+fn a_disk_that_another_program_fills_pauses_the_history_and_deletes_nothing() {
+    let mut diary = Diary::new(1);
+    diary.disk.set_capacity(Some(1_000_000));
+    diary.write(6);
+    let download = Path::new("/data/download");
+    diary.disk.put_file(download, &vec![0; 950_000]);
+    diary.write(6);
+    assert!(diary.has_alert("history-failed"));
+
+    diary.disk.delete_file(download);
+    diary.expect_progress();
+    assert!(diary.covered().is_superset(&diary.written));
+    assert!(!diary.has_alert("history-failed"));
+}
+
+#[test]
+fn the_history_leaves_room_for_the_next_snapshot() {
+    let mut diary = Diary::new(1);
+    diary.disk.set_capacity(Some(550_000));
+    diary.ask("CONFIG SET rdbcompression no auto-aof-rewrite-min-size 1");
+    for turn in 0..40 {
+        diary.ask(&format!("SET {} {}", turn % 10, "x".repeat(10_000)));
+        diary.idle(1);
+        diary.ask("SAVE");
+    }
+}
+
+#[test]
+fn a_missing_segment_raises_an_alert_and_brings_a_new_base() {
+    let mut diary = Diary::new(1);
+    diary.write(14);
+    let segments = diary.catalog().segments;
+    let lost = segments
+        .iter()
+        .find(|it| it.len > 0)
+        .expect("it has writes");
+    diary
+        .disk
+        .delete_file(&Path::new(HISTORY).join(lost.to_string()));
+    diary.write(6);
+    assert!(diary.has_alert("history-damaged"));
+    assert_eq!(diary.catalog().bases.len(), 2);
+
+    let mut diary = diary.restart(|_| {});
+    diary.write(3);
+    assert!(diary.has_alert("history-damaged"));
 }
 
 #[test]

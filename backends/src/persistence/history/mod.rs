@@ -1,7 +1,7 @@
 //! The history directory: archived parts of the AOF, from which the dataset of any second can be restored (decision 0069).
 //!
 //! Shape: a background job calls [`Archive::update`] every few seconds. It links the incremental files that are complete, copies
-//! the new bytes of the others, adds a base now and then, and removes what has expired (`expiry`). It only reads the AOF.
+//! the new bytes of the others, adds a base now and then, and removes what `priority` does not keep. It only reads the AOF.
 //! Not here: when that job runs (`aof::open_aof::history`), and the names (`dovetail_aof::history`).
 //!
 //! Invariants:
@@ -10,6 +10,8 @@
 //! - A timeline continues only if the AOF is known to continue its last bytes, and the clock repeats none of its seconds.
 
 mod expiry;
+mod pin;
+mod priority;
 mod staging;
 
 use super::files::Files;
@@ -20,6 +22,7 @@ use dovetail_seam::backup::BackupFile;
 use dovetail_seam::disk::DiskResult;
 use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::{BacklogFile, HistoryRequest, HistoryStatus};
+use pin::Pin;
 use staging::{Staged, Staging};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -49,6 +52,20 @@ pub(super) struct Update {
     pub(super) base_seq: u64,
     /// That base, if the history has asked for it.
     pub(super) base: Option<BaseFiles>,
+    pub(super) live: LiveData,
+}
+
+/// The files of the live data, for which the history must leave room.
+#[derive(Debug)]
+pub(super) struct LiveData {
+    pub(super) dir: PathBuf,
+    /// The name of the snapshot in `dir`.
+    pub(super) snapshot: String,
+    /// The size of the whole AOF, of its base file, and of its changes since the last job.
+    pub(super) aof_bytes: u64,
+    pub(super) base_bytes: u64,
+    pub(super) new_bytes: u64,
+    pub(super) is_saving: bool,
 }
 
 /// The base of the AOF. Its files stay in place until the job has ended.
@@ -69,6 +86,8 @@ pub(super) struct Summary {
     pub(super) has_base: bool,
     /// Set if the history wants a base that is later than the one before this incremental file.
     pub(super) wants_base_after: Option<u64>,
+    /// The [`Update::base_seq`] of the last job.
+    pub(super) base_seq: u64,
 }
 
 /// The next byte to archive.
@@ -90,17 +109,28 @@ pub(super) struct Archive {
     /// The unix second in which the last changes were archived.
     changed_at: u64,
     shortage: Option<expiry::Shortage>,
+    /// Whether the AOF has been compared with the history. A later break in the log is not a restore.
+    has_compared: bool,
+    is_paused: bool,
+    pin: Option<Pin>,
+    /// The unix second of the last flush that was considered for the pin.
+    flushed_at: Option<u64>,
+    /// The segment at the last gap in the log, and the unix second of the search for it.
+    damage: Option<Segment>,
+    checked_at: u64,
 }
 
 impl Archive {
     /// Archives the new parts of the AOF, and removes old files. After a failure, the next call goes on where this one stopped.
     pub(super) fn update(&mut self, update: &Update) -> Summary {
         let extended = self.extend(update);
-        let expired = self.expire(update);
-        self.summary(
-            update,
-            extended.err().or(expired.err().map(SeamError::from)),
-        )
+        let pinned = self.update_pin(update);
+        let plan = self.plan(update);
+        let expired = self.expire(update, &plan);
+        let checked = self.find_damage(update);
+
+        let tidied = pinned.and(expired).and(checked).map_err(SeamError::from);
+        self.summary(update, &plan, extended.and(tidied).err())
     }
 
     fn extend(&mut self, update: &Update) -> Result<(), SeamError> {
@@ -108,23 +138,34 @@ impl Archive {
         if !self.can_continue(update)? {
             self.cursor = None;
             files.make_folders(&request.dir)?;
-            self.catalog = Catalog::of(&files.names(&request.dir)?);
+            let names = files.names(&request.dir)?;
+            self.catalog = Catalog::of(&names);
+            self.pin = self
+                .pin
+                .or_else(|| names.iter().find_map(|name| Pin::parse(name)));
         }
         let cursor = match (self.cursor, &update.base) {
             (Some(cursor), _) => cursor,
+            (None, Some(_)) if self.has_compared => self.new_timeline(update),
             (None, Some(base)) => {
                 let found = self.find_cursor(update, base)?;
+                if found.is_none() {
+                    self.pin_before_restore(update, base)?;
+                }
+                self.has_compared = true;
                 found.unwrap_or_else(|| self.new_timeline(update))
             }
             (None, None) => return Ok(()),
         };
         self.cursor = Some(cursor);
-        self.expect_free_space(update)?;
+        self.expect_room(update, cursor)?;
 
         let cursor = self.add_segments(update, cursor)?;
         let is_wanted = |seq| seq < update.base_seq;
         if let Some(base) = &update.base
-            && self.wants_base_after(update).is_some_and(is_wanted)
+            && self
+                .wants_base_after(update, &self.plan(update))
+                .is_some_and(is_wanted)
         {
             self.add_base(update, base, cursor)?;
         }

@@ -140,8 +140,8 @@ group! {
         "hotbackup-dir", Kind::PlainText, StartOnly, Live;
 
         /// How much history to keep, so that `dovetail-check --restore` can bring back the dataset of any second: an age in
-        /// s, m, h or d, and the most disk space for it, such as `7d 20gb`. It needs `appendonly yes`. With `off`, the server
-        /// neither adds nor removes files.
+        /// s, m, h or d, and the most disk space with its unit, such as `7d 20gb`. It needs `appendonly yes`. With `off`, the server
+        /// neither adds nor removes files. CONFIG SET can lower a limit or set `off` only if `enable-protected-configs` allows it.
         history_retention: HistoryRetention = HistoryRetention(None),
         "history-retention", Kind::List { shape: "an age and a size, or off" }, Mutable, Live;
 

@@ -247,6 +247,17 @@ fn enable_protected_configs_decides_who_can_set_protected_directives() {
         let mut config = Config::default();
         config.security.enable_protected_configs = permission;
         assert_eq!(config.set(&[(b"dir", b"/tmp")], locality).is_ok(), open);
+
+        for (value, is_lower) in [
+            ("7d 1gb", false),
+            ("8d 2gb", false),
+            ("9d 1gb", true),
+            ("1d 9gb", true),
+            ("off", true),
+        ] {
+            let result = config.set(&[(b"history-retention", value.as_bytes())], locality);
+            assert_eq!(result.is_ok(), open || !is_lower, "{value}");
+        }
     }
 }
 

@@ -64,7 +64,7 @@ fn refuse_if_keys_may_return(ctx: &ServerCtx<'_>) -> Outcome {
 fn flushall(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_lazy = is_lazy(ctx, args)?;
     refuse_if_keys_may_return(ctx)?;
-    log_flush(ctx, None);
+    announce_flush(ctx, None);
     module::drop_blocks(ctx);
     ctx.keyspace.flush_all();
     module::dataset_replaced(ctx);
@@ -80,7 +80,7 @@ fn flushall(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 fn flushdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_lazy = is_lazy(ctx, args)?;
     refuse_if_keys_may_return(ctx)?;
-    log_flush(ctx, Some(ctx.db));
+    announce_flush(ctx, Some(ctx.db));
     ctx.keyspace.flush(ctx.db);
     if ctx.db == DbIndex(0) {
         module::drop_blocks(ctx);
@@ -93,12 +93,16 @@ fn flushdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     finish(ctx, is_lazy)
 }
 
-/// Logs who is about to flush `db`, or all databases.
-fn log_flush(ctx: &mut ServerCtx<'_>, db: Option<DbIndex>) {
+/// Logs who is about to flush `db`, or all databases, and tells the history.
+fn announce_flush(ctx: &mut ServerCtx<'_>, db: Option<DbIndex>) {
     let keys = match db {
         Some(db) => ctx.keyspace.peek_db(db).len(),
         None => ctx.keyspace.iter().map(Db::len).sum(),
     };
+    if keys > 0 {
+        ctx.server.persistence.note_flush(ctx.now);
+    }
+
     // Test suites flush empty databases all the time.
     let event = match keys {
         0 => log_event::FLUSHED.at(LogLevel::Verbose),

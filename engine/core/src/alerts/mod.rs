@@ -82,6 +82,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("log-failed", log_failed),
     ("save-failed", save_failed),
     ("history-failed", history_failed),
+    ("history-damaged", history_damaged),
     ("history-short", history_short),
     ("disk-slow", disk_slow),
     ("tiered-keys-fill-memory", tiering::keys_fill_memory),
@@ -263,6 +264,16 @@ fn history_failed(view: &CheckInput<'_, '_>) -> Option<String> {
     let why = status.failure.as_ref()?;
     Some(format!(
         "New writes cannot be restored, because the history is not being written: {why}"
+    ))
+}
+
+/// Holds while a segment is missing that the server has not removed itself.
+fn history_damaged(view: &CheckInput<'_, '_>) -> Option<String> {
+    let status = view.ctx.server.persistence.history_status()?;
+    let name = status.gap_at.as_ref()?;
+    Some(format!(
+        "The history lacks the segment {name} or the one before it, so the seconds from there to the next base cannot be \
+         restored. Check what removes files from history-dir"
     ))
 }
 

@@ -5,6 +5,7 @@
 //! belongs to a feature, which gives it a limit and includes it in the figure that it reports to [`transient_bytes`].
 
 use crate::ctx::{ServerCtx, Subsystems};
+use crate::server_state::ServerState;
 use dovetail_command::Propagation;
 use dovetail_command::ctx::ProcessStats;
 use dovetail_dataset::keyspace::Keyspace;
@@ -41,6 +42,16 @@ pub(crate) fn transient_bytes(
     });
     let scratch = server.scripts.garbage_memory() + server.stats.key_trace_memory();
     connections + changes + cold_values + scratch as u64
+}
+
+/// Estimates a snapshot by the size of all data, hot and cold. That is usually too much.
+pub(crate) fn snapshot_bytes(server: &mut ServerState) -> u64 {
+    let tier = server.keyspace.tier();
+    let cold_bytes = tier.map_or(0, |tier| tier.sizes().live_bytes + tier.sizes().saved_bytes);
+    let used_bytes = server.used_memory();
+    let ctx = server.ctx();
+    used_bytes.saturating_sub(transient_bytes(&ctx.server, ctx.propagation, ctx.keyspace))
+        + cold_bytes
 }
 
 /// The bytes that spilling cannot free, because keys stay in memory: the tables of all keys, the index by

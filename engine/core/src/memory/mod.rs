@@ -7,7 +7,9 @@ pub(crate) mod info;
 mod lazyfree;
 mod trim;
 
-pub(crate) use accounting::{facts, memory_of_keys, reason_to_stop_replica, transient_bytes};
+pub(crate) use accounting::{
+    facts, memory_of_keys, reason_to_stop_replica, snapshot_bytes, transient_bytes,
+};
 pub(crate) use commands::{Usage, bytes_of, string_capacity};
 pub(crate) use defrag::Defrag;
 pub(crate) use lazyfree::{

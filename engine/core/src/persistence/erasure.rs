@@ -73,8 +73,8 @@ enum Latest {
 #[derive(Debug, Default)]
 pub(super) struct ErasureState {
     latest: Option<Latest>,
-    /// The history has values from before the last erasure for as long as this file exists.
-    unerased_history: Option<PathBuf>,
+    /// The history has values from before the last erasure for as long as one of these files exists.
+    unerased_history: Vec<PathBuf>,
 }
 
 impl ErasureState {
@@ -117,8 +117,8 @@ impl PersistenceState {
     }
 
     fn note_unerased_history(&mut self, context: &mut SaveContext<'_>) {
-        self.erasure.unerased_history = self.last_history_base(context.config);
-        if self.erasure.unerased_history.is_some() {
+        self.erasure.unerased_history = self.history_bases(context.config);
+        if !self.erasure.unerased_history.is_empty() {
             let line = "The history keeps deleted values until they have expired, or until you remove history-dir";
             context.log(log_event::SAVE_ENDED, line);
         }
@@ -127,22 +127,22 @@ impl PersistenceState {
     /// The value of `aof_last_erasure_status`, if there is a cold store or a history. An erasure is incomplete until the
     /// history from before it has expired or was purged.
     pub(super) fn erasure_status(&self, keyspace: &Keyspace) -> Option<&'static str> {
-        let unerased = self.erasure.unerased_history.as_deref();
-        if self.history.is_none() && unerased.is_none() && keyspace.tier().is_none() {
+        let unerased = &self.erasure.unerased_history;
+        if self.history.is_none() && unerased.is_empty() && keyspace.tier().is_none() {
             return None;
         }
         let Some(Latest::Ended(status)) = self.erasure.latest else {
             return Some("none");
         };
 
-        let exists = |path| {
+        let exists = |path: &PathBuf| {
             let mut disk = self.disk.borrow_mut();
             disk.open(path, Open::Read)
                 .map(|file| disk.close(file))
                 .is_ok()
         };
         Some(match status {
-            ErasureStatus::Ok if !unerased.is_some_and(exists) => "ok",
+            ErasureStatus::Ok if !unerased.iter().any(exists) => "ok",
             ErasureStatus::Ok | ErasureStatus::Incomplete => "incomplete",
             ErasureStatus::Failed => "err",
         })

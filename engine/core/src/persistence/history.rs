@@ -7,6 +7,8 @@
 use super::schedule::DueSave;
 use super::state::{PersistenceState, folder};
 use crate::ctx::ServerCtx;
+use crate::memory::snapshot_bytes;
+use crate::server_state::ServerState;
 use dovetail_aof::history::Catalog;
 use dovetail_base::{Micros, Now};
 use dovetail_config::Config;
@@ -96,7 +98,8 @@ impl CurrentSpan {
 }
 
 /// Lets the backend continue the history, or stops it. It runs `hz` times a second, except during a load.
-pub(crate) fn keep_history(ctx: &mut ServerCtx<'_>) {
+pub(crate) fn keep_history(server: &mut ServerState) {
+    let ctx = server.ctx();
     let history = ctx.server.persistence.history.take();
     let limits = ctx.config.persistence.history_retention.0;
     let Some(limits) = limits.filter(|_| !ctx.server.persistence.is_aof_mixed) else {
@@ -109,6 +112,8 @@ pub(crate) fn keep_history(ctx: &mut ServerCtx<'_>) {
         return;
     };
 
+    let dataset_bytes = snapshot_bytes(server);
+    let ctx = &mut server.ctx();
     let mut span = history.map_or(CurrentSpan::none(ctx.now), |history| history.span);
     span.update(ctx);
     // No other server can have taken writes for a lone primary, so its log has them all.
@@ -121,6 +126,8 @@ pub(crate) fn keep_history(ctx: &mut ServerCtx<'_>) {
         // While the history was off, only this directive has put timestamps into the log.
         covers_downtime: is_alone && ctx.config.persistence.aof_timestamp_enabled,
         nonce: ctx.rng.bits(),
+        dataset_bytes,
+        flushed_at: ctx.server.persistence.flushed_at,
     };
 
     let persistence = &*ctx.server.persistence;
@@ -154,6 +161,11 @@ impl PersistenceState {
         self.history.as_ref().map(|history| &history.status)
     }
 
+    /// Lets the history pin the state before a flush. A replayed flush counts too, because a crash may have prevented its pin.
+    pub(crate) fn note_flush(&mut self, now: Now) {
+        self.flushed_at = Some(now.unix_secs());
+    }
+
     /// Suspends the history until the next rewrite, because the changes in the AOF no longer lead to the dataset.
     pub(super) fn end_timeline(&mut self) {
         self.is_aof_mixed = true;
@@ -171,13 +183,17 @@ impl PersistenceState {
         })
     }
 
-    /// The latest base in the history directory, even if the history is switched off. No earlier file outlives it.
-    pub(super) fn last_history_base(&self, config: &Config) -> Option<PathBuf> {
+    /// The bases in the history directory, even if the history is switched off. No segment outlives its base.
+    pub(super) fn history_bases(&self, config: &Config) -> Vec<PathBuf> {
         let dir = history_dir(config);
-        let mut names = self.disk.borrow_mut().file_names(&dir).ok()?;
+        let mut names = self.disk.borrow_mut().file_names(&dir).unwrap_or_default();
         // Parsing the names of all segments would hold up the event loop.
         names.retain(|name| name.contains(".base."));
-        Some(dir.join(Catalog::of(&names).bases.last()?.to_string()))
+        let bases = Catalog::of(&names).bases;
+        bases
+            .iter()
+            .map(|base| dir.join(base.to_string()))
+            .collect()
     }
 }
 

@@ -243,6 +243,8 @@ pub(crate) struct PersistenceState {
     pub(super) replay_cost: ReplayCost,
     pub(super) backup: Option<PendingBackup>,
     pub(super) history: Option<HistoryState>,
+    /// The unix second of the last flush that has removed keys.
+    pub(super) flushed_at: Option<u64>,
     /// A full resync could not begin a new AOF, so the old one goes on with another dataset until the next rewrite.
     pub(super) is_aof_mixed: bool,
 }
@@ -299,6 +301,7 @@ impl PersistenceState {
             replay_cost: ReplayCost::default(),
             backup: None,
             history: None,
+            flushed_at: None,
             is_aof_mixed: false,
         })
     }

@@ -44,12 +44,16 @@ pub struct HistoryRequest {
     pub covers_downtime: bool,
     /// A random number, which tells the files of this server from those of others.
     pub nonce: u64,
+    /// A generous estimate of the size of a snapshot.
+    pub dataset_bytes: u64,
+    /// The unix second of the last flush that has removed keys.
+    pub flushed_at: Option<u64>,
 }
 
 /// The state of a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HistoryStatus {
-    /// The total length of its files.
+    /// The total length of its files. Links to the same file count once.
     pub bytes: u64,
     /// The unix seconds from the first to the last one that can be restored. There may be gaps between them.
     pub span: Range<u64>,
@@ -57,6 +61,8 @@ pub struct HistoryStatus {
     pub needs_rewrite: bool,
     /// The size limit or the free disk space is too small for the configured age.
     pub lacks_space: bool,
+    /// The name of a file that is missing, or that follows a missing one.
+    pub gap_at: Option<String>,
     /// Why the last changes could not be archived.
     pub failure: Option<SeamError>,
 }

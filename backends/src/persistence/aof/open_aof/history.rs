@@ -5,7 +5,7 @@
 //! Invariant: no base file is installed while a job archives the present one.
 
 use super::super::super::files::Files;
-use super::super::super::history::{Archive, BaseFiles, Summary, Update};
+use super::super::super::history::{Archive, BaseFiles, LiveData, Summary, Update};
 use super::super::super::jobs::Jobs;
 use super::{Listing, OpenAof};
 use dovetail_base::{Micros, Now};
@@ -37,6 +37,8 @@ pub(super) struct Archiver {
     base_job: Option<Files>,
     mark: Option<Mark>,
     next_job: Micros,
+    /// The offset at which the AOF ended when the last periodic job began.
+    last_end: Option<u64>,
 }
 
 impl Drop for Archiver {
@@ -55,6 +57,7 @@ impl Archiver {
             base_job: None,
             mark: None,
             next_job: Micros(0),
+            last_end: None,
         }
     }
 
@@ -133,7 +136,11 @@ impl History for OpenAof {
         }
 
         let mut status = archiver.summary.status.clone();
-        status.needs_rewrite &= !archiver.wants_base(self.base_seq());
+        // No rewrite is needed while the AOF has a base that the history has yet to try.
+        status.needs_rewrite &= match status.failure {
+            Some(_) => archiver.summary.base_seq == self.base_seq(),
+            None => !archiver.wants_base(self.base_seq()),
+        };
         self.archiver = Some(archiver);
         status
     }
@@ -238,14 +245,19 @@ impl OpenAof {
         }
 
         let mut mark = mark.clone();
+        let new_bytes = archiver
+            .last_end
+            .map_or(0, |end| self.appended.saturating_sub(end));
         if is_time || ends_span || ends_file || !archiver.summary.has_base {
             archiver.next_job = self.now.monotonic.plus(PERIOD);
+            archiver.last_end = Some(self.appended);
         } else {
             // Only the base is due. Copying a part of the open file would keep the rest from being linked.
             mark.seq -= 1;
             mark.request.covers = Range::default();
         }
-        let update = self.history_update(&mark, ends_span, base);
+        let mut update = self.history_update(&mark, ends_span, base);
+        update.live.new_bytes = new_bytes;
         archiver.start_job(update);
         Poll::Ready(())
     }
@@ -273,6 +285,14 @@ impl OpenAof {
             open_len: (mark.seq == self.current_seq()).then_some(self.writer.increment().len),
             base_seq: self.base_seq(),
             base,
+            live: LiveData {
+                dir: self.settings.dir.clone(),
+                snapshot: self.settings.snapshot.clone(),
+                aof_bytes: self.total_bytes(),
+                base_bytes: self.base_bytes,
+                new_bytes: 0,
+                is_saving: self.is_saving(),
+            },
         }
     }
 

@@ -10,7 +10,7 @@ use super::replicas::{FileTransfer, Replica, Stage};
 use super::resync::replica_name;
 use super::send::drop_replica;
 use crate::client::Clients;
-use crate::memory::transient_bytes;
+use crate::memory::snapshot_bytes;
 use crate::persistence::{FinishedSave, check_save, check_transfer_room, has_room_to_save};
 use crate::replication::Replication;
 use crate::replication::stream::history::ReplicationId;
@@ -298,16 +298,6 @@ pub(in crate::replication) fn window_bytes(server: &ServerState) -> usize {
     server
         .budget
         .batch_bytes(QUIET_WINDOW_BYTES, WINDOW_BYTES_MAX)
-}
-
-/// Estimates a snapshot by the size of all data, hot and cold. That is usually too much.
-pub(super) fn snapshot_bytes(server: &mut ServerState) -> u64 {
-    let tier = server.keyspace.tier();
-    let cold_bytes = tier.map_or(0, |tier| tier.sizes().live_bytes + tier.sizes().saved_bytes);
-    let used_bytes = server.used_memory();
-    let ctx = server.ctx();
-    used_bytes.saturating_sub(transient_bytes(&ctx.server, ctx.propagation, ctx.keyspace))
-        + cold_bytes
 }
 
 /// Opens the RDB file of `save` for each replica that waits for it, and sends its length. Drops
