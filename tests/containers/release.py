@@ -20,10 +20,10 @@ TLS_OPTIONS = "--tls --cert /tls/tls.crt --key /tls/tls.key --cacert /tls/ca.crt
 # Adds numbers to a set, and notes those that were acknowledged. Its arguments are the command line of the client.
 WRITER = f"""
 number=0 host={SERVICE}
-until [ -e /tmp/stop ]; do
+until [ -e stop ]; do
   number=$((number + 1))
   if [ "$(timeout 3 "$@" -h "$host" SADD written $number)" = 1 ]; then
-    echo $number >>/tmp/acknowledged
+    echo $number >>acknowledged
   else
     host=$(timeout 3 "$@" -h {SERVICE} SENTINEL GET-MASTER-ADDR-BY-NAME mymaster | grep '[.]svc$' || echo {SERVICE})
   fi
@@ -127,7 +127,7 @@ class Release:
         self.kubectl(f"delete persistentvolumeclaim/data-{pod} pod/{pod}")
 
     def acknowledged(self) -> set[str]:
-        return set(self.kubectl("exec client -- cat /tmp/acknowledged").split())
+        return set(self.kubectl("exec client -- cat acknowledged").split())
 
     def wait_for_writes(self) -> None:
         before = self.acknowledged()
@@ -137,7 +137,7 @@ class Release:
     def writing(self) -> Iterator[None]:
         """Keeps writing during the block. Afterwards, writes must work, and no acknowledged one may be lost."""
         self.ask_pod(self.primary(), "DEL written")
-        self.kubectl("exec client -- sh -c", "rm -f /tmp/stop; : >/tmp/acknowledged")
+        self.kubectl("exec client -- sh -c", "rm -f stop; : >acknowledged")
         command = ["kubectl", "--namespace", self.namespace, "exec", "client", "--", "sh", "-c", WRITER, "sh", *self.client()]
         with subprocess.Popen(command):
             try:
@@ -145,7 +145,7 @@ class Release:
                 yield
                 self.wait_for_writes()
             finally:
-                self.kubectl("exec client -- touch /tmp/stop")
+                self.kubectl("exec client -- touch stop")
 
         lost = self.acknowledged() - set(self.ask_pod(self.primary(), "SMEMBERS written").split())
         assert not lost, f"acknowledged writes are lost: {lost}"
