@@ -77,11 +77,20 @@ def test_replica_without_data_is_alive_but_not_ready(project: Project) -> None:
         container.execute("dovetail-server", "--check-ready")
 
 
-def test_sentinel_is_healthy(project: Project) -> None:
-    script = "echo sentinel monitor main 127.0.0.1 6379 1 >sentinel.conf && redis-sentinel sentinel.conf"
+SENTINELS = {
+    "sentinel.conf": "redis-sentinel sentinel.conf",
+    "/etc/sentinel.conf": "redis-sentinel /etc/sentinel.conf",
+    "/tmp/sentinel.conf": "redis-server /tmp/sentinel.conf --sentinel",
+}
+
+
+@pytest.mark.parametrize("file", SENTINELS)
+def test_sentinel_is_healthy_and_saves_to_a_file_of_root(project: Project, file: str) -> None:
+    script = f"echo sentinel monitor main 127.0.0.1 6379 1 >{file} && {SENTINELS[file]}"
     container = project.start(command=["sh", "-c", script])
     assert container.user_of(container.client(port=26379)) == 999
     container.wait_until_healthy()
+    assert "sentinel myid" in container.execute("cat", file)
 
 
 def test_cluster_is_created_from_healthy_nodes_without_slots(project: Project) -> None:

@@ -27,9 +27,25 @@ if ! $as_redis true; then
 	exit 1
 fi
 
+# A sentinel votes only if it can write its file. The owner stays, so that whoever has made the file can write it again.
+share_sentinel_file() {
+	[ "${1:-}" != --sentinel ] || shift
+	if [ -f "${1:-}" ] && [ ! -L "$1" ] && ! $as_redis test -w "$1"; then
+		chgrp redis "$1" && chmod g+rw "$1"
+	fi
+}
+
+fix_permissions() {
+	find /data ! -user redis -execdir chown --no-dereference redis:redis {} +
+
+	case "$program $* " in
+	'/usr/bin/dovetail-sentinel '* | *' --sentinel '*) share_sentinel_file "$@" ;;
+	esac
+}
+
 case ${1:-} in
 --check-* | --help | --version) ;;
 # This may fail, for example on a read-only volume. The server says so if it needs to write there.
-*) [ -n "${SKIP_FIX_PERMS:-}" ] || find /data ! -user redis -execdir chown --no-dereference redis:redis {} + || true ;;
+*) [ -n "${SKIP_FIX_PERMS:-}" ] || fix_permissions "$@" || true ;;
 esac
 exec $as_redis "$program" "$@"
