@@ -48,6 +48,12 @@ def test_host_folder_goes_to_the_server_but_not_what_its_links_name(project: Pro
     assert container.execute("stat", "--format=%U", "/etc/passwd") == "root"
 
 
+def test_new_volume_as_working_directory_goes_to_the_server(project: Project) -> None:
+    container = project.start(working_dir="/store", volumes=["data:/store"])
+    container.client().save()
+    container.execute("dovetail-check", "/store/dump.rdb")
+
+
 UNWRITABLE: dict[str, Service] = {
     "folder-of-root": {"user": "1234", "volumes": ["./redis:/data"]},
     "read-only-volume": {"volumes": ["data:/data:ro"]},

@@ -37,6 +37,8 @@ share_sentinel_file() {
 
 fix_permissions() {
 	find /data ! -user redis -execdir chown --no-dereference redis:redis {} +
+	# Another working directory may be a new volume. If it has files, they need not be the server's.
+	find . -maxdepth 0 -empty ! -user redis -exec chown redis:redis {} +
 
 	case "$program $* " in
 	'/usr/bin/dovetail-sentinel '* | *' --sentinel '*) share_sentinel_file "$@" ;;
