@@ -38,6 +38,7 @@ const REFUSED: &[&str] = &[
     "history=7d,persistence.size=2Gi",
     "history=7d,config.appendonly=false",
     "config.port=7000",
+    "config.requirepass=sesame",
 ];
 
 /// Renders the chart with and without its options.

@@ -22,7 +22,7 @@
   {{- end -}}
 {{- end -}}
 
-{{- range $directive, $instead := dict "dir" "persistence" "port" "service.port" "quorum-members" "members" -}}
+{{- range $directive, $instead := dict "dir" "persistence" "port" "service.port" "quorum-members" "members" "requirepass" "passwordSecret" -}}
   {{- if hasKey ($.Values.config | default dict) $directive -}}
     {{- fail (printf "the chart sets %s itself: remove it from config, and use %s" $directive $instead) -}}
   {{- end -}}
