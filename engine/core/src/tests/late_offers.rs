@@ -1,6 +1,6 @@
 //! A primary has started empty, and a replica offers the lost data long afterwards.
 
-use super::replication::{HISTORY, info, rig_with};
+use super::replication::{HISTORY, attach_replica, info, rig_with};
 use super::*;
 
 /// Lets an hour pass, and offers data as a replica. Returns the reply.
@@ -29,6 +29,21 @@ fn writes_wait_after_a_late_offer() {
     let (mut rig, client) = rig_with(&[]);
     assert_eq!(offer_late(&mut rig), "+OK\r\n");
     assert_eq!(rig.run(client, &["SET k v"]), "");
+}
+
+#[test]
+fn a_recovery_aborts_a_waiting_failover() {
+    let (mut rig, client) = rig_with(&[]);
+    let target = attach_replica(&mut rig, 7002);
+    rig.run(client, &["PUBLISH news unacknowledged"]);
+    assert!(rig.received(target).contains("unacknowledged"));
+    assert_eq!(rig.run(client, &["FAILOVER"]), "+OK\r\n");
+
+    assert_eq!(offer_late(&mut rig), "+OK\r\n");
+    rig.advance_ms(2000);
+    assert_eq!(info(&mut rig, client, "master_port"), "7001");
+    let state = info(&mut rig, client, "master_failover_state");
+    assert_eq!(state, "no-failover");
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //! A server that has started empty reopens the check for a late offer, as long as no client has changed its data.
 //! Not here: whom to wait for (`trust`), and the errors that clients get (`restriction`).
 
+use super::failover::abort_failover;
 use super::stall::sentinel_clients;
 use crate::NEVER;
 use crate::client::{WritePause, pause_writes};
@@ -249,6 +250,12 @@ fn has_arbiter(server: &ServerState) -> bool {
 
 /// Makes this server a replica of the offering server, until it has copied the lost data.
 fn begin_recovery(server: &mut ServerState, offer: &Offer) {
+    if server.replication.pending_failover.is_some() {
+        let line = "FAILOVER aborted: this server must first recover the data that it has lost";
+        server.host.log(log_event::FAILOVER_ABORTED, line);
+        abort_failover(&mut server.ctx());
+    }
+
     flush_propagation(&mut server.ctx());
     server.replication.return_to_previous_id();
     roles::become_replica_of(
