@@ -223,7 +223,7 @@ impl Archive {
         } else if self.plan(update).is_full {
             let remedy = match self.pin {
                 Some(_) => "the state before a flush or restore has been kept for a day",
-                None => "the dataset fits",
+                None => "the dataset fits beside its oldest copy",
             };
             format!("it is paused until you raise the size in history-retention, or {remedy}")
         } else {

@@ -122,20 +122,23 @@ pub(super) fn plan(generations: &[Generation], limits: &Limits) -> Plan {
 fn fit_size(generations: &[Generation], ranking: &Ranking, limits: &Limits) -> Plan {
     let bytes_max = limits.bytes.min(limits.volume.capacity());
 
-    // The oldest base gives way only if two bases do not fit.
+    // The oldest base has a right to half of the size, or a writer that inflates the dataset would push out the last good copy.
+    // A larger one stays as long as it fits beside the newest.
+    let mut guaranteed = Selection::new(generations, |file| file.len);
     let mut ends = Selection::new(generations, |file| file.len);
     ends.add_all(ranking.newest.map(|index| (index, Keep::Base)));
     let newest_bytes = ends.bytes;
     let mut kept = Selection::new(generations, |file| file.len);
     kept.add_all(ranking.pinned.iter().copied());
     for &part in &ranking.oldest {
-        if ends.add_within(limits.bytes, part) {
+        let is_guaranteed = guaranteed.add_within(limits.bytes / 2, part);
+        if ends.add_within(limits.bytes, part) || is_guaranteed {
             kept.add_all([part]);
         }
     }
 
     let needed = if ranking.pinned.is_empty() {
-        limits.next_base
+        guaranteed.bytes.saturating_add(limits.next_base)
     } else if kept.has_file_of(limits.next_base) {
         kept.bytes
     } else {

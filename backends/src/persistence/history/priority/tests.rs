@@ -61,6 +61,25 @@ fn an_empty_base_does_not_take_the_place_of_the_oldest_data() {
 }
 
 #[test]
+fn an_inflated_dataset_pauses_the_history_and_leaves_the_oldest_base() {
+    let history = history(&[(10, 0), (35, 0)]);
+    for (next_base, oldest_wanted, is_full, oldest) in [
+        (35, 0, true, All),
+        (10, 0, false, All),
+        (35, 100, false, Nothing),
+    ] {
+        let limits = Limits {
+            oldest_wanted,
+            next_base: next_base * MB,
+            ..size(40)
+        };
+        let plan = plan(&history, &limits);
+        assert_eq!(plan.keep, [oldest, All], "{limits:?}");
+        assert_eq!(plan.is_full, is_full, "{limits:?}");
+    }
+}
+
+#[test]
 fn a_burst_pushes_out_only_its_own_log() {
     let history = history(&[(10, 5), (10, 5), (10, 9000), (10, 9000)]);
     assert_eq!(plan(&history, &size(100)).keep, [All, All, Base, All]);
