@@ -413,6 +413,27 @@ fn a_flush_pins_the_seconds_before_it_across_crashes_and_later_flushes() {
 }
 
 #[test]
+fn removing_the_file_of_a_pin_releases_it() {
+    let mut diary = Diary::new(1);
+    diary.churn(3);
+    for command in ["SELECT 1", "SET other x", "FLUSHDB", "SELECT 0"] {
+        diary.ask(command);
+    }
+    diary.write(6);
+    diary.set_retention("1h 20kb");
+    diary.write(6);
+    assert!(diary.has_alert("history-failed"));
+
+    let mut names = names(&diary.disk).into_iter();
+    let pin = names.find(|name| name.starts_with("pin."));
+    let path = Path::new(HISTORY).join(pin.expect("the flush has a pin"));
+    diary.disk.delete_file(&path);
+    diary.write(10);
+    diary.expect_progress();
+    assert!(!diary.has_alert("history-failed"));
+}
+
+#[test]
 fn five_restores_leave_the_seconds_before_the_first_one() {
     let mut diary = Diary::new(1);
     diary.churn(3);

@@ -1,7 +1,7 @@
 //! The pin, which keeps the state before a flush or a restore for a day.
 //!
 //! Invariant: there is at most one, so repeated accidents and attempts neither displace nor extend it. It is stored as the name
-//! of an empty file.
+//! of an empty file, which the operator can remove to release it.
 
 use super::staging::Staging;
 use super::{Archive, BaseFiles, Update};
@@ -18,6 +18,8 @@ pub(super) struct Pin {
     seq: u64,
     until: u64,
     expires_at: u64,
+    /// Whether its file has been created.
+    is_stored: bool,
 }
 
 impl Pin {
@@ -27,6 +29,7 @@ impl Pin {
             seq: base.seq,
             until,
             expires_at: event_time + PIN_SECS,
+            is_stored: false,
         }
     }
 
@@ -37,6 +40,7 @@ impl Pin {
             seq: fields.next()?.parse().ok()?,
             until: fields.next()?.parse().ok()?,
             expires_at: fields.next()?.parse().ok()?,
+            is_stored: true,
         };
         (pin.to_string() == name).then_some(pin)
     }
@@ -99,13 +103,14 @@ impl Archive {
         }
         self.flushed_at = flushed_at;
 
-        if let Some(pin) = self.pin
-            && update.files.len_of(&update.path_of(&pin))?.is_none()
+        if let Some(pin) = &mut self.pin
+            && !pin.is_stored
         {
             let staging = Staging::new(&update.files, &update.request.dir);
             staging.write(&[])?;
-            staging.publish(&pin)?;
+            staging.publish(pin)?;
             staging.sync_names()?;
+            pin.is_stored = true;
         }
         Ok(())
     }
@@ -115,7 +120,8 @@ impl Archive {
             return Ok(());
         };
         let has_base = self.catalog.bases.iter().any(|base| pin.holds_base(base));
-        if !has_base || update.unix_secs >= pin.expires_at {
+        let is_released = pin.is_stored && update.files.len_of(&update.path_of(&pin))?.is_none();
+        if is_released || !has_base || update.unix_secs >= pin.expires_at {
             update.remove(&pin)?;
             self.pin = None;
         }
