@@ -275,8 +275,9 @@ fn with_peers_random_seconds_equal_redis_after_the_same_writes() -> Result<()> {
         let restored = contents(&mut client)?;
         client.say("SELECT 2")?;
         let count = client.say("GET steps")?.text().parse().unwrap_or(0);
-        // Only a step that was under way at the end of the second may be on either side.
-        let least = steps.partition_point(|step| step.confirmed <= second);
+        // Only a step that was under way at the end of the second may be on either side. A snapshot is from within the second.
+        let complete = second - u64::from(said.contains("this is a snapshot"));
+        let least = steps.partition_point(|step| step.confirmed <= complete);
         let most = steps.partition_point(|step| step.sent <= second);
         ensure!(
             (least.max(replayed)..=most).contains(&count),
