@@ -232,9 +232,15 @@ impl Ranking {
         let oldest = bases.first().into_iter().chain(bases.iter().find(has_data));
         let oldest = oldest.map(|&index| (index, Keep::Base)).collect();
 
+        // The first data of a new server are only in the log of its empty base. The next base may be from after an accident.
+        let first_log = bases
+            .first()
+            .filter(|index| !has_data(index) && generations[**index].log_bytes <= limits.bytes / 2);
+        let mut rest = Vec::from_iter(first_log.map(|&index| (index, Keep::All)));
+
         // Two logs come before the spare bases. Otherwise those would fill the size, and each new base would end all recent seconds.
         let mut logs = wanted.iter().rev().map(|&index| (index, Keep::All));
-        let mut rest: Vec<_> = logs.by_ref().take(2).collect();
+        rest.extend(logs.by_ref().take(2));
         rest.extend(spare_bases(generations, bases).take(SPARE_BASES_MAX));
         rest.extend(logs);
 

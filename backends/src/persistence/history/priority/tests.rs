@@ -58,6 +58,7 @@ fn logs_go_first_and_then_the_bases_between_the_oldest_and_the_newest() {
 fn an_empty_base_does_not_take_the_place_of_the_oldest_data() {
     let history = history(&[(0, 10), (10, 5), (10, 5), (10, 0)]);
     assert_eq!(plan(&history, &size(20)).keep, [Base, Base, Nothing, All]);
+    assert_eq!(plan(&history, &size(35)).keep, [All, All, Nothing, All]);
 }
 
 #[test]
