@@ -20,6 +20,8 @@ one_poller! {
     a_replica_can_refuse_a_primary_that_has_dropped_a_damaged_tail,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     deleted_keys_do_not_return_after_a_rewrite_of_an_empty_dataset,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_primary_that_has_saved_its_flush_takes_no_late_offer,
     a_replica_takes_over_an_empty_dataset_if_its_primary_was_emptied_by_a_client,
 }
 
@@ -236,6 +238,27 @@ fn ensure_deleted_keys_stay_deleted(launch: &Launch) -> Result<()> {
     let mut client = primary.client()?;
     await_field(&mut client, "connected_slaves", "1")?;
     client.expect("DBSIZE", ":0\r\n")
+}
+
+fn a_primary_that_has_saved_its_flush_takes_no_late_offer(setup: &Setup) -> Result<()> {
+    let launch = without_disk(setup);
+    let primary = launch.start()?;
+    let mut client = primary.client()?;
+    for request in ["SET k v", "FLUSHALL", "SAVE"] {
+        client.expect(request, "+OK\r\n")?;
+    }
+
+    let primary = crash_and_restart(&launch, primary)?;
+    let mut replica = primary.client()?;
+    until("the time for offers to end", || {
+        let uptime: u64 = field(&mut replica, "uptime_in_seconds")?.parse()?;
+        Ok((uptime > 10).then_some(()))
+    })?;
+
+    replica.expect("REPLCONF listening-port 1", "+OK\r\n")?;
+    let reply = replica.say(&format!("REPLCONF keeps-data {}:100", "a".repeat(40)))?;
+    ensure!(reply.text().starts_with("ERR"), "{reply:?}");
+    Ok(())
 }
 
 fn a_replica_keeps_its_data_when_its_primary_restarts_without_any(setup: &Setup) -> Result<()> {

@@ -178,7 +178,7 @@ impl PersistenceState {
     }
 
     /// Whether the dataset is empty because of changes, and not because this server has started without data.
-    fn is_emptied(&self, context: &SaveContext<'_>) -> bool {
+    pub(super) fn is_emptied(&self, context: &SaveContext<'_>) -> bool {
         let position = context.replication.position();
         let has_replicated = position.is_some_and(|position| position.offset > 0);
         let has_history =
@@ -237,7 +237,7 @@ impl PersistenceState {
             persistence::Format::Checkpoint => context.checkpoint_options(),
             _ => context.snapshot_options(),
         };
-        options.is_emptied = save.purpose == SaveKind::Base && self.is_emptied(context);
+        options.is_emptied = self.is_emptied(context);
         options.backlog = match save.purpose {
             SaveKind::Base => context.replication.save_backlog(),
             SaveKind::Snapshot => context.replication.save_backlog_for_replicas(),

@@ -238,6 +238,7 @@ impl PersistenceState {
         }
 
         let mut options = context.snapshot_options();
+        options.is_emptied = self.is_emptied(context);
         self.mark_file(&save, &mut options, context);
         self.report_format(context, options.format);
         let mut reporter = BlockingReporter(context.host);

@@ -33,7 +33,7 @@ use std::rc::Rc;
 /// Commands are written to the file in chunks of about this size.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// The aux field, or the annotation, of a base file that is empty because its keys were deleted.
+/// The aux field, or the annotation, of a base file or a snapshot that is empty because its keys were deleted.
 pub(super) const EMPTIED: &str = "aof-emptied";
 
 /// How to write a snapshot, and the metadata to put in it.
@@ -57,7 +57,7 @@ pub(super) struct SnapshotOptions {
     pub(super) backlog: SavedBacklog,
     /// The text of the last marker of a linearizable shard.
     pub(super) marker: Option<String>,
-    /// The file is a base without keys that replaces an AOF with changes. A start must not take it for a new, blank AOF.
+    /// The file has no keys because clients have deleted them. A start must not take that for a loss of the data.
     pub(super) is_emptied: bool,
     /// How the file relates to the other copy of the dataset in its directory.
     pub(super) mark: Option<Mark>,

@@ -115,6 +115,10 @@ impl Replicator {
                 // A server that has lost its files creates a blank AOF, and may restart again before it has its data back.
                 let has_intact_aof = has_aof && !may_lack_writes;
                 begin_role(server, place, has_intact_aof, marker.is_some());
+                // Without a position, a replica cannot tell that the keys which it offers were deleted on purpose.
+                if place.is_none() && !may_lack_writes {
+                    server.replication.refuse_late_offers();
+                }
                 quorum::on_loaded(server, marker, has_aof);
                 record_expired(&mut server.propagation, &server.config, &expired);
                 server.host.on_ready(&server.config);

@@ -89,7 +89,7 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
         None => stream.restore_ancestors(replication),
     }
 
-    // A base that was written after changes is empty because clients have deleted the keys. One of another server
+    // A file that was written after changes is empty because clients have deleted the keys. One of another server
     // can show that only by its replication offset.
     let is_emptied = loading.is_emptied || loading.place.offset.is_some_and(|offset| offset > 0);
     let is_blank = !is_emptied && loading.commands == 0 && server.keyspace.iter().all(Db::is_empty);

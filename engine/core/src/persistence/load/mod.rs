@@ -148,7 +148,7 @@ struct Loading {
     has_losses: bool,
     /// Set if `aof-load-corrupt-tail-max-size` has dropped the end of the AOF.
     has_dropped_tail: bool,
-    /// Set if the base file says that it is empty because its keys were deleted.
+    /// Set if the base file or the snapshot says that it is empty because its keys were deleted.
     is_emptied: bool,
     /// The end of the last AOF file, where new records are appended.
     end: AofEnd,
