@@ -70,12 +70,12 @@ fn ask(config: &Config) -> Result<String> {
 
 /// Connects to an address on which the server listens.
 fn connect(config: &Config, port: u16) -> Result<TcpStream> {
-    let mut failure = anyhow!("there is no address to connect to, because bind is empty");
+    let mut failures = Vec::new();
     let mut addresses = Vec::new();
     for word in &config.network.bind.0 {
         match Bind::parse(&word.to_text()).resolve(port) {
             Ok(address) => addresses.push(from_this_machine(address)),
-            Err(why) => failure = anyhow!("{word}: {why}"),
+            Err(why) => failures.push(format!("{word}: {why}")),
         }
     }
 
@@ -84,10 +84,14 @@ fn connect(config: &Config, port: u16) -> Result<TcpStream> {
     for address in addresses {
         match TcpStream::connect_timeout(&address, PATIENCE) {
             Ok(socket) => return Ok(socket),
-            Err(error) => failure = anyhow!(error).context(address),
+            Err(error) => failures.push(format!("{address}: {error}")),
         }
     }
-    Err(failure)
+
+    if failures.is_empty() {
+        bail!("there is no address to connect to, because bind is empty");
+    }
+    bail!(failures.join("; "))
 }
 
 /// Replaces a wildcard listening address, such as `0.0.0.0`, by the loopback address, so that one can connect to it.
