@@ -3,6 +3,7 @@
 use crate::assemble::{Settings, identity};
 use crate::backends::Backends;
 use crate::config_file::{self, Loaded};
+use crate::container;
 use crate::event_loop::EventLoop;
 use crate::host::{resolve, signals};
 use crate::invocation::Sources;
@@ -26,7 +27,7 @@ use dovetail_sentinel::{
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 const DEFAULT_PORT: u16 = 26379;
@@ -81,6 +82,17 @@ fn is_executable(path: &str) -> bool {
     about.is_ok_and(|about| about.is_file() && about.permissions().mode() & 0o111 != 0)
 }
 
+/// Fails if the sentinel cannot write `file`. It would never vote, and its container would still look healthy.
+fn check_file(file: &Path) -> Result<()> {
+    config_file::rewrite(file, &mut <[u8]>::to_vec).map_err(|error| {
+        anyhow!(
+            "A sentinel must be able to write its configuration file '{}': {error}. Mount it writable, or start \
+             from a copy in /data",
+            file.display()
+        )
+    })
+}
+
 /// Creates a sentinel and its event loop, and opens the listeners. An error is the line for the log.
 pub(crate) fn assemble(
     settings: Settings,
@@ -91,6 +103,9 @@ pub(crate) fn assemble(
     let log = settings.log;
     let no_file = "Sentinel needs config file on disk to save state. Exiting...";
     let file = settings.config_file.context(no_file)?;
+    if container::is_inside() {
+        check_file(&file)?;
+    }
 
     let event_loop = EventLoop::new(&config, &log, pollers, OutgoingFailures::LoggedHere)?;
     event_loop.listen(&config, settings.test.as_deref())?;

@@ -15,6 +15,7 @@ STARTS: dict[str, Service] = {
     "full-path": {"command": f"/usr/local/bin/redis-server {OPTIONS}"},
     "entrypoint": {"entrypoint": "redis-server", "command": OPTIONS},
     "shell": {"entrypoint": ["sh", "-c", f"dovetail-server {OPTIONS}; echo ended"]},
+    "logfile": {"command": f"{OPTIONS} --logfile /dev/stdout"},
     "init": {"init": True, "command": OPTIONS},
     "read-only": {"read_only": True, "command": OPTIONS},
     "user": {"user": "1234", "read_only": True, "cap_drop": ["ALL"], "command": OPTIONS},
@@ -97,6 +98,13 @@ def test_sentinel_is_healthy_and_saves_to_a_file_of_root(project: Project, file:
     assert container.user_of(container.client(port=26379)) == 999
     container.wait_until_healthy()
     assert "sentinel myid" in container.execute("cat", file)
+
+
+def test_sentinel_with_a_read_only_file_does_not_start(project: Project) -> None:
+    (project.folder / "my.conf").write_text("sentinel monitor main 127.0.0.1 6379 1\n")
+    container = project.start(command="redis-sentinel /etc/my.conf", volumes=["./my.conf:/etc/my.conf:ro"])
+    assert container.wait_for_exit() == 1
+    assert "Mount it writable" in project.logs()
 
 
 def test_cluster_is_created_from_healthy_nodes_without_slots(project: Project) -> None:

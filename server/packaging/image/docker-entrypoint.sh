@@ -27,7 +27,7 @@ if ! $as_redis true; then
 	exit 1
 fi
 
-# A sentinel votes only if it can write its file. The owner stays, so that whoever has made the file can write it again.
+# A sentinel must write its file. The owner stays, so that whoever has made the file can write it again.
 share_sentinel_file() {
 	[ "${1:-}" != --sentinel ] || shift
 	if [ -f "${1:-}" ] && [ ! -L "$1" ] && ! $as_redis test -w "$1"; then
@@ -39,6 +39,10 @@ fix_permissions() {
 	find /data ! -user redis -execdir chown --no-dereference redis:redis {} +
 	# Another working directory may be a new volume. If it has files, they need not be the server's.
 	find . -maxdepth 0 -empty ! -user redis -exec chown redis:redis {} +
+	# `logfile /dev/stdout` opens the pipe again, which only its owner may do.
+	for stream in /dev/stdout /dev/stderr; do
+		[ ! -p $stream ] || chown redis $stream
+	done
 
 	case "$program $* " in
 	'/usr/bin/dovetail-sentinel '* | *' --sentinel '*) share_sentinel_file "$@" ;;
