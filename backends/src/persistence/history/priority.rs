@@ -226,21 +226,23 @@ impl Ranking {
         let pinned = wanted.iter().filter(is_pinned);
         let pinned = pinned.flat_map(|&index| [(index, Keep::Base), (index, Keep::PinnedLog)]);
 
-        let has_data = |index: &&usize| {
-            total(generations[**index].files.iter().map(|file| file.len)) > EMPTY_BASE_BYTES
+        let has_data = |index: usize| {
+            total(generations[index].files.iter().map(|file| file.len)) > EMPTY_BASE_BYTES
         };
-        let oldest = bases.first().into_iter().chain(bases.iter().find(has_data));
-        let oldest = oldest.map(|&index| (index, Keep::Base)).collect();
-
+        let mut oldest = Vec::from_iter(bases.first().map(|&index| (index, Keep::Base)));
         // The first data of a new server are only in the log of its empty base. The next base may be from after an accident.
-        let first_log = bases
-            .first()
-            .filter(|index| !has_data(index) && generations[**index].log_bytes <= limits.bytes / 2);
-        let mut rest = Vec::from_iter(first_log.map(|&index| (index, Keep::All)));
+        if let [first, _, ..] = bases[..]
+            && !has_data(first)
+            && generations[first].log_bytes <= limits.bytes / 2
+        {
+            oldest.push((first, Keep::All));
+        }
+        let first_with_data = bases.iter().copied().find(|&index| has_data(index));
+        oldest.extend(first_with_data.map(|index| (index, Keep::Base)));
 
         // Two logs come before the spare bases. Otherwise those would fill the size, and each new base would end all recent seconds.
         let mut logs = wanted.iter().rev().map(|&index| (index, Keep::All));
-        rest.extend(logs.by_ref().take(2));
+        let mut rest = Vec::from_iter(logs.by_ref().take(2));
         rest.extend(spare_bases(generations, bases).take(SPARE_BASES_MAX));
         rest.extend(logs);
 

@@ -56,9 +56,15 @@ fn logs_go_first_and_then_the_bases_between_the_oldest_and_the_newest() {
 
 #[test]
 fn an_empty_base_does_not_take_the_place_of_the_oldest_data() {
-    let history = history(&[(0, 10), (10, 5), (10, 5), (10, 0)]);
-    assert_eq!(plan(&history, &size(20)).keep, [Base, Base, Nothing, All]);
-    assert_eq!(plan(&history, &size(35)).keep, [All, All, Nothing, All]);
+    // The log of the empty base leads up to the next base, and has the earlier states too.
+    for (first_log, megabytes, expected) in [
+        (10, 35, [All, All, Nothing, All]),
+        (10, 20, [All, Nothing, Nothing, All]),
+        (11, 20, [Base, Base, Nothing, All]),
+    ] {
+        let history = history(&[(0, first_log), (10, 5), (10, 5), (10, 0)]);
+        assert_eq!(plan(&history, &size(megabytes)).keep, expected);
+    }
 }
 
 #[test]
