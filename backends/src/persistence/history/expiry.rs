@@ -1,6 +1,7 @@
 //! Measures the history and its disk, removes what `priority` does not keep, and reports the result.
 //!
-//! Invariant: a log is removed from its end, and before its base, so whatever a crash leaves can be restored.
+//! Invariant: a crash leaves no gap in the log of a base. The oldest bases go before their logs, which nothing then leads to. Any
+//! other log is removed from its end. If a power loss reorders those removals, a restore finds the gap and refuses.
 
 use super::priority::{
     self, EMPTY_BASE_BYTES, File, GENERATIONS, Generation, Keep, Limits, Plan, Volume, total,
@@ -131,6 +132,7 @@ impl Archive {
             *keep >= Keep::PinnedLog && self.pin.is_some_and(|pin| pin.holds_base(base))
         });
 
+        let first_kept = plan.keep.iter().position(|keep| *keep != Keep::Nothing);
         for (index, &keep) in plan.keep.iter().enumerate().rev() {
             let log = self.log_of(index);
             let kept =
@@ -154,10 +156,15 @@ impl Archive {
 
             // The next base must be durable before these files go.
             update.files.sync_folder(&update.request.dir)?;
-            self.remove_segments(update, index, surplus)?;
+            let becomes_orphan = first_kept.is_some_and(|first| index < first);
+            if !becomes_orphan {
+                self.remove_segments(update, index, surplus)?;
+            }
             if keep == Keep::Nothing {
                 update.remove(&self.catalog.bases[index])?;
                 self.catalog.bases.remove(index);
+                // The base must be gone for good before the files that it needs.
+                update.files.sync_folder(&update.request.dir)?;
             }
         }
         self.remove_orphans(update)
