@@ -87,7 +87,7 @@ def test_replica_without_data_is_alive_but_not_ready(project: Project) -> None:
 SENTINELS = {
     "sentinel.conf": "redis-sentinel sentinel.conf",
     "/etc/sentinel.conf": "redis-sentinel /etc/sentinel.conf",
-    "/tmp/sentinel.conf": "redis-server /tmp/sentinel.conf --sentinel",
+    "/dev/shm/sentinel.conf": "redis-server /dev/shm/sentinel.conf --sentinel",
 }
 
 
