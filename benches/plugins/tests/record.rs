@@ -108,9 +108,12 @@ fn web_server_is_not_recorded() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("redis://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
-        let (mut socket, _) = listener.accept()?;
-        socket.write_all(b"<html>\r\n")?;
-        std::io::copy(&mut socket, &mut std::io::sink())
+        for mut socket in listener.incoming().flatten() {
+            std::thread::spawn(move || {
+                socket.write_all(b"<html>\r\n")?;
+                std::io::copy(&mut socket, &mut std::io::sink())
+            });
+        }
     });
 
     let output = Command::new(PROGRAM)
