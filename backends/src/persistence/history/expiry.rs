@@ -1,7 +1,7 @@
 //! Measures the history and its disk, removes what `priority` does not keep, and reports the result.
 //!
-//! Invariant: a crash leaves no gap in the log of a base. The oldest bases go before their logs, which nothing then leads to. Any
-//! other log is removed from its end. If a power loss reorders those removals, a restore finds the gap and refuses.
+//! The oldest bases go before their logs, which nothing then leads to. Any other log is removed from its end. If a crash or a
+//! power loss still leaves a gap after a base, a restore finds it and refuses.
 
 use super::priority::{
     self, EMPTY_BASE_BYTES, File, GENERATIONS, Generation, Keep, Limits, Plan, Volume, total,

@@ -155,6 +155,9 @@ impl Archive {
                 self.has_compared = true;
                 found.unwrap_or_else(|| self.new_timeline(update))
             }
+            (None, None) if self.is_paused => {
+                return self.expect_room(update, self.new_timeline(update));
+            }
             (None, None) => return Ok(()),
         };
         self.cursor = Some(cursor);
@@ -177,7 +180,8 @@ impl Archive {
         let Some(cursor) = self.cursor else {
             return Ok(false);
         };
-        let is_kept = |seq| update.increments.iter().any(|file| file.seq == seq);
+        // A paused history holds no replaced file, so one that is still listed can vanish at any moment.
+        let is_kept = |seq| !self.is_paused && update.increments.iter().any(|file| file.seq == seq);
         if !(cursor.seq..update.base_seq.min(update.last_seq + 1)).all(is_kept) {
             return Ok(false);
         }

@@ -122,7 +122,7 @@ pub(super) fn plan(generations: &[Generation], limits: &Limits) -> Plan {
 fn fit_size(generations: &[Generation], ranking: &Ranking, limits: &Limits) -> Plan {
     let bytes_max = limits.bytes.min(limits.volume.capacity());
 
-    // The oldest base has a right to half of the size, or a writer that inflates the dataset would push out the last good copy.
+    // Each oldest part has a right to half of the size, or a writer that inflates the dataset would push out the last good copy.
     // A larger one stays as long as it fits beside the newest.
     let mut guaranteed = Selection::new(generations, |file| file.len);
     let mut ends = Selection::new(generations, |file| file.len);
@@ -131,7 +131,8 @@ fn fit_size(generations: &[Generation], ranking: &Ranking, limits: &Limits) -> P
     let mut kept = Selection::new(generations, |file| file.len);
     kept.add_all(ranking.pinned.iter().copied());
     for &part in &ranking.oldest {
-        let is_guaranteed = guaranteed.add_within(limits.bytes / 2, part);
+        let is_guaranteed =
+            guaranteed.add_within(guaranteed.bytes.saturating_add(limits.bytes / 2), part);
         if ends.add_within(limits.bytes, part) || is_guaranteed {
             kept.add_all([part]);
         }
@@ -226,19 +227,7 @@ impl Ranking {
         let pinned = wanted.iter().filter(is_pinned);
         let pinned = pinned.flat_map(|&index| [(index, Keep::Base), (index, Keep::PinnedLog)]);
 
-        let has_data = |index: usize| {
-            total(generations[index].files.iter().map(|file| file.len)) > EMPTY_BASE_BYTES
-        };
-        let mut oldest = Vec::from_iter(bases.first().map(|&index| (index, Keep::Base)));
-        // The first data of a new server are only in the log of its empty base. The next base may be from after an accident.
-        if let [first, _, ..] = bases[..]
-            && !has_data(first)
-            && generations[first].log_bytes <= limits.bytes / 2
-        {
-            oldest.push((first, Keep::All));
-        }
-        let first_with_data = bases.iter().copied().find(|&index| has_data(index));
-        oldest.extend(first_with_data.map(|index| (index, Keep::Base)));
+        let oldest = oldest_parts(generations, &bases, limits);
 
         // Two logs come before the spare bases. Otherwise those would fill the size, and each new base would end all recent seconds.
         let mut logs = wanted.iter().rev().map(|&index| (index, Keep::All));
@@ -259,6 +248,31 @@ impl Ranking {
         let newest = self.newest.map(|index| (index, Keep::Base));
         first.chain(newest).chain(self.rest.iter().copied())
     }
+}
+
+/// The first of the `bases`. That of a new server is empty, so the first one with data and the first log join it.
+fn oldest_parts(generations: &[Generation], bases: &[usize], limits: &Limits) -> Vec<Part> {
+    let Some(&first) = bases.first() else {
+        return Vec::new();
+    };
+    let base_bytes = |index: usize| total(generations[index].files.iter().map(|file| file.len));
+    let has_data = |index: &usize| base_bytes(*index) > EMPTY_BASE_BYTES;
+    let mut parts = vec![(first, Keep::Base)];
+    if has_data(&first) || bases.len() == 1 {
+        return parts;
+    }
+
+    let first_with_data = bases.iter().copied().find(has_data);
+    parts.extend(first_with_data.map(|index| (index, Keep::Base)));
+
+    // That base may be from after an accident, and then only the log has the good data. But the log cannot restore the
+    // state of that base, so it must leave room for it and for one more.
+    let two_bases = first_with_data.map_or(0, base_bytes).saturating_mul(2);
+    let room = limits.bytes.saturating_sub(two_bases).min(limits.bytes / 2);
+    if generations[first].log_bytes <= room {
+        parts.push((first, Keep::All));
+    }
+    parts
 }
 
 /// Ranks the `bases` between the first and the last one by the gap in time that their loss would leave.

@@ -183,7 +183,8 @@ impl PersistenceState {
         })
     }
 
-    /// The bases in the history directory, even if the history is switched off. No segment outlives its base.
+    /// The bases in the history directory, even if the history is switched off. The job that removes a base also
+    /// removes its segments, or else raises an alert.
     pub(super) fn history_bases(&self, config: &Config) -> Vec<PathBuf> {
         let dir = history_dir(config);
         let mut names = self.disk.borrow_mut().file_names(&dir).unwrap_or_default();

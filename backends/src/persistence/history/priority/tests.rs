@@ -56,15 +56,35 @@ fn logs_go_first_and_then_the_bases_between_the_oldest_and_the_newest() {
 
 #[test]
 fn an_empty_base_does_not_take_the_place_of_the_oldest_data() {
-    // The log of the empty base leads up to the next base, and has the earlier states too.
     for (first_log, megabytes, expected) in [
         (10, 35, [All, All, Nothing, All]),
-        (10, 20, [All, Nothing, Nothing, All]),
+        (10, 30, [All, Base, Nothing, All]),
+        (10, 20, [Base, Base, Nothing, All]),
         (11, 20, [Base, Base, Nothing, All]),
     ] {
         let history = history(&[(0, first_log), (10, 5), (10, 5), (10, 0)]);
-        assert_eq!(plan(&history, &size(megabytes)).keep, expected);
+        let plan = plan(&history, &size(megabytes));
+        assert_eq!(plan.keep, expected, "{first_log} {megabytes}");
+        assert!(!plan.is_full, "{first_log} {megabytes}");
     }
+}
+
+#[test]
+fn an_inflated_dataset_displaces_neither_the_first_log_nor_the_first_base_with_data() {
+    let limits = Limits {
+        next_base: 20 * MB,
+        ..size(40)
+    };
+    let plan = plan(&history(&[(0, 15), (10, 0), (20, 0)]), &limits);
+    assert_eq!((plan.keep, plan.is_full), (vec![All; 3], true));
+}
+
+#[test]
+fn a_full_disk_takes_the_first_log_before_the_first_base_with_data() {
+    let mut limits = size(1000);
+    limits.volume.free = 0;
+    let plan = plan(&history(&[(0, 20), (10, 0), (10, 0)]), &limits);
+    assert_eq!(plan.keep, [Base, All, All]);
 }
 
 #[test]
