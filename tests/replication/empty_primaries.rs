@@ -22,6 +22,9 @@ one_poller! {
     deleted_keys_do_not_return_after_a_rewrite_of_an_empty_dataset,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_primary_that_has_saved_its_flush_takes_no_late_offer,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_flush_after_the_backlog_was_freed_reaches_a_stale_replica,
+    a_primary_with_an_emptied_aof_takes_no_offer,
     a_replica_takes_over_an_empty_dataset_if_its_primary_was_emptied_by_a_client,
 }
 
@@ -254,7 +257,56 @@ fn a_primary_that_has_saved_its_flush_takes_no_late_offer(setup: &Setup) -> Resu
         let uptime: u64 = field(&mut replica, "uptime_in_seconds")?.parse()?;
         Ok((uptime > 10).then_some(()))
     })?;
+    ensure_offer_is_refused(&primary)
+}
 
+fn a_flush_after_the_backlog_was_freed_reaches_a_stale_replica(setup: &Setup) -> Result<()> {
+    for (appendonly, save) in [("no", "SAVE"), ("yes", "BGREWRITEAOF")] {
+        let launch = without_disk(setup).option("appendonly", appendonly);
+        let mut primary = launch.start()?;
+        let copy = without_disk(setup).start()?;
+        replicate_from(&copy, primary.port())?;
+        let mut client = primary.client()?;
+        client.expect("SET k v", "+OK\r\n")?;
+        await_same_offset(&[&primary, &copy])?;
+
+        copy.signal("STOP")?;
+        client.expect("CONFIG SET repl-backlog-ttl 1", "+OK\r\n")?;
+        until("the end of the backlog", || {
+            client.say("CLIENT KILL TYPE replica")?;
+            Ok((field(&mut client, "repl_backlog_active")? == "0").then_some(()))
+        })?;
+        client.expect("FLUSHALL", "+OK\r\n")?;
+
+        // The second file is that of a process which has never had a replica.
+        for _ in 0..2 {
+            primary.client()?.say(save)?;
+            await_no_rewrite(&primary)?;
+            primary = crash_and_restart(&launch, primary)?;
+        }
+        copy.signal("CONT")?;
+
+        let mut other = copy.client()?;
+        until("the flush on the replica", || {
+            Ok((other.say("DBSIZE")?.integer() == Some(0)).then_some(()))
+        })?;
+        primary.client()?.expect("DBSIZE", ":0\r\n")?;
+    }
+    Ok(())
+}
+
+fn a_primary_with_an_emptied_aof_takes_no_offer(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("appendonly", "yes");
+    let primary = launch.start()?;
+    await_no_rewrite(&primary)?;
+    primary.client()?.expect("SET k v", "+OK\r\n")?;
+    primary.client()?.expect("DEL k", ":1\r\n")?;
+
+    ensure_offer_is_refused(&crash_and_restart(&launch, primary)?)
+}
+
+fn ensure_offer_is_refused(primary: &Server) -> Result<()> {
+    let mut replica = primary.client()?;
     replica.expect("REPLCONF listening-port 1", "+OK\r\n")?;
     let reply = replica.say(&format!("REPLCONF keeps-data {}:100", "a".repeat(40)))?;
     ensure!(reply.text().starts_with("ERR"), "{reply:?}");

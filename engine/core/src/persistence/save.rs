@@ -130,6 +130,7 @@ impl SaveContext<'_> {
             checksum_lines: settings.aof_checksum,
             key_delay_us: self.config.test_aids.rdb_key_save_delay_us,
             position: self.replication.position_of(self.keyspace),
+            ancestors: self.replication.known_ancestors(),
             backlog: SavedBacklog::default(),
             marker: self.replication.marker().map(ToString::to_string),
             is_emptied: false,

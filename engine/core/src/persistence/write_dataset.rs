@@ -6,7 +6,7 @@
 use super::caches::Caches;
 use super::copies::{MARK_FIELD, Mark};
 use super::save::{BlockingReporter, SaveContext};
-use crate::replication::{SavedBacklog, SnapshotParts, StreamPosition};
+use crate::replication::{Ancestors, SavedBacklog, SnapshotParts, StreamPosition};
 use dovetail_aof::{ChecksumWriter, write as log};
 use dovetail_base::DbIndex;
 use dovetail_command::key_commands::{CommandOutput, write_key};
@@ -53,7 +53,9 @@ pub(super) struct SnapshotOptions {
     pub(super) key_delay_us: i32,
     /// The position of this dataset in the replication stream, if there is one.
     pub(super) position: Option<StreamPosition>,
-    /// The stream before that position, as far as a replication log can still need it.
+    /// The earlier streams whose changes the dataset has.
+    pub(super) ancestors: Ancestors,
+    /// The stream before the position, as far as a replication log can still need it.
     pub(super) backlog: SavedBacklog,
     /// The text of the last marker of a linearizable shard.
     pub(super) marker: Option<String>,
@@ -408,12 +410,12 @@ fn aux_fields(purpose: SaveKind, options: &SnapshotOptions) -> Vec<(&'static str
         if position.last_change < position.offset {
             fields.push(("repl-last-change", position.last_change.to_string()));
         }
-        if !position.ancestors.is_empty() {
-            fields.push(("repl-ancestors", position.ancestors.to_string()));
-        }
         if position.has_own_changes {
             fields.push(("repl-own-changes", "1".to_owned()));
         }
+    }
+    if !options.ancestors.is_empty() {
+        fields.push(("repl-ancestors", options.ancestors.to_string()));
     }
     if let Some(marker) = &options.marker {
         fields.push(("quorum-marker", marker.clone()));

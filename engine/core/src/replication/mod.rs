@@ -115,7 +115,7 @@ impl Replicator {
                 // A server that has lost its files creates a blank AOF, and may restart again before it has its data back.
                 let has_intact_aof = has_aof && !may_lack_writes;
                 begin_role(server, place, has_intact_aof, marker.is_some());
-                // Without a position, a replica cannot tell that the keys which it offers were deleted on purpose.
+                // Without a position, a replica cannot always tell that the keys which it offers were deleted on purpose.
                 if place.is_none() && !may_lack_writes {
                     server.replication.refuse_late_offers();
                 }

@@ -541,6 +541,15 @@ impl Replication {
         })
     }
 
+    /// The earlier streams whose changes the dataset has. A primary knows them even without a position, but a replica
+    /// without one may have discarded its data.
+    pub(crate) fn known_ancestors(&self) -> Ancestors {
+        if self.is_replica() && !self.has_position() {
+            return Ancestors::default();
+        }
+        self.ancestors
+    }
+
     /// Whether [`Self::position`] is known.
     pub(super) fn has_position(&self) -> bool {
         match &self.primary {

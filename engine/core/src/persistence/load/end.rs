@@ -86,7 +86,7 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     let (stream, replication) = (loading.stream, &mut server.replication);
     match place {
         Some(place) => stream.restore_backlog(replication, place.id, place.offset),
-        None => stream.restore_ancestors(replication),
+        None => stream.restore_ancestors(replication, loading.place.ancestors),
     }
 
     // A file that was written after changes is empty because clients have deleted the keys. One of another server

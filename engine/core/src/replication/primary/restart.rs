@@ -44,11 +44,11 @@ pub(crate) fn primary_in_cluster(server: &ServerState) -> Option<(Text, u16)> {
 }
 
 /// Finds out whether replicas or the replication log may have writes that this primary has lost in its restart.
-fn witness(server: &ServerState, is_empty: bool) -> Witness {
+fn witness(server: &ServerState, may_have_lost_all: bool) -> Witness {
     let replication = &server.replication;
     // If none of these is true, nothing can be missing: the data was loaded from the AOF, or was never sent to a replica.
     let may_lack_data =
-        is_empty || replication.last_change.is_some() || replication.waits_for_acks();
+        may_have_lost_all || replication.last_change.is_some() || replication.waits_for_acks();
 
     match server.cluster.as_deref() {
         Some(_) if replication.has_confirming_link() => Witness::LogInCluster,
@@ -64,7 +64,9 @@ fn begin_restart_check(server: &mut ServerState, storage: Storage) {
     server.replication.is_complete = storage == Storage::SyncedAof;
     server.replication.must_compare = storage == Storage::Doubtful;
     let is_empty = server.keyspace.iter().all(Db::is_empty);
-    let Start::Check(log) = storage.start(witness(server, is_empty)) else {
+    // An intact AOF without keys shows that they were deleted.
+    let may_have_lost_all = is_empty && storage == Storage::Doubtful;
+    let Start::Check(log) = storage.start(witness(server, may_have_lost_all)) else {
         return;
     };
 
@@ -81,19 +83,15 @@ fn begin_restart_check(server: &mut ServerState, storage: Storage) {
         server.host.log(log_event::RESTART_WAITING, &line);
     }
 
-    // Note a start with neither data nor history. INFO reports it, so that replicas keep their
-    // data.
-    if is_empty
-        && server.replication.last_change.is_none()
-        && server.replication.ancestors.is_empty()
-    {
+    // Note a start with neither data nor a position. INFO reports it, so that replicas keep their data.
+    if may_have_lost_all && server.replication.last_change.is_none() {
         server.replication.blank_id = Some(server.replication.history.id);
     }
 
     let changes = server.keyspace.change_count();
-    // An intact AOF without keys shows that they were deleted, and a log tells for itself what is missing.
-    let may_have_lost_all = is_empty && storage == Storage::Doubtful && log == LogWait::Over;
-    server.replication.changes_at_empty_start = may_have_lost_all.then_some(changes);
+    // A log tells for itself what is missing.
+    let takes_late_offers = may_have_lost_all && log == LogWait::Over;
+    server.replication.changes_at_empty_start = takes_late_offers.then_some(changes);
 
     // A server with data holds back writes until the check is over.
     let holds_writes = !is_empty;

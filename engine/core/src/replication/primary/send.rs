@@ -336,7 +336,11 @@ fn free_unused_backlog(server: &mut ServerState) {
     }
     if server.replication.no_replicas_since.is_some_and(is_old) {
         let id = ReplicationId::draw(&mut server.rng);
-        server.replication.end_stream(id);
+        let replication = &mut server.replication;
+        // After a restart, this shows a replica of the old stream that the keys which only it has were deleted, and not lost.
+        let end = replication.backlog.end();
+        replication.ancestors.add(replication.history.id, end);
+        replication.end_stream(id);
         update_recording(&mut server.ctx());
         let line =
             format!("Replication backlog freed after {ttl} seconds without connected replicas.");

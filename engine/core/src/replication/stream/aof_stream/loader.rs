@@ -294,7 +294,9 @@ impl StreamLoader {
     }
 
     /// Tells `replication` which changes the loaded data have at least, because their exact position is unknown.
-    pub(crate) fn restore_ancestors(self, replication: &mut Replication) {
+    /// `in_header` are the ancestors that the snapshot or the base file names.
+    pub(crate) fn restore_ancestors(self, replication: &mut Replication, in_header: Ancestors) {
+        replication.ancestors = in_header;
         if let Some(position) = self.stream.map(|stream| stream.position) {
             replication.ancestors = position.ancestors;
             replication.ancestors.add(position.id, position.offset);
