@@ -16,6 +16,7 @@ pub use worker::DiskWaker;
 
 use crate::persistence::JobSave;
 use crate::sys::{file, process, retry_interrupted, system_error};
+use dovetail_base::Micros;
 use dovetail_seam::disk::{
     Disk, DiskError, DiskJob, DiskResult, DiskSpace, FileId, FinishedSync, Open, Sync,
 };
@@ -24,9 +25,9 @@ use dovetail_seam::poller::SystemError;
 use dovetail_seam::save_file::{BackgroundSave, Packer};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use worker::{FinishedSyncs, Job, SyncRequest, Worker};
 
 /// An open file, shared with the background jobs that use it.
@@ -139,7 +140,7 @@ impl Disk for SystemDisk {
         if bytes.is_empty() {
             return Ok(0);
         }
-        let taken = self.with(file, "write", |fd| file::write(fd.as_fd(), bytes))?;
+        let taken = self.with(file, "write", |fd| file::append(fd, bytes))?;
         if taken == 0 {
             // Treat a write of 0 bytes as an error: otherwise the caller would retry forever.
             let path = &self.files[&file].path;
@@ -216,6 +217,11 @@ impl Disk for SystemDisk {
     fn finish_jobs(&mut self) {
         // This is no `disk_call`: a job that copies a snapshot takes long on a healthy disk too.
         self.job_worker.finish();
+    }
+
+    fn finish_jobs_within(&mut self, timeout: Micros) {
+        self.job_worker
+            .finish_within(Duration::from_micros(timeout.0));
     }
 
     fn rename(&mut self, from: &Path, to: &Path) -> DiskResult<()> {

@@ -127,7 +127,7 @@ struct JobQueueState {
     /// Each file with a queued or running fsync, and its next fsync if one was requested since.
     syncing: Vec<(FileId, Option<SyncRequest>)>,
     is_closing: bool,
-    /// Whether a caller of [`Worker::finish`] waits. A notification costs a system call even if nobody does.
+    /// Whether a caller of [`Worker::finish_within`] waits. A notification costs a system call even if nobody does.
     is_awaited: bool,
 }
 
@@ -215,12 +215,21 @@ impl Worker {
             let thread = self.thread.as_ref().filter(|_| self.is_running());
             thread.is_some_and(|thread| !thread.is_finished())
         };
-        let mut state = lock(&self.queue.state);
-        while has_thread() && (state.is_running || !state.jobs.is_empty()) {
-            state.is_awaited = true;
-            let woken = self.queue.all_done.wait_timeout(state, PANIC_CHECK_EVERY);
-            state = woken.unwrap_or_else(PoisonError::into_inner).0;
-        }
+        while has_thread() && !self.finish_within(PANIC_CHECK_EVERY) {}
+    }
+
+    /// Waits until all jobs are done, and returns false if that takes longer than `timeout`.
+    pub(super) fn finish_within(&self, timeout: Duration) -> bool {
+        let is_busy = |state: &mut JobQueueState| {
+            state.is_awaited = state.is_running || !state.jobs.is_empty();
+            state.is_awaited
+        };
+        let state = lock(&self.queue.state);
+        let woken = self
+            .queue
+            .all_done
+            .wait_timeout_while(state, timeout, is_busy);
+        !woken.unwrap_or_else(PoisonError::into_inner).1.timed_out()
     }
 
     fn start(&mut self) -> bool {
@@ -286,5 +295,22 @@ fn run_jobs(queue: &JobQueue, finished_syncs: &FinishedSyncs) {
 
         state = lock(&queue.state);
         state.is_running = false;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc;
+
+    #[test]
+    fn a_limited_wait_ends_with_the_job_or_with_its_timeout() {
+        let mut worker = Worker::new("test", FinishedSyncs::new(DiskWaker::default()));
+        let (release, released) = mpsc::channel();
+        worker.submit(Job::Other(Box::new(move || released.recv().unwrap())));
+        assert!(!worker.finish_within(Duration::from_millis(1)));
+
+        release.send(()).unwrap();
+        assert!(worker.finish_within(Duration::from_secs(600)));
     }
 }

@@ -1,5 +1,6 @@
 //! Runs one job at a time on a background I/O thread, and keeps its result for the event loop.
 
+use dovetail_base::Micros;
 use dovetail_seam::disk::Disk;
 use std::sync::{Arc, Mutex};
 
@@ -49,6 +50,11 @@ impl<T: Send + 'static> Jobs<T> {
         let result = crate::lock(&self.result).take();
         self.is_running = result.is_none();
         result
+    }
+
+    /// Gives the running job up to `timeout` to end.
+    pub(super) fn wait_briefly(&mut self, timeout: Micros) {
+        self.disk.finish_jobs_within(timeout);
     }
 
     /// Waits until the running job has ended. Returns false if it has left no result, because it has panicked.

@@ -70,6 +70,11 @@ pub(crate) fn open(path: &Path, purpose: Purpose) -> Result<File, SystemError> {
 }
 
 /// Appends `bytes`, or as many of them as the system accepts, and returns how many.
+pub(crate) fn append(mut file: &File, bytes: &[u8]) -> Result<usize, SystemError> {
+    converted("write", file.write(bytes))
+}
+
+/// Like [`append`], for a pipe.
 pub(crate) fn write(fd: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize, SystemError> {
     rustix::io::write(fd, bytes).map_err(failed("write"))
 }

@@ -18,6 +18,7 @@ use super::error::{ErrorKind, SeamError};
 use super::persistence::Save;
 use super::poller::SystemError;
 use super::save_file::{BackgroundSave, Packer};
+use dovetail_base::Micros;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -199,6 +200,8 @@ pub trait Disk: fmt::Debug {
     fn start_job(&mut self, job: DiskJob);
     /// Waits until all started jobs have ended.
     fn finish_jobs(&mut self);
+    /// Like [`Self::finish_jobs`], but gives up after the timeout. It only saves time, so the default does not wait at all.
+    fn finish_jobs_within(&mut self, _timeout: Micros) {}
     /// Prepares to write the file of `save` on a background thread, for a save without a fork. `packer` compresses the data and
     /// adds the checksum. `JobSave` in `dovetail-backends` does this for any disk.
     ///

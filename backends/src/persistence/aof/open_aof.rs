@@ -362,7 +362,7 @@ impl OpenAof {
             if !self.writer.is_due(now) {
                 return;
             }
-            self.writer.start_job();
+            self.writer.start_job(now);
             self.writer.poll_job(now);
         }
     }

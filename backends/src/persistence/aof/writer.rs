@@ -17,6 +17,11 @@ const RETRY_AFTER: Micros = Micros::from_millis(100);
 const LONG_DELAY: Micros = Micros::from_secs(2);
 /// The maximum capacity that the batch's buffer keeps after a write.
 const BUFFER_KEPT_BYTES: usize = 1 << 20;
+/// The event loop waits for a write job for this share of the time since the previous write, up to a limit. A wait below the
+/// minimum would not outlast the thread's wakeup.
+const JOB_WAIT_SHARE: u64 = 8;
+const JOB_WAIT_MIN: Micros = Micros(200);
+const JOB_WAIT_MAX: Micros = Micros::from_millis(1);
 
 /// An incremental AOF file that is open for appending.
 #[derive(Debug)]
@@ -81,6 +86,8 @@ pub(super) struct Writer {
     batch: Batch,
     /// When `batch` is to be written. `None` if it has no change.
     write_at: Option<Micros>,
+    /// When the last write began.
+    last_write_at: Micros,
     jobs: Jobs<(Batch, DiskResult<()>)>,
     /// Size of the batch that a job is writing.
     job_bytes: usize,
@@ -110,6 +117,7 @@ impl Writer {
             second: None,
             batch: Batch::default(),
             write_at: None,
+            last_write_at: Micros(0),
             job_bytes: 0,
             job_memory: 0,
             written: offset,
@@ -206,6 +214,7 @@ impl Writer {
     pub(super) fn write_now(&mut self, now: Micros) {
         debug_assert!(!self.has_job(), "the batches would change their order");
         if self.write_at.take().is_some() {
+            self.last_write_at = now;
             let mut batch = std::mem::take(&mut self.batch);
             let result = batch.write(&self.files, self.increment.file, self.increment.len);
             self.end_write(now, batch, result);
@@ -213,7 +222,7 @@ impl Writer {
     }
 
     /// Starts a background job that writes the batch.
-    pub(super) fn start_job(&mut self) {
+    pub(super) fn start_job(&mut self, now: Micros) {
         (self.write_at, self.job_bytes) = (None, self.waiting_bytes());
         self.job_memory = self.batch.bytes.capacity();
         let mut batch = std::mem::take(&mut self.batch);
@@ -224,6 +233,14 @@ impl Writer {
             let result = batch.write(&files, file, len);
             (batch, result)
         });
+
+        // Most writes are quick even on a busy disk. Without this wait, their replies would leave one iteration later, which
+        // halves the throughput of a writer when iterations are long.
+        let wait = Micros(now.minus(self.last_write_at).0 / JOB_WAIT_SHARE);
+        self.last_write_at = now;
+        if wait >= JOB_WAIT_MIN {
+            self.jobs.wait_briefly(wait.min(JOB_WAIT_MAX));
+        }
     }
 
     /// Takes the result of the job, if it has ended.

@@ -15,6 +15,7 @@ use std::rc::Rc;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use anyhow::{Context as _, Result};
+use dovetail_base::Micros;
 use dovetail_seam::disk::{Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, Open, Sync};
 use dovetail_seam::persistence::PersistenceEntry;
 use dovetail_seam::poller::SystemError;
@@ -180,6 +181,10 @@ impl Disk for JournaledDisk {
 
     fn start_job(&mut self, job: DiskJob) {
         self.disk.start_job(job);
+    }
+
+    fn finish_jobs_within(&mut self, timeout: Micros) {
+        self.disk.finish_jobs_within(timeout);
     }
 
     fn finish_jobs(&mut self) {

@@ -35,7 +35,7 @@ use std::fmt;
 /// - *No waiting.* No call waits for the disk, except `close`, and `abort_save` for the removal of a name or for a pending
 ///   `finish_save`. A job of the disk does whatever may take long, and wakes the event loop at its end. Writes may wait with
 ///   [`Fsync::Always`], because a job would delay their replies further, and when the disk is so slow that the memory would
-///   fill up.
+///   fill up. A call may also give a job up to a millisecond to end.
 /// - *Recovery.* After a failed write, the batch is kept and written again later, before all newer ones. After a failed sync,
 ///   [`Progress::needs_base`] asks for a new base file. With [`Fsync::Always`], nothing more is released until that is finished.
 ///
