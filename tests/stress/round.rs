@@ -151,7 +151,6 @@ impl<'a> Run<'a> {
     fn stress(&mut self) -> Result<(RunningJob, u64)> {
         let Self { round, servers, .. } = *self;
         let address = &servers.primary.address();
-        let pid = servers.primary.pid();
         let stop = &Stop::default();
 
         thread::scope(|scope| {
@@ -161,8 +160,8 @@ impl<'a> Run<'a> {
             });
             let trouble = scope.spawn(|| round.trouble.run(servers, stop));
             thread::sleep(HEAD_START);
-            let reader = scope.spawn(|| Visitor::Reader.run(address, pid, stop));
-            let writer = scope.spawn(|| Visitor::Writer.run(address, pid, stop));
+            let reader = scope.spawn(|| Visitor::Reader.run(servers, stop));
+            let writer = scope.spawn(|| Visitor::Writer.run(servers, stop));
 
             let job = self.run_job();
             stop.request();
@@ -241,8 +240,14 @@ impl<'a> Run<'a> {
             reader.longest_wait <= LONGEST_WAIT,
         );
 
-        let percent = 100 * writer.served / reader.served.max(1);
-        let share = format!("{percent} writes per 100 reads");
+        let percent_of = |reads: u64| 100 * writer.served / reads.max(1);
+        let percent = percent_of(reader.served - reader.served_during_appends);
+        let share = match percent_of(reader.served) {
+            of_all if of_all == percent => format!("{percent} writes per 100 reads"),
+            of_all => {
+                format!("{percent} writes per 100 reads ({of_all} with those during appends)")
+            }
+        };
         self.outcome.measure(
             Check::ServesClients,
             share,

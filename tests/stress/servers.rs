@@ -23,6 +23,8 @@ use crate::{MB, data};
 pub(crate) const MAXMEMORY: u64 = 800 * MB;
 /// The rule of `docs/operations/sizing.md`.
 pub(crate) const MACHINE_MEMORY: u64 = MAXMEMORY * 3 / 2 + 750 * MB;
+/// The file that `watched_aof.c` writes.
+const AOF_FLAG: &str = "kernel-holds-aof";
 
 pub(crate) struct Servers {
     pub(crate) primary: Server,
@@ -41,6 +43,10 @@ impl Servers {
             let rate = format!("BYTES_PER_SECOND={DISK_RATE}");
             let disk = Library::build(include_str!("slow_disk.c"), &rate)?;
             disk.preload(launch(job)?).start()?
+        } else if job == Job::Rewrite {
+            let flag = format!("FLAG={AOF_FLAG:?}");
+            let watch = Library::build(include_str!("watched_aof.c"), &flag)?;
+            watch.preload(launch(job)?).start()?
         } else {
             launch(job)?.start()?
         };
@@ -114,6 +120,11 @@ impl Servers {
 
     pub(crate) fn receiver(&self) -> &Server {
         self.receiver.as_ref().expect("the job has a receiver")
+    }
+
+    /// Whether the primary is in a system call that must end before it may acknowledge a write.
+    pub(crate) fn is_aof_held_by_kernel(&self) -> bool {
+        fs::read(self.primary.dir().join(AOF_FLAG)).is_ok_and(|flag| flag == b"1")
     }
 
     /// The end of the primary's log.

@@ -2,18 +2,21 @@
 //!
 //! Both send the same number of requests for random documents, unless the server slows one down. So the reader is the
 //! yardstick for the writer, however fast the machine is.
+//!
+//! Only the writer must wait while the kernel appends to the AOF, which takes a third of the time on some machines. The reads
+//! in that time are no part of the yardstick. Otherwise a server would score better if it let the reader wait too.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use dovetail_tests::{Address, Client};
+use dovetail_tests::Client;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use crate::data::{DOCUMENTS, command};
 use crate::round::{Stop, TICK};
-use crate::servers::executor_time;
+use crate::servers::{Servers, executor_time};
 
 const REQUESTS_PER_TICK: usize = 20;
 /// A server that sleeps on its disk uses no CPU time, so waits also need a limit in elapsed time.
@@ -29,6 +32,8 @@ pub(crate) enum Visitor {
 pub(crate) struct Experience {
     /// The requests that have succeeded.
     pub(crate) served: u64,
+    /// Those of them for which the kernel held up the AOF both when they were sent and when they were answered.
+    pub(crate) served_during_appends: u64,
     /// The most CPU time that the executor has used while this client waited for replies.
     pub(crate) longest_wait: Duration,
 }
@@ -41,13 +46,15 @@ impl Visitor {
         }
     }
 
-    pub(crate) fn run(self, address: &Address, pid: u32, stop: &Stop) -> Result<Experience> {
-        let mut client = Client::connect_with_timeout(address, TIMEOUT)?;
+    pub(crate) fn run(self, servers: &Servers, stop: &Stop) -> Result<Experience> {
+        let pid = servers.primary.pid();
+        let mut client = Client::connect_with_timeout(&servers.primary.address(), TIMEOUT)?;
         let mut rng = SmallRng::seed_from_u64(self as u64);
         let mut experience = Experience::default();
 
         while !stop.is_requested() {
             let tick = Instant::now();
+            let was_aof_held = servers.is_aof_held_by_kernel();
             let requests =
                 (0..REQUESTS_PER_TICK).map(|_| self.request(rng.random_range(0..DOCUMENTS)));
             client.send_raw(&Vec::from_iter(requests).concat())?;
@@ -58,7 +65,11 @@ impl Visitor {
             let wait = executor_time(pid)? - sent;
 
             experience.longest_wait = experience.longest_wait.max(wait);
-            experience.served += replies.iter().filter(|reply| !reply.is_error()).count() as u64;
+            let served = replies.iter().filter(|reply| !reply.is_error()).count() as u64;
+            experience.served += served;
+            if was_aof_held && servers.is_aof_held_by_kernel() {
+                experience.served_during_appends += served;
+            }
             thread::sleep(TICK.saturating_sub(tick.elapsed()));
         }
         Ok(experience)
