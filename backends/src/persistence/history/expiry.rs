@@ -220,8 +220,18 @@ impl Archive {
 
     /// Fails if archiving must pause, because the size or the disk has no room for the AOF from `cursor` on.
     pub(super) fn expect_room(&mut self, update: &Update, cursor: Cursor) -> Result<(), SeamError> {
+        let new_bytes = match update.bytes_after(cursor) {
+            // A paused history holds no file, so a rewrite can remove one at any moment.
+            Err(error) if self.is_paused && error.cause.errno == libc::ENOENT => {
+                self.cursor = None;
+                let why = "it has paused for lack of room, and will begin a new timeline";
+                return Err(SeamError::new(ErrorKind::Io, why));
+            }
+            result => result?,
+        };
+
         let volume = update.volume();
-        let needed = volume.reserve() + volume.headroom() + update.bytes_after(cursor)?;
+        let needed = volume.reserve() + volume.headroom() + new_bytes;
         let why = if volume.free < needed {
             format!(
                 "it is paused until its disk has {} MB free, to leave room for the live data",

@@ -180,8 +180,7 @@ impl Archive {
         let Some(cursor) = self.cursor else {
             return Ok(false);
         };
-        // A paused history holds no replaced file, so one that is still listed can vanish at any moment.
-        let is_kept = |seq| !self.is_paused && update.increments.iter().any(|file| file.seq == seq);
+        let is_kept = |seq| update.increments.iter().any(|file| file.seq == seq);
         if !(cursor.seq..update.base_seq.min(update.last_seq + 1)).all(is_kept) {
             return Ok(false);
         }

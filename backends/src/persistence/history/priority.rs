@@ -265,11 +265,8 @@ fn oldest_parts(generations: &[Generation], bases: &[usize], limits: &Limits) ->
     let first_with_data = bases.iter().copied().find(has_data);
     parts.extend(first_with_data.map(|index| (index, Keep::Base)));
 
-    // That base may be from after an accident, and then only the log has the good data. But the log cannot restore the
-    // state of that base, so it must leave room for it and for one more.
-    let two_bases = first_with_data.map_or(0, base_bytes).saturating_mul(2);
-    let room = limits.bytes.saturating_sub(two_bases).min(limits.bytes / 2);
-    if generations[first].log_bytes <= room {
+    // That base may be from after an accident, and then only the log has the good data. Neither can replace the other.
+    if generations[first].log_bytes <= limits.bytes / 2 {
         parts.push((first, Keep::All));
     }
     parts

@@ -56,16 +56,16 @@ fn logs_go_first_and_then_the_bases_between_the_oldest_and_the_newest() {
 
 #[test]
 fn an_empty_base_does_not_take_the_place_of_the_oldest_data() {
-    for (first_log, megabytes, expected) in [
-        (10, 35, [All, All, Nothing, All]),
-        (10, 30, [All, Base, Nothing, All]),
-        (10, 20, [Base, Base, Nothing, All]),
-        (11, 20, [Base, Base, Nothing, All]),
+    for (first_log, megabytes, expected, is_full) in [
+        (10, 35, [All, All, Nothing, All], false),
+        (10, 30, [All, Base, Nothing, All], false),
+        (10, 20, [All; 4], true),
+        (11, 20, [Base, Base, Nothing, All], false),
     ] {
         let history = history(&[(0, first_log), (10, 5), (10, 5), (10, 0)]);
         let plan = plan(&history, &size(megabytes));
         assert_eq!(plan.keep, expected, "{first_log} {megabytes}");
-        assert!(!plan.is_full, "{first_log} {megabytes}");
+        assert_eq!(plan.is_full, is_full, "{first_log} {megabytes}");
     }
 }
 
