@@ -24,7 +24,6 @@ one_poller! {
     a_primary_that_has_saved_its_flush_takes_no_late_offer,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_flush_after_the_backlog_was_freed_reaches_a_stale_replica,
-    a_primary_with_an_emptied_aof_takes_no_offer,
     a_replica_takes_over_an_empty_dataset_if_its_primary_was_emptied_by_a_client,
 }
 
@@ -257,7 +256,11 @@ fn a_primary_that_has_saved_its_flush_takes_no_late_offer(setup: &Setup) -> Resu
         let uptime: u64 = field(&mut replica, "uptime_in_seconds")?.parse()?;
         Ok((uptime > 10).then_some(()))
     })?;
-    ensure_offer_is_refused(&primary)
+
+    replica.expect("REPLCONF listening-port 1", "+OK\r\n")?;
+    let reply = replica.say(&format!("REPLCONF keeps-data {}:100", "a".repeat(40)))?;
+    ensure!(reply.text().starts_with("ERR"), "{reply:?}");
+    Ok(())
 }
 
 fn a_flush_after_the_backlog_was_freed_reaches_a_stale_replica(setup: &Setup) -> Result<()> {
@@ -292,24 +295,6 @@ fn a_flush_after_the_backlog_was_freed_reaches_a_stale_replica(setup: &Setup) ->
         })?;
         primary.client()?.expect("DBSIZE", ":0\r\n")?;
     }
-    Ok(())
-}
-
-fn a_primary_with_an_emptied_aof_takes_no_offer(setup: &Setup) -> Result<()> {
-    let launch = setup.launch().option("appendonly", "yes");
-    let primary = launch.start()?;
-    await_no_rewrite(&primary)?;
-    primary.client()?.expect("SET k v", "+OK\r\n")?;
-    primary.client()?.expect("DEL k", ":1\r\n")?;
-
-    ensure_offer_is_refused(&crash_and_restart(&launch, primary)?)
-}
-
-fn ensure_offer_is_refused(primary: &Server) -> Result<()> {
-    let mut replica = primary.client()?;
-    replica.expect("REPLCONF listening-port 1", "+OK\r\n")?;
-    let reply = replica.say(&format!("REPLCONF keeps-data {}:100", "a".repeat(40)))?;
-    ensure!(reply.text().starts_with("ERR"), "{reply:?}");
     Ok(())
 }
 

@@ -44,11 +44,11 @@ pub(crate) fn primary_in_cluster(server: &ServerState) -> Option<(Text, u16)> {
 }
 
 /// Finds out whether replicas or the replication log may have writes that this primary has lost in its restart.
-fn witness(server: &ServerState, may_have_lost_all: bool) -> Witness {
+fn witness(server: &ServerState, is_empty: bool) -> Witness {
     let replication = &server.replication;
     // If none of these is true, nothing can be missing: the data was loaded from the AOF, or was never sent to a replica.
     let may_lack_data =
-        may_have_lost_all || replication.last_change.is_some() || replication.waits_for_acks();
+        is_empty || replication.last_change.is_some() || replication.waits_for_acks();
 
     match server.cluster.as_deref() {
         Some(_) if replication.has_confirming_link() => Witness::LogInCluster,
@@ -64,9 +64,7 @@ fn begin_restart_check(server: &mut ServerState, storage: Storage) {
     server.replication.is_complete = storage == Storage::SyncedAof;
     server.replication.must_compare = storage == Storage::Doubtful;
     let is_empty = server.keyspace.iter().all(Db::is_empty);
-    // An intact AOF without keys shows that they were deleted.
-    let may_have_lost_all = is_empty && storage == Storage::Doubtful;
-    let Start::Check(log) = storage.start(witness(server, may_have_lost_all)) else {
+    let Start::Check(log) = storage.start(witness(server, is_empty)) else {
         return;
     };
 
@@ -83,6 +81,8 @@ fn begin_restart_check(server: &mut ServerState, storage: Storage) {
         server.host.log(log_event::RESTART_WAITING, &line);
     }
 
+    // An intact AOF without keys shows that they were deleted.
+    let may_have_lost_all = is_empty && storage == Storage::Doubtful;
     // Note a start with neither data nor a position. INFO reports it, so that replicas keep their data.
     if may_have_lost_all && server.replication.last_change.is_none() {
         server.replication.blank_id = Some(server.replication.history.id);
