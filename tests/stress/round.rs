@@ -36,6 +36,8 @@ const JOB_SLACK: Duration = Duration::from_secs(3);
 /// The longest wait of a healthy reader, in CPU time of the executor. On a slow core, an iteration in which 50 clients
 /// evict or spill takes up to half of it.
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
+/// At most this share of the reads is excused by appends to the AOF, because the server too can make those slow.
+const APPENDS_PERCENT_MAX: u64 = 50;
 /// What clients may still hold once the stress is over.
 const IDLE_CLIENT_MEMORY: u64 = 8 * MB;
 
@@ -241,7 +243,8 @@ impl<'a> Run<'a> {
         );
 
         let percent_of = |reads: u64| 100 * writer.served / reads.max(1);
-        let percent = percent_of(reader.served - reader.served_during_appends);
+        let excused_max = reader.served * APPENDS_PERCENT_MAX / 100;
+        let percent = percent_of(reader.served - reader.served_during_appends.min(excused_max));
         let share = match percent_of(reader.served) {
             of_all if of_all == percent => format!("{percent} writes per 100 reads"),
             of_all => {
