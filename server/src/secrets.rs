@@ -45,7 +45,7 @@ pub(crate) fn add_from_environment(sources: &mut Sources) {
     sources.options = options;
 }
 
-/// If this is a container and `args` have a password, executes the program again with the arguments in the environment.
+/// If this is a container and `args` have a secret, executes the program again with the arguments in the environment.
 /// Returns if there is no need for that.
 ///
 /// # Errors
@@ -56,7 +56,7 @@ pub(crate) fn hide_arguments(args: &[OsString], invocation: &Invocation) -> io::
     };
     // The arguments differ if they are hidden already, or if a program that embeds the server has made them up.
     let is_command_line = env::args_os().eq(args.iter().cloned());
-    if !container::is_inside() || !is_command_line || !has_password(sources) {
+    if !container::is_inside() || !is_command_line || !has_secret(sources) {
         return Ok(());
     }
 
@@ -68,13 +68,13 @@ pub(crate) fn hide_arguments(args: &[OsString], invocation: &Invocation) -> io::
     Err(command.arg0(&args[0]).env(HIDDEN_ARGUMENTS, hidden).exec())
 }
 
-fn has_password(sources: &Sources) -> bool {
+fn has_secret(sources: &Sources) -> bool {
     let mut names = sources.options.iter().filter_map(|option| {
         // An option may have its values in the same argument.
         let mut words = option.strip_prefix(b"--")?.split(u8::is_ascii_whitespace);
         dovetail_config::find(words.next()?)
     });
-    names.any(|(_, row)| row.may_hold_password())
+    names.any(|(_, row)| row.may_hold_secret())
 }
 
 /// Completes the command line of this process with the arguments that [`hide_arguments`] has hidden.

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Output, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 use dovetail_tests::process::{TempDir, free_port};
-use dovetail_tests::{Address, Client, Setup, one_poller, until};
+use dovetail_tests::{Address, Client, Server, Setup, one_poller, until};
 
 const IN_CONTAINER: [(&str, &str); 1] = [("DOVETAIL_CONTAINER", "yes")];
 
@@ -125,6 +125,37 @@ fn with_root_server_behind_a_shell_has_the_defaults_and_is_found(setup: &Setup) 
     Ok(())
 }
 
+fn secrets_leave_the_command_line_of_a_container(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+
+    let sentinel = ["sentinel.conf", "--sentinel"];
+    for (mode, options) in [
+        (&[][..], &["--rename-command", "CONFIG", "sesame"][..]),
+        (&[], &["--masteruser", "sesame"]),
+        (&sentinel, &["--sentinel auth-pass main sesame"]),
+    ] {
+        let (folder, port) = (TempDir::new()?, free_port()?);
+        let monitor = "sentinel monitor main 127.0.0.1 1 1\n";
+        fs::write(folder.path().join("sentinel.conf"), monitor)?;
+
+        let mut command = Command::new(&setup.program);
+        command.args(mode).args(["--bind", "127.0.0.1"]);
+        command.args(["--port", &port.to_string()]).args(options);
+        command.envs(IN_CONTAINER);
+        let mut server = Server::spawn(command, folder, port)?;
+        until("the server to listen", || {
+            server.assert_alive()?;
+            Ok(server.client().ok())
+        })?;
+
+        let shown = fs::read_to_string(format!("/proc/{}/cmdline", server.pid()))?;
+        ensure!(!shown.contains("sesame"), "{shown}");
+    }
+    Ok(())
+}
+
 fn unwritable_folder_stops_only_a_container_that_is_to_save(setup: &Setup) -> Result<()> {
     if !setup.is_dovetail() {
         return Ok(());
@@ -154,6 +185,7 @@ fn unwritable_folder_stops_only_a_container_that_is_to_save(setup: &Setup) -> Re
 }
 
 one_poller!(
+    secrets_leave_the_command_line_of_a_container,
     unwritable_folder_stops_only_a_container_that_is_to_save,
     #[ignore = "needs root or user namespaces"]
     with_root_server_behind_a_shell_has_the_defaults_and_is_found

@@ -132,10 +132,14 @@ pub enum Effect {
 }
 
 impl Directive {
-    /// Whether a value of this directive can contain a password.
+    /// Whether a value of this directive can contain a secret: a password, a login, or the new name of a command.
     #[must_use]
-    pub fn may_hold_password(&self) -> bool {
-        matches!(self.kind, Kind::Secret) || self.name == "user"
+    pub fn may_hold_secret(&self) -> bool {
+        matches!(self.kind, Kind::Secret)
+            || matches!(
+                self.name,
+                "user" | "masteruser" | "sentinel" | "rename-command"
+            )
     }
 
     /// The name of the directive and its aliases.

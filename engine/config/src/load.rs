@@ -184,17 +184,14 @@ fn redacted(line: &[u8], reason: &ConfigError) -> String {
     if matches!(row.kind, Kind::Secret) {
         return text::first_words(&line, 1);
     }
-    if matches!(
-        row.name,
-        "user" | "sentinel" | "masteruser" | "rename-command"
-    ) {
+    if row.may_hold_secret() {
         return text::first_words(&line, 2);
     }
 
     // A password may also be in a URL, or follow a directive that has lost its line break or its dashes.
     let is_url = |word: &str| word.contains("://") || word.contains(':') && word.contains('@');
     let hides_more =
-        |word: &str| is_url(word) || row_of(word).is_some_and(Directive::may_hold_password);
+        |word: &str| is_url(word) || row_of(word).is_some_and(Directive::may_hold_secret);
     if let Some(position) = words.position(hides_more) {
         return text::first_words(&line, position + 2);
     }

@@ -73,7 +73,7 @@ fn is_secret_setting(args: &Args<'_>, index: usize) -> bool {
         return false;
     }
     let directive = dovetail_config::find(args.get(index - 1));
-    directive.is_none_or(|(_, row)| row.may_hold_password() || row.name == "masteruser")
+    directive.is_none_or(|(_, row)| row.may_hold_secret())
 }
 
 #[cfg(test)]
