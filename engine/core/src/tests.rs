@@ -40,6 +40,7 @@ mod reconnecting;
 mod redirects;
 mod replication;
 mod reply_limits;
+mod restored_streams;
 mod slices;
 mod slow_replies;
 mod snapshot_loading;

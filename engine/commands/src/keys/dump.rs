@@ -24,7 +24,7 @@ use dovetail_dataset::keyspace::cold::page_in_if_few;
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::rdb::dump::{
     FooterCheck, PartialRestore, PayloadError, Restored, dump as payload_of, for_older_servers,
-    restore as restored, restore_within,
+    has_older_type, restore as restored, restore_within,
 };
 use dovetail_dataset::rdb::{RdbErrorKind, Usage};
 use dovetail_dataset::value::restore::Limits;
@@ -173,12 +173,18 @@ impl Steps for Decoding {
 fn decode(ctx: &mut Ctx<'_>, args: &Args<'_>, limits: Limits) -> Result<Restored, CmdError> {
     let unreadable = |error| match error {
         PayloadError::Footer => UNREADABLE_FOOTER,
-        PayloadError::Value(error) if error.reason == RdbErrorKind::ExpandsTooFar => GROWS_TOO_MUCH,
-        PayloadError::Value(_) => UNREADABLE_VALUE,
+        PayloadError::Value(error) => match error.reason {
+            RdbErrorKind::ExpandsTooFar => GROWS_TOO_MUCH,
+            RdbErrorKind::RepeatsFieldNames => CmdError::fixed(
+                "ERR a node of the stream has too many entries for its long field names; copy the stream with XRANGE and XADD",
+            ),
+            _ => UNREADABLE_VALUE,
+        },
     };
 
     let check = ctx.footer_check();
-    let expansion = ctx.growth_limit(lzf::longest_expansion(args.get(3).len() as u64));
+    let longest = lzf::longest_expansion(args.get(3).len() as u64);
+    let expansion = (!ctx.replays_records()).then(|| ctx.growth_limit(longest));
     if !args.is_large(3) {
         let value = restore_within(args.get(3), limits, check, expansion);
         return value.map_err(unreadable);
@@ -212,7 +218,11 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("ERR Invalid TTL value, must be >= 0");
     }
     let limits = ctx.keyspace.limits(&ctx.config.encodings);
-    let value = decode(ctx, args, limits)?;
+    let mut value = decode(ctx, args, limits)?;
+    // A stream in a newer format is propagated as one XADD for each entry, which can be far larger than the payload.
+    if ctx.propagation.is_recording() && !has_older_type(args.get(3)) {
+        ctx.check_growth_budget(value.shared_name_bytes())?;
+    }
 
     let expire_time = options.expire_time(ctx, ttl);
     if matches!(expire_time, ExpireTime::At(unix_ms) if ctx.keyspace.is_past(unix_ms)) {

@@ -55,15 +55,22 @@ pub(crate) fn dump_exactly(entry: EntryRef<'_, Value>) -> Vec<u8> {
     writer.into_sink()
 }
 
+/// Whether Redis 7.0 knows the type of the value in `payload`, which this server has accepted.
+#[must_use]
+pub fn has_older_type(payload: &[u8]) -> bool {
+    let content = &payload[..payload.len() - FOOTER_BYTES];
+    let is_known = |kind: &u8| *kind <= value_types::STREAM_2 || *kind == opcodes::FUNCTION;
+    content.first().is_none_or(is_known)
+}
+
 /// Converts `payload`, which this server has accepted, to a version that Redis 7.0 accepts. `None` if Redis 7.0 does
 /// not know the type of its value.
 #[must_use]
 pub fn for_older_servers(payload: &[u8]) -> Option<Cow<'_, [u8]>> {
-    let (content, footer) = payload.split_at(payload.len() - FOOTER_BYTES);
-    let is_known = |kind: &u8| *kind <= value_types::STREAM_2 || *kind == opcodes::FUNCTION;
-    if !content.first().is_none_or(is_known) {
+    if !has_older_type(payload) {
         return None;
     }
+    let (content, footer) = payload.split_at(payload.len() - FOOTER_BYTES);
     if u16::from_le_bytes([footer[0], footer[1]]) <= VERSION && !payload.ends_with(&NO_CHECKSUM) {
         return Some(Cow::Borrowed(payload));
     }
@@ -250,6 +257,13 @@ impl Restored {
         self.made.stream_mut()
     }
 
+    /// For a stream, the bytes of field names that its entries share, counted once for each entry. The commands that
+    /// create the stream have to spell them out.
+    pub fn shared_name_bytes(&mut self) -> u64 {
+        self.stream_mut()
+            .map_or(0, |stream| stream.shared_name_bytes())
+    }
+
     /// Calls `put` with the type tag and the body of a record for the restored value.
     pub fn put<R>(self, put: impl FnOnce(u8, NewBody<'_, Value>) -> R) -> R {
         let body = match self.made.body {
@@ -294,18 +308,19 @@ pub fn restore(
     limits: Limits,
     check: FooterCheck,
 ) -> Result<Restored, PayloadError> {
-    restore_within(payload, limits, check, u64::MAX)
+    restore_within(payload, limits, check, None)
 }
 
-/// Like [`restore`], for a payload from a client. Its compressed strings may grow by `expansion` bytes.
+/// Like [`restore`], with an `expansion` for a payload from a client: its compressed strings may grow by that many bytes,
+/// and a stream must not multiply its field names.
 ///
 /// # Errors
-/// Also [`RdbErrorKind::ExpandsTooFar`].
+/// Also [`RdbErrorKind::ExpandsTooFar`] and [`RdbErrorKind::RepeatsFieldNames`].
 pub fn restore_within(
     payload: &[u8],
     limits: Limits,
     check: FooterCheck,
-    expansion: u64,
+    expansion: Option<u64>,
 ) -> Result<Restored, PayloadError> {
     let (content, dialect) = without_footer(payload, check).ok_or(PayloadError::Footer)?;
     let mut reader = ValueReader::new(content, content.len(), limits, dialect);
@@ -351,9 +366,9 @@ impl PartialRestore {
         })
     }
 
-    /// Lets the compressed strings of the payload grow by only `bytes` bytes; see [`restore_within`].
-    pub const fn limit_expansion(&mut self, bytes: u64) {
-        self.reader.input.expansion_left = bytes;
+    /// Limits how much the payload may grow; see [`restore_within`].
+    pub const fn limit_expansion(&mut self, expansion: Option<u64>) {
+        self.reader.input.expansion_left = expansion;
     }
 
     /// Does the next step: either checksums about `bytes` more bytes, or decodes some elements. Returns true after

@@ -30,6 +30,8 @@ pub enum RdbErrorKind {
     Frame(&'static str),
     /// The compressed strings of a payload expand to more bytes than its command may store.
     ExpandsTooFar,
+    /// A node of a stream in a client's payload must be split, and each part would need a copy of very long field names.
+    RepeatsFieldNames,
     /// The data is not a valid value.
     InvalidValue(InvalidValue),
     /// A damaged ziplist or zipmap, the compact encodings of old versions.
@@ -101,6 +103,7 @@ impl fmt::Display for RdbErrorKind {
             Self::Compression => out.write_str("a compressed string is damaged"),
             Self::Frame(why) => write!(out, "the LZ4 frame is damaged: {why}"),
             Self::ExpandsTooFar => out.write_str("the compressed strings expand beyond the limit"),
+            Self::RepeatsFieldNames => out.write_str("a stream node has too many entries for its long field names"),
             Self::InvalidValue(invalid) => out.write_str(invalid_value_text(*invalid)),
             Self::LegacyEncoding(what) => out.write_str(what),
             Self::Container(kind) => write!(out, "a list node has the unknown type {kind}"),

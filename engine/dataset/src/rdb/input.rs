@@ -116,8 +116,9 @@ pub(super) struct Buffered<S: ?Sized> {
     digits: Digits,
     /// Offset of the element that is being read, for errors.
     pub(super) element_offset: u64,
-    /// The bytes by which compressed strings may still be longer than their compressed form.
-    pub(super) expansion_left: u64,
+    /// The bytes by which compressed strings may still be longer than their compressed form. Only the payload of a
+    /// client has this limit.
+    pub(super) expansion_left: Option<u64>,
     pub(super) source: S,
 }
 
@@ -146,7 +147,7 @@ impl<S> Buffered<S> {
             scratch: Vec::new(),
             digits: Digits::of(0),
             element_offset: 0,
-            expansion_left: u64::MAX,
+            expansion_left: None,
             source,
         }
     }
@@ -347,11 +348,13 @@ impl Input<'_> {
         let len = self.length()?;
         // Charge the growth to the limit for decompression. An impossible length is not charged: it
         // fails below as damage.
-        if len <= lzf::longest_expansion(packed_len) {
-            let left = self
-                .expansion_left
-                .checked_sub(len.saturating_sub(packed_len));
-            self.expansion_left = left.ok_or(RdbErrorKind::ExpandsTooFar)?;
+        if len <= lzf::longest_expansion(packed_len)
+            && let Some(left) = &mut self.expansion_left
+        {
+            let expansion = len.saturating_sub(packed_len);
+            *left = left
+                .checked_sub(expansion)
+                .ok_or(RdbErrorKind::ExpandsTooFar)?;
         }
 
         let len = usize::try_from(len).map_err(|_| RdbErrorKind::Compression)?;

@@ -363,7 +363,7 @@ impl Tier {
             }
             TAG_STREAM => {
                 // A stream's counters and groups are a DUMP payload, which is not compressed.
-                let expansion_max = 0;
+                let expansion_max = Some(0);
                 let restored =
                     restore_within(from.text()?, limits.clone(), NO_CHECKSUM, expansion_max);
                 let mut restored = restored.map_err(|_| ColdKeyError::Damaged)?;

@@ -1,12 +1,13 @@
 //! Reads streams: their nodes, counters and consumer groups.
 
+use crate::rdb::RdbErrorKind;
 use crate::rdb::error::StepResult;
 use crate::rdb::input::Input;
 use crate::rdb::value_types;
 use crate::value::NodeCodec;
 use crate::value::restore::{BuiltValue, InvalidValue, stream_value};
 use crate::value::stream::{
-    Counters, Group, LoadedDelivery, Producers, Retention, Stream, StreamId,
+    Counters, Group, LoadedDelivery, Producers, Retention, Stream, StreamId, copied_name_bytes,
 };
 use std::ops::RangeInclusive;
 
@@ -20,7 +21,14 @@ pub(super) fn add_node(
     codec: Option<NodeCodec>,
 ) -> StepResult<()> {
     let first = <[u8; 16]>::try_from(input.string()?).map_err(|_| InvalidValue::StreamNode)?;
-    Ok(stream.load_node(StreamId::from_bytes(first), input.listpack()?, codec)?)
+    let is_from_client = input.expansion_left.is_some();
+    let pack = input.listpack()?;
+
+    // Another server has accepted the streams in a snapshot, so they are loaded whatever they cost.
+    if is_from_client && copied_name_bytes(pack)? > pack.len() as u64 {
+        return Err(RdbErrorKind::RepeatsFieldNames.into());
+    }
+    Ok(stream.load_node(StreamId::from_bytes(first), pack, codec)?)
 }
 
 /// Reads the consumer groups of a stream in steps, and the data after them. The stream's nodes are already read.

@@ -27,6 +27,7 @@ pub use frozen::{FrozenEntries, KnownIds, Selection};
 pub use groups::{Consumer, Group, Groups, Progress, is_release};
 pub use id::{IdText, StreamId};
 pub use measured::ValueMut;
+pub(crate) use node::listpack::copied_name_bytes;
 pub use node::{Entry, Limits};
 pub use pending::{DELIVERIES_MAX, Delivery, Pending, PendingList};
 pub use producers::{Producers, Remembered, Retention};

@@ -90,6 +90,15 @@ fn push_item(out: &mut Vec<u8>, item: Item<'_>) {
     }
 }
 
+/// The bytes that the shared names of `pack` take in all nodes after the first, if it becomes several.
+pub(crate) fn copied_name_bytes(pack: &[u8]) -> Result<u64, InvalidValue> {
+    let reader = NodeReader::new(StreamId::MIN, pack, StreamId::MIN)?;
+    // The count is not validated yet, but each entry takes some bytes.
+    let entries = reader.live.min(pack.len() as u64);
+    let copies = entries.saturating_sub(1) / u64::from(u16::MAX);
+    Ok(copies * reader.names.len() as u64)
+}
+
 /// Validates a listpack and converts it. It becomes one node, unless it has more entries than a node can count.
 pub(in crate::value::stream) struct NodeReader<'a> {
     elements: Elements<'a>,
