@@ -214,7 +214,10 @@ fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row
     }
 
     let mut generator = common::warm_generator(trial, endpoint, workload, clients)?;
-    let (outcome, usage) = server.usage_during(|| generator.run_until(limit))?;
+    let (mut outcome, usage) = server.usage_during(|| generator.run_until(limit))?;
+    if workload.has_unknown_commands {
+        outcome.counts.excuse_unknown_commands();
+    }
     put_metrics(trial, row, workload, &outcome, usage);
 
     // System calls are counted in a separate run, because counting slows the server down.

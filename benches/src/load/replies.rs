@@ -43,6 +43,12 @@ impl ReplyCounts {
         Ok(())
     }
 
+    /// Takes the errors for unknown commands as right replies.
+    pub(crate) fn excuse_unknown_commands(&mut self) {
+        let is_unknown = |error: &mut String| error.starts_with("ERR unknown command");
+        self.first_error.take_if(is_unknown);
+    }
+
     /// Adds the counts of another connection.
     pub(crate) fn add(&mut self, other: Self) {
         self.replies += other.replies;

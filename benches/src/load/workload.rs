@@ -208,6 +208,9 @@ const COMMANDS: &[(&str, &str, Preloads)] = &[
     ("eval-cad", compare_and_delete!("held:__rand:100000__ token"), &[("SET held:__key__ another", Times::Fixed(100_000))]),
     // Nearly always a new key, so the server must evict another one.
     ("set-evicting", "SET full:__rand:100000000__ __data__", FULL),
+    // Anybody can send these without a login. The names have 12 and 100 bytes, and never repeat.
+    ("unknown", "__next__ key", &[]),
+    ("unknown-long", concat!(ten!("nosuchme"), "nosuchme__next__ key"), &[]),
 ];
 
 /// The named mixes of commands. Each command of a mix counts as one request.
@@ -243,6 +246,8 @@ pub(crate) struct Workload {
     pub(crate) distribution: Option<Distribution>,
     /// Whether one client publishes to [`CHANNEL`], and [`SUBSCRIBERS`] others receive the messages.
     pub(crate) has_subscribers: bool,
+    /// Whether it measures the refusal of unknown commands, so that these errors are the right replies.
+    pub(crate) has_unknown_commands: bool,
 }
 
 impl Workload {
@@ -258,6 +263,7 @@ impl Workload {
             preloads: Vec::new(),
             distribution: (text == "mixed80:20").then_some(Distribution::Zipf { theta: 0.99 }),
             has_subscribers: text == "pubsub",
+            has_unknown_commands: matches!(text, "unknown" | "unknown-long"),
         };
 
         if let Some(core) = ycsb::named(text) {
