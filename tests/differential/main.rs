@@ -11,6 +11,7 @@ mod effects;
 mod functions;
 mod generated;
 mod hotkeys;
+mod logins;
 mod protocol;
 mod random_choices;
 mod tracking;

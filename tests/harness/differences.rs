@@ -30,7 +30,7 @@ enum Change {
     WholeQuote,
     /// An error may name another library or function that exists already.
     AnyClash,
-    /// An error may end with the name of the nearest command.
+    /// An error may end with the command that describes a directive.
     Suggestion,
     /// Any positive integer is correct.
     AnyCount,
@@ -50,7 +50,7 @@ const CONVERSIONS: &str = "the two servers change the encoding of a collection a
 pub const DIFFERENCES: &[Difference] = &[
     Difference {
         command: "",
-        reason: "errors suggest the nearest command, or the description of a directive",
+        reason: "errors point to the description of a directive",
         change: Change::Suggestion,
     },
     Difference {
@@ -379,24 +379,15 @@ pub fn has_other_messages(args: &[Vec<u8>]) -> bool {
     rows.any(|row| matches!(row.change, Change::Messages))
 }
 
-/// Whether an error is that of the oracle with the nearest command at its end.
+/// Whether an error is that of the oracle with a suggestion at its end.
 fn has_suggestion(subject: &Value, oracle: &Value) -> bool {
     matches!(subject, Value::Error(text) if oracle == &Value::Error(without_suggestions(text)))
 }
 
-/// Replies without what errors suggest at their end: the nearest command, or the description of a directive.
+/// Replies without what errors suggest at their end: the description of a directive.
 #[must_use]
 pub fn without_suggestions(replies: &[u8]) -> Vec<u8> {
-    let mut kept = Vec::new();
-    for line in replies.split_inclusive(|byte| *byte == b'\n') {
-        // After a list of arguments, the space is part of the oracle's text.
-        let begin: &[u8] = match position(line, b"with args beginning") {
-            Some(_) => b"(did you mean '",
-            None => b" (did you mean '",
-        };
-        kept.extend(without(line, begin, b"'?)"));
-    }
-    without(&kept, b" (CONFIG INFO ", b")")
+    without(replies, b" (CONFIG INFO ", b")")
 }
 
 /// The bytes without all parts that begin with `begin` and end with `end`.

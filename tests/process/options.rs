@@ -280,10 +280,6 @@ fn a_mistyped_name_is_answered_with_the_nearest_one(setup: &Setup) -> Result<()>
     let mut client = server.client()?;
     let reply = client.say("CONFIG SET maxmemry 1gb")?.text();
     ensure!(reply.ends_with(hint), "{reply}");
-    let reply = client.say("HGETAL k")?.text();
-    ensure!(reply.ends_with("(did you mean 'hgetall'?)"), "{reply}");
-    let reply = client.say("CLUSTER INFO")?.text();
-    ensure!(!reply.contains("did you mean"), "{reply}");
     Ok(())
 }
 

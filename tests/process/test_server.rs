@@ -540,6 +540,27 @@ fn a_reset_logs_nobody_in(setup: &Setup) -> Result<()> {
     control.expect("DBSIZE", ":0\r\n")
 }
 
+fn a_moment_without_a_password_gives_no_lasting_control(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let server = Process::start(setup, &[])?;
+    let mut control = server.client()?;
+    control.expect("CONFIG SET requirepass secret", OK)?;
+    let mut stranger = server.client()?;
+    ensure!(stranger.say("DBSIZE")?.is_error());
+
+    control.expect("TEST.RESET", OK)?;
+    stranger.expect("TEST.RESET", OK)?;
+
+    control.expect("CONFIG SET requirepass secret", OK)?;
+    for request in ["DBSIZE", "TEST.RESET"] {
+        let reply = stranger.say(request)?.text();
+        ensure!(reply.starts_with("NOAUTH"), "{request}: {reply}");
+    }
+    Ok(())
+}
+
 fn an_outage_fails_every_request_and_keeps_the_data(setup: &Setup) -> Result<()> {
     if !setup.is_dovetail() {
         return Ok(());
@@ -668,6 +689,7 @@ each_poller!(
     a_reset_undoes_all_that_a_test_has_done,
     a_reset_keeps_the_connections_that_do_not_depend_on_the_data,
     a_reset_logs_nobody_in,
+    a_moment_without_a_password_gives_no_lasting_control,
     an_outage_fails_every_request_and_keeps_the_data,
     replication_keeps_real_time,
     other_servers_have_no_test_commands,

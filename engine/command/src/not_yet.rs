@@ -1,6 +1,6 @@
 //! The commands of Redis and Valkey that this server does not have yet.
 //!
-//! The server does not treat these names as typos, and accepts them in `rename-command`. A test of the command table
+//! The server accepts these names in ACL rules and in `rename-command`. A test of the command table
 //! compares this list with the public list of commands.
 
 const NAMES: &[&str] = &["backup", "sentinel"];

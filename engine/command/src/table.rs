@@ -10,7 +10,6 @@ use super::spec::{Flags, Run, Spec, Traits};
 use super::{Module, is_not_yet_here};
 use crate::CommandInfo;
 use dovetail_acl::{Catalog, CommandFacts};
-use dovetail_base::nearest::nearest;
 use dovetail_resp::Args;
 use std::any::Any;
 use std::fmt;
@@ -388,20 +387,6 @@ impl CommandTable {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
-    }
-
-    /// Suggests the command that the unknown `name` is probably a typo of. `None` if the client meant a renamed
-    /// command, or a Redis command that this server does not have yet.
-    #[must_use]
-    pub fn nearest(&self, name: &[u8]) -> Option<&str> {
-        let is_meant = |id: &CommandId| is(name, self.row(*id).spec.name);
-        if is_not_yet_here(name) || self.renamed.iter().any(is_meant) {
-            return None;
-        }
-        let rows = self.rows.iter();
-        let public = rows.filter(|row| row.container.is_none() && !row.spec.internal);
-        let names = public.map(|row| &*row.current_name);
-        nearest(name, names.filter(|name| !name.is_empty()))
     }
 
     /// Renames the command `from` to `to`; an empty `to` removes it. Does nothing with a command of Redis or Valkey

@@ -18,7 +18,7 @@ pub(crate) fn is_probe(args: &Args<'_>) -> bool {
 /// Replies to `HELLO READY`. A client on another machine learns the reason only if it has logged in.
 pub(crate) fn answer_probe(ctx: &mut ServerCtx<'_>) {
     let session = ctx.session();
-    let is_stranger = session.has(SessionFlags::UNAUTHENTICATED) && !session.is_local();
+    let is_stranger = session.has(SessionFlags::AUTH_REQUIRED) && !session.is_local();
 
     let word = match obstacle(ctx) {
         None => "ready",

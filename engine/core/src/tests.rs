@@ -27,6 +27,7 @@ mod import_mode;
 mod key_trace;
 mod late_offers;
 mod links;
+mod logins;
 mod migrate;
 mod migrate_in_units;
 mod modules;

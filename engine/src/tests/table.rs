@@ -68,21 +68,6 @@ fn rules_may_name_all_commands_of_redis_and_valkey() {
     }
 }
 
-#[test]
-fn a_mistyped_command_has_a_nearest_one_and_a_missing_command_has_none() {
-    let mut table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
-    assert_eq!(table.nearest(b"GTE"), Some("get"));
-    assert_eq!(table.nearest(b"hgetal"), Some("hgetall"));
-    assert_eq!(table.nearest(b"flush-all"), Some("flushall"));
-    for name in ["BACKUP", "nosuch", "frobnicate"] {
-        assert_eq!(table.nearest(name.as_bytes()), None, "{name}");
-    }
-    table.rename("flushall", "").unwrap();
-    assert_eq!(table.nearest(b"flushal"), None);
-    table.rename("get", "fetch").unwrap();
-    assert_eq!(table.nearest(b"get"), None, "it has another name now");
-}
-
 /// A file may forbid commands that this server does not have yet. A mistyped name forbids nothing.
 #[test]
 fn missing_commands_can_be_forbidden_and_mistyped_ones_cannot() {

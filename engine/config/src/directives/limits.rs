@@ -12,7 +12,7 @@ group! {
         /// lowers this limit at startup if the system does not allow enough open files. Two kinds of
         /// connection do not count, and are closed to make room for clients: unfinished TLS handshakes, and
         /// up to 10,000 clients that disconnected while their requests were waiting, for example during a
-        /// pause.
+        /// pause. A disconnected client that has not logged in does count while its requests run.
         maxclients: u32 = 10_000,
         "maxclients", int(1, u32::MAX as i64), Mutable(Process, SocketOptions), Live;
 

@@ -15,7 +15,7 @@ const KEPT: SessionFlags = SessionFlags::TESTED
     .union(SessionFlags::READS_REPLICA);
 
 /// The flags that the new engine sets by itself when it restores the login, the subscriptions and MONITOR.
-const RESTORED: SessionFlags = SessionFlags::UNAUTHENTICATED
+const RESTORED: SessionFlags = SessionFlags::LOGGED_OUT
     .union(SessionFlags::RESTRICTED)
     .union(SessionFlags::PUBSUB)
     .union(SessionFlags::MONITOR);
@@ -48,7 +48,11 @@ pub(crate) fn adopt_client(server: &mut ServerState, former: Conn) {
     let session = &mut conn.session;
     match server.acl.find(old.user_name()) {
         Some(user) if !old.has(SessionFlags::UNAUTHENTICATED) => session.log_in(user),
-        Some(_) => session.log_out(server.acl.default_user()),
+        Some(_) => {
+            session.log_out(server.acl.default_user());
+            // The new engine may need no password, but that is no login.
+            session.flags.insert(SessionFlags::UNAUTHENTICATED);
+        }
         // Only the caller of TEST.RESET outlives its user.
         None => session.log_in(server.acl.default_user()),
     }

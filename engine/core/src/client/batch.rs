@@ -107,7 +107,7 @@ pub(super) fn frame_batch(
 ) -> Stop {
     let session = server.clients.session(id);
     let authenticated =
-        session.is_some_and(|session| !session.flags.intersects(SessionFlags::UNAUTHENTICATED));
+        session.is_some_and(|session| !session.flags.intersects(SessionFlags::AUTH_REQUIRED));
     let limits = Limits {
         arg_bytes_max: server.config.limits.proto_max_bulk_len,
         authenticated,

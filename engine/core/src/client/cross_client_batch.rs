@@ -100,7 +100,7 @@ impl CrossClientBatch {
     pub(super) fn may_take(&self, server: &ServerState, id: ConnId, bytes: &[u8]) -> bool {
         let unfit = SessionFlags::WAITING
             | SessionFlags::CLOSING
-            | SessionFlags::UNAUTHENTICATED
+            | SessionFlags::AUTH_REQUIRED
             | SessionFlags::SLOT_PEER;
         let conn = server.clients.get(id);
         bytes.len() <= CHUNK_BYTES_MAX

@@ -1,8 +1,10 @@
 //! The connections that have no slot in the poller.
 
 use super::connection::Conn;
+use super::flags::SessionFlags;
+use super::waiting::Awaited;
 use dovetail_base::ConnId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The connections without a slot. The lookups are never inlined, so that those by slot stay small.
 #[derive(Debug, Default)]
@@ -12,6 +14,8 @@ pub(super) struct Detached {
     internal: Vec<Box<Conn>>,
     /// Closed clients whose requests still wait. Thousands may give up during one pause.
     gone: BTreeMap<ConnId, Box<Conn>>,
+    /// Those of them that are exempt from `maxclients`; see [`Conn::is_exempt_when_closed`].
+    exempt: BTreeSet<ConnId>,
 }
 
 impl Detached {
@@ -20,12 +24,26 @@ impl Detached {
     }
 
     pub(super) fn add_gone(&mut self, conn: Box<Conn>) {
-        self.gone.insert(conn.id, conn);
+        let id = conn.id;
+        self.gone.insert(id, conn);
+        self.update_exemption(id);
     }
 
-    /// The number of closed clients.
-    pub(super) fn gone_count(&self) -> usize {
-        self.gone.len()
+    /// Decides again whether `id` is exempt from `maxclients`, if it is a closed client. Call it after its requests have run.
+    pub(super) fn update_exemption(&mut self, id: ConnId) {
+        let Some(conn) = self.gone.get(&id) else {
+            return;
+        };
+        if conn.is_exempt_when_closed() {
+            self.exempt.insert(id);
+        } else {
+            self.exempt.remove(&id);
+        }
+    }
+
+    /// The number of closed clients that are exempt from `maxclients`.
+    pub(super) fn exempt_count(&self) -> usize {
+        self.exempt.len()
     }
 
     #[inline(never)]
@@ -41,6 +59,7 @@ impl Detached {
     }
 
     pub(super) fn remove(&mut self, id: ConnId) -> Option<Box<Conn>> {
+        self.exempt.remove(&id);
         match self.internal.iter().position(|conn| conn.id == id) {
             Some(index) => Some(self.internal.remove(index)),
             None => self.gone.remove(&id),
@@ -55,5 +74,16 @@ impl Detached {
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Conn> {
         let all = self.internal.iter_mut().chain(self.gone.values_mut());
         all.map(Box::as_mut)
+    }
+}
+
+impl Conn {
+    /// Whether this client gives up its place under `maxclients` when it is closed, although its requests still wait.
+    ///
+    /// Without a login it does not, or strangers could queue any amount of work. During a pause it does, because the request
+    /// that waits may be its AUTH, and the retries of an application must not lock everybody out.
+    pub(super) fn is_exempt_when_closed(&self) -> bool {
+        !self.session.has(SessionFlags::UNAUTHENTICATED)
+            || self.session.awaited == Some(Awaited::EndOfPause)
     }
 }

@@ -6,8 +6,8 @@ bitflags! {
     /// The modes of a connection. If no flag of [`Self::SLOW_PATH`] is set, a command skips most checks.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub(crate) struct SessionFlags: u64 {
-        /// The client must authenticate first.
-        const UNAUTHENTICATED = 1 << 0;
+        /// The client must authenticate first: it is [`Self::UNAUTHENTICATED`], and the default user needs a login now.
+        const AUTH_REQUIRED = 1 << 0;
         /// The client is between MULTI and EXEC.
         const MULTI = 1 << 1;
         /// A watched key has changed.
@@ -111,10 +111,15 @@ bitflags! {
         const TESTED = 1 << 46;
         /// TEST.FAULT LOSE-REPLY has hit the current request. The connection is closed when the request has ended.
         const LOSES_REPLY = 1 << 47;
+
+        /// The connection was opened or reset while the default user needed a login, and has not logged in since.
+        const UNAUTHENTICATED = 1 << 48;
     }
 }
 
 impl SessionFlags {
+    /// Everything that a login clears.
+    pub(crate) const LOGGED_OUT: Self = Self::UNAUTHENTICATED.union(Self::AUTH_REQUIRED);
     /// Everything that CLIENT TRACKING sets.
     pub(crate) const TRACKING_STATE: Self = Self::TRACKING
         .union(Self::TRACKING_BROADCAST)
@@ -141,7 +146,7 @@ impl SessionFlags {
         .union(Self::REPLY_SKIP)
         .union(Self::LOSES_REPLY);
     /// The modes in which a command cannot take the fast path, and goes through all checks before it runs.
-    pub(crate) const MODES: Self = Self::UNAUTHENTICATED
+    pub(crate) const MODES: Self = Self::AUTH_REQUIRED
         .union(Self::MULTI)
         .union(Self::PUBSUB)
         .union(Self::MONITOR)

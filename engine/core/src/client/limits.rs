@@ -94,7 +94,7 @@ pub(crate) fn check_output_limit(server: &mut ServerState, id: ConnId) {
         return;
     }
 
-    let is_anonymous = conn.session.has(SessionFlags::UNAUTHENTICATED);
+    let is_anonymous = conn.session.has(SessionFlags::AUTH_REQUIRED);
     if is_anonymous && used > UNAUTHENTICATED_OUTPUT_BYTES {
         let reason = "an unauthenticated client does not read its output";
         server.log_and_close(id, log_event::CLIENT_DROPPED, reason);

@@ -74,7 +74,7 @@ fn log_and_close(ctx: &mut ServerCtx<'_>, id: ConnId, event: LogEvent, reason: &
     };
 
     let is_rate_limited =
-        event.level == LogLevel::Warning && conn.session.has(SessionFlags::UNAUTHENTICATED);
+        event.level == LogLevel::Warning && conn.session.has(SessionFlags::AUTH_REQUIRED);
     if event.level.is_logged_at(ctx.config.logging.loglevel)
         && (!is_rate_limited || clients.may_warn(event, ctx.now))
     {

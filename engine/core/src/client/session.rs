@@ -226,14 +226,14 @@ impl Session {
 
     /// Logs the client in as `user`. The caller has checked a password, a certificate or the like.
     pub(super) fn log_in(&mut self, user: &Rc<User>) {
-        self.flags.remove(SessionFlags::UNAUTHENTICATED);
+        self.flags.remove(SessionFlags::LOGGED_OUT);
         self.follow_rules_of(user);
     }
 
     /// Resets the client to the default user, like a new connection. It may then have to log in.
     pub(super) fn log_out(&mut self, default: &Rc<User>) {
         let needs_login = default.needs_login();
-        self.flags.set(SessionFlags::UNAUTHENTICATED, needs_login);
+        self.flags.set(SessionFlags::LOGGED_OUT, needs_login);
         self.follow_rules_of(default);
     }
 

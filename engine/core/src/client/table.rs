@@ -187,7 +187,7 @@ impl Clients {
     /// The number of connections that count towards `maxclients`.
     #[must_use]
     pub(crate) fn counted(&self) -> usize {
-        self.len() - self.detached.gone_count().min(GONE_MAX)
+        self.len() - self.detached.exempt_count().min(GONE_MAX)
     }
 
     /// Notes that a client whose requests wait has probably stopped waiting for their replies.
@@ -207,13 +207,13 @@ impl Clients {
         }
     }
 
-    /// The oldest abandoned client with an open socket, if [`Self::detach`] would make room for a new client.
+    /// The oldest abandoned client with an open socket, if [`Self::detach`] can still make room for a new client.
     #[must_use]
     pub(super) fn oldest_abandoned(&self) -> Option<ConnId> {
         self.abandoned
             .front()
             .copied()
-            .filter(|_| self.detached.gone_count() < GONE_MAX)
+            .filter(|_| self.detached.exempt_count() < GONE_MAX)
     }
 
     /// Notes that the byte range `range` of this iteration's output of `conn` is the reply to a write command.

@@ -1,6 +1,9 @@
 //! Applies changed ACL users to their clients, and finds the clients that must be closed.
 //!
-//! Invariant: a connection receives messages, MONITOR output or the replication stream only if its current user may.
+//! Invariants:
+//! - A change of the users logs nobody in. As in Redis, a client without a login may run commands while the default user
+//!   needs none, and is asked for the password again afterwards.
+//! - A connection receives messages, MONITOR output or the replication stream only if its current user may.
 
 use super::flags::SessionFlags;
 use super::session::Session;
@@ -22,8 +25,8 @@ impl Clients {
         let rows = rows.chain(self.detached.iter_mut());
         for conn in rows.filter(|conn| !conn.session.flags.intersects(SessionFlags::CLOSING)) {
             let session = &mut conn.session;
-            if !needs_login {
-                session.flags.remove(SessionFlags::UNAUTHENTICATED);
+            if session.has(SessionFlags::UNAUTHENTICATED) {
+                session.flags.set(SessionFlags::AUTH_REQUIRED, needs_login);
             }
 
             let Some(old_user) = &session.user else {
@@ -66,6 +69,13 @@ impl Clients {
             assert!(
                 conn.session.may_stay_connected(acl) || is_closing,
                 "{:?} gets messages that its user may not read",
+                conn.id
+            );
+            let must_log_in =
+                flags.intersects(SessionFlags::UNAUTHENTICATED) && acl.default_user().needs_login();
+            assert!(
+                flags.intersects(SessionFlags::AUTH_REQUIRED) == must_log_in || is_closing,
+                "whether {:?} is asked for a password",
                 conn.id
             );
             assert_eq!(

@@ -144,7 +144,10 @@ fn close_http(ctx: &mut ServerCtx<'_>) -> Flow {
     Flow::Halt
 }
 
-/// The hint for an unknown command: the module that it needs, or the command that the client probably meant.
+/// The hint for an unknown command: the option or the module that it needs.
+///
+/// Anybody can ask for it without a login, so it must be cheap, and must not depend on the names of other commands, which
+/// `rename-command` may have made secret.
 fn hint_for(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Option<String> {
     let is_named = |spec: &ServerSpec| spec.info.name.as_bytes().eq_ignore_ascii_case(args.get(0));
     if ctx.server.clients.testing().is_none() && crate::commands::TEST.iter().any(is_named) {
@@ -154,11 +157,8 @@ fn hint_for(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Option<String> {
     let is_authenticated = !ctx
         .server
         .clients
-        .has_flag(ctx.conn, SessionFlags::UNAUTHENTICATED);
-    opaque::reason_for_unknown_command(ctx, args, is_authenticated).or_else(|| {
-        let known = ctx.commands.nearest(args.get(0))?;
-        Some(format!("did you mean '{known}'?"))
-    })
+        .has_flag(ctx.conn, SessionFlags::AUTH_REQUIRED);
+    opaque::reason_for_unknown_command(ctx, args, is_authenticated)
 }
 
 /// The error for an unknown command repeats at most this many bytes of its name.

@@ -77,6 +77,7 @@ fn resume(server: &mut ServerState, requests: &mut Requests, id: ConnId, awaited
         .map_or(u64::MAX, |session| session.commands);
     clients.continuations.drop_ended(id, ended);
     clients.pace_input(id, &server.config, &mut server.out);
+    clients.detached.update_exemption(id);
 
     // A few writers can fill the window of the replicas. The others are then postponed again, in the same order.
     throttle_writers(server);

@@ -16,7 +16,7 @@
 //! | a replica leaves its primary | yes | at EXEC | | | |
 //! | memory | yes | when queued, at EXEC | as at the start of the script, until the first write | | |
 //!
-//! When the command of a blocked client runs again, only its ACL permissions are checked. Imported keys are checked like the
+//! When the command of a blocked client runs again, only its login and ACL permissions are checked. Imported keys are checked like the
 //! changes of a primary.
 //!
 //! A transaction or a script is one unit of work: whether it may write is decided once, before its first write.
@@ -131,9 +131,10 @@ pub(crate) fn admit(
     match source {
         Source::Transaction => check_rules_at_exec(ctx, command, args),
         Source::Script(limits) => admit_script(ctx, limits, command, args),
-        // The ACL rules may have changed since the client was blocked, and its slot may have been handed over.
+        // The users may have changed since the client was blocked, and its slot may have been handed over.
         Source::Blocked => {
             let flags = ctx.session().flags();
+            check_login(ctx, flags, command)?;
             check_rules(ctx, flags, command, args)?;
             check_slot_of_blocked(ctx, command, args)
         }
@@ -199,10 +200,7 @@ pub(crate) fn admit_client(
         return Err(Refusal::Closing);
     }
 
-    let needs_login = !ctx.commands.row(command).flags.intersects(Flags::NO_AUTH);
-    if needs_login && flags.intersects(SessionFlags::UNAUTHENTICATED) {
-        return Err(CmdError::NoAuth.into());
-    }
+    check_login(ctx, flags, command)?;
     // The client has one of the places beyond `maxclients` that are reserved for operators.
     if flags.intersects(SessionFlags::OPERATOR) {
         check_operator(ctx, command)?;
@@ -252,6 +250,19 @@ pub(crate) fn admit_client(
     // Check the memory last, because this evicts keys: a command that is refused must not cause
     // that.
     Ok(check_memory(ctx, eviction, request)?)
+}
+
+/// Checks that the client has logged in, unless the default user or the command needs no login.
+fn check_login(
+    ctx: &ServerCtx<'_>,
+    session: SessionFlags,
+    command: CommandId,
+) -> Result<(), CmdError> {
+    let needs_login = !ctx.commands.row(command).flags.intersects(Flags::NO_AUTH);
+    if needs_login && session.intersects(SessionFlags::AUTH_REQUIRED) {
+        return Err(CmdError::NoAuth);
+    }
+    Ok(())
 }
 
 /// Whether a command takes data if there are some, and otherwise blocks: BLPOP outside of a transaction, for example.

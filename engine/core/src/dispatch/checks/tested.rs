@@ -47,7 +47,7 @@ fn check_controller(
         return Ok(());
     }
 
-    if flags.intersects(SessionFlags::UNAUTHENTICATED) {
+    if flags.intersects(SessionFlags::AUTH_REQUIRED) {
         return Err(CmdError::NoAuth);
     }
     let permission = ctx.config.security.enable_test_commands;
@@ -58,8 +58,8 @@ fn check_controller(
     }
     check_rules(ctx, flags, command, args)?;
 
-    // A user who may run only some of the test commands is checked each time.
-    if !flags.intersects(SessionFlags::RESTRICTED)
+    // A user who may run only some of the test commands is checked each time, and so is a client without a login.
+    if !flags.intersects(SessionFlags::RESTRICTED | SessionFlags::UNAUTHENTICATED)
         && let Some(testing) = ctx.server.clients.testing_mut()
     {
         testing.add_controller(ctx.conn);

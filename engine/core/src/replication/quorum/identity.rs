@@ -37,7 +37,7 @@ pub(crate) fn is_discovery_channel(channel: &[u8]) -> bool {
 /// Whether the client has logged in as the servers of this shard do: as the user that this server uses itself. A user who
 /// may run REPLICAOF counts too. It can change roles anyway, and lets an operator replace `masteruser` one server at a time.
 pub(crate) fn has_member_login(session: &Session, acl: &Acl, config: &Config) -> bool {
-    !session.has(SessionFlags::UNAUTHENTICATED)
+    !session.has(SessionFlags::AUTH_REQUIRED)
         && session.may_run(acl, "psync")
         && (session.user_name() == server_user(config) || session.may_run(acl, "replicaof"))
 }
