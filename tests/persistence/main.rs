@@ -16,6 +16,7 @@ mod history;
 mod idempotent_ids;
 mod kill_under_load;
 mod payloads;
+mod permissions;
 mod random_restores;
 mod seeding;
 mod soak;

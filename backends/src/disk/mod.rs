@@ -18,7 +18,7 @@ use crate::persistence::JobSave;
 use crate::sys::{file, process, retry_interrupted, system_error};
 use dovetail_base::Micros;
 use dovetail_seam::disk::{
-    Disk, DiskError, DiskJob, DiskResult, DiskSpace, FileId, FinishedSync, Open, Sync,
+    Access, Disk, DiskError, DiskJob, DiskResult, DiskSpace, FileId, FinishedSync, Open, Sync,
 };
 use dovetail_seam::persistence::Save;
 use dovetail_seam::poller::SystemError;
@@ -97,13 +97,17 @@ impl SystemDisk {
 
 impl Disk for SystemDisk {
     fn open(&mut self, path: &Path, how: Open) -> DiskResult<FileId> {
+        self.open_with(path, how, Access::Umask)
+    }
+
+    fn open_with(&mut self, path: &Path, how: Open, access: Access<'_>) -> DiskResult<FileId> {
         let purpose = match how {
             Open::Read => file::Purpose::Read,
             Open::Append => file::Purpose::Append,
             Open::Create => file::Purpose::Create,
             Open::CreateNew => file::Purpose::CreateNew,
         };
-        let fd = run_at(path, || file::open(path, purpose))?;
+        let fd = run_at(path, || file::open_with(path, purpose, access))?;
 
         if how == Open::Read {
             run_at(path, || file::expect_regular(&fd))?;
@@ -280,7 +284,11 @@ impl Disk for SystemDisk {
     }
 
     fn make_folder(&mut self, path: &Path) -> DiskResult<()> {
-        match run_at(path, || file::make_folder(path)) {
+        self.make_folder_with(path, Access::Umask)
+    }
+
+    fn make_folder_with(&mut self, path: &Path, access: Access<'_>) -> DiskResult<()> {
+        match run_at(path, || file::make_folder(path, access)) {
             Err(error) if error.cause.errno == libc::EEXIST && path.is_dir() => Ok(()),
             other => other,
         }

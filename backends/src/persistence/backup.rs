@@ -13,7 +13,7 @@ use super::files::Files;
 use dovetail_aof::names::{self, BaseFormat};
 use dovetail_aof::{Manifest, ManifestEntry};
 use dovetail_seam::backup::{BackupPart, BackupRequest, BackupSizes, Contents};
-use dovetail_seam::disk::DiskError;
+use dovetail_seam::disk::{Access, DiskError};
 use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::{PersistError, PersistResult};
 use std::path::{Path, PathBuf};
@@ -102,13 +102,14 @@ impl Builder<'_> {
             self.expect_empty(&self.root.join(&part.name))?;
         }
 
-        self.files.make_folders(&request.parent)?;
+        self.files.make_folders(&request.parent, Access::Umask)?;
         self.folders.push(self.root.clone());
-        self.files.make_folders(&self.root)?;
+        self.files.make_folders(&self.root, Access::Umask)?;
         for part in parts() {
             let folder = self.root.join(&part.name);
             self.folders.push(folder.clone());
-            self.files.make_folders(&folder)?;
+            let access = source_folder(part).map_or(Access::Umask, Access::Like);
+            self.files.make_folders(&folder, access)?;
             for file in &part.files {
                 self.add(folder.join(&file.name), &file.contents)?;
             }
@@ -194,6 +195,14 @@ impl Builder<'_> {
         }
         Ok(())
     }
+}
+
+/// The directory from which the files of `part` come. `None` if it has only new files.
+fn source_folder(part: &BackupPart) -> Option<&Path> {
+    part.files.iter().find_map(|file| match &file.contents {
+        Contents::Immutable(path) | Contents::Prefix { path, .. } => path.parent(),
+        Contents::Bytes(_) => None,
+    })
 }
 
 fn too_short(path: &Path, len: u64) -> SeamError {

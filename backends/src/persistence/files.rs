@@ -1,7 +1,7 @@
 //! File operations of all persistence modes, on their own handle to the disk.
 
 use dovetail_aof::FileChecksum;
-use dovetail_seam::disk::{Disk, DiskError, DiskResult, FileId, FinishedSync, Open, Sync};
+use dovetail_seam::disk::{Access, Disk, DiskError, DiskResult, FileId, FinishedSync, Open, Sync};
 use dovetail_seam::poller::SystemError;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ const PIECE_BYTES: usize = 256 << 10;
 const WRITE_BACK_BYTES: u64 = 4 << 20;
 
 /// The errors of a hard link for which a copy is the remedy: the file is on another file system, the file system has no
-/// hard links, or the file has too many.
+/// hard links, the link would expose the file, or the file has too many.
 const CANNOT_LINK: [i32; 5] = [
     libc::EXDEV,
     libc::EPERM,
@@ -129,13 +129,13 @@ impl Files {
         }
     }
 
-    /// Creates a directory and its missing ancestors, and makes their names durable.
-    pub(super) fn make_folders(&self, path: &Path) -> DiskResult<()> {
-        let made = self.disk().make_folder(path);
+    /// Creates a directory and its missing ancestors, and makes their names durable. `access` applies to the last one.
+    pub(super) fn make_folders(&self, path: &Path, access: Access<'_>) -> DiskResult<()> {
+        let made = self.disk().make_folder_with(path, access);
         match (made, path.parent()) {
             (Err(error), Some(parent)) if error.cause.errno == libc::ENOENT => {
-                self.make_folders(parent)?;
-                self.disk().make_folder(path)?;
+                self.make_folders(parent, Access::Umask)?;
+                self.disk().make_folder_with(path, access)?;
             }
             (made, _) => made?,
         }
@@ -149,7 +149,18 @@ impl Files {
         how: Open,
         work: impl FnOnce(FileId) -> DiskResult<T>,
     ) -> DiskResult<T> {
-        let file = self.open(path, how)?;
+        self.with_access(path, how, Access::Umask, work)
+    }
+
+    /// Like [`Self::with`], but a new file gets this `access`.
+    pub(super) fn with_access<T>(
+        &self,
+        path: &Path,
+        how: Open,
+        access: Access<'_>,
+        work: impl FnOnce(FileId) -> DiskResult<T>,
+    ) -> DiskResult<T> {
+        let file = self.disk().open_with(path, how, access)?;
         let done = work(file);
         self.close(file);
         done
@@ -244,7 +255,7 @@ impl Files {
 
     /// Like [`Self::copy`], but copies at most `limit` bytes.
     pub(super) fn copy_start(&self, from: &Path, to: &Path, limit: u64) -> DiskResult<u64> {
-        let copied = self.with(to, Open::Create, |copy| {
+        let copied = self.with_access(to, Open::Create, Access::Like(from), |copy| {
             let len = self.copy_into(from, 0..limit, copy, |_| {})?;
             self.sync(copy, Sync::All)?;
             Ok(len)

@@ -369,6 +369,7 @@ impl Folder {
             temporary: dir.join(names::rewrite_temporary(folder, log, pid)),
             target: dir.join(names::rewrite_done(folder, log, pid)),
             sync_bytes: settings.base_sync_bytes,
+            is_private: false,
         }
     }
 

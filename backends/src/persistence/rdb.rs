@@ -6,6 +6,7 @@ use super::files::{self, Files};
 use super::folder::{Folder, KeptIncrement};
 use dovetail_aof::names;
 use dovetail_base::Now;
+use dovetail_seam::disk::Access;
 use dovetail_seam::persistence::{
     FileRole, Format, PersistResult, Persistence, Save, SaveKind, Settings, StoredFile,
     StoredFiles, unfinished_stem,
@@ -37,6 +38,7 @@ pub(super) fn begin_save(files: &Files, settings: &Settings) -> Save {
         temporary: settings.dir.join(temporary_name(settings)),
         target: settings.dir.join(&settings.snapshot),
         sync_bytes: settings.snapshot_sync_bytes,
+        is_private: false,
     }
 }
 
@@ -173,7 +175,9 @@ impl Persistence for Rdb {
         let from = dir.join(aof_folder);
         let to = dir.join(format!("{aof_folder}{suffix}"));
 
-        self.files.disk().make_folder(&to)?;
+        self.files
+            .disk()
+            .make_folder_with(&to, Access::Like(&from))?;
         for name in listed.chain([names::manifest(log)]) {
             self.files.keep_as(&from.join(&name), &to.join(&name))?;
         }

@@ -3,10 +3,11 @@
 pub use super::os::file::{bypass_cache, evict_from_cache};
 pub(crate) use super::os::file::{expect_sequential, write_back};
 
+use super::permissions::{Readers, would_link_expose};
 use super::{failed, os, retry_interrupted};
-use dovetail_seam::disk::DiskSpace;
+use dovetail_seam::disk::{Access, DiskSpace};
 use dovetail_seam::poller::SystemError;
-use rustix::fs::{Access, Mode, OFlags};
+use rustix::fs::{Mode, OFlags};
 use std::fs::{self, DirBuilder, File, Metadata, Permissions, TryLockError};
 use std::io::Write as _;
 use std::os::fd::BorrowedFd;
@@ -14,11 +15,6 @@ use std::os::unix::fs::{
     DirBuilderExt as _, FileExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _,
 };
 use std::path::Path;
-
-/// Permissions of new files, before the umask.
-const FILE_MODE: Mode = Mode::from_raw_mode(0o644);
-/// Permissions of new directories, before the umask.
-const FOLDER_MODE: u32 = 0o755;
 
 /// The mode in which a file is opened. Writes always append to the end of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,12 +46,27 @@ pub(crate) fn space(path: &Path) -> Result<DiskSpace, SystemError> {
         free_bytes: stats.f_bavail.saturating_mul(stats.f_frsize),
         total_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
         is_in_memory: os::file::is_in_memory(path),
-        is_writable: rustix::fs::access(path, Access::WRITE_OK).is_ok(),
+        is_writable: rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok(),
     })
 }
 
 /// Opens the file at `path` without blocking, even if it is a named pipe.
 pub(crate) fn open(path: &Path, purpose: Purpose) -> Result<File, SystemError> {
+    open_with(path, purpose, Access::Umask)
+}
+
+/// Like [`open`], but a new file gets this `access`.
+pub(crate) fn open_with(
+    path: &Path,
+    purpose: Purpose,
+    access: Access<'_>,
+) -> Result<File, SystemError> {
+    if purpose == Purpose::Create && access != Access::Umask {
+        // An existing file would keep its mode, and whoever has it open could read the new bytes.
+        unlink_if_present(path)?;
+        return open_with(path, Purpose::CreateNew, access);
+    }
+
     let writing = OFlags::RDWR | OFlags::APPEND;
     let flags = match purpose {
         Purpose::Read => OFlags::RDONLY,
@@ -65,7 +76,8 @@ pub(crate) fn open(path: &Path, purpose: Purpose) -> Result<File, SystemError> {
         Purpose::Folder => OFlags::RDONLY | OFlags::DIRECTORY,
         Purpose::Keep => os::file::KEEP | OFlags::NOFOLLOW,
     };
-    let fd = rustix::fs::open(path, flags | OFlags::CLOEXEC | OFlags::NONBLOCK, FILE_MODE);
+    let mode = Readers::of_new(path, access).file_mode();
+    let fd = rustix::fs::open(path, flags | OFlags::CLOEXEC | OFlags::NONBLOCK, mode);
     fd.map(File::from).map_err(failed("open"))
 }
 
@@ -116,8 +128,11 @@ pub(crate) fn expect_regular(file: &File) -> Result<(), SystemError> {
     }
 }
 
-/// Creates a hard link.
+/// Creates a hard link, unless more users could read the file through it.
 pub(crate) fn link(from: &Path, to: &Path) -> Result<(), SystemError> {
+    if would_link_expose(from, to) {
+        return Err(SystemError::new("link", libc::EPERM));
+    }
     converted("link", fs::hard_link(from, to))
 }
 
@@ -208,8 +223,9 @@ pub(super) fn chmod(path: &Path, mode: u32) -> Result<(), SystemError> {
 }
 
 /// Creates a directory.
-pub(crate) fn make_folder(path: &Path) -> Result<(), SystemError> {
-    converted("mkdir", DirBuilder::new().mode(FOLDER_MODE).create(path))
+pub(crate) fn make_folder(path: &Path, access: Access<'_>) -> Result<(), SystemError> {
+    let mode = Readers::of_new(path, access).folder_mode();
+    converted("mkdir", DirBuilder::new().mode(mode).create(path))
 }
 
 /// Removes an empty directory.
@@ -226,8 +242,11 @@ mod tests {
     fn written_bytes_are_read_back_and_errors_name_the_system_call() {
         let parent = tempfile::tempdir().unwrap();
         let folder = parent.path().join("new");
-        make_folder(&folder).unwrap();
-        assert_eq!(make_folder(&folder).unwrap_err().errno, libc::EEXIST);
+        make_folder(&folder, Access::Umask).unwrap();
+        assert_eq!(
+            make_folder(&folder, Access::Umask).unwrap_err().errno,
+            libc::EEXIST
+        );
         let first = folder.join("a");
         let second = folder.join("b");
         let fd = open(&first, Purpose::CreateNew).unwrap();

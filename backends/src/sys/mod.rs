@@ -33,6 +33,7 @@ pub mod memory;
 #[cfg_attr(target_os = "linux", path = "native/linux.rs")]
 #[cfg_attr(target_os = "macos", path = "native/macos.rs")]
 mod native;
+mod permissions;
 pub mod poll;
 #[cfg(portable)]
 mod portable;

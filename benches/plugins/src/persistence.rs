@@ -144,6 +144,7 @@ impl Persistence for OneFile {
             temporary,
             target: dir.join(name),
             sync_bytes: None,
+            is_private: false,
         })
     }
 

@@ -39,6 +39,18 @@ pub enum Open {
     CreateNew,
 }
 
+/// Who may read a new file or directory. The umask of the process restricts each of these further.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access<'a> {
+    /// All users, as for the snapshots and AOFs of Redis.
+    Umask,
+    /// Only the owner, as for a temporary file that only this server reads.
+    Private,
+    /// Only those who can read the file or directory at this path, of which the new one is a copy. The directories above
+    /// the original count too.
+    Like(&'a Path),
+}
+
 /// The parts of a file that a sync makes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sync {
@@ -149,6 +161,14 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Those of the system. Also when `path` is a directory, a pipe or a device: a read could wait forever.
     fn open(&mut self, path: &Path, how: Open) -> DiskResult<FileId>;
+    /// Like [`Self::open`], but a file that it creates has this `access` from the first moment. The default ignores `access`,
+    /// which suits only a backend that has no other users.
+    ///
+    /// # Errors
+    /// As for [`Self::open`].
+    fn open_with(&mut self, path: &Path, how: Open, _access: Access<'_>) -> DiskResult<FileId> {
+        self.open(path, how)
+    }
     /// Closes a file. If a sync of it is still running, [`Self::take_finished_sync`] reports the result later.
     fn close(&mut self, file: FileId);
     /// The length of the file, in bytes.
@@ -225,7 +245,8 @@ pub trait Disk: fmt::Debug {
     /// Gives the file `from` the additional name `to` (a hard link).
     ///
     /// # Errors
-    /// Those of the system, also when `to` exists or is on another file system. The default always fails.
+    /// Those of the system, also when `to` exists or is on another file system. `EPERM` if more users could read the file
+    /// under its new name. The default always fails.
     fn link(&mut self, from: &Path, _to: &Path) -> DiskResult<()> {
         NullDisk::unsupported(from)
     }
@@ -276,6 +297,13 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Those of the system, also when a file has this name.
     fn make_folder(&mut self, path: &Path) -> DiskResult<()>;
+    /// Like [`Self::make_folder`], but a new directory has this `access`. The default ignores it, as in [`Self::open_with`].
+    ///
+    /// # Errors
+    /// As for [`Self::make_folder`].
+    fn make_folder_with(&mut self, path: &Path, _access: Access<'_>) -> DiskResult<()> {
+        self.make_folder(path)
+    }
     /// Removes a directory if it is empty.
     ///
     /// # Errors

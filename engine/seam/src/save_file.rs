@@ -3,7 +3,7 @@
 //! This runs in a child process, in the server itself or on a background thread. An older file stays intact until
 //! the new one replaces it.
 
-use super::disk::{Disk, DiskError, DiskResult, FileId, Open, Sync};
+use super::disk::{Access, Disk, DiskError, DiskResult, FileId, Open, Sync};
 use super::persistence::Save;
 use std::collections::VecDeque;
 use std::fmt;
@@ -27,8 +27,13 @@ impl SaveFile {
             save.temporary, save.target,
             "an incomplete file would replace the last complete one"
         );
+        let access = if save.is_private {
+            Access::Private
+        } else {
+            Access::Umask
+        };
         Ok(Self {
-            file: disk.open(&save.temporary, Open::Create)?,
+            file: disk.open_with(&save.temporary, Open::Create, access)?,
             sync_bytes: save.sync_bytes.unwrap_or(u64::MAX),
             unsynced: 0,
             written: 0,

@@ -1,10 +1,11 @@
-//! Finds and reads the manifests of AOFs.
+//! Finds and reads the manifests of AOFs, and creates private files.
 
 use super::report::Unreadable;
 use dovetail_config::Persistence;
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::Read as _;
+use std::io::{self, Read as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// The name of every manifest ends with `SUFFIX`. The name of an unfinished one also begins with `TEMPORARY`.
@@ -12,6 +13,14 @@ const SUFFIX: &str = ".manifest";
 const TEMPORARY: &str = "temp-";
 /// Largest size of a manifest. A real one is far smaller: one line per file, of at most 1024 bytes.
 const BYTES_MAX: u64 = 1 << 20;
+/// The mode of all new directories. The inner ones need it too, because the operator moves them out.
+pub(crate) const PRIVATE_FOLDER: u32 = 0o700;
+
+/// Creates a file that only its owner can read. This program often runs as root, and its inputs may be secret.
+pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+    let mut options = File::options();
+    options.write(true).create_new(true).mode(0o600).open(path)
+}
 
 /// The path of the only manifest in a directory.
 pub(crate) fn manifest_in(folder: &Path) -> Result<PathBuf, Unreadable> {

@@ -5,7 +5,7 @@
 
 use super::backup::replace_checkpoint;
 use super::checkpoint::ColdValues;
-use super::folder::folder_of;
+use super::folder::{create_private, folder_of};
 use super::repair::{ask, io_error};
 use super::report::{Checked, FileReport};
 use super::text_report::plural;
@@ -98,8 +98,12 @@ fn consequences(values: &ColdValues) -> String {
 
 /// Gives a new file the owner and the permissions of `model`, so that the server can use it after a repair by root.
 fn imitate(file: &File, model: &Metadata) -> io::Result<()> {
-    if file.metadata()?.uid() != model.uid() {
+    let own = file.metadata()?;
+    if own.uid() != model.uid() {
         fchown(file, Some(model.uid()), Some(model.gid()))?;
+    } else if own.gid() != model.gid() && fchown(file, None, Some(model.gid())).is_err() {
+        // The file stays private, because the permissions of `model` would open it to another group.
+        return Ok(());
     }
     file.set_permissions(model.permissions())
 }
@@ -125,7 +129,9 @@ pub(crate) fn replace_file(
 ) -> io::Result<()> {
     let temporary = path.with_added_extension("repairing");
     let replace = || {
-        let mut file = File::create(&temporary)?;
+        // An interrupted repair may have left this file. If it cannot be removed, creating it reports that.
+        let _ignored = fs::remove_file(&temporary);
+        let mut file = create_private(&temporary)?;
         imitate(&file, &fs::metadata(path)?)?;
         fill(&mut file)?;
         file.sync_all()?;
@@ -136,15 +142,14 @@ pub(crate) fn replace_file(
 }
 
 fn lengthen(damaged: &DamagedFile, model: &Metadata) -> io::Result<()> {
-    let is_new = damaged.fault == Some(FileFault::Missing);
-    if !is_new {
-        unshare(&damaged.path)?;
-    }
-    let mut options = OpenOptions::new();
-    let file = options.write(true).create_new(is_new).open(&damaged.path)?;
-    if is_new {
+    let file = if damaged.fault == Some(FileFault::Missing) {
+        let file = create_private(&damaged.path)?;
         imitate(&file, model)?;
-    }
+        file
+    } else {
+        unshare(&damaged.path)?;
+        OpenOptions::new().write(true).open(&damaged.path)?
+    };
     file.set_len(damaged.len.max(file.metadata()?.len()))?;
     file.sync_all()?;
     sync_folder_of(&damaged.path)

@@ -11,7 +11,7 @@ use dovetail_cluster::{ClusterRecord, Journal, Version, VersionId};
 use dovetail_seam::error::ErrorKind;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
@@ -264,7 +264,10 @@ fn put(
 ) -> (Option<File>, io::Result<()>) {
     let mode = fs::metadata(path).map_or(0o644, |about| about.permissions().mode());
     let temporary = config_file::temporary_name(path);
-    let mut file = match File::create(&temporary) {
+    // Nobody else may open the file before it has its final permissions.
+    let mut options = OpenOptions::new();
+    let options = options.write(true).create(true).truncate(true).mode(0o600);
+    let mut file = match options.open(&temporary) {
         Ok(file) => file,
         Err(error) => return (None, Err(error)),
     };

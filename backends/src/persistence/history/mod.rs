@@ -19,7 +19,7 @@ use dovetail_aof::FileChecksum;
 use dovetail_aof::history::{Base, Catalog, ColdFile, Role, Segment, Timeline};
 use dovetail_aof::names::{self, BaseFormat};
 use dovetail_seam::backup::BackupFile;
-use dovetail_seam::disk::DiskResult;
+use dovetail_seam::disk::{Access, DiskResult};
 use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::{BacklogFile, HistoryRequest, HistoryStatus};
 use pin::Pin;
@@ -59,6 +59,8 @@ pub(super) struct Update {
 #[derive(Debug)]
 pub(super) struct LiveData {
     pub(super) dir: PathBuf,
+    /// The directory of the AOF's files.
+    pub(super) aof_folder: PathBuf,
     /// The name of the snapshot in `dir`.
     pub(super) snapshot: String,
     /// The size of the whole AOF, of its base file, and of its changes since the last job.
@@ -137,7 +139,7 @@ impl Archive {
         let Update { files, request, .. } = update;
         if !self.can_continue(update)? {
             self.cursor = None;
-            files.make_folders(&request.dir)?;
+            files.make_folders(&request.dir, Access::Like(&update.live.aof_folder))?;
             let names = files.names(&request.dir)?;
             self.catalog = Catalog::of(&names);
             self.pin = self

@@ -6,7 +6,7 @@ use super::super::files::Files;
 use dovetail_aof::FileChecksum;
 use dovetail_aof::history::TEMPORARY;
 use dovetail_seam::backup::Contents;
-use dovetail_seam::disk::{DiskError, DiskResult, FileId, Open, Sync};
+use dovetail_seam::disk::{Access, DiskError, DiskResult, FileId, Open, Sync};
 use dovetail_seam::poller::SystemError;
 use std::fmt::Display;
 use std::ops::Range;
@@ -45,7 +45,7 @@ impl<'a> Staging<'a> {
     /// Stages a copy of the bytes `range` of `source`.
     pub(super) fn copy(&self, source: &Path, range: Range<u64>) -> DiskResult<Staged> {
         let mut checksum = FileChecksum::default();
-        let len = self.create(|file| {
+        let len = self.create(Access::Like(source), |file| {
             let observe = |piece: &[u8]| checksum.add(piece);
             self.files.copy_into(source, range.clone(), file, observe)
         })?;
@@ -58,7 +58,7 @@ impl<'a> Staging<'a> {
 
     /// Stages a file with these `bytes`.
     pub(super) fn write(&self, bytes: &[u8]) -> DiskResult<Staged> {
-        self.create(|file| self.files.write_whole(file, bytes))?;
+        self.create(Access::Umask, |file| self.files.write_whole(file, bytes))?;
         Ok(Staged {
             len: bytes.len() as u64,
             checksum: FileChecksum::of(bytes),
@@ -91,13 +91,19 @@ impl<'a> Staging<'a> {
         self.files.try_link(source, &self.path)
     }
 
-    fn create<T>(&self, fill: impl FnOnce(FileId) -> DiskResult<T>) -> DiskResult<T> {
+    fn create<T>(
+        &self,
+        access: Access<'_>,
+        fill: impl FnOnce(FileId) -> DiskResult<T>,
+    ) -> DiskResult<T> {
         self.files.remove_if_present(&self.path)?;
-        let created = self.files.with(&self.path, Open::CreateNew, |file| {
-            let filled = fill(file)?;
-            self.files.sync(file, Sync::All)?;
-            Ok(filled)
-        });
+        let created = self
+            .files
+            .with_access(&self.path, Open::CreateNew, access, |file| {
+                let filled = fill(file)?;
+                self.files.sync(file, Sync::All)?;
+                Ok(filled)
+            });
         created.inspect_err(|_| self.files.discard(&self.path))
     }
 }

@@ -55,6 +55,7 @@ impl TransferFile {
             target: path("synced"),
             // Otherwise the system would write gigabytes at once, while the AOF waits for its sync.
             sync_bytes: Some(SYNC_BYTES),
+            is_private: true,
         };
 
         let disk = SharedDisk::clone(&persistence.disk);

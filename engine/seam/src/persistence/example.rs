@@ -57,6 +57,7 @@ impl Persistence for Snapshots {
             temporary: dir.join(format!("temp-{pid}.rdb")),
             target: dir.join(&self.settings.snapshot),
             sync_bytes: self.settings.snapshot_sync_bytes,
+            is_private: false,
         })
     }
 

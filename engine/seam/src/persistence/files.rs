@@ -52,6 +52,8 @@ pub struct Save {
     pub target: PathBuf,
     /// Write the file back to the disk each time this many bytes were written, so that its sync is short.
     pub sync_bytes: Option<u64>,
+    /// Whether only the server's user may read the file, whatever the umask allows.
+    pub is_private: bool,
 }
 
 /// The purpose of a file with the whole dataset.

@@ -1,14 +1,15 @@
 //! Writes the output of a conversion under a temporary name, and renames it when it is complete.
 
 use super::ConvertError;
-use crate::folder::folder_of;
+use crate::folder::{PRIVATE_FOLDER, create_private, folder_of};
 use crate::report::Status;
 use dovetail_aof::names::{self, BaseFormat};
 use dovetail_aof::{Manifest, ManifestEntry};
 use dovetail_backends::sys::file::is_device_or_pipe;
 use dovetail_dataset::rdb::Sink;
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 /// The output: a file, or a directory with the files of an AOF. Dropping it before `finish` removes what was written.
@@ -69,7 +70,8 @@ impl Output {
         let name = manifest.file_name().unwrap_or_default().to_string_lossy();
         let prefix = name.strip_suffix(".manifest").unwrap_or(&name).to_owned();
         let temporary = beside(target, "converted");
-        fs::create_dir(&temporary).map_err(ConvertError::output("create", &temporary))?;
+        let created = DirBuilder::new().mode(PRIVATE_FOLDER).create(&temporary);
+        created.map_err(ConvertError::output("create", &temporary))?;
         Ok(Self {
             target: target.to_owned(),
             file: temporary.join(names::base(&prefix, 1, BaseFormat::Rdb)),
@@ -86,7 +88,7 @@ impl Output {
     pub(super) fn open(&self) -> Result<FileSink, ConvertError> {
         let failed = ConvertError::output("create", &self.file);
         Ok(FileSink {
-            file: File::create_new(&self.file).map_err(failed)?,
+            file: create_private(&self.file).map_err(failed)?,
             is_discarding: false,
         })
     }

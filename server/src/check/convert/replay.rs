@@ -215,6 +215,7 @@ impl Persistence for ReadOnlyLog {
             temporary: self.snapshot.with_extension("unfinished"),
             target: self.snapshot.clone(),
             sync_bytes: None,
+            is_private: true,
         })
     }
 

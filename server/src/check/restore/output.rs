@@ -3,7 +3,7 @@
 use super::history::{Chain, Goal, History, Plan};
 use super::read::{Flush, FlushFinder, Input, damaged, expect_same_file, open};
 use crate::checkpoint;
-use crate::folder::folder_of;
+use crate::folder::{PRIVATE_FOLDER, folder_of};
 use crate::repair::io_error;
 use crate::report::Damage;
 use anyhow::{Result, bail};
@@ -15,9 +15,6 @@ use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
-
-/// The mode of all new directories. The inner ones need it too, because the operator moves them out.
-const PRIVATE: u32 = 0o700;
 
 /// Fails unless `target` is a new name outside of the directory `history`.
 pub(super) fn refuse_target(target: &Path, history: &Path) -> Result<()> {
@@ -44,7 +41,7 @@ pub(super) fn write(
     let parent = folder_of(target);
     let root = tempfile::Builder::new()
         .prefix("temp-restore-")
-        .permissions(Permissions::from_mode(PRIVATE))
+        .permissions(Permissions::from_mode(PRIVATE_FOLDER))
         .tempdir_in(parent)
         .map_err(failed("write to", parent))?;
     let defaults = Persistence::default();
@@ -177,7 +174,7 @@ impl Cut {
 }
 
 fn create_folder(path: &Path) -> Result<()> {
-    let created = DirBuilder::new().mode(PRIVATE).create(path);
+    let created = DirBuilder::new().mode(PRIVATE_FOLDER).create(path);
     created.map_err(failed("create", path))
 }
 

@@ -287,6 +287,7 @@ impl OpenAof {
             base,
             live: LiveData {
                 dir: self.settings.dir.clone(),
+                aof_folder: self.settings.dir.join(&self.settings.aof_folder),
                 snapshot: self.settings.snapshot.clone(),
                 aof_bytes: self.total_bytes(),
                 base_bytes: self.base_bytes,

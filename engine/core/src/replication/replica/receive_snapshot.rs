@@ -24,7 +24,7 @@ use dovetail_base::ids::PRIMARY;
 use dovetail_config::DisklessLoad;
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::rdb::PushReader;
-use dovetail_seam::disk::{DiskError, FileId, Open};
+use dovetail_seam::disk::{Access, DiskError, FileId, Open};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::SharedDisk;
 use dovetail_seam::poller::Reading;
@@ -310,7 +310,7 @@ fn prepare_snapshot_target(
         .persistence
         .disk()
         .borrow_mut()
-        .open(&path, Open::Create);
+        .open_with(&path, Open::Create, Access::Private);
     Ok(Some(ReceivedFile {
         id: id.map_err(cannot_write)?,
         path,

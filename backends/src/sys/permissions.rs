@@ -1,0 +1,190 @@
+//! Chooses the permissions of new files, so that a copy lets nobody read what its original does not.
+//!
+//! A file is protected by its own mode and by the directories above it. Those that are above its copy too protect both alike.
+//! ACLs are not considered.
+
+use dovetail_seam::disk::Access;
+use rustix::fs::Mode;
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+/// The permission bits of one class of users.
+const READ: u32 = 0o4;
+const SEARCH: u32 = 0o1;
+/// New files in a directory with this bit get its group.
+const SET_GROUP_ID: u32 = 0o2000;
+
+/// Who may read a file, or use a directory. Each includes the ones before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Readers {
+    Owner,
+    Group,
+    Everyone,
+}
+
+impl Readers {
+    /// The readers of a new file or directory at `path`. If those of its original are unknown, it is private.
+    pub(super) fn of_new(path: &Path, access: Access<'_>) -> Self {
+        match access {
+            Access::Umask => Self::Everyone,
+            Access::Private => Self::Owner,
+            Access::Like(original) => of_copy(original, folder_of(path)).unwrap_or(Self::Owner),
+        }
+    }
+
+    /// The mode of a new file, before the umask.
+    pub(super) const fn file_mode(self) -> Mode {
+        Mode::from_raw_mode(match self {
+            Self::Owner => 0o600,
+            Self::Group => 0o640,
+            Self::Everyone => 0o644,
+        })
+    }
+
+    /// The mode of a new directory, before the umask.
+    pub(super) const fn folder_mode(self) -> u32 {
+        match self {
+            Self::Owner => 0o700,
+            Self::Group => 0o750,
+            Self::Everyone => 0o755,
+        }
+    }
+
+    /// Who is sure to have the permissions `needed` for `file`. [`Self::Group`] means `group`, which may not be that of the file.
+    fn at_least(file: &Metadata, needed: u32, group: u32) -> Self {
+        match group_and_others(file, needed) {
+            (true, true) => Self::Everyone,
+            (true, false) if file.gid() == group => Self::Group,
+            _ => Self::Owner,
+        }
+    }
+
+    /// Like [`Self::at_least`], for all who may have them.
+    fn at_most(file: &Metadata, needed: u32, group: u32) -> Self {
+        match group_and_others(file, needed) {
+            (false, false) => Self::Owner,
+            (true, false) if file.gid() == group => Self::Group,
+            _ => Self::Everyone,
+        }
+    }
+}
+
+/// Whether the group of `file` has the permissions `needed`, and whether other users have them.
+fn group_and_others(file: &Metadata, needed: u32) -> (bool, bool) {
+    let allows = |bits: u32| bits & needed == needed;
+    (allows(file.mode() >> 3), allows(file.mode()))
+}
+
+/// Whether a hard link at `to` could let somebody read the file `from` whom its directories keep out.
+pub(super) fn would_link_expose(from: &Path, to: &Path) -> bool {
+    let destination = folder_of(to);
+    let (Ok(file), Ok(folder)) = (fs::metadata(from), fs::metadata(destination)) else {
+        // The attempt to link reports the error.
+        return false;
+    };
+
+    let group = folder.gid();
+    let through_link =
+        Readers::at_most(&file, READ, group).min(Readers::at_most(&folder, SEARCH, group));
+    through_link > who_reaches(from, destination, group).unwrap_or(Readers::Owner)
+}
+
+/// Who may read a copy of `original` in the directory `destination`.
+fn of_copy(original: &Path, destination: &Path) -> io::Result<Readers> {
+    let group = group_of_new_files(&fs::metadata(destination)?);
+    let file = fs::metadata(original)?;
+    let needed = if file.is_dir() { READ | SEARCH } else { READ };
+    Ok(Readers::at_least(&file, needed, group).min(who_reaches(original, destination, group)?))
+}
+
+/// Who can pass the directories that lead to `original`, apart from those that also lead to `destination`.
+fn who_reaches(original: &Path, destination: &Path, group: u32) -> io::Result<Readers> {
+    let (original, destination) = (original.canonicalize()?, destination.canonicalize()?);
+    let folders = original.ancestors().skip(1);
+    let mut readers = Readers::Everyone;
+    for folder in folders.take_while(|folder| !destination.starts_with(folder)) {
+        readers = readers.min(Readers::at_least(&fs::metadata(folder)?, SEARCH, group));
+    }
+    Ok(readers)
+}
+
+fn group_of_new_files(folder: &Metadata) -> u32 {
+    if folder.mode() & SET_GROUP_ID != 0 || cfg!(target_os = "macos") {
+        folder.gid()
+    } else {
+        rustix::process::getegid().as_raw()
+    }
+}
+
+fn folder_of(path: &Path) -> &Path {
+    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+    parent.unwrap_or(Path::new("."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt as _;
+    use std::path::PathBuf;
+    use tempfile::TempDir;
+
+    /// A private directory with the file `from/file` and the directory `to`, which have these modes. Also returns the
+    /// paths of that file and of its copy.
+    fn tree(from: u32, file: u32, to: u32) -> (TempDir, PathBuf, PathBuf) {
+        let root = tempfile::tempdir().unwrap();
+        let at = |name| root.path().join(name);
+        fs::create_dir(at("from")).unwrap();
+        fs::create_dir(at("to")).unwrap();
+        fs::write(at("from/file"), "data").unwrap();
+        for (name, mode) in [("", 0o700), ("from", from), ("from/file", file), ("to", to)] {
+            fs::set_permissions(at(name), fs::Permissions::from_mode(mode)).unwrap();
+        }
+        let (original, copy) = (at("from/file"), at("to/file"));
+        (root, original, copy)
+    }
+
+    #[test]
+    fn a_copy_has_the_readers_of_its_original() {
+        for (folder, file, expected) in [
+            (0o755, 0o644, 0o644),
+            (0o711, 0o666, 0o644),
+            (0o755, 0o640, 0o640),
+            (0o750, 0o644, 0o640),
+            (0o755, 0o600, 0o600),
+            (0o700, 0o644, 0o600),
+            (0o755, 0o604, 0o600),
+        ] {
+            let (_root, original, copy) = tree(folder, file, 0o755);
+            let mode = Readers::of_new(&copy, Access::Like(&original)).file_mode();
+            assert_eq!(mode.as_raw_mode(), expected, "{file:o} in {folder:o}");
+        }
+    }
+
+    #[test]
+    fn the_rights_of_a_group_do_not_pass_to_another() {
+        let (_root, original, _) = tree(0o755, 0o640, 0o755);
+        let file = fs::metadata(original).unwrap();
+        let other = file.gid() ^ 1;
+        assert_eq!(Readers::at_least(&file, READ, other), Readers::Owner);
+        assert_eq!(Readers::at_most(&file, READ, other), Readers::Everyone);
+    }
+
+    #[test]
+    fn a_link_exposes_a_file_that_only_its_directory_protects() {
+        for (from, file, to, expected) in [
+            (0o755, 0o644, 0o755, false),
+            (0o700, 0o644, 0o700, false),
+            (0o750, 0o644, 0o750, false),
+            (0o700, 0o600, 0o755, false),
+            (0o700, 0o644, 0o755, true),
+            (0o700, 0o644, 0o710, true),
+            (0o750, 0o644, 0o755, true),
+        ] {
+            let (_root, original, link) = tree(from, file, to);
+            let exposes = would_link_expose(&original, &link);
+            assert_eq!(exposes, expected, "{file:o} from {from:o} to {to:o}");
+        }
+    }
+}

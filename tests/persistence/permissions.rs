@@ -1,0 +1,148 @@
+//! Temporary files are private, and no copy of a data file is more open than its original.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use dovetail_tests::durable::{aof_folder, start_in_dir, stop, write_aof};
+use dovetail_tests::process::TempDir;
+use dovetail_tests::programs::run;
+use dovetail_tests::replicas::{quick_replication, replicate_from};
+use dovetail_tests::setup::checker;
+use dovetail_tests::{Setup, one_poller, until};
+
+one_poller! {
+    the_files_of_a_full_resync_are_private_on_both_sides,
+    an_ignored_aof_is_kept_as_private_as_it_was,
+    the_base_from_a_private_snapshot_is_private,
+    a_backup_is_as_open_as_the_aof,
+    the_history_of_a_private_aof_is_private,
+    an_open_history_folder_gets_private_copies_instead_of_links,
+    a_converted_file_is_private,
+}
+
+fn set_mode(path: &Path, mode: u32) -> Result<()> {
+    Ok(fs::set_permissions(path, Permissions::from_mode(mode))?)
+}
+
+fn mode_of(path: &Path) -> Result<u32> {
+    Ok(fs::metadata(path)?.mode() & 0o777)
+}
+
+fn ensure_mode(path: &Path, expected: u32) -> Result<()> {
+    let (mode, path) = (mode_of(path)?, path.display());
+    ensure!(mode == expected, "{path} has {mode:o}, not {expected:o}");
+    Ok(())
+}
+
+/// Waits until `folder` has an entry whose name contains `part`.
+fn await_entry(folder: &Path, part: &str) -> Result<PathBuf> {
+    until(part, || {
+        let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+        let mut names = entries.map(|entry| entry.file_name());
+        let found = names.find(|name| name.to_string_lossy().contains(part));
+        Ok(found.map(|name| folder.join(name)))
+    })
+}
+
+/// A directory with an AOF that only the mode of its folder protects.
+fn with_private_aof() -> Result<TempDir> {
+    const SET: &[u8] = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
+    let (base, increment) = ("appendonly.aof.1.base.aof", "appendonly.aof.1.incr.aof");
+    let manifest = format!("file {base} seq 1 type b\nfile {increment} seq 1 type i\n");
+    let dir = TempDir::new()?;
+    write_aof(dir.path(), &manifest, &[(base, SET), (increment, SET)])?;
+    set_mode(&aof_folder(dir.path()), 0o700)?;
+    Ok(dir)
+}
+
+fn the_files_of_a_full_resync_are_private_on_both_sides(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(setup.launch()).option("snapshot-method", "slices");
+    let launch = launch.option("repl-diskless-sync", "yes");
+    let launch = launch.option("rdbcompression", "no");
+    // A server puts no transfer file on a tmpfs, which the temporary directory may be.
+    let on_disk = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")))?;
+    let (primary, replica) = (start_in_dir(&launch, on_disk)?, launch.start()?);
+    // The snapshot is written from its first key on, but takes longer than this test may wait.
+    let mut client = primary.client()?;
+    client.expect("DEBUG POPULATE 80 key 300000", "+OK\r\n")?;
+    client.expect("CONFIG SET rdb-key-save-delay 1000000", "+OK\r\n")?;
+    // An empty replica would load the snapshot without a file.
+    replica.client()?.expect("SET old data", "+OK\r\n")?;
+    replicate_from(&replica, primary.port())?;
+
+    ensure_mode(&await_entry(primary.dir(), "temp-")?, 0o600)?;
+    ensure_mode(&await_entry(replica.dir(), "temp-")?, 0o600)
+}
+
+fn an_ignored_aof_is_kept_as_private_as_it_was(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("appendonly", "no");
+    let server = start_in_dir(&launch, with_private_aof()?)?;
+    ensure_mode(&await_entry(server.dir(), ".ignored-")?, 0o700)
+}
+
+fn the_base_from_a_private_snapshot_is_private(setup: &Setup) -> Result<()> {
+    let server = setup.launch().option("appendonly", "no").start()?;
+    server.client()?.expect("SET k v", "+OK\r\n")?;
+    server.client()?.expect("SAVE", "+OK\r\n")?;
+    let dir = stop(server)?;
+    set_mode(&dir.path().join("dump.rdb"), 0o600)?;
+
+    let server = start_in_dir(&setup.launch().option("appendonly", "yes"), dir)?;
+    ensure_mode(&await_entry(&aof_folder(server.dir()), ".base.")?, 0o600)
+}
+
+fn a_backup_is_as_open_as_the_aof(setup: &Setup) -> Result<()> {
+    let server = setup.launch().option("appendonly", "yes").start()?;
+    let live = aof_folder(server.dir());
+    for mode in [mode_of(&live)?, 0o700] {
+        set_mode(&live, mode)?;
+        let reply = server.client()?.say(&format!("HOTBACKUP {mode:o}"))?;
+        ensure!(!reply.is_error(), "{reply}");
+        let backup = aof_folder(Path::new(&reply.text()));
+        ensure_mode(&backup, mode)?;
+        let base = await_entry(&backup, ".base.")?;
+        ensure!(base.metadata()?.nlink() > 1, "the base was copied");
+    }
+    Ok(())
+}
+
+/// Lets a server archive the AOF in `dir`. Returns the modes of the history's folder and of its base.
+fn modes_of_history(setup: &Setup, dir: TempDir) -> Result<(u32, u32)> {
+    let launch = setup.launch().option("appendonly", "yes");
+    let server = start_in_dir(&launch.config("history-retention 1h 1gb\n"), dir)?;
+    let base = await_entry(&server.dir().join("history"), ".base.")?;
+    let folder = base.parent().context("the history")?;
+    Ok((mode_of(folder)?, mode_of(&base)?))
+}
+
+fn the_history_of_a_private_aof_is_private(setup: &Setup) -> Result<()> {
+    let (folder, _) = modes_of_history(setup, with_private_aof()?)?;
+    ensure!(folder == 0o700, "the history has {folder:o}");
+    Ok(())
+}
+
+fn an_open_history_folder_gets_private_copies_instead_of_links(setup: &Setup) -> Result<()> {
+    let dir = with_private_aof()?;
+    let history = dir.path().join("history");
+    fs::create_dir(&history)?;
+    set_mode(&history, 0o755)?;
+    let (folder, base) = modes_of_history(setup, dir)?;
+    ensure!((folder, base) == (0o755, 0o600), "{base:o} in {folder:o}");
+    Ok(())
+}
+
+fn a_converted_file_is_private(_setup: &Setup) -> Result<()> {
+    let dir = with_private_aof()?;
+    // Redis 6 gets a single file, and later versions get a directory.
+    for (format, mode) in [("redis6", 0o600), ("redis7", 0o700)] {
+        let output = dir.path().join(format);
+        let mut convert = Command::new(checker()?);
+        convert.args(["--convert", format]);
+        run(convert.arg(aof_folder(dir.path())).arg(&output), b"")?;
+        ensure_mode(&output, mode)?;
+    }
+    Ok(())
+}
