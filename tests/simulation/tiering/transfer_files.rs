@@ -14,6 +14,8 @@ const VALUE_BYTES: u64 = MB / 4;
 const MANY_KEYS: u64 = 56;
 /// These exceed only the window.
 const FEW_KEYS: u64 = 12;
+/// A transfer file leaves this much free, beyond the room for the next save.
+const HEADROOM_BYTES: u64 = 128 * MB;
 const MARK_BYTES: usize = 40;
 const LINES: &str =
     "snapshot-method slices\nrdbcompression no\nrepl-diskless-sync-delay 0\nsave 3600 1\n";
@@ -27,7 +29,11 @@ struct Primary {
 
 impl Primary {
     fn start(files: SimDisk) -> Self {
-        let mut node = Node::start(&Disks::untiered(files.clone()), LINES, 1, Micros(0));
+        Self::start_with(files, LINES)
+    }
+
+    fn start_with(files: SimDisk, lines: &str) -> Self {
+        let mut node = Node::start(&Disks::untiered(files.clone()), lines, 1, Micros(0));
         let client = node.connect();
         Self {
             node,
@@ -165,7 +171,6 @@ fn the_file_goes_when_the_next_save_needs_its_room() {
 
 #[test]
 fn a_save_that_uses_the_reserved_room_drops_no_receiver() {
-    const HEADROOM_BYTES: u64 = 128 * MB;
     let mut primary = Primary::with_keys(FEW_KEYS);
     primary.expect_ok("SAVE");
     let conn = primary.stalled_receiver();
@@ -178,6 +183,28 @@ fn a_save_that_uses_the_reserved_room_drops_no_receiver() {
     primary.node.ask(primary.client, "BGSAVE");
     await_end_of_save(&mut primary.node);
     assert_eq!(keys_in(&receive(&mut primary.node, conn)), FEW_KEYS);
+}
+
+#[test]
+fn the_file_gives_way_to_the_history_and_the_next_attempt_does_without() {
+    let history = "appendonly yes\nhistory-retention 1h 1gb\nrepl-timeout 1000000";
+    let mut primary = Primary::start_with(SimDisk::new(1), &format!("{LINES}{history}\n"));
+    primary.expect_ok(&format!("DEBUG POPULATE {FEW_KEYS} key {VALUE_BYTES}"));
+    primary.expect_ok("SAVE");
+    let conn = primary.stalled_receiver();
+
+    // Without a history, this would be enough room for a second file.
+    let room = 2 * FEW_KEYS * VALUE_BYTES + 2 * MB + HEADROOM_BYTES;
+    let used = primary.files.used();
+    primary.files.set_capacity(Some(used + room));
+    primary.await_close(conn);
+
+    let conn = ask_for_snapshot(&mut primary.node, "");
+    assert_eq!(keys_in(&receive(&mut primary.node, conn)), FEW_KEYS);
+    let lines = primary.node.process.take_lines();
+    let is_refusal =
+        |line: &str| line.contains("cannot go through a file") && line.contains("history");
+    assert!(lines.iter().any(|(_, line)| is_refusal(line)));
 }
 
 #[test]

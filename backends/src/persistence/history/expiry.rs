@@ -321,6 +321,7 @@ impl Archive {
                 span: self.span().unwrap_or_default(),
                 needs_rewrite,
                 lacks_space: self.shortage.is_some_and(persists) || plan.bytes > plan.bytes_max,
+                reserve_bytes: update.volume().reserve_for_others(),
                 gap_at: self.damage.as_ref().map(Segment::to_string),
                 failure,
             },
@@ -398,6 +399,7 @@ impl Update {
         Volume {
             total,
             free,
+            has_live_data: true,
             live_bytes: live.aof_bytes + snapshot_bytes,
             last_save,
             // A snapshot is rarely larger than the data in memory, or than the AOF.

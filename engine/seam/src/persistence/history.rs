@@ -61,6 +61,8 @@ pub struct HistoryStatus {
     pub needs_rewrite: bool,
     /// The size limit or the free disk space is too small for the configured age.
     pub lacks_space: bool,
+    /// The free space in `dir` below which the history pauses or deletes files. It is 0 if the history is on another disk.
+    pub reserve_bytes: u64,
     /// The name of a file that is missing, or that follows a missing one.
     pub gap_at: Option<String>,
     /// Why the last changes could not be archived.

@@ -148,7 +148,7 @@ impl Transfers {
         drop_replica(&mut *server.host, &mut server.clients, id, &line);
     }
 
-    /// Drops the `readers` of transfer files if the AOF or the next save needs their room.
+    /// Drops the `readers` of transfer files if the AOF, the next save or the history needs their room.
     fn give_up_if_disk_fills(&mut self, server: &mut ServerState, readers: &[ConnId]) {
         let now = server.now.monotonic;
         let running = server.persistence.running_save();
