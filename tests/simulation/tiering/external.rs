@@ -452,3 +452,68 @@ fn a_transaction_and_a_replay_of_the_aof_run_the_operation_without_pausing() {
     pair.expect_equal("DEBUG DIGEST");
     pair.expect_no_pages_are_left();
 }
+
+/// Sends `command` on each of `count` new connections, whose clients read only the start of the reply.
+fn stalled_readers(pair: &mut Pair, command: &str, count: usize) -> Vec<ConnId> {
+    let node = &mut pair.rig.node;
+    let start_reader = |_| {
+        let conn = node.connect();
+        node.stop_reading(conn, 1_000);
+        node.send(conn, &[command]);
+        node.until("the reply begins", |node| node.unsent(conn) > 0);
+        conn
+    };
+    (0..count).map(start_reader).collect()
+}
+
+/// Lets the `readers` of `command` read on. Returns those that were still connected, each of which must get the whole reply.
+fn finish_connected(pair: &mut Pair, command: &str, readers: &[ConnId]) -> Vec<ConnId> {
+    let mut connected = readers.to_vec();
+    connected.retain(|&conn| pair.rig.node.unsent(conn) > 0);
+    for &conn in &connected {
+        pair.rig.node.resume_reading(conn);
+    }
+    for &conn in &connected {
+        pair.finish(command, conn);
+    }
+    connected
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn unread_results_take_no_more_disk_than_the_dataset() {
+    const UNION: &str = "SUNION a b";
+    let mut pair = Pair::with_sets("");
+    let readers = stalled_readers(&mut pair, UNION, 4);
+    pair.rig.pass(Micros::from_secs(2));
+    assert_eq!(finish_connected(&mut pair, UNION, &readers), readers[3..]);
+    pair.expect_no_pages_are_left();
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_short_stall_is_harmless_until_the_results_take_a_quarter_of_the_store() {
+    const UNION: &str = "SUNION a b";
+    let mut pair = Pair::with_sets("");
+    for (max_disk, closed) in [("0", 0), ("10mb", 1)] {
+        let readers = stalled_readers(&mut pair, UNION, 3);
+        pair.rig
+            .ask(&format!("CONFIG SET tiered-max-disk {max_disk}"));
+        pair.rig.pass(Micros::from_millis(200));
+        assert_eq!(
+            finish_connected(&mut pair, UNION, &readers),
+            readers[closed..]
+        );
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_single_result_may_exceed_the_limit_for_unread_results() {
+    const UNION: &str = "SUNION a none";
+    let mut pair = Pair::new("tiered-max-disk 8mb");
+    pair.add("SADD a", 0..2 * LONG, long);
+    let readers = stalled_readers(&mut pair, UNION, 1);
+    pair.rig.pass(Micros::from_secs(2));
+    assert_eq!(finish_connected(&mut pair, UNION, &readers), readers);
+}

@@ -33,6 +33,10 @@ where
     fn memory(&self) -> usize {
         self.source.memory()
     }
+
+    fn temporary_bytes(&self) -> u64 {
+        self.source.temporary_bytes()
+    }
 }
 
 impl ReplyPart for FrozenBytes {

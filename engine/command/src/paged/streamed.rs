@@ -54,6 +54,11 @@ pub trait ReplyPart {
 
     /// The bytes of memory that the part keeps. Must cost O(1).
     fn memory(&self) -> usize;
+
+    /// The bytes of the pages that were written only for this part, and are still needed. Must cost O(1).
+    fn temporary_bytes(&self) -> u64 {
+        0
+    }
 }
 
 enum Section {
@@ -206,6 +211,16 @@ impl StreamedReply {
     /// Notes that the next slice can come so late that the pages which were read ahead have left the cache.
     pub const fn note_long_pause(&mut self) {
         self.slices.note_long_pause();
+    }
+
+    /// The bytes of the temporary pages that the reply keeps in the cold store.
+    #[must_use]
+    pub fn temporary_bytes(&self) -> u64 {
+        let bytes_of = |section: &Section| match section {
+            Section::Text(_) => 0,
+            Section::Part(_, part) => part.temporary_bytes(),
+        };
+        self.sections.iter().map(bytes_of).sum()
     }
 
     /// The bytes of memory that the reply keeps.

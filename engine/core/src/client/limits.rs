@@ -2,6 +2,7 @@
 
 use super::flags::SessionFlags;
 use super::input::Partial;
+use super::temporary_pages::limit_temporary_pages;
 use super::waiting::Awaited;
 use crate::client::Clients;
 use crate::replication::{leave_changes_to_aof, note_overrun};
@@ -179,6 +180,8 @@ pub(super) fn store_partial(
 /// Checks some of the connections, so that all are checked once a second (`clientsCron` in Redis):
 /// closes idle ones and those over their output limits.
 pub(crate) fn on_cron(server: &mut ServerState) {
+    limit_temporary_pages(server);
+
     let slots = server.clients.slots();
     let hz = usize::try_from(server.config.network.hz).map_or(10, |hz| hz.max(1));
     let share = (slots / hz).max(CLIENTS_PER_CYCLE_MIN).min(slots);

@@ -34,6 +34,7 @@ mod reply;
 mod session;
 mod streamed_reply;
 mod table;
+mod temporary_pages;
 mod turn;
 mod users;
 mod waiting;

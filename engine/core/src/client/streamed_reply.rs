@@ -12,6 +12,7 @@
 //! Invariants: 1. A slice is produced only when all earlier output has left the server, so a client that does not read has
 //! one slice in memory. 2. Nothing else is written to the connection meanwhile: its requests wait, and its messages are held.
 //! 3. A reply that has begun is completed, or the connection is closed.
+//! Not here: the limit on the disk space of unread results (`temporary_pages`).
 
 use super::connection::Conn;
 use super::flags::SessionFlags;
@@ -19,7 +20,7 @@ use super::limits::check_output_limit;
 use super::table::Clients;
 use super::waiting::Awaited;
 use crate::server_state::ServerState;
-use dovetail_base::ConnId;
+use dovetail_base::{ConnId, Micros};
 use dovetail_command::CmdError;
 use dovetail_command::paged::{ReplyProgress, StreamedReply};
 use dovetail_dataset::keyspace::cold::Pause;
@@ -35,6 +36,8 @@ pub(super) struct Streaming {
     rest_memory: usize,
     /// The pub/sub, invalidation and MONITOR messages that follow the reply.
     held: ReplyBuf,
+    /// Since when the next slice has waited for earlier output; [`Micros::NEVER`] if it does not.
+    pub(super) waiting_since: Micros,
 }
 
 impl Streaming {
@@ -46,6 +49,11 @@ impl Streaming {
     /// The part of [`Self::memory`] that consists of shared pieces.
     pub(super) fn spliced(&self) -> usize {
         self.held.spliced()
+    }
+
+    /// The bytes of the temporary pages that it keeps in the cold store.
+    pub(super) fn temporary_bytes(&self) -> u64 {
+        self.rest.as_ref().map_or(0, StreamedReply::temporary_bytes)
     }
 
     /// The length of the held messages in bytes.
@@ -89,14 +97,19 @@ impl Clients {
         }
 
         debug_assert!(conn.streaming.is_none(), "two replies would be mixed");
+        let has_temporary_pages = rest.temporary_bytes() > 0;
         conn.session.flags.insert(SessionFlags::STREAMING);
         conn.streaming = Some(Box::new(Streaming {
             rest_memory: rest.memory(),
             rest: Some(rest),
             // The command writes to a buffer that was taken from the connection. These messages have arrived since.
             held: std::mem::take(&mut conn.output),
+            waiting_since: Micros::NEVER,
         }));
         self.update_memory(id);
+        if has_temporary_pages {
+            self.with_temporary_pages.insert(id);
+        }
 
         // A blocked client goes on when it is unblocked.
         if !self.has_flag(id, SessionFlags::BLOCKED) {
@@ -174,8 +187,10 @@ fn next_wait(server: &mut ServerState, id: ConnId) -> Option<Awaited> {
     }
     if !conn.delayed.is_empty() || conn.unsent > 0 {
         rest.note_long_pause();
+        streaming.waiting_since = streaming.waiting_since.min(server.now.monotonic);
         return Some(Awaited::Drain);
     }
+    streaming.waiting_since = Micros::NEVER;
 
     let mut slice = ReplyBuf::new();
     let step = rest.write_slice(&mut slice);

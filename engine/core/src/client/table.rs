@@ -18,6 +18,7 @@ use dovetail_memory::prefetch;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::poller::SocketInfo;
+use std::collections::BTreeSet;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
@@ -46,6 +47,8 @@ pub(crate) struct Clients {
     read_replies: Vec<(ConnId, Range<usize>)>,
     /// Connections to close at the end of the iteration, after their replies were collected.
     pub(super) to_close: Vec<ConnId>,
+    /// Connections whose streamed replies may keep temporary pages. Each cron cycle removes those that no longer do.
+    pub(super) with_temporary_pages: BTreeSet<ConnId>,
     /// The number of connections that watch keys.
     pub(crate) watching: usize,
     pub(super) active: ActiveClients,
@@ -98,6 +101,7 @@ impl Clients {
             write_replies: Vec::new(),
             read_replies: Vec::new(),
             to_close: Vec::new(),
+            with_temporary_pages: BTreeSet::new(),
             watching: 0,
             active: ActiveClients::default(),
             pause: None,

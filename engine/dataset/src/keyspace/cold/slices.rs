@@ -143,6 +143,11 @@ pub trait ElementSource {
     /// The bytes of memory that it takes.
     fn memory(&self) -> usize;
 
+    /// The bytes of the pages that were written only for this source, and have not been visited.
+    fn temporary_bytes(&self) -> u64 {
+        0
+    }
+
     /// Does the work for about one page, and visits the elements that this yields. If the slice ends first, returns the reason
     /// for the pause.
     ///
@@ -164,6 +169,10 @@ impl ElementSource for FrozenElements {
         self.memory
     }
 
+    fn temporary_bytes(&self) -> u64 {
+        self.temporary_bytes
+    }
+
     fn visit_some(
         &mut self,
         slices: &mut Slices,
@@ -181,6 +190,8 @@ pub struct FrozenElements {
     expired: BTreeSet<Box<[u8]>>,
     len: usize,
     memory: usize,
+    /// The size of the pages if no key has them, and otherwise 0.
+    temporary_bytes: u64,
 }
 
 impl FrozenElements {
@@ -193,6 +204,16 @@ impl FrozenElements {
             memory: copied + pieces.capacity() * size_of::<Piece>(),
             pieces,
             expired: BTreeSet::new(),
+            temporary_bytes: 0,
+        }
+    }
+
+    /// Takes the pieces of a result, which are in temporary pages.
+    pub(super) fn of_result(pieces: Vec<Piece>) -> Self {
+        let pages = pieces.iter().filter_map(Piece::page);
+        Self {
+            temporary_bytes: pages.map(|page| page.bytes() as u64).sum(),
+            ..Self::new(pieces.into_iter())
         }
     }
 
@@ -264,6 +285,8 @@ impl FrozenElements {
 
         self.len -= visible;
         self.memory -= piece.memory();
+        let page_bytes = piece.page().map_or(0, Page::bytes);
+        self.temporary_bytes = self.temporary_bytes.saturating_sub(page_bytes as u64);
         self.pieces.pop_front();
         Ok(None)
     }

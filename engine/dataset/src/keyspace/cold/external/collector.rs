@@ -153,7 +153,7 @@ impl Written {
             Self::Set(table) => paged(TAG_SET, Value::Set(table)),
             Self::SortedSet { zset, .. } => paged(TAG_ZSET, Value::Zset(zset)),
             Self::List(list, _) => paged(TAG_LIST, Value::List(list)),
-            Self::Reply(pieces) => Output::Listed(FrozenElements::new(pieces.into_iter())),
+            Self::Reply(pieces) => Output::Listed(FrozenElements::of_result(pieces)),
         }
     }
 }
