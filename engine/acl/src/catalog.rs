@@ -126,10 +126,10 @@ impl Catalog {
             }
         }
 
-        for (category, name) in Categories::NAMES {
+        for (name, category) in Categories::all().iter_names() {
             let mut members = empty.clone();
             for (id, command) in (0..).zip(commands) {
-                members.put(id, command.categories.intersects(*category));
+                members.put(id, command.categories.intersects(category));
             }
             catalog.categories.push((name, members));
         }

@@ -1,69 +1,100 @@
 //! The categories of commands, which rules such as `+@read` name.
 
-use dovetail_base::bit_set::bit_set;
+use bitflags::bitflags;
 
-bit_set! {
+bitflags! {
     /// ACL categories; names without the `@`.
-    Categories: u32 {
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct Categories: u32 {
         /// Commands on keys of any type.
-        KEYSPACE = 0, "keyspace";
+        #[bitflags(flag_name = "keyspace")]
+        const KEYSPACE = 1 << 0;
         /// Reads.
-        READ = 1, "read";
+        #[bitflags(flag_name = "read")]
+        const READ = 1 << 1;
         /// Writes.
-        WRITE = 2, "write";
+        #[bitflags(flag_name = "write")]
+        const WRITE = 1 << 2;
         /// Sets.
-        SET = 3, "set";
+        #[bitflags(flag_name = "set")]
+        const SET = 1 << 3;
         /// Sorted sets.
-        SORTEDSET = 4, "sortedset";
+        #[bitflags(flag_name = "sortedset")]
+        const SORTEDSET = 1 << 4;
         /// Lists.
-        LIST = 5, "list";
+        #[bitflags(flag_name = "list")]
+        const LIST = 1 << 5;
         /// Hashes.
-        HASH = 6, "hash";
+        #[bitflags(flag_name = "hash")]
+        const HASH = 1 << 6;
         /// Strings.
-        STRING = 7, "string";
+        #[bitflags(flag_name = "string")]
+        const STRING = 1 << 7;
         /// Arrays.
-        ARRAY = 29, "array";
+        #[bitflags(flag_name = "array")]
+        const ARRAY = 1 << 29;
         /// Bitmaps.
-        BITMAP = 8, "bitmap";
+        #[bitflags(flag_name = "bitmap")]
+        const BITMAP = 1 << 8;
         /// HyperLogLogs.
-        HYPERLOGLOG = 9, "hyperloglog";
+        #[bitflags(flag_name = "hyperloglog")]
+        const HYPERLOGLOG = 1 << 9;
         /// Geo.
-        GEO = 10, "geo";
+        #[bitflags(flag_name = "geo")]
+        const GEO = 1 << 10;
         /// Streams.
-        STREAM = 11, "stream";
+        #[bitflags(flag_name = "stream")]
+        const STREAM = 1 << 11;
         /// Publish and subscribe.
-        PUBSUB = 12, "pubsub";
+        #[bitflags(flag_name = "pubsub")]
+        const PUBSUB = 1 << 12;
         /// Administrative commands.
-        ADMIN = 13, "admin";
+        #[bitflags(flag_name = "admin")]
+        const ADMIN = 1 << 13;
         /// Fast.
-        FAST = 14, "fast";
+        #[bitflags(flag_name = "fast")]
+        const FAST = 1 << 14;
         /// All commands that are not in `@fast`.
-        SLOW = 15, "slow";
+        #[bitflags(flag_name = "slow")]
+        const SLOW = 1 << 15;
         /// Commands that may block the client.
-        BLOCKING = 16, "blocking";
+        #[bitflags(flag_name = "blocking")]
+        const BLOCKING = 1 << 16;
         /// Commands that can harm the server or its data.
-        DANGEROUS = 17, "dangerous";
+        #[bitflags(flag_name = "dangerous")]
+        const DANGEROUS = 1 << 17;
         /// Connections.
-        CONNECTION = 18, "connection";
+        #[bitflags(flag_name = "connection")]
+        const CONNECTION = 1 << 18;
         /// Transactions.
-        TRANSACTION = 19, "transaction";
+        #[bitflags(flag_name = "transaction")]
+        const TRANSACTION = 1 << 19;
         /// Scripts.
-        SCRIPTING = 20, "scripting";
+        #[bitflags(flag_name = "scripting")]
+        const SCRIPTING = 1 << 20;
         /// JSON documents.
-        JSON = 21, "json";
+        #[bitflags(flag_name = "json")]
+        const JSON = 1 << 21;
         /// Bloom filters.
-        BLOOM = 22, "bloom";
+        #[bitflags(flag_name = "bloom")]
+        const BLOOM = 1 << 22;
         /// Cuckoo filters.
-        CUCKOO = 23, "cuckoo";
+        #[bitflags(flag_name = "cuckoo")]
+        const CUCKOO = 1 << 23;
         /// Count-min sketches.
-        CMS = 24, "cms";
+        #[bitflags(flag_name = "cms")]
+        const CMS = 1 << 24;
         /// Top-k sketches.
-        TOPK = 25, "topk";
+        #[bitflags(flag_name = "topk")]
+        const TOPK = 1 << 25;
         /// t-digests.
-        TDIGEST = 26, "tdigest";
+        #[bitflags(flag_name = "tdigest")]
+        const TDIGEST = 1 << 26;
         /// Time series.
-        TIMESERIES = 27, "timeseries";
+        #[bitflags(flag_name = "timeseries")]
+        const TIMESERIES = 1 << 27;
         /// Search.
-        SEARCH = 28, "search";
+        #[bitflags(flag_name = "search")]
+        const SEARCH = 1 << 28;
     }
 }

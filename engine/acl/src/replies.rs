@@ -93,15 +93,16 @@ impl DeniedFor {
 
 /// Writes the reply of ACL CAT: the names of all categories.
 pub fn write_categories(reply: &mut Reply<'_>) {
-    reply.bulks(Categories::NAMES.iter().map(|(_, name)| name));
+    let names = Categories::all().iter_names().map(|(name, _)| name);
+    reply.bulks(names.collect::<Vec<_>>());
 }
 
 /// Looks up an ACL category by its name, ignoring case.
 #[must_use]
 pub fn category(name: &[u8]) -> Option<Categories> {
-    let mut names = Categories::NAMES.iter();
-    let found = names.find(|(_, known)| known.as_bytes().eq_ignore_ascii_case(name));
-    found.map(|(category, _)| *category)
+    let mut names = Categories::all().iter_names();
+    let found = names.find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name));
+    found.map(|(_, category)| category)
 }
 
 /// Writes the reply of ACL GETUSER: a map.

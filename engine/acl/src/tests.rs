@@ -7,7 +7,7 @@ use dovetail_config::{Config, Text};
 const READ: Categories = Categories::READ;
 const ADMIN: Categories = Categories::ADMIN;
 const SLOW: Categories = Categories::SLOW;
-const NONE: Categories = Categories::none();
+const NONE: Categories = Categories::empty();
 
 /// The commands: a container with two subcommands, and some without.
 fn catalog() -> Catalog {

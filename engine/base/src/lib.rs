@@ -2,7 +2,6 @@
 
 #![forbid(unsafe_code)]
 
-pub mod bit_set;
 pub mod budget;
 pub mod crc64;
 pub mod double;

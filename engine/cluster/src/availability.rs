@@ -141,7 +141,7 @@ fn fail_if_agreed(state: &mut NodeState, key: NodeKey) {
 
     let id = node.id;
     set_failed(state, key);
-    state.broadcast(&Body::Fail(id), MessageFlags::none());
+    state.broadcast(&Body::Fail(id), MessageFlags::empty());
 }
 
 fn set_failed(state: &mut NodeState, key: NodeKey) {

@@ -313,7 +313,7 @@ pub(crate) fn ask_best_replica(state: &mut NodeState) -> bool {
     state.failover.offered_until = Some(state.time().plus(OFFER_MAX));
     let line = "is asked to take over from this primary";
     state.log_node(log_event::CLUSTER_FAILOVER, replica, line);
-    state.send_on(link, &Body::StartManualFailover, MessageFlags::none());
+    state.send_on(link, &Body::StartManualFailover, MessageFlags::empty());
     true
 }
 

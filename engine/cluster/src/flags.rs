@@ -1,39 +1,49 @@
 //! The flags that nodes have in messages and in the table of nodes.
 
-use dovetail_base::bit_set;
+use bitflags::bitflags;
 
-bit_set! {
+bitflags! {
     /// The role and the abilities of a node, and its health as the reporting node sees it. CLUSTER NODES lists the
     /// flags that have a name, in this order.
-    NodeFlags: u16 {
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct NodeFlags: u16 {
         /// The node is the reporting node itself.
-        MYSELF = 4, "myself";
+        #[bitflags(flag_name = "myself")]
+        const MYSELF = 1 << 4;
         /// The node is a primary, with or without slots.
-        PRIMARY = 0, "master";
+        #[bitflags(flag_name = "master")]
+        const PRIMARY = 1 << 0;
         /// The node is a replica.
-        REPLICA = 1, "slave";
+        #[bitflags(flag_name = "slave")]
+        const REPLICA = 1 << 1;
         /// PFAIL: the reporting node cannot reach the node.
-        SUSPECTED = 2, "fail?";
+        #[bitflags(flag_name = "fail?")]
+        const SUSPECTED = 1 << 2;
         /// FAIL: a majority of the primaries cannot reach the node.
-        FAILED = 3, "fail";
+        #[bitflags(flag_name = "fail")]
+        const FAILED = 1 << 3;
         /// The handshake with the node is not finished, so its ID is still unknown.
-        HANDSHAKE = 5, "handshake";
+        #[bitflags(flag_name = "handshake")]
+        const HANDSHAKE = 1 << 5;
         /// The address of the node is unknown.
-        NO_ADDRESS = 6, "noaddr";
+        #[bitflags(flag_name = "noaddr")]
+        const NO_ADDRESS = 1 << 6;
         /// The node never starts an automatic failover (`cluster-replica-no-failover`).
-        NO_FAILOVER = 9, "nofailover";
+        #[bitflags(flag_name = "nofailover")]
+        const NO_FAILOVER = 1 << 9;
     }
 }
 
+/// These flags have no name in CLUSTER NODES. `all`, `!` and `from_bits_truncate` leave them out.
 impl NodeFlags {
     /// The node is a target for replica migration: if it has no replica, one may move to it from another primary.
-    pub const TAKES_REPLICAS: Self = Self(0x0100);
+    pub const TAKES_REPLICAS: Self = Self::from_bits_retain(0x0100);
     /// The node understands heartbeat extensions.
-    pub const EXTENSIONS: Self = Self(0x0400);
+    pub const EXTENSIONS: Self = Self::from_bits_retain(0x0400);
     /// The node accepts Pub/Sub messages with the short ("light") header. Only Valkey and Dovetail do.
-    pub const LIGHT_PUBLISH: Self = Self(0x0800);
+    pub const LIGHT_PUBLISH: Self = Self::from_bits_retain(0x0800);
     /// The node is a replica that considers its primary failed.
-    pub const PRIMARY_FAILED: Self = Self(0x2000);
+    pub const PRIMARY_FAILED: Self = Self::from_bits_retain(0x2000);
     /// PFAIL and FAIL.
     pub(crate) const DOWN: Self = Self::SUSPECTED.union(Self::FAILED);
 
@@ -43,31 +53,32 @@ impl NodeFlags {
         if is_set {
             self.union(other)
         } else {
-            self.without(other)
+            self.difference(other)
         }
     }
 }
 
-bit_set! {
+bitflags! {
     /// The flags of a single message.
-    MessageFlags: u8 {
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct MessageFlags: u8 {
         /// The sender has paused writes for a manual failover, so its replication offset is final.
-        WRITES_PAUSED = 0, "paused";
+        const WRITES_PAUSED = 1 << 0;
         /// The sender asks for a vote although its primary has not failed, because this is a manual failover.
-        FORCED_VOTE = 1, "forced";
+        const FORCED_VOTE = 1 << 1;
         /// The sender understands heartbeat extensions.
-        EXTENSIONS = 2, "extensions";
+        const EXTENSIONS = 1 << 2;
         /// The sender reads the flag `PROVISIONAL`. Redis and Valkey do not, so they get no provisional claims.
-        READS_PROVISIONAL = 6, "reads-provisional";
+        const READS_PROVISIONAL = 1 << 6;
         /// The sender is in a linearizable shard and is not its confirmed primary, so its claim can include slots that the shard
         /// has given up. Only Dovetail sets and reads this flag.
-        PROVISIONAL = 7, "provisional";
+        const PROVISIONAL = 1 << 7;
     }
 }
 
 impl MessageFlags {
     /// These flags if `is_set`, and otherwise none.
     pub(crate) const fn only_if(self, is_set: bool) -> Self {
-        if is_set { self } else { Self::none() }
+        if is_set { self } else { Self::empty() }
     }
 }

@@ -182,7 +182,8 @@ impl NodeRecord {
             }
         }
 
-        let names = self.flags.names().collect::<Vec<_>>().join(",");
+        let names = self.flags.iter_names().map(|(name, _)| name);
+        let names = names.collect::<Vec<_>>().join(",");
         let names = if names.is_empty() { "noflags" } else { &names };
         let primary = self
             .primary
@@ -325,9 +326,8 @@ fn read_grant(text: &str) -> Result<(NodeId, SlotSet), String> {
 fn read_flags(text: &str) -> Result<NodeFlags, String> {
     let mut flags = NodeFlags::default();
     for name in text.split(',').filter(|name| *name != "noflags") {
-        let known = NodeFlags::NAMES.iter().find(|(_, known)| *known == name);
-        let (flag, _) = known.ok_or_else(|| format!("the flag '{name}' is unknown"))?;
-        flags = flags.union(*flag);
+        flags |=
+            NodeFlags::from_name(name).ok_or_else(|| format!("the flag '{name}' is unknown"))?;
     }
     Ok(flags)
 }

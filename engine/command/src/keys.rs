@@ -136,7 +136,7 @@ pub fn find_key(
 ) -> Result<Option<KeyArg>, KeysError> {
     if let (Some(index), [keys]) = (only_key(spec), spec.keys) {
         // Fast path for most requests. The general code below costs several times as much.
-        let flags = keys.flags.without(KeyFlags::INCOMPLETE);
+        let flags = keys.flags.difference(KeyFlags::INCOMPLETE);
         let index = usize::from(index);
         let key = (index < args.len()).then_some(KeyArg { index, flags });
         return Ok(key.filter(|key| is_wanted(*key)));
@@ -242,7 +242,7 @@ fn key_indexes(
         Some(begin) => span_of(keys, begin, args)?,
         None => NO_ARGS,
     };
-    let flags = keys.flags.without(KeyFlags::INCOMPLETE);
+    let flags = keys.flags.difference(KeyFlags::INCOMPLETE);
     let indexes = (first..=last).step_by(step.max(1));
     Ok(indexes.map(move |index| KeyArg { index, flags }))
 }

@@ -2,7 +2,7 @@
 //! from it.
 
 use super::{Ctx, Outcome};
-use dovetail_base::bit_set::bit_set;
+use bitflags::bitflags;
 use dovetail_dataset::value::Value;
 use dovetail_resp::Args;
 use dovetail_seam::value_type::PageReader;
@@ -21,126 +21,160 @@ pub type PagePlan = for<'a> fn(&Args<'a>, usize, &mut Value, &mut dyn PageReader
 /// The plan of a command that touches no elements, such as LLEN.
 pub const NO_PAGES: PagePlan = |_, _, _, _| {};
 
-bit_set! {
+bitflags! {
     /// How a command behaves; names as COMMAND reports them.
-    Flags: u32 {
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct Flags: u32 {
         /// May change the dataset.
-        WRITE = 0, "write";
+        #[bitflags(flag_name = "write")]
+        const WRITE = 1 << 0;
         /// Only reads the dataset.
-        READONLY = 1, "readonly";
+        #[bitflags(flag_name = "readonly")]
+        const READONLY = 1 << 1;
         /// May need more memory: refused when `maxmemory` is reached.
-        DENYOOM = 2, "denyoom";
+        #[bitflags(flag_name = "denyoom")]
+        const DENYOOM = 1 << 2;
         /// For operators.
-        ADMIN = 3, "admin";
+        #[bitflags(flag_name = "admin")]
+        const ADMIN = 1 << 3;
         /// Part of publish and subscribe.
-        PUBSUB = 4, "pubsub";
+        #[bitflags(flag_name = "pubsub")]
+        const PUBSUB = 1 << 4;
         /// Refused in scripts.
-        NOSCRIPT = 5, "noscript";
+        #[bitflags(flag_name = "noscript")]
+        const NOSCRIPT = 1 << 5;
         /// May block the client.
-        BLOCKING = 6, "blocking";
+        #[bitflags(flag_name = "blocking")]
+        const BLOCKING = 1 << 6;
         /// Allowed while the dataset is being loaded.
-        LOADING = 7, "loading";
+        #[bitflags(flag_name = "loading")]
+        const LOADING = 1 << 7;
         /// Allowed on a replica with stale data.
-        STALE = 8, "stale";
+        #[bitflags(flag_name = "stale")]
+        const STALE = 1 << 8;
         /// Not shown to MONITOR.
-        SKIP_MONITOR = 9, "skip_monitor";
+        #[bitflags(flag_name = "skip_monitor")]
+        const SKIP_MONITOR = 1 << 9;
         /// Not in the slow log.
-        SKIP_SLOWLOG = 10, "skip_slowlog";
+        #[bitflags(flag_name = "skip_slowlog")]
+        const SKIP_SLOWLOG = 1 << 10;
         /// Cluster: accepted for a slot that is being imported.
-        ASKING = 11, "asking";
+        #[bitflags(flag_name = "asking")]
+        const ASKING = 1 << 11;
         /// Constant or logarithmic time.
-        FAST = 12, "fast";
+        #[bitflags(flag_name = "fast")]
+        const FAST = 1 << 12;
         /// Allowed before authentication.
-        NO_AUTH = 13, "no_auth";
+        #[bitflags(flag_name = "no_auth")]
+        const NO_AUTH = 1 << 13;
         /// The keys are optional.
-        NO_MANDATORY_KEYS = 14, "no_mandatory_keys";
+        #[bitflags(flag_name = "no_mandatory_keys")]
+        const NO_MANDATORY_KEYS = 1 << 14;
         /// Refused during asynchronous loading.
-        NO_ASYNC_LOADING = 15, "no_async_loading";
+        #[bitflags(flag_name = "no_async_loading")]
+        const NO_ASYNC_LOADING = 1 << 15;
         /// Refused inside MULTI.
-        NO_MULTI = 16, "no_multi";
+        #[bitflags(flag_name = "no_multi")]
+        const NO_MULTI = 1 << 16;
         /// The key positions depend on the arguments.
-        MOVABLE_KEYS = 17, "movablekeys";
+        #[bitflags(flag_name = "movablekeys")]
+        const MOVABLE_KEYS = 1 << 17;
         /// Allowed while a slow script blocks the server.
-        ALLOW_BUSY = 18, "allow_busy";
+        #[bitflags(flag_name = "allow_busy")]
+        const ALLOW_BUSY = 1 << 18;
         /// May write or propagate: refused while writes are paused.
-        MAY_REPLICATE = 19, "may_replicate";
+        #[bitflags(flag_name = "may_replicate")]
+        const MAY_REPLICATE = 1 << 19;
     }
 }
 
-bit_set! {
+bitflags! {
     /// Special properties of a few commands, for the executor. COMMAND does not report these.
-    Traits: u32 {
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct Traits: u32 {
         /// Runs the commands that MULTI has queued, so the executor's checks apply to those commands: EXEC.
-        RUNS_QUEUE = 0, "runs_queue";
+        const RUNS_QUEUE = 1 << 0;
         /// Selects the database for the commands after it.
-        SELECTS_DATABASE = 1, "selects_database";
+        const SELECTS_DATABASE = 1 << 1;
         /// Runs at once inside MULTI; other commands are queued.
-        RUNS_INSIDE_MULTI = 2, "runs_inside_multi";
+        const RUNS_INSIDE_MULTI = 1 << 2;
         /// Allowed for a client that is subscribed to a channel and uses RESP2.
-        FOR_SUBSCRIBERS = 3, "for_subscribers";
+        const FOR_SUBSCRIBERS = 1 << 3;
         /// Its replies are pub/sub messages, which CLIENT REPLY OFF does not suppress.
-        REPLIES_WITH_MESSAGES = 4, "replies_with_messages";
+        const REPLIES_WITH_MESSAGES = 1 << 4;
         /// Fails like a write while a disk error makes the server refuse writes, so that health checks notice: PING.
-        REPORTS_DISK_ERRORS = 5, "reports_disk_errors";
+        const REPORTS_DISK_ERRORS = 1 << 5;
         /// Saves the dataset unless its argument is NOSAVE.
-        SAVES_UNLESS_NOSAVE = 6, "saves_unless_nosave";
+        const SAVES_UNLESS_NOSAVE = 1 << 6;
         /// Runs a script that it names by its SHA1 digest.
-        RUNS_CACHED_SCRIPT = 7, "runs_cached_script";
+        const RUNS_CACHED_SCRIPT = 1 << 7;
         /// Replies with a flat list of elements in no defined order.
-        LISTS_UNORDERED = 8, "lists_unordered";
+        const LISTS_UNORDERED = 1 << 8;
         /// Runs a function of a library.
-        RUNS_FUNCTION = 9, "runs_function";
+        const RUNS_FUNCTION = 1 << 9;
         /// Is declared as a write, but may only read and reply with data, as GETEX does.
-        MAY_ONLY_READ = 10, "may_only_read";
+        const MAY_ONLY_READ = 1 << 10;
         /// Does not count as the next command after CLIENT CACHING. For commands about the connection itself.
-        KEEPS_CACHING_CHOICE = 11, "keeps_caching_choice";
+        const KEEPS_CACHING_CHOICE = 1 << 11;
         /// Moves keys to another server, and so may run while their hash slot is leaving this node: MIGRATE.
-        MOVES_KEYS = 12, "moves_keys";
+        const MOVES_KEYS = 1 << 12;
         /// An admin command that a replica nevertheless accepts in the replication stream: CLUSTER SYNCSLOTS.
-        CONCERNS_REPLICAS = 13, "concerns_replicas";
+        const CONCERNS_REPLICAS = 1 << 13;
         /// Looks only at the names, types and expire times of its keys, so cold values stay on disk: EXISTS, TTL.
-        IGNORES_VALUES = 14, "ignores_values";
+        const IGNORES_VALUES = 1 << 14;
         /// Does nothing but delete keys, so it may run while a damaged cold value fails the snapshots: DEL, FLUSHDB.
-        ONLY_DELETES = 15, "only_deletes";
+        const ONLY_DELETES = 1 << 15;
         /// A read whose reply the executor does not limit: it shows each stored element at most once, as that of LRANGE does, or
         /// the handler takes it from its budget.
-        BOUNDS_OWN_REPLY = 16, "bounds_own_reply";
+        const BOUNDS_OWN_REPLY = 1 << 16;
         /// May make a replica leave its primary, so the changes that it has received run first: REPLICAOF, SHUTDOWN.
-        LEAVES_PRIMARY = 17, "leaves_primary";
+        const LEAVES_PRIMARY = 1 << 17;
         /// Goes through the smallest of its sets and looks up those members in the others, so it needs only their pages: SINTER.
-        INTERSECTS = 18, "intersects";
+        const INTERSECTS = 1 << 18;
         /// The same with its first set, unless going through the others is less work: SDIFF.
-        SUBTRACTS = 19, "subtracts";
+        const SUBTRACTS = 1 << 19;
         /// Goes through all its sets: SUNION. Like the two above, it runs as an external operation if it needs too many pages.
-        UNITES = 20, "unites";
+        const UNITES = 1 << 20;
     }
 }
 
-bit_set! {
+bitflags! {
     /// The ways in which a command accesses the keys of one specification.
-    KeyFlags: u16 {
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct KeyFlags: u16 {
         /// Reads and writes.
-        RW = 0, "RW";
+        #[bitflags(flag_name = "RW")]
+        const RW = 1 << 0;
         /// Reads only.
-        RO = 1, "RO";
+        #[bitflags(flag_name = "RO")]
+        const RO = 1 << 1;
         /// Overwrites the value without reading it.
-        OW = 2, "OW";
+        #[bitflags(flag_name = "OW")]
+        const OW = 1 << 2;
         /// Removes the value without reading it.
-        RM = 3, "RM";
+        #[bitflags(flag_name = "RM")]
+        const RM = 1 << 3;
         /// Returns, copies or otherwise uses the stored data.
-        ACCESS = 4, "access";
+        #[bitflags(flag_name = "access")]
+        const ACCESS = 1 << 4;
         /// Changes existing data.
-        UPDATE = 5, "update";
+        #[bitflags(flag_name = "update")]
+        const UPDATE = 1 << 5;
         /// Adds data.
-        INSERT = 6, "insert";
+        #[bitflags(flag_name = "insert")]
+        const INSERT = 1 << 6;
         /// Removes data.
-        DELETE = 7, "delete";
+        #[bitflags(flag_name = "delete")]
+        const DELETE = 1 << 7;
         /// The argument looks like a key but is not one.
-        NOT_KEY = 8, "not_key";
+        #[bitflags(flag_name = "not_key")]
+        const NOT_KEY = 1 << 8;
         /// There may be more keys than this specification describes.
-        INCOMPLETE = 9, "incomplete";
+        #[bitflags(flag_name = "incomplete")]
+        const INCOMPLETE = 1 << 9;
         /// The flags depend on the arguments.
-        VARIABLE_FLAGS = 10, "variable_flags";
+        #[bitflags(flag_name = "variable_flags")]
+        const VARIABLE_FLAGS = 1 << 10;
     }
 }
 
@@ -190,7 +224,7 @@ impl Group {
         match self {
             Self::Array => ("array", Categories::ARRAY),
             Self::Bitmap => ("bitmap", Categories::BITMAP),
-            Self::Cluster => ("cluster", Categories::none()),
+            Self::Cluster => ("cluster", Categories::empty()),
             Self::Connection => ("connection", Categories::CONNECTION),
             Self::Generic => ("generic", Categories::KEYSPACE),
             Self::Geo => ("geo", Categories::GEO),
@@ -198,10 +232,10 @@ impl Group {
             Self::Hyperloglog => ("hyperloglog", Categories::HYPERLOGLOG),
             Self::List => ("list", Categories::LIST),
             // These commands get the category `@pubsub` from their flag PUBSUB.
-            Self::Pubsub => ("pubsub", Categories::none()),
+            Self::Pubsub => ("pubsub", Categories::empty()),
             Self::Scripting => ("scripting", Categories::SCRIPTING),
-            Self::Sentinel => ("sentinel", Categories::none()),
-            Self::Server => ("server", Categories::none()),
+            Self::Sentinel => ("sentinel", Categories::empty()),
+            Self::Server => ("server", Categories::empty()),
             Self::Set => ("set", Categories::SET),
             Self::SortedSet => ("sorted-set", Categories::SORTEDSET),
             Self::Stream => ("stream", Categories::STREAM),
@@ -215,7 +249,7 @@ impl Group {
             Self::Tdigest => ("tdigest", Categories::TDIGEST),
             Self::TimeSeries => ("timeseries", Categories::TIMESERIES),
             Self::Search => ("search", Categories::SEARCH),
-            Self::Module => ("module", Categories::none()),
+            Self::Module => ("module", Categories::empty()),
         }
     }
 }
@@ -493,9 +527,9 @@ impl<H: Copy> Spec<H> {
             name,
             arity,
             last_keyword: "",
-            flags: Flags::none(),
-            traits: Traits::none(),
-            categories: Categories::none(),
+            flags: Flags::empty(),
+            traits: Traits::empty(),
+            categories: Categories::empty(),
             keys: &[],
             pages: None,
             channels: Channels::None,

@@ -3,146 +3,138 @@
 use super::error::ConfigError;
 use super::setting::{Kind, Setting, Source, single};
 use super::text::quote;
-use dovetail_base::bit_set::bit_set;
+use bitflags::bitflags;
 
 const UNKNOWN_CLASS: ConfigError =
     ConfigError::Syntax("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.");
 
-bit_set! {
+bitflags! {
     /// A set of event classes, together with the kinds of channels (`K`, `E`) to publish them on. The letters are in
     /// the order in which CONFIG GET prints them.
-    EventClasses: u32 {
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct EventClasses: u32 {
         /// Commands for values of any type, such as DEL and RENAME.
-        GENERIC = 2, "g";
+        #[bitflags(flag_name = "g")]
+        const GENERIC = 1 << 2;
         /// String commands.
-        STRING = 3, "$";
+        #[bitflags(flag_name = "$")]
+        const STRING = 1 << 3;
         /// List commands.
-        LIST = 4, "l";
+        #[bitflags(flag_name = "l")]
+        const LIST = 1 << 4;
         /// Set commands.
-        SET = 5, "s";
+        #[bitflags(flag_name = "s")]
+        const SET = 1 << 5;
         /// Hash commands.
-        HASH = 6, "h";
+        #[bitflags(flag_name = "h")]
+        const HASH = 1 << 6;
         /// Sorted set commands.
-        ZSET = 7, "z";
+        #[bitflags(flag_name = "z")]
+        const ZSET = 1 << 7;
         /// A key has expired.
-        EXPIRED = 8, "x";
+        #[bitflags(flag_name = "x")]
+        const EXPIRED = 1 << 8;
         /// The server evicted a key because of `maxmemory`.
-        EVICTED = 9, "e";
+        #[bitflags(flag_name = "e")]
+        const EVICTED = 1 << 9;
         /// Stream commands.
-        STREAM = 10, "t";
+        #[bitflags(flag_name = "t")]
+        const STREAM = 1 << 10;
         /// Events of modules.
-        MODULE = 12, "d";
+        #[bitflags(flag_name = "d")]
+        const MODULE = 1 << 12;
         /// Commands for arrays.
-        ARRAY = 16, "a";
+        #[bitflags(flag_name = "a")]
+        const ARRAY = 1 << 16;
         /// A command created a key. Not part of `A`.
-        NEW = 13, "n";
+        #[bitflags(flag_name = "n")]
+        const NEW = 1 << 13;
         /// A command has replaced the whole value of a key. Not part of `A`.
-        OVERWRITTEN = 14, "o";
+        #[bitflags(flag_name = "o")]
+        const OVERWRITTEN = 1 << 14;
         /// A command has changed the type of a key. Not part of `A`.
-        TYPE_CHANGED = 15, "c";
+        #[bitflags(flag_name = "c")]
+        const TYPE_CHANGED = 1 << 15;
         /// Publish on `__keyspace@<db>__:<key>`.
-        KEYSPACE = 0, "K";
+        #[bitflags(flag_name = "K")]
+        const KEYSPACE = 1 << 0;
         /// Publish on `__keyevent@<db>__:<event>`.
-        KEYEVENT = 1, "E";
+        #[bitflags(flag_name = "E")]
+        const KEYEVENT = 1 << 1;
         /// A command tried to read a key that does not exist. Not part of `A`.
-        KEY_MISS = 11, "m";
+        #[bitflags(flag_name = "m")]
+        const KEY_MISS = 1 << 11;
         /// Commands for path hashes, a type that only Valkey has.
-        PATH_HASH = 17, "p";
+        #[bitflags(flag_name = "p")]
+        const PATH_HASH = 1 << 17;
         /// Publish the fields of hashes on `__subkeyspace@<db>__:<key>`.
-        SUBKEYSPACE = 18, "S";
+        #[bitflags(flag_name = "S")]
+        const SUBKEYSPACE = 1 << 18;
         /// Publish the fields of hashes on `__subkeyevent@<db>__:<event>`.
-        SUBKEYEVENT = 19, "T";
+        #[bitflags(flag_name = "T")]
+        const SUBKEYEVENT = 1 << 19;
         /// Publish the events of each field on `__subkeyspaceitem@<db>__:<key>`, a newline, and the field.
-        SUBKEYSPACE_ITEM = 20, "I";
+        #[bitflags(flag_name = "I")]
+        const SUBKEYSPACE_ITEM = 1 << 20;
         /// Publish the fields of hashes on `__subkeyspaceevent@<db>__:<event>|<key>`.
-        SUBKEYSPACE_EVENT = 21, "V";
+        #[bitflags(flag_name = "V")]
+        const SUBKEYSPACE_EVENT = 1 << 21;
     }
 }
 
-const _: () = {
-    let mut named = 0_u32;
-    let mut index = 0;
-    while index < EventClasses::NAMES.len() {
-        let class = EventClasses::NAMES[index].0.0;
-        assert!(named & class == 0, "a class has one letter");
-        named |= class;
-        index += 1;
-    }
-};
+const _: () = assert!(
+    EventClasses::all().bits().count_ones() as usize
+        == <EventClasses as bitflags::Flags>::FLAGS.len(),
+    "a class has one letter"
+);
 
 impl EventClasses {
-    /// No class at all.
-    pub const NONE: Self = Self(0);
     /// `A`: an alias for the classes `g`, `$`, `l`, `s`, `h`, `z`, `x`, `e`, `t`, `d` and `a`.
-    pub const ALL: Self = Self(
-        Self::GENERIC.0
-            | Self::STRING.0
-            | Self::LIST.0
-            | Self::SET.0
-            | Self::HASH.0
-            | Self::ZSET.0
-            | Self::EXPIRED.0
-            | Self::EVICTED.0
-            | Self::STREAM.0
-            | Self::MODULE.0
-            | Self::ARRAY.0,
-    );
+    pub const ALL: Self = Self::GENERIC
+        .union(Self::STRING)
+        .union(Self::LIST)
+        .union(Self::SET)
+        .union(Self::HASH)
+        .union(Self::ZSET)
+        .union(Self::EXPIRED)
+        .union(Self::EVICTED)
+        .union(Self::STREAM)
+        .union(Self::MODULE)
+        .union(Self::ARRAY);
 
     /// The classes for `letters`; `None` if a letter is unknown.
     #[must_use]
     fn from_letters(letters: &[u8]) -> Option<Self> {
-        letters.iter().try_fold(Self::NONE, |classes, letter| {
-            let mut names = Self::NAMES.iter().chain(&[(Self::ALL, "A")]);
-            let (class, _) = names.find(|(_, name)| name.as_bytes() == [*letter])?;
-            Some(classes | *class)
+        letters.iter().try_fold(Self::empty(), |classes, letter| {
+            let mut names = Self::all().iter_names().chain([("A", Self::ALL)]);
+            let (_, class) = names.find(|(name, _)| name.as_bytes() == [*letter])?;
+            Some(classes | class)
         })
-    }
-
-    /// Whether all of `others` are in this set.
-    #[must_use]
-    #[inline]
-    pub const fn contains(self, others: Self) -> bool {
-        self.0 & others.0 == others.0
     }
 
     /// Whether the events of `class` name the hash fields that they concern (`S`, `T`, `I` or `V`).
     #[must_use]
     #[inline]
     pub const fn names_fields(self, class: Self) -> bool {
-        let channels = Self::SUBKEYSPACE.0
-            | Self::SUBKEYEVENT.0
-            | Self::SUBKEYSPACE_ITEM.0
-            | Self::SUBKEYSPACE_EVENT.0;
-        self.0 & channels != 0 && self.0 & class.0 == Self::HASH.0
-    }
-
-    /// Whether no class is set.
-    #[must_use]
-    #[inline]
-    pub const fn is_empty(self) -> bool {
-        self.0 == 0
-    }
-
-    /// The set as a bit mask, for storing it as a number.
-    #[must_use]
-    pub const fn bits(self) -> u32 {
-        self.0
+        let channels = Self::SUBKEYSPACE
+            .union(Self::SUBKEYEVENT)
+            .union(Self::SUBKEYSPACE_ITEM)
+            .union(Self::SUBKEYSPACE_EVENT);
+        self.intersects(channels) && self.intersection(class).bits() == Self::HASH.bits()
     }
 
     /// The letters for this set. Parsing them gives the same set.
     #[must_use]
     pub fn letters(self) -> String {
-        let letters: String = if self.contains(Self::ALL) {
-            ["A"]
-                .into_iter()
-                .chain(self.without(Self::ALL).names())
-                .collect()
+        let (mut letters, others) = if self.contains(Self::ALL) {
+            ("A".to_owned(), self.difference(Self::ALL))
         } else {
-            self.names().collect()
+            (String::new(), self)
         };
+        letters.extend(others.iter_names().map(|(letter, _)| letter));
         debug_assert_eq!(
-            Self::from_letters(letters.as_bytes()).map(Self::bits),
-            Some(self.0),
+            Self::from_letters(letters.as_bytes()),
+            Some(self),
             "the letters name all classes"
         );
         letters

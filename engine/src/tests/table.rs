@@ -156,8 +156,10 @@ fn facts_of(row: &Row) -> String {
         argv.join(" ")
     };
     let (first, last, step) = legacy_range(row.spec).unwrap_or_default();
-    let flags = sorted(row.flags.without(NOT_COMPARED).names().collect());
-    let categories = sorted(row.spec.all_categories().names().collect());
+    let flags = row.flags.difference(NOT_COMPARED).iter_names();
+    let flags = sorted(flags.map(|(name, _)| name).collect());
+    let categories = row.spec.all_categories().iter_names();
+    let categories = sorted(categories.map(|(name, _)| name).collect());
     let tips = sorted(row.spec.tips.to_vec());
     let name = &row.full_name;
     let arity = row.spec.arity;
@@ -169,7 +171,7 @@ fn facts_of(row: &Row) -> String {
 fn command_properties_match_those_of_redis() {
     let without = |line: &str| {
         let mut fields: Vec<String> = line.split(';').map(str::to_owned).collect();
-        let shown = |flag: &&str| !NOT_COMPARED.names().any(|name| name == *flag);
+        let shown = |flag: &&str| !NOT_COMPARED.iter_names().any(|(name, _)| name == *flag);
         if WITH_MORE_OPTIONS.contains(&&*fields[0]) {
             fields[1].insert(0, '-');
         }

@@ -374,7 +374,7 @@ fn build_table(parts: &BusOptions, rng: &mut Rng, now: Micros) -> NodeTable {
 /// Creates another node from its line in `nodes.conf`, without its slots.
 fn restore_node(record: &NodeRecord, now: Micros) -> Node {
     let lasting_flags = NodeFlags::FAILED | NodeFlags::NO_ADDRESS | NodeFlags::NO_FAILOVER;
-    let flags = record.flags.common(lasting_flags);
+    let flags = record.flags.intersection(lasting_flags);
     let mut node = Node::new(record.id, record.address, flags, now);
     node.set_role(record.primary);
     // Allow replica migration to every primary: its former replicas may have gone while this node

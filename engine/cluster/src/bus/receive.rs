@@ -201,7 +201,7 @@ impl ClusterBus {
 
         let announced =
             NodeFlags::NO_FAILOVER | NodeFlags::LIGHT_PUBLISH | NodeFlags::PRIMARY_FAILED;
-        let flags = node.flags.without(announced) | header.flags.common(announced);
+        let flags = node.flags.difference(announced) | header.flags.intersection(announced);
         let has_new_flags = node.flags != flags;
         node.flags = flags;
 

@@ -242,9 +242,9 @@ impl Rig {
             sender: id(1 + self.below(6)),
             slots: slots.bits(),
             primary: (primary < 6).then(|| id(primary)),
-            flags: NodeFlags(self.rng.bits().to_le_bytes()[0].into()),
+            flags: NodeFlags::from_bits_retain(self.rng.bits().to_le_bytes()[0].into()),
             is_cluster_ok: true,
-            message_flags: MessageFlags(self.rng.bits().to_le_bytes()[0] | 4),
+            message_flags: MessageFlags::from_bits_retain(self.rng.bits().to_le_bytes()[0] | 4),
         };
         let mut entries = Vec::new();
         let mut facts = Vec::new();
@@ -260,7 +260,7 @@ impl Rig {
                     secondary_port: 0,
                     bus_port: 2,
                 },
-                flags: NodeFlags(self.rng.bits().to_le_bytes()[0].into()),
+                flags: NodeFlags::from_bits_retain(self.rng.bits().to_le_bytes()[0].into()),
             };
             entry.write(&mut entries);
         }

@@ -79,7 +79,7 @@ impl GossipEntry {
                 secondary_port: number_u16(bytes, 100),
                 ..read_host(&bytes[48..48 + IP_BYTES])
             },
-            flags: NodeFlags(number_u16(bytes, 98)),
+            flags: NodeFlags::from_bits_retain(number_u16(bytes, 98)),
         })
     }
 
@@ -89,7 +89,7 @@ impl GossipEntry {
         out.extend_from_slice(&self.ping_sent_secs.to_be_bytes());
         out.extend_from_slice(&self.pong_received_secs.to_be_bytes());
         let to = self.address;
-        let flags = self.flags.0;
+        let flags = self.flags.bits();
         write_host(out, &to);
         for number in [to.port, to.bus_port, flags, to.secondary_port, 0] {
             out.extend_from_slice(&number.to_be_bytes());

@@ -281,9 +281,9 @@ fn decode_header(bytes: &[u8; HEADER_BYTES]) -> Result<Header<'_>, Malformed> {
             .ok_or(Malformed("the name of the sender is invalid"))?,
         slots: slots.ok_or(Malformed("it is shorter than a header"))?,
         primary,
-        flags: NodeFlags(number_u16(bytes, at::FLAGS)),
+        flags: NodeFlags::from_bits_retain(number_u16(bytes, at::FLAGS)),
         is_cluster_ok: bytes[at::STATE] == 0,
-        message_flags: MessageFlags(bytes[at::MESSAGE_FLAGS]),
+        message_flags: MessageFlags::from_bits_retain(bytes[at::MESSAGE_FLAGS]),
     })
 }
 

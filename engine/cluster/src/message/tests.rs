@@ -28,7 +28,7 @@ fn header(slots: &SlotSet) -> Header<'_> {
         sender: id("29c792799a9ae7f963ec99f2734cba5ea1fbc147"),
         slots: slots.bits(),
         primary: None,
-        flags: NodeFlags(0x1c11),
+        flags: NodeFlags::from_bits_retain(0x1c11),
         is_cluster_ok: false,
         message_flags: MessageFlags::EXTENSIONS,
     }

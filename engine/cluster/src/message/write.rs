@@ -27,7 +27,7 @@ pub fn write(out: &mut Vec<u8>, header: &Header<'_>, body: &Body<'_>) {
         (at::EXTENSION_COUNT, layout.extension_count),
         (at::SECONDARY_PORT, header.address.secondary_port),
         (at::BUS_PORT, header.address.bus_port),
-        (at::FLAGS, header.flags.0),
+        (at::FLAGS, header.flags.bits()),
     ] {
         put(at, &number.to_be_bytes());
     }
@@ -50,7 +50,7 @@ pub fn write(out: &mut Vec<u8>, header: &Header<'_>, body: &Body<'_>) {
     }
 
     put(at::STATE, &[u8::from(!header.is_cluster_ok)]);
-    put(at::MESSAGE_FLAGS, &[header.message_flags.0]);
+    put(at::MESSAGE_FLAGS, &[header.message_flags.bits()]);
 }
 
 /// Appends a light publish message, which lacks the full header. Only nodes that announce support for it understand

@@ -41,7 +41,7 @@ impl NodeState {
             sender: me.id,
             slots: primary.slots.bits(),
             primary: me.primary,
-            flags: (me.flags.common(announced) | always)
+            flags: (me.flags.intersection(announced) | always)
                 .with(NodeFlags::PRIMARY_FAILED, has_failed),
             is_cluster_ok: self.is_ok,
             message_flags: MessageFlags::WRITES_PAUSED.only_if(has_paused)
@@ -75,7 +75,7 @@ impl NodeState {
     /// Sends a message to a node on the connection that this node has opened.
     pub(crate) fn send_to(&mut self, key: NodeKey, body: &Body<'_>) {
         if let Some(link) = self.table.get(key).and_then(|node| node.link) {
-            self.send_on(link, body, MessageFlags::none());
+            self.send_on(link, body, MessageFlags::empty());
         }
     }
 
@@ -117,7 +117,7 @@ impl NodeState {
                 if node.has(NodeFlags::LIGHT_PUBLISH) {
                     self.send_in_order(link, &light);
                 } else {
-                    self.send_on(link, &Body::Publish(*published), MessageFlags::none());
+                    self.send_on(link, &Body::Publish(*published), MessageFlags::empty());
                 }
             }
         }

@@ -16,7 +16,7 @@ pub(crate) fn without_overwrite_events<T>(
     write: impl FnOnce(&mut Db) -> T,
 ) -> T {
     let enabled = keyspace.notifies();
-    keyspace.set_notify(enabled.without(CLASSES));
+    keyspace.set_notify(enabled.difference(CLASSES));
     let result = write(keyspace.db(db));
     keyspace.set_notify(enabled);
     result

@@ -51,7 +51,7 @@ group! {
         /// with `h`, four more letters enable notifications for individual hash fields, and require neither
         /// `K` nor `E`: `S` for `__subkeyspace@<db>__`, `T` for `__subkeyevent@<db>__`, `I` for
         /// `__subkeyspaceitem@<db>__`, and `V` for `__subkeyspaceevent@<db>__`.
-        notify_keyspace_events: EventClasses = EventClasses::NONE,
+        notify_keyspace_events: EventClasses = EventClasses::empty(),
         "notify-keyspace-events", Kind::Letters, Mutable, Live;
 
         /// Whether INFO keysizes includes memory usage histograms for lists, sets, sorted sets and hashes. In

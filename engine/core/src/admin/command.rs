@@ -109,7 +109,7 @@ fn getkeysandflags(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.array(2);
         ctx.reply.bulk(request.get(key.index));
         let flags = resolved_flags(spec, key.flags, &request);
-        write_names(&mut ctx.reply, flags.names());
+        write_names(&mut ctx.reply, names(flags));
     }
     Ok(())
 }
@@ -176,8 +176,8 @@ const FILTERS: &[(&str, Filter)] = &[
     ("aclcat", |row, name| {
         row.spec
             .all_categories()
-            .names()
-            .any(|category| is(name, category))
+            .iter_names()
+            .any(|(category, _)| is(name, category))
     }),
 ];
 
@@ -224,7 +224,7 @@ fn describe(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     reply.array(10);
     reply.bulk(row.full_name.as_bytes());
     reply.integer(i64::from(spec.arity));
-    let flags = row.flags.without(Flags::MAY_REPLICATE).names();
+    let flags = names(row.flags.difference(Flags::MAY_REPLICATE));
     write_names(reply, flags.chain(row.module.map(|_| "module")));
 
     // The first key, the last key and the step; all 0 if no key has a fixed position.
@@ -233,7 +233,7 @@ fn describe(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     reply.integer(last);
     reply.integer(step);
 
-    write_prefixed_names(reply, "@", spec.all_categories().names());
+    write_prefixed_names(reply, "@", names(spec.all_categories()));
     reply.set(spec.tips.len());
     for tip in spec.tips {
         reply.bulk(tip.as_bytes());
@@ -275,7 +275,7 @@ fn describe_keys(reply: &mut Reply<'_>, keys: &Keys) {
     if !keys.notes.is_empty() {
         reply.field("notes").bulk(keys.notes.as_bytes());
     }
-    write_names(reply.field("flags"), keys.flags.names());
+    write_names(reply.field("flags"), names(keys.flags));
 
     reply.bulk(b"begin_search");
     match keys.begin {
@@ -310,6 +310,11 @@ fn describe_keys(reply: &mut Reply<'_>, keys: &Keys) {
         }
         Find::Unknown => write_search_method(reply, "unknown", &[]),
     }
+}
+
+/// The names of the flags that are set, in the order of their declaration.
+fn names(flags: impl bitflags::Flags) -> impl Iterator<Item = &'static str> {
+    flags.iter_names().map(|(name, _)| name)
 }
 
 fn write_search_method_header(reply: &mut Reply<'_>, kind: &str, field_count: usize) {

@@ -43,7 +43,7 @@ impl RequestFlags {
     const fn join(self, other: Self) -> Self {
         Self {
             any: self.any.union(other.any),
-            all: self.all.common(other.all),
+            all: self.all.intersection(other.all),
         }
     }
 
@@ -70,8 +70,8 @@ pub(crate) fn flags_of_all(ctx: &ServerCtx<'_>, queue: &[QueuedCommand]) -> Requ
         RequestFlags::of_one(flags)
     });
     let neutral = RequestFlags {
-        any: Flags::none(),
-        all: Flags(u32::MAX),
+        any: Flags::empty(),
+        all: Flags::all(),
     };
     flags.fold(neutral, RequestFlags::join)
 }
@@ -133,10 +133,10 @@ fn declared_flags(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> F
 
     let Some(declared) = declared.filter(|declared| declared.any) else {
         // A script without a `#!` line may call any command, so it must not run on stale data.
-        return row.flags.without(Flags::STALE);
+        return row.flags.difference(Flags::STALE);
     };
 
-    let mut flags = row.flags.without(DECLARED);
+    let mut flags = row.flags.difference(DECLARED);
     if !declared.no_writes {
         flags = flags | Flags::WRITE | Flags::MAY_REPLICATE;
         if !declared.allow_oom {

@@ -323,7 +323,7 @@ impl Dispatcher<'_> {
         let is_inside_unit = session.has(SessionFlags::EXECUTING);
         if !is_inside_unit {
             // Pass no flags: the script might never write, so the checks for writing are made at its first write.
-            begin_unit(&mut self.ctx, Flags::none());
+            begin_unit(&mut self.ctx, Flags::empty());
         }
 
         // The script's result is limited like any reply of this client.

@@ -61,7 +61,7 @@ sub("failover", -3, own!(alter::failover), "2.8.4").doc("master-name [COORDINATE
 sub("flushconfig", 2, own!(alter::confirm_saved), "2.8.4").doc("", "Writes the configuration file, with the present state."),
 GET_ADDRESS,
 alias("get-primary-addr-by-name", GET_ADDRESS),
-sub("help", 2, help, "6.2.0").flags(Flags::none()).doc("", "Explains the subcommands."),
+sub("help", 2, help, "6.2.0").flags(Flags::empty()).doc("", "Explains the subcommands."),
 sub("info-cache", -3, own!(query::info_cache), "3.2.0").doc("master-name [master-name ...]", "Returns the last INFO of primaries and their replicas."),
 IS_DOWN,
 alias("is-primary-down-by-addr", IS_DOWN),

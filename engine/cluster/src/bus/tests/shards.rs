@@ -152,7 +152,7 @@ fn a_replica_pauses_no_writes_for_the_manual_failover_of_its_former_replica() {
         epoch: 1,
         ..SUCCESSOR
     };
-    rig.receive(&behind, &Body::StartManualFailover, MessageFlags::none());
+    rig.receive(&behind, &Body::StartManualFailover, MessageFlags::empty());
     assert!(!rig.bus.state.failover.must_pause_writes());
 }
 
@@ -287,7 +287,7 @@ fn an_elected_node_leaves_a_former_member_the_slots_of_its_new_shard() {
         owner: id(4),
         slots: slots.bits(),
     };
-    rig.receive(&STRANGER, &update, MessageFlags::none());
+    rig.receive(&STRANGER, &update, MessageFlags::empty());
 
     let saved = ClusterRecord::read(rig.bus.record().write().as_bytes()).expect("a whole file");
     assert_eq!(saved.doubtful_slots, slots);
@@ -392,7 +392,7 @@ fn an_elected_node_takes_reported_slots_unless_another_node_serves_them() {
             owner: id(1),
             slots: reported.bits(),
         };
-        rig.receive(&member, &update, MessageFlags::none());
+        rig.receive(&member, &update, MessageFlags::empty());
         rig.bus.state.table.me().slots.common(&reported).ranges()
     };
 
@@ -429,9 +429,9 @@ fn a_provisional_claim_goes_only_to_nodes_that_recognize_it() {
     let ping = Body::Heartbeat(Heartbeat::Ping, Gossip::default(), Extensions::new(0, &[]));
 
     for (is_provisional, flags, is_claimed) in [
-        (true, MessageFlags::none(), false),
+        (true, MessageFlags::empty(), false),
         (true, MessageFlags::READS_PROVISIONAL, true),
-        (false, MessageFlags::none(), true),
+        (false, MessageFlags::empty(), true),
     ] {
         let mut rig = Rig::in_shard(true);
         rig.bus.state.replication.is_provisional = is_provisional;

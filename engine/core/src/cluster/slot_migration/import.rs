@@ -338,7 +338,7 @@ fn execute_stream(server: &mut ServerState, import: &mut Import) {
 /// sends the deletions, and clients get no notifications about keys that they cannot see.
 fn execute_slice(server: &mut ServerState, import: &mut Import) -> Result<(), String> {
     server.keyspace.suspend_expiry(true);
-    let notify = server.keyspace.set_notify(EventClasses::NONE);
+    let notify = server.keyspace.set_notify(EventClasses::empty());
     if let Some(conn) = server.clients.get_mut(IMPORTER) {
         conn.session_mut().select(import.db);
     }

@@ -734,7 +734,7 @@ fn check_is_change(
     // Allow admin commands that write or are replicated, such as PFDEBUG and CLUSTER SETSLOT.
     let changes = Flags::WRITE.union(Flags::MAY_REPLICATE);
     let refused = if row.flags.intersects(changes) {
-        refused.without(Flags::ADMIN)
+        refused.difference(Flags::ADMIN)
     } else {
         refused
     };

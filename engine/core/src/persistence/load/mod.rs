@@ -513,7 +513,7 @@ fn new_loading(
     server.persistence.set_loading(Some(load), &server.config);
 
     server.keyspace.suspend_expiry(true);
-    let notify = server.keyspace.set_notify(EventClasses::NONE);
+    let notify = server.keyspace.set_notify(EventClasses::empty());
 
     debug_assert!(
         server.clients.get(LOADER).is_none(),
