@@ -3,7 +3,6 @@
 //! | directory | what it holds |
 //! | --- | --- |
 //! | [`announcer`] | the thread that tells the members of a shard that this server is busy |
-//! | [`cdc`] | the sink for change data capture that works with any message broker |
 //! | [`child`] | forked child processes, in which the engine writes snapshots |
 //! | [`cold`] | the stores for values that do not fit into memory |
 //! | [`compression`] | LZ4 and Zstandard with trained dictionaries, for values in memory |
@@ -22,7 +21,6 @@
 #![deny(unsafe_code)]
 
 pub mod announcer;
-pub mod cdc;
 pub mod child;
 pub mod cold;
 pub mod compression;

@@ -186,7 +186,7 @@ impl Backends {
         Ok(self)
     }
 
-    /// Adds a sink for change data capture, for the directive `cdc-url`.
+    /// Adds a sink for change data capture, for the directive `cdc-url`. Selecting it needs the Cargo feature `cdc`.
     ///
     /// # Errors
     /// When its scheme is taken or malformed.

@@ -15,16 +15,12 @@ const BUILT_IN: &[(BrokerKind, Open)] = &[
     #[cfg(feature = "jetstream")]
     (BrokerKind::JetStream, |url, config, waker| {
         let topic = dovetail_jetstream::NatsTopic::new(url, config)?;
-        Ok(Box::new(dovetail_backends::cdc::BrokerSink::new(
-            topic, waker,
-        )))
+        Ok(Box::new(dovetail_cdc::BrokerSink::new(topic, waker)))
     }),
     #[cfg(feature = "kafka")]
     (BrokerKind::Kafka, |url, config, waker| {
         let topic = dovetail_kafka::KafkaTopic::new(url, config)?;
-        Ok(Box::new(dovetail_backends::cdc::BrokerSink::new(
-            topic, waker,
-        )))
+        Ok(Box::new(dovetail_cdc::BrokerSink::new(topic, waker)))
     }),
 ];
 

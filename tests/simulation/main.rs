@@ -4,6 +4,7 @@
 //! advances only when the event loop reads the clock.
 
 mod building;
+#[cfg(feature = "cdc")]
 mod cdc;
 mod clusters;
 mod linearizable;

@@ -104,14 +104,17 @@ macro_rules! one {
 /// Selects the optimized build. All suites that use it have the same features, so cargo builds nothing twice.
 macro_rules! optimized {
     () => {
-        "--profile ci --features dovetail-server/chinese,dovetail-server/phonetic,dovetail-server/slow-tests"
+        "--profile ci --features dovetail-server/chinese,dovetail-server/phonetic,dovetail-server/jetstream,dovetail-server/slow-tests"
     };
 }
 
 /// The beginning of a command line that runs tests of the default packages in the optimized build, also the slow ones.
 macro_rules! test_optimized {
     () => {
-        concat!("test --no-fail-fast --features slow-tests ", optimized!())
+        concat!(
+            "test --no-fail-fast --features cdc,slow-tests ",
+            optimized!()
+        )
     };
 }
 
@@ -135,7 +138,7 @@ macro_rules! tools {
     () => {
         concat!(
 "--package dovetail-bench --package dovetail-plugins --package dovetail-embedded-stores",
-" --package dovetail-simulator --package dovetail-log",
+" --package dovetail-simulator --package dovetail-cdc --package dovetail-log",
 " --package dovetail-tests --package dovetail-testkit --package dovetail-history --package xtask")
     };
 }
@@ -146,7 +149,7 @@ macro_rules! linted {
         concat!(
             optimized!(),
             " --config .cargo/without-librdkafka.toml",
-            " --workspace --exclude dovetail-module-tests --features slow-tests,",
+            " --workspace --exclude dovetail-module-tests --features cdc,slow-tests,",
             shipped_features!()
         )
     };

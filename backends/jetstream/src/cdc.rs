@@ -23,7 +23,7 @@ use async_nats::jetstream::response::Response;
 use async_nats::jetstream::stream::{LastRawMessageErrorKind, Stream};
 use async_nats::jetstream::{self, Context, ErrorCode};
 use bytes::Bytes;
-use dovetail_backends::cdc::{Broker, Claim, Lister, Writer};
+use dovetail_cdc::{Broker, Claim, Lister, Writer};
 use dovetail_config::Cdc;
 use dovetail_seam::cdc::{Batch, Listed, Record, RecordKey, fingerprint};
 use dovetail_seam::error::{ErrorKind, SeamError};

@@ -12,6 +12,7 @@ mod admin;
 mod alerts;
 mod before_sleep;
 mod blocking;
+#[cfg_attr(not(feature = "cdc"), path = "cdc/left_out.rs")]
 mod cdc;
 mod check;
 mod client;
@@ -146,7 +147,7 @@ pub struct EngineOptions {
     pub ack_policies: &'static [AckPolicyEntry],
     /// The link that carries changes to another system. Direct replicas need none.
     pub replication_link: Option<OpenLink>,
-    /// Where change data capture publishes the changed keys. `None` turns it off.
+    /// Where change data capture publishes the changed keys. `None` turns it off. A sink needs the Cargo feature `cdc`.
     pub change_sink: Option<Box<dyn ChangeSink>>,
     /// The bus, if this server is a node of a cluster.
     pub cluster: Option<Box<ClusterBus>>,
@@ -228,6 +229,15 @@ impl Engine {
 
         let http_clients = HttpClients::new(options.http_endpoints);
         let change_sink = options.change_sink.take();
+        if change_sink.is_some() && !cfg!(feature = "cdc") {
+            return Err(StartError::Unsupported(Unsupported {
+                directive: "cdc-url",
+                reason: ConfigError::Missing(
+                    "This build has no change data capture. Build it with the Cargo feature `cdc`.",
+                ),
+            }));
+        }
+
         let mut server = ServerState::new(options, tables)?;
         admin::config::follow_config(&mut server.ctx());
         if server.replication.is_linearizable() {

@@ -9,9 +9,9 @@ mod writer;
 
 use crate::address::Address;
 use anyhow::{Result, ensure};
-use dovetail_backends::cdc::{Broker, Lister};
 use dovetail_backends::sys::alloc::keep_freed_memory_of_c_libraries;
 use dovetail_base::murmur::murmur32;
+use dovetail_cdc::{Broker, Lister};
 use dovetail_config::Cdc;
 use dovetail_seam::cdc::RecordKey;
 use dovetail_seam::error::{ErrorKind, SeamError};

@@ -8,7 +8,7 @@ use super::KafkaTopic;
 use crate::client::TIMEOUT;
 use crate::connection_error::name_missing_acl;
 use anyhow::{Context as _, Result, ensure};
-use dovetail_backends::cdc::Lister;
+use dovetail_cdc::Lister;
 use dovetail_seam::cdc::{Listed, RecordKey, fingerprint};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};

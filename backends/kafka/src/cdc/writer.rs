@@ -6,7 +6,7 @@ use super::{KafkaTopic, partition_of, seam_error};
 use crate::client::TIMEOUT;
 use crate::connection_error::{ConnectionError, name_missing_acl};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use dovetail_backends::cdc::{Claim, Writer};
+use dovetail_cdc::{Claim, Writer};
 use dovetail_seam::cdc::{Batch, Record};
 use dovetail_seam::error::SeamError;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};

@@ -33,6 +33,7 @@ pub(crate) use commands::{
 };
 pub(crate) use fanout::{FanoutQueue, Fanouts};
 pub(crate) use redirect::client_side;
+#[cfg(feature = "cdc")]
 pub(crate) use slot_migration::jobs::settled_slots;
 pub(crate) use slot_migration::state::SlotMigrations;
 pub(crate) use trim_stats::migration_fields;

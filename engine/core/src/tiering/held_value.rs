@@ -126,6 +126,7 @@ impl HeldValue {
     ///
     /// # Errors
     /// When a page cannot be read, or the pages do not fit into memory.
+    #[cfg(feature = "cdc")]
     pub(crate) fn page_in_string(
         &mut self,
         keyspace: &mut Keyspace,

@@ -233,7 +233,7 @@ impl Observers {
     }
 
     fn is_needed(&self) -> bool {
-        self.has_clients() || self.followed.is_some() || self.journal.is_some() || self.is_guarded
+        self.has_clients() || self.followed.is_some() || self.journal().is_some() || self.is_guarded
     }
 
     /// Says whether the input locks must learn of changes, because one of them guards keys of this database.
@@ -271,10 +271,20 @@ impl Observers {
         }
     }
 
+    /// The journal, while there is one.
+    #[inline]
+    pub(super) const fn journal(&self) -> Option<&SharedJournal> {
+        if cfg!(feature = "cdc") {
+            self.journal.as_ref()
+        } else {
+            None
+        }
+    }
+
     /// Adds `key` to the journal, if there is one, and tells the input locks. A later call for the same key replaces the reason.
     pub(super) fn note_in_journal(&self, key: &[u8], reason: Reason) {
         self.note_in_locks(Some(key));
-        if let Some(journal) = &self.journal {
+        if let Some(journal) = self.journal() {
             let unix_ms = self.common.unix_ms.get();
             journal.borrow_mut().note(self.db, key, reason, unix_ms);
         }
@@ -283,7 +293,7 @@ impl Observers {
     /// Tells the journal, if there is one, and the input locks that any key may have changed.
     pub(super) fn note_gap_in_journal(&self) {
         self.note_in_locks(None);
-        if let Some(journal) = &self.journal {
+        if let Some(journal) = self.journal() {
             journal.borrow_mut().note_replaced(self.db);
         }
     }

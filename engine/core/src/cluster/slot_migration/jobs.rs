@@ -5,7 +5,7 @@ use crate::cluster::SlotMigrations;
 use crate::server_state::ServerState;
 use dovetail_aof::write::command;
 use dovetail_base::{Micros, Now};
-use dovetail_cluster::{ClusterView, NodeId, SlotSet};
+use dovetail_cluster::{NodeId, SlotSet};
 use dovetail_seam::log_event;
 use std::fmt::Display;
 
@@ -79,7 +79,11 @@ pub(crate) fn hide_arriving_keys(server: &mut ServerState) {
 }
 
 /// The slots of this node whose keys are all here, and that no other node can be writing to.
-pub(crate) fn settled_slots(view: &ClusterView, migrations: &SlotMigrations) -> SlotSet {
+#[cfg(feature = "cdc")]
+pub(crate) fn settled_slots(
+    view: &dovetail_cluster::ClusterView,
+    migrations: &SlotMigrations,
+) -> SlotSet {
     let mut slots = view.slots_of_me().clone();
     for slot in view.migrating.keys().chain(view.importing.keys()) {
         slots.remove(*slot);

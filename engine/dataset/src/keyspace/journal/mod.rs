@@ -4,14 +4,18 @@
 //! later. For a large collection that would be too slow, so the reader can *follow* a key, and gets its [`Edits`] as well.
 //! Invariant: after any change, either the key is in the queue or the journal reports a *gap*. A gap means that any key may
 //! have changed, as after a flush or when the journal is full.
+//!
+//! Without the Cargo feature `cdc`, no journal can be started, and the compiler drops all code that would write to it.
 
 mod edits;
 mod positions;
 mod queue;
+#[cfg(feature = "cdc")]
 mod scan;
 
 pub use edits::{ChangedElements, EDITS_MAX, Edits, Element, ElementValue};
 pub use positions::{GAPS_MAX, ListPositions};
+#[cfg(feature = "cdc")]
 pub use scan::{ReadPage, Scan, Slice};
 
 use super::{Db, Entry, Key, KeyHasher, Keyspace};
@@ -213,6 +217,7 @@ impl Journal {
 
 impl Keyspace {
     /// Starts a journal of all changes from now on, which can use `limit` bytes.
+    #[cfg(feature = "cdc")]
     pub fn start_journal(&mut self, limit: usize) -> SharedJournal {
         let journal = Rc::new(RefCell::new(Journal {
             hasher: self.hasher.clone(),
@@ -229,6 +234,7 @@ impl Keyspace {
     }
 
     /// Stops noting changes in the journal.
+    #[cfg(feature = "cdc")]
     pub fn stop_journal(&mut self) {
         self.set_journal(None);
     }
@@ -237,9 +243,10 @@ impl Keyspace {
     #[must_use]
     #[inline]
     pub fn journal(&self) -> Option<&SharedJournal> {
-        self.dbs.first()?.observers.journal.as_ref()
+        self.dbs.first()?.observers.journal()
     }
 
+    #[cfg(feature = "cdc")]
     fn set_journal(&mut self, journal: Option<&SharedJournal>) {
         for db in &mut self.dbs {
             db.observers.journal = journal.cloned();
@@ -254,7 +261,7 @@ impl Db {
     /// Call it once, right after [`Self::changed`], and never without that call. `describe` runs only if the key is followed.
     #[inline]
     pub fn describe_change(&self, key: &Key<'_>, describe: impl FnOnce(&mut Edits, Entry<'_>)) {
-        if let Some(journal) = &self.observers.journal {
+        if let Some(journal) = self.observers.journal() {
             let mut describe = Some(describe);
             self.describe_in(journal, key, &mut |edits, entry| {
                 if let Some(describe) = describe.take() {
@@ -285,7 +292,7 @@ impl Db {
     #[must_use]
     #[inline]
     pub fn wants_description(&self, key: &Key<'_>) -> bool {
-        let journal = self.observers.journal.as_ref();
+        let journal = self.observers.journal();
         journal.is_some_and(|journal| {
             journal
                 .borrow_mut()

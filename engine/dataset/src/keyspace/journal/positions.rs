@@ -21,6 +21,7 @@ impl ListPositions {
     }
 
     /// The number of elements below `position`, in a list with `len` elements.
+    #[cfg(feature = "cdc")]
     pub(super) fn count_below(&self, position: i64, len: usize) -> usize {
         let (mut low, mut high) = (0, len);
         while low < high {

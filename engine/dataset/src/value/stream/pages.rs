@@ -6,7 +6,7 @@
 use super::measured::MeasuredMap;
 use super::node::Node;
 use super::number::{push_id, take_id};
-use super::{Entry, Extra, Stream, StreamId, Threshold};
+use super::{Extra, Stream, StreamId, Threshold};
 use crate::value::BLOB_BYTES;
 use crate::value::directory::{IMPOSSIBLE, ensure};
 use dovetail_seam::value_type::{
@@ -92,11 +92,12 @@ impl Stream {
 
     /// Visits the entries from `first` to the end of their node, which stays cold if it is. Returns the highest id that belongs to
     /// the node, or `None` if `read_page` does not have its page.
+    #[cfg(feature = "cdc")]
     pub(crate) fn visit_node(
         &self,
         first: StreamId,
         read_page: &mut dyn FnMut(&Page) -> Option<Vec<u8>>,
-        visit: &mut dyn FnMut(Entry<'_>),
+        visit: &mut dyn FnMut(super::Entry<'_>),
     ) -> Option<StreamId> {
         let next = self.full.range(first..).next();
         let last = next.map_or(StreamId::MAX, |(key, _)| *key);
@@ -116,6 +117,7 @@ impl Stream {
     }
 
     /// The pages of the cold nodes among the next `nodes` from the id `first` on.
+    #[cfg(feature = "cdc")]
     pub(crate) fn cold_pages_from(&self, first: StreamId, nodes: usize) -> Vec<Page> {
         let nodes = self.full.range(first..).take(nodes);
         let cold = nodes.filter(|(_, node)| node.is_cold());

@@ -12,7 +12,9 @@ mod tests;
 
 pub use super::hash::Limits;
 pub use large::Zset;
-pub(crate) use pages::{Separator, UnsavedIndex, members_of_page, page_of_members};
+#[cfg(feature = "cdc")]
+pub(crate) use pages::Separator;
+pub(crate) use pages::{UnsavedIndex, members_of_page, page_of_members};
 pub use small::Pairs;
 pub(super) use small::push as push_pair;
 

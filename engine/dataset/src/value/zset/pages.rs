@@ -15,7 +15,6 @@ use crate::value::pieces::{Content, Layout, Piece};
 use dovetail_base::varint::{push_text, take_text};
 use dovetail_memory::LeafRef;
 use dovetail_seam::value_type::{DirectoryWriter, Draft, Page, PageReader, PageWriter, Pageable};
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -28,6 +27,7 @@ const HALF_LEAF: usize = 32;
 const SCAN_LEAVES_MAX: usize = 256;
 
 /// A place between two members, in the order of scores and then bytes.
+#[cfg(feature = "cdc")]
 #[derive(Clone, Debug)]
 pub(crate) struct Separator(f64, Vec<u8>);
 
@@ -164,6 +164,7 @@ impl Zset {
 
     /// The leaves from the highest down, beginning with the one that has the place just below `bound`. Each comes with the bound
     /// for the leaves below it, if there are any. Unlike a rank, a bound stays valid when the sorted set changes.
+    #[cfg(feature = "cdc")]
     pub(crate) fn pieces_below(
         &self,
         bound: Option<Separator>,
@@ -183,9 +184,10 @@ impl Zset {
     }
 
     /// The last leaf that begins below `bound`, and where it begins, unless it is the first leaf. No leaf is read.
+    #[cfg(feature = "cdc")]
     fn leaf_below(&self, bound: Option<&Separator>) -> (LeafRef, Option<Separator>) {
         // The search passes ever higher separators below the bound. The last of them is the start of the leaf.
-        let start = RefCell::new(None);
+        let start = std::cell::RefCell::new(None);
         let leaf = self.ranked.leaf_of_partition(&|score, member| {
             let is_below = bound.is_none_or(|bound| (score, member) < (bound.0, &bound.1[..]));
             if is_below {

@@ -4,6 +4,8 @@
 //! *writer* with a name of its own, which the broker can fence for good. `claims` decides which writers must be fenced.
 //! Invariant: a writer ends with its first error. The engine then opens a new session and repairs the topic.
 
+#![forbid(unsafe_code)]
+
 mod claims;
 
 use claims::Claims;
