@@ -8,6 +8,6 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-pub(crate) fn main() -> ExitCode {
+fn main() -> ExitCode {
     dovetail_server::main(std::env::args_os())
 }

@@ -14,9 +14,10 @@ use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
 };
+use dovetail_tests::setup::subject;
 use dovetail_tests::{Client, Launch, SOURCES, Server, until};
 
-use crate::group::{program, restart};
+use crate::group::restart;
 use crate::log::{Log, Place as _, each_log};
 
 each_log! {
@@ -173,7 +174,7 @@ fn read_tables(dir: &Path) -> Result<Mirror> {
 }
 
 pub(crate) fn launch(log: &Log) -> Result<Launch> {
-    let launch = quick_replication(Launch::new(&program()?));
+    let launch = quick_replication(Launch::new(&subject()?));
     let launch = launch
         .option("cdc-url", &log.addresses())
         .option("cdc-topic", log.name());
@@ -580,7 +581,7 @@ fn a_restarted_replica_of_the_stream_has_all_records_on_jetstream() -> Result<()
 
     let mut cluster = Cluster::start(3)?;
     let proxy = Proxy::to(cluster.ports().next().context("no port")?)?;
-    let server = Launch::new(&program()?)
+    let server = Launch::new(&subject()?)
         .option("cdc-url", &format!("nats://127.0.0.1:{}", proxy.port()))
         .option("cdc-topic", "shop")
         .start()?;

@@ -1,7 +1,5 @@
 //! A primary and its followers, with a log between them.
 
-use std::path::PathBuf;
-
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::field;
@@ -14,20 +12,9 @@ use dovetail_tests::{Launch, Server, until};
 
 use crate::log::Place;
 
-/// The server that was built with the client of a broker.
-pub(crate) fn program() -> Result<PathBuf> {
-    let program = subject()?.with_file_name("dovetail-server-log");
-    ensure!(
-        program.is_file(),
-        "{} is missing: the suites `replication-log` and `kafka` of `cargo x test` build it",
-        program.display()
-    );
-    Ok(program)
-}
-
 /// A primary that writes to the log.
 pub(crate) fn launch(log: &impl Place) -> Result<Launch> {
-    let launch = quick_replication(Launch::new(&program()?));
+    let launch = quick_replication(Launch::new(&subject()?));
     let launch = launch.option("replication-log", &log.addresses());
     Ok(launch.option("replication-log-name", log.name()))
 }

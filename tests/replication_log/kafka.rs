@@ -1,13 +1,12 @@
 //! A broker of Kafka for one test, and a small client that damages what it stores.
 //!
 //! `DOVETAIL_KAFKA=host:port` names any broker; properties may follow, as in `replication-log`. Without it, and for tests
-//! that kill or configure the broker, each test starts the Apache Kafka that `cargo x setup --kafka` has installed.
+//! that kill or configure the broker, each test starts the Apache Kafka that `cargo x setup` has installed.
 
 use std::fs::{self, OpenOptions};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::FileExt as _;
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, SystemTime};
@@ -26,9 +25,15 @@ const DELETE_RECORDS: i16 = 21;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The settings of a single broker that starts quickly.
+/// Any 16 bytes, in Base64.
+const CLUSTER_ID: &str = "ZG92ZXRhaWwtdGVzdHMtMQ";
+
+/// The settings of a single broker that is its own controller, and starts quickly.
 const PROPERTIES: &str = "
-broker.id=1
+node.id=1
+process.roles=broker,controller
+controller.listener.names=CONTROLLER
+listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL
 log.dirs=data
 log.cleaner.dedupe.buffer.size=16777216
 log.index.size.max.bytes=1048576
@@ -38,20 +43,13 @@ offsets.topic.replication.factor=1
 transaction.state.log.num.partitions=1
 transaction.state.log.replication.factor=1
 transaction.state.log.min.isr=1
-zookeeper.connection.timeout.ms=60000
-zookeeper.session.timeout.ms=60000
 ";
 
 pub(crate) struct Broker {
     address: String,
     /// The name of the log. Tests that share a broker have different ones.
     pub(crate) name: String,
-    own: Option<Processes>,
-}
-
-struct Processes {
-    kafka: Server,
-    zookeeper: Server,
+    own: Option<Server>,
 }
 
 impl Broker {
@@ -72,34 +70,46 @@ impl Broker {
     }
 
     pub(crate) fn start() -> Result<Self> {
-        Self::start_with(&[], "")
+        Self::start_with(&[], "", &[])
     }
 
-    /// Starts a broker with a plaintext port, these other `listeners`, and more lines for its `server.properties`.
-    pub(crate) fn start_with(listeners: &[String], properties: &str) -> Result<Self> {
-        let mut command = java("org.apache.zookeeper.server.ZooKeeperServerMain")?;
-        let (dir, zookeeper_port) = (TempDir::new()?, free_port()?);
-        let settings = format!(
-            "dataDir=data\nclientPortAddress=127.0.0.1\nclientPort={zookeeper_port}\nforceSync=no\n"
-        );
-        fs::write(dir.path().join("zoo.cfg"), settings)?;
-        command.arg("zoo.cfg");
-        let zookeeper = Server::spawn(command, dir, zookeeper_port)?;
-
+    /// Starts a broker with a plaintext port, these other `listeners`, more lines for its `server.properties`, and
+    /// `scram_users` such as `SCRAM-SHA-256=[name=ann,password=secret]`.
+    pub(crate) fn start_with(
+        listeners: &[String],
+        properties: &str,
+        scram_users: &[&str],
+    ) -> Result<Self> {
         let (dir, port) = (TempDir::new()?, free_port()?);
         let address = format!("127.0.0.1:{port}");
-        let listeners = [&[format!("PLAINTEXT://{address}")], listeners].concat();
+        let controller = format!("127.0.0.1:{}", free_port()?);
+        let own = [
+            format!("PLAINTEXT://{address}"),
+            format!("CONTROLLER://{controller}"),
+        ];
         let settings = format!(
-            "{PROPERTIES}zookeeper.connect=127.0.0.1:{zookeeper_port}\nlisteners={}\n{properties}",
-            listeners.join(",")
+            "{PROPERTIES}controller.quorum.voters=1@{controller}\nlisteners={}\n{properties}",
+            [&own, listeners].concat().join(",")
         );
         fs::write(dir.path().join("server.properties"), settings)?;
-        let kafka = start_kafka(dir, port)?;
+
+        let mut format = java(Jars::Broker, "kafka.tools.StorageTool")?;
+        format.args([
+            "format",
+            "--config",
+            "server.properties",
+            "--cluster-id",
+            CLUSTER_ID,
+        ]);
+        for user in scram_users {
+            format.args(["--add-scram", user]);
+        }
+        run(format.current_dir(dir.path()))?;
 
         Ok(Self {
             address,
             name: "dovetail".to_owned(),
-            own: Some(Processes { kafka, zookeeper }),
+            own: Some(start_kafka(dir, port)?),
         })
     }
 
@@ -108,39 +118,24 @@ impl Broker {
         format!("kafka://{}", self.address)
     }
 
-    fn own(&self) -> Result<&Processes> {
+    pub(crate) fn process(&self) -> Result<&Server> {
         let own = self.own.as_ref();
         own.context("the test has not started this broker")
     }
 
-    pub(crate) fn process(&self) -> Result<&Server> {
-        Ok(&self.own()?.kafka)
-    }
-
     /// Kills the broker, unless it has ended, and starts it with its files.
     pub(crate) fn restart(&mut self) -> Result<()> {
-        let Processes { kafka, zookeeper } = self.own.take().context("there is no broker")?;
+        let kafka = self.own.take().context("there is no broker")?;
         let port = kafka.port();
-        let dir = kafka.into_dir();
-
-        // The ID of the killed broker would stay taken until its session expires.
-        let server = format!("127.0.0.1:{}", zookeeper.port());
-        for node in ["/brokers/ids/1", "/controller"] {
-            // This fails, harmlessly, if the session has expired already.
-            let mut delete = java("org.apache.zookeeper.ZooKeeperMain")?;
-            delete.args(["-server", &server, "delete", node]).output()?;
-        }
-
-        let kafka = start_kafka(dir, port)?;
-        self.own = Some(Processes { kafka, zookeeper });
+        self.own = Some(start_kafka(kafka.into_dir(), port)?);
         Ok(())
     }
 
-    /// Runs a tool of Kafka, such as `AclCommand`. `ZOOKEEPER` in the arguments stands for its address.
-    pub(crate) fn administer(&self, tool: &str, arguments: &str) -> Result<()> {
-        let zookeeper = format!("127.0.0.1:{}", self.own()?.zookeeper.port());
-        let arguments = arguments.replace("ZOOKEEPER", &zookeeper);
-        run(java(&format!("kafka.admin.{tool}"))?.args(arguments.split(' ')))
+    /// Runs Kafka's tool for ACLs with these `arguments`.
+    pub(crate) fn change_acls(&self, arguments: &str) -> Result<()> {
+        let mut tool = java(Jars::Tools, "org.apache.kafka.tools.AclCommand")?;
+        tool.args(["--bootstrap-server", &self.address]);
+        run(tool.args(arguments.split(' ')))
     }
 
     /// Hides a record that is alone in its batch. No request can delete a record in the middle of a topic, so this turns
@@ -276,23 +271,26 @@ impl Broker {
     }
 }
 
-/// The folder with Java and OpenSSL in `bin`, and Kafka in `jars`.
-pub(crate) fn installation() -> Result<PathBuf> {
-    let folder = installed()?.join("kafka");
-    ensure!(
-        folder.join("jars").is_dir(),
-        "Kafka is missing: `cargo x setup --kafka` installs it"
-    );
-    Ok(folder)
+/// The parts of Kafka that are installed separately.
+#[derive(Clone, Copy)]
+enum Jars {
+    Broker,
+    Tools,
 }
 
-/// A command that runs a class of Kafka or ZooKeeper, in a JVM that starts with little CPU time.
-fn java(class: &str) -> Result<Command> {
-    let folder = installation()?;
-    let mut command = Command::new(folder.join("bin/java"));
+/// A command that runs a class of Kafka, in a JVM that starts with little CPU time.
+fn java(jars: Jars, class: &str) -> Result<Command> {
+    let (folder, setup) = match jars {
+        Jars::Broker => ("kafka/jars", "cargo x setup"),
+        Jars::Tools => ("kafka-tools/jars", "cargo x setup --kafka"),
+    };
+    let folder = installed()?.join(folder);
+    ensure!(folder.is_dir(), "{class} is missing: `{setup}` installs it");
+
+    let mut command = Command::new("java");
     command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m"]);
-    command.args(["-XX:-UsePerfData", "-Dzookeeper.jmx.log4j.disable=true"]);
-    command.arg("-cp").arg(folder.join("jars/*")).arg(class);
+    command.arg("-XX:-UsePerfData");
+    command.arg("-cp").arg(folder.join("*")).arg(class);
     command.stdin(Stdio::null());
     Ok(command)
 }
@@ -306,12 +304,12 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
 }
 
 fn start_kafka(dir: TempDir, port: u16) -> Result<Server> {
-    let mut command = java("kafka.Kafka")?;
+    let mut command = java(Jars::Broker, "kafka.Kafka")?;
     command.arg("server.properties");
     let mut kafka = Server::spawn(command, dir, port)?;
 
     // After a restart, the log also has the lines of the earlier runs.
-    let starts = |log: &str| log.matches("[KafkaServer id=1] started").count();
+    let starts = |log: &str| log.matches("Kafka Server started").count();
     let earlier = starts(&kafka.log());
     let mut has_started = || {
         // The log is long, and the JVM needs the CPU time more.

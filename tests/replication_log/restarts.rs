@@ -9,10 +9,11 @@ use dovetail_tests::durable::{aof_folder, await_field, stop};
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests, quick_replication};
+use dovetail_tests::setup::subject;
 
 use crate::group::{
     Network, await_log, await_problem, await_published, await_stored, ensure_no_gap, launch,
-    program, restart, start_follower,
+    restart, start_follower,
 };
 
 #[test]
@@ -76,7 +77,7 @@ fn a_primary_says_why_its_log_does_not_advance() -> Result<()> {
 
 #[test]
 fn a_replica_keeps_what_the_restored_aof_of_its_primary_lacks() -> Result<()> {
-    let plain = quick_replication(Launch::new(&program()?));
+    let plain = quick_replication(Launch::new(&subject()?));
     let durable = plain.clone().option("appendonly", "yes");
     let durable = durable.option("appendfsync", "always");
     let primary = durable.start()?;

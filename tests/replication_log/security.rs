@@ -11,11 +11,12 @@ use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::field;
 use dovetail_tests::process::{TempDir, free_port, tail};
 use dovetail_tests::replicas::ensure_same_digests;
+use dovetail_tests::setup::subject;
 use dovetail_tests::{Launch, Server, until};
 
 use crate::cdc::await_field;
-use crate::group::{await_state, follower, force_snapshot, launch, program};
-use crate::kafka::{Broker, installation, run};
+use crate::group::{await_state, follower, force_snapshot, launch};
+use crate::kafka::{Broker, run};
 use crate::log::Place;
 
 /// Ann's password, `s3cret&1`, as it is written in an address. All passwords of these tests begin with [`SECRET`].
@@ -100,7 +101,7 @@ fn ensure_each_fails(cases: &[(String, &str)]) -> Result<()> {
     for (address, cause) in cases {
         // It takes two servers, because change data capture waits until the replication log has confirmed the data.
         let access = Access::new(address, "refused");
-        let capturing = access.with_capture(Launch::new(&program()?));
+        let capturing = access.with_capture(Launch::new(&subject()?));
         for (launch, problem) in [(launch(&access)?, LOG_PROBLEM), (capturing, CDC_PROBLEM)] {
             primaries.push((launch.spawn(free_port()?)?, problem, address, cause));
         }
@@ -160,13 +161,12 @@ struct SecureKafka {
 impl SecureKafka {
     fn start() -> Result<Self> {
         let certificates = authority()?;
-        let tools = installation()?.join("bin");
         for line in [
             "openssl pkcs12 -export -in server.crt -inkey server.key -out server.p12 -passout pass:changeit",
             "keytool -importcert -noprompt -file ca.crt -keystore ca.p12 -storepass changeit",
         ] {
             let (tool, arguments) = line.split_once(' ').context("no arguments")?;
-            let mut command = Command::new(tools.join(tool));
+            let mut command = Command::new(tool);
             run(command
                 .args(arguments.split(' '))
                 .current_dir(certificates.dir()))?;
@@ -193,12 +193,16 @@ impl SecureKafka {
              listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config={scram}
              listener.name.sasl_plaintext.sasl.enabled.mechanisms=PLAIN
              listener.name.sasl_plaintext.plain.sasl.jaas.config={plain}
-             authorizer.class.name=kafka.security.auth.SimpleAclAuthorizer
+             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
              super.users=User:ANONYMOUS;User:ann;User:CN=client"
         );
 
+        let scram_users = [
+            "SCRAM-SHA-256=[name=ann,password=s3cret&1]",
+            "SCRAM-SHA-512=[name=ann,password=s3cret&1]",
+        ];
         Ok(Self {
-            broker: Broker::start_with(&listeners, &properties)?,
+            broker: Broker::start_with(&listeners, &properties, &scram_users)?,
             certificates,
             ssl,
             sasl_ssl,
@@ -221,11 +225,9 @@ impl SecureKafka {
 
     /// Adds ACLs for Eve. `arguments` name operations, and the prefixes of resources.
     fn allow_eve(&self, arguments: &str) -> Result<()> {
-        let arguments = format!(
-            "--authorizer-properties zookeeper.connect=ZOOKEEPER --add --allow-principal User:eve \
-             --resource-pattern-type prefixed {arguments}"
-        );
-        self.broker.administer("AclCommand", &arguments)
+        self.broker.change_acls(&format!(
+            "--add --allow-principal User:eve --resource-pattern-type prefixed {arguments}"
+        ))
     }
 
     fn as_ann(&self, mechanism: &str, password: &str) -> String {
@@ -245,12 +247,6 @@ fn unencrypted(port: u16, mechanism: &str, user: &str, password: &str) -> String
 #[test]
 fn each_login_and_each_codec_works_on_own_kafka() -> Result<()> {
     let kafka = SecureKafka::start()?;
-    kafka.broker.administer(
-        "ConfigCommand",
-        "--zookeeper ZOOKEEPER --alter --entity-type users --entity-name ann --add-config \
-         SCRAM-SHA-256=[password=s3cret&1],SCRAM-SHA-512=[password=s3cret&1]",
-    )?;
-
     ensure_each_replicates(&[
         kafka.with_certificate(&kafka.certificates) + "&compression.type=gzip",
         kafka.as_ann("PLAIN", PASSWORD) + "&compression.type=snappy",
@@ -343,7 +339,7 @@ fn each_missing_acl_is_named_on_own_kafka() -> Result<()> {
 fn each_missing_acl_of_change_data_capture_is_named_on_own_kafka() -> Result<()> {
     let kafka = SecureKafka::start()?;
     let address = unencrypted(kafka.sasl_plaintext, "PLAIN", "eve", SECRET);
-    let launch = Access::new(&address, "shop").with_capture(Launch::new(&program()?));
+    let launch = Access::new(&address, "shop").with_capture(Launch::new(&subject()?));
     let mut primary = launch.spawn(free_port()?)?;
 
     for (cause, acls) in [

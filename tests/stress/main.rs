@@ -3,6 +3,7 @@
 //! ```text
 //! cargo x test --only stress
 //! DOVETAIL_STRESS='snapshot slow-disk' cargo test --test stress     # the rounds of the plan that have both
+//! cargo x test --only short-stress                                  # the few rounds that CI runs
 //! ```
 //!
 //! A [`round`] combines a [`load`], a background [`job`] and a [`trouble`], on a release build with more than 512 MB of
@@ -27,9 +28,17 @@ use std::io::{self, Write as _};
 use anyhow::{Context as _, Result};
 use dovetail_tests::setup::ShortError;
 
+use round::Timing;
 use verdict::Verdict;
 
 const MB: u64 = 1 << 20;
+
+/// The rounds of every CI run. Their jobs are supported features, and each has another kind of troubled peer.
+const SHORT_PLAN: [&str; 3] = [
+    "deep-pipelines snapshot frozen-reader",
+    "fan-out full-sync slow-subscriber",
+    "short-ttls eviction frozen-replica",
+];
 
 /// Prints a line, even if the test's output is captured.
 fn report(line: &str) -> Result<()> {
@@ -50,8 +59,20 @@ fn the_server_stays_useful() -> Result<(), ShortError> {
                 *new.insert(time.with_context(|| format!("{:?} on a quiet server", round.job))?)
             }
         };
-        verdict.add(round, round::run(round, quiet_time))?;
+        verdict.add(round, round::run(round, Timing::Checked { quiet_time }))?;
     }
 
+    Ok(verdict.conclude()?)
+}
+
+#[test]
+#[ignore = "needs the optimized build"]
+fn a_few_rounds_keep_clients_and_keys_and_recover() -> Result<(), ShortError> {
+    let mut verdict = Verdict::default();
+    for selection in SHORT_PLAN {
+        for round in plan::select(selection)? {
+            verdict.add(round, round::run(round, Timing::Ignored))?;
+        }
+    }
     Ok(verdict.conclude()?)
 }

@@ -10,11 +10,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::replicas::await_same_offset;
+use dovetail_tests::setup::subject;
 use dovetail_tests::{Server, until};
 
 use crate::job::{Job, RunningJob};
 use crate::plan::Round;
-use crate::servers::{self, Info, MACHINE_MEMORY, MAXMEMORY, Servers, executor_time};
+use crate::servers::{
+    self, Info, MACHINE_MEMORY, MAXMEMORY, Servers, executor_time, release_program,
+};
 use crate::trouble::{DISK_RATE, LINK_RATE, Pace, Trouble};
 use crate::verdict::{Check, Outcome};
 use crate::visitor::{Experience, Visitor};
@@ -41,6 +44,15 @@ const APPENDS_PERCENT_MAX: u64 = 50;
 /// What clients may still hold once the stress is over.
 const IDLE_CLIENT_MEMORY: u64 = 8 * MB;
 
+/// Whether a round judges how long things take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Timing {
+    /// It runs the release build, on idle cores. `quiet_time` is what its job takes without load and trouble.
+    Checked { quiet_time: Duration },
+    /// It runs the server that was built with the tests, whose debug assertions make times meaningless. All other checks apply.
+    Ignored,
+}
+
 /// Tells the threads of a round to end.
 #[derive(Default)]
 pub(crate) struct Stop(OnceLock<()>);
@@ -61,7 +73,7 @@ impl Stop {
 
 /// How long a job takes on this machine, without load and trouble.
 pub(crate) fn quiet_time(job: Job) -> Result<Duration> {
-    let servers = Servers::start(job, Trouble::None)?;
+    let servers = Servers::start(&release_program()?, job, Trouble::None)?;
     thread::sleep(HEAD_START);
 
     let start = Instant::now();
@@ -70,14 +82,22 @@ pub(crate) fn quiet_time(job: Job) -> Result<Duration> {
 }
 
 /// Runs a round. An error means that it could not be judged, for example because the server has crashed.
-pub(crate) fn run(round: Round, quiet_time: Duration) -> Result<Outcome> {
-    let servers = Servers::start(round.job, round.trouble)?;
+pub(crate) fn run(round: Round, timing: Timing) -> Result<Outcome> {
+    let (program, job_budget) = match timing {
+        Timing::Checked { quiet_time } => (
+            release_program()?,
+            quiet_time * JOB_SLOWDOWN + JOB_SLACK + transfer_time(round),
+        ),
+        Timing::Ignored => (subject()?, LONGEST_STRESS),
+    };
+    let servers = Servers::start(&program, round.job, round.trouble)?;
     round.load.prepare(&mut servers.primary.client()?)?;
 
     let mut run = Run {
         round,
         servers: &servers,
-        job_budget: quiet_time * JOB_SLOWDOWN + JOB_SLACK + transfer_time(round),
+        timing,
+        job_budget,
         peak_memory: 0,
         outcome: Outcome::default(),
     };
@@ -117,6 +137,7 @@ fn least_write_percent(round: Round) -> u64 {
 struct Run<'a> {
     round: Round,
     servers: &'a Servers,
+    timing: Timing,
     /// The job must be done before the executor has used this much CPU time.
     job_budget: Duration,
     peak_memory: u64,
@@ -151,7 +172,12 @@ impl<'a> Run<'a> {
 
     /// Runs the job under the load and the trouble. Returns it, and the number of acknowledged writes to documents.
     fn stress(&mut self) -> Result<(RunningJob, u64)> {
-        let Self { round, servers, .. } = *self;
+        let Self {
+            round,
+            servers,
+            timing,
+            ..
+        } = *self;
         let address = &servers.primary.address();
         let stop = &Stop::default();
 
@@ -162,8 +188,8 @@ impl<'a> Run<'a> {
             });
             let trouble = scope.spawn(|| round.trouble.run(servers, stop));
             thread::sleep(HEAD_START);
-            let reader = scope.spawn(|| Visitor::Reader.run(servers, stop));
-            let writer = scope.spawn(|| Visitor::Writer.run(servers, stop));
+            let reader = scope.spawn(|| Visitor::Reader.run(servers, timing, stop));
+            let writer = scope.spawn(|| Visitor::Writer.run(servers, timing, stop));
 
             let job = self.run_job();
             stop.request();
@@ -172,7 +198,10 @@ impl<'a> Run<'a> {
             self.join(trouble);
             let reader = self.join(reader);
             let writer = self.join(writer);
-            self.judge_service(reader, writer)?;
+            if timing != Timing::Ignored {
+                self.judge_waits(reader, writer);
+            }
+            self.judge_replies(reader, writer)?;
             Ok((job?, writer.served))
         })
     }
@@ -234,7 +263,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn judge_service(&mut self, reader: Experience, writer: Experience) -> Result<()> {
+    fn judge_waits(&mut self, reader: Experience, writer: Experience) {
         let wait = format!("longest wait {} ms", reader.longest_wait.as_millis());
         self.outcome.measure(
             Check::ServesClients,
@@ -256,6 +285,13 @@ impl<'a> Run<'a> {
             share,
             percent >= least_write_percent(self.round),
         );
+    }
+
+    fn judge_replies(&mut self, reader: Experience, writer: Experience) -> Result<()> {
+        let served = format!("{} reads and {} writes", reader.served, writer.served);
+        let are_both_served = reader.served > 0 && writer.served > 0;
+        self.outcome
+            .measure(Check::ServesClients, served, are_both_served);
 
         // All requests are valid. Redirections begin when a slot migration is done.
         let info = Info::of(&mut self.servers.primary.client()?)?;

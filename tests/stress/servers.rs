@@ -1,6 +1,6 @@
 //! The servers of a round, with their settings, and what the kernel knows about them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs};
 
@@ -38,19 +38,20 @@ pub(crate) struct Servers {
 
 impl Servers {
     /// Starts the servers, fills the primary, and waits until they are quiet.
-    pub(crate) fn start(job: Job, trouble: Trouble) -> Result<Self> {
+    pub(crate) fn start(program: &Path, job: Job, trouble: Trouble) -> Result<Self> {
         let primary = if trouble == Trouble::SlowDisk {
             let rate = format!("BYTES_PER_SECOND={DISK_RATE}");
             let disk = Library::build(include_str!("slow_disk.c"), &rate)?;
-            disk.preload(launch(job)?).start()?
+            disk.preload(launch(program, job)?).start()?
         } else if job == Job::Rewrite {
             let flag = format!("FLAG={AOF_FLAG:?}");
             let watch = Library::build(include_str!("watched_aof.c"), &flag)?;
-            watch.preload(launch(job)?).start()?
+            watch.preload(launch(program, job)?).start()?
         } else {
-            launch(job)?.start()?
+            launch(program, job)?.start()?
         };
-        let start_if = |is_needed: bool| is_needed.then(|| launch(job)?.start()).transpose();
+        let start_if =
+            |is_needed: bool| is_needed.then(|| launch(program, job)?.start()).transpose();
         let servers = Self {
             link: Proxy::to(primary.port())?,
             primary,
@@ -145,7 +146,7 @@ impl Servers {
 }
 
 /// The program in `DOVETAIL_SERVER`, or else the release build.
-fn program() -> Result<PathBuf> {
+pub(crate) fn release_program() -> Result<PathBuf> {
     let subject = subject()?;
     if env::var_os("DOVETAIL_SERVER").is_some() {
         return Ok(subject);
@@ -158,10 +159,10 @@ fn program() -> Result<PathBuf> {
 }
 
 /// A cache that follows the sizing guide, and has the default settings otherwise.
-fn launch(job: Job) -> Result<Launch> {
+fn launch(program: &Path, job: Job) -> Result<Launch> {
     // This is what `auto` chooses on a machine of that size.
     let client_memory = (MACHINE_MEMORY - MAXMEMORY) / 2;
-    let launch = Launch::new(&program()?)
+    let launch = Launch::new(program)
         .without("save")
         .option("maxmemory", &MAXMEMORY.to_string())
         .option("maxmemory-policy", "allkeys-lru")

@@ -10,12 +10,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use dovetail_tests::Client;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use crate::data::{DOCUMENTS, command};
-use crate::round::{Stop, TICK};
+use crate::round::{Stop, TICK, Timing};
 use crate::servers::{Servers, executor_time};
 
 const REQUESTS_PER_TICK: usize = 20;
@@ -46,9 +45,12 @@ impl Visitor {
         }
     }
 
-    pub(crate) fn run(self, servers: &Servers, stop: &Stop) -> Result<Experience> {
+    pub(crate) fn run(self, servers: &Servers, timing: Timing, stop: &Stop) -> Result<Experience> {
         let pid = servers.primary.pid();
-        let mut client = Client::connect_with_timeout(&servers.primary.address(), TIMEOUT)?;
+        let mut client = servers.primary.client()?;
+        if timing != Timing::Ignored {
+            client.set_timeout(TIMEOUT)?;
+        }
         let mut rng = SmallRng::seed_from_u64(self as u64);
         let mut experience = Experience::default();
 

@@ -1,7 +1,5 @@
-//! `cargo x setup --kafka`: installs Apache Kafka, Java, Flink and Pathway, for the suite `kafka`.
-//!
-//! Neither Debian nor conda-forge has a package of the broker. But conda-forge's package of Presto contains the jars of
-//! Kafka 2.3.1 and of all that it needs. Only those are kept.
+//! Installs Apache Kafka from Maven Central: the broker for every run of CI, and with `cargo x setup --kafka` also its
+//! tools, Flink and Pathway, for the suite `kafka`.
 
 use std::fs;
 use std::path::Path;
@@ -9,22 +7,14 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 use crate::programs::renew;
-use crate::setup::{self, pip_install};
-use crate::workspace::{Workspace, apt_install, output_of, program, remove_folder, version_of};
+use crate::setup::{self, pip_install, start_afresh};
+use crate::workspace::{Workspace, apt_install, output_of, program, require, version_of};
 
-/// ZooKeeper 3.4 cannot connect with Java 14 or later. The tests make key stores with OpenSSL.
-const TOOLS: &[&str] = &["openjdk=11", "openssl=3"];
-const PRESTO: &str = "presto-server=0.284";
-
-/// The folder with Kafka's jars, in that of Presto.
-const PLUGIN: &str = "plugin/kafka";
-/// The jars that the broker needs too.
-const OTHER_JARS: [&str; 4] = [
-    "lib/jackson-annotations-2.10.0.jar",
-    "plugin/delta/scala-library-2.12.11.jar",
-    "plugin/delta/zstd-jni-1.5.2-2.jar",
-    "plugin/redis/paranamer-2.7.jar",
-];
+/// Kafka brings no implementation of its logging interface, and the tests read its log.
+const LOGGER: &str = "org.slf4j:slf4j-simple:1.7.36";
+const BROKER: &[&str] = &["org.apache.kafka:kafka_2.13:4.4.0", LOGGER];
+/// The tools that change ACLs. They depend on all of Kafka Connect, so only the long suite gets them.
+const TOOLS: &[&str] = &["org.apache.kafka:kafka-tools:4.4.0", LOGGER];
 
 /// Flink, and what its Table API imports. Its other dependencies are large, and only serve functions written in Python.
 const FLINK: &[&str] = &[
@@ -43,9 +33,17 @@ const FLINK: &[&str] = &[
 /// Pathway and all that it needs, one package per line.
 const PATHWAY: &str = include_str!("pathway-requirements.txt");
 
-/// Installs what is missing. Returns quickly if nothing is missing.
-pub(crate) fn install(workspace: &Workspace) -> Result<()> {
+/// Installs the broker in `folder`, and what it takes to run it and to compile its client.
+pub(crate) fn install_broker(folder: &Path) -> Result<()> {
     require_libraries()?;
+    require("java", "default-jre-headless")?;
+    renew(folder, BROKER, "", maven_install)
+}
+
+/// Installs what only the suite `kafka` needs. Returns quickly if nothing is missing.
+pub(crate) fn install(workspace: &Workspace) -> Result<()> {
+    // The tests make key stores with it.
+    require("openssl", "openssl")?;
 
     // Compiled packages fit one version of Python only.
     let python = version_of("python3").unwrap_or_default();
@@ -54,8 +52,8 @@ pub(crate) fn install(workspace: &Workspace) -> Result<()> {
     renew(&consumers.join("flink"), FLINK, &python, pip_install)?;
     renew(&consumers.join("pathway"), &pathway, &python, pip_install)?;
 
-    let folder = setup::folder(workspace).join("kafka");
-    renew(&folder, TOOLS, PRESTO, download).context("Apache Kafka, which needs `micromamba`")
+    let tools = setup::folder(workspace).join("kafka-tools");
+    renew(&tools, TOOLS, "", maven_install).context("the tools of Apache Kafka")
 }
 
 /// Installs the libraries that librdkafka is built with.
@@ -66,25 +64,27 @@ pub(crate) fn require_libraries() -> Result<()> {
     Ok(())
 }
 
-fn download(folder: &Path, tools: &[&str]) -> Result<()> {
-    let create = "create --quiet --yes --override-channels --channel conda-forge --prefix";
-    remove_folder(folder)?;
-    println!("installing {} and the Kafka in {PRESTO}", tools.join(" "));
-    output_of(program("micromamba", create).arg(folder).args(tools))?;
+/// Replaces the folder by one whose `jars` has these artifacts, given as `GROUP:NAME:VERSION`, and all that they need.
+fn maven_install(folder: &Path, artifacts: &[&str]) -> Result<()> {
+    require("mvn", "maven")?;
+    start_afresh(folder)?;
+    println!("installing {}", artifacts.join(" "));
 
-    // Presto takes 3 GB in the package cache, so it gets a cache that is removed afterwards.
-    let scratch = folder.with_file_name("kafka-download");
-    remove_folder(&scratch)?;
-    let mut unpack = program("micromamba", create);
-    unpack.arg(scratch.join("env")).args(["--no-deps", PRESTO]);
-    output_of(unpack.env("CONDA_PKGS_DIRS", scratch.join("cache")))?;
-
-    let presto = scratch.join("env/opt/presto-server");
-    let jars = folder.join("jars");
-    fs::rename(presto.join(PLUGIN), &jars)?;
-    for jar in OTHER_JARS.map(|jar| presto.join(jar)) {
-        let name = jar.file_name().context("a jar has no name")?;
-        fs::copy(&jar, jars.join(name)).with_context(|| jar.display().to_string())?;
+    let mut dependencies = String::new();
+    for artifact in artifacts {
+        let (group, rest) = artifact.split_once(':').context("no name")?;
+        let (name, version) = rest.split_once(':').context("no version")?;
+        dependencies += &format!(
+            "<dependency><groupId>{group}</groupId><artifactId>{name}</artifactId><version>{version}</version></dependency>"
+        );
     }
-    remove_folder(&scratch)
+    let project = format!(
+        "<project><modelVersion>4.0.0</modelVersion>\
+         <groupId>dovetail</groupId><artifactId>tests</artifactId><version>0</version>\
+         <dependencies>{dependencies}</dependencies></project>"
+    );
+    fs::write(folder.join("pom.xml"), project)?;
+
+    let copy = "--quiet --batch-mode dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory=jars";
+    output_of(program("mvn", copy).current_dir(folder)).map(drop)
 }

@@ -76,12 +76,12 @@ enum Task {
     Book(book::BookArgs),
     /// Compare the command table with the public list of Redis commands.
     Surface,
-    /// Install the programs that the tests use: Redis 7.0 and 8.8, redis-py, ioredis, node-redis.
+    /// Install the programs that the tests use: Redis 7.0 and 8.8, Apache Kafka, NATS, redis-py, ioredis, node-redis.
     Setup {
-        /// Install what only long runs use instead: nats-server, and programs such as Celery and nutcracker.
+        /// Install what only long runs use instead: programs such as Celery and nutcracker.
         #[arg(long)]
         programs: bool,
-        /// Install Apache Kafka, Java, Flink and Pathway instead, for the suite `kafka`. This downloads about 2 GB.
+        /// Install Kafka's tools, Flink and Pathway instead, for the suite `kafka`. This downloads about 1 GB.
         #[arg(long, conflicts_with = "programs")]
         kafka: bool,
         /// Install a Debian with Redis and Valkey, and an S3 service instead, for the suite `guides`. This needs root.

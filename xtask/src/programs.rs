@@ -222,7 +222,6 @@ const NODE: &[&str] = &[
 
 /// The programs from Debian, with their packages. The release of Debian decides which versions they have.
 const DEBIAN: &[(&str, &str)] = &[
-    ("nats-server", "nats-server"),
     ("cc", "gcc"),
     ("ccache", "ccache"),
     ("nutcracker", "nutcracker"),

@@ -1,5 +1,5 @@
-//! Installs the programs that the tests use: Redis 7.0 and 8.8, redis-py, and packages for Node, all into the
-//! target folder.
+//! Installs the programs that the tests use: Redis 7.0 and 8.8, Apache Kafka, redis-py, and packages for Node, all
+//! into the target folder. NATS, Java and Maven come from the system's packages.
 //!
 //! If one cannot be installed, the run fails: without it, the tests would prove less.
 
@@ -9,8 +9,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::redis;
-use crate::workspace::{Workspace, apt_install, is_installed, output_of, program, remove_folder};
+use crate::workspace::{
+    Workspace, apt_install, is_installed, output_of, program, remove_folder, require,
+};
+use crate::{kafka, redis};
 
 const REDIS_PY: &str = "8.1.0";
 
@@ -34,6 +36,9 @@ pub(crate) fn install(workspace: &Workspace) -> Result<()> {
     redis::install(&folder.join("redis")).context("Redis 7.0, for files and replication")?;
     redis::install_oracle(&folder.join("redis88"))
         .context("Redis 8.8, which the tests compare with")?;
+    kafka::install_broker(&folder.join("kafka"))
+        .context("Apache Kafka, for the replication log")?;
+    require("nats-server", "nats-server").context("NATS, for the replication log")?;
     redis_py(&folder.join("python")).context("redis-py, which the client tests run")?;
     node(&folder.join("node")).context("packages for Node, which the client tests run")
 }

@@ -104,7 +104,10 @@ macro_rules! one {
 /// Selects the optimized build. All suites that use it have the same features, so cargo builds nothing twice.
 macro_rules! optimized {
     () => {
-        "--profile ci --features dovetail-server/chinese,dovetail-server/phonetic,dovetail-server/jetstream,dovetail-server/slow-tests"
+        concat!(
+            "--profile ci --features dovetail-server/chinese,dovetail-server/phonetic,",
+            "dovetail-server/jetstream,dovetail-server/kafka,dovetail-server/slow-tests"
+        )
     };
 }
 
@@ -129,7 +132,7 @@ macro_rules! targets {
 /// Selects the targets with `test = false` that every run has.
 macro_rules! unselected {
     () => {
-        "--test differential --test clients --test sentinel --test cluster --test fuzz"
+        "--test differential --test clients --test sentinel --test cluster --test fuzz --test replication-log --test stress"
     };
 }
 
@@ -204,15 +207,6 @@ const SPILLED: &str = "do clients notice nothing when each value is in a cold st
 
 /// The suites that must pass before a suite can compare the built server with a real Redis.
 const SERVERS: &[&str] = &["build", "setup"];
-
-/// Builds the server for the suites with brokers. Like the packages, it has both links.
-const BUILD_WITH_LINKS: Line = (
-    Program::Cargo,
-    concat!(
-        "build --profile ci --package dovetail-server --bin dovetail-server-log --features ",
-        shipped_features!()
-    ),
-);
 
 /// The table, in the order in which the suites run.
 pub(crate) const SUITES: &[Suite] = &[
@@ -310,7 +304,7 @@ pub(crate) const SUITES: &[Suite] = &[
             ),
             (
                 Program::Cargo,
-                concat!("clippy ", linted!(), " ", unselected!(), " --test guides --test portable --test programs --test replication-log --test stress -- -D warnings"),
+                concat!("clippy ", linted!(), " ", unselected!(), " --test guides --test portable --test programs -- -D warnings"),
             ),
         ],
     ),
@@ -383,7 +377,7 @@ pub(crate) const SUITES: &[Suite] = &[
     .waits(),
     suite(
         "setup-kafka",
-        "are Apache Kafka, Flink and Pathway installed?",
+        "are Kafka's tools, Flink and Pathway installed?",
         one!(Xtask, "setup --kafka"),
     )
     .long(),
@@ -435,6 +429,18 @@ pub(crate) const SUITES: &[Suite] = &[
         "does a cluster keep its data, whatever happens to its nodes?"
     ),
     target!("fuzz", "can bytes from outside break it?"),
+    suite(
+        "log-on-brokers",
+        "do followers get every change through NATS and Kafka, while servers and brokers fail?",
+        one!(Cargo, test_optimized!(), "--test replication-log -- failures:: --skip random_failures::"),
+    )
+    .needs(SERVERS)
+    .waits(),
+    suite(
+        "short-stress",
+        "does a saturated server keep its clients and its keys, and recover?",
+        one!(Cargo, test_optimized!(), "--test stress -- --ignored"),
+    ),
     suite("spilled", SPILLED, targets!("commands", "types", "search"))
         .tiered("log")
         .needs(SERVERS)
@@ -459,13 +465,7 @@ pub(crate) const SUITES: &[Suite] = &[
     suite(
         "replication-log",
         "do followers get every change through the log, whatever happens to it?",
-        &[
-            BUILD_WITH_LINKS,
-            (
-                Program::Cargo,
-                concat!(test_optimized!(), " --test replication-log -- --skip on_kafka --skip on_own_kafka"),
-            ),
-        ],
+        one!(Cargo, test_optimized!(), "--test replication-log -- --skip on_kafka --skip on_own_kafka"),
     )
     .needs(&["build", "setup", "setup-programs"])
     .long()
@@ -474,7 +474,6 @@ pub(crate) const SUITES: &[Suite] = &[
         "kafka",
         "do followers, Flink and Pathway get every change through Kafka?",
         &[
-            BUILD_WITH_LINKS,
             (Program::Cargo, "test --profile ci --package dovetail-kafka --all-features"),
             (
                 Program::Cargo,
@@ -482,7 +481,7 @@ pub(crate) const SUITES: &[Suite] = &[
             ),
         ],
     )
-    .needs(&["build", "setup-kafka", "setup-programs"])
+    .needs(&["build", "setup", "setup-kafka", "setup-programs"])
     .long()
     .waits(),
     // redb takes half a minute to build. The suite `tools` checks the code that all such stores share, through the

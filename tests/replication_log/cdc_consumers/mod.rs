@@ -7,7 +7,6 @@ use dovetail_tests::deadline::patiently;
 use dovetail_tests::process::free_port;
 use dovetail_tests::programs::python_consumer;
 use dovetail_tests::replicas::{await_replication, await_same_offset, replicate_from};
-use dovetail_tests::setup::installed;
 use dovetail_tests::until;
 
 use crate::cdc::{Consumer, await_field, code_blocks, launch, say_all, write};
@@ -25,7 +24,6 @@ fn script(language: &str, driver: &str) -> Result<String> {
 #[test]
 fn flink_keeps_a_table_equal_to_the_dataset_on_kafka() -> Result<()> {
     let mut python = python_consumer("flink", "pyflink")?;
-    python.env("JAVA_HOME", installed()?.join("kafka"));
     python.env("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1");
     follow(python, &script("sql", include_str!("run_flink.py"))?)
 }
