@@ -10,13 +10,17 @@ use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{
     ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus,
 };
-use rustls::{ClientConfig, Error, PeerIncompatible, ServerConfig};
+use rustls::{ClientConfig, Error, InvalidMessage, PeerIncompatible, ServerConfig};
 use std::sync::Arc;
 
 /// The most that one record adds to its contents, in bytes: header, nonce, type and tag.
 const RECORD_OVERHEAD: usize = 32;
 /// The maximum number of plain bytes in one record.
 const RECORD_BYTES: usize = 16 * 1024;
+
+/// The most input that may stay unused. rustls leaves all records of an incomplete handshake message in our buffer. It
+/// limits the message to 64 KiB, but not the size of the records that carry it.
+const INCOMING_BYTES_MAX: usize = 128 * 1024;
 
 /// The rustls state of a connection, in which this process is either the TLS server or the TLS client.
 enum Side {
@@ -29,7 +33,7 @@ pub(crate) struct Codec {
     side: Box<Side>,
     /// The fallback configuration for a client that can exchange keys by P-384 only.
     with_p384: Option<Arc<ServerConfig>>,
-    /// The beginning of an incomplete record.
+    /// The beginning of an incomplete record or handshake message.
     incoming: Vec<u8>,
     /// Bytes for the peer that belong to TLS itself: the handshake, tickets and alerts.
     pub(crate) outgoing: Vec<u8>,
@@ -123,7 +127,7 @@ impl Codec {
         plain: &mut Vec<u8>,
     ) -> Result<Progress, Error> {
         let mut outgoing = std::mem::take(&mut self.outgoing);
-        let done = if self.incoming.is_empty() {
+        let mut done = if self.incoming.is_empty() {
             let (used, done) = self.process(bytes, plain, &mut outgoing, Task::Nothing);
             self.incoming.extend_from_slice(&bytes[used..]);
             done
@@ -135,6 +139,10 @@ impl Codec {
             done
         };
 
+        if done.is_ok() && !self.is_at_end && self.incoming.len() > INCOMING_BYTES_MAX {
+            self.has_failed = true;
+            done = Err(InvalidMessage::HandshakePayloadTooLarge.into());
+        }
         if done.is_err() || self.is_at_end {
             // Discard the remaining input after an error or after the peer's `close_notify`.
             self.incoming = Vec::new();
@@ -147,7 +155,9 @@ impl Codec {
     fn keep_rest(&mut self, mut incoming: Vec<u8>, used: usize) {
         if used < incoming.len() {
             incoming.drain(..used);
-            if incoming.capacity() > 2 * RECORD_BYTES {
+            if incoming.capacity() > 2 * RECORD_BYTES
+                && incoming.len() <= RECORD_BYTES + RECORD_OVERHEAD
+            {
                 incoming.shrink_to(RECORD_BYTES + RECORD_OVERHEAD);
             }
             self.incoming = incoming;

@@ -14,6 +14,9 @@ pub(crate) fn reason(error: &Error) -> SystemError {
         Error::AlertReceived(alert) => alert_reason(*alert),
         Error::PeerIncompatible(why) => incompatible_reason(why),
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => NOT_TLS.op,
+        Error::InvalidMessage(InvalidMessage::HandshakePayloadTooLarge) => {
+            "a message of the TLS handshake is too large"
+        }
         Error::DecryptError | Error::PeerSentOversizedRecord | Error::InvalidMessage(_) => {
             "a TLS record was damaged or forged on its way"
         }

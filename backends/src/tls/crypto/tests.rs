@@ -281,3 +281,20 @@ fn a_damaged_record_is_an_error_with_an_alert_for_the_peer() {
     let error = client.receive(&mut alert, &mut Vec::new()).unwrap_err();
     assert!(matches!(error, Error::AlertReceived(_)), "{error}");
 }
+
+#[test]
+fn a_handshake_message_in_very_many_records_is_refused() {
+    // A ClientHello may be split into records of any size. This one has 60 KiB, and each record carries 4 bytes.
+    let record = |content: [u8; 4]| [&[22, 3, 1, 0, 4], &content[..]].concat();
+    let (_, mut server) = pair(|_| {});
+    let plain = &mut Vec::new();
+    server.receive(&mut record([1, 0, 0xf0, 0]), plain).unwrap();
+
+    let error = server
+        .receive(&mut record([0; 4]).repeat(15_000), plain)
+        .unwrap_err();
+    assert_eq!(
+        error,
+        rustls::InvalidMessage::HandshakePayloadTooLarge.into()
+    );
+}
