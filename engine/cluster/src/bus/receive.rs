@@ -78,9 +78,7 @@ impl ClusterBus {
                 }
             },
             Err(why) => {
-                if self.state.time() >= self.next_bad_line_at {
-                    // Limit the rate, or anyone who reaches the bus port could flood the server's log.
-                    self.next_bad_line_at = self.state.time().plus(BAD_LINE_PAUSE);
+                if self.may_log_bad_input() {
                     let why = why.0;
                     let line = format!("A message on the cluster bus was ignored, because {why}");
                     self.state.host.log(log_event::CLUSTER_BAD_INPUT, &line);
@@ -166,6 +164,16 @@ impl ClusterBus {
         }
     }
 
+    /// Limits the rate of log lines that anyone who reaches the bus port can cause.
+    fn may_log_bad_input(&mut self) -> bool {
+        let now = self.state.time();
+        if now < self.next_bad_line_at {
+            return false;
+        }
+        self.next_bad_line_at = now.plus(BAD_LINE_PAUSE);
+        true
+    }
+
     /// Handles a message that carries this node's own name: another node uses the name, or this node has connected
     /// to itself.
     fn on_own_name(&mut self, link: LinkId) {
@@ -175,7 +183,7 @@ impl ClusterBus {
             return self.state.remove_node(key);
         }
         let is_greeting_itself = self.state.table.others().any(|(_, node)| !node.is_member());
-        if !is_greeting_itself {
+        if !is_greeting_itself && self.may_log_bad_input() {
             let line = "Another node uses the name of this one, probably because its directory was copied. Stop one \
                 of them, and delete its cluster configuration file before you restart it";
             self.state.host.log(log_event::CLUSTER_IDENTITY, line);
