@@ -1,8 +1,9 @@
 //! Frees clients that have disconnected, or that the server disconnects (`freeClient` in Redis).
 //!
 //! Invariant: the requests that a client has delivered are executed, whatever they wait for and however the client ends
-//! its connection. There are two exceptions. A command such as BLPOP takes no data for a client that may never read them,
-//! and the requests behind it are dropped with it. And a client that the server disconnects runs no further request.
+//! its connection. There are three exceptions. A command such as BLPOP takes no data for a client that may never read them,
+//! and the requests behind it are dropped with it. A closed client that has to log in gets only a few requests for that.
+//! And a client that the server disconnects runs no further request.
 
 use super::flags::SessionFlags;
 use super::reply::is_close_delayed;

@@ -6,6 +6,9 @@ use super::waiting::Awaited;
 use dovetail_base::ConnId;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A closed client whose login waits for a pause is exempt from `maxclients` only with at most this much input.
+const EXEMPT_STRANGER_INPUT_BYTES: usize = 64 << 10;
+
 /// The connections without a slot. The lookups are never inlined, so that those by slot stay small.
 #[derive(Debug, Default)]
 pub(super) struct Detached {
@@ -83,7 +86,8 @@ impl Conn {
     /// Without a login it does not, or strangers could queue any amount of work. During a pause it does, because the request
     /// that waits may be its AUTH, and the retries of an application must not lock everybody out.
     pub(super) fn is_exempt_when_closed(&self) -> bool {
-        !self.session.has(SessionFlags::UNAUTHENTICATED)
-            || self.session.awaited == Some(Awaited::EndOfPause)
+        let may_be_retry = self.session.awaited == Some(Awaited::EndOfPause)
+            && self.input.len() <= EXEMPT_STRANGER_INPUT_BYTES;
+        !self.session.has(SessionFlags::UNAUTHENTICATED) || may_be_retry
     }
 }

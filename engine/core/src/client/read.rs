@@ -18,6 +18,10 @@ use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::AFTER_VALUE_BYTES;
 
+/// A closed client must log in within this many requests, or the rest is dropped. Nobody gets its errors, so the output limit
+/// that stops other strangers would never stop it.
+const LOGIN_REQUESTS_MAX: usize = 8;
+
 /// The length of the line end that follows each argument.
 const CRLF_BYTES: usize = 2;
 
@@ -303,6 +307,11 @@ impl Requests {
                 if output.is_cut() {
                     break RunEnd::Closing;
                 }
+                // Without a login, a batch is a single request, so the count cannot skip this value.
+                if requests == LOGIN_REQUESTS_MAX && is_closed_stranger(server, id) {
+                    server.clients.close_now(id);
+                    break RunEnd::Closing;
+                }
                 parser.forget();
             }
             match stop {
@@ -350,6 +359,12 @@ impl Requests {
         }
         server.clients.close_after_reply(id);
     }
+}
+
+/// Whether a client has closed its connection, and may run nothing until it has logged in.
+fn is_closed_stranger(server: &ServerState, id: ConnId) -> bool {
+    server.clients.has_flag(id, SessionFlags::GONE)
+        && server.clients.has_flag(id, SessionFlags::AUTH_REQUIRED)
 }
 
 /// Stores the input of a client that waits, or may have to wait for its output.

@@ -136,3 +136,31 @@ fn retries_whose_login_waits_for_a_pause_lock_nobody_out() {
         assert_eq!(rig.run(admin, &["GET n"]), "$1\r\n9\r\n");
     }
 }
+
+#[test]
+fn strangers_who_leave_during_a_pause_get_only_a_few_requests() {
+    let (mut rig, admin) = with_password();
+    rig.run(admin, &["CLIENT PAUSE 1000 ALL"]);
+    for _ in 0..9 {
+        let client = rig.connect();
+        assert_eq!(rig.run(client, &["AUTH wrong"; 100]), "");
+        rig.closed(client);
+    }
+
+    rig.advance_ms(2000);
+    let stats = rig.run(admin, &["INFO stats"]);
+    assert!(stats.contains("acl_access_denied_auth:72\r\n"), "{stats}");
+    assert!(has_room(&mut rig));
+}
+
+#[test]
+fn strangers_who_leave_much_input_during_a_pause_keep_their_places() {
+    let (mut rig, admin) = with_password();
+    rig.run(admin, &["CLIENT PAUSE 1000 ALL"]);
+    for _ in 0..2 {
+        let client = rig.connect();
+        rig.send(client, &b"AUTH wrong\r\n".repeat(10_000));
+        rig.closed(client);
+    }
+    assert!(!has_room(&mut rig));
+}
