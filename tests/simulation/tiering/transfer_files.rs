@@ -186,25 +186,35 @@ fn a_save_that_uses_the_reserved_room_drops_no_receiver() {
 }
 
 #[test]
-fn the_file_gives_way_to_the_history_and_the_next_attempt_does_without() {
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn the_history_counts_the_file_as_free_space() {
+    const KEYS: u64 = 448;
     let history = "appendonly yes\nhistory-retention 1h 1gb\nrepl-timeout 1000000";
     let mut primary = Primary::start_with(SimDisk::new(1), &format!("{LINES}{history}\n"));
-    primary.expect_ok(&format!("DEBUG POPULATE {FEW_KEYS} key {VALUE_BYTES}"));
+    primary.expect_ok(&format!("DEBUG POPULATE {KEYS} key {VALUE_BYTES}"));
     primary.expect_ok("SAVE");
+
+    // This is just enough for the file. What it leaves is less than the two snapshots and the tenth of the disk that the
+    // history keeps free.
+    let room = 2 * KEYS * VALUE_BYTES + HEADROOM_BYTES + 10 * MB;
+    primary
+        .files
+        .set_capacity(Some(primary.files.used() + room));
     let conn = primary.stalled_receiver();
 
-    // Without a history, this would be enough room for a second file.
-    let room = 2 * FEW_KEYS * VALUE_BYTES + 2 * MB + HEADROOM_BYTES;
-    let used = primary.files.used();
-    primary.files.set_capacity(Some(used + room));
-    primary.await_close(conn);
-
-    let conn = ask_for_snapshot(&mut primary.node, "");
-    assert_eq!(keys_in(&receive(&mut primary.node, conn)), FEW_KEYS);
+    for _ in 0..3 {
+        primary.expect_ok("SET key:0 new");
+        let end = primary.node.now.plus(Micros::from_secs(1));
+        primary
+            .node
+            .until("a second passes", |node| node.now >= end);
+    }
     let lines = primary.node.process.take_lines();
-    let is_refusal =
-        |line: &str| line.contains("cannot go through a file") && line.contains("history");
-    assert!(lines.iter().any(|(_, line)| is_refusal(line)));
+    assert!(
+        !lines.iter().any(|(_, line)| line.contains("paused")),
+        "{lines:?}"
+    );
+    assert_eq!(keys_in(&receive(&mut primary.node, conn)), KEYS);
 }
 
 #[test]

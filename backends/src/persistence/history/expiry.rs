@@ -321,7 +321,6 @@ impl Archive {
                 span: self.span().unwrap_or_default(),
                 needs_rewrite,
                 lacks_space: self.shortage.is_some_and(persists) || plan.bytes > plan.bytes_max,
-                reserve_bytes: update.volume().reserve_for_others(),
                 gap_at: self.damage.as_ref().map(Segment::to_string),
                 failure,
             },
@@ -398,8 +397,7 @@ impl Update {
         let last_save = snapshot_bytes.max(live.base_bytes);
         Volume {
             total,
-            free,
-            has_live_data: true,
+            free: free.saturating_add(request.transfer_bytes),
             live_bytes: live.aof_bytes + snapshot_bytes,
             last_save,
             // A snapshot is rarely larger than the data in memory, or than the AOF.

@@ -51,7 +51,6 @@ pub(super) struct File {
 pub(super) struct Volume {
     pub(super) total: u64,
     pub(super) free: u64,
-    pub(super) has_live_data: bool,
     /// The AOF and the snapshot.
     pub(super) live_bytes: u64,
     /// The size of the last snapshot or base file, and a generous estimate of the next one.
@@ -186,19 +185,6 @@ impl Volume {
     pub(super) const fn reserve(&self) -> u64 {
         let saves = if self.is_saving { 1 } else { 2 };
         saves * self.next_save + self.growth
-    }
-
-    /// The free bytes that temporary files beside the live data must leave, so that the history neither pauses nor shrinks.
-    pub(super) fn reserve_for_others(&self) -> u64 {
-        if !self.has_live_data {
-            return 0;
-        }
-        // The history returns to the whole reserve as soon as a save ends, which is too early for others to react.
-        let between_saves = Self {
-            is_saving: false,
-            ..*self
-        };
-        between_saves.reserve() + self.headroom()
     }
 
     /// The size at which the history can go on without a pause, if no other program uses the disk.

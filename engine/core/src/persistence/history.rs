@@ -4,6 +4,7 @@
 //! would silently give older data, so the history must not cover it.
 //! Not here: the files (`dovetail_seam::persistence::History`).
 
+use super::REMOVAL_TIME;
 use super::schedule::DueSave;
 use super::state::{PersistenceState, folder};
 use crate::ctx::ServerCtx;
@@ -29,6 +30,23 @@ const CATCH_UP_MAX: Micros = Micros::from_secs(60);
 pub(super) struct HistoryState {
     pub(super) status: HistoryStatus,
     span: CurrentSpan,
+    transfers: RecentTransfers,
+}
+
+/// The disk space of transfer files. It includes those that were closed just now, because they are freed in the background.
+#[derive(Debug, Default)]
+struct RecentTransfers {
+    bytes: u64,
+    freed_at: Micros,
+}
+
+impl RecentTransfers {
+    fn update(&mut self, open_bytes: u64, now: Micros) {
+        if open_bytes >= self.bytes || now >= self.freed_at {
+            self.bytes = open_bytes;
+            self.freed_at = now.plus(REMOVAL_TIME);
+        }
+    }
 }
 
 /// The latest span of time in which this server had the current data.
@@ -114,7 +132,14 @@ pub(crate) fn keep_history(server: &mut ServerState) {
 
     let dataset_bytes = snapshot_bytes(server);
     let ctx = &mut server.ctx();
-    let mut span = history.map_or(CurrentSpan::none(ctx.now), |history| history.span);
+    let (mut span, mut transfers) = match history {
+        Some(history) => (history.span, history.transfers),
+        None => (CurrentSpan::none(ctx.now), RecentTransfers::default()),
+    };
+    transfers.update(
+        ctx.server.replication.transfer_file_bytes(dataset_bytes),
+        ctx.now.monotonic,
+    );
     span.update(ctx);
     // No other server can have taken writes for a lone primary, so its log has them all.
     let is_alone = !ctx.server.replication.has_stream() && !ctx.config.cluster.cluster_enabled;
@@ -127,6 +152,7 @@ pub(crate) fn keep_history(server: &mut ServerState) {
         covers_downtime: is_alone && ctx.config.persistence.aof_timestamp_enabled,
         nonce: ctx.rng.bits(),
         dataset_bytes,
+        transfer_bytes: transfers.bytes,
         flushed_at: ctx.server.persistence.flushed_at,
     };
 
@@ -148,7 +174,11 @@ pub(crate) fn keep_history(server: &mut ServerState) {
         })),
         ..HistoryStatus::default()
     });
-    ctx.server.persistence.history = Some(HistoryState { status, span });
+    ctx.server.persistence.history = Some(HistoryState {
+        status,
+        span,
+        transfers,
+    });
 }
 
 fn history_dir(config: &Config) -> PathBuf {

@@ -61,4 +61,4 @@ pub(crate) use save::FinishedSave;
 pub(crate) use seed::{ReceivedSeed, Seed, obstacle_to_seeding, seed_format, write_back_for_seed};
 pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave, folder};
 pub(crate) use text_file::{append_text, read_text, replace_text, with_file};
-pub(crate) use transfer_file::{check_transfer_room, has_room_to_save};
+pub(crate) use transfer_file::{REMOVAL_TIME, check_transfer_room, has_room_to_save};

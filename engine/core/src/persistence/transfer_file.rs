@@ -2,8 +2,8 @@
 //!
 //! Shape: each receiver opens the file as soon as it exists, and reads it as it grows. Its name goes when the snapshot ends, so
 //! the system frees it when the last receiver closes it. After a crash, the next start removes it like any unfinished snapshot.
-//! Invariants: 1. it leaves room for the AOF, the next save and the history ([`check_transfer_room`]). 2. the backend does not know of it,
-//! and its failure is not that of a save.
+//! Invariants: 1. it leaves room for the AOF and the next save ([`check_transfer_room`]). 2. the backend does not know of it, and its failure
+//! is not that of a save.
 //! Not here: reading it (`replication::primary::transfer`).
 
 use super::state::{PersistenceState, SYNC_BYTES, folder};
@@ -15,6 +15,8 @@ use dovetail_seam::save_file::BackgroundSave;
 
 /// The room for what the AOF and other files gain between two checks of the free space.
 const HEADROOM_BYTES: u64 = 128 << 20;
+/// A large file that was removed or replaced is freed in the background, within about this time.
+pub(crate) const REMOVAL_TIME: Micros = Micros::from_secs(5);
 /// If the last write to a cancelled file takes this long, the disk counts as stalled.
 const LAST_WRITE_MAX: Micros = Micros::from_millis(500);
 
@@ -121,8 +123,7 @@ impl CancelledFiles {
     }
 }
 
-/// Checks that the disk has room for `snapshot_bytes` more, for the growth of the AOF, and for the reserve of the history. A full
-/// resync can do without its file, but deleted history is lost.
+/// Checks that the disk has room for `snapshot_bytes` more, and for the growth of the AOF.
 ///
 /// # Errors
 /// Why no transfer file may be on this disk.
@@ -140,18 +141,10 @@ pub(crate) fn check_transfer_room(
         return Err("dir is on a file system in memory".to_owned());
     }
 
-    let history_bytes = persistence
-        .history_status()
-        .map_or(0, |history| history.reserve_bytes);
-    let needed_bytes = snapshot_bytes + HEADROOM_BYTES + history_bytes;
+    let needed_bytes = snapshot_bytes + HEADROOM_BYTES;
     if free_bytes < needed_bytes {
-        let and_history = if history_bytes > 0 {
-            " and the history"
-        } else {
-            ""
-        };
         return Err(format!(
-            "dir needs {} MB to leave room for the next save{and_history}, and {} MB are free",
+            "dir needs {} MB to leave room for the next save, and {} MB are free",
             needed_bytes >> 20,
             free_bytes >> 20
         ));

@@ -46,6 +46,9 @@ pub struct HistoryRequest {
     pub nonce: u64,
     /// A generous estimate of the size of a snapshot.
     pub dataset_bytes: u64,
+    /// The size of the temporary files of full resyncs beside the live data. The engine gives them up when a save needs
+    /// their room, so the history counts it as free.
+    pub transfer_bytes: u64,
     /// The unix second of the last flush that has removed keys.
     pub flushed_at: Option<u64>,
 }
@@ -61,8 +64,6 @@ pub struct HistoryStatus {
     pub needs_rewrite: bool,
     /// The size limit or the free disk space is too small for the configured age.
     pub lacks_space: bool,
-    /// The free space in `dir` below which the history pauses or deletes files. It is 0 if the history is on another disk.
-    pub reserve_bytes: u64,
     /// The name of a file that is missing, or that follows a missing one.
     pub gap_at: Option<String>,
     /// Why the last changes could not be archived.

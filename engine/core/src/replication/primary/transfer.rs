@@ -11,7 +11,9 @@ use super::resync::replica_name;
 use super::send::drop_replica;
 use crate::client::Clients;
 use crate::memory::snapshot_bytes;
-use crate::persistence::{FinishedSave, check_save, check_transfer_room, has_room_to_save};
+use crate::persistence::{
+    FinishedSave, REMOVAL_TIME, check_save, check_transfer_room, has_room_to_save,
+};
 use crate::replication::Replication;
 use crate::replication::stream::history::ReplicationId;
 use crate::server_state::{ServerState, TimeSlice};
@@ -33,8 +35,6 @@ pub(in crate::replication) const PIECE_STEPS: u64 = 1024;
 const PIECE_BYTES: u64 = 256 << 10;
 /// The free space is checked this often while there is a transfer file.
 const ROOM_CHECK_PERIOD: Micros = Micros::from_millis(20);
-/// The files that a save has replaced are freed in the background, within about this time.
-const REMOVAL_TIME: Micros = Micros::from_secs(5);
 /// A [`Setback`] concerns the receivers that try again, and not tomorrow's backup.
 const SETBACK_TIME: Micros = Micros::from_secs(60);
 
@@ -59,6 +59,29 @@ pub(super) struct Transfers {
     next_room_check: Micros,
     /// Until this time, a save is using the room that was kept for it.
     reserve_used_until: Micros,
+}
+
+impl Replication {
+    /// The disk space of the transfer files that receivers have open. One that is still growing counts with `estimate` bytes.
+    pub(crate) fn transfer_file_bytes(&self, estimate: u64) -> u64 {
+        // Receivers that share a file have the same mark.
+        let mut marks = Vec::new();
+        let mut bytes = 0;
+        for row in self.replicas().iter() {
+            if let Stage::ReceivingFile(transfer) = &row.stage
+                && let Some(mark) = transfer.eof_mark
+                && !marks.contains(&mark)
+            {
+                marks.push(mark);
+                bytes += if transfer.writer.is_some() {
+                    transfer.len.max(estimate)
+                } else {
+                    transfer.len
+                };
+            }
+        }
+        bytes
+    }
 }
 
 impl Transfers {
@@ -148,7 +171,7 @@ impl Transfers {
         drop_replica(&mut *server.host, &mut server.clients, id, &line);
     }
 
-    /// Drops the `readers` of transfer files if the AOF, the next save or the history needs their room.
+    /// Drops the `readers` of transfer files if the AOF or the next save needs their room.
     fn give_up_if_disk_fills(&mut self, server: &mut ServerState, readers: &[ConnId]) {
         let now = server.now.monotonic;
         let running = server.persistence.running_save();
