@@ -7,7 +7,7 @@ use crate::persistence::{ReceivedSeed, Seed, with_file};
 use crate::replication::stream::history::ReplicationId;
 use dovetail_base::crc64::Crc64;
 use dovetail_seam::backup::{BackupFile, Contents};
-use dovetail_seam::disk::{DiskResult, FileId, Open, Sync};
+use dovetail_seam::disk::{Access, DiskResult, FileId, Open, Sync};
 use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::SharedDisk;
 use std::ops::Range;
@@ -30,8 +30,8 @@ struct OpenFile {
 }
 
 impl OpenFile {
-    fn create(disk: &SharedDisk, path: &Path, len: u64) -> DiskResult<Self> {
-        let id = disk.borrow_mut().open(path, Open::CreateNew)?;
+    fn create(disk: &SharedDisk, path: &Path, access: Access<'_>, len: u64) -> DiskResult<Self> {
+        let id = disk.borrow_mut().open_with(path, Open::CreateNew, access)?;
         Ok(Self {
             disk: disk.clone(),
             id,
@@ -246,11 +246,12 @@ impl Unpacker {
         if let Expected::Header(header) = &self.expected
             && let Some((name, len)) = parse_header(header)
         {
-            let path = match name {
-                [] => self.seed.add_checkpoint(len),
-                name => self.seed.add_cold_file(name, len)?,
+            // The cold files become the store of this server, so they get the mode of its other files.
+            let (path, access) = match name {
+                [] => (self.seed.add_checkpoint(len), Access::Private),
+                name => (self.seed.add_cold_file(name, len)?, Access::Umask),
             };
-            let file = OpenFile::create(&self.disk, &path, len)?;
+            let file = OpenFile::create(&self.disk, &path, access, len)?;
             self.expected = Expected::File(file);
         }
 
