@@ -485,7 +485,7 @@ fn unread_results_take_no_more_disk_than_the_dataset() {
     const UNION: &str = "SUNION a b";
     let mut pair = Pair::with_sets("");
     let readers = stalled_readers(&mut pair, UNION, 4);
-    pair.rig.pass(Micros::from_secs(2));
+    pair.rig.pass(Micros::from_secs(3));
     assert_eq!(finish_connected(&mut pair, UNION, &readers), readers[3..]);
     pair.expect_no_pages_are_left();
 }
@@ -514,6 +514,17 @@ fn a_single_result_may_exceed_the_limit_for_unread_results() {
     let mut pair = Pair::new("tiered-max-disk 8mb");
     pair.add("SADD a", 0..2 * LONG, long);
     let readers = stalled_readers(&mut pair, UNION, 1);
-    pair.rig.pass(Micros::from_secs(2));
+    pair.rig.pass(Micros::from_secs(3));
+    assert_eq!(finish_connected(&mut pair, UNION, &readers), readers);
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn deleting_the_keys_of_a_result_closes_no_reader() {
+    const UNION: &str = "SUNION a b";
+    let mut pair = Pair::with_sets("");
+    let readers = stalled_readers(&mut pair, UNION, 3);
+    pair.rig.ask("DEL a b");
+    pair.rig.pass(Micros::from_secs(1));
     assert_eq!(finish_connected(&mut pair, UNION, &readers), readers);
 }

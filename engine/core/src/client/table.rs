@@ -18,8 +18,7 @@ use dovetail_memory::prefetch;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::poller::SocketInfo;
-use std::collections::BTreeSet;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 /// The capacity that the list `write_replies` keeps between iterations; more is freed.

@@ -15,8 +15,9 @@ use dovetail_seam::log_event;
 const HARD_LIMIT_FACTOR: u64 = 4;
 /// The hard limit is at most this share of `tiered-max-disk`, so that readers leave room for the data.
 const MAX_DISK_SHARE: u64 = 4;
-/// Above the soft limit, a client must take a slice of its reply within this time.
-const STALL_TIME: Micros = Micros::from_secs(1);
+/// Above the soft limit, a client must take a slice of its reply within this time. The kernel frees a full send buffer
+/// in steps of more than a megabyte, so a client that reads less than about 500 kB/s also seems to have stalled.
+const STALL_TIME: Micros = Micros::from_millis(2500);
 
 /// A client whose streamed reply has temporary pages.
 struct Holder {
@@ -30,6 +31,7 @@ struct Holder {
 pub(super) fn limit_temporary_pages(server: &mut ServerState) {
     let mut holders = holders(&mut server.clients);
     let mut held: u64 = holders.iter().map(|holder| holder.bytes).sum();
+    let largest = holders.iter().map(|holder| holder.bytes).max();
     holders.sort_by_key(|holder| holder.stalled_since);
     // The most active client stays in any case.
     holders.pop();
@@ -37,7 +39,7 @@ pub(super) fn limit_temporary_pages(server: &mut ServerState) {
         return;
     }
 
-    let hard_limit = hard_limit(server, held);
+    let hard_limit = hard_limit(server, held, largest.unwrap_or(0));
     for holder in holders {
         let has_stalled = server.now.monotonic.minus(holder.stalled_since) >= STALL_TIME;
         let limit = if has_stalled {
@@ -58,10 +60,12 @@ pub(super) fn limit_temporary_pages(server: &mut ServerState) {
     }
 }
 
-/// The limit in bytes for clients that keep reading. The cold store has `held` bytes of temporary pages.
-fn hard_limit(server: &mut ServerState, held: u64) -> u64 {
+/// The limit in bytes for clients that keep reading. The cold store has `held` bytes of temporary pages, of which one reply has
+/// `largest`.
+fn hard_limit(server: &mut ServerState, held: u64, largest: u64) -> u64 {
     let dataset_bytes = snapshot_bytes(server).saturating_sub(held);
-    let limit = HARD_LIMIT_FACTOR * dataset_bytes;
+    // The keys from which the results were computed may have been deleted since.
+    let limit = HARD_LIMIT_FACTOR * dataset_bytes.max(largest);
     match server.config.tiered.max_disk {
         0 => limit,
         max_disk => limit.min(max_disk / MAX_DISK_SHARE),
