@@ -28,6 +28,7 @@ use dovetail_dataset::rdb::dump::{
 };
 use dovetail_dataset::rdb::{RdbErrorKind, Usage};
 use dovetail_dataset::value::restore::Limits;
+use dovetail_dataset::value::{Kind, kind_of};
 use dovetail_resp::Args;
 use paged_dump::Measuring;
 use std::borrow::Cow;
@@ -219,9 +220,10 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let limits = ctx.keyspace.limits(&ctx.config.encodings);
     let mut value = decode(ctx, args, limits)?;
-    // A stream in a newer format is propagated as one XADD for each entry, which can be far larger than the payload.
-    if ctx.propagation.is_recording() && !has_older_type(args.get(3)) {
-        ctx.check_growth_budget(value.shared_name_bytes())?;
+    // Some streams are propagated as one command for each entry, which can be far larger than the payload.
+    if ctx.propagation.is_recording() && !ctx.replays_records() && !has_older_type(args.get(3)) {
+        let bytes = value.repeated_name_bytes(key.bytes.len(), ctx.now.unix_ms());
+        ctx.check_growth_budget(bytes)?;
     }
 
     let expire_time = options.expire_time(ctx, ttl);
@@ -259,8 +261,18 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// The stream at `key` in a payload that Redis 7.0 accepts, if there is such a stream and such a payload can hold it.
+fn stream_for_older_servers(ctx: &mut Ctx<'_>, key: &Key<'_>) -> Option<Vec<u8>> {
+    let compression = compression(ctx);
+    let entry = ctx.keyspace.peek_db(ctx.db).peek(key)?;
+    if kind_of(entry) != Kind::Stream {
+        return None;
+    }
+    Some(payload_of(entry, compression)).filter(|payload| has_older_type(payload))
+}
+
 /// Propagates RESTORE with an absolute expire time. If older servers cannot read the payload, propagates the value
-/// instead.
+/// instead. A stream stays a payload where it can, because its commands would repeat the key for each entry.
 fn record(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
@@ -272,7 +284,9 @@ fn record(
         return;
     }
 
-    let Some(payload) = for_older_servers(payload) else {
+    let payload = for_older_servers(payload);
+    let Some(payload) = payload.or_else(|| stream_for_older_servers(ctx, key).map(Cow::Owned))
+    else {
         let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
         ctx.propagation.replace_with_value(key.bytes, entry);
         return;

@@ -79,17 +79,39 @@ fn a_long_node_with_short_names_is_split() {
 }
 
 #[test]
+fn a_stream_in_a_newer_format_is_propagated_as_one_payload() {
+    let (mut rig, client) = rig_with(&[(b"command-max-memory", b"1mb")]);
+    let replica = attach_replica(&mut rig, 7001);
+    assert_eq!(
+        reply_to(&mut rig, client, &restore(NEW_TYPE, 1000, 10_000)),
+        "+OK\r\n"
+    );
+
+    let stream = rig.received(replica);
+    assert!(stream.contains("RESTORE") && !stream.contains("XADD"));
+}
+
+#[test]
 fn a_stream_is_refused_if_the_commands_that_propagate_it_do_not_fit() {
-    for (kind, has_replica, expected) in [
-        (NEW_TYPE, true, "-OOM"),
-        (NEW_TYPE, false, "+OK"),
-        (OLD_TYPE, true, "+OK"),
+    let long = "n".repeat(10_000);
+    for (key, consumer, expected) in [
+        ("copy", "ann", "+OK"),
+        (&*long, "ann", "-OOM"),
+        ("copy", &*long, "-OOM"),
     ] {
         let (mut rig, client) = rig_with(&[(b"command-max-memory", b"1mb")]);
-        if has_replica {
-            attach_replica(&mut rig, 7001);
-        }
-        let reply = reply_to(&mut rig, client, &restore(kind, 1000, 10_000));
-        assert!(reply.starts_with(expected), "{kind} {has_replica}: {reply}");
+        rig.run(client, &["XADD s IDMP producer first * f v"]);
+        rig.run(client, &["XADD s * f v"; 200]);
+        let read = format!("XREADGROUP GROUP g {consumer} STREAMS s >");
+        rig.run(client, &["XGROUP CREATE s g 0", &read]);
+        let payload = rig.payload_of("s");
+
+        attach_replica(&mut rig, 7001);
+        let reply = reply_to(
+            &mut rig,
+            client,
+            &wire(&[b"RESTORE", key.as_bytes(), b"0", &payload]),
+        );
+        assert!(reply.starts_with(expected), "{reply}");
     }
 }

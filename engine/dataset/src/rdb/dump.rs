@@ -257,11 +257,13 @@ impl Restored {
         self.made.stream_mut()
     }
 
-    /// For a stream, the bytes of field names that its entries share, counted once for each entry. The commands that
-    /// create the stream have to spell them out.
-    pub fn shared_name_bytes(&mut self) -> u64 {
-        self.stream_mut()
-            .map_or(0, |stream| stream.shared_name_bytes())
+    /// For a stream that Redis 7.0 can get only as commands, about how many bytes these spend on repeating its names and its
+    /// key, which has `key_len` bytes. 0 for any other value.
+    pub fn repeated_name_bytes(&mut self, key_len: usize, now_ms: u64) -> u64 {
+        let stream = self
+            .stream_mut()
+            .filter(|stream| stream.needs_newer_format(now_ms));
+        stream.map_or(0, |stream| stream.repeated_name_bytes(key_len, now_ms))
     }
 
     /// Calls `put` with the type tag and the body of a record for the restored value.

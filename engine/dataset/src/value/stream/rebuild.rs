@@ -74,6 +74,59 @@ pub(in crate::value) fn commands_from(
     }
 }
 
+impl Stream {
+    /// Whether the stream has state that no payload for Redis 7.0 can hold: released entries, or idempotent ids.
+    pub(crate) fn needs_newer_format(&self, now_ms: u64) -> bool {
+        let has_producers = self
+            .producers()
+            .is_some_and(|producers| producers.matter(now_ms));
+        has_producers || self.groups().iter().any(|(_, group)| group.released() > 0)
+    }
+
+    /// About how many bytes the commands that recreate the stream spend on names that the stream stores only once: those
+    /// of its key, fields, groups, consumers and producers. No node may be cold.
+    pub(crate) fn repeated_name_bytes(&self, key_len: usize, now_ms: u64) -> u64 {
+        let mut bytes = 0_u64;
+        let mut add = |commands: usize, name_bytes: usize| {
+            bytes = bytes.saturating_add((commands as u64).saturating_mul(name_bytes as u64));
+        };
+
+        for node in self
+            .full
+            .values()
+            .chain([&self.tail])
+            .filter(|node| !node.is_empty())
+        {
+            let node = node.readable();
+            let names = node.shared_names().iter().map(|name| name.len()).sum();
+            add(
+                node.entries().filter(Entry::has_shared_names).count(),
+                names,
+            );
+            add(node.entries().count(), key_len);
+        }
+
+        for (name, group) in self.groups().iter() {
+            // A pending entry takes two commands: one adds its placeholder, and one claims it.
+            add(
+                1 + group.consumers().len() + 2 * group.pending().len(),
+                key_len + name.len(),
+            );
+            let pending = group.pending().range(StreamId::MIN..=StreamId::MAX);
+            for pending in pending.filter(|pending| pending.delivery.consumer.is_some()) {
+                add(1, group.owner(pending.delivery).len());
+            }
+        }
+
+        if let Some(producers) = self.producers() {
+            for (producer, ids) in producers.remembered(now_ms) {
+                add(ids.len(), key_len + producer.len());
+            }
+        }
+        bytes
+    }
+}
+
 /// Creates an empty stream: adds a dummy entry and trims it at once.
 fn create_empty(out: &mut dyn CommandSink) {
     out.command(&argv("XADD", &[b"MAXLEN", b"0", b"0-1", b"x", b"y"]));

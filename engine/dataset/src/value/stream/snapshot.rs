@@ -2,7 +2,6 @@
 
 use super::groups::{Group, is_release};
 use super::node::listpack::{NodeReader, write_listpack};
-use super::node::{Entry, Node};
 use super::pending::Delivery;
 use super::{ENTRIES_MAX, Stream, StreamId};
 use crate::value::NodeCodec;
@@ -92,18 +91,6 @@ impl Stream {
             self.tail = node;
         }
         Ok(())
-    }
-
-    /// The bytes of the field names that entries share with their node, counted once for each entry. No node may be cold.
-    pub(crate) fn shared_name_bytes(&self) -> u64 {
-        let of_node = |node: &Node| {
-            let node = node.readable();
-            let names: usize = node.shared_names().iter().map(|name| name.len()).sum();
-            let sharing = node.entries().filter(Entry::has_shared_names).count();
-            names as u64 * sharing as u64
-        };
-        let nodes = self.full.values().chain([&self.tail]);
-        nodes.filter(|node| !node.is_empty()).map(of_node).sum()
     }
 
     /// Sets the counters, after the last node. Fails if they contradict the entries.
