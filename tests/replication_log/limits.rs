@@ -62,11 +62,11 @@ impl Remote {
         let proxy = Proxy::to(port)?;
         let properties = format!(
             "advertised.listeners=REMOTE://127.0.0.1:{}\ninter.broker.listener.name=REMOTE\n\
-             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,REMOTE:PLAINTEXT",
+             listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,REMOTE:PLAINTEXT",
             proxy.port()
         );
         let listener = format!("REMOTE://127.0.0.1:{port}");
-        let log = Log::Kafka(Broker::start_with(&[listener], &properties)?);
+        let log = Log::Kafka(Broker::start_with(&[listener], &properties, &[])?);
         Ok(Self { log, proxy })
     }
 

@@ -111,21 +111,43 @@ macro_rules! optimized {
     };
 }
 
-/// The beginning of a command line that runs tests of the default packages in the optimized build, also the slow ones.
+/// The beginning of a command line that runs `[[test]]` targets in the optimized build, also their slow tests. With the
+/// whole workspace, cargo chooses the same features as for the suite `tools`.
 macro_rules! test_optimized {
     () => {
         concat!(
-            "test --no-fail-fast --features cdc,slow-tests ",
+            "test --no-fail-fast --workspace --features cdc,slow-tests ",
             optimized!()
         )
     };
 }
 
 /// Runs all tests of these `[[test]]` targets, also the ignored ones, except those that need the peers of long runs.
-/// It selects the same packages as plain `cargo test`: cargo then chooses the same features and builds nothing twice.
 macro_rules! targets {
     ($($name:literal),+) => {
         one!(Cargo, test_optimized!(), $(concat!("--test ", $name),)+ "-- --include-ignored --skip with_peers_")
+    };
+}
+
+/// Selects the targets of plain `cargo test` that the optimized build runs again, because they have a depth, slow tests or
+/// tests with prerequisites.
+macro_rules! deep_targets {
+    () => {
+        concat!(
+            "--test commands --test types --test search --test process --test persistence --test replication",
+            " --test complexity --test simulation --test conformance --test memory-unit --test indexes-unit"
+        )
+    };
+}
+
+/// Selects the libraries whose unit tests the optimized build runs again, because some have a depth or need io_uring. All
+/// other unit tests, and the doctests, run only in plain `cargo test`.
+macro_rules! deep_libraries {
+    () => {
+        concat!(
+            "--package dovetail-aof --package dovetail-quorum --package dovetail-dataset --package dovetail-lua",
+            " --package dovetail-core --package dovetail-backends"
+        )
     };
 }
 
@@ -239,8 +261,8 @@ pub(crate) const SUITES: &[Suite] = &[
     .quick(),
     suite(
         "full-depth",
-        "do the same tests and the slow ones pass in the optimized build, with all their seeds, rounds and sizes?",
-        one!(Cargo, test_optimized!()),
+        "do the integration tests, also the slow ones, pass in the optimized build, with all their seeds, rounds and sizes?",
+        one!(Cargo, test_optimized!(), deep_targets!()),
     ),
     suite("fmt", "is it formatted?", one!(Cargo, "fmt --all --check")),
     suite(
@@ -265,14 +287,15 @@ pub(crate) const SUITES: &[Suite] = &[
         &[(Program::Xtask, "audit dependencies"), (Program::Xtask, "audit workflows")],
     )
     .waits(),
+    // The libraries are in this suite because cargo would choose other features for them alone, and compile them again.
     // The second line has the doctests of the libraries whose other tests `cargo test` runs through another package.
     suite(
         "tools",
-        "do the benchmarks, their plugins, the replication log, the test harness and `cargo x` pass their tests?",
+        "do the benchmarks, their plugins, the replication log, the test harness and `cargo x` pass their tests, and the engine its unit tests at full depth?",
         &[
             (
                 Program::Cargo,
-                concat!("test --no-fail-fast ", optimized!(), " ", tools!(), " -- --include-ignored"),
+                concat!("test --no-fail-fast ", optimized!(), " ", tools!(), " ", deep_libraries!(), " --tests -- --include-ignored"),
             ),
             (
                 Program::Cargo,
@@ -319,16 +342,11 @@ pub(crate) const SUITES: &[Suite] = &[
     ),
     // Scripts run on a stack of their own, which the sanitizer has to be told about.
     suite(
-        "lua-asan",
-        "is the unsafe code around Lua's C API sound under AddressSanitizer?",
-        one!(Sanitizer, "test --package dovetail-lua --features corosensei/sanitizer", sanitized!()),
-    ),
-    suite(
-        "backends-asan",
-        "is the unsafe code around system calls sound under AddressSanitizer?",
+        "ffi-asan",
+        "is the unsafe code around Lua's C API and around system calls sound under AddressSanitizer?",
         one!(
             Sanitizer,
-            "test --package dovetail-backends", sanitized!(), "-- --include-ignored"
+            "test --package dovetail-lua --package dovetail-backends --features corosensei/sanitizer", sanitized!(), "-- --include-ignored"
         ),
     ),
     // The skipped tests make no system calls, and are slow with a sanitizer.
@@ -394,7 +412,8 @@ pub(crate) const SUITES: &[Suite] = &[
         one!(
             Cargo,
             test_optimized!(),
-            "--tests -- --ignored --skip with_peers_ --skip with_root_ --skip with_valgrind_",
+            deep_targets!(),
+            "-- --ignored --skip with_peers_ --skip with_root_ --skip with_valgrind_",
             "--skip select_with_threads:: --skip fallbacks_and_threads:: --skip epoll_with_threads_and_tls::"
         ),
     )
@@ -406,7 +425,8 @@ pub(crate) const SUITES: &[Suite] = &[
         one!(
             CargoAsRoot,
             test_optimized!(),
-            "--tests -- --ignored with_root_"
+            deep_targets!(),
+            "-- --ignored with_root_"
         ),
     )
     .needs(SERVERS)
@@ -692,7 +712,34 @@ pub(crate) fn find(name: &str) -> Option<&'static Suite> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::{SUITES, find};
+
+    const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+    #[test]
+    fn each_library_with_a_depth_runs_at_full_depth() {
+        let workspace = include_str!("../../Cargo.toml");
+        let packages = workspace
+            .lines()
+            .filter_map(|line| line.split_once(" = { path = \""));
+        for (name, rest) in packages {
+            let (folder, _) = rest.split_once('"').unwrap();
+            let manifest = fs::read_to_string(format!("{ROOT}/{folder}/Cargo.toml")).unwrap();
+            if folder.starts_with("tests") || !manifest.contains("dovetail-test-depth") {
+                continue;
+            }
+
+            let as_library = format!("--package {name} ");
+            let as_target = format!("--test {}-unit ", name.trim_start_matches("dovetail-"));
+            let selected = concat!(deep_libraries!(), " ", deep_targets!(), " ");
+            assert!(
+                selected.contains(&as_library) || selected.contains(&as_target),
+                "{name}"
+            );
+        }
+    }
 
     #[test]
     fn names_are_unique() {
@@ -722,12 +769,20 @@ mod tests {
     }
 
     #[test]
-    fn each_target_that_cargo_test_does_not_select_has_a_suite() {
-        let manifest = include_str!("../../server/Cargo.toml");
+    fn each_target_runs_in_the_optimized_build() {
+        let manifest = concat!(
+            include_str!("../../server/Cargo.toml"),
+            include_str!("../../tests/optimized/Cargo.toml")
+        );
         for target in manifest.split("[[test]]\nname = \"").skip(1) {
             let (name, rest) = target.split_once('"').unwrap();
             if rest.contains("test = false") {
                 assert!(find(name).is_some(), "{name}");
+            } else {
+                assert!(
+                    deep_targets!().split(' ').any(|word| word == name),
+                    "{name}"
+                );
             }
         }
     }

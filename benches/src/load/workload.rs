@@ -430,7 +430,7 @@ mod tests {
             .filter(|name| ycsb::named(name).is_none())
         {
             let workload = Workload::parse(name, 16).unwrap();
-            let unknown = ["x", "geo", "hgetex", "json-", "bf-", "ts-"];
+            let unknown = ["x", "geo", "hgetex", "json-", "bf-", "ts-", "unknown"];
             let is_answered = !unknown.iter().any(|begin| name.starts_with(begin));
             assert_eq!(
                 can_answer(workload.mix[0].0.command_name()),

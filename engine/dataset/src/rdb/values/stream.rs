@@ -26,7 +26,7 @@ pub(super) fn add_node(
 
     // Another server has accepted the streams in a snapshot, so they are loaded whatever they cost.
     if is_from_client && copied_name_bytes(pack)? > pack.len() as u64 {
-        return Err(RdbErrorKind::RepeatsFieldNames.into());
+        return Err(RdbErrorKind::RepeatsFieldNames);
     }
     Ok(stream.load_node(StreamId::from_bytes(first), pack, codec)?)
 }
