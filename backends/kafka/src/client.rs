@@ -15,6 +15,7 @@ use std::cell::Cell;
 use std::fmt;
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Range;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -43,7 +44,39 @@ struct Inventory {
     missing: Vec<String>,
 }
 
-/// The clients of librdkafka that a server keeps for its whole life.
+/// What a server keeps for its whole life. It opens the log with a new client each time, because librdkafka remembers the
+/// leader epoch of a partition, and ignores the lower one of a topic that was deleted and created again.
+#[derive(Clone, Debug)]
+pub struct KafkaConnector {
+    address: Address,
+    keys: Rc<Keys>,
+}
+
+impl KafkaConnector {
+    /// Fails if librdkafka refuses the properties in `address`.
+    pub(crate) fn new(address: Address) -> Result<Self> {
+        let keys = Keys {
+            token: format!("{:016x}-", RandomState::new().hash_one(0)),
+            count: Cell::new(0),
+        };
+        let connector = Self {
+            address,
+            keys: Rc::new(keys),
+        };
+        Client::new(&connector)?;
+        Ok(connector)
+    }
+}
+
+/// The keys of the requests of this process.
+#[derive(Debug)]
+struct Keys {
+    /// The beginning of all of them.
+    token: String,
+    count: Cell<u64>,
+}
+
+/// The clients of librdkafka for one attempt to use the log.
 pub(crate) struct Client {
     address: Address,
     admin: AdminClient<DefaultClientContext>,
@@ -53,9 +86,7 @@ pub(crate) struct Client {
     connection_error: ConnectionError,
     /// Reads single records and offsets, for one task at a time.
     probe: Arc<Mutex<Reader>>,
-    /// The beginning of all keys of this process.
-    token: String,
-    keys: Cell<u64>,
+    keys: Rc<Keys>,
 }
 
 impl fmt::Debug for Client {
@@ -65,7 +96,8 @@ impl fmt::Debug for Client {
 }
 
 impl Client {
-    pub(crate) fn new(address: Address) -> Result<Self> {
+    pub(crate) fn new(connector: &KafkaConnector) -> Result<Self> {
+        let KafkaConnector { address, keys } = connector.clone();
         let mut probe = address.consumer_config();
         // The next read would wait for the end of the last fetch.
         probe.set("fetch.wait.max.ms", "1");
@@ -78,8 +110,7 @@ impl Client {
                 .create_with_context(connection_error.clone())?,
             connection_error,
             probe: Arc::new(Mutex::new(Reader::new(&probe)?)),
-            token: format!("{:016x}-", RandomState::new().hash_one(0)),
-            keys: Cell::new(0),
+            keys,
             address,
         })
     }
@@ -90,13 +121,13 @@ impl Client {
 
     /// A key that no other record has.
     pub(crate) fn new_key(&self) -> String {
-        self.keys.update(|count| count + 1);
-        format!("{}{}", self.token, self.keys.get())
+        self.keys.count.update(|count| count + 1);
+        format!("{}{}", self.keys.token, self.keys.count.get())
     }
 
     /// Whether this process has made `key`.
     pub(crate) fn is_own_key(&self, key: &[u8]) -> bool {
-        key.starts_with(self.token.as_bytes())
+        key.starts_with(self.keys.token.as_bytes())
     }
 
     /// Returns the answer to a request, or says why the brokers have given none.

@@ -30,6 +30,7 @@ mod writer;
 
 pub use address::Address;
 pub use cdc::KafkaTopic;
+pub use client::KafkaConnector;
 pub use writer::KafkaWriter;
 
 use anyhow::{Context as _, Result};
@@ -61,25 +62,27 @@ impl Kafka {
 
 impl Broker for Kafka {
     type Address = Address;
-    type Client = Self;
+    type Client = KafkaConnector;
     type Writer = KafkaWriter;
 
     fn parse(addresses: &str, name: &str) -> Result<Address> {
         Address::parse(addresses, name).context("the address of the replication log is invalid")
     }
 
-    async fn connect(address: Address) -> Result<Self> {
-        Ok(Self(Rc::new(Client::new(address)?)))
+    async fn connect(address: Address) -> Result<KafkaConnector> {
+        KafkaConnector::new(address)
     }
 
-    async fn open(client: &Self) -> Result<Self> {
-        client.0.create_topics().await?;
-        Ok(client.clone())
+    async fn open(connector: &KafkaConnector) -> Result<Self> {
+        let client = Client::new(connector)?;
+        client.create_topics().await?;
+        Ok(Self(Rc::new(client)))
     }
 
-    async fn open_existing(client: &Self) -> Result<Self> {
-        client.0.ensure_topics().await?;
-        Ok(client.clone())
+    async fn open_existing(connector: &KafkaConnector) -> Result<Self> {
+        let client = Client::new(connector)?;
+        client.ensure_topics().await?;
+        Ok(Self(Rc::new(client)))
     }
 
     /// Never returns: librdkafka has no such state. A reader notices the loss when it asks for the extent.

@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 type Cluster = MockCluster<'static, DefaultProducerContext>;
 
 /// `properties` follow the addresses.
-async fn connect(cluster: &Cluster, name: &str, properties: &str) -> Kafka {
+async fn connect(cluster: &Cluster, name: &str, properties: &str) -> crate::KafkaConnector {
     let brokers = cluster.bootstrap_servers().replace(',', ",kafka://");
     let address = Kafka::parse(&format!("kafka://{brokers}{properties}"), name);
     Kafka::connect(address.unwrap()).await.unwrap()
@@ -111,6 +111,7 @@ async fn messages_are_read_with_each_codec() {
 
     for codec in ["gzip", "snappy", "lz4", "zstd"] {
         let compressing = connect(&cluster, "log", &format!("?compression.type={codec}")).await;
+        let compressing = Kafka::open(&compressing).await.unwrap();
         let mut writer = compressing.writer().await.unwrap();
         let sequence = writer.append(&message, 0).await.unwrap().await.unwrap();
 
@@ -121,8 +122,10 @@ async fn messages_are_read_with_each_codec() {
 
 #[tokio::test]
 async fn a_reader_with_a_mistyped_name_creates_no_topic() {
-    let (cluster, log) = open().await;
-    Kafka::open_existing(&log).await.unwrap();
+    let (cluster, _log) = open().await;
+    Kafka::open_existing(&connect(&cluster, "log", "").await)
+        .await
+        .unwrap();
 
     let mistyped = connect(&cluster, "lgo", "").await;
     // The second attempt would find the topics of the first.

@@ -183,9 +183,9 @@ async fn replace_writer<B: Broker>(
 ) -> Result<Attempt> {
     // A new writer would fence another primary, so check first that the log is still ours.
     let inspect = async {
-        // The log may have been deleted.
-        B::open(client).await?;
-        anyhow::Ok((rival(log, epoch).await?, find_end(log).await?))
+        // The log may have been deleted. The former handle may then be unable to read the new one.
+        let log = B::open(client).await?;
+        anyhow::Ok((rival(&log, epoch).await?, find_end(&log).await?))
     };
     let (other_primary, end) = match inspect.await {
         Ok(found) => found,
