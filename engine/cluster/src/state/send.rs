@@ -54,7 +54,7 @@ impl NodeState {
     pub(crate) fn send_on(&mut self, link: LinkId, body: &Body<'_>, flags: MessageFlags) {
         let no_slots = SlotSet::default();
         let mut header = self.header();
-        header.message_flags = header.message_flags | flags;
+        header.message_flags |= flags;
 
         // Redis and Valkey would take a provisional claim as final, and delete their keys in the slots that they lose to it.
         // They keep the former owner until the claim is final. They ignore the slots in the header of a replica.

@@ -138,13 +138,13 @@ fn declared_flags(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> F
 
     let mut flags = row.flags.difference(DECLARED);
     if !declared.no_writes {
-        flags = flags | Flags::WRITE | Flags::MAY_REPLICATE;
+        flags |= Flags::WRITE | Flags::MAY_REPLICATE;
         if !declared.allow_oom {
-            flags = flags | Flags::DENYOOM;
+            flags |= Flags::DENYOOM;
         }
     }
     if declared.allow_stale {
-        flags = flags | Flags::STALE;
+        flags |= Flags::STALE;
     }
     flags
 }
