@@ -292,7 +292,7 @@ bad_key(why)
 })?;
 
     let public_key = signer.public_key();
-    if public_key.is_some_and(|public| !fields.has_public_key(&public)) {
+    if public_key.is_some_and(|public| public.as_ref() != fields.public_key) {
         let why = format!("it is not the key of the certificate in {certificate}");
         return Err(bad_key(&why));
     }
@@ -359,7 +359,7 @@ impl Trust {
     fn first_to_expire(&self) -> Option<Certificate> {
         let facts = self.certificates.iter();
         let facts = facts.filter_map(|certificate| Fields::read(certificate));
-        let first = facts.min_by_key(Fields::valid_until)?;
+        let first = facts.min_by_key(|facts| facts.valid_until)?;
         Some(first.for_info())
     }
 }

@@ -135,6 +135,14 @@ fn a_certificate_names_its_user_in_the_first_common_name_or_in_uris() {
     }
 }
 
+/// The certificate repeats a part of its subject, and has an extension and a name whose identifiers are UUIDs.
+#[test]
+fn unusual_fields_of_a_certificate_do_not_hide_its_users() {
+    assert_eq!(users_in("unusual.crt", TlsClientUser::CommonName), ["ann"]);
+    assert_eq!(users_in("unusual.crt", TlsClientUser::Uri), ["urn:ann"]);
+    Credentials::load(&server("unusual.crt", "ec-sec1.key")).unwrap();
+}
+
 #[test]
 fn changed_files_are_noticed() {
     let folder = tempfile::tempdir().unwrap();

@@ -28,7 +28,7 @@ impl Trust {
     /// Whether `certificate` is itself one of the trusted certificates, and is valid at `now`.
     fn contains(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
         let is_valid =
-            |fields: Fields| (fields.valid_from()..=fields.valid_until()).contains(&now.as_secs());
+            |fields: Fields<'_>| (fields.valid_from..=fields.valid_until).contains(&now.as_secs());
         self.certificates
             .iter()
             .any(|trusted| trusted == certificate)
