@@ -4,10 +4,10 @@ use super::connection::Conn;
 use super::flags::SessionFlags;
 use super::waiting::Awaited;
 use dovetail_base::ConnId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-/// A closed client whose login waits for a pause is exempt from `maxclients` only with at most this much input.
-const EXEMPT_STRANGER_INPUT_BYTES: usize = 64 << 10;
+/// The most input that closed clients without a login may hold together while they are exempt from `maxclients`.
+const STRANGER_INPUT_BYTES_MAX: usize = 16 << 20;
 
 /// The connections without a slot. The lookups are never inlined, so that those by slot stay small.
 #[derive(Debug, Default)]
@@ -17,8 +17,9 @@ pub(super) struct Detached {
     internal: Vec<Box<Conn>>,
     /// Closed clients whose requests still wait. Thousands may give up during one pause.
     gone: BTreeMap<ConnId, Box<Conn>>,
-    /// Those of them that are exempt from `maxclients`; see [`Conn::is_exempt_when_closed`].
-    exempt: BTreeSet<ConnId>,
+    /// Those of them that are exempt from `maxclients`, each with its share of `stranger_input_bytes`.
+    exempt: BTreeMap<ConnId, usize>,
+    stranger_input_bytes: usize,
 }
 
 impl Detached {
@@ -33,15 +34,29 @@ impl Detached {
     }
 
     /// Decides again whether `id` is exempt from `maxclients`, if it is a closed client. Call it after its requests have run.
+    ///
+    /// Without a login it is not, or strangers could queue any amount of work. During a pause it is, because the request that
+    /// waits may be its AUTH, and the retries of an application must not lock everybody out.
     pub(super) fn update_exemption(&mut self, id: ConnId) {
+        self.end_exemption(id);
         let Some(conn) = self.gone.get(&id) else {
             return;
         };
-        if conn.is_exempt_when_closed() {
-            self.exempt.insert(id);
-        } else {
-            self.exempt.remove(&id);
+        if !conn.session.has(SessionFlags::UNAUTHENTICATED) {
+            self.exempt.insert(id, 0);
+            return;
         }
+
+        let bytes = conn.input.len();
+        let fits = self.stranger_input_bytes + bytes <= STRANGER_INPUT_BYTES_MAX;
+        if fits && conn.session.awaited == Some(Awaited::EndOfPause) {
+            self.exempt.insert(id, bytes);
+            self.stranger_input_bytes += bytes;
+        }
+    }
+
+    fn end_exemption(&mut self, id: ConnId) {
+        self.stranger_input_bytes -= self.exempt.remove(&id).unwrap_or(0);
     }
 
     /// The number of closed clients that are exempt from `maxclients`.
@@ -62,7 +77,7 @@ impl Detached {
     }
 
     pub(super) fn remove(&mut self, id: ConnId) -> Option<Box<Conn>> {
-        self.exempt.remove(&id);
+        self.end_exemption(id);
         match self.internal.iter().position(|conn| conn.id == id) {
             Some(index) => Some(self.internal.remove(index)),
             None => self.gone.remove(&id),
@@ -77,17 +92,5 @@ impl Detached {
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Conn> {
         let all = self.internal.iter_mut().chain(self.gone.values_mut());
         all.map(Box::as_mut)
-    }
-}
-
-impl Conn {
-    /// Whether this client gives up its place under `maxclients` when it is closed, although its requests still wait.
-    ///
-    /// Without a login it does not, or strangers could queue any amount of work. During a pause it does, because the request
-    /// that waits may be its AUTH, and the retries of an application must not lock everybody out.
-    pub(super) fn is_exempt_when_closed(&self) -> bool {
-        let may_be_retry = self.session.awaited == Some(Awaited::EndOfPause)
-            && self.input.len() <= EXEMPT_STRANGER_INPUT_BYTES;
-        !self.session.has(SessionFlags::UNAUTHENTICATED) || may_be_retry
     }
 }

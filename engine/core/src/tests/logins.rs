@@ -157,9 +157,12 @@ fn strangers_who_leave_during_a_pause_get_only_a_few_requests() {
 fn strangers_who_leave_much_input_during_a_pause_keep_their_places() {
     let (mut rig, admin) = with_password();
     rig.run(admin, &["CLIENT PAUSE 1000 ALL"]);
-    for _ in 0..2 {
+    // Each leaves 3 MB, so five of them are exempt.
+    let requests = b"AUTH wrong\r\n".repeat(250_000);
+    for _ in 0..7 {
+        assert!(has_room(&mut rig));
         let client = rig.connect();
-        rig.send(client, &b"AUTH wrong\r\n".repeat(10_000));
+        rig.send(client, &requests);
         rig.closed(client);
     }
     assert!(!has_room(&mut rig));
