@@ -26,9 +26,22 @@ struct NatsServer {
     _dir: TempDir,
 }
 
+/// A command that runs `nats-server`. Debian puts it into a folder that the `PATH` of ordinary users lacks.
+#[must_use]
+pub fn server_command() -> Command {
+    let of_debian = "/usr/sbin/nats-server";
+    let is_only_there = crate::oracle::on_path("nats-server").is_none()
+        && std::path::Path::new(of_debian).is_file();
+    Command::new(if is_only_there {
+        of_debian
+    } else {
+        "nats-server"
+    })
+}
+
 impl NatsServer {
     fn start(&mut self) -> Result<()> {
-        let mut command = Command::new("nats-server");
+        let mut command = server_command();
         command.args(&self.words).stdin(Stdio::null());
         let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         self.child = Some(child.context("starting nats-server: `cargo x setup` installs it")?);

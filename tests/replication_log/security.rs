@@ -369,7 +369,7 @@ fn each_missing_acl_of_change_data_capture_is_named_on_own_kafka() -> Result<()>
 fn start_nats(settings: &str) -> Result<Server> {
     let (dir, port) = (TempDir::new()?, free_port()?);
     fs::write(dir.path().join("nats.conf"), settings)?;
-    let mut command = Command::new("nats-server");
+    let mut command = dovetail_tests::nats::server_command();
     command.args(format!("-c nats.conf -js -sd . -a 127.0.0.1 -p {port}").split(' '));
 
     let mut nats = Server::spawn(command, dir, port)?;

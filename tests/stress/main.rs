@@ -33,7 +33,7 @@ use verdict::Verdict;
 
 const MB: u64 = 1 << 20;
 
-/// The rounds of every CI run. Their jobs are supported features, and each has another kind of troubled peer.
+/// The rounds of every CI run. Their jobs are supported features, and each has a different kind of troubled peer.
 const SHORT_PLAN: [&str; 3] = [
     "deep-pipelines snapshot frozen-reader",
     "fan-out full-sync slow-subscriber",

@@ -300,7 +300,7 @@ impl<'a> Runner<'a> {
         command.env("RUSTFLAGS", flags);
         command.env("CARGO_PROFILE_DEV_DEBUG", "line-tables-only");
         if !self.is_long {
-            // The suite `full-depth` runs all cases of the random tests. With a sanitizer, each takes ten times as long.
+            // The suites `full-depth` and `tools` run all cases of the random tests. With a sanitizer, each takes ten times as long.
             command.env("PROPTEST_CASES", "16");
         }
         self.lend_jemalloc(&mut command, &format!("nightly/{}/debug", self.host));

@@ -44,8 +44,8 @@ struct Inventory {
     missing: Vec<String>,
 }
 
-/// What a server keeps for its whole life. It opens the log with a new client each time, because librdkafka remembers the
-/// leader epoch of a partition, and ignores the lower one of a topic that was deleted and created again.
+/// The address of the log and the keys of this process. Each attempt to open the log gets new clients, because librdkafka
+/// remembers the leader epoch of a partition, and ignores the lower one of a topic that was deleted and created again.
 #[derive(Clone, Debug)]
 pub struct KafkaConnector {
     address: Address,

@@ -184,8 +184,8 @@ async fn replace_writer<B: Broker>(
     // A new writer would fence another primary, so check first that the log is still ours.
     let inspect = async {
         // The log may have been deleted. The former handle may then be unable to read the new one.
-        let log = B::open(client).await?;
-        anyhow::Ok((rival(&log, epoch).await?, find_end(&log).await?))
+        let reopened = B::open(client).await?;
+        anyhow::Ok((rival(&reopened, epoch).await?, find_end(&reopened).await?))
     };
     let (other_primary, end) = match inspect.await {
         Ok(found) => found,

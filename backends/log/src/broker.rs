@@ -46,7 +46,7 @@ pub type Confirmation = LocalBoxFuture<'static, Result<u64>>;
 pub trait Broker: Clone + 'static {
     /// Where the log is.
     type Address: Send;
-    /// The connection, which outlives failures of the broker.
+    /// What a server keeps across failures of the broker: a connection, or what it needs to make one.
     type Client;
     /// Appends messages to the log.
     type Writer: Writer;
