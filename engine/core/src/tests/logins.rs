@@ -3,6 +3,7 @@
 use super::replication::rig_with;
 use super::{Rig, parts_with};
 use dovetail_config::Rename;
+use dovetail_seam::poller::Event;
 
 const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
 
@@ -13,7 +14,8 @@ fn with_password() -> (Rig, usize) {
     (rig, admin)
 }
 
-/// Connects a client that sends `first` and then several turns of requests, and is gone after its first turn.
+/// Connects a client that sends `first` and then several turns of requests, and is gone after its first turn. The
+/// iteration continues.
 fn hang_up_with_requests_left(rig: &mut Rig, first: &str) {
     let client = rig.connect();
     // A turn ends after 256 KiB of replies, and each of these errors quotes its argument.
@@ -25,7 +27,8 @@ fn hang_up_with_requests_left(rig: &mut Rig, first: &str) {
     rig.send(client, (requests.join("\r\n") + "\r\n").as_bytes());
     let conn = rig.peers[client].id;
     assert!(rig.engine.server.clients.needs_turn(conn));
-    rig.closed(client);
+    let result = Ok(());
+    rig.event(Event::Closed { conn, result });
 }
 
 fn has_room(rig: &mut Rig) -> bool {
