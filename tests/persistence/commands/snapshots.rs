@@ -319,6 +319,13 @@ fn a_snapshot_is_finished_although_the_server_is_killed(setup: &Setup) -> Result
     let expected = contents(&mut client)?;
     client.expect("BGSAVE", "+Background saving started\r\n")?;
     let child = await_child(&server)?;
+    // Until it begins to write, the child would end with its parent.
+    let is_unfinished =
+        |file: &fs::DirEntry| file.file_name().to_string_lossy().starts_with("temp-");
+    until("the child has created its file", || {
+        Ok(fs::read_dir(server.dir())?.flatten().find(is_unfinished))
+    })?;
+
     server.signal("KILL")?;
     server.wait_exit()?;
     ensure!(
@@ -328,8 +335,6 @@ fn a_snapshot_is_finished_although_the_server_is_killed(setup: &Setup) -> Result
     await_file(&server, "dump.rdb")?;
     drop(child);
     let left: Vec<_> = fs::read_dir(server.dir())?.collect::<Result<_, _>>()?;
-    let is_unfinished =
-        |file: &fs::DirEntry| file.file_name().to_string_lossy().starts_with("temp-");
     ensure!(!left.iter().any(is_unfinished), "{left:?}");
     let server = start_in_dir(&setup.launch(), server.into_dir())?;
     ensure_same(&expected, &contents(&mut server.client()?)?)
