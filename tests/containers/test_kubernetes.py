@@ -120,7 +120,7 @@ class TestReplicas:
             db.lose_volume(PRIMARY)
             db.settle()
 
-    def test_replica_that_keeps_its_data_is_not_ready_and_gives_them_back(self, db: Release) -> None:
+    def test_late_replica_sets_its_data_aside_and_follows(self, db: Release) -> None:
         wait_for("a write", lambda: db.ask(SERVICE, "SET precious yes") == "OK")
         wait_for("its copy", lambda: db.ask_pod(REPLICA, "GET precious") == "yes")
 
@@ -130,10 +130,15 @@ class TestReplicas:
         wait_for("the new pod", lambda: db.ask_pod(PRIMARY, "CONFIG SET min-replicas-to-write 0") == "OK")
         wait_for("a write", lambda: db.ask_pod(PRIMARY, "SET precious no") == "OK")
         db.ask_pod(REPLICA, f"CONFIG SET masterauth {db.password}")
-        db.kubectl(f"wait pod/{REPLICA} --for condition=Ready=false --timeout 2m")
 
+        wait_for("the new value", lambda: db.ask_pod(REPLICA, "GET precious") == "no")
+        assert "-keys.txt" in db.kubectl(f"exec {REPLICA} -- ls set-aside")
+        db.kubectl(f"exec {REPLICA} -- rm -r set-aside")
+        wait_for("the alert to end", lambda: "data-set-aside" not in db.ask_pod(REPLICA, "INFO everything"))
+
+        # Without such a write, the primary takes its data back.
         db.lose_volume(PRIMARY)
-        wait_for("the lost data", lambda: db.ask(SERVICE, "GET precious") == "yes")
+        wait_for("the lost data", lambda: db.ask(SERVICE, "GET precious") == "no")
         db.settle()
 
     def test_change_password(self, db: Release) -> None:

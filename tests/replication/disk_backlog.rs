@@ -247,13 +247,14 @@ fn a_primary_that_has_lost_its_last_write_gets_it_back(setup: &Setup) -> Result<
     await_same_offset(&[&primary, &replica])?;
 
     // A power failure under `appendfsync everysec` leaves such a file.
+    let recovering = with_aof(setup).option("recover-from-replica", "yes");
     let port = primary.port();
     let dir = primary.into_dir();
     let path = last_increment(dir.path())?;
     let bytes = fs::read(&path)?;
     fs::write(&path, &bytes[..bytes.len() - 3])?;
 
-    let primary = restart(&with_aof(setup), dir, port)?;
+    let primary = restart(&recovering, dir, port)?;
     ensure_same_data(&[&primary, &replica])?;
     replica.client()?.expect("GET last", "$5\r\nwrite\r\n")?;
     ensure_full_resyncs(&replica, "0")?;

@@ -1,23 +1,40 @@
-//! A primary that keeps nothing on its disk, and loses everything when it restarts: its replica must not lose the
-//! data as well. `docs/operations/diskless-primary.md` tells users to set it up like this.
+//! A primary loses data in a restart. Its replica sets a copy aside and follows, or gives the data back if the primary asks for
+//! that. `docs/operations/lost-data.md` and `diskless-primary.md` describe both.
 
-use anyhow::{Result, ensure};
-use dovetail_tests::durable::{await_field, field, start_in_dir, stop};
-use dovetail_tests::load::Load;
+use anyhow::{Context, Result, ensure};
+use dovetail_tests::durable::{await_field, await_no_child, field, start_in_dir, stop};
 use dovetail_tests::process::{Launch, TempDir};
 use dovetail_tests::replicas::{
-    await_replication, await_same_offset, quick_replication, replicate_from,
+    await_replication, await_same_offset, ensure_same_data, quick_replication, replicate_from,
 };
 use dovetail_tests::setup::Setup;
 use dovetail_tests::{Server, one_poller, until};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 one_poller! {
+    a_replica_without_persistence_follows_its_restarted_primary,
+    a_copy_that_was_set_aside_from_an_aof_can_be_restored,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_copy_that_was_set_aside_from_a_snapshot_can_be_restored,
+    a_current_snapshot_is_linked_and_not_saved_again,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    only_the_largest_and_the_newest_copy_stay,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_replica_that_cannot_set_its_data_aside_keeps_them_and_retries,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_replica_that_may_not_run_info_sets_its_data_aside_by_the_number_of_keys,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    the_replica_of_a_promoted_server_follows_it_after_both_have_restarted,
     a_primary_that_restarts_without_data_gets_them_back_from_its_replica,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-    a_replica_keeps_its_data_when_its_primary_restarts_without_any,
-    traffic_on_a_primary_that_restarts_empty_does_not_replace_the_data_of_a_replica,
-    a_blank_aof_does_not_replace_the_data_of_a_replica,
-    a_replica_can_refuse_a_primary_that_has_dropped_a_damaged_tail,
+    a_replica_remembers_its_primary_across_a_restart,
+    a_deleted_key_does_not_come_back_from_a_late_replica,
+    a_new_primary_takes_no_data_from_a_server_that_has_never_followed_it,
+    a_blank_aof_counts_as_lost_data,
+    a_dropped_tail_counts_as_lost_data_after_any_number_of_restarts,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     deleted_keys_do_not_return_after_a_rewrite_of_an_empty_dataset,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
@@ -27,8 +44,8 @@ one_poller! {
     a_replica_takes_over_an_empty_dataset_if_its_primary_was_emptied_by_a_client,
 }
 
-const KEPT: &str = "This replica keeps its own data";
-const DROPPED: &str = "it has dropped the damaged end of its AOF. This replica keeps its own data";
+const OK: &str = "+OK\r\n";
+const OLD_VALUE: &str = "$1\r\nv\r\n";
 
 fn without_disk(setup: &Setup) -> Launch {
     quick_replication(setup.launch())
@@ -36,10 +53,78 @@ fn without_disk(setup: &Setup) -> Launch {
         .option("appendonly", "no")
 }
 
-fn replica(setup: &Setup, load: &str) -> Launch {
-    quick_replication(setup.launch())
-        .option("appendonly", "yes")
-        .option("repl-diskless-load", load)
+fn with_aof(setup: &Setup) -> Launch {
+    quick_replication(setup.launch()).option("appendonly", "yes")
+}
+
+fn with_save_points(setup: &Setup) -> Launch {
+    quick_replication(setup.launch()).option("save", "3600 1")
+}
+
+fn recovering(launch: Launch) -> Launch {
+    launch.option("recover-from-replica", "yes")
+}
+
+fn following(launch: &Launch, primary: &Server) -> Launch {
+    let address = format!("127.0.0.1 {}", primary.port());
+    launch.clone().option("replicaof", &address)
+}
+
+/// Starts a replica of `primary`, which then gets the keys `k`, `a` and `b`.
+fn start_replica_with_keys(launch: &Launch, primary: &Server) -> Result<Server> {
+    let replica = following(launch, primary).start()?;
+    await_replication(&replica)?;
+    await_no_rewrite(&replica)?;
+    until("a write", || {
+        let reply = primary.client()?.say("MSET k v a 1 b 2")?;
+        Ok((reply.text() == "OK").then_some(()))
+    })?;
+    await_same_offset(&[primary, &replica])?;
+    Ok(replica)
+}
+
+/// The directories of the copies that `server` has set aside, oldest first.
+pub(crate) fn copies(server: &Server) -> Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    let folder = server.dir().join("set-aside");
+    if folder.exists() {
+        for entry in fs::read_dir(folder)? {
+            found.push(entry?.path());
+        }
+    }
+    found.retain(|path| path.is_dir());
+    found.sort();
+    Ok(found)
+}
+
+/// Starts a server on a copy of the only directory that `server` has set aside.
+pub(crate) fn start_on_copy(launch: &Launch, server: &Server) -> Result<Server> {
+    let [copy] = &copies(server)?[..] else {
+        anyhow::bail!("there is not exactly one copy:\n{}", server.log());
+    };
+    let dir = TempDir::new()?;
+    let mut cp = Command::new("cp");
+    ensure!(
+        cp.arg("-r")
+            .arg(copy.join("."))
+            .arg(dir.path())
+            .status()?
+            .success()
+    );
+    start_in_dir(launch, dir)
+}
+
+fn await_alert(server: &Server, name: &str, is_wanted: bool) -> Result<()> {
+    let mut client = server.client()?;
+    until(name, || {
+        let has_alert = client.say("INFO everything")?.text().contains(name);
+        Ok((has_alert == is_wanted).then_some(()))
+    })
+}
+
+fn inode(path: &Path) -> Result<u64> {
+    let file = fs::metadata(path).with_context(|| path.display().to_string())?;
+    Ok(file.ino())
 }
 
 /// Kills the server, and starts another with the same port and an empty folder.
@@ -62,153 +147,272 @@ fn crash_and_restart(launch: &Launch, server: Server) -> Result<Server> {
 fn await_no_rewrite(server: &Server) -> Result<()> {
     let mut client = server.client()?;
     await_field(&mut client, "aof_rewrite_scheduled", "0")?;
-    await_field(&mut client, "aof_rewrite_in_progress", "0")
+    await_no_child(&mut client)
+}
+
+fn a_replica_without_persistence_follows_its_restarted_primary(setup: &Setup) -> Result<()> {
+    let launch = without_disk(setup);
+    let primary = launch.start()?;
+    let replica = start_replica_with_keys(&launch, &primary)?;
+
+    let primary = restart_empty(&launch, primary)?;
+    primary.client()?.expect("SET k new", OK)?;
+    await_same_offset(&[&primary, &replica])?;
+    let mut client = replica.client()?;
+    client.expect("MGET k a", "*2\r\n$3\r\nnew\r\n$-1\r\n")?;
+    client.expect("HELLO READY", "+ready\r\n")?;
+    ensure!(copies(&replica)?.is_empty());
+    Ok(())
+}
+
+/// Follows "Restore a copy" in `docs/operations/lost-data.md`.
+fn set_aside_and_restore(setup: &Setup, persistent: &Launch) -> Result<()> {
+    let launch = without_disk(setup);
+    let primary = launch.start()?;
+    let replica = start_replica_with_keys(persistent, &primary)?;
+    let primary = restart_empty(&launch, primary)?;
+    await_same_offset(&[&primary, &replica])?;
+    replica.client()?.expect("DBSIZE", ":0\r\n")?;
+
+    // The copy is no backup that an operator has made. It outlives new files, and the alert outlives a crash.
+    let last_backup = field(&mut replica.client()?, "hotbackup_last_time")?;
+    ensure!(["", "0"].contains(&last_backup.as_str()), "{last_backup}");
+    await_field(&mut replica.client()?, "full_sync_unsaved", "0")?;
+    let replica = crash_and_restart(&following(persistent, &primary), replica)?;
+    await_alert(&replica, "data-set-aside", true)?;
+
+    let copy = start_on_copy(persistent, &replica)?;
+    replicate_from(&primary, copy.port())?;
+    await_replication(&primary)?;
+    primary.client()?.expect("REPLICAOF NO ONE", OK)?;
+    ensure_same_data(&[&primary, &replica])?;
+    replica.client()?.expect("GET k", OLD_VALUE)?;
+
+    fs::remove_dir_all(replica.dir().join("set-aside"))?;
+    await_alert(&replica, "data-set-aside", false)
+}
+
+fn a_copy_that_was_set_aside_from_an_aof_can_be_restored(setup: &Setup) -> Result<()> {
+    set_aside_and_restore(setup, &with_aof(setup))
+}
+
+fn a_copy_that_was_set_aside_from_a_snapshot_can_be_restored(setup: &Setup) -> Result<()> {
+    let launch = with_save_points(setup).option("repl-diskless-load", "swapdb");
+    set_aside_and_restore(setup, &launch)
+}
+
+fn a_current_snapshot_is_linked_and_not_saved_again(setup: &Setup) -> Result<()> {
+    let launch = without_disk(setup);
+    let primary = launch.start()?;
+    let replica = start_replica_with_keys(&with_save_points(setup), &primary)?;
+    let mut client = replica.client()?;
+    await_field(&mut client, "rdb_saves", "1")?;
+    client.expect("SAVE", OK)?;
+    // The open file keeps its number from being used again.
+    let snapshot = fs::File::open(replica.dir().join("dump.rdb"))?;
+
+    let primary = restart_empty(&launch, primary)?;
+    await_same_offset(&[&primary, &replica])?;
+    let copy = copies(&replica)?.pop().context("there is no copy")?;
+    ensure!(inode(&copy.join("dump.rdb"))? == snapshot.metadata()?.ino());
+    Ok(())
+}
+
+fn only_the_largest_and_the_newest_copy_stay(setup: &Setup) -> Result<()> {
+    let launch = without_disk(setup);
+    let mut primary = launch.start()?;
+    let replica = following(&with_aof(setup), &primary).start()?;
+    for keys in [2, 5, 3, 1] {
+        for key in 0..keys {
+            primary.client()?.expect(&format!("SET {key} v"), OK)?;
+        }
+        await_same_offset(&[&primary, &replica])?;
+        primary = restart_empty(&launch, primary)?;
+        await_same_offset(&[&primary, &replica])?;
+    }
+
+    let names = copies(&replica)?;
+    let has_keys = |path: &Path, end| path.to_string_lossy().ends_with(end);
+    let is_right = matches!(&names[..], [largest, newest] if has_keys(largest, "-5-keys") && has_keys(newest, "-1-keys"));
+    ensure!(is_right, "{names:?}");
+    Ok(())
+}
+
+fn a_replica_that_cannot_set_its_data_aside_keeps_them_and_retries(setup: &Setup) -> Result<()> {
+    let launch = without_disk(setup);
+    let primary = launch.start()?;
+    let replica = start_replica_with_keys(&with_aof(setup), &primary)?;
+    let obstacle = replica.dir().join("set-aside");
+    fs::write(&obstacle, "a file has the name of the directory")?;
+
+    let primary = restart_empty(&launch, primary)?;
+    await_alert(&replica, "set-aside-failed", true)?;
+    let mut client = replica.client()?;
+    client.expect("GET k", OLD_VALUE)?;
+    client.expect("HELLO READY", "+diverged\r\n")?;
+
+    fs::remove_file(obstacle)?;
+    await_same_offset(&[&primary, &replica])?;
+    await_alert(&replica, "set-aside-failed", false)?;
+    let copy = start_on_copy(&with_aof(setup), &replica)?;
+    copy.client()?.expect("GET k", OLD_VALUE)
+}
+
+fn a_replica_that_may_not_run_info_sets_its_data_aside_by_the_number_of_keys(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = without_disk(setup).config("user copier on >secret +ping +replconf +psync\n");
+    let primary = launch.start()?;
+    let restricted = with_aof(setup)
+        .option("masteruser", "copier")
+        .option("masterauth", "secret");
+    let replica = start_replica_with_keys(&restricted, &primary)?;
+
+    let primary = restart_empty(&launch, primary)?;
+    await_same_offset(&[&primary, &replica])?;
+    let copy = start_on_copy(&with_aof(setup), &replica)?;
+    copy.client()?.expect("GET k", OLD_VALUE)
+}
+
+fn the_replica_of_a_promoted_server_follows_it_after_both_have_restarted(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = without_disk(setup);
+    let old = launch.start()?;
+    let promoted = start_replica_with_keys(&launch, &old)?;
+    promoted.client()?.expect("REPLICAOF NO ONE", OK)?;
+    let persistent = following(&with_save_points(setup), &promoted);
+    let replica = start_replica_with_keys(&with_save_points(setup), &promoted)?;
+
+    // Its snapshot tells of a promotion, but not of its own.
+    await_field(&mut replica.client()?, "full_sync_unsaved", "0")?;
+    let dir = stop(replica)?;
+    let promoted = restart_empty(&launch, promoted)?;
+    let replica = start_in_dir(&persistent, dir)?;
+    ensure_same_data(&[&promoted, &replica])?;
+    ensure!(copies(&replica)?.len() == 1, "{}", replica.log());
+    Ok(())
 }
 
 fn a_primary_that_restarts_without_data_gets_them_back_from_its_replica(
     setup: &Setup,
 ) -> Result<()> {
     // As behind a load balancer, the replica cannot recognize its primary by the address.
-    let launch = without_disk(setup)
+    let launch = recovering(without_disk(setup))
         .option("min-replicas-to-write", "1")
         .option("replica-announce-port", "1");
     let primary = launch.start()?;
-    let copies =
-        replica(setup, "disabled").option("replicaof", &format!("127.0.0.1 {}", primary.port()));
-    let replica = copies.start()?;
-    await_replication(&replica)?;
-    let mut client = primary.client()?;
-    until("a write", || {
-        Ok((client.say("MSET k v a 1 b 2")?.text() == "OK").then_some(()))
-    })?;
-    await_same_offset(&[&primary, &replica])?;
+    let replica = start_replica_with_keys(&with_aof(setup), &primary)?;
+
     let mut primary = restart_empty(&launch, primary)?;
     primary.wait_log("The lost data has been recovered")?;
     let mut client = primary.client()?;
-    client.expect("GET k", "$1\r\nv\r\n")?;
+    client.expect("GET k", OLD_VALUE)?;
     await_field(&mut client, "role", "master")?;
     await_replication(&replica)?;
+    ensure!(copies(&replica)?.is_empty());
     replica.client()?.expect("DBSIZE", ":3\r\n")
 }
 
-fn traffic_on_a_primary_that_restarts_empty_does_not_replace_the_data_of_a_replica(
+fn a_replica_remembers_its_primary_across_a_restart(setup: &Setup) -> Result<()> {
+    let launch = recovering(without_disk(setup));
+    let primary = launch.start()?;
+    let replica = start_replica_with_keys(&with_aof(setup), &primary)?;
+
+    let dir = stop(replica)?;
+    let mut primary = restart_empty(&launch, primary)?;
+    let _replica = start_in_dir(&following(&with_aof(setup), &primary), dir)?;
+    primary.wait_log("The lost data has been recovered")?;
+    primary.client()?.expect("GET k", OLD_VALUE)
+}
+
+fn a_deleted_key_does_not_come_back_from_a_late_replica(setup: &Setup) -> Result<()> {
+    let launch = recovering(without_disk(setup));
+    let primary = launch.start()?;
+    let replica = start_replica_with_keys(&without_disk(setup), &primary)?;
+
+    replica.signal("STOP")?;
+    let primary = restart_empty(&launch, primary)?;
+    primary.client()?.expect("DEL k", ":0\r\n")?;
+    replica.signal("CONT")?;
+    await_same_offset(&[&primary, &replica])?;
+    replica.client()?.expect("DBSIZE", ":0\r\n")
+}
+
+fn a_new_primary_takes_no_data_from_a_server_that_has_never_followed_it(
     setup: &Setup,
 ) -> Result<()> {
-    let launch = without_disk(setup);
-    let primary = launch.start()?;
-    let mut copy = launch.start()?;
-    replicate_from(&copy, primary.port())?;
-    primary.client()?.expect("MSET k v a 1", "+OK\r\n")?;
-    await_same_offset(&[&primary, &copy])?;
+    let stranger = with_save_points(setup).start()?;
+    stranger.client()?.expect("SET k v", OK)?;
+    stranger.client()?.expect("SAVE", OK)?;
+    let primary = recovering(without_disk(setup)).start()?;
 
-    // When the replica connects, the primary has more keys than before.
-    copy.signal("STOP")?;
-    let mut primary = restart_empty(&launch, primary)?;
-    let mut client = primary.client()?;
-    client.expect("MSET k new x 1 y 2 z 3", "+OK\r\n")?;
-    let load = Load::on(&primary);
-    copy.signal("CONT")?;
-
-    // Both report the conflict, and keep what they have.
-    copy.wait_log(KEPT)?;
-    primary.wait_log("so both keep their own data")?;
-    load.stop()?;
-    let mut other = copy.client()?;
-    await_field(
-        &mut other,
-        "master_lost_data",
-        "it has restarted without data",
-    )?;
-    other.expect("GET k", "$1\r\nv\r\n")?;
-    client.expect("GET k", "$3\r\nnew\r\n")?;
-    other.expect("HELLO READY", "+diverged\r\n")?;
-    client.expect("HELLO READY", "+ready\r\n")?;
-
-    // The next restart does not make the new keys pass for the old ones.
-    client.expect("SAVE", "+OK\r\n")?;
-    let port = primary.port();
-    let mut primary = launch.spawn_in(primary.into_dir(), port)?;
-    primary.wait_ready()?;
-    await_field(&mut other, "master_lost_data", "it has other data")?;
-    other.expect("GET k", "$1\r\nv\r\n")
+    let launch = following(&with_save_points(setup), &primary);
+    let replica = start_in_dir(&launch, stop(stranger)?)?;
+    await_same_offset(&[&primary, &replica])?;
+    primary.client()?.expect("DBSIZE", ":0\r\n")?;
+    let copy = start_on_copy(&without_disk(setup), &replica)?;
+    copy.client()?.expect("GET k", OLD_VALUE)
 }
 
-fn a_blank_aof_does_not_replace_the_data_of_a_replica(setup: &Setup) -> Result<()> {
-    let launch = replica(setup, "disabled").option("appendfsync", "always");
+fn a_blank_aof_counts_as_lost_data(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup).option("appendfsync", "always");
     let primary = launch.start()?;
-    let mut copy = launch.start()?;
-    replicate_from(&copy, primary.port())?;
-    primary.client()?.expect("MSET k v a 1 b 2", "+OK\r\n")?;
-    await_same_offset(&[&primary, &copy])?;
+    let replica = start_replica_with_keys(&launch, &primary)?;
 
     // The primary loses its disk, creates a new AOF, and is killed before the replica has reached it.
-    copy.signal("STOP")?;
+    replica.signal("STOP")?;
     let primary = restart_empty(&launch, primary)?;
-    for name in ["aof_rewrite_scheduled", "aof_rewrite_in_progress"] {
-        await_field(&mut primary.client()?, name, "0")?;
-    }
-    let port = primary.port();
-    let mut primary = launch.spawn_in(primary.into_dir(), port)?;
-    primary.wait_ready()?;
-    copy.signal("CONT")?;
+    await_no_rewrite(&primary)?;
+    let primary = crash_and_restart(&launch, primary)?;
+    replica.signal("CONT")?;
 
-    // On a slow machine the offer comes too late for the primary, but the replica keeps its data all the same.
-    copy.wait_log(KEPT)?;
-    copy.client()?.expect("GET k", "$1\r\nv\r\n")
+    await_same_offset(&[&primary, &replica])?;
+    let copy = start_on_copy(&launch, &replica)?;
+    copy.client()?.expect("GET k", OLD_VALUE)
 }
 
-fn a_replica_can_refuse_a_primary_that_has_dropped_a_damaged_tail(setup: &Setup) -> Result<()> {
-    let launch = replica(setup, "disabled")
+fn a_dropped_tail_counts_as_lost_data_after_any_number_of_restarts(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup)
         .option("appendfsync", "always")
         .option("aof-load-corrupt-tail-max-size", "1000");
     let primary = launch.start()?;
-    let following = launch
-        .clone()
-        .option("replicaof", &format!("127.0.0.1 {}", primary.port()));
-    let mut copy = following.start()?;
-    await_replication(&copy)?;
-    await_no_rewrite(&copy)?;
-    primary.client()?.expect("SET first v", "+OK\r\n")?;
-    primary.client()?.expect("SET damaged v", "+OK\r\n")?;
-    await_same_offset(&[&primary, &copy])?;
+    let replica = start_replica_with_keys(&launch, &primary)?;
+    primary.client()?.expect("SET damaged v", OK)?;
+    await_same_offset(&[&primary, &replica])?;
 
+    let files_of_replica = stop(replica)?;
     let port = primary.port();
     let dir = primary.into_dir();
-    for file in std::fs::read_dir(dir.path().join("appendonlydir"))? {
+    for file in fs::read_dir(dir.path().join("appendonlydir"))? {
         let path = file?.path();
-        if let Ok(text) = std::fs::read_to_string(&path) {
-            std::fs::write(path, text.replace("$7\r\ndamaged", "%7\r\ndamaged"))?;
+        if let Ok(text) = fs::read_to_string(&path) {
+            fs::write(path, text.replace("$7\r\ndamaged", "%7\r\ndamaged"))?;
         }
     }
     let mut primary = launch.spawn_in(dir, port)?;
     primary.wait_log("corrupt AOF file tail")?;
-    copy.wait_log(DROPPED)?;
-    copy.client()?.expect("GET damaged", "$1\r\nv\r\n")?;
+    primary.wait_ready()?;
 
-    // Now the AOF of the primary looks intact, and neither server knows a replication offset.
+    // After another restart, the AOF of the primary looks intact.
     let primary = crash_and_restart(&launch, primary)?;
-    let mut copy = crash_and_restart(&following, copy)?;
-    copy.wait_log(DROPPED)?;
-    let mut client = copy.client()?;
-    client.expect("GET damaged", "$1\r\nv\r\n")?;
+    let mut replica = start_in_dir(&following(&launch, &primary), files_of_replica)?;
+    replica.wait_log("it has dropped the damaged end of its AOF")?;
+    await_replication(&replica)?;
+    replica.client()?.expect("EXISTS damaged", ":0\r\n")?;
+    await_no_rewrite(&replica)?;
 
-    // An operator gives up the write.
-    client.expect("REPLICAOF NO ONE", "+OK\r\n")?;
-    replicate_from(&copy, port)?;
-    await_replication(&copy)?;
-    client.expect("EXISTS damaged", ":0\r\n")?;
-    await_no_rewrite(&copy)?;
-
-    // That decision outlives restarts, too.
-    let _primary = crash_and_restart(&launch, primary)?;
-    let copy = crash_and_restart(&following, copy)?;
-    await_replication(&copy)?;
-    copy.client()?.expect("DBSIZE", ":1\r\n")
+    // The same loss counts only once.
+    let primary = crash_and_restart(&launch, primary)?;
+    let replica = crash_and_restart(&following(&launch, &primary), replica)?;
+    await_replication(&replica)?;
+    let copy = start_on_copy(&launch, &replica)?;
+    copy.client()?.expect("GET damaged", OLD_VALUE)
 }
 
 fn deleted_keys_do_not_return_after_a_rewrite_of_an_empty_dataset(setup: &Setup) -> Result<()> {
     for preamble in ["yes", "no"] {
-        let launch = replica(setup, "disabled")
+        let launch = recovering(with_aof(setup))
             .option("appendfsync", "always")
             .option("aof-use-rdb-preamble", preamble);
         ensure_deleted_keys_stay_deleted(&launch)?;
@@ -243,7 +447,7 @@ fn ensure_deleted_keys_stay_deleted(launch: &Launch) -> Result<()> {
 }
 
 fn a_primary_that_has_saved_its_flush_takes_no_late_offer(setup: &Setup) -> Result<()> {
-    let launch = without_disk(setup);
+    let launch = recovering(without_disk(setup));
     let primary = launch.start()?;
     let mut client = primary.client()?;
     for request in ["SET k v", "FLUSHALL", "SAVE"] {
@@ -265,7 +469,7 @@ fn a_primary_that_has_saved_its_flush_takes_no_late_offer(setup: &Setup) -> Resu
 
 fn a_flush_after_the_backlog_was_freed_reaches_a_stale_replica(setup: &Setup) -> Result<()> {
     for (appendonly, save) in [("no", "SAVE"), ("yes", "BGREWRITEAOF")] {
-        let launch = without_disk(setup).option("appendonly", appendonly);
+        let launch = recovering(without_disk(setup)).option("appendonly", appendonly);
         let mut primary = launch.start()?;
         let copy = without_disk(setup).start()?;
         replicate_from(&copy, primary.port())?;
@@ -298,53 +502,6 @@ fn a_flush_after_the_backlog_was_freed_reaches_a_stale_replica(setup: &Setup) ->
     Ok(())
 }
 
-fn a_replica_keeps_its_data_when_its_primary_restarts_without_any(setup: &Setup) -> Result<()> {
-    for load in ["disabled", "swapdb"] {
-        let launch = without_disk(setup);
-        let primary = launch.start()?;
-        let copies =
-            replica(setup, load).option("replicaof", &format!("127.0.0.1 {}", primary.port()));
-        let mut replica = copies.start()?;
-        primary
-            .client()?
-            .expect("MSET k v a 1 b 2 c 3", "+OK\r\n")?;
-        await_same_offset(&[&primary, &replica])?;
-
-        // The replica refuses to shut down until it has written the AOF for its first sync.
-        await_replication(&replica)?;
-        for name in ["aof_rewrite_scheduled", "aof_rewrite_in_progress"] {
-            await_field(&mut replica.client()?, name, "0")?;
-        }
-
-        // Its clients write before the replica has offered its data.
-        replica.signal("STOP")?;
-        let primary = restart_empty(&launch, primary)?;
-        primary.client()?.expect("SET k new", "+OK\r\n")?;
-        replica.signal("CONT")?;
-        replica.wait_log(KEPT)?;
-        replica.client()?.expect("GET k", "$1\r\nv\r\n")?;
-
-        // The machine of the replica restarts, too.
-        let mut replica = start_in_dir(&copies, stop(replica)?)?;
-        replica.wait_log(KEPT)?;
-        replica.client()?.expect("GET k", "$1\r\nv\r\n")?;
-
-        // The way back that the document describes.
-        let mut client = replica.client()?;
-        client.expect("REPLICAOF NO ONE", "+OK\r\n")?;
-        replicate_from(&primary, replica.port())?;
-        await_replication(&primary)?;
-        let target = format!("FAILOVER TO 127.0.0.1 {}", primary.port());
-        client.expect(&target, "+OK\r\n")?;
-        let mut other = primary.client()?;
-        await_field(&mut other, "role", "master")?;
-        other.expect("GET k", "$1\r\nv\r\n")?;
-        await_replication(&replica)?;
-        client.expect("GET k", "$1\r\nv\r\n")?;
-    }
-    Ok(())
-}
-
 fn a_replica_takes_over_an_empty_dataset_if_its_primary_was_emptied_by_a_client(
     setup: &Setup,
 ) -> Result<()> {
@@ -352,7 +509,7 @@ fn a_replica_takes_over_an_empty_dataset_if_its_primary_was_emptied_by_a_client(
     let primary = without_disk(setup)
         .option("repl-backlog-size", "16384")
         .start()?;
-    let replica = replica(setup, "disabled").start()?;
+    let replica = with_aof(setup).start()?;
     let mut client = primary.client()?;
     client.expect("SET k v", "+OK\r\n")?;
     replicate_from(&replica, primary.port())?;
@@ -372,5 +529,6 @@ fn a_replica_takes_over_an_empty_dataset_if_its_primary_was_emptied_by_a_client(
         "master_repl_offset",
         &field(&mut client, "master_repl_offset")?,
     )?;
+    ensure!(copies(&replica)?.is_empty());
     other.expect("DBSIZE", ":0\r\n")
 }

@@ -3,6 +3,7 @@
 use dovetail_tests::proxy::Proxy;
 use std::{fs, thread};
 
+use crate::empty_primaries::{copies, start_on_copy};
 use anyhow::{Result, anyhow, ensure};
 use dovetail_tests::dataset::fill;
 use dovetail_tests::durable::{
@@ -49,7 +50,7 @@ one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     an_old_primary_rejoins_a_replica_that_has_restarted_before_its_promotion,
     a_promoted_replica_keeps_its_data_if_it_restarts_with_its_old_configuration,
-    a_primary_that_restarts_as_a_replica_with_older_data_is_not_followed,
+    a_primary_that_restarts_as_a_replica_with_older_data_has_lost_data,
 }
 
 fn with_synced_aof(setup: &Setup) -> Launch {
@@ -92,6 +93,10 @@ fn ensure_rejoins(launch: &Launch, server: Server, primary: &Server) -> Result<(
     let server = restart_as_replica(launch, server, primary)?;
     await_replication(&server)?;
     let mut client = server.client()?;
+    ensure!(
+        copies(&server)?.is_empty(),
+        "the failover has given up `late`"
+    );
     client.expect("MGET key late", "*2\r\n$3\r\nnew\r\n$-1\r\n")
 }
 
@@ -169,9 +174,7 @@ fn a_promoted_replica_keeps_its_data_if_it_restarts_with_its_old_configuration(
     new.client()?.expect("GET key", "$3\r\nnew\r\n")
 }
 
-fn a_primary_that_restarts_as_a_replica_with_older_data_is_not_followed(
-    setup: &Setup,
-) -> Result<()> {
+fn a_primary_that_restarts_as_a_replica_with_older_data_has_lost_data(setup: &Setup) -> Result<()> {
     let launch = with_synced_aof(setup);
     let without_aof = without_pings(setup.launch());
     let replica = launch.start()?;
@@ -185,9 +188,10 @@ fn a_primary_that_restarts_as_a_replica_with_older_data_is_not_followed(
     let orphan = without_aof.option("replicaof", "127.0.0.1 1");
     let primary = start_in_dir(&orphan, primary.into_dir())?;
     primary.client()?.expect("REPLICAOF NO ONE", "+OK\r\n")?;
-    let mut replica = restart_as_replica(&launch, replica, &primary)?;
-    replica.wait_log("This replica keeps its own data")?;
-    replica.client()?.expect("GET key", "$3\r\nnew\r\n")
+    let replica = restart_as_replica(&launch, replica, &primary)?;
+    ensure_same_data(&[&primary, &replica])?;
+    let copy = start_on_copy(&launch, &replica)?;
+    copy.client()?.expect("GET key", "$3\r\nnew\r\n")
 }
 
 /// Shuts a server down with a snapshot.

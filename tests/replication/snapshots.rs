@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::dataset::{FAR_DEADLINE, fill};
-use dovetail_tests::durable::{Findings, contents, ensure_same, field, start_in_dir};
+use dovetail_tests::durable::{Findings, await_field, contents, ensure_same, field, start_in_dir};
 use dovetail_tests::oracle::{launch_redis7, redis7_program};
 use dovetail_tests::process::{TempDir, tail};
 use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions, ProxyFault};
@@ -24,6 +24,8 @@ one_poller! {
     a_slow_snapshot_with_a_small_backlog_costs_only_one_full_resync,
     #[ignore = "needs Redis 7.0"]
     a_replica_refuses_a_damaged_snapshot_and_serves_the_old_dataset_until_the_next_one,
+    a_replica_with_save_points_saves_after_each_full_resync,
+    a_replica_reports_its_role_while_it_loads_its_files,
     a_replica_asks_again_if_the_child_that_writes_the_snapshot_dies,
     #[ignore = "needs Redis 7.0"]
     redis_cli_gets_snapshots_and_changes_with_plain_sync,
@@ -241,4 +243,42 @@ fn redis_cli_gets_snapshots_and_changes_with_plain_sync(setup: &Setup) -> Result
     tool.kill()?;
     tool.wait()?;
     shown
+}
+
+fn a_replica_with_save_points_saves_after_each_full_resync(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(setup.launch()).option("save", "3600 1");
+    let mut replica = launch.start()?;
+    for value in ["first", "second"] {
+        let primary = quick_replication(setup.launch()).start()?;
+        primary.client()?.call(&["SET", "key", value])?;
+        replicate_from(&replica, primary.port())?;
+        await_replication(&replica)?;
+        await_field(&mut replica.client()?, "full_sync_unsaved", "0")?;
+
+        replica = start_in_dir(&launch, replica.into_dir())?;
+        ensure!(replica.client()?.say("GET key")?.text() == value);
+    }
+    Ok(())
+}
+
+fn a_replica_reports_its_role_while_it_loads_its_files(setup: &Setup) -> Result<()> {
+    let server = setup.launch().start()?;
+    server.client()?.say("DEBUG POPULATE 100000")?;
+    server.client()?.expect("SAVE", "+OK\r\n")?;
+
+    let port = server.port();
+    let slowly = (setup.launch())
+        .option("replicaof", "127.0.0.1 1")
+        .option("key-load-delay", "2000")
+        .option("loading-process-events-interval-bytes", "1024");
+    let replica = slowly.spawn_in(server.into_dir(), port)?;
+    let mut client = until("a connection", || Ok(replica.client().ok()))?;
+
+    ensure!(field(&mut client, "role")? == "slave");
+    ensure!(field(&mut client, "master_port")? == "1");
+    let role = "*5\r\n$5\r\nslave\r\n$9\r\n127.0.0.1\r\n:1\r\n$7\r\nconnect\r\n:-1\r\n";
+    client.expect("ROLE", role)?;
+    ensure!(client.say("HELLO 2")?.to_string().contains("replica"));
+    ensure!(field(&mut client, "loading")? == "1");
+    Ok(())
 }

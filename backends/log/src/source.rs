@@ -192,7 +192,7 @@ pub(crate) async fn refusal(
         keys_min_percent: 100,
         are_acknowledged: true,
     };
-    let Some(refusal) = dataset_summary.refusal(&report, DataLossPolicy::Nothing) else {
+    let Some(loss) = dataset_summary.loss(&report, DataLossPolicy::Nothing) else {
         return Ok(None);
     };
 
@@ -206,7 +206,7 @@ pub(crate) async fn refusal(
 
     // Do not offer to replace data of unknown origin: this server may have the only copy.
     let has_origin = report.history.previous.is_some() || report.keys == 0;
-    let is_offer = refusal.is_offer && has_origin && !is_leader;
+    let is_offer = loss.can_be_offered && has_origin && !is_leader;
     let is_accepted = is_offer && offer(&pipe, position).await?;
     if !has_aof {
         return Ok(Some(if is_offer { OLDER } else { OTHER }.to_owned()));
@@ -221,9 +221,9 @@ pub(crate) async fn refusal(
         place: Some((last_change.id, last_change.offset)),
         ..dataset_summary
     };
-    let refusal = changes_only.refusal(&report, DataLossPolicy::Nothing);
+    let loss = changes_only.loss(&report, DataLossPolicy::Nothing);
     let why = if is_leader { FOREIGN } else { STALE_AOF };
-    Ok(refusal.map(|_| why.to_owned()))
+    Ok(loss.map(|_| why.to_owned()))
 }
 
 /// Offers the engine the data of the log, which end at `position`. Returns whether it takes them.

@@ -45,7 +45,7 @@ fn aof_has_effects_instead_of_requests() {
 
 #[test]
 fn rewrite_and_replica_keep_every_write() {
-    let lines = ["\nSET visits 3\n", "\nmaster_lost_data:"];
+    let lines = ["\nSET visits 3\n", "has set these files aside"];
     assert_confirmed("recovery", SMALL_RECOVERY, 2, &lines);
 }
 

@@ -51,6 +51,8 @@ pub struct BackupRequest {
     pub name: String,
     /// The files of the cold store. They stay in place until the backend has installed another base file or is closed.
     pub cold: Option<BackupPart>,
+    /// Whether it becomes the [`LastBackup`]. A copy that the server makes on its own must not hide overdue backups.
+    pub is_recorded: bool,
 }
 
 /// The sizes of a finished backup.

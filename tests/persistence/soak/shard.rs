@@ -37,6 +37,7 @@ impl<'a> Shard<'a> {
         let launch = (round.launch()?)
             .option("repl-backlog-size", "16kb")
             .option("repl-diskless-sync-delay", "0")
+            .option("recover-from-replica", "yes")
             .option("quorum-replica-reads", "yes");
         let mut nodes = vec![Node::start("A", launch.clone(), round)?];
 

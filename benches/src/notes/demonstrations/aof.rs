@@ -1,6 +1,7 @@
 //! What the AOF contains: after ordinary commands, after a rewrite, and on a replica.
 
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use dovetail_testkit::Value;
@@ -50,8 +51,8 @@ pub(crate) static ON_REPLICA: Demonstration = Demonstration {
          every write from the main one, the **primary** (lesson 5). The primary then needs no disk.",
         "This is dangerous if the primary restarts automatically. It comes back empty, and a replica of Redis or \
          Valkey faithfully copies that: the only saved copy is erased. So promote the replica before you restart the \
-         primary. Dovetail differs on purpose: its replica notices that the primary has lost its data, and refuses \
-         to copy it.",
+         primary. Dovetail's replica follows too, but it notices that the primary has lost its data, and first sets \
+         its own files aside.",
     ],
     run: on_replica,
 };
@@ -172,12 +173,8 @@ fn on_replica(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()> {
     let restarted = group.primary.restart(&system, None)?;
     let mut of_primary = restarted.client()?;
     wait_until(TIMEOUT, "the replica has not reconnected", || {
-        let has_refused = client
-            .info("replication")?
-            .field("master_lost_data")
-            .is_some();
         let has_asked = of_primary.info("stats")?.integer("sync_full")? > 0;
-        Ok(has_refused || (has_asked && client.has_primary()?))
+        Ok(has_asked && client.has_primary()?)
     })?;
     await_idle(&mut client)?;
 
@@ -185,20 +182,32 @@ fn on_replica(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()> {
     let on_replica = transcript.ask(replica, "GET name")?;
     let saved = show_aof(transcript, saver)?;
     transcript.check("the primary comes back empty", on_primary == "(nil)");
+    let is_erased = on_replica == "(nil)" && !is_saved(&saved);
+    transcript.check("the replica erases its data", is_erased);
+
     if client.product_version().starts_with("dovetail") {
-        transcript.info(replica, "replication", "master_lost_data")?;
-        let is_kept = on_replica == "\"Ada\"" && is_saved(&saved);
-        transcript.check("the replica keeps its data", is_kept);
-    } else {
-        let is_erased = on_replica == "(nil)" && !is_saved(&saved);
-        transcript.check("the replica erases its data", is_erased);
+        transcript.remark("The replica has set these files aside.");
+        let kept = show_aof_in(transcript, &only_copy(saver)?)?;
+        transcript.check("the replica has set its data aside", is_saved(&kept));
     }
     Ok(())
 }
 
+/// The directory of the copy that `server` has set aside.
+fn only_copy(server: &Server) -> Result<PathBuf> {
+    let entries = fs::read_dir(server.directory().join("set-aside"))?;
+    let mut paths = entries.flatten().map(|entry| entry.path());
+    let copy = paths.find(|path| path.is_dir());
+    copy.context("the replica has set nothing aside")
+}
+
 /// Records the files that the AOF's manifest lists. Returns the commands of each, the base first.
 fn show_aof(transcript: &mut Transcript, server: &Server) -> Result<Vec<Vec<String>>> {
-    let folder = server.directory().join(FOLDER);
+    show_aof_in(transcript, server.directory())
+}
+
+fn show_aof_in(transcript: &mut Transcript, dir: &Path) -> Result<Vec<Vec<String>>> {
+    let folder = dir.join(FOLDER);
     let manifest = fs::read_to_string(folder.join("appendonly.aof.manifest"));
     let manifest = manifest.context("reading the manifest of the AOF")?;
 

@@ -71,9 +71,14 @@ group! {
         repl_diskless_load: DisklessLoad = DisklessLoad::Disabled,
         "repl-diskless-load", choice::<DisklessLoad>(), Mutable(Storage), Live;
 
-        /// Protects a replica from a primary that restarted and lost data. The replica keeps its own data if
-        /// the primary's is older, or if the primary has fewer than this percentage of the replica's keys.
-        /// With 0, the replica accepts any dataset.
+        /// Whether a primary that has lost data in a restart copies them back from a replica that has followed it. It
+        /// does so only until its first write command. If it has loaded data, writes wait up to five seconds for a replica.
+        recover_from_replica: bool = false,
+        "recover-from-replica", Kind::Bool, StartOnly, Live;
+
+        /// A replica with persistence sets its data aside before it follows a primary that has lost data. If their
+        /// histories cannot be compared, a primary with fewer than this percentage of the replica's keys counts as such.
+        /// With 0, the replica never sets data aside, keeps them or gives them back.
         replica_min_keys_percent: u32 = 50,
         "replica-min-keys-percent", int(0, 100), Mutable, Live;
 

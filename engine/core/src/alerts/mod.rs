@@ -78,7 +78,9 @@ const CHECKS: &[(&str, Check)] = &[
     ("replication-log", replication_log),
     ("cdc-behind", |view| cdc::lagging(view.ctx)),
     ("cdc-omitted", |view| cdc::omitting(view.ctx)),
+    ("set-aside-failed", set_aside_failed),
     ("primary-lost", primary_lost),
+    ("data-set-aside", data_set_aside),
     ("log-failed", log_failed),
     ("save-failed", save_failed),
     ("history-failed", history_failed),
@@ -104,6 +106,7 @@ fn check_conditions(ctx: &mut ServerCtx<'_>, used_memory: u64) {
     let certificate = earliest_certificate_expiry(ctx);
     let now = read_counters(ctx);
     let replica_stop = reason_to_stop_replica(ctx);
+    ctx.server.persistence.recheck_copies_set_aside(ctx.config);
     // `before` has the counters of a minute ago, so that the checks can see their growth.
     let before = ctx.server.stats.alerts_mut().begin_check(now);
     let view = CheckInput {
@@ -465,6 +468,23 @@ fn primary_lost(view: &CheckInput<'_, '_>) -> Option<String> {
     let port = primary.port();
     Some(format!(
         "No changes from the primary {host}:{port} for {secs} s, so the data may be old. The log says why"
+    ))
+}
+
+fn set_aside_failed(view: &CheckInput<'_, '_>) -> Option<String> {
+    let why = view.ctx.server.persistence.set_aside_failure()?;
+    Some(format!(
+        "This replica does not follow its primary, which has lost data, because it cannot set its own data aside: {why}"
+    ))
+}
+
+/// Holds until an operator has removed the copies, also after a restart.
+fn data_set_aside(view: &CheckInput<'_, '_>) -> Option<String> {
+    let persistence = &view.ctx.server.persistence;
+    let path = persistence.newest_set_aside(view.ctx.config)?;
+    Some(format!(
+        "A primary has lost data, and this server has set its copy aside in {}. Restore the copy, or remove it",
+        path.display()
     ))
 }
 

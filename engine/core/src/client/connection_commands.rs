@@ -8,6 +8,7 @@ use crate::cluster::NO_MIGRATION_WITH_REDIS;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
 use crate::pubsub::drop_subscriptions;
 use crate::readiness;
+use crate::replication::info::awaited_primary;
 use crate::replication::warn_of_sentinel;
 use crate::replication::{is_busy_notice, on_busy_notice};
 use crate::tracking::stop_tracking;
@@ -229,6 +230,7 @@ fn describe_server(ctx: &mut ServerCtx<'_>) {
         field_count += 1;
     }
 
+    let is_replica = ctx.server.replication.is_replica() || awaited_primary(ctx).is_some();
     let reply = &mut ctx.reply;
     reply.map(field_count);
     reply.field("server").bulk(b"redis");
@@ -238,8 +240,6 @@ fn describe_server(ctx: &mut ServerCtx<'_>) {
     reply.field("id").unsigned(id);
     reply.field("mode").bulk(mode.as_bytes());
     if !is_sentinel {
-        let replication = &ctx.server.replication;
-        let is_replica = replication.is_replica() || replication.is_unconfirmed_member(ctx.config);
         let role = if is_replica { "replica" } else { "master" };
         reply.field("role").bulk(role.as_bytes());
     }

@@ -5,6 +5,7 @@
 //! A running AOF rewrite goes on, but none starts while a backup is pending: writes would wait for the backup's job.
 //! Not here: which files may be linked (`dovetail_seam::backup`).
 
+use super::set_aside::on_aof_linked;
 use super::state::{PersistenceState, folder};
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
@@ -23,17 +24,30 @@ use std::task::Poll;
 
 const NAME_BYTES_MAX: usize = 128;
 /// The subdirectory of a backup that has the cold values. It is the default of `tiered-dir`.
-const COLD_FOLDER: &str = "tiered";
+pub(super) const COLD_FOLDER: &str = "tiered";
 /// An empty file that marks [`COLD_FOLDER`] as a part of a backup.
 const COLD_MARKER: &str = "from-backup";
 
-/// A HOTBACKUP that has no reply yet.
+/// A backup that has not ended yet.
 #[derive(Debug)]
 pub(super) struct PendingBackup {
-    conn: ConnId,
+    /// The client that has sent HOTBACKUP. `None` if the dataset is being set aside.
+    conn: Option<ConnId>,
     parent: PathBuf,
     name: String,
     has_begun: bool,
+}
+
+impl PendingBackup {
+    /// A backup whose result goes to `set_aside`.
+    pub(super) const fn to_set_aside(parent: PathBuf, name: String) -> Self {
+        Self {
+            conn: None,
+            parent,
+            name,
+            has_begun: false,
+        }
+    }
 }
 
 /// `HOTBACKUP name`: replies with the path of the backup once it is durable.
@@ -60,7 +74,7 @@ pub(super) fn hotbackup(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     ctx.server.clients.block(ctx.conn);
     ctx.server.effects.recheck_client();
     ctx.server.persistence.backup = Some(PendingBackup {
-        conn: ctx.conn,
+        conn: Some(ctx.conn),
         parent: folder(ctx.config).join(ctx.config.persistence.hotbackup_dir.to_string()),
         name: name.to_owned(),
         has_begun: false,
@@ -84,7 +98,10 @@ pub(crate) fn continue_backup(server: &mut ServerState) {
         && let Poll::Ready(result) = advance(server)
         && let Some(backup) = server.persistence.backup.take()
     {
-        report(server, &backup, result);
+        match backup.conn {
+            Some(conn) => report(server, conn, &backup, result),
+            None => on_aof_linked(server, &backup.name, result.map(drop)),
+        }
     }
 }
 
@@ -122,6 +139,7 @@ fn begin(ctx: &mut ServerCtx<'_>) -> Result<(), SeamError> {
         parent: backup.parent.clone(),
         name: backup.name.clone(),
         cold,
+        is_recorded: backup.conn.is_some(),
     };
 
     let store = &persistence.store;
@@ -142,6 +160,7 @@ fn begin(ctx: &mut ServerCtx<'_>) -> Result<(), SeamError> {
 #[cold]
 fn report(
     server: &mut ServerState,
+    conn: ConnId,
     backup: &PendingBackup,
     result: Result<BackupSizes, SeamError>,
 ) {
@@ -158,19 +177,19 @@ fn report(
     };
     server.host.log(event, &line);
 
-    if server.clients.conn_to_write_to(backup.conn).is_some() {
-        server.as_client(backup.conn, |dispatcher| match result {
+    if server.clients.conn_to_write_to(conn).is_some() {
+        server.as_client(conn, |dispatcher| match result {
             Ok(_) => dispatcher.ctx.reply.bulk(path.as_bytes()),
             Err(_) => reply_with_error(&mut dispatcher.ctx, &CmdError::text(format!("ERR {line}"))),
         });
     }
-    server.clients.unblock(backup.conn);
+    server.clients.unblock(conn);
 }
 
 impl PersistenceState {
     /// The client that waits for HOTBACKUP.
     pub(crate) fn backup_client(&self) -> Option<ConnId> {
-        self.backup.as_ref().map(|backup| backup.conn)
+        self.backup.as_ref()?.conn
     }
 
     /// Whether a backup waits to begin, and can begin now.

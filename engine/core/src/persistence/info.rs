@@ -14,6 +14,8 @@ pub(crate) fn persistence(view: &View<'_, '_>, out: &mut InfoFields) {
 
     child(view, out);
     snapshots(view, out);
+    let is_unsaved = persistence.is_resync_unsaved(view.ctx.config);
+    out.put("full_sync_unsaved", u8::from(is_unsaved));
     rewrites(view, out);
     if persistence.keeps_aof() {
         log(view, out);

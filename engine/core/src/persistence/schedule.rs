@@ -41,8 +41,10 @@ pub(super) struct SaveSchedule {
     saved_changes: u64,
     /// A snapshot starts as soon as no other save is running.
     snapshot_scheduled: bool,
-    /// Set from a switch to a backend without an AOF until it has the dataset: the value of `saves_begun` at that switch.
+    /// Set while a snapshot must be saved, as after a switch to a backend without an AOF: the value of `saves_begun` then.
     owed_snapshot: Option<u64>,
+    /// A full resync has replaced the dataset, and no snapshot has the new one.
+    has_unsaved_resync: bool,
     /// A rewrite of the append-only file starts as soon as no other save is running.
     rewrite_scheduled: bool,
 }
@@ -83,6 +85,8 @@ impl SaveSchedule {
     /// Notes that a snapshot has the first `changes` changes. `id` is that of a background save; a blocking one has none.
     pub(super) fn on_snapshot_saved(&mut self, changes: u64, id: Option<u64>) {
         self.saved_changes = changes;
+        // A full resync cancels the running snapshot, so this one has the new dataset.
+        self.has_unsaved_resync = false;
         // A save that began before the switch lacks later changes.
         self.owed_snapshot
             .take_if(|begun| id.is_none_or(|id| *begun < id));
@@ -116,6 +120,26 @@ impl PersistenceState {
         self.schedule.saved_changes = changes;
     }
 
+    /// Notes that a full resync has replaced the dataset. It counts as one change, which no save point would save soon.
+    pub(crate) const fn note_full_resync(&mut self) {
+        self.schedule.has_unsaved_resync = true;
+    }
+
+    /// Whether a crash would bring back the data from before the last full resync, although the configuration saves data.
+    pub(super) fn is_resync_unsaved(&self, config: &Config) -> bool {
+        if self.keeps_aof() {
+            self.progress.needs_base
+        } else {
+            self.schedule.has_unsaved_resync && self.stores_dataset(config)
+        }
+    }
+
+    /// Whether the configuration keeps the dataset on the disk, by save points or an AOF.
+    #[must_use]
+    pub(crate) fn stores_dataset(&self, config: &Config) -> bool {
+        self.keeps_aof() || !self.save_points(config).is_empty()
+    }
+
     /// Rewrites the AOF as soon as possible.
     pub(crate) const fn schedule_rewrite(&mut self) {
         self.schedule.rewrite_scheduled = true;
@@ -138,7 +162,12 @@ impl PersistenceState {
             return due(SaveKind::Snapshot, None);
         }
         if self.schedule.owes_snapshot() && self.may_retry_snapshot(now) {
-            let why = "The persistence backend has no snapshot of the dataset yet. Saving...";
+            let why = "There is no snapshot of the present dataset yet. Saving...";
+            return due(SaveKind::Snapshot, Some(why.to_owned()));
+        }
+        let is_rested = self.snapshots.failure.is_none() || self.may_retry_snapshot(now);
+        if self.schedule.has_unsaved_resync && is_rested && !self.save_points(config).is_empty() {
+            let why = "A full resync has replaced the dataset. Saving...";
             return due(SaveKind::Snapshot, Some(why.to_owned()));
         }
         // Without writes no save point is reached, so this retry cannot wait for one.

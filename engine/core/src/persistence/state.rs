@@ -17,6 +17,7 @@ use super::history::HistoryState;
 use super::load::LoadState;
 use super::replay_cost::ReplayCost;
 use super::schedule::SaveSchedule;
+use super::set_aside::SetAsideState;
 use super::store::Store;
 use super::text_file::with_file;
 use super::transfer_file::{CancelledFiles, TransferFile};
@@ -242,6 +243,7 @@ pub(crate) struct PersistenceState {
     pub(super) copies: Copies,
     pub(super) replay_cost: ReplayCost,
     pub(super) backup: Option<PendingBackup>,
+    pub(super) set_aside: SetAsideState,
     pub(super) history: Option<HistoryState>,
     /// The unix second of the last flush that has removed keys.
     pub(super) flushed_at: Option<u64>,
@@ -300,6 +302,7 @@ impl PersistenceState {
             copies: Copies::default(),
             replay_cost: ReplayCost::default(),
             backup: None,
+            set_aside: SetAsideState::default(),
             history: None,
             flushed_at: None,
             is_aof_mixed: false,

@@ -85,6 +85,7 @@ impl Replication {
     /// For CONFIG RESETSTAT.
     pub(crate) fn reset_stats(&mut self) {
         self.resyncs = ResyncCounts::default();
+        self.write_calls_at_start = 0;
     }
 
     /// Starts a new replication ID and forgets the earlier ones, so that replicas need a full resync.
@@ -118,6 +119,14 @@ impl Replication {
     pub(crate) fn is_copying_lost_data(&self) -> bool {
         self.primary()
             .is_some_and(|primary| primary.recovery.is_some())
+    }
+
+    /// Whether this server, after a restart as a primary, accepts a replica's offer of the data that it has lost.
+    pub(super) fn takes_data_back(&self, config: &Config) -> bool {
+        config.replication.recover_from_replica
+            || config.cluster.cluster_enabled
+            || self.would_wait_for_acks()
+            || self.has_confirming_link()
     }
 
     /// Whether a link stores changes that this server may lack after a restart.

@@ -1,15 +1,16 @@
 //! REPLICAOF, ROLE, and the commands that replicas and primaries send to each other, such as PSYNC and REPLCONF.
 
-use super::info::NO_HOST;
+use super::info::awaited_primary;
 use super::primary::failover::FailoverPhase;
 use super::primary::replicas::{Replica, SnapshotParts, Stage};
 use super::primary::{failover, restart};
 use super::replica::handshake::COMPLETE;
+use super::replica::lost_data::must_keep_data;
 use super::replica::primary_state::{Primary, PrimaryConn};
 use super::stream::history::ReplicationId;
 use super::trust::{DataLossPolicy, Offer};
 use super::{quorum, roles};
-use crate::client::SessionFlags;
+use crate::client::{SessionFlags, WritePause, pause_writes};
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
 use bytes::Bytes;
 use dovetail_base::Micros;
@@ -131,6 +132,7 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
 
+    let keeps_data = must_keep_data(ctx.server.replication, ctx.config);
     // A nominee (a primary that awaits its majority) follows a replica only to copy its data. For
     // it, the same address is a real change of role.
     if !ctx.server.replication.is_copying_as_nominee()
@@ -138,7 +140,7 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         && primary.port == port
         && primary.host.as_bytes().eq_ignore_ascii_case(host)
     {
-        retry_same_primary(primary, ctx.now.monotonic)?;
+        retry_same_primary(primary, keeps_data, ctx.now.monotonic)?;
         ctx.reply.simple("OK Already connected to specified master");
         return Ok(());
     }
@@ -157,9 +159,10 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Handles a REPLICAOF that names the current `primary`. Fails if this replica refuses to follow it.
-fn retry_same_primary(primary: &mut Primary, now: Micros) -> Outcome {
-    if let Some(refusal) = &primary.refusal {
+/// Handles a REPLICAOF that names the current `primary`. Fails if this replica refuses to follow it, and
+/// `keeps_data` until an operator decides.
+fn retry_same_primary(primary: &mut Primary, keeps_data: bool, now: Micros) -> Outcome {
+    if keeps_data && let Some(refusal) = &primary.refusal {
         return Err(CmdError::text(format!(
             "ERR The master has lost data: {}. This replica keeps its own. To follow the master in spite of that, \
              send REPLICAOF NO ONE first",
@@ -184,11 +187,11 @@ fn role(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         ctx.reply.bulk(name);
         return Ok(());
     }
-    if ctx.server.replication.is_unconfirmed_member(ctx.config) {
+    if let Some((host, port)) = awaited_primary(ctx) {
         ctx.reply.array(5);
         ctx.reply.bulk(b"slave");
-        ctx.reply.bulk(NO_HOST.as_bytes());
-        ctx.reply.integer(0);
+        ctx.reply.bulk(host.as_bytes());
+        ctx.reply.integer(i64::from(port));
         ctx.reply.bulk(b"connect");
         ctx.reply.integer(-1);
         return Ok(());
@@ -359,15 +362,17 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
         return refuse("ERR Only a server in quorum-members can give data back");
     }
 
+    // The replica repeats its offer while this server copies the data, from it or from another one.
+    if ctx.server.replication.is_copying_lost_data() && !conn.is_link() {
+        ctx.reply.ok();
+        return Ok(());
+    }
+
+    restart::end_recovery_after_write(ctx);
     restart::reopen_check_if_empty(ctx);
     let check = ctx.server.replication.restart_check.as_mut();
     let Some((check, address)) = check.zip(address.as_ref()) else {
-        if let Some(address) = address
-            && !conn.is_link()
-        {
-            restart::report_conflict(ctx, &format!("{address} {port}"));
-        }
-        return refuse("ERR This server has served clients for too long to take over other data");
+        return refuse("ERR This server takes no data back, or has already served clients");
     };
 
     let host = Text::from(address.as_str());
@@ -378,6 +383,8 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
         port,
     };
     check.add_offer(now, offer);
+    // The next request of this iteration may be a write.
+    pause_writes(ctx, WritePause::RestartCheck);
     ctx.reply.ok();
     Ok(())
 }

@@ -1,14 +1,26 @@
 //! The `replication` section of INFO. Tools and Sentinel depend on its field names.
 
+use super::primary::restart::primary_after_loading;
 use super::replica::primary_state::{Primary, PrimaryConn};
 use super::replica::received_stream::Stream;
 use super::roles::replica_address;
 use super::state::Replication;
 use super::stream::history::ReplicationId;
 use crate::admin::{InfoFields, SampleValue, View, gauge};
+use crate::ctx::ServerCtx;
+use dovetail_config::Text;
 
 /// The `master_host` of a member that has no primary and does not serve. Sentinel also shows an unknown host like this.
 pub(super) const NO_HOST: &str = "?";
+
+/// The primary that a server reports if it follows none yet, but must not pass for a primary itself: a member without a
+/// majority, or a replica that is still loading its files.
+pub(crate) fn awaited_primary(ctx: &ServerCtx<'_>) -> Option<(Text, u16)> {
+    if ctx.server.replication.is_unconfirmed_member(ctx.config) {
+        return Some((Text::from(NO_HOST), 0));
+    }
+    primary_after_loading(ctx)
+}
 
 /// Writes the `replication` section of INFO: the role, the primary, the replicas and their offsets.
 pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
@@ -20,9 +32,9 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
             out.export_label("role", "slave");
             primary_fields(view, primary, out);
         }
-        None if replication.is_unconfirmed_member(view.ctx.config) => {
+        None if let Some((host, port)) = awaited_primary(view.ctx) => {
             out.export_label("role", "slave");
-            missing_primary_fields(view, out);
+            awaited_primary_fields(view, &host, port, out);
         }
         None => out.export_label("role", "master"),
     }
@@ -30,6 +42,9 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
 
     out.put("master_failover_state", replication.failover().name());
     history_fields(replication, out);
+    if replication.takes_data_back(view.ctx.config) {
+        out.put("master_takes_data_back", 1);
+    }
     backlog_fields(view, out);
     replication_log_fields(replication, out);
 
@@ -199,11 +214,11 @@ fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) 
     out.export_only(metric.labels(&labels), SampleValue::number(1));
 }
 
-/// Writes the fields that tools expect after `role:slave`, for a member that has no primary.
-fn missing_primary_fields(view: &View<'_, '_>, out: &mut InfoFields) {
+/// Writes the fields that tools expect after `role:slave`, for a server that is not connected to a primary yet.
+fn awaited_primary_fields(view: &View<'_, '_>, host: &Text, port: u16, out: &mut InfoFields) {
+    out.put("master_host", host.to_text());
+    out.put("master_port", port);
     let fixed = [
-        ("master_host", NO_HOST),
-        ("master_port", "0"),
         ("master_link_status", "down"),
         ("master_last_io_seconds_ago", "-1"),
         ("master_sync_in_progress", "0"),

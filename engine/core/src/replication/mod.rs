@@ -28,7 +28,7 @@ pub(crate) use check::check;
 pub(crate) use primary::disk_backlog::leave_changes_to_aof;
 pub(crate) use primary::failover::FailoverPhase;
 pub(crate) use primary::replicas::{Replica, SnapshotParts, Stage};
-pub(crate) use primary::restart::primary_in_cluster;
+pub(crate) use primary::restart::{end_recovery_after_write, primary_in_cluster};
 pub(crate) use primary::resync::forget_replica;
 pub(crate) use primary::send::note_overrun;
 pub(crate) use primary::wait;
@@ -111,6 +111,7 @@ impl Replicator {
                 marker,
             } => {
                 server.replication.tail_dropped_at = stream::dropped_tail::stored(server);
+                server.persistence.find_copies_set_aside(&server.config);
                 let place = place.map(|place| *place);
                 // A server that has lost its files creates a blank AOF, and may restart again before it has its data back.
                 let has_intact_aof = has_aof && !may_lack_writes;

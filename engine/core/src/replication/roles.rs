@@ -58,6 +58,9 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     let has_followed = ctx.server.replication.followed_id == Some(ctx.server.replication.id());
     let is_promotion = is_chosen && has_followed;
     ctx.server.replication.change_id(id, is_promotion);
+    if is_promotion {
+        ctx.server.replication.ancestors.claim_promotion();
+    }
     ctx.server.replication.adopt_own_changes();
     ctx.server.replication.is_streaming = true;
     // A replica that resumes at this offset may have a different database selected, so the next record needs a
@@ -86,7 +89,7 @@ fn begin_check_against_log(ctx: &mut ServerCtx<'_>) {
 }
 
 /// Makes this server a replica of `host`, with a partial resync if possible. `data_loss_policy` says how much of this
-/// server's own data a full resync may discard.
+/// server's own data a full resync may discard without precautions.
 pub(crate) fn become_replica_of(
     ctx: &mut ServerCtx<'_>,
     host: Text,
@@ -127,6 +130,11 @@ fn follow(
 
     ctx.server.replication.look_for_own_changes(ctx.keyspace);
     ctx.server.replication.note_replicated_changes(ctx.keyspace);
+
+    // Only a role from the configuration can be outdated.
+    if data_loss_policy != DataLossPolicy::Nothing {
+        ctx.server.replication.ancestors.disown_promotions();
+    }
 
     let mut primary = Primary::new(host.clone(), port, ctx.now.monotonic);
     primary.data_loss_policy = data_loss_policy;
@@ -208,6 +216,7 @@ fn finish_role_change(ctx: &mut ServerCtx<'_>, old_primary: Option<Box<Primary>>
     update_expiry(ctx);
 
     if let Some(old_primary) = old_primary {
+        ctx.server.persistence.cancel_set_aside();
         close_primary_conn(ctx, old_primary.conn);
     }
     update_connections(ctx);

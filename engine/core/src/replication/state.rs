@@ -15,6 +15,7 @@ use super::primary::overruns::Overruns;
 use super::primary::replicas::{Replica, Replicas, Stage};
 use super::quorum::repair::Repair;
 use super::quorum::{Election, Quorum};
+use super::replica::followed::Followed;
 use super::replica::own_changes::OwnChanges;
 use super::replica::primary_state::{Primary, PrimaryConn};
 use super::replica::received_stream::Stream;
@@ -118,6 +119,7 @@ pub(crate) struct Replication {
     pub(super) last_change: Option<u64>,
     /// The last replication ID under which the data have followed a primary. The AOF keeps it.
     pub(super) followed_id: Option<ReplicationId>,
+    pub(super) followed: Followed,
     /// The primary of this server. `None` if this server is a primary.
     pub(super) primary: Option<Box<Primary>>,
     /// A FAILOVER that waits for its target.
@@ -154,8 +156,8 @@ pub(crate) struct Replication {
     /// The dataset's change counter when this primary started empty. While the counter stays there, it has nothing to lose,
     /// and accepts a late offer of its lost data. `None` once it has acted on an offer, was flushed, or was given a role.
     pub(super) changes_at_empty_start: Option<u64>,
-    /// Whether the server's log says already that a replica has offered lost data too late.
-    pub(super) has_reported_conflict: bool,
+    /// How many write commands the statistics had counted when this primary began to serve.
+    pub(super) write_calls_at_start: u64,
     /// Commands for replicas only, not for the append-only file. They follow the changes of this iteration.
     pub(super) replica_only: Vec<u8>,
     /// Replicas are asked for an acknowledgement (GETACK) at the end of this iteration.
@@ -206,6 +208,7 @@ impl Replication {
             db: DbIndex(0),
             last_change: None,
             followed_id: None,
+            followed: Followed::default(),
             primary: None,
             pending_failover: None,
             final_offset: None,
@@ -222,7 +225,7 @@ impl Replication {
             repair: None,
             blank_id: None,
             changes_at_empty_start: None,
-            has_reported_conflict: false,
+            write_calls_at_start: 0,
             replica_only: Vec::new(),
             wants_acks: false,
             backlog_sizer: BacklogSizer::default(),
@@ -333,7 +336,7 @@ impl Replication {
         self.received().is_some_and(Stream::has_unexecuted)
     }
 
-    /// How many keys the primary's snapshot must have to be allowed to replace this server's data. There is no minimum
+    /// How many keys the primary's snapshot must have to replace this server's data at once. There is no minimum
     /// if the snapshot continues this server's replication history.
     #[must_use]
     pub(super) fn snapshot_keys_min(&self) -> u64 {

@@ -3,6 +3,8 @@
 use super::replication::{HISTORY, attach_replica, info, rig_with};
 use super::*;
 
+const RECOVERS: (&[u8], &[u8]) = (b"recover-from-replica", b"yes");
+
 /// Lets an hour pass, and offers data as a replica. Returns the reply.
 fn offer_late(rig: &mut Rig) -> String {
     rig.advance_ms(3_600_000);
@@ -13,27 +15,28 @@ fn offer_late(rig: &mut Rig) -> String {
 
 #[test]
 fn a_primary_without_writes_tries_once_to_recover() {
-    let (mut rig, client) = rig_with(&[(b"min-replicas-to-write", b"1")]);
+    let (mut rig, client) = rig_with(&[RECOVERS, (b"min-replicas-to-write", b"1")]);
     rig.run(client, &["GET k", "SET k refused", "PUBLISH news hello"]);
     assert_eq!(offer_late(&mut rig), "+OK\r\n");
     rig.advance_ms(2000);
     assert_eq!(info(&mut rig, client, "master_port"), "7001");
 
     // The replica never answers.
+    rig.advance_ms(60_000);
     assert!(offer_late(&mut rig).starts_with("-ERR"));
     assert_eq!(info(&mut rig, client, "role"), "master");
 }
 
 #[test]
 fn writes_wait_after_a_late_offer() {
-    let (mut rig, client) = rig_with(&[]);
+    let (mut rig, client) = rig_with(&[RECOVERS]);
     assert_eq!(offer_late(&mut rig), "+OK\r\n");
     assert_eq!(rig.run(client, &["SET k v"]), "");
 }
 
 #[test]
 fn a_recovery_aborts_a_waiting_failover() {
-    let (mut rig, client) = rig_with(&[]);
+    let (mut rig, client) = rig_with(&[RECOVERS]);
     let target = attach_replica(&mut rig, 7002);
     rig.run(client, &["PUBLISH news unacknowledged"]);
     assert!(rig.received(target).contains("unacknowledged"));
@@ -51,12 +54,32 @@ fn a_write_or_an_operator_keeps_the_primary_empty() {
     for (requests, error) in [
         (["SET k v", "DEL k"].as_slice(), "-ERR"),
         (&["FLUSHALL"], "-ERR"),
+        (&["DEL missing"], "-ERR"),
+        (&["MULTI", "SREM missing member", "EXEC"], "-ERR"),
+        (&["EVAL \"redis.call('DEL', 'missing')\" 0"], "-ERR"),
+        (&["DEL missing", "CONFIG RESETSTAT"], "-ERR"),
         (&["REPLICAOF NO ONE"], "-ERR"),
         (&["ACL SETUSER default -replicaof"], "-NOPERM"),
     ] {
-        let (mut rig, client) = rig_with(&[]);
+        let (mut rig, client) = rig_with(&[RECOVERS]);
         rig.run(client, requests);
         assert!(offer_late(&mut rig).starts_with(error), "{requests:?}");
         assert_eq!(rig.run(client, &["SET k v"]), "+OK\r\n");
     }
+}
+
+#[test]
+fn a_write_command_ends_the_first_seconds_too() {
+    let (mut rig, client) = rig_with(&[RECOVERS]);
+    assert_eq!(rig.run(client, &["DEL missing"]), ":0\r\n");
+    let replica = rig.connect();
+    let reply = rig.run(replica, &[&format!("REPLCONF keeps-data {HISTORY}:100")]);
+    assert!(reply.starts_with("-ERR"), "{reply}");
+}
+
+#[test]
+fn a_primary_takes_no_data_back_by_default() {
+    let (mut rig, client) = rig_with(&[]);
+    assert!(offer_late(&mut rig).starts_with("-ERR"));
+    assert_eq!(rig.run(client, &["SET k v"]), "+OK\r\n");
 }

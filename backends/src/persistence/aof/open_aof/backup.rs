@@ -127,7 +127,9 @@ impl OpenAof {
         self.backup = Backup::Linking(files.clone());
         self.change_folder(move |folder| {
             let built = build(&files, &request, &aof);
-            if let Ok(sizes) = &built {
+            if let Ok(sizes) = &built
+                && request.is_recorded
+            {
                 let bytes = sizes.linked_bytes + sizes.copied_bytes;
                 folder.record_backup(LastBackup { unix_secs, bytes });
             }

@@ -176,6 +176,28 @@ impl PersistenceState {
         Ok(())
     }
 
+    /// Whether the last snapshot that has begun has the first `changes` changes, and is the file at `path`.
+    pub(super) fn has_snapshot_at(
+        &self,
+        path: &Path,
+        changes: u64,
+        context: &SaveContext<'_>,
+    ) -> bool {
+        let Some(known) = self.copies.snapshot else {
+            return false;
+        };
+        let file = StoredFile {
+            path: path.to_path_buf(),
+            name: String::new(),
+            role: FileRole::Snapshot,
+            len: 0,
+        };
+
+        let limits = context.keyspace.limits(&context.config.encodings);
+        let header = Inspector::new(self.disk(), limits, context.config).header(&file);
+        known.changes >= Some(changes) && header.is_some_and(|header| header.stamp() == known.stamp)
+    }
+
     /// Notes where the AOF ends, after it was turned off.
     pub(super) fn note_stopped_aof(&mut self, context: &SaveContext<'_>) {
         self.copies.aof = self.find_aof(Some(context.keyspace.change_count()), context);

@@ -1,21 +1,25 @@
-//! Protects a restarted primary, which may have lost data that its replicas still have.
+//! Lets a restarted primary take back data that it has lost, and that its replicas still have.
+//!
+//! A primary does this only with `recover-from-replica yes`, in a cluster, with a replication log, or if its replies
+//! wait for replicas. Any other one serves at once.
 //!
 //! Shape: for some seconds, the server waits for its former replicas. A replica that has the lost data offers it
-//! (`replica::sync_refusal`). In a cluster, that replica then takes over. Otherwise this server copies the data from
+//! (`replica::lost_data`). In a cluster, that replica then takes over. Otherwise this server copies the data from
 //! the replica, and becomes the primary again ([`Recovery`]). Meanwhile it refuses commands; if that takes long,
 //! Sentinel promotes the replica. A replication log is such a replica, and one that is known to exist: the server serves
 //! no data before the log has answered.
-//! A server that has started empty reopens the check for a late offer, as long as no client has changed its data.
+//! A server that has started empty reopens the check for a late offer, as long as no write command has run.
 //! Not here: whom to wait for (`trust`), and the errors that clients get (`restriction`).
 
 use super::failover::abort_failover;
 use super::stall::sentinel_clients;
 use crate::NEVER;
-use crate::client::{WritePause, pause_writes};
+use crate::client::WritePause;
 use crate::ctx::ServerCtx;
 use crate::dispatch::{flush_propagation, update_recording};
 use crate::replication::Replication;
 use crate::replication::replica::apply::execute_received;
+use crate::replication::replica::followed::Followed;
 use crate::replication::replica::primary_state::{PrimaryConn, Recovery};
 use crate::replication::roles;
 use crate::replication::state::StreamPosition;
@@ -26,6 +30,8 @@ use crate::replication::trust::{
 };
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
+use dovetail_cluster::ClusterBus;
+use dovetail_command::Flags;
 use dovetail_config::{AppendFsync, Config, Text};
 use dovetail_dataset::keyspace::Db;
 use dovetail_seam::log_event::{self, LogLevel};
@@ -35,12 +41,27 @@ use dovetail_seam::replication::{LINK_HOST, LinkStatus};
 /// that data back.
 const SENTINEL_WAIT: Micros = Micros::from_secs(60);
 
+/// The primary that `replicaof` names. In a cluster, that of `nodes.conf`, if its address is known.
+fn configured_primary(cluster: Option<&ClusterBus>, config: &Config) -> Option<(Text, u16)> {
+    let Some(bus) = cluster else {
+        return config.replication.replicaof.0.clone();
+    };
+    let node = bus.present_view().my_primary()?;
+    let port = node.port(config.tls.tls_replication);
+    Some((Text::from(node.address.host()?.as_str()), port))
+}
+
 /// The address of this node's primary in the cluster, if this node is a replica and knows the address.
 pub(crate) fn primary_in_cluster(server: &ServerState) -> Option<(Text, u16)> {
-    let view = server.cluster.as_deref()?.present_view();
-    let node = view.my_primary()?;
-    let port = node.port(server.config.tls.tls_replication);
-    Some((Text::from(node.address.host()?.as_str()), port))
+    configured_primary(Some(server.cluster.as_deref()?), &server.config)
+}
+
+/// The primary that this server will follow once it has loaded its files at the start.
+pub(in crate::replication) fn primary_after_loading(ctx: &ServerCtx<'_>) -> Option<(Text, u16)> {
+    if ctx.server.replication.is_replica() || !ctx.server.persistence.is_loading() {
+        return None;
+    }
+    configured_primary(ctx.server.cluster.as_deref(), ctx.config)
 }
 
 /// Finds out whether replicas or the replication log may have writes that this primary has lost in its restart.
@@ -54,7 +75,7 @@ fn witness(server: &ServerState, is_empty: bool) -> Witness {
         Some(_) if replication.has_confirming_link() => Witness::LogInCluster,
         None if replication.has_confirming_link() => Witness::Log,
         Some(bus) if !bus.has_replicas() => Witness::Nobody,
-        _ if may_lack_data => Witness::Replicas,
+        _ if may_lack_data && replication.takes_data_back(&server.config) => Witness::Replicas,
         _ => Witness::Nobody,
     }
 }
@@ -64,6 +85,14 @@ fn begin_restart_check(server: &mut ServerState, storage: Storage) {
     server.replication.is_complete = storage == Storage::SyncedAof;
     server.replication.must_compare = storage == Storage::Doubtful;
     let is_empty = server.keyspace.iter().all(Db::is_empty);
+
+    // An intact AOF without keys shows that they were deleted.
+    let may_have_lost_all = is_empty && storage == Storage::Doubtful;
+    // Note a start with neither data nor a position. INFO reports it, so that replicas can tell that data were lost.
+    if may_have_lost_all && server.replication.last_change.is_none() {
+        server.replication.blank_id = Some(server.replication.history.id);
+    }
+
     let Start::Check(log) = storage.start(witness(server, is_empty)) else {
         return;
     };
@@ -81,13 +110,7 @@ fn begin_restart_check(server: &mut ServerState, storage: Storage) {
         server.host.log(log_event::RESTART_WAITING, &line);
     }
 
-    // An intact AOF without keys shows that they were deleted.
-    let may_have_lost_all = is_empty && storage == Storage::Doubtful;
-    // Note a start with neither data nor a position. INFO reports it, so that replicas keep their data.
-    if may_have_lost_all && server.replication.last_change.is_none() {
-        server.replication.blank_id = Some(server.replication.history.id);
-    }
-
+    server.replication.write_calls_at_start = write_calls(&server.ctx());
     let changes = server.keyspace.change_count();
     // A log tells for itself what is missing.
     let takes_late_offers = may_have_lost_all && log == LogWait::Over;
@@ -98,6 +121,32 @@ fn begin_restart_check(server: &mut ServerState, storage: Storage) {
     let check = RestartCheck::new(server.now.monotonic, changes, holds_writes, log);
     server.replication.restart_check = Some(check);
     hold_writes(server);
+}
+
+/// How many write commands have run, in scripts and transactions too. The statistics count them anyway.
+fn write_calls(ctx: &ServerCtx<'_>) -> u64 {
+    let commands = (0..).zip(ctx.server.stats.commands());
+    commands
+        .filter(|(id, _)| ctx.commands.row(*id).flags.intersects(Flags::WRITE))
+        .map(|(_, stats)| stats.calls)
+        .sum()
+}
+
+/// Stops taking data back if a write command has run. Even one that changes nothing counts: after a reply to DEL, the
+/// key must not return. Call it before an offer counts, and before the statistics are reset.
+pub(crate) fn end_recovery_after_write(ctx: &mut ServerCtx<'_>) {
+    let replication = &ctx.server.replication;
+    // Confirmed writes matter more than those after the restart, which nobody has confirmed.
+    let has_confirmed_writes = replication.waits_for_acks() || replication.has_confirming_link();
+    if has_confirmed_writes || write_calls(ctx) == replication.write_calls_at_start {
+        return;
+    }
+
+    ctx.server.replication.refuse_late_offers();
+    // In a cluster, a replica may take over during the check, as in any failover.
+    if ctx.config.replication.recover_from_replica && ctx.server.cluster.is_none() {
+        ctx.server.replication.restart_check = None;
+    }
 }
 
 /// Begins the check again for an offer that comes after its end, if this primary is still as empty as it has started.
@@ -113,8 +162,6 @@ pub(in crate::replication) fn reopen_check_if_empty(ctx: &mut ServerCtx<'_>) {
     let holds_writes = true;
     let check = RestartCheck::new(ctx.now.monotonic, changes, holds_writes, LogWait::Over);
     replication.restart_check = Some(check);
-    // The next request of this iteration may be a write.
-    pause_writes(ctx, WritePause::RestartCheck);
 }
 
 /// After a restart, ends the wait for replicas when it is over, and recovers from them the data that this server has
@@ -188,6 +235,8 @@ fn end_restart_check(server: &mut ServerState) {
 fn accept_offer(server: &mut ServerState, offer: Offer) {
     // The replica repeats its offer. If each one counted, data that cannot be copied would keep clients out forever.
     server.replication.refuse_late_offers();
+    // A script that was running when the offer came may have written since.
+    end_recovery_after_write(&mut server.ctx());
 
     let Some(check) = &mut server.replication.restart_check else {
         return;
@@ -203,7 +252,6 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
         format!("The replica {address} has data that this server has lost, and takes over")
     } else if has_new_data && !has_arbiter(server) {
         server.replication.restart_check = None;
-        report_conflict(&mut server.ctx(), &address);
         server.update_restriction();
         return;
     } else {
@@ -218,26 +266,6 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
         server.host.log(log_event::WRITES_MAY_BE_LOST, line);
     }
     server.update_restriction();
-}
-
-/// Reports, once, that the server at `address` has lost data which this server can no longer take back.
-pub(in crate::replication) fn report_conflict(ctx: &mut ServerCtx<'_>, address: &str) {
-    // The replica repeats its offer every second, so a server that is busy can report a later one.
-    let is_busy = ctx.server.is_unit_suspended() || ctx.server.persistence.is_loading();
-    let replication = &mut *ctx.server.replication;
-    if is_busy || replication.is_replica() || replication.has_reported_conflict {
-        return;
-    }
-    replication.has_reported_conflict = true;
-
-    let line = format!(
-        "{address} has data that this server has lost. This server has already served clients, so both keep their \
-         own data. If {address} is a primary, REPLICAOF {address} replaces this server's data with a copy of it"
-    );
-    ctx.host.log(log_event::WRITES_MAY_BE_LOST, &line);
-
-    // Only a stream has a position to save with the data. After a restart, it shows the replica that these are other data.
-    roles::start_streaming(ctx);
 }
 
 /// Whether writes accepted since the restart may be discarded. They may if they were never guaranteed: their replies
@@ -307,8 +335,7 @@ fn continue_recovery(server: &mut ServerState) {
             "The lost data could not be read from the replication log: comparing with it again";
         (log_event::RESTART_FENCED, line)
     } else if has_failed {
-        let line = "The lost data could not be copied: continuing as master without it. The other server still has \
-            it";
+        let line = "The lost data could not be copied: continuing as master without it";
         (log_event::WRITES_MAY_BE_LOST, line)
     } else {
         return;
@@ -338,8 +365,7 @@ fn continue_giving_way(server: &mut ServerState, since: Micros) {
         return;
     }
 
-    let line = "No replica has taken over in time: continuing as master without the data that this server has lost. \
-        The replica still has it";
+    let line = "No replica has taken over in time: continuing as master without the data that this server has lost";
     server.host.log(log_event::WRITES_MAY_BE_LOST, line);
     server.replication.restart_check = None;
     server.update_restriction();
@@ -397,11 +423,7 @@ pub(in crate::replication) fn begin_role(
         "the role at the start is chosen once, when the stored dataset is loaded"
     );
 
-    let replicaof = if server.cluster.is_some() {
-        primary_in_cluster(server)
-    } else {
-        server.config.replication.replicaof.0.clone()
-    };
+    let replicaof = configured_primary(server.cluster.as_deref(), &server.config);
 
     if let Some(place) = place {
         server.replication.resume(place);
@@ -437,6 +459,7 @@ pub(in crate::replication) fn begin_role(
     server.replication.align(end);
 
     if let Some((host, port)) = replicaof {
+        server.replication.followed = Followed::load(server);
         roles::become_replica_of(&mut server.ctx(), host, port, DataLossPolicy::Nothing);
         let line = "Before turning into a replica, using my own master parameters to synthesize \
                             a cached master: I may be able to synchronize with the new master with just \

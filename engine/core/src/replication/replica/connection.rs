@@ -2,11 +2,13 @@
 
 use super::disconnect::{PrimaryLost, disconnect_replicas, on_primary_lost};
 use super::durable_offset::LoggedOffsets;
+use super::followed::note_synced;
 use super::handshake::{Handshake, HandshakeEvent, ReplicaInfo};
+use super::lost_data::continue_setting_aside;
 use super::primary_state::PrimaryConn;
 use super::receive_snapshot::{receive_snapshot, wants_no_compression};
 use super::rewind::restart_handshakes;
-use super::sync_refusal::end_handshake;
+use super::sync_request::end_handshake;
 use crate::NEVER;
 use crate::client::no_socket;
 use crate::memory::reason_to_stop_replica;
@@ -83,6 +85,8 @@ impl Follower {
         if is_voter && let Err(lost) = continue_vote(server) {
             on_primary_lost(server, &lost);
         }
+
+        continue_setting_aside(server);
 
         match server.replication.primary_conn_mut() {
             Some(PrimaryConn::Down(again)) if *again <= server.now.monotonic => {
@@ -558,6 +562,8 @@ fn on_handshake_event(
 /// Begins to read the stream of changes from the primary.
 pub(in crate::replication) fn begin_streaming(server: &mut ServerState, ticket: ConnectTicket) {
     server.replication.note_following();
+    server.replication.ancestors.disown_promotions();
+    note_synced(server);
     let offset = server.replication.backlog.end();
     if let Some(primary) = server.replication.primary.as_deref_mut() {
         primary.go_online(ticket, offset, server.now.monotonic);

@@ -101,6 +101,28 @@ pub enum HandshakeEvent {
     Failed(String),
 }
 
+/// A primary's answer to a replica that has offered it lost data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::replication) enum OfferReply {
+    /// It takes the data, or cannot say yet.
+    Wait,
+    /// It has lost nothing after all.
+    Complete,
+    Refused,
+}
+
+impl OfferReply {
+    fn parse(line: &[u8]) -> Self {
+        if line == COMPLETE.as_bytes() {
+            Self::Complete
+        } else if line.starts_with(b"-ERR") || line.starts_with(b"-NOPERM") {
+            Self::Refused
+        } else {
+            Self::Wait
+        }
+    }
+}
+
 /// A handshake in progress.
 #[derive(Debug, Default)]
 pub struct Handshake {
@@ -113,10 +135,8 @@ pub struct Handshake {
     pub report: Option<ServerReport>,
     /// The primary's cluster node ID, from CLUSTER MYID.
     pub node_id: Option<Vec<u8>>,
-    /// Whether this replica has offered its data to a primary that seems to have lost them.
-    pub(in crate::replication) has_offered: bool,
-    /// Whether the primary has answered this replica's offer of data with `+COMPLETE`: it has lost nothing.
-    pub(in crate::replication) is_complete: bool,
+    /// The primary's answer, if this replica has offered it data that it seems to have lost.
+    pub(in crate::replication) offer_reply: Option<OfferReply>,
     /// The reply to this replica's last report, until it is taken.
     pub(in crate::replication) quorum_reply: Option<Vec<u8>>,
     /// Whether this replica has sent a report, and no PSYNC yet.
@@ -182,7 +202,6 @@ impl Handshake {
 
     /// Writes an offer to a primary that has lost data: this replica still has the stream `id` up to `offset`.
     pub fn send_offer(&mut self, id: ReplicationId, offset: u64, out: &mut Vec<u8>) {
-        self.has_offered = true;
         let position = format!("{id}:{offset}");
         let words = [b"REPLCONF".as_slice(), b"keeps-data", position.as_bytes()];
         self.send(Request::Offer, &words, out);
@@ -343,7 +362,7 @@ impl Handshake {
                 return SnapshotEnd::parse(line).map_or_else(bad, HandshakeEvent::Snapshot);
             }
             Some(Request::Report) => self.quorum_reply = Some(line.to_vec()),
-            Some(Request::Offer) => self.is_complete = line == COMPLETE.as_bytes(),
+            Some(Request::Offer) => self.offer_reply = Some(OfferReply::parse(line)),
             Some(request @ (Request::Info | Request::NodeId)) if line.starts_with(b"$") => {
                 let len = parse_u64(&line[1..]).and_then(|len| usize::try_from(len).ok());
                 let Some(len) = len.filter(|len| *len <= INFO_BYTES_MAX) else {

@@ -1,7 +1,8 @@
 //! What a server does to follow its primary.
 //!
-//! Shape: `connection` leads through the `handshake`, at whose end the replica may refuse to sync (`sync_refusal`). It
-//! then gets a snapshot if it needs one (`receive_snapshot`), and executes the stream (`apply`).
+//! Shape: `connection` leads through the `handshake`, at whose end the replica asks for a sync (`sync_request`),
+//! unless it must first save data that its primary has lost (`lost_data`). It then gets a snapshot if it needs one
+//! (`receive_snapshot`), and executes the stream (`apply`).
 //!
 //! Invariants:
 //! - A replica's offset moves back only over commands that have changed no data, and only to where its primary has left
@@ -19,11 +20,13 @@ pub(super) mod apply;
 pub(super) mod connection;
 pub(super) mod disconnect;
 pub(super) mod durable_offset;
+pub(super) mod followed;
 pub(super) mod handshake;
+pub(super) mod lost_data;
 pub(super) mod own_changes;
 pub(super) mod primary_state;
 pub(super) mod receive_snapshot;
 pub(super) mod received_stream;
 pub(super) mod rewind;
 pub(super) mod snapshot_framing;
-pub(super) mod sync_refusal;
+pub(super) mod sync_request;

@@ -1,12 +1,12 @@
 //! A replica's information about its primary, and the state of the connection to it.
 
-use super::handshake::Handshake;
+use super::handshake::{Handshake, OfferReply};
 use super::received_stream::Stream;
 use super::snapshot_framing::SnapshotReceiver;
 use crate::replication::primary::failover::Promotion;
 use crate::replication::seeding::{SeedAttempts, Unpacker};
 use crate::replication::stream::history::{Ancestors, ReplicationId};
-use crate::replication::trust::{DataLossPolicy, DatasetSummary, SyncRefusal};
+use crate::replication::trust::{DataLoss, DataLossPolicy, DatasetSummary};
 use dovetail_aof::Reader;
 use dovetail_base::{Endpoint, Micros};
 use dovetail_config::Text;
@@ -179,6 +179,24 @@ pub(crate) struct Recovery {
     pub(in crate::replication) since: Micros,
 }
 
+/// Why a replica does not follow a primary that has lost data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SyncRefusal {
+    /// Which data the primary lacks.
+    pub(in crate::replication) reason: String,
+    /// Whether the primary may copy the data of this replica.
+    pub(in crate::replication) is_offer: bool,
+}
+
+/// How far a replica is with setting aside the data that its primary has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SetAside {
+    NotBegun,
+    Running,
+    /// The next sync may replace the data.
+    Done,
+}
+
 /// The primary of a replica.
 #[derive(Debug)]
 pub(crate) struct Primary {
@@ -222,14 +240,16 @@ pub(crate) struct Primary {
     pub(in crate::replication) data_loss_policy: DataLossPolicy,
     /// The `run_id` of the primary process that this replica followed last.
     pub(in crate::replication) run_id: Option<Vec<u8>>,
+    /// Whether the primary takes data back from a replica after a restart.
+    pub(in crate::replication) takes_data_back: bool,
     /// The earlier replication IDs of the primary's data.
     pub(in crate::replication) ancestors: Ancestors,
     /// In a linearizable shard: the primary's previous replication ID, and the offset at which that has ended.
     pub(in crate::replication) fork: Option<(ReplicationId, u64)>,
     /// Why this replica keeps its data and does not follow the primary.
     pub(in crate::replication) refusal: Option<SyncRefusal>,
-    /// The minimum number of keys in the primary's snapshot. A smaller one is refused, so that this replica keeps
-    /// its data.
+    pub(in crate::replication) set_aside: SetAside,
+    /// If the primary has not said what data it has, a snapshot with fewer keys than this shows that it has lost some.
     pub(in crate::replication) keys_min: u64,
     /// Set while this server temporarily replicates from one of its own replicas, to get back data that it has lost.
     pub(in crate::replication) recovery: Option<Recovery>,
@@ -260,59 +280,34 @@ impl Primary {
             promotion: Promotion::NotNeeded,
             data_loss_policy: DataLossPolicy::Nothing,
             run_id: None,
+            takes_data_back: false,
             ancestors: Ancestors::default(),
             fork: None,
             refusal: None,
+            set_aside: SetAside::NotBegun,
             keys_min: 0,
             recovery: None,
         }
     }
 
-    /// Writes the request that follows the handshake to `out`: PSYNC, or an offer of this replica's `dataset_summary` if the
-    /// primary has lost them. `id` and `offset` are this replica's position in the stream. Returns whether the request asks
-    /// for a partial resync.
-    ///
-    /// # Errors
-    /// Which data the primary lacks, if this replica keeps its own and does not follow.
-    pub(in crate::replication) fn end_handshake(
+    /// Writes the PSYNC that follows the handshake to `out`. `id` and `offset` are this replica's position in the stream.
+    /// Returns whether it asks for a partial resync.
+    pub(in crate::replication) fn ask_for_sync(
         &mut self,
         dataset_summary: &DatasetSummary,
         id: ReplicationId,
         offset: u64,
         out: &mut Vec<u8>,
-    ) -> Result<bool, String> {
+    ) -> bool {
         let PrimaryConn::Handshaking(_, handshake) = &mut self.conn else {
-            return Ok(false);
+            return false;
         };
         let report = handshake.report.as_ref();
         let promotes = self.promotion != Promotion::NotNeeded;
 
-        if !handshake.has_offered && !promotes {
-            // If the primary has not reported what data it has, decide later, by the number of keys in its snapshot.
-            let is_unknown =
-                report.is_none() && self.data_loss_policy != DataLossPolicy::Everything;
-            self.keys_min = if is_unknown {
-                dataset_summary.keys_min()
-            } else {
-                0
-            };
-            self.refusal =
-                report.and_then(|report| dataset_summary.refusal(report, self.data_loss_policy));
-        }
-        // The primary has answered the offer with `+COMPLETE`: it has lost nothing after all.
-        if handshake.is_complete {
-            self.refusal = None;
-        }
-
-        if let Some(refusal) = &self.refusal {
-            if !refusal.is_offer || handshake.has_offered {
-                return Err(refusal.reason.clone());
-            }
-            handshake.send_offer(id, offset, out);
-            return Ok(false);
-        }
-
+        self.refusal = None;
         self.run_id = report.map(|report| report.run_id.clone());
+        self.takes_data_back = report.is_some_and(|report| report.takes_data_back);
         self.ancestors = report
             .map(|report| dataset_summary.ancestors_of(report))
             .unwrap_or_default();
@@ -322,23 +317,33 @@ impl Primary {
 
         if promotes {
             handshake.send_failover_psync(id, offset, out);
-            return Ok(true);
+            return true;
         }
         // A replica that has stopped at a change which it cannot execute needs a full resync.
         let is_partial = self.stop_reason.is_none();
         handshake.send_psync(is_partial.then_some((id, offset)), out);
-        Ok(is_partial)
+        is_partial
     }
 
-    /// Whether [`Self::end_handshake`] would keep the data of `dataset_summary`, and not ask for a sync.
-    pub(in crate::replication) fn would_refuse(&self, dataset_summary: &DatasetSummary) -> bool {
-        let PrimaryConn::Handshaking(_, handshake) = &self.conn else {
-            return false;
-        };
-        let report = handshake.report.as_ref();
-        let refusal =
-            report.and_then(|report| dataset_summary.refusal(report, self.data_loss_policy));
-        refusal.is_some() && !handshake.is_complete && self.promotion == Promotion::NotNeeded
+    /// The handshake, while it lasts.
+    pub(in crate::replication) fn handshake(&self) -> Option<&Handshake> {
+        match &self.conn {
+            PrimaryConn::Handshaking(_, handshake) => Some(handshake),
+            _ => None,
+        }
+    }
+
+    /// Which data of `dataset_summary` the primary has lost, by what it has said in the handshake.
+    pub(in crate::replication) fn loss(
+        &self,
+        dataset_summary: &DatasetSummary,
+    ) -> Option<DataLoss> {
+        let handshake = self.handshake()?;
+        let is_complete = handshake.offer_reply == Some(OfferReply::Complete);
+        if is_complete || self.promotion != Promotion::NotNeeded {
+            return None;
+        }
+        dataset_summary.loss(handshake.report.as_ref()?, self.data_loss_policy)
     }
 
     /// Whether this replica does not follow the primary, in order to keep its own data.
@@ -489,6 +494,7 @@ impl Primary {
         self.seeds = SeedAttempts::default();
         self.stop_reason = None;
         self.data_loss_policy = DataLossPolicy::Nothing;
+        self.set_aside = SetAside::NotBegun;
         self.online_since = now;
         self.last_heard = now;
     }
@@ -496,6 +502,7 @@ impl Primary {
     /// Notes that the snapshot at `offset` is loaded. The connection may have ended meanwhile.
     pub(in crate::replication) fn end_loading(&mut self, offset: u64, now: Micros) {
         self.stop_reason = None;
+        self.set_aside = SetAside::NotBegun;
         self.awaits_first_change = true;
         self.next_ack = now.plus(FIRST_ACK_PERIOD);
         if !self.unapplied.is_empty() {

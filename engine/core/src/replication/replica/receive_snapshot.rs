@@ -7,9 +7,9 @@
 use super::connection::{Follower, begin_streaming};
 use super::disconnect::{PrimaryLost, disconnect_replicas, on_primary_lost};
 use super::durable_offset::LoggedOffsets;
+use super::lost_data::on_small_snapshot;
 use super::primary_state::{Primary, PrimaryConn, ReceivedFile, Receiving};
 use super::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
-use super::sync_refusal::refusal;
 use crate::cluster::{SlotStates, follow_snapshot};
 use crate::dispatch::update_recording;
 use crate::outbound::set_reading;
@@ -83,8 +83,7 @@ impl Follower {
         if let Some(keys) = file.as_ref().map(|file| file.keys)
             && keys < server.replication.snapshot_keys_min()
         {
-            let reason = format!("it has only {keys} keys");
-            return Err(refusal(&reason, server.cluster.is_some()));
+            return Err(on_small_snapshot(server, keys));
         }
         self.end_snapshot_transfer(server, loader);
         Ok(())
@@ -230,6 +229,7 @@ impl Follower {
         follow_snapshot(server, slot_states);
         update_recording(&mut server.ctx());
         restart_aof(&mut server.ctx());
+        server.persistence.note_full_resync();
     }
 }
 

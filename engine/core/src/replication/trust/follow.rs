@@ -1,12 +1,13 @@
-//! May a replica follow that primary, and so replace its own data?
+//! Has a primary lost data that its replica still has?
 //!
-//! Shape: before PSYNC, a replica sends INFO, which every server knows ([`ServerReport`]). From the reply it takes the
-//! [`Evidence`] about the other server's data, and the [`Protection`] that its own data have. These two give the [`Verdict`].
+//! Shape: before PSYNC, a replica sends INFO, which every server knows ([`ServerReport`]). It compares the replication IDs
+//! and offsets in the reply with its own ([`Evidence`]), and counts keys only where those prove nothing.
+//! Not here: what the replica does about a loss (`replica::lost_data`).
 
 use super::report::ServerReport;
 use crate::replication::stream::history::{Ancestors, History, ReplicationId};
 
-/// How much of its own data a replica may lose when it syncs with its primary.
+/// How much of its own data a replica expects to lose when it syncs with its primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DataLossPolicy {
     /// No data may be lost. The primary is the same server as before, or the one in the configuration.
@@ -37,31 +38,20 @@ pub struct DatasetSummary {
     /// at least this percentage of `keys`.
     pub keys_min_percent: u64,
     /// Whether writes were confirmed to clients only after replicas had them. Then no write may be lost, so a
-    /// primary with an unknown replication history is refused.
+    /// primary with an unknown replication history counts as having lost some.
     pub are_acknowledged: bool,
 }
 
-/// Why a replica refuses to sync with a primary: it would lose data.
+/// The data that a replica would lose in a sync, because its primary lacks them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SyncRefusal {
+pub struct DataLoss {
     /// Which data the other server lacks, as text for the server's log.
     pub reason: String,
     /// Whether the replica can offer its data to the other server, because that server would lose nothing by taking
     /// them.
-    pub is_offer: bool,
-}
-
-/// Which of its data a replica must not lose.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Protection {
-    /// None: it has no keys, the check is turned off, or it was told to give them up.
-    Off,
-    /// Most keys. A failover has given up the last writes.
-    MostKeys,
-    /// Every write that the other server is known to lack.
-    AllWrites,
-    /// Every write that the other server is not known to have, because clients were told that it is safe.
-    Acknowledged,
+    pub can_be_offered: bool,
+    /// Whether a failover has given these data up, although they are most of the keys.
+    pub is_given_up: bool,
 }
 
 /// What a replica learns when it compares another server's data with its own, before a sync would replace them. The
@@ -84,35 +74,8 @@ enum Evidence {
     NoHistory,
 }
 
-/// What a replica does about its primary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
-    Follow,
-    /// It follows if the other server has enough keys.
-    CountKeys,
-    /// It keeps its data.
-    Keep,
-    /// It keeps its data, and offers them to the other server.
-    Offer,
-    /// It keeps its data, and offers them if the other server has no keys to lose.
-    OfferIfEmpty,
-}
-
 impl Evidence {
-    const fn verdict(self, protection: Protection) -> Verdict {
-        match (self, protection) {
-            (Self::HasAll, _) | (_, Protection::Off) => Verdict::Follow,
-            (Self::Incomparable, _)
-            | (_, Protection::MostKeys)
-            | (Self::NoHistory, Protection::AllWrites) => Verdict::CountKeys,
-            // No offer: an AOF has no offsets, so the replica may lack more writes than the other server has dropped.
-            (Self::DroppedTail, _) => Verdict::Keep,
-            (Self::StartedEmpty | Self::Older | Self::NoHistory, _) => Verdict::Offer,
-            (Self::Unrelated, _) => Verdict::OfferIfEmpty,
-        }
-    }
-
-    /// Why a replica keeps its data without counting keys.
+    /// Why the other server is known to have lost data.
     const fn reason(self) -> &'static str {
         match self {
             Self::DroppedTail => "it has dropped the damaged end of its AOF",
@@ -140,6 +103,7 @@ impl DatasetSummary {
         if let Some((id, end)) = other.history.previous {
             known.add_fork(id, end, other.has_promotion_from(id));
         }
+        known.disown_promotions();
         known
     }
 
@@ -181,17 +145,6 @@ impl DatasetSummary {
         })
     }
 
-    fn protection(&self, other: &ServerReport, policy: DataLossPolicy) -> Protection {
-        match policy {
-            _ if self.keys_min() == 0 => Protection::Off,
-            DataLossPolicy::Everything => Protection::Off,
-            DataLossPolicy::LastWrites => Protection::MostKeys,
-            DataLossPolicy::Nothing if self.are_acknowledged => Protection::Acknowledged,
-            DataLossPolicy::Nothing if self.is_superseded_by(other) => Protection::MostKeys,
-            DataLossPolicy::Nothing => Protection::AllWrites,
-        }
-    }
-
     /// Compares these data with those of `other`, whose comparable history is `theirs`.
     fn evidence(&self, other: &ServerReport, theirs: &History) -> Evidence {
         let is_source = other.is_primary && self.source.as_ref() == Some(&other.run_id);
@@ -219,28 +172,44 @@ impl DatasetSummary {
         }
     }
 
-    /// Why this server must not replace its data with those of `other`. `None` if it may.
+    /// What this server would lose beyond `policy` if it replaced its data with those of `other`.
     #[must_use]
-    pub fn refusal(&self, other: &ServerReport, policy: DataLossPolicy) -> Option<SyncRefusal> {
+    pub fn loss(&self, other: &ServerReport, policy: DataLossPolicy) -> Option<DataLoss> {
         let theirs = self.comparable_history(other);
         let evidence = self.evidence(other, &theirs);
-        let mut reason = evidence.reason().to_owned();
+        let is_protected = self.keys_min() > 0 && policy != DataLossPolicy::Everything;
+        if !is_protected || evidence == Evidence::HasAll {
+            return None;
+        }
 
-        let is_offer = match evidence.verdict(self.protection(other, policy)) {
-            Verdict::Follow => return None,
-            Verdict::CountKeys if other.keys >= self.keys_min() => return None,
-            Verdict::CountKeys => {
-                reason = format!(
+        // A failover costs the last writes, and histories that cannot be compared prove nothing.
+        let is_superseded = !self.are_acknowledged && self.is_superseded_by(other);
+        let counts_keys = is_superseded
+            || policy == DataLossPolicy::LastWrites
+            || evidence == Evidence::Incomparable
+            || (evidence == Evidence::NoHistory && !self.are_acknowledged);
+        if counts_keys {
+            return (other.keys < self.keys_min()).then(|| DataLoss {
+                reason: format!(
                     "it has only {} keys, and this server has {}",
                     other.keys, self.keys
-                );
-                theirs.previous.is_none() || other.keys == 0
-            }
-            Verdict::Keep => false,
-            Verdict::Offer => true,
-            Verdict::OfferIfEmpty => other.keys == 0,
+                ),
+                can_be_offered: theirs.previous.is_none() || other.keys == 0,
+                is_given_up: is_superseded,
+            });
+        }
+
+        let can_be_offered = match evidence {
+            // The replica may lack more writes than the other server has dropped.
+            Evidence::DroppedTail => false,
+            Evidence::Unrelated => other.keys == 0,
+            _ => true,
         };
-        Some(SyncRefusal { reason, is_offer })
+        Some(DataLoss {
+            reason: evidence.reason().to_owned(),
+            can_be_offered,
+            is_given_up: false,
+        })
     }
 }
 

@@ -1,13 +1,11 @@
-//! Decides whose data to trust: may this server serve, may it follow that primary, and can it resume after a restart?
+//! Decides whose data to trust: may this server serve, has that primary lost data, and whom does a restart wait for?
 //!
-//! Shape: each answer is a pure function of named states, and decision 0022 has its table. Nothing here sees the server.
-//! Not here: collecting the inputs and acting on the answers (`restriction`, `sync_refusal`, `restart`), and the votes of a
+//! Shape: each answer is a pure function of named states. Nothing here sees the server.
+//! Not here: collecting the inputs and acting on the answers (`restriction`, `lost_data`, `restart`), and the votes of a
 //! linearizable shard (`quorum`).
 //!
-//! Invariants:
-//! - A server keeps data that its primary has lost, unless an operator decides otherwise.
-//! - A restarted primary with a replication log serves no data until the log, a replica, an election or an operator
-//!   establishes which data is current. Only a cluster node with an AOF stops waiting after a minute.
+//! Invariant: a restarted primary with a replication log serves no data until the log, a replica, an election or an
+//! operator establishes which data is current. Only a cluster node with an AOF stops waiting after a minute.
 
 #[cfg(test)]
 mod documented;
@@ -17,7 +15,7 @@ mod restart_check;
 mod resume;
 mod serve;
 
-pub(super) use follow::SyncRefusal;
+pub(super) use follow::DataLoss;
 pub use follow::{DataLossPolicy, DatasetSummary};
 pub(super) use report::ServerReport;
 pub(super) use restart_check::{Offer, REPLICA_WAIT, RestartCheck};

@@ -19,6 +19,8 @@ pub struct ServerReport {
     pub tail_dropped_at: u64,
     /// Whether its current replication ID began with a start without data. Only Dovetail reports it.
     pub has_started_empty: bool,
+    /// Whether it takes data back from a replica after a restart. Only Dovetail does.
+    pub takes_data_back: bool,
     /// Whether this process has ever received data from a primary.
     pub has_been_replica: bool,
     /// Whether it is the primary of a linearizable shard that does not exist yet, or waits for its first members.
@@ -34,6 +36,7 @@ impl ServerReport {
         let mut run_id = Vec::new();
         let mut is_primary = false;
         let mut has_started_empty = false;
+        let mut takes_data_back = false;
         let mut has_been_replica = false;
         let mut is_founder = false;
         let mut keys = 0;
@@ -63,6 +66,7 @@ impl ServerReport {
                 b"master_replid_ancestors" => ancestors = Ancestors::read(value),
                 b"master_tail_dropped_at" => tail_dropped_at = parse_u64(value).unwrap_or(0),
                 b"master_replid_origin" => has_started_empty = value == b"empty",
+                b"master_takes_data_back" => takes_data_back = value == b"1",
                 b"total_net_repl_input_bytes" => has_been_replica = value != b"0",
                 // INFO has these two in this order, and the second only once the shard exists.
                 b"quorum_state" => is_founder = value != b"replica" && value != b"copying",
@@ -90,6 +94,7 @@ impl ServerReport {
             ancestors,
             tail_dropped_at,
             has_started_empty,
+            takes_data_back,
             has_been_replica,
             is_founder,
             keys,

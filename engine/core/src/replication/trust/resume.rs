@@ -15,7 +15,7 @@ pub(crate) enum Storage {
 /// allow for that, because a full resync from it would erase those writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Witness {
-    /// Its data were never sent to a replica, or its cluster knows none.
+    /// It takes no data back, its data were never sent to a replica, or its cluster knows none.
     Nobody,
     Replicas,
     /// A replication log, and perhaps replicas.
@@ -61,17 +61,32 @@ impl Storage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::trust::documented::assert_table;
 
     #[test]
-    fn every_start_is_the_documented_one() {
-        let storage = [Storage::Doubtful, Storage::IntactAof, Storage::SyncedAof];
-        let witnesses = [
-            Witness::Nobody,
-            Witness::Replicas,
-            Witness::Log,
-            Witness::LogInCluster,
-        ];
-        assert_table("Storage", &storage, &witnesses, Storage::start);
+    fn only_a_synced_aof_needs_no_replica_and_every_start_needs_its_log() {
+        for (storage, with_replicas, log_in_cluster) in [
+            (
+                Storage::Doubtful,
+                Start::Check(LogWait::Over),
+                LogWait::Unlimited,
+            ),
+            (
+                Storage::IntactAof,
+                Start::Check(LogWait::Over),
+                LogWait::Limited,
+            ),
+            (Storage::SyncedAof, Start::Serve, LogWait::Limited),
+        ] {
+            assert_eq!(storage.start(Witness::Nobody), Start::Serve);
+            assert_eq!(storage.start(Witness::Replicas), with_replicas);
+            assert_eq!(
+                storage.start(Witness::Log),
+                Start::Check(LogWait::Unlimited)
+            );
+            assert_eq!(
+                storage.start(Witness::LogInCluster),
+                Start::Check(log_in_cluster)
+            );
+        }
     }
 }

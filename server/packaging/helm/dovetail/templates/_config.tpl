@@ -60,6 +60,9 @@ repl-backlog-disk-size {{ include "dovetail.backlogSize" . }}mb
 {{- with .Values.history }}
 history-retention {{ . }} {{ include "dovetail.historySize" $ }}mb
 {{- end }}
+{{- if .Values.replicas }}
+recover-from-replica yes
+{{- end }}
 {{- with .Values.minReplicasToWrite }}
 min-replicas-to-write {{ . }}
 {{- end }}

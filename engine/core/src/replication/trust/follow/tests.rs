@@ -1,7 +1,6 @@
-//! Tests of whether a replica follows a primary.
+//! Tests of whether a primary has lost data.
 
 use super::*;
-use crate::replication::trust::documented::assert_table;
 
 const OWN: &str = "1111111111111111111111111111111111111111";
 const NEW: &str = "2222222222222222222222222222222222222222";
@@ -39,8 +38,8 @@ fn dataset_summary() -> DatasetSummary {
 }
 
 fn verdict(dataset_summary: &DatasetSummary, other: &ServerReport) -> Option<bool> {
-    let refusal = dataset_summary.refusal(other, DataLossPolicy::Nothing);
-    refusal.map(|refusal| refusal.is_offer)
+    let loss = dataset_summary.loss(other, DataLossPolicy::Nothing);
+    loss.map(|loss| loss.can_be_offered)
 }
 
 #[test]
@@ -130,7 +129,16 @@ fn a_promotion_gives_up_the_last_writes_and_a_restart_does_not() {
 }
 
 #[test]
-fn a_promotion_costs_neither_acknowledged_writes_nor_most_keys() {
+fn a_replica_does_not_inherit_the_own_promotion_of_its_primary() {
+    let promoted = descendant(&format!("{OWN}:499:promoted-here"));
+    assert!(promoted.ancestors.has_own_promotion());
+
+    let inherited = dataset_summary().ancestors_of(&promoted);
+    assert_eq!(inherited.to_string(), format!("{OWN}:499:promoted"));
+}
+
+#[test]
+fn a_promotion_is_a_loss_if_it_costs_acknowledged_writes_or_most_keys() {
     let promoted = descendant(&format!("{OWN}:499:promoted"));
     let acknowledged = DatasetSummary {
         are_acknowledged: true,
@@ -142,7 +150,8 @@ fn a_promotion_costs_neither_acknowledged_writes_nor_most_keys() {
         keys: 49,
         ..promoted
     };
-    assert_eq!(verdict(&dataset_summary(), &small), Some(false));
+    let loss = dataset_summary().loss(&small, DataLossPolicy::Nothing);
+    assert!(loss.is_some_and(|loss| loss.is_given_up && !loss.can_be_offered));
 }
 
 #[test]
@@ -212,31 +221,10 @@ fn a_process_that_was_followed_before_has_deleted_what_is_missing() {
 fn after_a_failover_the_last_writes_may_go_and_after_an_order_everything() {
     let older = report(NEW, Some((OWN, 499)), 100);
     let empty = report(NEW, None, 0);
-    let refusal =
-        |other, data_loss_policy| dataset_summary().refusal(other, data_loss_policy).is_some();
-    assert!(!refusal(&older, DataLossPolicy::LastWrites));
-    assert!(refusal(&empty, DataLossPolicy::LastWrites));
-    assert!(!refusal(&empty, DataLossPolicy::Everything));
-}
-
-#[test]
-fn every_verdict_is_the_documented_one() {
-    let evidence = [
-        Evidence::HasAll,
-        Evidence::DroppedTail,
-        Evidence::Incomparable,
-        Evidence::StartedEmpty,
-        Evidence::Older,
-        Evidence::Unrelated,
-        Evidence::NoHistory,
-    ];
-    let protections = [
-        Protection::Off,
-        Protection::MostKeys,
-        Protection::AllWrites,
-        Protection::Acknowledged,
-    ];
-    assert_table("Evidence", &evidence, &protections, Evidence::verdict);
+    let loss = |other, data_loss_policy| dataset_summary().loss(other, data_loss_policy).is_some();
+    assert!(!loss(&older, DataLossPolicy::LastWrites));
+    assert!(loss(&empty, DataLossPolicy::LastWrites));
+    assert!(!loss(&empty, DataLossPolicy::Everything));
 }
 
 #[test]
@@ -269,15 +257,15 @@ fn each_kind_of_evidence_is_recognized_and_has_its_reason() {
     };
     for (other, reason) in cases {
         assert_eq!(
-            own.refusal(&other, DataLossPolicy::Nothing).unwrap().reason,
+            own.loss(&other, DataLossPolicy::Nothing).unwrap().reason,
             reason
         );
     }
 
     let own = DatasetSummary { place: None, ..own };
-    let refusal = own.refusal(&report(NEW, None, 9), DataLossPolicy::Nothing);
+    let loss = own.loss(&report(NEW, None, 9), DataLossPolicy::Nothing);
     assert_eq!(
-        refusal.unwrap().reason,
+        loss.unwrap().reason,
         "it has only 10 keys, and this server has 100"
     );
 }

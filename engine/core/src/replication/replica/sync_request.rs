@@ -1,12 +1,9 @@
-//! Lets a replica keep its data if its primary has lost that data.
+//! Ends the handshake: a replica asks for a sync, unless it must first vote, or protect data that its primary has lost.
 //!
-//! Shape: at the end of the handshake, the replica compares its data with what the primary reports. If it would lose
-//! data, it does not send PSYNC: it offers its data to the primary, and tries again later. Meanwhile the primary can
-//! copy the data, or an operator, Sentinel or the cluster can promote the replica.
-//! Not here: the comparison (`trust`), and what the primary does with an offer
-//! (`primary::restart`).
+//! Not here: the vote (`quorum`), and the protection (`lost_data`).
 
 use super::disconnect::PrimaryLost;
+use super::lost_data::{Protection, expect_keys, live_keys, protect_data};
 use super::primary_state::PrimaryConn;
 use super::rewind::rewind_to_primary;
 use crate::outbound::send_bytes;
@@ -21,7 +18,7 @@ use dovetail_cluster::NodeId;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
 
-/// Ends the handshake: asks the primary for its changes, unless this server would lose data.
+/// Ends the handshake: asks the primary for its changes, once the data that this server would lose are safe.
 ///
 /// # Errors
 /// Why this server does not follow the primary.
@@ -49,7 +46,7 @@ pub(in crate::replication) fn end_handshake(
     match check_founder(server) {
         Ok(true) => dataset_summary.keys = 0,
         // The usual refusal comes first, because it offers the data to a founder that has lost them in a restart.
-        Err(lost) if !would_refuse(server, &dataset_summary) => return Err(lost),
+        Err(lost) if !would_lose_data(server, &dataset_summary) => return Err(lost),
         Ok(false) | Err(_) => {}
     }
     let permission = if has_to_vote(server, &dataset_summary) {
@@ -64,16 +61,18 @@ pub(in crate::replication) fn end_handshake(
         SyncPermission::UnlessDataLoss => {}
     }
 
-    // If this replica is about to follow: leave the linearizable shard if the primary is in none,
+    if protect_data(server, ticket, &dataset_summary)? == Protection::Offered {
+        return Ok(());
+    }
+
+    // This replica is about to follow: leave the linearizable shard if the primary is in none,
     // and adopt the primary's record of a truncated AOF.
-    let is_refused = would_refuse(server, &dataset_summary);
-    if permission == SyncPermission::UnlessDataLoss && !is_refused {
+    if permission == SyncPermission::UnlessDataLoss {
         leave_for_other_mode(server)?;
     }
-    if !is_refused {
-        accept_dropped_tail(server);
-        rewind_to_primary(server);
-    }
+    accept_dropped_tail(server);
+    rewind_to_primary(server);
+    expect_keys(server, &dataset_summary);
 
     let fork = planned_fork(server);
     let end = server.replication.backlog.end();
@@ -82,9 +81,7 @@ pub(in crate::replication) fn end_handshake(
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return Ok(());
     };
-    let is_partial = primary
-        .end_handshake(&dataset_summary, id, offset, &mut request)
-        .map_err(|reason| refusal(&reason, server.cluster.is_some()))?;
+    let is_partial = primary.ask_for_sync(&dataset_summary, id, offset, &mut request);
     if is_partial {
         let next = offset + 1;
         let line = format!("Trying a partial resynchronization (request {id}:{next}).");
@@ -108,12 +105,12 @@ fn accept_dropped_tail(server: &mut ServerState) {
 fn has_to_vote(server: &ServerState, dataset_summary: &DatasetSummary) -> bool {
     let replication = &server.replication;
     replication.is_linearizable()
-        && (replication.marker().is_some() || !would_refuse(server, dataset_summary))
+        && (replication.marker().is_some() || !would_lose_data(server, dataset_summary))
 }
 
-fn would_refuse(server: &ServerState, dataset_summary: &DatasetSummary) -> bool {
+fn would_lose_data(server: &ServerState, dataset_summary: &DatasetSummary) -> bool {
     let primary = server.replication.primary();
-    primary.is_some_and(|primary| primary.would_refuse(dataset_summary))
+    primary.is_some_and(|primary| primary.loss(dataset_summary).is_some())
 }
 
 /// The data that this replica would lose in a full resync.
@@ -121,9 +118,6 @@ fn dataset_summary(server: &ServerState) -> DatasetSummary {
     let replication = &server.replication;
     let settings = &server.config.replication;
     let primary = replication.primary.as_deref();
-    let keys: usize = server.keyspace.iter().map(|db| db.len()).sum();
-    // Leave out expired keys: a replica still stores them, because it does not delete them itself.
-    let expired = server.keyspace.overdue().keys;
 
     DatasetSummary {
         source: primary.and_then(|primary| primary.run_id.clone()),
@@ -132,22 +126,9 @@ fn dataset_summary(server: &ServerState) -> DatasetSummary {
             .map(|end| (replication.history.id, end)),
         ancestors: replication.ancestors,
         tail_dropped_at: Some(replication.tail_dropped_at),
-        keys: keys.saturating_sub(expired) as u64,
+        keys: live_keys(server),
         keys_min_percent: u64::from(settings.replica_min_keys_percent),
         are_acknowledged: replication.would_wait_for_acks()
             && primary.is_some_and(|primary| primary.was_online),
     }
-}
-
-/// Why this replica does not follow its primary, and what an operator can do.
-pub(in crate::replication) fn refusal(reason: &str, is_in_cluster: bool) -> PrimaryLost {
-    let ways = if is_in_cluster {
-        "CLUSTER FAILOVER TAKEOVER makes it the primary"
-    } else {
-        "REPLICAOF NO ONE makes it the primary. To follow MASTER in spite of that, send it REPLICAOF HOST PORT \
-             afterwards"
-    };
-    PrimaryLost::new(format!(
-        "MASTER has lost data: {reason}. This replica keeps its own data. {ways}"
-    ))
 }

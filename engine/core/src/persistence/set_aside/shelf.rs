@@ -1,0 +1,186 @@
+//! The directory `set-aside`, which has at most two copies of the dataset: the newest, and the largest of the others.
+//!
+//! ```text
+//! set-aside/dump-1767435000123-20000-keys/dump.rdb    a copy: its time in unix milliseconds, and its number of keys
+//! set-aside/dump-1767435000123-20000-keys.txt         why it was made
+//! ```
+//!
+//! Invariants:
+//! - The note ends in `.unfinished` until the copy is durable, and again while it is being removed.
+//! - An older copy is removed only after a newer one is durable. Files with other names are never touched.
+
+use crate::persistence::backup::COLD_FOLDER;
+use crate::persistence::{folder, replace_text};
+use dovetail_config::Config;
+use dovetail_seam::disk::DiskResult;
+use dovetail_seam::persistence::{SharedDisk, unfinished_stem};
+use std::path::{Path, PathBuf};
+
+const FOLDER: &str = "set-aside";
+const COMPLETE: &str = ".txt";
+const UNFINISHED: &str = ".unfinished";
+
+/// Identifies a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct CopyName {
+    pub(super) unix_ms: u64,
+    pub(super) keys: u64,
+}
+
+/// The copies of one server.
+pub(super) struct Shelf {
+    disk: SharedDisk,
+    /// The server's `dir`.
+    dir: PathBuf,
+    /// The beginning of each name. It comes from `dbfilename`, because servers may share their `dir`.
+    owner: String,
+    /// `appenddirname`.
+    aof_folder: String,
+}
+
+impl Shelf {
+    pub(super) fn new(disk: SharedDisk, config: &Config) -> Self {
+        let snapshot = config.persistence.dbfilename.to_text();
+        let stem = snapshot.strip_suffix(".rdb").unwrap_or(&snapshot);
+        Self {
+            disk,
+            dir: folder(config),
+            owner: unfinished_stem(stem).to_owned(),
+            aof_folder: config.persistence.appenddirname.to_text(),
+        }
+    }
+
+    pub(super) fn root(&self) -> PathBuf {
+        self.dir.join(FOLDER)
+    }
+
+    pub(super) fn text_of(&self, name: CopyName) -> String {
+        format!("{}-{}-{}-keys", self.owner, name.unix_ms, name.keys)
+    }
+
+    pub(super) fn path_of(&self, name: CopyName) -> PathBuf {
+        self.root().join(self.text_of(name))
+    }
+
+    fn note_of(&self, name: CopyName, suffix: &str) -> PathBuf {
+        self.root().join(self.text_of(name) + suffix)
+    }
+
+    /// The directories that the files of a copy can be in, the innermost first.
+    fn folders_of(&self, name: CopyName) -> [PathBuf; 3] {
+        let path = self.path_of(name);
+        [path.join(&self.aof_folder), path.join(COLD_FOLDER), path]
+    }
+
+    /// The copies whose notes end with `suffix`.
+    fn noted(&self, suffix: &str) -> DiskResult<Vec<CopyName>> {
+        let parse = |file: &String| {
+            let rest = file.strip_prefix(&self.owner)?.strip_prefix('-')?;
+            let numbers = rest.strip_suffix(suffix)?.strip_suffix("-keys")?;
+            let (unix_ms, keys) = numbers.split_once('-')?;
+            Some(CopyName {
+                unix_ms: unix_ms.parse().ok()?,
+                keys: keys.parse().ok()?,
+            })
+        };
+
+        let files = self.disk.borrow_mut().file_names(&self.root())?;
+        Ok(files.iter().filter_map(parse).collect())
+    }
+
+    /// The complete copies, except for those whose directories an operator has removed.
+    pub(super) fn copies(&self) -> DiskResult<Vec<CopyName>> {
+        let mut copies = Vec::new();
+        for name in self.noted(COMPLETE)? {
+            if self.has_files(name)? {
+                copies.push(name);
+            }
+        }
+        Ok(copies)
+    }
+
+    fn has_files(&self, name: CopyName) -> DiskResult<bool> {
+        for folder in self.folders_of(name) {
+            if !self.disk.borrow_mut().file_names(&folder)?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Removes what earlier attempts have left, and writes the note of a new copy.
+    pub(super) fn begin_copy(&self, name: CopyName, reason: &str) -> DiskResult<()> {
+        self.disk.borrow_mut().make_folder(&self.root())?;
+        self.disk.borrow_mut().sync_folder(&self.dir)?;
+        self.remove_unfinished()?;
+
+        let text = format!(
+            "{reason}.\nA replica has set its data aside in the directory {}, from which a server can start.\n",
+            self.text_of(name)
+        );
+        let note = self.note_of(name, UNFINISHED);
+        replace_text(&mut *self.disk.borrow_mut(), &note, &text)
+    }
+
+    /// Gives the file `snapshot` a second name in the copy.
+    pub(super) fn link_snapshot(&self, name: CopyName, snapshot: &Path) -> DiskResult<()> {
+        let target = self.make_place_for(name, snapshot)?;
+        self.disk.borrow_mut().link(snapshot, &target)
+    }
+
+    /// Moves the file `snapshot` into the copy.
+    pub(super) fn move_snapshot(&self, name: CopyName, snapshot: &Path) -> DiskResult<()> {
+        let target = self.make_place_for(name, snapshot)?;
+        self.disk.borrow_mut().rename(snapshot, &target)
+    }
+
+    fn make_place_for(&self, name: CopyName, snapshot: &Path) -> DiskResult<PathBuf> {
+        let path = self.path_of(name);
+        self.disk.borrow_mut().make_folder(&path)?;
+        Ok(path.join(snapshot.file_name().unwrap_or_default()))
+    }
+
+    /// Makes a copy durable whose directory has all its files, and removes the copies that it displaces.
+    pub(super) fn finish_copy(&self, name: CopyName) -> DiskResult<()> {
+        self.disk.borrow_mut().sync_folder(&self.path_of(name))?;
+        self.disk.borrow_mut().sync_folder(&self.root())?;
+        self.rename_note(name, UNFINISHED, COMPLETE)?;
+
+        // A copy too many is no reason to keep the replica from its primary. The next copy tries again.
+        drop(self.remove_displaced_by(name));
+        Ok(())
+    }
+
+    fn remove_displaced_by(&self, newest: CopyName) -> DiskResult<()> {
+        let older = self.copies()?.into_iter().filter(|copy| *copy != newest);
+        let largest = older.max_by_key(|copy| (copy.keys, copy.unix_ms));
+        for name in self.noted(COMPLETE)? {
+            if name != newest && Some(name) != largest {
+                self.rename_note(name, COMPLETE, UNFINISHED)?;
+            }
+        }
+        self.remove_unfinished()
+    }
+
+    fn rename_note(&self, name: CopyName, from: &str, to: &str) -> DiskResult<()> {
+        let mut disk = self.disk.borrow_mut();
+        disk.rename(&self.note_of(name, from), &self.note_of(name, to))?;
+        disk.sync_folder(&self.root())
+    }
+
+    /// Removes the copies that are not complete.
+    pub(super) fn remove_unfinished(&self) -> DiskResult<()> {
+        for name in self.noted(UNFINISHED)? {
+            let mut disk = self.disk.borrow_mut();
+            for folder in self.folders_of(name) {
+                for file in disk.file_names(&folder)? {
+                    disk.start_removal(&folder.join(file));
+                }
+                // Most copies have only some of these directories.
+                drop(disk.remove_folder(&folder));
+            }
+            disk.remove(&self.note_of(name, UNFINISHED))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,239 @@
+//! What a replica does if its primary has lost data: it sets its own copy aside, and follows (decision 0022).
+//!
+//! Shape: the replica notices the loss in the handshake. It closes the connection, lets `persistence::set_aside` work, and
+//! connects again. If the primary takes data back, the replica first offers them, and follows only after a refusal.
+//! Not here: the comparison (`trust`), and what the primary does with an offer (`primary::restart`).
+//!
+//! Invariants:
+//! - A replica with persistence replaces such data only when a durable copy of them exists.
+//! - A replica never replaces them if they may be confirmed writes: see [`must_keep_data`].
+
+use super::disconnect::PrimaryLost;
+use super::handshake::OfferReply;
+use super::primary_state::{PrimaryConn, SetAside, SyncRefusal};
+use crate::outbound::send_bytes;
+use crate::persistence::{begin_set_aside, continue_set_aside};
+use crate::replication::Replication;
+use crate::replication::primary::failover::Promotion;
+use crate::replication::trust::{DataLoss, DataLossPolicy, DatasetSummary};
+use crate::server_state::ServerState;
+use dovetail_config::Config;
+use dovetail_seam::log_event;
+use dovetail_seam::machine::ConnectTicket;
+use dovetail_seam::replication::LINK_HOST;
+
+/// How a handshake goes on after [`protect_data`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Protection {
+    /// A sync may replace the data.
+    Over,
+    /// The replica has offered its data. The reply completes the handshake again.
+    Offered,
+}
+
+/// Checks whether the primary lacks some of the data in `dataset_summary`, and takes the next step to save them.
+///
+/// # Errors
+/// Why this replica does not follow yet.
+pub(super) fn protect_data(
+    server: &mut ServerState,
+    ticket: ConnectTicket,
+    dataset_summary: &DatasetSummary,
+) -> Result<Protection, PrimaryLost> {
+    let primary = server.replication.primary();
+    let loss = primary.and_then(|primary| primary.loss(dataset_summary));
+    let loss = loss.filter(|loss| !loss.is_given_up || confirms_writes(&server.replication));
+    let Some(loss) = loss else {
+        return stop_setting_aside(server, dataset_summary).map(|()| Protection::Over);
+    };
+
+    let handshake = primary.and_then(|primary| primary.handshake());
+    let offer_reply = handshake.and_then(|handshake| handshake.offer_reply);
+    let is_offer = may_offer(server, &loss);
+    if is_offer && offer_reply.is_none() {
+        refuse_sync(server, &loss.reason, is_offer);
+        send_offer(server, ticket);
+        return Ok(Protection::Offered);
+    }
+
+    if must_keep_data(&server.replication, &server.config) {
+        refuse_sync(server, &loss.reason, is_offer);
+        return Err(keeps_data(server, &loss.reason));
+    }
+    if offer_reply == Some(OfferReply::Wait) {
+        let reason = loss.reason;
+        let line = format!("MASTER has lost data: {reason}. This replica offers its own data");
+        return Err(PrimaryLost::new(line));
+    }
+    if needs_copy(server) {
+        return Err(set_data_aside(server, &loss.reason));
+    }
+
+    let line = format!(
+        "MASTER has lost data: {}. This replica follows it",
+        loss.reason
+    );
+    server.host.log(log_event::PRIMARY_SYNC_STARTED, &line);
+    Ok(Protection::Over)
+}
+
+/// Prepares to judge the primary by the number of keys in its snapshot, if it has not said what data it has.
+pub(super) fn expect_keys(server: &mut ServerState, dataset_summary: &DatasetSummary) {
+    let is_protected = must_keep_data(&server.replication, &server.config) || needs_copy(server);
+    let Some(primary) = server.replication.primary.as_deref_mut() else {
+        return;
+    };
+
+    let has_report = primary
+        .handshake()
+        .is_some_and(|handshake| handshake.report.is_some());
+    let is_expected = primary.data_loss_policy == DataLossPolicy::Everything
+        || primary.promotion != Promotion::NotNeeded;
+    primary.keys_min = if is_protected && !has_report && !is_expected {
+        dataset_summary.keys_min()
+    } else {
+        0
+    };
+}
+
+/// Handles a snapshot with fewer `keys` than [`expect_keys`] has asked for. Returns why it is not loaded.
+pub(super) fn on_small_snapshot(server: &mut ServerState, keys: u64) -> PrimaryLost {
+    let reason = format!("it has only {keys} keys");
+    if must_keep_data(&server.replication, &server.config) {
+        keeps_data(server, &reason)
+    } else {
+        set_data_aside(server, &reason)
+    }
+}
+
+/// Continues to set the data aside. When they are safe, the replica connects again at once.
+#[inline]
+pub(super) fn continue_setting_aside(server: &mut ServerState) {
+    let primary = server.replication.primary();
+    let is_running = primary.is_some_and(|primary| primary.set_aside == SetAside::Running);
+    if is_running
+        && continue_set_aside(server).is_ready()
+        && let Some(primary) = server.replication.primary.as_deref_mut()
+    {
+        primary.set_aside = SetAside::Done;
+        if let PrimaryConn::Down(next_attempt) = &mut primary.conn {
+            *next_attempt = server.now.monotonic;
+        }
+    }
+}
+
+/// The number of keys, without the expired ones that a replica stores until its primary deletes them.
+pub(super) fn live_keys(server: &ServerState) -> u64 {
+    let keys: usize = server.keyspace.iter().map(|db| db.len()).sum();
+    keys.saturating_sub(server.keyspace.overdue().keys) as u64
+}
+
+/// Whether clients are told that a write is safe because it has reached replicas or a replication log.
+pub(super) fn confirms_writes(replication: &Replication) -> bool {
+    let follows_log = replication
+        .primary()
+        .is_some_and(|primary| primary.host.as_bytes() == LINK_HOST.as_bytes());
+    replication.would_wait_for_acks() || replication.has_confirming_link() || follows_log
+}
+
+/// Whether only an operator may give up the data: they may have confirmed writes, or this server was promoted, and has
+/// restarted with the `replicaof` from before that.
+pub(in crate::replication) fn must_keep_data(replication: &Replication, config: &Config) -> bool {
+    let has_outdated_role =
+        !config.cluster.cluster_enabled && replication.ancestors.has_own_promotion();
+    confirms_writes(replication) || has_outdated_role
+}
+
+fn may_offer(server: &ServerState, loss: &DataLoss) -> bool {
+    let Some(primary) = server.replication.primary() else {
+        return false;
+    };
+    let report = primary.handshake().and_then(|it| it.report.as_ref());
+    let is_wanted = report.is_some_and(|report| report.takes_data_back);
+    // In a cluster, the handshake has checked the node ID.
+    let is_own_primary = server.cluster.is_some() || server.replication.followed.is(primary);
+
+    loss.can_be_offered && (confirms_writes(&server.replication) || (is_wanted && is_own_primary))
+}
+
+fn send_offer(server: &mut ServerState, ticket: ConnectTicket) {
+    let (id, offset) = (server.replication.id(), server.replication.backlog.end());
+    let mut request = Vec::new();
+    if let Some(PrimaryConn::Handshaking(_, handshake)) = server.replication.primary_conn_mut() {
+        handshake.send_offer(id, offset, &mut request);
+    }
+    send_bytes(server, ticket, &request);
+}
+
+/// Whether the data must be set aside before a sync may replace them.
+fn needs_copy(server: &ServerState) -> bool {
+    let primary = server.replication.primary();
+    let is_done = primary.is_some_and(|primary| primary.set_aside == SetAside::Done);
+    server.persistence.stores_dataset(&server.config) && !is_done
+}
+
+/// Begins to set the data aside, unless that is under way. Returns why the connection ends meanwhile.
+fn set_data_aside(server: &mut ServerState, reason: &str) -> PrimaryLost {
+    let is_offer = false;
+    refuse_sync(server, reason, is_offer);
+
+    if let Some(primary) = server.replication.primary.as_deref_mut()
+        && primary.set_aside != SetAside::Running
+    {
+        primary.set_aside = SetAside::Running;
+        let host = primary.host.to_text();
+        let why = format!(
+            "The primary {host}:{} had lost data: {reason}",
+            primary.port
+        );
+        let keys = live_keys(server);
+        begin_set_aside(server, keys, why);
+    }
+    PrimaryLost::new(format!(
+        "MASTER has lost data: {reason}. This replica sets its own data aside before it follows"
+    ))
+}
+
+/// Gives up an unfinished copy, because the primary has its data again, or they need no protection any more.
+///
+/// # Errors
+/// If the primary does not say what data it has. Asking for another snapshot would only show the same loss.
+fn stop_setting_aside(
+    server: &mut ServerState,
+    dataset_summary: &DatasetSummary,
+) -> Result<(), PrimaryLost> {
+    let primary = server.replication.primary.as_deref_mut();
+    let Some(primary) = primary.filter(|primary| primary.set_aside == SetAside::Running) else {
+        return Ok(());
+    };
+    let is_unknown = primary.handshake().is_none_or(|it| it.report.is_none());
+    if is_unknown && dataset_summary.keys_min() > 0 {
+        return Err(PrimaryLost::new(
+            "This replica is still setting its own data aside",
+        ));
+    }
+
+    primary.set_aside = SetAside::NotBegun;
+    server.persistence.cancel_set_aside();
+    Ok(())
+}
+
+fn refuse_sync(server: &mut ServerState, reason: &str, is_offer: bool) {
+    if let Some(primary) = server.replication.primary.as_deref_mut() {
+        let reason = reason.to_owned();
+        primary.refusal = Some(SyncRefusal { reason, is_offer });
+    }
+}
+
+/// Why this replica does not follow its primary, and what an operator can do.
+fn keeps_data(server: &ServerState, reason: &str) -> PrimaryLost {
+    let ways = if server.cluster.is_some() {
+        "CLUSTER FAILOVER TAKEOVER makes it the primary"
+    } else {
+        "REPLICAOF NO ONE makes it the primary. To follow MASTER in spite of that, send it REPLICAOF HOST PORT \
+         afterwards"
+    };
+    PrimaryLost::new(format!(
+        "MASTER has lost data: {reason}. This replica keeps its own data. {ways}"
+    ))
+}
