@@ -29,7 +29,12 @@ fn a_wiped_log_begins_again_and_followers_lose_nothing() -> Result<()> {
 
 #[test]
 fn a_deleted_topic_begins_again_on_kafka() -> Result<()> {
-    wipe(&Log::on_kafka()?)
+    let mut log = Log::on_own_kafka()?;
+    await_state(&launch(&log)?.start()?, "publishing")?;
+
+    // The restart raises the leader epoch of the topics. A client that has seen it ignores the lower one of the new topics.
+    log.restart()?;
+    wipe(&log)
 }
 
 fn wipe(log: &Log) -> Result<()> {
