@@ -14,13 +14,27 @@ const OTHERS: usize = 500;
 /// The number of databases that a server needs for [`make_all_writes`].
 pub const DATABASES: &str = "1000";
 
+/// The commands for the TTLs of hash fields begin with these words.
+const FIELD_TTL_COMMANDS: [&str; 5] = ["HEXPIRE", "HPEXPIRE", "HPERSIST", "HSETEX", "HGETEX"];
+
+/// Whether the writes give hash fields TTLs, which Redis 7.0 cannot follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FieldTtls {
+    /// All lines run.
+    With,
+    /// The lines with such commands are left out.
+    Without,
+}
+
 /// Runs all lines, each in a database of its own. Returns them in the order of these databases.
 ///
 /// # Errors
 /// When a command fails.
-pub fn make_all_writes(client: &mut Client) -> Result<Vec<&'static str>> {
+pub fn make_all_writes(client: &mut Client, field_ttls: FieldTtls) -> Result<Vec<&'static str>> {
     let lines = WRITES.lines();
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let has_field_ttls = |line: &str| FIELD_TTL_COMMANDS.iter().any(|name| line.contains(name));
+    let lines = lines.filter(|line| field_ttls == FieldTtls::With || !has_field_ttls(line));
     let (keys, requests): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("= "));
     ensure!(requests.len() <= OTHERS, "there are too few databases");
     for (db, request) in requests.iter().enumerate() {

@@ -7,15 +7,16 @@ use dovetail_tests::dataset::reference_servers;
 use dovetail_tests::durable::{
     Contents, Findings, KeyContent, await_no_child, contents, start_in_dir, stop,
 };
+use dovetail_tests::oracle::launch_redis88;
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
 };
 use dovetail_tests::setup::Setup;
-use dovetail_tests::writes::{DATABASES, make_all_writes, request_of};
+use dovetail_tests::writes::{DATABASES, FieldTtls, make_all_writes, request_of};
 use dovetail_tests::{Client, Launch, Server, Value, one_poller, tiered};
 
 one_poller! {
-    #[ignore = "needs Redis 7.0"]
+    #[ignore = "needs Redis 7.0 and 8.8"]
     other_servers_have_the_same_data_after_every_command_that_writes,
 }
 
@@ -111,7 +112,7 @@ fn are_equal([one, two]: [Option<&Vec<Value>>; 2]) -> bool {
 
 /// A replica of this kind follows. Then a server of this kind starts from the log, as it was written, and rewritten as
 /// commands.
-fn try_reader(ours: &Launch, reader: &Launch) -> Result<()> {
+fn try_reader(ours: &Launch, reader: &Launch, field_ttls: FieldTtls) -> Result<()> {
     let options = |launch: &Launch| {
         let launch = quick_replication(launch.clone());
         launch.option("databases", DATABASES)
@@ -121,7 +122,7 @@ fn try_reader(ours: &Launch, reader: &Launch) -> Result<()> {
     let replica = options(reader).start()?;
     replicate_from(&replica, primary.port())?;
     await_replication(&replica)?;
-    let requests = make_all_writes(&mut primary.client()?)?;
+    let requests = make_all_writes(&mut primary.client()?, field_ttls)?;
     let expected = dataset(&primary)?;
     await_same_offset(&[&primary, &replica])?;
     compare(&requests, &expected, &dataset(&replica)?).context("as a replica")?;
@@ -143,8 +144,14 @@ fn try_reader(ours: &Launch, reader: &Launch) -> Result<()> {
 
 fn other_servers_have_the_same_data_after_every_command_that_writes(setup: &Setup) -> Result<()> {
     let mut findings = Findings::default();
-    for (name, reader) in reference_servers()? {
-        findings.row(name, try_reader(&setup.launch(), &reader));
+    let mut readers = reference_servers()?;
+    readers.push(("redis 8.8", launch_redis88()?));
+    for (name, reader) in readers {
+        let field_ttls = match name {
+            "redis 7.0" => FieldTtls::Without,
+            _ => FieldTtls::With,
+        };
+        findings.row(name, try_reader(&setup.launch(), &reader, field_ttls));
     }
     findings.verdict()
 }

@@ -14,6 +14,7 @@ mod empty_primaries;
 mod encrypted;
 mod every_poller;
 mod every_write;
+mod field_ttls;
 mod filters;
 mod idempotent_ids;
 mod identity;

@@ -6,6 +6,7 @@
 //! | [`manifest`] | reads and writes the manifest, the list of the files |
 //! | [`write`](mod@write) | encodes commands and annotations |
 //! | [`record`] | decodes commands and annotations from chunks of a file |
+//! | [`unit`](mod@unit) | separates the optional commands of a transaction from its data |
 //! | [`checksum`] | writes and verifies checksum lines after batches of commands |
 //! | [`history`] | makes and recognizes the names in a history directory |
 //!
@@ -20,6 +21,7 @@ pub mod names;
 pub mod record;
 #[cfg(test)]
 mod tests;
+pub mod unit;
 pub mod write;
 
 pub use checksum::{ChecksumWriter, FileChecksum};

@@ -11,7 +11,7 @@ use super::checksum::{
     CHECKSUM_BYTES_MIN, CHECKSUM_PREFIX, ChecksumError, ChecksumVerifier, ChecksumWriter,
 };
 use super::names::BaseFormat;
-use super::write::script_for;
+use super::write::is_optional;
 use bytes::Bytes;
 use dovetail_base::number::parse_i64;
 use dovetail_resp::{Args, LARGE_ARG_BYTES, Span, split_header};
@@ -507,8 +507,7 @@ impl Reader {
     /// arguments with that command. `from` is the position of the record in the buffer.
     fn unwrap_optional(&mut self, from: usize) {
         let args = Args::new(&self.buf[from..], &self.spans, &self.large);
-        if self.spans.len() > 5 && args.get(0) == b"EVAL" && args.get(1) == script_for(args.get(4))
-        {
+        if is_optional(&args) {
             self.spans.drain(..3);
             self.spans.swap(0, 1);
         }
@@ -790,7 +789,12 @@ fn annotation_text(line: &[u8]) -> &[u8] {
 
 /// Finds the arguments of the record at position `at` of `bytes`, and returns the position after it. An annotation has no
 /// arguments. `None` if the record is incomplete or invalid, or has more than `args_max` arguments.
-fn peek_record(bytes: &[u8], at: usize, args_max: usize, spans: &mut Vec<Span>) -> Option<usize> {
+pub(super) fn peek_record(
+    bytes: &[u8],
+    at: usize,
+    args_max: usize,
+    spans: &mut Vec<Span>,
+) -> Option<usize> {
     spans.clear();
     if *bytes.get(at)? == b'#' {
         let mut line = bytes[at..].iter().take(ANNOTATION_BYTES_MAX);

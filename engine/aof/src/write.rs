@@ -1,6 +1,6 @@
 //! Encodes the commands and annotations of an AOF.
 //!
-//! Replicas receive the same bytes, without the annotations. Redis 7.0 must understand all of them: see [`optional`].
+//! Replicas receive the same bytes, without the annotations. Older servers must be able to skip some of them: see [`optional`].
 
 use dovetail_base::number::write_i64;
 use dovetail_resp::Args;
@@ -27,7 +27,7 @@ const OPTIONAL_XNACK: &[u8] = b"if type(redis.pcall(ARGV[1],KEYS[1],unpack(ARGV,
 pub const OPTIONAL_ELEMENTS_MAX: usize = 1000;
 
 /// The script that wraps the [`optional`] command `name`.
-pub(super) fn script_for(name: &[u8]) -> &'static [u8] {
+fn script_for(name: &[u8]) -> &'static [u8] {
     if name == b"XNACK" {
         OPTIONAL_XNACK
     } else {
@@ -35,7 +35,7 @@ pub(super) fn script_for(name: &[u8]) -> &'static [u8] {
     }
 }
 
-/// Writes a command that only newer servers know, such as the expiry of a hash field, inside a script so that older
+/// Writes a command that only newer servers know, such as the expiry of a set member, inside a script so that older
 /// servers skip it. As a plain command it would stop them from loading the AOF, or make them ignore its whole
 /// transaction. [`Reader`](super::Reader) returns the unwrapped command. `argv` are the name, the key and the
 /// arguments.
@@ -50,6 +50,11 @@ pub fn optional(out: &mut Vec<u8>, argv: &[&[u8]]) {
         bulk(out, arg);
     }
     argv[2..].iter().for_each(|arg| bulk(out, arg));
+}
+
+/// Whether the record `args` was written by [`optional`].
+pub(super) fn is_optional(args: &Args<'_>) -> bool {
+    args.len() > 5 && args.get(0) == b"EVAL" && args.get(1) == script_for(args.get(4))
 }
 
 /// Writes the request of a client as an array of bulk strings, even if the client sent it inline.

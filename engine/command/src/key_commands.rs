@@ -271,7 +271,11 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
         let at = Digits::of_u64(at);
         with_text(element, |element| {
             let args = [name, self.key, at.as_bytes(), keyword, b"1", element];
-            log::optional(self.out.buffer(), &args);
+            if command.is_optional {
+                log::optional(self.out.buffer(), &args);
+            } else {
+                log::command(self.out.buffer(), args);
+            }
         });
         self.out.flush_if_full();
     }

@@ -5,7 +5,7 @@ use dovetail_base::double::parse_score;
 use dovetail_base::number::parse_i64;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_dataset::keyspace::Keyspace;
-use dovetail_dataset::rdb::Compression;
+use dovetail_dataset::rdb::{Compression, Target};
 use dovetail_resp::Args;
 
 /// The arguments of a request that have not been read yet.
@@ -229,6 +229,11 @@ pub fn compression(ctx: &Ctx<'_>) -> Compression {
     } else {
         Compression::Off
     }
+}
+
+/// The servers for which values are serialized, as `rdb-format` says.
+pub fn payload_target(ctx: &Ctx<'_>) -> Target {
+    ctx.keyspace.target(ctx.config.persistence.rdb_format)
 }
 
 /// The numbers of all databases.

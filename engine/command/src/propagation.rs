@@ -5,13 +5,15 @@
 //! Invariants: 1. the same records always produce the same dataset, independent of clock and random numbers; 2. a
 //! command that changed nothing is not propagated, except for FLUSHALL and FLUSHDB; 3. a unit is only flushed when it
 //! is complete; 4. records use only commands and options of Redis 7.0, because any kind of server may replay them.
-//! Newer commands go into optional records, which older servers skip. Only a type that they lack needs its own commands.
+//! Only the TTLs of hash fields, and the types that it lacks, need their own commands. Other newer commands go into
+//! optional records, which older servers skip. These follow the `EXEC` of their unit where that gives the same result.
 //!
 //! Offsets count the bytes that replicas get. Where a script sends different records to the append-only file
 //! ([`ChangeTargets`]), an `AofEdit` holds the difference.
 
 use crate::key_commands::write_key;
 use crate::unsynced::UnsyncedKeys;
+use dovetail_aof::unit::with_optional_last;
 use dovetail_aof::write;
 use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::Entry;
@@ -31,6 +33,8 @@ struct Unit {
     depth: usize,
     /// The database that was selected when the unit began.
     db: Option<DbIndex>,
+    /// Whether it may have optional records.
+    may_have_optional: bool,
 }
 
 /// The command that is propagated to remove a key.
@@ -307,6 +311,7 @@ impl Propagation {
                     records: 0,
                     depth: 0,
                     db: self.db,
+                    may_have_optional: false,
                 });
             }
         }
@@ -326,15 +331,27 @@ impl Propagation {
                 );
                 self.unit = None;
                 if unit.records > 1 {
-                    self.enclose(unit.start);
+                    self.enclose(unit);
                 }
             }
             None => {}
         }
     }
 
-    /// Encloses the records from position `start` on in MULTI and EXEC.
-    fn enclose(&mut self, start: usize) {
+    /// Encloses the records of the `unit` that has just ended in MULTI and EXEC.
+    fn enclose(&mut self, unit: Unit) {
+        let start = unit.start;
+        // Edits refer to records by their positions, so those must keep their order.
+        let last_edit = self.aof_edits.last();
+        if unit.may_have_optional
+            && last_edit.is_none_or(|edit| edit.range.start < start)
+            && let Some(records) = with_optional_last(&self.bytes[start..])
+        {
+            self.bytes.truncate(start);
+            self.bytes.extend_from_slice(&records);
+            return;
+        }
+
         let mut begin = Vec::new();
         write::multi(&mut begin);
         let inside = self.aof_edits.iter_mut();
@@ -370,6 +387,13 @@ impl Propagation {
     pub fn replace_with_optional(&mut self, argv: &[&[u8]]) {
         write::optional(&mut self.replacement, argv);
         self.replacement_records += 1;
+        self.expect_optional();
+    }
+
+    const fn expect_optional(&mut self) {
+        if let Some(unit) = &mut self.unit {
+            unit.may_have_optional = true;
+        }
     }
 
     /// Propagates a DEL of `key` and the commands that recreate its value, instead of the running command.
@@ -379,6 +403,7 @@ impl Propagation {
             // This may write several records. Counting them as one does no harm.
             write_key(&mut self.replacement, entry);
             self.replacement_records += 1;
+            self.expect_optional();
         }
     }
 
@@ -571,16 +596,6 @@ impl Propagation {
         for edit in later.filter(|edit| edit.range.start >= insert_at) {
             edit.range = edit.range.start + len..edit.range.end + len;
         }
-    }
-
-    /// Propagates a command that belongs to no request. Servers that do not know it skip it; see [`write::optional`].
-    pub fn record_optional(&mut self, db: DbIndex, argv: &[&[u8]]) {
-        if let Some(unsynced) = &mut self.unsynced {
-            unsynced.note_all_keys();
-        }
-        self.select(db);
-        write::optional(&mut self.bytes, argv);
-        self.count(1);
     }
 
     /// Asserts what must be true between two iterations, unless a script is suspended.

@@ -162,6 +162,8 @@ choices! {
     }
     /// The value of `rdb-format`: the format of snapshots, named after the servers that can load it.
     RdbFormat {
+        /// The format of the snapshot that was loaded last if that is Valkey's, and else that of Redis 7.0.
+        Auto = "auto",
         /// The format that Redis 7.0, Valkey 7.2 and newer versions load.
         Redis7 = "redis7",
         /// The format that Redis 7.4 and newer versions load.

@@ -21,7 +21,8 @@ use crate::memory::{free_memory, has_memory_to_free};
 use crate::modules::{next_module_work, work_for_modules};
 use crate::persistence::{
     begin_due_save, check_save, continue_backup, flush_aof, keep_history, next_aof_flush,
-    next_snapshot_step, release_writers, run_scheduled_aof_switch, write_snapshot_slice,
+    next_snapshot_step, release_writers, report_listpack_form, run_scheduled_aof_switch,
+    write_snapshot_slice,
 };
 use crate::replication::{execute_received, keep_aof_current, next_election_step, write_marker};
 use crate::scripting::{next_relay, relay_to_children, run_script_slice};
@@ -260,6 +261,7 @@ impl Engine {
         client::on_cron(server);
         tracking::on_cron(server);
         scripting::on_cron(server);
+        report_listpack_form(server);
         self.expiry.on_cron(server);
         if server.cron.visits_databases() {
             self.defrag.on_cron(server);

@@ -177,6 +177,7 @@ log_events! {
     BACKUP_FAILED Warning "backup-failed" "`HOTBACKUP` failed. The running server's data is not affected.";
     SAVE_KILLED Notice "save-killed" "A snapshot or AOF rewrite was cancelled because it is no longer needed.";
     SNAPSHOT_FORMAT Notice "snapshot-format" "The snapshot uses a different format from the one set in `rdb-format`.";
+    LISTPACK_FORM Warning "listpack-form" "A value can be saved for either old or new versions of Redis and Valkey, but not for both. `rdb-format` decides.";
     REWRITE_SCHEDULED Notice "rewrite-scheduled" "An AOF rewrite was postponed because another operation is in progress.";
     AOF_WRITE_FAILED Warning "aof-write-failed" "The append-only file cannot be written.";
     AOF_SYNC_FAILED Warning "aof-sync-failed" "An fsync of the append-only file failed.";
@@ -200,7 +201,7 @@ log_events! {
     REPLICA_SNAPSHOT_SENT Notice "replica-snapshot-sent" "The snapshot for a diskless full resync was sent.";
     REPLICA_SNAPSHOT_FAILED Warning "replica-snapshot-failed" "The snapshot could not be sent to replicas.";
     REPLICA_SYNCED Notice "replica-synced" "A replica finished synchronizing.";
-    REPLICA_NEEDS_MODULE Warning "replica-needs-module" "The dataset contains module types that a replica does not, or might not, support.";
+    REPLICA_NEEDS_MODULE Warning "replica-needs-module" "The dataset contains types or TTLs that a replica does not, or might not, support.";
     REPLICA_REPLIED Warning "replica-replied" "A replica was disconnected for sending a command that generated a reply.";
     REPLICA_DROPPED Warning "replica-dropped" "A replica was disconnected.";
     PRIMARY_CONNECTING Notice "primary-connecting" "This replica is connecting to its primary.";

@@ -73,6 +73,8 @@ Converting:
     redis88    Redis 8.8 and later, which support arrays
     valkey9    Valkey 9.0 and later
   The input is not changed. The output must not exist, and appears only once it is complete.
+  Redis 8.8 and Valkey 9.1 store elements of a few exact lengths in a new form, which only redis88
+  and valkey9 write. The report says if the data has such an element.
 
   If the format cannot store some of the data, such as arrays or TTLs on hash fields, the tool
   lists that data and writes nothing. --allow-loss writes the rest, and also drops a torn tail.

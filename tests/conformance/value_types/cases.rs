@@ -4,8 +4,8 @@ use super::Sample;
 use super::fixture::{Fixture, KEY, restore};
 use super::items::Saved;
 use dovetail_dataset::keyspace::Entry;
-use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::{PartialDump, dump, serialized_length};
+use dovetail_dataset::rdb::{Compression, Target};
 use dovetail_dataset::value::rebuild::{
     AddCommand, Arg, CommandSink, ExpireTimeCommand, commands_from,
 };
@@ -49,7 +49,7 @@ pub fn saving_in_parts_equals_saving_at_once(sample: &Sample) {
     let entry = fixture.entry(KEY).unwrap();
     let is_long = matches!(entry.body(), Body::Object(value) if value.is_long());
     assert_eq!(is_long, sample.is_long);
-    let mut partial = PartialDump::new(Compression::Off);
+    let mut partial = PartialDump::new(Compression::Off, Target::DEFAULT);
     let mut steps = 1;
     while !partial.advance(entry) {
         steps += 1;

@@ -40,7 +40,7 @@ pub struct Family {
     /// The names of the keyspace notifications.
     events: Names,
     /// The names of the commands to propagate.
-    commands: Names,
+    commands: Commands,
     /// The error for a missing keyword.
     no_keyword: &'static str,
     /// The error when the request has more or fewer elements than it announces.
@@ -60,6 +60,14 @@ struct Names {
     remove: &'static str,
 }
 
+/// The commands with which changes to existing elements are propagated.
+#[derive(Debug, PartialEq, Eq)]
+struct Commands {
+    expire: &'static str,
+    persist: &'static str,
+    remove: &'static str,
+}
+
 /// The fields of a hash.
 pub const FIELDS: &Family = &Family {
     kind: Kind::Hash,
@@ -72,8 +80,7 @@ pub const FIELDS: &Family = &Family {
         persist: "hpersist",
         remove: "hdel",
     },
-    commands: Names {
-        write: "HSET",
+    commands: Commands {
         expire: "HPEXPIREAT",
         persist: "HPERSIST",
         remove: "HDEL",
@@ -94,8 +101,7 @@ pub const MEMBERS: &Family = &Family {
         persist: "spersist",
         remove: "srem",
     },
-    commands: Names {
-        write: "SADD",
+    commands: Commands {
         expire: "SPEXPIREAT",
         persist: "SPERSIST",
         remove: "SREM",
@@ -305,8 +311,8 @@ pub fn finish(ctx: &mut Ctx<'_>, key: &Key<'_>, family: &Family, changed: &Chang
     }
 }
 
-/// Propagates the new expire time of some elements, or its removal. A replica that does not support such expire times
-/// keeps the elements until their deletion is propagated.
+/// Propagates the new expire time of some elements, or its removal. For set members, the command is optional: a replica
+/// that lacks it keeps the members until their deletion is propagated.
 fn record_expire_time(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
@@ -318,7 +324,7 @@ fn record_expire_time(
         return;
     }
 
-    let Names {
+    let Commands {
         expire, persist, ..
     } = family.commands;
     let keyword = family.keyword.to_uppercase();
@@ -330,25 +336,21 @@ fn record_expire_time(
         argv.extend(digits.as_ref().map(Digits::as_bytes));
         argv.extend([keyword.as_bytes(), count.as_bytes()]);
         argv.extend(part);
-        ctx.propagate_optional(&argv);
+        match family.kind {
+            Kind::Hash => ctx.propagate_as(&argv),
+            _ => ctx.propagate_optional(&argv),
+        }
     }
 }
 
-/// Propagates the expire times of `fields` after a write that keeps them. The write is propagated as HSET, which would
-/// remove them on replay.
-pub fn record_kept_expire_times<'a>(
-    ctx: &mut Ctx<'_>,
-    key: &Key<'_>,
-    fields: impl Iterator<Item = &'a [u8]>,
-) {
+/// Propagates the expire time of `field`, if it has one, after a write that keeps it but is propagated as HSET.
+pub fn record_kept_expire_time(ctx: &mut Ctx<'_>, key: &Key<'_>, field: &[u8]) {
     if !ctx.propagation.is_recording() {
         return;
     }
-    for field in fields {
-        let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
-        let entry = entry.filter(|entry| is_expiring_tag(entry.tag()));
-        if let Some(Some(expire_time)) = entry.and_then(|entry| expire_time_of(entry, field)) {
-            record_expire_time(ctx, key, FIELDS, &[field], Some(expire_time));
-        }
+    let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
+    let entry = entry.filter(|entry| is_expiring_tag(entry.tag()));
+    if let Some(Some(expire_time)) = entry.and_then(|entry| expire_time_of(entry, field)) {
+        record_expire_time(ctx, key, FIELDS, &[field], Some(expire_time));
     }
 }

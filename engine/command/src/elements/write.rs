@@ -1,14 +1,15 @@
 //! HSETEX and SADDEX: writing elements together with their expire time.
 
 use super::{
-    ChangedElements, ElementList, Family, ListSyntax, edit_elements, expire_time_option, finish,
-    has_collection, limits_of, notify, record_expire_time, record_kept_expire_times, remove_where,
-    unknown_argument,
+    ChangedElements, ElementList, FIELDS, Family, ListSyntax, MEMBERS, edit_elements,
+    expire_time_option, finish, has_collection, limits_of, notify, record_expire_time,
+    record_kept_expire_time, remove_where, unknown_argument,
 };
 use crate::collections::propagate_list;
 use crate::expire::Unit;
 use crate::options::is;
 use crate::{CmdError, Ctx, Options, Outcome, refuse};
+use dovetail_base::number::Digits;
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::expiring::{KeptExpireTime, expire_times_of, is_expiring_tag};
 use dovetail_dataset::value::{Kind, hash, kind_of, set};
@@ -250,14 +251,12 @@ fn write<'a>(
     db.describe_change(key, |edits, entry| {
         edits.wrote(entry, argv.clone().step_by(family.width))
     });
-    record(
-        ctx,
-        key,
-        family,
-        expire_time,
-        argv.clone(),
-        &made_persistent,
-    );
+    if ctx.propagation.is_recording() {
+        match family.kind {
+            Kind::Hash => record_fields(ctx, key, expire_time, argv.clone()),
+            _ => record_members(ctx, key, expire_time, argv.clone(), &made_persistent),
+        }
+    }
     if !key_exists {
         ctx.notify(EventClasses::NEW, "new", key.bytes);
     }
@@ -334,39 +333,55 @@ fn create<'a>(
     })
 }
 
-/// Propagates the write as a plain HSET or SADD, which every server knows, followed by the expire
-/// times. `made_persistent` are the members that have lost their expire time.
-fn record<'a>(
+/// Propagates HSETEX without its conditions and with an absolute time, or as HSET if no field can have an expire time.
+fn record_fields<'a>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
-    family: &Family,
     expire_time: NewExpireTime,
     argv: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
-    made_persistent: &[&[u8]],
 ) {
-    if !ctx.propagation.is_recording() {
-        return;
-    }
-
-    propagate_list(
-        ctx,
-        &[family.commands.write.as_bytes(), key.bytes],
-        argv.clone(),
-    );
-
-    let elements = argv.step_by(family.width);
+    let count = Digits::of_u64((argv.len() / FIELDS.width) as u64);
+    let count = count.as_bytes();
+    let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
+    let has_expire_times = entry.is_some_and(|entry| is_expiring_tag(entry.tag()));
     match expire_time {
-        NewExpireTime::At(at) => {
-            let elements: Vec<&[u8]> = elements.collect();
-            record_expire_time(ctx, key, family, &elements, Some(at));
+        // Valkey 9.1 takes this key for the keyword of HSETEX, and refuses the command.
+        _ if is(key.bytes, FIELDS.keyword) => {
+            propagate_list(ctx, &[b"HSET", key.bytes], argv.clone());
+            for field in argv.step_by(FIELDS.width) {
+                record_kept_expire_time(ctx, key, field);
+            }
         }
-        // On replay, HSET removes the expire times of its fields, and SADD keeps those of its members. So a hash needs a
-        // further command to keep expire times, and a set needs one to remove them.
-        NewExpireTime::Kept if family.kind == Kind::Hash => {
-            record_kept_expire_times(ctx, key, elements)
+        NewExpireTime::At(at) => {
+            let at = Digits::of_u64(at);
+            let at = at.as_bytes();
+            let head = [b"HSETEX", key.bytes, b"PXAT", at, b"FIELDS", count];
+            propagate_list(ctx, &head, argv);
+        }
+        NewExpireTime::Kept if has_expire_times => {
+            let head = [b"HSETEX", key.bytes, b"KEEPTTL", b"FIELDS", count];
+            propagate_list(ctx, &head, argv);
         }
         NewExpireTime::None | NewExpireTime::Kept => {
-            record_expire_time(ctx, key, family, made_persistent, None)
+            propagate_list(ctx, &[b"HSET", key.bytes], argv);
         }
+    }
+}
+
+/// Propagates SADDEX as SADD, which every server knows, followed by the expire times. `made_persistent` are the members
+/// that have lost theirs, which SADD would keep.
+fn record_members<'a>(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    expire_time: NewExpireTime,
+    members: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+    made_persistent: &[&[u8]],
+) {
+    propagate_list(ctx, &[b"SADD", key.bytes], members.clone());
+    if let NewExpireTime::At(at) = expire_time {
+        let members: Vec<&[u8]> = members.collect();
+        record_expire_time(ctx, key, MEMBERS, &members, Some(at));
+    } else {
+        record_expire_time(ctx, key, MEMBERS, made_persistent, None);
     }
 }

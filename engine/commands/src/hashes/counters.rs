@@ -4,7 +4,7 @@ use super::{hash_of, limits, row, set_fields};
 use crate::common::pages;
 use dovetail_base::long_double::LongDouble;
 use dovetail_base::number::{Digits, parse_i64};
-use dovetail_command::elements::{FIELDS, notify, record_kept_expire_times};
+use dovetail_command::elements::{FIELDS, notify, record_kept_expire_time};
 use dovetail_command::options::integer;
 use dovetail_command::rows::{CHANGE, FAST_GROW};
 use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
@@ -126,8 +126,9 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     store_number(ctx, &key, field, &text, "hincrbyfloat")?;
     // Propagate the result, because other servers may round differently.
     ctx.propagate_as(&[b"HSET", key.bytes, field, &text]);
-    // On replay, HSET removes the field's expire time, so propagate that time again.
-    record_kept_expire_times(ctx, &key, [field].into_iter());
+    // On replay, HSET removes the field's expire time, so propagate that time again. HSETEX would be shorter, but
+    // Redis 7.4 has such fields and lacks that command.
+    record_kept_expire_time(ctx, &key, field);
     ctx.reply.bulk(&text);
     Ok(())
 }

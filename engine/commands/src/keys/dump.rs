@@ -13,7 +13,7 @@ use dovetail_command::computation::{STEP_BYTES, Steps, compute, continue_computa
 use dovetail_command::error::{UNREADABLE_FOOTER, UNREADABLE_VALUE};
 use dovetail_command::expire::{Unit, to_unix_ms};
 use dovetail_command::module::resume;
-use dovetail_command::options::{compression, integer};
+use dovetail_command::options::{compression, integer, payload_target};
 use dovetail_command::paged;
 use dovetail_command::rows::{GROW, OVERWRITE, READ, VARIES};
 use dovetail_command::spec::Traits;
@@ -23,7 +23,7 @@ use dovetail_command::{
 use dovetail_dataset::keyspace::cold::page_in_if_few;
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::rdb::dump::{
-    FooterCheck, PartialRestore, PayloadError, Restored, dump as payload_of, for_older_servers,
+    FooterCheck, PartialRestore, PayloadError, Restored, dump_for, for_older_servers,
     has_older_type, restore as restored, restore_within,
 };
 use dovetail_dataset::rdb::{RdbErrorKind, Usage};
@@ -89,7 +89,7 @@ fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     };
 
-    let payload = payload_of(entry, compression(ctx));
+    let payload = dump_for(entry, compression(ctx), payload_target(ctx));
     debug_assert!(
         payload.len() > CHECKED_BYTES || {
             let limits = ctx.keyspace.limits(&ctx.config.encodings);
@@ -238,6 +238,10 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
 
+    // Replicas may have another form of listpacks than the server that wrote the payload.
+    let portable = (!value.depends_on_listpack_form()).then(|| args.get(3));
+    ctx.keyspace.depends_on_listpack_form |= portable.is_none();
+
     // Note the old value's type, and store with the overwrite notifications turned off.
     // `overwrite.notify` sends those below, after `new` and `restore`.
     let overwrite = Overwrite::of(ctx.keyspace, ctx.db, &key);
@@ -253,7 +257,7 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.keyspace.peek_db(ctx.db).set_usage(&key, usage);
     }
 
-    record(ctx, &key, args.get(3), expire_time, options.replaces);
+    record(ctx, &key, portable, expire_time, options.replaces);
     ctx.notify(EventClasses::NEW, "new", key.bytes);
     ctx.notify(EventClasses::GENERIC, "restore", key.bytes);
     overwrite.notify(ctx.keyspace);
@@ -262,21 +266,21 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// The stream at `key` in a payload that Redis 7.0 accepts, if there is such a stream and such a payload can hold it.
-fn stream_for_older_servers(ctx: &mut Ctx<'_>, key: &Key<'_>) -> Option<Vec<u8>> {
-    let compression = compression(ctx);
+fn stream_for_older_servers(ctx: &Ctx<'_>, key: &Key<'_>) -> Option<Vec<u8>> {
     let entry = ctx.keyspace.peek_db(ctx.db).peek(key)?;
     if kind_of(entry) != Kind::Stream {
         return None;
     }
-    Some(payload_of(entry, compression)).filter(|payload| has_older_type(payload))
+    let payload = dump_for(entry, compression(ctx), payload_target(ctx));
+    has_older_type(&payload).then_some(payload)
 }
 
-/// Propagates RESTORE with an absolute expire time. If older servers cannot read the payload, propagates the value
+/// Propagates RESTORE with an absolute expire time. Without a payload that older servers can read, propagates the value
 /// instead. A stream stays a payload where it can, because its commands would repeat the key for each entry.
 fn record(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
-    payload: &[u8],
+    payload: Option<&[u8]>,
     expire_time: ExpireTime,
     replaces: bool,
 ) {
@@ -284,7 +288,7 @@ fn record(
         return;
     }
 
-    let payload = for_older_servers(payload);
+    let payload = payload.and_then(for_older_servers);
     let Some(payload) = payload.or_else(|| stream_for_older_servers(ctx, key).map(Cow::Owned))
     else {
         let entry = ctx.keyspace.peek_db(ctx.db).peek(key);

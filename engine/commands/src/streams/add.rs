@@ -10,6 +10,7 @@ use dovetail_command::options::{is, parse_positive};
 use dovetail_command::rows::{DELETE, FAST_GROW, FAST_WRITE, UPDATE, VARIES};
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, Stored};
+use dovetail_dataset::rdb::ListpackForm;
 use dovetail_dataset::value::stream::{Stream, StreamId};
 use dovetail_dataset::value::{TAG_STREAM, Value};
 use dovetail_memory::{Lookup, NewBody};
@@ -138,7 +139,7 @@ fn record(
         trimmed.removed.record(ctx, key);
     }
     if let Some(origin) = origin {
-        // Redis 7.0 does not know this command, so it goes out in a form that such servers skip.
+        // Older servers do not know this command, so it goes out in a form that they skip.
         let producer = origin.producer;
         let id = id.as_bytes();
         ctx.propagate_optional(&[b"XIDMPRECORD", key, producer, &origin.id, id]);
@@ -208,6 +209,11 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             trimmed.describe(edits, entry);
         }
     });
+
+    let mut texts = args.iter_from(first_field);
+    if texts.any(|text| ListpackForm::matters_for(text.len())) {
+        ctx.keyspace.depends_on_listpack_form = true;
+    }
 
     // Without options and with an explicit id, the request is propagated as it is.
     let has_options = id_index > 2;

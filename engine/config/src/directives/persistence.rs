@@ -64,13 +64,16 @@ group! {
         dbfilename: Text = Text::from("dump.rdb"),
         "dbfilename", bare_name(check_dbfilename), Protected, Live;
 
-        /// The oldest server that must be able to load this server's snapshots: Redis 7.0 and Valkey 7.2
-        /// (redis7), Redis 7.4 (redis8), Redis 8.8 (redis88), or Valkey 9.0 (valkey9). Only redis88 preserves
-        /// the idempotent IDs and released entries of streams for Redis, and it also applies to all replicas.
+        /// The server that must be able to load this server's snapshots and DUMP payloads: Redis 7.0 and
+        /// Valkey 7.2 (redis7), Redis 7.4 to 8.6 (redis8), Redis 8.8 (redis88), or Valkey 9 (valkey9). `auto`
+        /// writes Valkey's format after loading a snapshot in that format, and otherwise that of Redis 7.0.
+        /// Only redis88 preserves the idempotent IDs and released entries of streams for Redis, and it also
+        /// applies to Redis replicas. redis7 and redis8 write listpacks in the form of servers before Redis 8.8,
+        /// and `auto` does so after loading that form.
         /// If the data includes arrays, or TTLs on hash fields or set members, that this format cannot store,
         /// the server uses the oldest Redis format that can and logs the change. To convert files for other
         /// servers, use `dovetail-check --convert`.
-        rdb_format: RdbFormat = RdbFormat::Redis7,
+        rdb_format: RdbFormat = RdbFormat::Auto,
         "rdb-format", choice::<RdbFormat>(), Mutable, Live;
 
         /// Whether snapshots, full resyncs and AOF rewrites include module data that is not stored in keys:

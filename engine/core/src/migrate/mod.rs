@@ -619,6 +619,7 @@ fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
     } else {
         Compression::Off
     };
+    let target = server.keyspace.target(server.config.persistence.rdb_format);
     while let Some(name) = asked.keys.get(migrating.next) {
         // Start to read the cold values of the next keys, so that their reads overlap.
         let prefetch_end = asked.keys.len().min(migrating.next + KEYS_AHEAD);
@@ -658,13 +659,13 @@ fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
         {
             migrating.value.release();
             migrating.paged = Some((
-                PagedRestore::new(PagedDump::new(value, compression)),
+                PagedRestore::new(PagedDump::new(value, compression, target)),
                 expire_time,
             ));
             return false;
         }
 
-        let mut dump = dump.unwrap_or_else(|| PartialDump::new(compression));
+        let mut dump = dump.unwrap_or_else(|| PartialDump::new(compression, target));
         if !dump.advance(entry) {
             migrating.dump = Some(dump);
             return false;

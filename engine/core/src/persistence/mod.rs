@@ -58,7 +58,7 @@ pub(crate) use load::reload::{Reload, request_reload};
 pub use load::snapshot::SnapshotCheck;
 pub(crate) use load::snapshot::check_snapshot;
 pub(crate) use load::{Loaded, Loader, receiving_options};
-pub(crate) use save::FinishedSave;
+pub(crate) use save::{FinishedSave, report_listpack_form};
 pub(crate) use seed::{ReceivedSeed, Seed, obstacle_to_seeding, seed_format, write_back_for_seed};
 pub(crate) use set_aside::{begin_set_aside, continue_set_aside};
 pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave, folder};

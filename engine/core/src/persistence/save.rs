@@ -7,12 +7,13 @@ use super::state::{PersistenceState, RunningSave, SYNC_BYTES, SaveHistory, Saved
 use super::transfer_file::TransferFile;
 use super::write_dataset::{SnapshotOptions, write_file};
 use crate::replication::{Replication, SavedBacklog, SnapshotParts};
+use crate::server_state::ServerState;
 use dovetail_base::{Micros, Now};
 use dovetail_command::module::ModuleStates;
 use dovetail_config::Config;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::{ColdSnapshot, KeyNames};
-use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, WriteOptions};
+use dovetail_dataset::rdb::{Compression, Format, ListpackForm, WriteChecksum, WriteOptions};
 use dovetail_lua::Functions;
 use dovetail_seam::cold::CheckpointEnd;
 use dovetail_seam::error::SeamError;
@@ -108,6 +109,7 @@ impl SaveContext<'_> {
     /// The options for a snapshot that begins now, as configured. The caller adds the cold values.
     fn options_without_cold_values(&mut self) -> SnapshotOptions {
         let settings = &self.config.persistence;
+        let target = self.keyspace.target(settings.rdb_format);
         SnapshotOptions {
             encoding: WriteOptions {
                 compression: if settings.rdbcompression {
@@ -142,7 +144,8 @@ impl SaveContext<'_> {
                 KeyNames::Shown
             },
             is_checkpoint: false,
-            format: self.keyspace.snapshot_format(settings.rdb_format.into()),
+            format: self.keyspace.snapshot_format(target.format),
+            listpacks: target.listpacks,
             parts: SnapshotParts::ALL,
             module_blocks: if settings.rdb_save_module_data {
                 self.modules.blocks(self.keyspace).into()
@@ -482,14 +485,15 @@ impl PersistenceState {
     /// would lose data. Warns again only when the format changes.
     pub(super) fn report_format(&mut self, context: &mut SaveContext<'_>, format: Format) {
         let configured = context.config.persistence.rdb_format;
+        let preferred = context.keyspace.target(configured).format;
         let has_changed = self.reported_format.replace(format) != Some(format);
-        if !has_changed || format == Format::from(configured) {
+        if !has_changed || format == preferred {
             return;
         }
 
         let magic = format.magic();
         let keyword = configured.keyword();
-        let what = if context.keyspace.format_for_types(configured.into()) == configured.into() {
+        let what = if context.keyspace.format_for_types(preferred) == preferred {
             "the expiry times of all hash fields and set members"
         } else {
             "arrays"
@@ -551,4 +555,30 @@ impl PersistenceState {
             self.cancel_save(context);
         }
     }
+}
+
+/// Warns once that the data can be written only for one generation of other servers.
+pub(crate) fn report_listpack_form(server: &mut ServerState) {
+    if server.persistence.has_reported_listpack_form || !server.keyspace.depends_on_listpack_form {
+        return;
+    }
+    server.persistence.has_reported_listpack_form = true;
+
+    let configured = server.config.persistence.rdb_format;
+    let (readers, remedy) = match server.keyspace.target(configured).listpacks {
+        ListpackForm::Current => (
+            "Redis 8.8 and Valkey 9.1",
+            "an older server, set rdb-format to redis7 or redis8",
+        ),
+        ListpackForm::Old => (
+            "servers before Redis 8.8 and Valkey 9.1",
+            "a newer server, set rdb-format to redis88 or valkey9",
+        ),
+    };
+    let line = format!(
+        "A value has an element of a length that old and new versions of Redis and Valkey store differently. \
+         Snapshots and DUMP payloads are written for {readers}. Before you give them to {remedy}. Dovetail \
+         reads both forms"
+    );
+    server.host.log(log_event::LISTPACK_FORM, &line);
 }

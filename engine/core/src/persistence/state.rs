@@ -230,6 +230,8 @@ pub(crate) struct PersistenceState {
     pub(super) saves_begun: u64,
     /// The RDB format of the last snapshot, so that the server's log reports a format only once.
     pub(super) reported_format: Option<rdb::Format>,
+    /// Whether the server's log has said that the form of listpacks matters.
+    pub(super) has_reported_listpack_form: bool,
     /// Whether the checksums of snapshots and of RESTORE payloads are verified.
     pub(super) verify_checksums: VerifyChecksum,
     /// How long to sleep before changes are written to the append-only file: DEBUG AOF-FLUSH-SLEEP.
@@ -294,6 +296,7 @@ impl PersistenceState {
             forks: 0,
             saves_begun: 0,
             reported_format: None,
+            has_reported_listpack_form: false,
             verify_checksums: VerifyChecksum::Yes,
             flush_delay_us: 0,
             slowest_sync: Micros(0),

@@ -17,7 +17,7 @@ use dovetail_dataset::keyspace::cold::{
 };
 use dovetail_dataset::keyspace::{AfterVisit, Entry, Keyspace};
 use dovetail_dataset::rdb::{
-    BlockPosition, Format as RdbFormat, ModuleBlock, Sink, WriteOptions, Writer,
+    BlockPosition, Format as RdbFormat, ListpackForm, ModuleBlock, Sink, WriteOptions, Writer,
 };
 use dovetail_lua::Functions;
 use dovetail_seam::cold::{ColdError, Scanned, Scanner};
@@ -65,6 +65,8 @@ pub(super) struct SnapshotOptions {
     pub(super) mark: Option<Mark>,
     /// The format of an RDB file. What it cannot store is left out.
     pub(super) format: RdbFormat,
+    /// The form of the listpacks in an RDB file.
+    pub(super) listpacks: ListpackForm,
     /// Whether the snapshot includes the function libraries, the keys, or both.
     pub(super) parts: SnapshotParts,
     /// The data of modules that are written beside the keys.
@@ -374,6 +376,7 @@ pub(super) fn write_head<S: Sink>(
     if options.is_checkpoint {
         writer.begin_checkpoint()?;
     } else {
+        writer.set_listpack_form(options.listpacks);
         writer.begin_format(options.format)?;
     }
 

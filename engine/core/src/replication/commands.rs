@@ -300,10 +300,7 @@ fn replconf(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         } else if is(option, "rdb-filter-only") {
             row.parts = snapshot_parts(value)?;
         } else if is(option, "version") {
-            // Replicas of version 8 or later execute CLUSTER SETSLOT from the replication stream. Redis replicas
-            // report no version.
-            let major = value.split(|byte| *byte == b'.').next().and_then(parse_u64);
-            row.follows_slot_changes = major.is_some_and(|major| major >= 8);
+            row.major_version = value.split(|byte| *byte == b'.').next().and_then(parse_u64);
         } else {
             let text = "ERR Unrecognized REPLCONF option: ";
             return Err(CmdError::quoting(text, option, ""));

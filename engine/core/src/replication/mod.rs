@@ -159,11 +159,9 @@ impl Replicator {
         self.follower.pace_snapshot(server, loader);
     }
 
-    /// Executes the primary's changes, and propagates the expire times of elements for older replicas. Call it before the
-    /// AOF is written in this iteration.
+    /// Executes the primary's changes. Call it before the AOF is written in this iteration.
     #[inline]
     pub(crate) fn make_changes(&mut self, server: &mut ServerState) {
-        self.snapshots.field_ttls.send_some(server);
         self.follower.apply_stream(server);
     }
 
@@ -226,12 +224,6 @@ impl Replicator {
         self.sender.send_changes(server);
     }
 
-    /// The state of sending the expire times of elements to replicas; for tests.
-    #[cfg(test)]
-    pub(crate) const fn field_ttls(&mut self) -> &mut primary::field_ttls::FieldTtls {
-        &mut self.snapshots.field_ttls
-    }
-
     /// When replication has work next, if no event comes before.
     #[inline]
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
@@ -239,7 +231,6 @@ impl Replicator {
         if self.sender.has_more_to_send
             || self.snapshots.has_more_to_send
             || self.disk_backlog.has_more_to_read
-            || self.snapshots.field_ttls.has_work(server)
             || self.follower.can_continue_stream(server)
         {
             return AT_ONCE;

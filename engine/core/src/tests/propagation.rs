@@ -162,23 +162,26 @@ fn check_with_times(cases: &[(&str, &str)]) {
 
 #[test]
 fn deadlines_of_elements_are_recorded_without_conditions_and_as_absolute_times() {
-    let fields =
-        |time: &str, fields: &str| optional("h", &format!("HPEXPIREAT {time} FIELDS {fields}"));
+    let fields = |time: &str, fields: &str| format!("HPEXPIREAT h {time} FIELDS {fields}");
     let members = |rest: &str| optional("s", rest);
-    let both = |change: &str, deadline: &str| format!("MULTI|{change}|{deadline}|EXEC");
     let cases = [
         (
             "HSETEX h FNX EX 10 FIELDS 1 f 1",
-            both("SELECT 0|HSET h f 1", &fields("{10000}", "1 f")),
+            "SELECT 0|HSETEX h PXAT {10000} FIELDS 1 f 1".into(),
         ),
         ("HSETEX h FNX EX 10 FIELDS 1 f 1", String::new()),
         (
-            "HSETEX h KEEPTTL FIELDS 1 f 1",
-            both("HSET h f 1", &fields("{10000}", "1 f")),
+            "HSETEX h XX FXX KEEPTTL FIELDS 1 f 1",
+            "HSETEX h KEEPTTL FIELDS 1 f 1".into(),
+        ),
+        ("HSETEX new KEEPTTL FIELDS 1 f 1", "HSET new f 1".into()),
+        (
+            "HSETEX fields EX 10 FIELDS 1 f 1",
+            "MULTI|HSET fields f 1|HPEXPIREAT fields {10000} FIELDS 1 f|EXEC".into(),
         ),
         (
             "HINCRBYFLOAT h f 0.5",
-            both("HSET h f 1.5", &fields("{10000}", "1 f")),
+            format!("MULTI|HSET h f 1.5|{}|EXEC", fields("{10000}", "1 f")),
         ),
         ("HSETEX h FIELDS 2 f 1 g 2", "HSET h f 1 g 2".into()),
         ("HEXPIRE h 5 FIELDS 2 f no", fields("{5000}", "1 f")),
@@ -187,23 +190,20 @@ fn deadlines_of_elements_are_recorded_without_conditions_and_as_absolute_times()
         ("HGETEX h FIELDS 1 f", String::new()),
         (
             "HGETEX h PERSIST FIELDS 2 f no",
-            optional("h", "HPERSIST FIELDS 1 f"),
+            "HPERSIST h FIELDS 1 f".into(),
         ),
-        (
-            "HPERSIST h FIELDS 2 f g",
-            optional("h", "HPERSIST FIELDS 1 g"),
-        ),
+        ("HPERSIST h FIELDS 2 f g", "HPERSIST h FIELDS 1 g".into()),
         ("HGETDEL h FIELDS 2 f no", "HDEL h f".into()),
         ("HEXPIRE h 0 FIELDS 1 g", "HDEL h g".into()),
         (
             "SADDEX s EX 9 MEMBERS 2 a b",
-            both("SADD s a b", &members("SPEXPIREAT {9000} MEMBERS 2 a b")),
+            format!("SADD s a b|{}", members("SPEXPIREAT {9000} MEMBERS 2 a b")),
         ),
         ("SADDEX s MEMBERS 1 c", "SADD s c".into()),
         ("SADDEX s MEMBERS 1 c", String::new()),
         (
             "SADDEX s MEMBERS 2 b c",
-            both("SADD s b c", &members("SPERSIST MEMBERS 1 b")),
+            format!("SADD s b c|{}", members("SPERSIST MEMBERS 1 b")),
         ),
         ("SEXPIRE s 1 GT MEMBERS 1 a", String::new()),
         (
@@ -213,6 +213,32 @@ fn deadlines_of_elements_are_recorded_without_conditions_and_as_absolute_times()
         ("SEXPIRE s 0 MEMBERS 1 a", "SREM s a".into()),
     ];
     check_with_times(&cases.each_ref().map(|(request, want)| (*request, &**want)));
+}
+
+#[test]
+fn optional_records_follow_the_transaction_unless_their_order_matters() {
+    let add = "SADDEX s PXAT 9000000 MEMBERS 1 a";
+    let ttl = optional("s", "SPEXPIREAT 9000000 MEMBERS 1 a");
+    let inside = |next: &str| format!("MULTI|SADD s a|{ttl}|{next}|EXEC");
+    for (next, want) in [
+        ("SET k v", format!("MULTI|SADD s a|SET k v|EXEC|{ttl}")),
+        (
+            "SADDEX s PXAT 9000001 MEMBERS 1 b",
+            format!(
+                "MULTI|SADD s a|SADD s b|EXEC|MULTI|{ttl}|{}|EXEC",
+                optional("s", "SPEXPIREAT 9000001 MEMBERS 1 b")
+            ),
+        ),
+        ("RENAME s t", inside("RENAME s t")),
+        ("SREM s a", inside("SREM s a")),
+        ("SWAPDB 0 1", inside("SWAPDB 0 1")),
+    ] {
+        let (mut rig, conn) = recording();
+        rig.run(conn, &["SET first 1"]);
+        recorded(&mut rig);
+        rig.run(conn, &["MULTI", add, next, "EXEC"]);
+        assert_eq!(recorded(&mut rig).join("|"), want, "{next}");
+    }
 }
 
 /// The record of a command that Redis 7.0 does not know: its name and its arguments after the key.

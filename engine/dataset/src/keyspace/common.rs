@@ -9,7 +9,6 @@ use super::input_locks::InputLocks;
 use super::labels::LabelIndex;
 use super::largest::EditedValue;
 use super::modules::Modules;
-use super::moves::Move;
 use super::own_expire_times::OwnExpireTimes;
 use crate::value::Value;
 use dovetail_base::DbIndex;
@@ -45,8 +44,6 @@ pub(super) struct Common {
     pub(super) memory_use: Cell<MemoryUse>,
     /// The changes that the databases have noted, and that the executor has not read yet.
     pub(super) changes: Changes,
-    /// The moves that a scan has not read yet. `None` if no scan follows them.
-    pub(super) moves: RefCell<Option<Vec<Move>>>,
     /// The number of changes to the dataset since the server started.
     pub(super) change_count: Cell<u64>,
     /// The largest value that clients were seen to change in place.

@@ -1,7 +1,6 @@
 //! The value and expire time of a key, detached from its name, for RENAME, MOVE and COPY.
 
-use super::{Db, Entry, ExpireTime, Key, Move, Stored};
-use crate::value::expiring::is_expiring_tag;
+use super::{Db, Entry, ExpireTime, Key, Stored};
 use crate::value::string::{TAG_STRING, text_body_of};
 use crate::value::{Value, compressed, hash};
 use dovetail_memory::{Body, Lookup, NewBody, Store};
@@ -129,10 +128,6 @@ impl Db {
             contents.expire_time.is_none_or(|at| at > self.now_ms()),
             "an expired key was copied or moved"
         );
-        if is_expiring_tag(contents.tag) {
-            self.common
-                .note_move(|| Move::ToKey((self.index, key.bytes.into())));
-        }
 
         let expire_time = contents
             .expire_time

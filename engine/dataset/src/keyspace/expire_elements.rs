@@ -7,7 +7,6 @@
 
 use super::cold::{TieredKeyspace, paged_value};
 use super::{Change, Db, DbIndex, Entry, EventClasses, Key, Keyspace};
-use crate::rdb::Format;
 use crate::value::expiring::{
     self, earliest, hidden_len, is_expiring_tag, is_hollow, latest_due, note_stored,
 };
@@ -60,59 +59,7 @@ fn is_on_disk(entry: Entry<'_>) -> bool {
     entry.is_cold() || paged_value(entry).is_some()
 }
 
-/// The earliest expire time of a member, if the value is a set.
-fn earliest_of_set(entry: Entry<'_>) -> Option<u64> {
-    if kind_of(entry) == Kind::Set {
-        earliest(entry)
-    } else {
-        None
-    }
-}
-
-/// The earliest expire time of a field, if the value is a hash.
-fn earliest_of_hash(entry: Entry<'_>) -> Option<u64> {
-    if kind_of(entry) == Kind::Hash {
-        earliest(entry)
-    } else {
-        None
-    }
-}
-
 impl Keyspace {
-    /// `preferred` if it can store the types of all keys, else the oldest Redis format that can.
-    #[must_use]
-    pub fn format_for_types(&self, preferred: Format) -> Format {
-        let has_arrays = self.dbs.iter().any(|db| db.store().with_counted_tag() > 0);
-        if has_arrays && !preferred.has_arrays() {
-            Format::Redis88
-        } else {
-            preferred
-        }
-    }
-
-    /// The format for a snapshot of all databases: `preferred` if it can store all keys and the expire times of all
-    /// elements, else the oldest Redis format that can.
-    #[must_use]
-    pub fn snapshot_format(&self, preferred: Format) -> Format {
-        let preferred = self.format_for_types(preferred);
-        let has = |expire_times: fn(Entry<'_>) -> Option<u64>| {
-            let mut stores = self.dbs.iter().map(Db::store);
-            stores.any(|store| store.has_ttls_inside(expire_times))
-        };
-        if !has(earliest) {
-            return preferred;
-        }
-        let of_fields = has(earliest_of_hash);
-        let of_members = has(earliest_of_set);
-        let is_complete = (!of_fields || preferred.has_ttls(Kind::Hash))
-            && (!of_members || preferred.has_ttls(Kind::Set));
-        if is_complete {
-            preferred
-        } else {
-            Format::oldest_for(of_fields, of_members)
-        }
-    }
-
     /// Whether any hash or set still stores an expired element. May return true when none does.
     #[must_use]
     #[inline]

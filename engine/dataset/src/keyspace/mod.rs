@@ -27,6 +27,7 @@ pub mod expire;
 mod expire_elements;
 mod expiry_by_removal;
 mod flushed;
+mod formats;
 mod idempotent_ids;
 mod input_locks;
 pub mod journal;
@@ -36,7 +37,6 @@ mod largest;
 mod load;
 mod memory;
 mod modules;
-mod moves;
 mod name_table;
 mod own_expire_times;
 mod past;
@@ -62,13 +62,13 @@ use flushed::FlushedStores;
 pub use input_locks::{InputLock, InputLocks, Lane};
 pub use key::{Key, KeyHasher};
 pub use load::{Duplicate, Expired, LoadCounts};
-pub use moves::Move;
 pub use name_table::{Joined, NameTable};
 pub use past::ReadTime;
 pub use policy_config::{PolicyConfigError, resolve_policy_config};
 pub use usage::UsageReader;
 pub use watch::Watched;
 
+use crate::rdb::Origin;
 use crate::value::{ElementHasher, Value};
 use dovetail_base::hash_slot::{SLOTS, slot_of};
 use dovetail_base::map::Set;
@@ -153,6 +153,10 @@ pub struct Keyspace {
     /// Set if keys and elements that expire or are evicted must be reported to the AOF, to replicas, or to clients
     /// that cache keys.
     pub records_removed: bool,
+    /// What the last snapshot that was loaded has shown of its writer. `rdb-format auto` follows it.
+    origin: Origin,
+    /// Set once a value has had an element that the two forms of listpacks encode differently.
+    pub depends_on_listpack_form: bool,
     eviction: Eviction,
     /// The store for cold values; `None` if all values stay in memory.
     tier: Option<Rc<Tier>>,
@@ -218,6 +222,8 @@ impl Keyspace {
             flushed: FlushedStores::default(),
             offloaded: 0,
             records_removed: false,
+            origin: Origin::default(),
+            depends_on_listpack_form: false,
             tier: None,
             hidden_slots: None,
         }
@@ -606,7 +612,6 @@ impl Keyspace {
         self.eviction.apply(&mut left[low]);
         self.eviction.apply(&mut right[0]);
         self.common.compression.note_swap();
-        self.common.note_move(|| Move::Swap(a, b));
         self.common.count_changes(1);
     }
 

@@ -5,8 +5,8 @@ use super::error::StepResult;
 use super::input::{Buffered, Input};
 use super::values::{DecodeContext, Dialect, PartialValue, Progress, begin_value};
 use super::{
-    Compression, RdbError, RdbErrorKind, Sink, Source, VERSION, VerifyChecksum, WriteOptions,
-    Writer, opcodes, value_types,
+    Compression, RdbError, RdbErrorKind, Sink, Source, Target, VERSION, VerifyChecksum,
+    WriteOptions, Writer, opcodes, value_types,
 };
 use crate::keyspace::cold::{FrozenValue, Pause};
 use crate::value::restore::{BuiltBody, BuiltValue, Limits, string_from_bytes};
@@ -39,10 +39,16 @@ const STEP_BYTES: u64 = 64 << 10;
 
 const _: () = assert!(FOOTER_BYTES == size_of::<u16>() + CHECKSUM_BYTES);
 
-/// Serializes the value of `entry` into the payload that DUMP returns.
+/// Like [`dump_for`], for the default target.
 #[must_use]
 pub fn dump(entry: EntryRef<'_, Value>, compression: Compression) -> Vec<u8> {
-    let mut writer = Writer::new(Vec::new(), WriteOptions::with_checksum(compression));
+    dump_for(entry, compression, Target::DEFAULT)
+}
+
+/// Serializes the value of `entry` into the payload that DUMP returns.
+#[must_use]
+pub fn dump_for(entry: EntryRef<'_, Value>, compression: Compression, target: Target) -> Vec<u8> {
+    let mut writer = Writer::for_payload(Vec::new(), compression, target);
     writer.encoder().payload(entry);
     writer.into_sink()
 }
@@ -90,8 +96,8 @@ pub struct PartialDump {
 impl PartialDump {
     /// Starts an empty DUMP payload.
     #[must_use]
-    pub fn new(compression: Compression) -> Self {
-        let mut writer = Writer::new(Vec::new(), WriteOptions::with_checksum(compression));
+    pub fn new(compression: Compression, target: Target) -> Self {
+        let mut writer = Writer::for_payload(Vec::new(), compression, target);
         writer.encoder().serve_clients();
         let from = PartStart::BEGINNING;
         Self { writer, from }
@@ -124,18 +130,20 @@ pub struct PagedDump {
     value: FrozenValue,
     dump: PartialDump,
     compression: Compression,
+    target: Target,
 }
 
 impl PagedDump {
     /// Starts the payload of `value`.
     #[must_use]
-    pub fn new(value: FrozenValue, compression: Compression) -> Self {
-        let mut dump = PartialDump::new(compression);
+    pub fn new(value: FrozenValue, compression: Compression, target: Target) -> Self {
+        let mut dump = PartialDump::new(compression, target);
         dump.writer.read_pages_from(value.tier());
         Self {
             value,
             dump,
             compression,
+            target,
         }
     }
 
@@ -143,7 +151,7 @@ impl PagedDump {
     #[must_use]
     pub fn restarted(mut self) -> Self {
         self.value.rewind();
-        Self::new(self.value, self.compression)
+        Self::new(self.value, self.compression, self.target)
     }
 
     /// The bytes of memory that it keeps.
@@ -250,9 +258,16 @@ impl std::error::Error for PayloadError {}
 pub struct Restored {
     made: BuiltValue,
     bytes: Vec<u8>,
+    depends_on_listpack_form: bool,
 }
 
 impl Restored {
+    /// Whether the payload is valid only for the servers that have its form of listpacks.
+    #[must_use]
+    pub const fn depends_on_listpack_form(&self) -> bool {
+        self.depends_on_listpack_form
+    }
+
     pub(crate) fn stream_mut(&mut self) -> Option<&mut Stream> {
         self.made.stream_mut()
     }
@@ -462,7 +477,7 @@ pub fn module_id(payload: &[u8]) -> Option<ModuleId> {
 fn without_footer(payload: &[u8], check: FooterCheck) -> Option<(&[u8], Dialect)> {
     let (content, footer) = payload.split_at(payload.len().checked_sub(FOOTER_BYTES)?);
     let (version, stored) = footer.split_first_chunk()?;
-    let dialect = Dialect::of(u16::from_le_bytes(*version), check.versions)?;
+    let dialect = Dialect::of_payload(content, u16::from_le_bytes(*version), check.versions)?;
     let summed = &payload[..content.len() + size_of::<u16>()];
     let is_checked = check.checksum == VerifyChecksum::Yes && stored != NO_CHECKSUM;
     if is_checked && checksum(summed).to_le_bytes() != stored {
@@ -538,6 +553,7 @@ impl<S: Source<Error = Infallible>> ValueReader<S> {
         Restored {
             made,
             bytes: self.bytes,
+            depends_on_listpack_form: self.input.listpack_form.is_some(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The RDB versions: which servers can load them, and what each cannot store.
 
 use super::write::producers_to_save;
-use super::{VALKEY_VERSION, VERSION};
+use super::{ListpackForm, VALKEY_VERSION, VERSION};
 use crate::value::expiring::{Expired, each, is_expiring_tag, len_and_earliest};
 use crate::value::{Kind, Value, kind_of};
 use dovetail_config::RdbFormat;
@@ -26,13 +26,59 @@ pub enum Format {
     Valkey9,
 }
 
-impl From<RdbFormat> for Format {
-    fn from(configured: RdbFormat) -> Self {
+/// The servers for which snapshots and payloads are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Target {
+    /// The format to use, unless it cannot store the data.
+    pub format: Format,
+    /// The form of listpacks, unless the data needs a format whose readers all have the current form.
+    pub listpacks: ListpackForm,
+}
+
+impl Target {
+    /// The oldest format that is in use, with the listpacks of current servers.
+    pub const DEFAULT: Self = Self {
+        format: Format::Redis7,
+        listpacks: ListpackForm::Current,
+    };
+
+    /// The server that `format` is named after.
+    #[must_use]
+    pub const fn named(format: Format) -> Self {
+        let listpacks = match format {
+            Format::Redis6 | Format::Redis7 | Format::Redis8 | Format::Redis86 => ListpackForm::Old,
+            Format::Redis88 | Format::Redis812 | Format::Valkey9 => ListpackForm::Current,
+        };
+        Self { format, listpacks }
+    }
+}
+
+/// What a snapshot shows of the server that wrote it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// Whether it has a format of Valkey.
+    pub is_valkey: bool,
+    /// The form of its listpacks. `None` if they are the same in both forms.
+    pub listpacks: Option<ListpackForm>,
+}
+
+impl Origin {
+    /// The servers that the `configured` value of `rdb-format` stands for, after such a snapshot was loaded.
+    #[must_use]
+    pub fn target(self, configured: RdbFormat) -> Target {
         match configured {
-            RdbFormat::Redis7 => Self::Redis7,
-            RdbFormat::Redis8 => Self::Redis8,
-            RdbFormat::Redis88 => Self::Redis88,
-            RdbFormat::Valkey9 => Self::Valkey9,
+            RdbFormat::Auto => Target {
+                format: if self.is_valkey {
+                    Format::Valkey9
+                } else {
+                    Format::Redis7
+                },
+                listpacks: self.listpacks.unwrap_or(ListpackForm::Current),
+            },
+            RdbFormat::Redis7 => Target::named(Format::Redis7),
+            RdbFormat::Redis8 => Target::named(Format::Redis8),
+            RdbFormat::Redis88 => Target::named(Format::Redis88),
+            RdbFormat::Valkey9 => Target::named(Format::Valkey9),
         }
     }
 }
@@ -49,8 +95,17 @@ impl Format {
         }
     }
 
+    /// The format of a DUMP payload for the readers of this format: the oldest one of their family that can store the
+    /// value of `entry`, or else the oldest Redis format that can.
+    pub(super) fn for_payload(self, entry: EntryRef<'_, Value>) -> Self {
+        match (self, Self::for_value(entry)) {
+            (Self::Valkey9, Self::Redis8) => Self::Valkey9,
+            (_, oldest) => oldest,
+        }
+    }
+
     /// The oldest Redis format that can store the whole value of `entry`, ignoring data that has expired.
-    pub(super) fn for_value(entry: EntryRef<'_, Value>) -> Self {
+    fn for_value(entry: EntryRef<'_, Value>) -> Self {
         if let Body::Object(Value::Stream(stream)) = entry.body()
             && stream
                 .groups()
@@ -105,6 +160,11 @@ impl Format {
             }
             Self::Redis812 => true,
         }
+    }
+
+    /// Whether some of the servers that load this format have the old form of listpacks.
+    pub(super) const fn may_have_old_listpacks(self) -> bool {
+        !matches!(self, Self::Redis88 | Self::Redis812)
     }
 
     /// Whether this format can store arrays.

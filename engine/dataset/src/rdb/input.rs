@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dovetail_base::crc64::Crc64;
 use dovetail_base::lzf;
 use dovetail_base::number::Digits;
-use dovetail_memory::listpack::foreign;
+use dovetail_memory::listpack::{Form, foreign};
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::ops::Range;
@@ -90,6 +90,7 @@ enum Prefix {
 }
 
 /// The field of [`Buffered`] that holds the string which was just read.
+#[derive(Clone)]
 enum Location {
     Digits,
     Buffer(Range<usize>),
@@ -119,6 +120,8 @@ pub(super) struct Buffered<S: ?Sized> {
     /// The bytes by which compressed strings may still be longer than their compressed form. Only the payload of a
     /// client has this limit.
     pub(super) expansion_left: Option<u64>,
+    /// The form of the listpacks so far, if one of them has shown it.
+    pub(super) listpack_form: Option<Form>,
     pub(super) source: S,
 }
 
@@ -148,6 +151,7 @@ impl<S> Buffered<S> {
             digits: Digits::of(0),
             element_offset: 0,
             expansion_left: None,
+            listpack_form: None,
             source,
         }
     }
@@ -304,9 +308,17 @@ impl Input<'_> {
         })
     }
 
-    /// Reads a string that holds a listpack. Checks and removes its total length and its end mark.
+    /// Reads a string that holds a listpack. Checks and removes its total length and its end mark, and converts it to
+    /// the current form.
     pub(super) fn listpack(&mut self) -> StepResult<&[u8]> {
-        Ok(foreign::strip(self.string()?)?)
+        let location = self.locate_string()?;
+        let form = Form::of(foreign::strip(self.bytes(location.clone()))?);
+        self.listpack_form = form.or(self.listpack_form);
+        if form == Some(Form::Old) {
+            self.scratch = Form::Current.convert(foreign::strip(self.bytes(location))?);
+            return Ok(&self.scratch);
+        }
+        Ok(foreign::strip(self.bytes(location))?)
     }
 
     #[inline]

@@ -24,8 +24,9 @@ mod values;
 mod write;
 
 pub use compressed::COMPRESSED_MAGIC;
+pub use dovetail_memory::listpack::Form as ListpackForm;
 pub use error::{RdbError, RdbErrorKind, ReadError};
-pub use format::{Format, Omission};
+pub use format::{Format, Omission, Origin, Target};
 pub use input::Source;
 pub use module::{BlockPosition, ModuleBlock};
 pub use push::PushReader;

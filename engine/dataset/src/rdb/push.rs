@@ -6,7 +6,7 @@
 
 use super::input::Buffered;
 use super::read::{Decoder, Event, EventData, EventKind, ReadOptions, SkippedKeys};
-use super::{ChecksumStatus, RdbError, Source};
+use super::{ChecksumStatus, Origin, RdbError, Source};
 use crate::keyspace::cold::Tier;
 use bytes::Bytes;
 use corosensei::stack::DefaultStack;
@@ -134,6 +134,12 @@ impl PushReader {
     #[must_use]
     pub const fn empty_keys_skipped(&self) -> &SkippedKeys {
         &self.data.skipped
+    }
+
+    /// What the snapshot shows of the server that wrote it. Valid once it has ended.
+    #[must_use]
+    pub const fn origin(&self) -> Origin {
+        self.data.origin
     }
 
     /// The next event, as [`Reader::next`](super::Reader::next) returns it; `None` if it needs more bytes.

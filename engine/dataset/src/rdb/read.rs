@@ -4,6 +4,7 @@ mod decoder;
 
 pub(super) use decoder::Decoder;
 
+use super::Origin;
 use super::compressed::Expanding;
 use super::error::{RdbError, ReadError, StepResult};
 use super::input::{Buffered, Source};
@@ -252,6 +253,7 @@ pub(super) struct EventData {
     /// The value of an auxiliary field, or the source of a library.
     value: Vec<u8>,
     pub(super) skipped: SkippedKeys,
+    pub(super) origin: Origin,
 }
 
 impl EventData {
@@ -334,6 +336,12 @@ impl<S: Source> Reader<S> {
     #[must_use]
     pub const fn empty_keys_skipped(&self) -> &SkippedKeys {
         &self.decoder.data.skipped
+    }
+
+    /// What the snapshot shows of the server that wrote it. Valid once it has ended.
+    #[must_use]
+    pub const fn origin(&self) -> Origin {
+        self.decoder.data.origin
     }
 
     /// Returns the source, and the buffered bytes that have not been read. After [`Event::End`], these are

@@ -14,7 +14,7 @@ use super::foreign::unreadable;
 use super::input::Input;
 use super::module::read_items;
 use super::templates::{self, Templates};
-use super::{VALKEY_VERSION, VALKEY_VERSIONS, VERSION_MAX, legacy, value_types};
+use super::{Format, VALKEY_VERSION, VALKEY_VERSIONS, VERSION_MAX, legacy, value_types};
 use crate::keyspace::cold::Tier;
 use crate::value::array::Array;
 use crate::value::restore::{
@@ -27,7 +27,6 @@ use crate::value::stream::Stream;
 use crate::value::{Kind, with_text};
 use bulk::Bulk;
 use dovetail_config::RdbVersionCheck;
-use dovetail_memory::listpack::foreign;
 use dovetail_seam::value_type::{ModuleId, ModuleItem};
 use pages::Paging;
 use std::borrow::Cow;
@@ -56,6 +55,20 @@ impl Dialect {
             (Self::Valkey, *VALKEY_VERSIONS.end())
         };
         (version <= newest || versions == RdbVersionCheck::Relaxed).then_some(dialect)
+    }
+
+    /// Like [`Self::of`], for a payload that begins with `content`. Some tools label every payload with an old version,
+    /// in which Redis had no type 22, so such a value comes from Valkey.
+    pub(super) fn of_payload(
+        content: &[u8],
+        version: u16,
+        versions: RdbVersionCheck,
+    ) -> Option<Self> {
+        let is_valkey_hash = content.first() == Some(&value_types::HASH_EXPIRE_TIMES_VALKEY);
+        if is_valkey_hash && version < Format::Redis8.version() {
+            return Some(Self::Valkey);
+        }
+        Self::of(version, versions)
     }
 }
 
@@ -228,17 +241,19 @@ fn read_blob(
     debug_assert!(is_blob(kind), "a value of type {kind} is no single string");
     // Skip the earliest expire time, if the type has one: the listpack has absolute times.
     let _earliest = ElementReader::earliest(kind, input)?;
-    let blob = input.string()?;
+    let blob = match kind {
+        value_types::HASH_ZIPMAP..=value_types::HASH_ZIPLIST => input.string()?,
+        _ => input.listpack()?,
+    };
     let DecodeContext { limits, seen, .. } = context;
-    let pack = || foreign::strip(blob);
 
     let built = match kind {
         value_types::SET_INTSET => set_from_intset(blob, &limits.set, out),
-        value_types::HASH_LISTPACK => hash_from_listpack(pack()?, &limits.hash, seen, out),
-        value_types::SET_LISTPACK => set_from_listpack(pack()?, &limits.set, seen, out),
-        value_types::ZSET_LISTPACK => zset_from_listpack(pack()?, &limits.zset, seen, out),
+        value_types::HASH_LISTPACK => hash_from_listpack(blob, &limits.hash, seen, out),
+        value_types::SET_LISTPACK => set_from_listpack(blob, &limits.set, seen, out),
+        value_types::ZSET_LISTPACK => zset_from_listpack(blob, &limits.zset, seen, out),
         value_types::HASH_EXPIRE_TIMES_LISTPACK | value_types::SET_EXPIRE_TIMES_LISTPACK => {
-            return expire_times::from_listpack(kind, pack()?, limits, out);
+            return expire_times::from_listpack(kind, blob, limits, out);
         }
         value_types::LIST_ZIPLIST => {
             let mut list = ListLoader::default();

@@ -17,7 +17,10 @@ pub use packer::FilePacker;
 pub(super) use stream::producers_to_save;
 
 use super::read::Usage;
-use super::{BlockPosition, CHECKPOINT_FORMAT, CHECKPOINT_MAGIC, Format, ModuleBlock, opcodes};
+use super::{
+    BlockPosition, CHECKPOINT_FORMAT, CHECKPOINT_MAGIC, Format, ListpackForm, ModuleBlock, Target,
+    opcodes,
+};
 use crate::value::Value;
 use crate::value::expiring::Expired;
 use crate::value::stream::StreamId;
@@ -209,6 +212,7 @@ pub(super) struct State<O: ?Sized> {
     /// The number of bytes that were passed to `output`.
     flushed: u64,
     format: Format,
+    listpacks: ListpackForm,
     /// Whether hashes and sets are written with their expired elements.
     expired: Expired,
     /// Fields or members of the current value are omitted if their expire time is at or before this unix time in ms.
@@ -235,7 +239,8 @@ impl<O> State<O> {
             packed: Vec::new(),
             blob: Vec::new(),
             flushed: 0,
-            format: Format::Redis7,
+            format: Target::DEFAULT.format,
+            listpacks: Target::DEFAULT.listpacks,
             expired: Expired::Included,
             hidden_until: 0,
             pending_ids: Vec::new(),
@@ -292,6 +297,19 @@ impl<S: Sink> Writer<S> {
     fn write(&mut self, write: impl FnOnce(&mut Encoder<'_>)) -> WriteResult<S> {
         write(self.encoder());
         self.0.output.error.take().map_or(Ok(()), Err)
+    }
+
+    /// A writer of one DUMP payload for `target`.
+    pub(super) fn for_payload(sink: S, compression: Compression, target: Target) -> Self {
+        let mut writer = Self::new(sink, WriteOptions::with_checksum(compression));
+        writer.0.format = target.format;
+        writer.set_listpack_form(target.listpacks);
+        writer
+    }
+
+    /// Chooses the form of listpacks; see [`Target::listpacks`].
+    pub const fn set_listpack_form(&mut self, form: ListpackForm) {
+        self.0.listpacks = form;
     }
 
     /// Makes the writer omit expired fields and members. Needed if the format cannot store their expire times and no

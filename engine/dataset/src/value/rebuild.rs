@@ -51,6 +51,8 @@ pub struct ExpireTimeCommand {
     pub name: &'static str,
     /// The keyword before the number of elements: `FIELDS` or `MEMBERS`.
     pub keyword: &'static str,
+    /// Whether servers that lack the command should skip it; see [`CommandSink::optional`].
+    pub is_optional: bool,
 }
 
 impl ExpireTimeCommand {
@@ -58,11 +60,13 @@ impl ExpireTimeCommand {
     pub const FIELDS: Self = Self {
         name: "HPEXPIREAT",
         keyword: "FIELDS",
+        is_optional: false,
     };
     /// SPEXPIREAT, which sets the expire time of set members.
     pub const MEMBERS: Self = Self {
         name: "SPEXPIREAT",
         keyword: "MEMBERS",
+        is_optional: true,
     };
 
     const fn of(kind: Kind) -> Self {

@@ -153,20 +153,8 @@ fn element(bytes: &[u8]) -> Result<(Item<'_>, usize), Unreadable> {
         return Ok((Item::Bytes(text), text.len() + 2));
     }
 
-    let head = match bytes[0] {
-        0xf5.. => return Err(Unreadable::Element),
-        0xe0..=0xef => 2,
-        0xf0 => 5,
-        _ => 1,
-    };
-    if bytes.len() < head {
-        return Err(Unreadable::Element);
-    }
-
-    let len = head_and_text(bytes);
-    let Some(after) = bytes.get(len..) else {
-        return Err(Unreadable::Element);
-    };
+    let len = stated_len(bytes).ok_or(Unreadable::Element)?;
+    let after = bytes.get(len..).ok_or(Unreadable::Element)?;
 
     // The element ends with its length again, for reading backwards.
     let (back, width) = back_of(len);
@@ -179,6 +167,18 @@ fn element(bytes: &[u8]) -> Result<(Item<'_>, usize), Unreadable> {
         return Err(Unreadable::Back);
     }
     Ok((step(bytes).0, len + width))
+}
+
+/// The size that the element at the beginning of `bytes` states, without its back-length. `None` if its head is invalid.
+#[inline(always)]
+pub(super) fn stated_len(bytes: &[u8]) -> Option<usize> {
+    let head = match bytes.first()? {
+        0xf5.. => return None,
+        0xe0..=0xef => 2,
+        0xf0 => 5,
+        _ => 1,
+    };
+    (bytes.len() >= head).then(|| head_and_text(bytes))
 }
 
 /// Whether `item` is encoded in `bytes` exactly as this server would encode it.

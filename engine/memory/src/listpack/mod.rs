@@ -10,11 +10,13 @@
 //! Source: the listpack specification, <https://github.com/antirez/listpack/blob/master/listpack.md>.
 
 pub mod foreign;
+mod form;
 mod item;
 #[cfg(test)]
 mod tests;
 
 use crate::splice::Splice;
+pub use form::Form;
 pub use item::{Encoded, Item};
 use item::{back_width, decode, head_and_text, length_behind, step};
 use std::ops::Range;

@@ -22,7 +22,9 @@ use dovetail_core::embed::Embedded;
 use dovetail_seam::host::{
     AllocatorHost, ConfigHost, ForkHost, Host, LogHost, NetworkHost, ProcessHost,
 };
-use dovetail_seam::log_event::{CONDITION_BEGAN, LOAD_CARRIED, LogEvent, LogLevel, QUORUM_PROBLEM};
+use dovetail_seam::log_event::{
+    CONDITION_BEGAN, LISTPACK_FORM, LOAD_CARRIED, LogEvent, LogLevel, QUORUM_PROBLEM,
+};
 use dovetail_seam::persistence::{
     FileRole, Format, PersistError, PersistResult, Persistence, PersistenceEntry, Save, SaveKind,
     Settings, SharedDisk, StoredFile, StoredFiles,
@@ -133,13 +135,14 @@ pub(crate) fn replay_more(engine: &mut Embedded) -> Result<bool, String> {
     }
 }
 
-/// Shows warnings to the user. Warnings about the data of modules are left out: the report of the conversion lists
-/// these data. So are alerts and the state of a quorum, which concern only a server.
+/// Shows warnings to the user. Warnings about the data of modules and about listpacks are left out: the report of the
+/// conversion has them. So are alerts and the state of a quorum, which concern only a server.
 struct ReplayHost;
 
 impl LogHost for ReplayHost {
     fn log(&mut self, event: LogEvent, line: &str) {
-        let is_left_out = [LOAD_CARRIED, CONDITION_BEGAN, QUORUM_PROBLEM].contains(&event);
+        let is_left_out =
+            [LOAD_CARRIED, LISTPACK_FORM, CONDITION_BEGAN, QUORUM_PROBLEM].contains(&event);
         if event.level == LogLevel::Warning && !is_left_out {
             // Nothing can be done if standard error is closed.
             let _ignored = writeln!(io::stderr(), "{line}");

@@ -4,7 +4,7 @@ use super::Request;
 use crate::modules::ModuleCounts;
 use crate::snapshot::Excerpt;
 use crate::text_report::{excerpt_text, grouped, plural, put};
-use dovetail_dataset::rdb::{Format, Omission};
+use dovetail_dataset::rdb::{Format, ListpackForm, Omission, Target};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -34,6 +34,8 @@ pub(crate) struct Contents {
     pub(super) empty: u64,
     /// Set if the input has a replication id and offset. The output omits them, and the report says so.
     pub(super) has_position: bool,
+    /// Set if a value has an element that the two forms of listpacks encode differently.
+    pub(super) depends_on_listpack_form: bool,
     /// The values and blocks of modules that were written.
     pub(super) modules: ModuleCounts,
     /// The values and blocks of modules that `--drop-type` has left out.
@@ -116,6 +118,14 @@ impl Contents {
         }
         if self.has_position {
             out.push_str("  left out: the position in the replication stream: replicas copy the whole dataset again\n");
+        }
+        if self.depends_on_listpack_form {
+            let readers = match Target::named(request.format).listpacks {
+                ListpackForm::Current => "Redis 8.8, Valkey 9.1 and later",
+                ListpackForm::Old => "servers before Redis 8.8 and Valkey 9.1",
+            };
+            let why = "a value has an element that other versions store differently";
+            put!(out, "  only for {readers}: {why}");
         }
         out
     }

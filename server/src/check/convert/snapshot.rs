@@ -11,8 +11,8 @@ use crate::source::SourceFile;
 use dovetail_backends::sys::clock;
 use dovetail_config::REDIS_VERSION;
 use dovetail_dataset::rdb::{
-    Batch, Compression, Event, LoadedKey, Omission, ReadError, Reader, WriteChecksum, WriteOptions,
-    Writer,
+    Batch, Compression, Event, LoadedKey, Omission, ReadError, Reader, Target, WriteChecksum,
+    WriteOptions, Writer,
 };
 use dovetail_dataset::value::expiring::is_hollow;
 use dovetail_dataset::value::module::ModuleTypes;
@@ -95,6 +95,7 @@ pub(super) fn convert_with(
     }
 
     converter.contents.empty = reader.empty_keys_skipped().count;
+    converter.contents.depends_on_listpack_form = reader.origin().listpacks.is_some();
     let (mut source, rest) = reader.into_rest();
     let next = match rest.first() {
         Some(byte) => Some(*byte),
@@ -141,7 +142,9 @@ impl<'r> Converter<'r> {
     }
 
     fn begin(&mut self, is_base: bool) -> io::Result<()> {
-        self.writer.begin_format(self.request.format)?;
+        let target = Target::named(self.request.format);
+        self.writer.set_listpack_form(target.listpacks);
+        self.writer.begin_format(target.format)?;
         // Leave out expired fields: in a format without their expire times they would reappear.
         self.writer.leave_out_expired_elements();
         self.writer.aux(b"redis-ver", REDIS_VERSION.as_bytes())?;

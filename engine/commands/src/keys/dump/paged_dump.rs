@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use dovetail_command::cold::unreadable;
-use dovetail_command::options::compression;
+use dovetail_command::options::{compression, payload_target};
 use dovetail_command::paged::{self, ReplyPart, ReplyProgress, StreamedReply};
 use dovetail_command::{Ctx, Outcome};
 use dovetail_dataset::keyspace::Key;
@@ -39,7 +39,7 @@ impl Measuring {
         let value = FrozenValue::of(tier, ctx.keyspace.peek_db(ctx.db).read(key)?)?;
         Some(Self {
             tier: Rc::clone(tier),
-            dump: PagedDump::new(value, compression(ctx)),
+            dump: PagedDump::new(value, compression(ctx), payload_target(ctx)),
             len: 0,
             pieces: Vec::new(),
             slices: Slices::new(tier),

@@ -9,9 +9,9 @@ use dovetail_aof::{AofItem, Reader};
 use dovetail_base::DbIndex;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::number::parse_u64;
-use dovetail_command::Flags;
 use dovetail_command::keys::keys_of;
 use dovetail_command::spec::{KeyFlags, Traits};
+use dovetail_command::{Flags, Group};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::value::module::linked_keys;
 use dovetail_resp::Args;
@@ -132,8 +132,10 @@ impl Exports {
             return Err("a client has removed all keys");
         }
 
+        // Of the commands that Redis 7.0 lacks, only those for the TTLs of hash fields are propagated without a script.
+        let is_optional = row.is_newer && row.spec.group != Group::Hash;
         for export in &mut self.all {
-            export.on_change(*db, &keys, args, row.is_newer);
+            export.on_change(*db, &keys, args, is_optional);
         }
         Ok(())
     }

@@ -190,19 +190,19 @@ impl Export {
         }
     }
 
-    /// Adds a change to the queue, if the target needs it. `is_newer` says that Redis 7.0 lacks the command.
+    /// Adds a change to the queue, if the target needs it. `is_optional` says that a target may skip it.
     pub(super) fn on_change(
         &mut self,
         db: DbIndex,
         keys: &[ChangedKey<'_>],
         args: &Args<'_>,
-        is_newer: bool,
+        is_optional: bool,
     ) {
         if !self.machine.sends_changes() || !self.transfer.needs_change(keys) {
             return;
         }
         self.select(db);
-        if is_newer {
+        if is_optional {
             write::optional(&mut self.queue, &args.iter_from(0).collect::<Vec<_>>())
         } else {
             write::request(&mut self.queue, args)

@@ -22,12 +22,11 @@ impl Imports {
             return;
         }
 
-        // Only Dovetail replicas read the expire times of elements, so that identifies them.
         if server
             .replication
             .replicas()
             .servers()
-            .all(|replica| replica.reads_element_expire_times())
+            .all(Replica::is_dovetail)
         {
             announce_former_migrations(server);
         } else {
@@ -36,8 +35,7 @@ impl Imports {
 
         // Go on only if each replica runs Dovetail or is getting a snapshot: other servers do not tolerate a
         // repeated announcement.
-        let may_hear =
-            |row: &Replica| row.reads_element_expire_times() || row.stage().save_number().is_some();
+        let may_hear = |row: &Replica| row.is_dovetail() || row.stage().save_number().is_some();
         if !server.replication.replicas().servers().all(may_hear) {
             return;
         }

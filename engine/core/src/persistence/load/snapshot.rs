@@ -319,6 +319,11 @@ pub(super) fn end_snapshot(
 
     if let Some(checkpoint) = loading.checkpoint.take() {
         checkpoint.end();
+    } else {
+        server.keyspace.set_origin(match &part.reader {
+            SnapshotReader::File(reader) => reader.origin(),
+            SnapshotReader::Primary(reader) => reader.origin(),
+        });
     }
     log_carried(&server.commands, &mut *server.host, loading);
     // During an asynchronous load, the old dataset keeps its blocks until it is replaced.

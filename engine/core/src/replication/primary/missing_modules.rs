@@ -8,7 +8,6 @@ use super::resync::replica_name;
 use crate::server_state::ServerState;
 use dovetail_command::Module;
 use dovetail_command::opaque::{module_name, module_with_type};
-use dovetail_dataset::rdb::Format;
 use dovetail_dataset::value::module::StoredType;
 use dovetail_seam::log_event;
 
@@ -31,7 +30,10 @@ pub(in crate::replication) fn warn_of_missing_modules(server: &mut ServerState) 
 
     let modules = server.commands.modules();
     // An `rdb-format` that has arrays says that the operator has chosen such replicas.
-    let configured: Format = server.config.persistence.rdb_format.into();
+    let configured = server
+        .keyspace
+        .target(server.config.persistence.rdb_format)
+        .format;
     let has_arrays = server.keyspace.format_for_types(configured) != configured;
 
     let replicas = server.replication.replicas.iter_mut();

@@ -11,7 +11,7 @@
 
 pub(super) mod disk_backlog;
 pub(super) mod failover;
-pub(super) mod field_ttls;
+mod formats;
 mod held_writes;
 pub(super) mod memory_limit;
 pub(super) mod missing_modules;

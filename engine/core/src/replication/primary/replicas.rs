@@ -171,8 +171,8 @@ pub(crate) struct Replica {
     pub(in crate::replication) is_recovering: bool,
     /// The replica accepts a new replication ID in the reply to PSYNC (`capa psync2`).
     pub(in crate::replication) supports_psync2: bool,
-    /// The replica can read the expire times of hash fields and set members in a snapshot (`capa element-deadlines`).
-    pub(in crate::replication) reads_element_expire_times: bool,
+    /// The replica runs Dovetail, so it reads every RDB format (`capa element-deadlines`).
+    pub(in crate::replication) is_dovetail: bool,
     /// The format of the seed that the replica has asked for (`capa seed:FORMAT`), unless it cannot get one.
     pub(in crate::replication) seed_format: Option<Box<[u8]>>,
     /// The mark of a seed, and the number of its bytes that the replica has already (`capa seed-part:MARK:BYTES`).
@@ -183,8 +183,8 @@ pub(crate) struct Replica {
     pub(in crate::replication) checked_types: Vec<TypeName>,
     /// Whether the log has said that the replica must know arrays.
     pub(in crate::replication) is_warned_of_arrays: bool,
-    /// The replica executes CLUSTER SETSLOT in the replication stream, as Valkey does since version 8.
-    pub(in crate::replication) follows_slot_changes: bool,
+    /// The major version that the replica has announced. Valkey does so since version 8, and Redis never does.
+    pub(in crate::replication) major_version: Option<u64>,
     /// The replica wants a snapshot but no changes after it.
     pub(in crate::replication) wants_snapshot_only: bool,
     /// The replica loads the snapshot from the socket, and would rather save CPU time than bytes (`rdb-no-compress`).
@@ -226,13 +226,13 @@ impl Replica {
             supports_eof: false,
             is_recovering: false,
             supports_psync2: false,
-            reads_element_expire_times: false,
+            is_dovetail: false,
             seed_format: None,
             seed_part: None,
             modules: Vec::new(),
             checked_types: Vec::new(),
             is_warned_of_arrays: false,
-            follows_slot_changes: false,
+            major_version: None,
             wants_snapshot_only: false,
             skips_compression: false,
             skips_checksum: false,
@@ -254,7 +254,7 @@ impl Replica {
         self.supports_eof |= name.eq_ignore_ascii_case(b"eof");
         self.is_recovering |= name.eq_ignore_ascii_case(b"recovery");
         self.supports_psync2 |= name.eq_ignore_ascii_case(b"psync2");
-        self.reads_element_expire_times |= name.eq_ignore_ascii_case(b"element-deadlines");
+        self.is_dovetail |= name.eq_ignore_ascii_case(b"element-deadlines");
         if let Some(format) = name.strip_prefix(SEED_CAPA.as_bytes())
             && format.len() <= SEED_FORMAT_BYTES_MAX
         {
@@ -341,12 +341,12 @@ impl Replica {
 
     /// The replica executes CLUSTER SETSLOT in the replication stream, as Valkey does since version 8.
     pub(crate) const fn follows_slot_changes(&self) -> bool {
-        self.follows_slot_changes
+        matches!(self.major_version, Some(8..))
     }
 
-    /// The replica can read the expire times of hash fields and set members in a snapshot (`capa element-deadlines`).
-    pub(crate) const fn reads_element_expire_times(&self) -> bool {
-        self.reads_element_expire_times
+    /// Whether the replica runs Dovetail.
+    pub(crate) const fn is_dovetail(&self) -> bool {
+        self.is_dovetail
     }
 
     /// The progress of the synchronization.

@@ -7,7 +7,7 @@
 //! changes since then for them, in memory or on disk. A new replica with tiering can get a checkpoint instead (`seeding`).
 
 use super::disk_backlog::{await_return, is_held_for_replica};
-use super::field_ttls::FieldTtls;
+use super::formats::{choose_format, warn_of_format};
 use super::overruns::overrun_name;
 use super::replicas::{FullResync, Replica, SnapshotParts, Stage, SyncCommand};
 use super::send::drop_replica;
@@ -23,7 +23,6 @@ use crate::replication::seeding::Seeder;
 use crate::replication::stream::history::ReplicationId;
 use crate::server_state::ServerState;
 use dovetail_base::{ConnId, Micros};
-use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::Format;
 use dovetail_seam::log_event::{self, LogValue};
 use dovetail_seam::persistence::SaveKind;
@@ -39,8 +38,6 @@ pub(in crate::replication) struct Snapshots {
     file_child: Option<u64>,
     transfers: Transfers,
     seeder: Seeder,
-    /// Sends replicas the expire times of elements that their snapshot has left out.
-    pub(in crate::replication) field_ttls: FieldTtls,
     /// Some replica has got the maximum bytes of a snapshot for one iteration, and more are ready.
     pub(in crate::replication) has_more_to_send: bool,
 }
@@ -140,10 +137,10 @@ impl Snapshots {
             return self.begin_seed(server, &waiting);
         }
 
-        let configured = server.config.persistence.rdb_format.into();
-        let file_format = server.keyspace.snapshot_format(configured);
+        let preferred = server.keyspace.target(server.config.persistence.rdb_format);
+        let file_format = server.keyspace.snapshot_format(preferred.format);
         let format = if parts.keys {
-            format_for(&mut waiting, configured, file_format, &server.keyspace)
+            choose_format(server, &mut waiting, file_format)
         } else {
             Format::Redis7
         };
@@ -175,9 +172,13 @@ impl Snapshots {
         self.file_child =
             (done.is_ok() && !is_diskless).then_some(server.persistence.saves_begun());
 
+        let sent_format = if is_diskless { format } else { file_format };
         for row in waiting {
             match &done {
-                Ok(()) => announce_snapshot(server, &row),
+                Ok(()) => {
+                    announce_snapshot(server, &row);
+                    warn_of_format(server, &row, sent_format);
+                }
                 Err(why) => {
                     let line = format!("BGSAVE for replication failed: {why}");
                     drop_replica(&mut *server.host, &mut server.clients, row.conn, &line);
@@ -223,11 +224,6 @@ impl Snapshots {
         drop(ctx);
 
         self.transfers.begin_diskless(server);
-        // This format cannot hold the expire times of fields and members, so they follow as
-        // commands.
-        if server.keyspace.snapshot_format(wanted.format) != wanted.format {
-            self.field_ttls.begin_walk(&mut server.keyspace);
-        }
 
         let line = format!("Background RDB transfer started {how}");
         server.host.log(log_event::REPLICA_SNAPSHOT_STARTED, &line);
@@ -532,28 +528,4 @@ pub(crate) fn forget_replica(server: &mut ServerState, id: ConnId) {
     await_return(server, id);
     server.replication.remove_replica(id, server.now.monotonic);
     server.update_restriction();
-}
-
-/// Chooses the format of the next snapshot for replicas; `file_format` is the format used on disk. Replicas that
-/// need another format are removed from `waiting`, and get the next snapshot.
-///
-/// A client that wants only the snapshot, such as `redis-cli --rdb`, makes a backup, which must be complete.
-/// Replicas that might not understand `file_format` get the oldest format that has all keys, and then the expire times of
-/// elements. Redis does not name its version, so only the `configured` format can say that all replicas read that of 8.8.
-fn format_for(
-    waiting: &mut Vec<Replica>,
-    configured: Format,
-    file_format: Format,
-    keyspace: &Keyspace,
-) -> Format {
-    let common = match configured {
-        Format::Redis88 => configured,
-        _ => keyspace.format_for_types(Format::Redis7),
-    };
-    let reads_files = |row: &Replica| row.reads_element_expire_times || row.wants_snapshot_only;
-    if file_format == common || waiting.iter().all(reads_files) {
-        return file_format;
-    }
-    waiting.retain(|row| !row.wants_snapshot_only);
-    common
 }

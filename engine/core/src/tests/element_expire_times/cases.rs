@@ -1,7 +1,6 @@
 //! Single cases of fields and members with expire times, most of them with many expired elements that are still stored.
 
 use super::*;
-use crate::tests::replication::{attach_replica, stream_position};
 
 /// Gives `key` many members or fields that expire at 1,000,010, and one that stays.
 fn fill(rig: &mut Rig, client: usize, key: &str, count: u32) {
@@ -15,105 +14,6 @@ fn fill(rig: &mut Rig, client: usize, key: &str, count: u32) {
     assert_eq!(rig.run(client, &[&line]), ":1\r\n");
     let line = format!("{write} {key} {keyword} 1 stays{value}");
     assert_eq!(rig.run(client, &[&line]), ":1\r\n");
-}
-
-/// The keys of all expire times in the stream from `offset` on, in order. A replica that comes back continues there.
-fn keys_with_ttls(rig: &Rig, offset: u64) -> Vec<String> {
-    let mut stream = ReplyBuf::default();
-    let backlog = rig.engine.server.replication.backlog();
-    backlog.read(offset, usize::MAX, &mut stream);
-    let stream = String::from_utf8(stream.to_vec()).unwrap();
-    let words: Vec<&str> = stream.lines().collect();
-    let records = words.iter().enumerate();
-    // The key stands in front of the name; see `write::optional`.
-    let records = records.filter(|(_, word)| **word == "HPEXPIREAT");
-    records.map(|(at, _)| words[at - 2].to_owned()).collect()
-}
-
-#[test]
-fn a_replica_that_cannot_read_expire_times_gets_each_once_even_after_a_broken_connection() {
-    let (mut rig, client) = rig_with(&[]);
-    let mut wanted = Vec::new();
-    for db in 0..2 {
-        rig.run(client, &[&format!("SELECT {db}")]);
-        for n in 0..300 {
-            let key = format!("h{db}-{n}");
-            let line = format!("HSETEX {key} PXAT 2000000 FIELDS 1 f v");
-            assert_eq!(rig.run(client, &[&line]), ":1\r\n");
-            wanted.push(key);
-        }
-    }
-    let replica = attach_replica(&mut rig, 7001);
-    let (_, begin) = stream_position(&rig);
-    rig.engine
-        .replicator
-        .field_ttls()
-        .begin_walk(&mut rig.engine.server.keyspace);
-    rig.end_iteration();
-    rig.end_iteration();
-    rig.finish(replica);
-    let sent = keys_with_ttls(&rig, begin).len();
-    assert!((1..600).contains(&sent), "{sent} were sent");
-    assert!(!rig.must_continue(), "it waits for the replica");
-    attach_replica(&mut rig, 7001);
-    let mut iterations = 0;
-    while rig
-        .engine
-        .replicator
-        .field_ttls()
-        .has_work(&rig.engine.server)
-    {
-        rig.end_iteration();
-        iterations += 1;
-        assert!(iterations < 1000, "it comes to an end");
-    }
-    rig.end_iteration();
-    let mut seen = keys_with_ttls(&rig, begin);
-    seen.sort();
-    wanted.sort();
-    assert_eq!(seen, wanted);
-}
-
-#[test]
-fn a_hash_that_moves_behind_the_scan_still_gets_its_expire_times() {
-    const KEYS: usize = 600;
-    for (line, name) in [
-        ("RENAME old# new#", "new#"),
-        ("COPY old# new#", "new#"),
-        ("MOVE old# 0", "old#"),
-        ("SWAPDB 0 1", "old#"),
-    ] {
-        let for_each_key = |line: &str| {
-            let mut lines = Vec::from_iter((0..KEYS).map(|n| line.replace('#', &n.to_string())));
-            lines.dedup();
-            lines
-        };
-        let (mut rig, client) = rig_with(&[]);
-        rig.run(client, &["SELECT 1"]);
-        for line in for_each_key("HSETEX old# PXAT 2000000 FIELDS 1 f v") {
-            rig.run(client, &[&line]);
-        }
-        rig.run(client, &["MULTI"]);
-        for line in for_each_key(line) {
-            rig.run(client, &[&line]);
-        }
-
-        attach_replica(&mut rig, 7001);
-        let (_, begin) = stream_position(&rig);
-        let keyspace = &mut rig.engine.server.keyspace;
-        rig.engine.replicator.field_ttls().begin_walk(keyspace);
-        rig.end_iteration();
-        let sent = keys_with_ttls(&rig, begin).len();
-        assert!((1..KEYS).contains(&sent), "{sent} were sent");
-        rig.run(client, &["EXEC"]);
-        (0..1000).for_each(|_| rig.end_iteration());
-
-        let seen = keys_with_ttls(&rig, begin);
-        let missing = for_each_key(name)
-            .into_iter()
-            .find(|key| !seen.contains(key));
-        assert_eq!(missing, None, "{line}");
-    }
 }
 
 #[test]
@@ -238,6 +138,26 @@ fn only_elements_that_expire_after_watch_abort_a_transaction() {
         assert_eq!(hidden(&rig), 0);
         assert_eq!(rig.run(client, &["EXEC"]), reply, "{later}");
     }
+}
+
+#[test]
+fn a_field_that_has_just_expired_aborts_a_transaction() {
+    let (mut rig, client) = rig_with(&[]);
+    fill(&mut rig, client, "h", 1);
+    rig.run(client, &["WATCH h", "MULTI", "PING"]);
+    rig.advance_ms(11);
+    assert_eq!(rig.run(client, &["EXEC"]), "*-1\r\n");
+}
+
+#[test]
+fn an_expired_field_that_is_still_stored_cannot_be_renewed() {
+    let (mut rig, client) = rig_with(&[]);
+    rig.engine.server.keyspace.active_expire = false;
+    fill(&mut rig, client, "h", 1);
+    rig.advance_ms(1000);
+    assert_eq!(hidden(&rig), 1);
+    let reply = rig.run(client, &["HEXPIRE h 100 FIELDS 1 e0", "HEXISTS h e0"]);
+    assert_eq!(reply, "*1\r\n:-2\r\n:0\r\n");
 }
 
 #[test]

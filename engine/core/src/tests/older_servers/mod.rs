@@ -1,4 +1,4 @@
-//! The AOF and the replicas get only commands and options that Redis 7.0 knows.
+//! The AOF and the replicas get only commands and options that Redis 7.0 knows, except for the TTLs of hash fields.
 //! That holds whatever clients send: every writing command is tried with all of its options.
 
 mod words;
@@ -88,7 +88,11 @@ fn records_have_only_words_that_redis_7_knows_and_make_equal_data() {
         if records.is_empty() {
             wrong.push(format!("{request}: nothing"));
         }
-        let unknown = records.iter().filter(|record| !language.has(record));
+        // Redis 7.4 has the TTLs of fields, but not HSETEX.
+        let is_too_new = |record: &Record| record[0] == b"HSETEX" && !request.contains("HSETEX");
+        let unknown = records
+            .iter()
+            .filter(|record| !language.has(record) || is_too_new(record));
         wrong.extend(unknown.map(|record| format!("{request}: {}", shown(record))));
         pair.replicate();
         let (rig, client) = &mut pair.replica;

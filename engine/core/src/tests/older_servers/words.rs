@@ -1,4 +1,4 @@
-//! Whether a record has only a command and options that Redis 7.0 knows.
+//! Whether a record has only a command and options that Redis 7.0 knows, or sets the TTLs of hash fields.
 
 use crate::commands::SERVER_FAMILIES;
 use crate::tests::FAMILIES;
@@ -11,6 +11,12 @@ use std::collections::BTreeMap;
 pub(super) type Record = Vec<Vec<u8>>;
 
 const COMMANDS: &str = include_str!("redis7.txt");
+/// The newer commands that a record may have, for the TTLs of hash fields. They have no conditions or relative times.
+const FIELD_TTLS: [&str; 3] = [
+    "HPEXPIREAT key time FIELDS count field [field ...]",
+    "HPERSIST key FIELDS count field [field ...]",
+    "HSETEX key <PXAT time | KEEPTTL> FIELDS count field value [field value ...]",
+];
 
 /// The records in `bytes`.
 pub(super) fn records_of(bytes: &[u8]) -> Vec<Record> {
@@ -49,7 +55,7 @@ pub(super) struct Language(BTreeMap<String, Vec<Argument>>);
 impl Language {
     pub(super) fn of_redis_7() -> Self {
         let lines = COMMANDS.lines().filter(|line| !line.starts_with('#'));
-        let commands = lines.map(|line| {
+        let commands = lines.chain(FIELD_TTLS).map(|line| {
             let containers = ["XGROUP ", "FUNCTION "];
             let words = 1 + usize::from(containers.iter().any(|name| line.starts_with(name)));
             let name: Vec<&str> = line.split(' ').take(words).collect();

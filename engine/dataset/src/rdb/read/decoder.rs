@@ -13,7 +13,7 @@ use crate::rdb::values::{
     DecodeContext, Dialect, PartialValue, Progress, begin_value, read_string, stream::producers,
 };
 use crate::rdb::{CHECKPOINT_FORMAT, CHECKPOINT_MAGIC};
-use crate::rdb::{PRODUCERS_FIELD, opcodes, value_types};
+use crate::rdb::{Origin, PRODUCERS_FIELD, opcodes, value_types};
 use crate::value::restore::{BuiltBody, BuiltValue, InvalidValue};
 use crate::value::stream::Producers;
 use dovetail_base::crc64::Crc64;
@@ -91,6 +91,10 @@ impl Decoder {
             self.data.batch.clear();
         }
         let step = self.next_step(input);
+        self.data.origin = Origin {
+            is_valkey: self.context.dialect == Dialect::Valkey,
+            listpacks: input.listpack_form,
+        };
         self.is_batch_lent = matches!(step, Ok(EventKind::Keys));
         let key = self.current_key.as_ref();
         step.map_err(|reason| RdbError {

@@ -156,7 +156,7 @@ fn a_payload_in_parts_is_the_same_although_time_passes() {
         cursor = store.scan(cursor, &mut |entry| {
             clock.set(500);
             let whole = dump(entry, Compression::On);
-            let mut partial = PartialDump::new(Compression::On);
+            let mut partial = PartialDump::new(Compression::On, crate::rdb::Target::DEFAULT);
             while !partial.advance(entry) {
                 clock.set(clock.get() + 100);
             }

@@ -3,7 +3,7 @@
 use super::{CHUNK_BYTES, Encoder, LongTexts};
 use crate::rdb::read::Usage;
 use crate::rdb::values::NODE_LISTPACK;
-use crate::rdb::{Format, opcodes, value_types};
+use crate::rdb::{Format, ListpackForm, opcodes, value_types};
 use crate::value::compressed::decompress;
 use crate::value::expiring::is_expiring_tag;
 use crate::value::hash::{HashRef, is_packed_table};
@@ -236,10 +236,22 @@ impl Encoder<'_> {
         blob.clear();
         blob.shrink_to(ROOM_BYTES);
         blob.extend_from_slice(&file_length(len));
+        let start = blob.len();
         write(&mut blob);
+        if self.may_need_old_form(len) {
+            let old = ListpackForm::Old.convert(&blob[start..]);
+            blob = [file_length(old.len()).as_slice(), &old].concat();
+        }
         blob.push(PACK_END);
         self.long_text(&blob);
         self.blob = blob;
+    }
+
+    /// Whether a listpack of `len` bytes may have to be written in another form than it has in memory.
+    pub(super) fn may_need_old_form(&self, len: usize) -> bool {
+        ListpackForm::may_matter_in(len)
+            && self.listpacks == ListpackForm::Old
+            && self.format.may_have_old_listpacks()
     }
 
     #[inline]

@@ -35,7 +35,7 @@ impl Encoder<'_> {
     ) -> Option<PartStart> {
         if from == PartStart::BEGINNING {
             debug_assert_eq!(self.written(), 0, "a payload begins with the type");
-            self.format = Format::for_value(entry);
+            self.format = self.format.for_payload(entry);
             // A DUMP payload goes to a client, so leave out the fields and members that have expired.
             self.expired = Expired::Skipped;
             self.value_type(entry);
@@ -248,6 +248,7 @@ impl Encoder<'_> {
         if let StoredNode::Compressed { bytes, is_plain } = node
             && let Some(lzf) = bytes.as_lzf()
             && !is_plain
+            && !self.may_need_old_form(bytes.plain_len())
             && !matches!(self.long_texts, LongTexts::Plain)
         {
             self.length(NODE_LISTPACK);
@@ -299,6 +300,7 @@ impl Writer<Pieces> {
             LongTexts::Noted(_) => LongTexts::Noted(Vec::new()),
         };
         other.0.format = self.0.format;
+        other.0.listpacks = self.0.listpacks;
         other.0.expired = self.0.expired;
         other.0.serves_clients = true;
         other

@@ -34,9 +34,7 @@ pub(super) use packed::packed;
 use super::hash::HashRef;
 use super::set::SetRef;
 use super::table::Table;
-use super::{
-    Item, Kind, TAG_HASH_EXPIRING, TAG_SET_EXPIRING, Value, kind_of, kind_of_tag, with_text,
-};
+use super::{Item, Kind, TAG_HASH_EXPIRING, TAG_SET_EXPIRING, Value, kind_of, kind_of_tag};
 use dovetail_memory::listpack::Finder;
 use dovetail_memory::{Body, EntryMut, EntryRef, INNER_TAGS, InnerSummary};
 
@@ -351,30 +349,6 @@ pub(crate) fn note_stored(entry: &mut EntryMut<'_, Value>) {
     {
         entry.note_inner_expire_time(at, earliest);
     }
-}
-
-/// Does one scan step, and visits the unexpired elements that have a TTL. Returns the next cursor, 0 at the
-/// end. It needs no cold page.
-pub fn scan_expire_times(
-    entry: EntryRef<'_, Value>,
-    cursor: u64,
-    visit: &mut dyn FnMut(&[u8], u64),
-) -> u64 {
-    let now_ms = entry.now_ms();
-    if let Some(Source::Table(table)) = Source::of(entry) {
-        return table.scan_expire_times(cursor, &mut |element, at| {
-            if at > now_ms {
-                visit(element, at);
-            }
-        });
-    }
-
-    each(entry, Expired::Skipped, |element, _, at| {
-        if at > 0 {
-            with_text(element, |element| visit(element, at));
-        }
-    });
-    0
 }
 
 /// Removes up to `most` expired elements, the earliest first, after calling `seen` with each. Returns whether

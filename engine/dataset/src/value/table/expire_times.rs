@@ -89,21 +89,6 @@ impl Table {
         all.map(|(element, score)| (element, expire_time_of(score)))
     }
 
-    /// Does one step of a scan of the elements that have a TTL. Returns the next cursor, 0 at the end.
-    pub(in crate::value) fn scan_expire_times(
-        &self,
-        cursor: u64,
-        visit: &mut dyn FnMut(&[u8], u64),
-    ) -> u64 {
-        let Some(expire_times) = &self.expire_times else {
-            return 0;
-        };
-        let rehash = |element: &[u8]| self.hash(element);
-        expire_times.scan(cursor, &rehash, &mut |element, score| {
-            visit(element, expire_time_of(score));
-        })
-    }
-
     /// When the last element expires; `None` if one has no TTL.
     pub(in crate::value) fn last_expire_time(&self) -> Option<u64> {
         self.expire_time_at(self.len().checked_sub(1)?)
