@@ -455,13 +455,30 @@ fn five_restores_leave_the_seconds_before_the_first_one() {
 }
 
 #[test]
-fn the_oldest_base_outlasts_a_runaway_writer() {
+fn an_import_of_a_third_of_the_size_does_not_pause_a_new_history() {
     let mut diary = Diary::new(1);
-    diary.set_retention("1h 3kb");
+    diary.set_retention("1h 200kb");
+    diary.write(1);
+    diary.ask(&format!("SET import {}", "x".repeat(70_000)));
+    diary.write(10);
+    diary.expect_progress();
+    assert!(!diary.has_alert("history-failed"));
+}
+
+#[test]
+fn the_data_from_before_the_history_outlast_a_runaway_writer() {
+    let mut diary = Diary::new(1);
+    diary.set_retention("off");
+    diary.ask(&format!("SET precious {}", "x".repeat(1000)));
+    diary.idle(1);
+    purge(&diary.disk);
+
+    diary.set_retention("1h 6kb");
     diary.write(2);
-    let oldest = diary.catalog().bases.remove(0);
+    diary.ask("DEL precious");
     diary.churn(31);
-    assert_eq!(diary.catalog().bases[0], oldest);
+    let oldest = diary.catalog().bases.remove(0);
+    assert!(diary.read(&oldest, oldest.checksum).contains("precious"));
     assert!(diary.has_alert("history-short") && !diary.has_alert("history-damaged"));
 }
 

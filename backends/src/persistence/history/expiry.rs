@@ -3,9 +3,7 @@
 //! The oldest bases go before their logs, which nothing then leads to. Any other log is removed from its end. If a crash or a
 //! power loss still leaves a gap after a base, a restore finds it and refuses.
 
-use super::priority::{
-    self, EMPTY_BASE_BYTES, File, GENERATIONS, Generation, Keep, Limits, Plan, Volume, total,
-};
+use super::priority::{self, File, GENERATIONS, Generation, Keep, Limits, Plan, Volume, total};
 use super::{Archive, Cursor, Summary, Update};
 use dovetail_aof::history::{Base, ColdFile, Segment};
 use dovetail_seam::disk::DiskResult;
@@ -283,14 +281,15 @@ impl Archive {
 
     /// See [`Summary::wants_base_after`].
     pub(super) fn wants_base_after(&self, update: &Update, plan: &Plan) -> Option<u64> {
+        if self.awaits_fresh_base(update) {
+            return Some(update.base_seq);
+        }
         let Some(base) = self.current_base() else {
             return Some(0);
         };
         let replay_bytes_max = self.bytes_of(base).saturating_mul(REPLAY_FACTOR);
         let is_replay_long = self.bytes_after(base) >= replay_bytes_max.max(REPLAY_BYTES_MIN);
-        // Only bases outlast thinning, and the first one of a new server has no data.
-        let lacks_data = self.catalog.bases.len() == 1 && self.bytes_of(base) <= EMPTY_BASE_BYTES;
-        (is_replay_long || lacks_data || self.is_overdue(update, plan, base)).then_some(base.seq)
+        (is_replay_long || self.is_overdue(update, plan, base)).then_some(base.seq)
     }
 
     pub(super) fn summary(
@@ -309,7 +308,8 @@ impl Archive {
             !plan.is_full && update.would_rewrite_make_room()
         } else {
             let is_overdue = |base| self.is_overdue(update, plan, base);
-            failure.is_none() && self.current_base().is_some_and(is_overdue)
+            failure.is_none()
+                && (self.awaits_fresh_base(update) || self.current_base().is_some_and(is_overdue))
         };
         Summary {
             next_seq: self.cursor.map(|cursor| cursor.seq),

@@ -50,6 +50,8 @@ pub(super) struct Update {
     pub(super) open_len: Option<u64>,
     /// The number of the incremental file that follows the AOF's base.
     pub(super) base_seq: u64,
+    /// Whether that base lacks changes from before the history was switched on.
+    pub(super) is_base_stale: bool,
     /// That base, if the history has asked for it.
     pub(super) base: Option<BaseFiles>,
     pub(super) live: LiveData,
@@ -146,6 +148,10 @@ impl Archive {
                 .pin
                 .or_else(|| names.iter().find_map(|name| Pin::parse(name)));
         }
+        if self.awaits_fresh_base(update) {
+            return Ok(());
+        }
+
         let cursor = match (self.cursor, &update.base) {
             (Some(cursor), _) => cursor,
             (None, Some(_)) if self.has_compared => self.new_timeline(update),
@@ -175,6 +181,11 @@ impl Archive {
             self.add_base(update, base, cursor)?;
         }
         Ok(())
+    }
+
+    /// Whether a new history waits for a rewrite. Its first base outlasts the log, so it must have the data that exist already.
+    const fn awaits_fresh_base(&self, update: &Update) -> bool {
+        update.is_base_stale && self.catalog.bases.is_empty()
     }
 
     /// False without a cursor, if the operator has purged the directory, or if a replaced file was removed too early.

@@ -17,7 +17,7 @@ pub(super) const GENERATIONS: u64 = 4;
 /// At most this many bases without a log stay between the oldest and the newest one.
 const SPARE_BASES_MAX: usize = 32;
 /// A base of this size has little more than a header, like the first one of a new server.
-pub(super) const EMPTY_BASE_BYTES: u64 = 512;
+const EMPTY_BASE_BYTES: u64 = 512;
 /// Archiving leaves this much free for a burst of writes, but no more than a share of the disk.
 const HEADROOM_BYTES: u64 = 1 << 30;
 const HEADROOM_SHARE: u64 = 10;
@@ -122,7 +122,7 @@ pub(super) fn plan(generations: &[Generation], limits: &Limits) -> Plan {
 fn fit_size(generations: &[Generation], ranking: &Ranking, limits: &Limits) -> Plan {
     let bytes_max = limits.bytes.min(limits.volume.capacity());
 
-    // Each oldest part has a right to half of the size, or a writer that inflates the dataset would push out the last good copy.
+    // The oldest base has a right to half of the size, or a writer that inflates the dataset would push out the last good copy.
     // A larger one stays as long as it fits beside the newest.
     let mut guaranteed = Selection::new(generations, |file| file.len);
     let mut ends = Selection::new(generations, |file| file.len);
@@ -130,9 +130,9 @@ fn fit_size(generations: &[Generation], ranking: &Ranking, limits: &Limits) -> P
     let newest_bytes = ends.bytes;
     let mut kept = Selection::new(generations, |file| file.len);
     kept.add_all(ranking.pinned.iter().copied());
-    for &part in &ranking.oldest {
-        let is_guaranteed =
-            guaranteed.add_within(guaranteed.bytes.saturating_add(limits.bytes / 2), part);
+    if let Some(index) = ranking.oldest {
+        let part = (index, Keep::Base);
+        let is_guaranteed = guaranteed.add_within(limits.bytes / 2, part);
         if ends.add_within(limits.bytes, part) || is_guaranteed {
             kept.add_all([part]);
         }
@@ -210,7 +210,7 @@ type Part = (usize, Keep);
 /// The parts that have not expired, the most valuable first.
 struct Ranking {
     pinned: Vec<Part>,
-    oldest: Vec<Part>,
+    oldest: Option<usize>,
     newest: Option<usize>,
     rest: Vec<Part>,
 }
@@ -227,7 +227,9 @@ impl Ranking {
         let pinned = wanted.iter().filter(is_pinned);
         let pinned = pinned.flat_map(|&index| [(index, Keep::Base), (index, Keep::PinnedLog)]);
 
-        let oldest = oldest_parts(generations, &bases, limits);
+        // Nobody wants an empty dataset back.
+        let has_data = |index: &usize| generations[*index].base_bytes() > EMPTY_BASE_BYTES;
+        let oldest = bases.iter().copied().find(has_data);
 
         // Two logs come before the spare bases. Otherwise those would fill the size, and each new base would end all recent seconds.
         let mut logs = wanted.iter().rev().map(|&index| (index, Keep::All));
@@ -244,32 +246,11 @@ impl Ranking {
     }
 
     fn all(&self) -> impl Iterator<Item = Part> {
-        let first = self.pinned.iter().chain(&self.oldest).copied();
-        let newest = self.newest.map(|index| (index, Keep::Base));
-        first.chain(newest).chain(self.rest.iter().copied())
+        let ends = self.oldest.into_iter().chain(self.newest);
+        let ends = ends.map(|index| (index, Keep::Base));
+        let pinned = self.pinned.iter().copied();
+        pinned.chain(ends).chain(self.rest.iter().copied())
     }
-}
-
-/// The first of the `bases`. That of a new server is empty, so the first one with data and the first log join it.
-fn oldest_parts(generations: &[Generation], bases: &[usize], limits: &Limits) -> Vec<Part> {
-    let Some(&first) = bases.first() else {
-        return Vec::new();
-    };
-    let base_bytes = |index: usize| total(generations[index].files.iter().map(|file| file.len));
-    let has_data = |index: &usize| base_bytes(*index) > EMPTY_BASE_BYTES;
-    let mut parts = vec![(first, Keep::Base)];
-    if has_data(&first) || bases.len() == 1 {
-        return parts;
-    }
-
-    let first_with_data = bases.iter().copied().find(has_data);
-    parts.extend(first_with_data.map(|index| (index, Keep::Base)));
-
-    // That base may be from after an accident, and then only the log has the good data. Neither can replace the other.
-    if generations[first].log_bytes <= limits.bytes / 2 {
-        parts.push((first, Keep::All));
-    }
-    parts
 }
 
 /// Ranks the `bases` between the first and the last one by the gap in time that their loss would leave.
@@ -343,6 +324,10 @@ impl<'a> Selection<'a> {
 }
 
 impl Generation {
+    fn base_bytes(&self) -> u64 {
+        total(self.files.iter().map(|file| file.len))
+    }
+
     fn log_bytes_at(&self, level: Keep) -> u64 {
         let pinned = self.pinned_bytes.unwrap_or(0);
         match level {

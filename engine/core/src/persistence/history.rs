@@ -209,7 +209,9 @@ impl PersistenceState {
             && self.may_start_rewrite(now);
         is_due.then(|| DueSave {
             purpose: SaveKind::Base,
-            why: Some("Starting to rewrite the AOF, so that older history can expire".to_owned()),
+            why: Some(
+                "Starting to rewrite the AOF, because the history needs a new base".to_owned(),
+            ),
         })
     }
 

@@ -60,7 +60,7 @@ pub struct HistoryStatus {
     pub bytes: u64,
     /// The unix seconds from the first to the last one that can be restored. There may be gaps between them.
     pub span: Range<u64>,
-    /// Old files cannot expire until an AOF rewrite has made a new base file.
+    /// The history cannot begin, or old files cannot expire, until an AOF rewrite has made a new base file.
     pub needs_rewrite: bool,
     /// The size limit or the free disk space is too small for the configured age.
     pub lacks_space: bool,

@@ -39,6 +39,8 @@ pub(super) struct Archiver {
     next_job: Micros,
     /// The offset at which the AOF ended when the last periodic job began.
     last_end: Option<u64>,
+    /// The incremental file that followed the base when this archiver began, unless the base had all data.
+    stale_base_seq: Option<u64>,
 }
 
 impl Drop for Archiver {
@@ -49,7 +51,7 @@ impl Drop for Archiver {
 }
 
 impl Archiver {
-    fn new(jobs: Jobs<(Archive, Summary)>) -> Self {
+    fn new(jobs: Jobs<(Archive, Summary)>, stale_base_seq: Option<u64>) -> Self {
         Self {
             jobs,
             archive: Archive::default(),
@@ -58,6 +60,7 @@ impl Archiver {
             mark: None,
             next_job: Micros(0),
             last_end: None,
+            stale_base_seq,
         }
     }
 
@@ -79,11 +82,14 @@ impl Archiver {
 
     /// Whether the next job should get the base that the incremental file `base_seq` follows.
     fn wants_base(&self, base_seq: u64) -> bool {
-        let is_newer = |seq| seq < base_seq;
-        !self.summary.has_base || self.summary.wants_base_after.is_some_and(is_newer)
+        match self.summary.wants_base_after {
+            Some(seq) => seq < base_seq,
+            None => !self.summary.has_base,
+        }
     }
 
-    fn start_job(&mut self, update: Update) {
+    fn start_job(&mut self, mut update: Update) {
+        update.is_base_stale = self.stale_base_seq == Some(update.base_seq);
         self.base_job = update.base.as_ref().map(|_| update.files.clone());
         let mut archive = std::mem::take(&mut self.archive);
         self.jobs.start(move || {
@@ -116,8 +122,11 @@ impl History for OpenAof {
             // The next archiver finds out whether the timeline can continue, as after a restart.
             self.stop_history();
         }
-        let new = || Box::new(Archiver::new(Jobs::new(self.folder_jobs.new_handle())));
-        let mut archiver = self.archiver.take().unwrap_or_else(new);
+        let mut archiver = self.archiver.take().unwrap_or_else(|| {
+            let jobs = Jobs::new(self.folder_jobs.new_handle());
+            let has_log = self.total_bytes() > self.base_bytes;
+            Box::new(Archiver::new(jobs, has_log.then(|| self.base_seq())))
+        });
 
         // During a rotation, it is not known which file the latest changes go to. After a failed fsync, the file may
         // have lost some.
@@ -284,6 +293,7 @@ impl OpenAof {
             last_seq: mark.seq,
             open_len: (mark.seq == self.current_seq()).then_some(self.writer.increment().len),
             base_seq: self.base_seq(),
+            is_base_stale: false,
             base,
             live: LiveData {
                 dir: self.settings.dir.clone(),

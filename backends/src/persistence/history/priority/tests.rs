@@ -55,36 +55,11 @@ fn logs_go_first_and_then_the_bases_between_the_oldest_and_the_newest() {
 }
 
 #[test]
-fn an_empty_base_does_not_take_the_place_of_the_oldest_data() {
-    for (first_log, megabytes, expected, is_full) in [
-        (10, 35, [All, All, Nothing, All], false),
-        (10, 30, [All, Base, Nothing, All], false),
-        (10, 20, [All; 4], true),
-        (11, 20, [Base, Base, Nothing, All], false),
-    ] {
-        let history = history(&[(0, first_log), (10, 5), (10, 5), (10, 0)]);
-        let plan = plan(&history, &size(megabytes));
-        assert_eq!(plan.keep, expected, "{first_log} {megabytes}");
-        assert_eq!(plan.is_full, is_full, "{first_log} {megabytes}");
-    }
-}
-
-#[test]
-fn an_inflated_dataset_displaces_neither_the_first_log_nor_the_first_base_with_data() {
-    let limits = Limits {
-        next_base: 20 * MB,
-        ..size(40)
-    };
-    let plan = plan(&history(&[(0, 15), (10, 0), (20, 0)]), &limits);
-    assert_eq!((plan.keep, plan.is_full), (vec![All; 3], true));
-}
-
-#[test]
-fn a_full_disk_takes_the_first_log_before_the_first_base_with_data() {
-    let mut limits = size(1000);
-    limits.volume.free = 0;
-    let plan = plan(&history(&[(0, 20), (10, 0), (10, 0)]), &limits);
-    assert_eq!(plan.keep, [Base, All, All]);
+fn an_empty_base_and_its_log_neither_displace_the_oldest_data_nor_cause_a_pause() {
+    let history = history(&[(0, 10), (10, 5), (10, 5), (10, 0)]);
+    let plan = plan(&history, &size(20));
+    assert_eq!(plan.keep, [Nothing, Base, Nothing, All]);
+    assert!(!plan.is_full);
 }
 
 #[test]
