@@ -55,7 +55,7 @@ pub struct Shard {
     pub id: Option<NodeId>,
     /// The slots as ranges, each with its first and its last slot.
     pub slots: Vec<(u16, u16)>,
-    /// The primary, and then its replicas by ID.
+    /// The primary, and then by ID its replicas and the failed primaries that it has replaced.
     pub nodes: Vec<ShardNode>,
 }
 
@@ -302,20 +302,38 @@ impl ClusterBus {
         self.offset_of(id).is_some_and(|offset| offset > 0)
     }
 
+    /// The primary that has taken over the shard of `node`, if that is a failed primary without slots. A node that answers
+    /// stays apart until it is a replica, because clients could send their writes to either primary.
+    fn successor_of(&self, node: &Node) -> Option<NodeKey> {
+        if !node.has_failed() || node.has_slots() {
+            return None;
+        }
+        let shard = node.shard?;
+        let mut members = self.state.table.members();
+        let successor = members.find(|(_, other)| other.has_slots() && other.shard == Some(shard));
+        successor.map(|(key, _)| key)
+    }
+
     /// All shards.
     #[must_use]
     pub fn shards(&self) -> Vec<Shard> {
+        let table = &self.state.table;
+        let mut members: Vec<_> = table.members().collect();
+        // The first node of a shard gives it its ID and its slots.
+        members.sort_by_key(|(_, node)| (!node.has_slots(), node.is_replica()));
+
         let mut shards: BTreeMap<NodeKey, Shard> = BTreeMap::new();
-        let members = || self.state.table.members();
-        let primaries = members().filter(|(_, node)| node.is_primary());
-        for (key, node) in primaries.chain(members().filter(|(_, node)| node.is_replica())) {
+        for (key, node) in members {
             // A replica whose primary is unknown here is listed as a shard of its own.
-            let shard = self.state.table.shard_primary(key).unwrap_or(key);
-            let shard = shards.entry(shard).or_insert_with(|| Shard {
-                id: node.shard,
-                slots: node.slots.ranges(),
-                nodes: Vec::new(),
-            });
+            let primary = table.shard_primary(key).unwrap_or(key);
+            let successor = table.get(primary).and_then(|node| self.successor_of(node));
+            let shard = shards
+                .entry(successor.unwrap_or(primary))
+                .or_insert_with(|| Shard {
+                    id: node.shard,
+                    slots: node.slots.ranges(),
+                    nodes: Vec::new(),
+                });
             shard.nodes.push(ShardNode {
                 node: describe::view_of(&self.state, node),
                 offset: node.offset,

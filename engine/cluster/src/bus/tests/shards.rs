@@ -477,3 +477,25 @@ fn the_slots_that_a_removed_node_has_taken_from_the_shard_are_not_vacant() {
     rig.bus.limit_orphaned_slots(&MY_SLOTS.collect());
     assert!(rig.bus.orphaned_slots().is_empty());
 }
+
+#[test]
+fn a_failed_primary_is_listed_in_the_shard_of_its_successor() {
+    let mut rig = Rig::in_shard(false);
+    let successor = Peer {
+        number: 4,
+        epoch: 9,
+        ..STRANGER
+    };
+    rig.hear(&STRANGER);
+    let table = &mut rig.bus.state.table;
+    let failed = table.find_member(id(STRANGER.number)).expect("a member");
+    table.get_mut(failed).expect("a member").flags |= NodeFlags::FAILED;
+    rig.hear(&successor);
+
+    let shards = rig.bus.shards();
+    let shards = Vec::from_iter(shards.iter().filter(|shard| shard.id == Some(id(OTHER))));
+    assert_eq!(shards.len(), 1);
+    assert_eq!(shards[0].slots, [(5001, 10_000)]);
+    let nodes = shards[0].nodes.iter().map(|member| member.node.id);
+    assert!(nodes.eq([id(successor.number), id(STRANGER.number)]));
+}
