@@ -287,8 +287,8 @@ pub struct PolicyEntry {
     /// Set if the policy exists only with the prefix `volatile-`, as `volatile-ttl` does.
     pub volatile_only: bool,
     /// Selects how a read or write of a key updates its access clock and the policy's data for it. With
-    /// [`Touch::Frequency`], OBJECT FREQ works and snapshots store the LFU counters; with [`Touch::FineClock`], snapshots
-    /// store idle times.
+    /// [`Touch::Frequency`], OBJECT FREQ works and snapshots store the LFU counters; with [`Touch::FineClock`] and
+    /// [`Touch::FineClockOfWrites`], snapshots store idle times.
     pub touch: Touch,
     /// Set if the engine must call [`EvictionPolicy::enter`] for each new key.
     pub enters: bool,

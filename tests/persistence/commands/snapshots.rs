@@ -286,15 +286,17 @@ fn snapshots_have_the_usage_of_keys(setup: &Setup) -> Result<()> {
             .option("snapshot-method", by)
             .option("maxmemory", "100mb")
             .option("maxmemory-policy", "allkeys-lfu")
-            .option("maxmemory-policy-db", "1 allkeys-lru");
+            .option("maxmemory-policy-db", "1 allkeys-lru 2 allkeys-lrm");
         let server = launch.start()?;
         let mut client = server.client()?;
         let bar = b"\x00\x03bar\n\x00\xe6\xbeI`\xeef\xfd\x17";
         let restore: &[&[u8]] = &[b"RESTORE", b"k", b"0", bar, b"FREQ", b"100"];
         ensure!(client.call(restore)?.text() == "OK", "RESTORE");
-        client.expect("SELECT 1", "+OK\r\n")?;
-        let restore: &[&[u8]] = &[b"RESTORE", b"k", b"0", bar, b"IDLETIME", b"5000"];
-        ensure!(client.call(restore)?.text() == "OK", "RESTORE");
+        for select in ["SELECT 1", "SELECT 2"] {
+            client.expect(select, "+OK\r\n")?;
+            let restore: &[&[u8]] = &[b"RESTORE", b"k", b"0", bar, b"IDLETIME", b"5000"];
+            ensure!(client.call(restore)?.text() == "OK", "RESTORE");
+        }
         client.expect("BGSAVE", "+Background saving started\r\n")?;
         await_no_child(&mut client)?;
         let server = start_in_dir(&launch, server.into_dir())?;
@@ -303,9 +305,11 @@ fn snapshots_have_the_usage_of_keys(setup: &Setup) -> Result<()> {
         let frequency = reply.integer().context("OBJECT FREQ")?;
         // It falls by one each minute.
         ensure!((50..=100).contains(&frequency), "{by}: {frequency}");
-        client.expect("SELECT 1", "+OK\r\n")?;
-        let idle = client.say("OBJECT IDLETIME k")?.integer();
-        ensure!(idle >= Some(5000), "{by}: idle for {idle:?} s");
+        for select in ["SELECT 1", "SELECT 2"] {
+            client.expect(select, "+OK\r\n")?;
+            let idle = client.say("OBJECT IDLETIME k")?.integer();
+            ensure!(idle >= Some(5000), "{by}, {select}: idle for {idle:?} s");
+        }
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use dovetail_seam::eviction::Touch;
 use std::rc::Rc;
 
 /// Reads the usage to store with a key in a snapshot: its LFU counter under an LFU policy, its idle time under an LRU
-/// policy, and nothing under all others.
+/// or LRM policy, and nothing under all others.
 #[derive(Debug)]
 pub struct UsageReader {
     common: Rc<Common>,
@@ -26,7 +26,10 @@ impl UsageReader {
     /// Whether the keys of `db` are stored with their usage.
     #[must_use]
     pub fn is_recorded(&self, db: DbIndex) -> bool {
-        matches!(self.touch(db), Some(Touch::FineClock | Touch::Frequency))
+        matches!(
+            self.touch(db),
+            Some(Touch::FineClock | Touch::FineClockOfWrites | Touch::Frequency)
+        )
     }
 
     /// The usage of a key of `db` whose value is in memory.
@@ -38,7 +41,7 @@ impl UsageReader {
                 let frequency = u8::try_from(access.frequency(&entry));
                 Some(Usage::Frequency(frequency.unwrap_or(u8::MAX)))
             }
-            Touch::FineClock => {
+            Touch::FineClock | Touch::FineClockOfWrites => {
                 let secs = idle_secs(entry.access_clock(), access.now_secs());
                 Some(Usage::Idle(secs))
             }
@@ -52,7 +55,7 @@ impl UsageReader {
     pub fn of_cold(&self, db: DbIndex) -> Option<Usage> {
         match self.touch(db)? {
             Touch::Frequency => Some(Usage::Frequency(0)),
-            Touch::FineClock => Some(Usage::Idle(RECENT_SECS)),
+            Touch::FineClock | Touch::FineClockOfWrites => Some(Usage::Idle(RECENT_SECS)),
             _ => None,
         }
     }
