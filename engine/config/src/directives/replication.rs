@@ -100,7 +100,7 @@ group! {
         /// Size of the replication backlog, which holds recent writes so that a replica can catch up with a
         /// partial resync instead of a full one. `auto` derives the size from the write rate and the time
         /// that snapshots take. The result is at least 1mb and at most 1% of memory, and it exceeds 64mb only
-        /// up to the size of the dataset.
+        /// up to the size of the dataset. CONFIG GET shows the present size.
         repl_backlog_size: OrAuto<u64> = OrAuto(None),
         "repl-backlog-size", Kind::OrAuto(&memory(1)), Mutable(ReplicaBuffers), Live;
 

@@ -83,7 +83,15 @@ fn patterns_within_budget<'a>(
 /// Replies: a map of names to values.
 fn get(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let patterns = patterns_within_budget(ctx, args)?;
-    let found = ctx.config.get(&patterns);
+    let mut found = ctx.config.get(&patterns);
+    for (name, value) in &mut found {
+        // Monitoring programs expect a number, and the size for `auto` changes with the write rate.
+        if name.eq_ignore_ascii_case(b"repl-backlog-size") {
+            let bytes = ctx.server.replication.backlog_bytes(ctx.config);
+            *value = bytes.to_string().into_bytes();
+        }
+    }
+
     let is_unique = |index: usize| {
         found[index + 1..]
             .iter()

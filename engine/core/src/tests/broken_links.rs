@@ -8,6 +8,13 @@ use super::*;
 use crate::replication::Stage;
 
 #[test]
+fn config_get_shows_the_automatic_size_of_the_backlog_as_a_number() {
+    let (mut rig, client) = rig_with(&[(b"repl-backlog-size", b"auto")]);
+    let reply = rig.run(client, &["CONFIG GET repl-backlog-s*"]);
+    assert_eq!(reply, "*2\r\n$17\r\nrepl-backlog-size\r\n$7\r\n1048576\r\n");
+}
+
+#[test]
 fn no_command_of_the_primary_blocks_or_ends_the_replica() {
     let (mut rig, client) = rig_with(&[]);
     let primary = follow_primary(&mut rig, client);
