@@ -160,9 +160,17 @@ fn the_snapshot_of_another_server_is_kept(setup: &Setup) -> Result<()> {
     ensure_snapshot_is_kept(setup, dir, "old")
 }
 
-fn the_snapshot_of_redis_is_kept(setup: &Setup) -> Result<()> {
+fn the_snapshot_of_redis_is_kept_only_beside_an_empty_aof(setup: &Setup) -> Result<()> {
     let redis = launch_redis7()?.option("appendonly", "yes");
-    ensure_snapshot_is_kept(setup, run(&redis, &[OLD, OFF, NEW, "SAVE"])?, "old")
+    for (commands, copies) in [
+        (&[OLD, "SAVE", NEW][..], 0),
+        (&["SAVE"], 0),
+        (&[OFF, NEW, "SAVE"], 1),
+    ] {
+        let dir = run_in(&logging(setup), run(&redis, commands)?, &[])?;
+        ensure!(kept(dir.path())?.len() == copies, "{commands:?}");
+    }
+    Ok(())
 }
 
 fn an_ignored_aof_outlives_the_next_one(setup: &Setup) -> Result<()> {
@@ -211,7 +219,7 @@ one_poller!(
     a_snapshot_is_kept_if_the_aof_has_lost_its_end,
     the_snapshot_of_another_server_is_kept,
     #[ignore = "needs Redis 7.0"]
-    the_snapshot_of_redis_is_kept,
+    the_snapshot_of_redis_is_kept_only_beside_an_empty_aof,
     an_ignored_aof_outlives_the_next_one,
     the_rest_of_an_incomplete_aof_is_kept,
     a_copy_that_cannot_be_kept_prevents_the_start,

@@ -5,7 +5,7 @@ use crate::persistence::load::source::FileSource;
 use dovetail_aof::names::BaseFormat;
 use dovetail_aof::{AofItem, Reader};
 use dovetail_base::number::parse_u64;
-use dovetail_config::Config;
+use dovetail_config::{Config, REDIS_VERSION};
 use dovetail_dataset::rdb::{self, Event, ReadOptions, Source as _, VerifyChecksum};
 use dovetail_dataset::value::restore::Limits;
 use dovetail_seam::persistence::{FileRole, SharedDisk, StoredFile};
@@ -22,6 +22,16 @@ pub(super) enum OwnWrites {
     No,
     Yes,
     Maybe,
+}
+
+/// The program that has written a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    Dovetail,
+    /// Redis or Valkey, whose files do not name each other.
+    Other,
+    /// The same, and the snapshot is empty.
+    OtherWithoutData,
 }
 
 /// The result of a comparison, for each copy.
@@ -124,6 +134,24 @@ impl Inspector {
             }
         }
         Some(header)
+    }
+
+    /// Which program has written `snapshot`. `None` if it cannot be read.
+    pub(super) fn origin(&self, snapshot: &StoredFile) -> Option<Origin> {
+        let source = FileSource::open(self.disk.clone(), &snapshot.path).ok()?;
+        let mut reader = rdb::Reader::new(source, self.options.clone());
+        loop {
+            match reader.next().ok()? {
+                Event::Aux { name, value } => {
+                    let has_own_version = name == b"redis-ver" && value == REDIS_VERSION.as_bytes();
+                    if has_own_version || name == MARK_FIELD.as_bytes() {
+                        return Some(Origin::Dovetail);
+                    }
+                }
+                Event::End(_) => return Some(Origin::OtherWithoutData),
+                _ => return Some(Origin::Other),
+            }
+        }
     }
 
     /// Whether `aof` has a write after its first `skipped` bytes.

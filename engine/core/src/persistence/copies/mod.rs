@@ -5,6 +5,7 @@
 //! Invariants (decision 0007):
 //! - A comparison refuses a start only if the contents of the files prove that the ignored copy has writes of its own. No times are compared.
 //! - Without proof either way, the ignored copy gets a second name before anything can replace it, or the start fails.
+//!   The exception is the snapshot that Redis or Valkey leave beside their AOF: they would ignore it too.
 //! - Marking a file takes no call to the disk.
 
 mod compare;
@@ -15,8 +16,9 @@ pub(super) use mark::{MARK_FIELD, Mark};
 use super::save::SaveContext;
 use super::state::{PersistenceState, folder};
 use super::write_dataset::SnapshotOptions;
-use compare::{Comparison, Inspector, OwnWrites, total_len};
+use compare::{Comparison, Inspector, Origin, OwnWrites, total_len};
 use dovetail_config::Config;
+use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::value::restore::Limits;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{FileRole, Format, Save, SaveKind, StoredFile};
@@ -41,6 +43,8 @@ struct Found {
     snapshot: Option<Stamp>,
     /// The suffix for the second name of the ignored copy, if it needs one.
     kept_suffix: Option<String>,
+    /// Who has written the ignored copy, if that is a readable snapshot.
+    ignored_origin: Option<Origin>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -111,7 +115,9 @@ impl PersistenceState {
             return Err(explain_choices(config, &tag));
         }
         let is_in_doubt = own_writes == OwnWrites::Maybe && total_len(&ignored) > 0;
+        let ignored_snapshot = ignored.first().filter(|_| loads_aof);
         self.copies.found = Some(Found {
+            ignored_origin: ignored_snapshot.and_then(|file| inspector.origin(file)),
             comparison,
             snapshot: stamp_of(snapshot),
             kept_suffix: is_in_doubt.then(|| format!(".ignored-{tag}")),
@@ -140,8 +146,16 @@ impl PersistenceState {
     /// # Errors
     /// When that fails, so that a later save could replace the only copy of some writes.
     pub(super) fn keep_ignored(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
-        let found = self.copies.found.as_mut();
-        let Some(suffix) = found.and_then(|found| found.kept_suffix.take()) else {
+        let Some(found) = &mut self.copies.found else {
+            return Ok(());
+        };
+        let is_worth_keeping = match found.ignored_origin {
+            // Beside an empty AOF, it is probably a backup that someone wants to restore.
+            Some(Origin::Other) => context.keyspace.iter().all(Db::is_empty),
+            Some(Origin::OtherWithoutData) => false,
+            Some(Origin::Dovetail) | None => true,
+        };
+        let Some(suffix) = found.kept_suffix.take().filter(|_| is_worth_keeping) else {
             return Ok(());
         };
 
