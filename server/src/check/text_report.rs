@@ -3,8 +3,9 @@
 use super::checkpoint::ColdValues;
 use super::counts::{Count, Tally};
 use super::log::Log;
-use super::report::{Checked, FileReport, Role, Verdict};
+use super::report::{Checked, Damage, FileReport, Role, Verdict};
 use super::snapshot::{Excerpt, Snapshot, type_name};
+use dovetail_aof::AofError;
 use dovetail_backends::sys::clock::local_time;
 use dovetail_config::text::quote_if_needed;
 use dovetail_dataset::rdb::{ChecksumStatus, value_types};
@@ -99,6 +100,17 @@ fn notes(out: &mut String, file: &FileReport) {
             "  and the checksum of the whole file is wrong: the file has changed since it was written"
         ),
         None => {}
+    }
+
+    if let Verdict::Damaged(Damage::Log(AofError::Format { .. })) = &file.verdict
+        && let Some(log) = &file.log
+    {
+        let lost = file.bytes.saturating_sub(log.whole_to);
+        put!(
+            out,
+            "  if this is the last file of the AOF, a server with aof-load-corrupt-tail-max-size {lost} starts without the \
+             writes from the damage on"
+        );
     }
 
     let Verdict::Torn { tail, enclosed } = &file.verdict else {

@@ -114,14 +114,12 @@ fn a_damaged_end_is_dropped_up_to_the_configured_size(setup: &Setup) -> Result<(
     );
 
     let at = whole.len()..bytes.len();
-    let dir = Folder::new(LONE).file(INCR, bytes.clone()).make()?;
-    refuses_at(
-        &allowing(damage.len() - 1),
-        dir,
-        &["the damaged end has"],
-        INCR,
-        at.clone(),
-    )?;
+    let remedy = format!("set aof-load-corrupt-tail-max-size to {}", damage.len());
+    let path = format!("/{INCR}");
+    for size in [0, damage.len() - 1] {
+        let dir = Folder::new(LONE).file(INCR, bytes.clone()).make()?;
+        refuses_at(&allowing(size), dir, &[&remedy, &path], INCR, at.clone())?;
+    }
     let dir = Folder::new(PAIR).file(BASE, bytes).file(INCR, Vec::new());
     refuses_at(
         &allowing(damage.len()),

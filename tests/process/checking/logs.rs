@@ -68,7 +68,8 @@ fn commands_after_a_snapshot_preamble_are_checked() -> Result<(), ShortError> {
     let (_dir, path) = file_of("appendonly.aof", &damaged)?;
     assert!(!agrees_on_log(&path)?);
     let at = format!("Bad file format at offset {base}: a command was expected");
-    check(&[], &path)?.expect(1, &[&at])?;
+    let remedy = format!("aof-load-corrupt-tail-max-size {} ", old.len() - base);
+    check(&[], &path)?.expect(1, &[&at, &remedy])?;
     // A truncated snapshot does not count as a torn tail.
     let (_dir, path) = file_of("appendonly.aof", &old[..base - 1])?;
     assert!(!agrees_on_log(&path)?);

@@ -151,8 +151,9 @@ fn end_aof(server: &mut ServerState, loading: &mut Loading, part: &mut AofPart) 
         return Err(format!(
             "Unexpected end of file reading the append only file {name}: it {what}; all data \
                  before byte {cut} is intact. You can: 1) Make a backup of your AOF file, then use \
-                 dovetail-check --fix {name}. 2) Alternatively you can set the 'aof-load-truncated' \
-                 configuration option to yes and restart the server"
+                 dovetail-check --fix {}. 2) Alternatively you can set the 'aof-load-truncated' \
+                 configuration option to yes and restart the server",
+            file.path.display()
         ));
     }
 
@@ -180,11 +181,8 @@ fn drop_damaged_tail(
 ) -> LoadResult<()> {
     let file = loading.file().clone();
     let name = &file.name;
-    let refusal = bad_format_error(name, error);
+    let refusal = bad_format_error(&file, error);
     let lost_max = server.config.persistence.aof_load_corrupt_tail_max_size;
-    if lost_max == 0 {
-        return Err(refusal);
-    }
 
     let cut = part.reader.cut_at();
     let lost = file.len.saturating_sub(cut);
@@ -194,14 +192,17 @@ fn drop_damaged_tail(
         Some("the commands that fail their checksum have run already".to_owned())
     } else if server.replication.is_linearizable() {
         Some("this replication-mode may not lose acknowledged writes".to_owned())
-    } else if lost > lost_max {
-        Some(format!("the damaged end has {lost} bytes"))
     } else {
         None
     };
     if let Some(obstacle) = obstacle {
         return Err(format!(
             "{refusal}. aof-load-corrupt-tail-max-size does not apply, because {obstacle}"
+        ));
+    }
+    if lost_max == 0 || lost > lost_max {
+        return Err(format!(
+            "{refusal}. To start without the writes from byte {cut} on, set aof-load-corrupt-tail-max-size to {lost}"
         ));
     }
 
@@ -406,10 +407,12 @@ fn aof_end(len: u64, reader: &Reader) -> AofEnd {
     }
 }
 
-fn bad_format_error(name: &str, error: &AofError) -> String {
+fn bad_format_error(file: &StoredFile, error: &AofError) -> String {
     format!(
-        "Bad file format reading the append only file {name}: {error}; make a backup of your AOF file, \
-         then use dovetail-check {name}"
+        "Bad file format reading the append only file {}: {error}; make a backup of your AOF file, \
+         then use dovetail-check {}",
+        file.name,
+        file.path.display()
     )
 }
 
