@@ -75,7 +75,8 @@ fn parse_args(program: &OsStr, mut args: Vec<OsString>) -> Result<Invocation> {
         return Ok(Invocation::Version);
     }
 
-    let has_sentinel_flag = args.extract_if(.., |arg| arg == "--sentinel").count() > 0;
+    let has_sentinel_flag = args.iter().any(|arg| arg == "--sentinel");
+    remove_sentinel_flags(&mut args);
     let is_sentinel = has_sentinel_flag || program.as_bytes().ends_with(b"sentinel");
     let is_test_server = args.extract_if(.., |arg| arg == "--test-server").count() > 0;
     let mut sources = Sources {
@@ -107,6 +108,18 @@ fn parse_args(program: &OsStr, mut args: Vec<OsString>) -> Result<Invocation> {
     } else {
         Invocation::Server(sources)
     })
+}
+
+/// Removes each `--sentinel` that only selects the mode. With two or more values, it is also the directive `sentinel`. A single
+/// word after it is the configuration file.
+fn remove_sentinel_flags(args: &mut Vec<OsString>) {
+    let is_value = |arg: &&OsString| *arg != "-" && !arg.as_bytes().starts_with(b"--");
+    for index in (0..args.len()).rev() {
+        let values = args[index + 1..].iter().take_while(is_value);
+        if args[index] == "--sentinel" && values.count() < 2 {
+            args.remove(index);
+        }
+    }
 }
 
 /// The help that `args` ask for, if any.
@@ -219,6 +232,7 @@ mod tests {
         let sources = sources(Some("a.conf"), &["--port", "1"]);
         for args in [
             &["dovetail-server", "a.conf", "--sentinel", "--port", "1"][..],
+            &["dovetail-server", "--sentinel", "a.conf", "--port", "1"],
             &["/usr/bin/dovetail-sentinel", "a.conf", "--port", "1"],
         ] {
             let parsed = parse(args.iter().map(OsString::from)).unwrap();

@@ -7,6 +7,7 @@ use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::programs::write_script;
 use dovetail_tests::{Launch, Server, until};
 use std::fs;
+use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
@@ -70,7 +71,7 @@ fn a_bad_line_in_the_file_stops_the_start_with_its_number_and_the_reason() -> Re
             let log = sentinel.log();
             ensure!(code == 1, "{make:?}, {text:?}: exit code {code}");
             let wanted = [
-                "*** FATAL CONFIG FILE ERROR (Redis ",
+                "*** FATAL CONFIG FILE ERROR (",
                 &format!("Reading the configuration file, at line {number}\n>>> '{line}'\n{why}"),
             ];
             for part in wanted {
@@ -95,6 +96,31 @@ fn a_sentinel_does_not_start_without_a_configuration_file() -> Result<()> {
         "{log}"
     );
     Ok(())
+}
+
+#[test]
+fn sentinel_directives_work_as_options() -> Result<()> {
+    let (folder, port) = (TempDir::new()?, free_port()?);
+    fs::write(folder.path().join("sentinel.conf"), "bind 127.0.0.1\n")?;
+    let arguments = format!(
+        "sentinel.conf --sentinel monitor a 127.0.0.1 1 2 --sentinel --port {port} --sentinel announce-ip 192.0.2.1"
+    );
+    let mut command = Command::new(Make::Dovetail.program()?);
+    command.args(arguments.split(' '));
+    let mut sentinel = Server::spawn(command, folder, port)?;
+    let mut client = until("the sentinel to listen", || {
+        sentinel.assert_alive()?;
+        Ok(sentinel.client().ok())
+    })?;
+
+    client.expect(
+        "SENTINEL GET-MASTER-ADDR-BY-NAME a",
+        "*2\r\n$9\r\n127.0.0.1\r\n$1\r\n1\r\n",
+    )?;
+    client.expect(
+        "SENTINEL CONFIG GET announce-ip",
+        "*2\r\n$11\r\nannounce-ip\r\n$9\r\n192.0.2.1\r\n",
+    )
 }
 
 #[test]

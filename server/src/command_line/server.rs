@@ -120,7 +120,7 @@ pub(crate) fn help_on(name: &str, backends: &Backends) -> Result<String> {
 fn command_with(config: &Config, left_out: &[LeftOut]) -> Command {
     let rows = dovetail_config::all().filter(|row| {
         let is_here = matches!(row.effect, Effect::Live) && row.visibility != Visibility::Hidden;
-        // The lines `sentinel ...` of a file are no option, but there is a flag with this name.
+        // The flag with this name describes the directive `sentinel` too.
         is_here && row.name != "sentinel"
     });
     let flag = |name: &'static str, help: &'static str| {
@@ -151,7 +151,7 @@ fn command_with(config: &Config, left_out: &[LeftOut]) -> Command {
             "sentinel",
             "Run as a sentinel, which monitors the primaries listed in FILE and promotes a replica when one fails. It \
              saves its state in FILE and listens on port 26379 by default. Implied if the program's name ends in \
-             `sentinel`",
+             `sentinel`. With values, as in `--sentinel monitor NAME IP PORT QUORUM`, it is also a directive",
         ))
         .arg(flag(
             "test-server",
