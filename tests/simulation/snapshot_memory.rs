@@ -134,7 +134,12 @@ impl Rig {
 #[test]
 fn the_default_forks_only_if_a_copy_fits_and_the_pause_is_short() {
     let mut rig = Rig::new();
-    for (used, available, forks) in [(100, 1000, true), (100, 90, false), (600, 9000, false)] {
+    for (used, available, forks) in [
+        (100, 1000, true),
+        (100, 90, false),
+        (100, 104, false),
+        (600, 9000, false),
+    ] {
         rig.server.process.set_used_memory(used * MB);
         rig.server.process.set_available_memory(available * MB);
         assert_eq!(rig.saves_with_fork(), forks, "{used} of {available} MB");

@@ -30,6 +30,9 @@ const ONE_CORE_PERCENT: u64 = 100;
 const FORKED_BYTES_MAX: u64 = 512 << 20;
 /// The same with one core, where the child also takes the CPU from the server for as long as it runs.
 const FORKED_BYTES_MAX_ON_ONE_CORE: u64 = 128 << 20;
+/// Beside a copy of the data, a fork must leave the available memory divided by this free: for page tables, the buffers of the
+/// child, and the part of the file that is not on disk yet.
+const RESERVE_SHARE: u64 = 16;
 /// Encoding a collection takes up to this many times as long as forking the same amount of memory.
 const ENCODING_COST_FACTOR: u64 = 128;
 
@@ -96,7 +99,7 @@ impl SaveContext<'_> {
         let stats = self.host.process_stats();
         let needed = stats.used_memory;
         let available = stats.available_memory;
-        let free = available.saturating_sub(stats.rss);
+        let free = available.saturating_sub(stats.rss + available / RESERVE_SHARE);
         if available > 0 && needed > free {
             return Some(format!(
                 "if clients change all data meanwhile, a child process needs {} MB more, and {} MB are free",
