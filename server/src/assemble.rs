@@ -192,6 +192,14 @@ impl Assembly {
         lines
     }
 
+    /// Whether a new client has to log in before it can run commands.
+    pub(crate) fn needs_login(&self) -> bool {
+        match &self.program {
+            Program::Plain(engine) => engine.needs_login(),
+            Program::WithTestCommands(engine) => engine.needs_login(),
+        }
+    }
+
     /// Runs the server until it is stopped. Fails if the event loop fails, or if the dataset cannot be loaded.
     pub(crate) fn run(mut self) -> Result<()> {
         let failure = match &mut self.program {

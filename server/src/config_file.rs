@@ -5,7 +5,6 @@
 use crate::backends::Backends;
 use crate::container;
 use crate::invocation::Sources;
-use crate::resources::Resources;
 use crate::test_server::harmless::{OWN_FILE, keep_harmless};
 use anyhow::{Context as _, Result, anyhow};
 use dovetail_acl::Catalog;
@@ -40,7 +39,7 @@ pub(crate) struct Loaded {
 /// With the full text for standard error: the wrong line, its location and the reason.
 pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<Loaded> {
     let mut config = if container::is_inside() {
-        Config::in_container(Resources::now().has_limit())
+        Config::in_container()
     } else {
         Config::default()
     };

@@ -99,6 +99,7 @@ pub(crate) fn reserve_descriptors(config: &mut Config, log: &Log) -> Result<()> 
     }
 
     config.limits.maxclients = clients_within(granted, config);
+    config.set_derived("maxclients", true);
     let possible = config.limits.maxclients;
     for line in [
         format!(

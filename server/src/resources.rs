@@ -38,11 +38,6 @@ impl Resources {
         }
     }
 
-    /// Whether the container or service has a limit for its memory.
-    pub(crate) fn has_limit(&self) -> bool {
-        self.limit().is_some()
-    }
-
     /// The lowest memory limit of the process in bytes; `None` unless it is below the machine's memory.
     fn limit(&self) -> Option<u64> {
         let limits = [self.allowance.memory_bytes, self.address_space_bytes];
@@ -63,6 +58,7 @@ impl Resources {
     /// Computes `maxmemory`, `maxmemory-clients` and the spare memory of `command-max-memory` from the available
     /// memory, where they are set to `auto`.
     pub(crate) fn choose(&self, config: &mut Config) {
+        config.set_process_memory_limit(self.limit());
         let all = self.memory_bytes();
         if config.memory.maxmemory.is_auto && config.memory.maxmemory.bytes == 0 {
             let share = all / 100 * percent(config, all);
@@ -239,6 +235,21 @@ mod tests {
             resources(Some(1024 * MIB)).choose(&mut config);
             let chosen = config.limits.command_max_memory.0.bytes(maxmemory * MIB);
             assert_eq!(chosen, spare * MIB, "maxmemory {maxmemory}mb");
+        }
+    }
+
+    #[test]
+    fn buffers_fit_into_the_container_unless_maxmemory_is_a_number() {
+        for (limit, maxmemory, megabytes) in [
+            (Some(256 * MIB), 0.into(), 8),
+            (Some(256 * MIB), AUTO, 9),
+            (Some(256 * MIB), (100 * MIB).into(), 64),
+            (None, 0.into(), 64),
+        ] {
+            let mut config = Config::default();
+            config.memory.maxmemory = maxmemory;
+            resources(limit).choose(&mut config);
+            assert_eq!(config.fit_buffer(64 * MIB) / MIB, megabytes);
         }
     }
 

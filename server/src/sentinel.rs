@@ -17,7 +17,7 @@ use dovetail_backends::sys::{clock, entropy, process as system};
 use dovetail_base::Endpoint;
 use dovetail_command::CommandTable;
 use dovetail_commands::FAMILIES;
-use dovetail_config::{Config, TlsClientUser, text};
+use dovetail_config::{Config, FATAL_HEADLINE, TlsClientUser, text};
 use dovetail_core::commands::SERVER_FAMILIES;
 use dovetail_seam::host::{HostError, Lookup, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogField};
@@ -56,11 +56,10 @@ pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<(Loaded, Se
     })?;
 
     // Parse these lines only now that `dir` is the working directory: the paths of scripts are relative to it.
-    let headline = dovetail_config::fatal_headline();
     let sentinel_config = SentinelConfig::read(&all_lines, &mut is_executable)
-        .map_err(|error| anyhow!("{headline}\n{error}"))?;
+        .map_err(|error| anyhow!("{FATAL_HEADLINE}\n{error}"))?;
     if loaded.config.tls.tls_auth_clients_user != TlsClientUser::Off {
-        bail!("{headline}\n>>> 'tls-auth-clients-user ...'\n{NO_NAMES}");
+        bail!("{FATAL_HEADLINE}\n>>> 'tls-auth-clients-user ...'\n{NO_NAMES}");
     }
     Ok((loaded, sentinel_config))
 }

@@ -21,11 +21,12 @@ use crate::test_server::{Kind, Launch, Parent, ReadyLine};
 use crate::title::Title;
 use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::sys::signal;
-use dovetail_config::{Config, fatal_headline};
+use dovetail_config::{Config, FATAL_HEADLINE, Text, TlsAuthClients};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_sentinel::Config as SentinelConfig;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Write as _};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -169,9 +170,8 @@ fn prepare(loaded: Loaded, test: Option<Arc<Launch>>) -> Result<(Settings, Launc
         let name = &config.logging.logfile;
         let why = reason(&error);
         anyhow!(
-            "{}\nCan't open the log file: {why}\n\
-             Create the folder of '{name}' and let the server write there, or change logfile",
-            fatal_headline()
+            "{FATAL_HEADLINE}\nCan't open the log file: {why}\n\
+             Create the folder of '{name}' and let the server write there, or change logfile"
         )
     })?;
     if test.is_some() {
@@ -249,6 +249,8 @@ fn run(
 
     let config = &settings.config;
     let log = &settings.log;
+    let line = format!("The data directory is {}", config.process.dir);
+    log.line(log_event::STARTING, &line);
     process::check_folder(config, log)?;
     process::apply_kernel_settings(config);
     process::assign_cpus(config, log);
@@ -270,6 +272,7 @@ fn run(
         "standalone"
     };
     introduce(config, mode, log);
+    warn_if_open(config, assembly.needs_login(), log);
     log.line(log_event::INITIALIZED, "Server initialized");
     let line = format!("Poller: {}", assembly.event_loop.poller);
     log.line(log_event::POLLER_CHOSEN, &line);
@@ -362,6 +365,29 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
         log.line(log_event::BACKLOG_LIMITED, &warning);
     }
     log_ignored_settings(config, log);
+}
+
+/// Warns if anyone on the network can use the server. After a swap, this may be the only sign that a password was left behind.
+fn warn_if_open(config: &Config, needs_login: bool, log: &Log) {
+    if !needs_login && admits_other_machines(config) {
+        let line = "WARNING: the server does not require authentication, so anyone who can reach it over the network can read \
+                    and change all data. Set a password with requirepass, or restrict the addresses with bind";
+        log.line(log_event::NO_PASSWORD, line);
+    }
+}
+
+/// Whether a client on another machine can connect without a password or a certificate, if the default user needs none.
+fn admits_other_machines(config: &Config) -> bool {
+    let has_open_tls_port =
+        config.tls.tls_port != 0 && config.tls.tls_auth_clients != TlsAuthClients::Yes;
+    let is_loopback = |address: &Text| {
+        let address = address.to_text();
+        let host = address.trim_start_matches('-');
+        host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    };
+    !config.network.protected_mode
+        && (config.network.port != 0 || has_open_tls_port)
+        && !config.network.bind.0.iter().all(is_loopback)
 }
 
 /// Names the settings that tune the internals of Redis, and so have no effect here.

@@ -31,7 +31,7 @@ def test_defaults_user_and_health_check_hold(project: Project, start: str) -> No
 
     assert container.user_of(client) == int(STARTS[start].get("user", 999))
     assert client.config_get("protected-mode") == {"protected-mode": "no"}
-    assert 0 < client.info("memory")["maxmemory"] < 256 << 20
+    assert client.info("memory")["maxmemory"] == 0
     assert "sesame" not in container.execute("cat", f"/proc/{client.info('server')['process_id']}/cmdline")
 
     client.save()

@@ -1,4 +1,4 @@
-"""With the image's defaults, one frozen follower or client gets no container killed for lack of memory."""
+"""With the image's defaults, which have no `maxmemory`, no frozen peer and no save gets a container killed for lack of memory."""
 
 import os
 import socket
@@ -11,7 +11,7 @@ import pytest
 from compose import Container, Project, Service
 from support import run, wait_for
 
-pytestmark = pytest.mark.parametrize("limit", [192, 512, 2048], ids="{}mb".format)
+pytestmark = pytest.mark.parametrize("limit", [256, 512, 2048], ids="{}mb".format)
 
 VALUE = os.urandom(100_000)
 VALUES_PER_MEGABYTE = 10
@@ -22,11 +22,11 @@ def limited(megabytes: int, command: str | None = None) -> Service:
 
 
 class Dataset:
-    """Fills about 80% of a server's `maxmemory`."""
+    """Fills a share of the container's memory."""
 
-    def __init__(self, client: Any) -> None:
+    def __init__(self, client: Any, limit: int, percent: int) -> None:
         self.client = client
-        self.megabytes = int(client.info("memory")["maxmemory"] * 0.8) >> 20
+        self.megabytes = limit * percent // 100
         self.write(self.megabytes)
 
     def write(self, megabytes: int) -> None:
@@ -62,7 +62,7 @@ def freeze_follower(primary: Container, follower: Container, limit: int) -> None
 
     try:
         catch_up("connected")
-        dataset = Dataset(writer)
+        dataset = Dataset(writer, limit, percent=70)
         catch_up("filled")
         with frozen(follower):
             dataset.write(limit * 3 // 2)
@@ -75,6 +75,24 @@ def freeze_follower(primary: Container, follower: Container, limit: int) -> None
 def test_frozen_replica(project: Project, limit: int) -> None:
     primary, replica = project.up({"primary": limited(limit), "replica": limited(limit, "--replicaof primary 6379")})
     freeze_follower(primary, replica, limit)
+
+
+# With the smaller datasets, a copy just fits or just does not, so the choice between a fork and slices matters.
+@pytest.mark.parametrize("percent", [42, 47, 70])
+def test_save_after_a_sync(project: Project, limit: int, percent: int) -> None:
+    primary, replica = project.up({"primary": limited(limit), "replica": limited(limit)})
+    dataset, reader = Dataset(primary.client(), limit, percent), replica.client()
+    try:
+        # A slow save lets the writes replace all values meanwhile.
+        reader.config_set("rdb-key-save-delay", 2000)
+        reader.replicaof("primary", 6379)
+        wait_for("the full sync", lambda: reader.info("replication")["master_link_status"] == "up", seconds=300)
+        dataset.write(dataset.megabytes * 2)
+        wait_for("the save to begin", lambda: reader.info("persistence")["rdb_saves"])
+        wait_for("the save to end", lambda: not reader.info("persistence")["rdb_bgsave_in_progress"], seconds=300)
+        assert reader.info("persistence")["rdb_last_bgsave_status"] == "ok"
+    finally:
+        assert_none_killed(primary, replica)
 
 
 def test_frozen_member(project: Project, limit: int) -> None:
@@ -92,7 +110,8 @@ def test_frozen_member(project: Project, limit: int) -> None:
 def test_frozen_client(project: Project, limit: int, kind: str) -> None:
     container = project.start(**limited(limit))
     client = container.client()
-    Dataset(client)
+    # Clients may use a quarter of the memory.
+    Dataset(client, limit, percent=50)
 
     values = limit * VALUES_PER_MEGABYTE * 3 // 2
     requests = {"reader": b"GETRANGE 0:0 1 -1\r\n" * values, "subscriber": b"SUBSCRIBE news\r\n", "monitor": b"MONITOR\r\n"}

@@ -24,6 +24,9 @@ fn the_log_has_the_lines_that_tools_wait_for(setup: &Setup) -> Result<()> {
     }
     if let Some(poller) = setup.poller {
         ensure!(log.contains(poller), "the poller isn't named:\n{log}");
+        let folder = server.dir().canonicalize()?;
+        let line = format!("The data directory is {}", folder.display());
+        ensure!(log.contains(&line), "the folder isn't named:\n{log}");
         ensure!(
             log.contains(&server.port().to_string()),
             "the port isn't named:\n{log}"

@@ -135,6 +135,7 @@ fn secrets_leave_the_command_line_of_a_container(setup: &Setup) -> Result<()> {
         (&[][..], &["--rename-command", "CONFIG", "sesame"][..]),
         (&[], &["--masteruser", "sesame"]),
         (&sentinel, &["--sentinel auth-pass main sesame"]),
+        (&sentinel, &["--sentinel", "auth-pass", "main", "sesame"]),
     ] {
         let (folder, port) = (TempDir::new()?, free_port()?);
         let monitor = "sentinel monitor main 127.0.0.1 1 1\n";
@@ -184,7 +185,66 @@ fn unwritable_folder_stops_only_a_container_that_is_to_save(setup: &Setup) -> Re
     Ok(())
 }
 
+/// Starts a container's server with the configuration `file`, after the shell has run `prelude`.
+fn start_container(setup: &Setup, prelude: &str, file: &str) -> Result<Server> {
+    let (folder, port) = (TempDir::new()?, free_port()?);
+    fs::write(folder.path().join("server.conf"), file)?;
+    let script = format!(r#"{prelude} exec "$0" server.conf --port {port}"#);
+    let mut command = Command::new("sh");
+    command.args(["-c", &script]).arg(&setup.program);
+    command.envs(IN_CONTAINER);
+
+    let mut server = Server::spawn(command, folder, port)?;
+    until("the server to be ready", || {
+        server.assert_alive()?;
+        Ok(server.log().contains("Ready to accept").then_some(()))
+    })?;
+    Ok(server)
+}
+
+fn limits_set_no_maxmemory_and_add_nothing_to_the_file(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let limits = "ulimit -v 3000000 && ulimit -n 1024 &&";
+    let server = start_container(setup, limits, "bind 127.0.0.1\n")?;
+    let mut client = server.client()?;
+    client.expect(
+        "CONFIG GET maxmemory",
+        "*2\r\n$9\r\nmaxmemory\r\n$1\r\n0\r\n",
+    )?;
+
+    client.expect("CONFIG REWRITE", "+OK\r\n")?;
+    let text = fs::read_to_string(server.dir().join("server.conf"))?;
+    let names = text.lines().filter_map(|line| line.split(' ').next());
+    let mut names = Vec::from_iter(names.filter(|name| !["", "#"].contains(name)));
+    names.sort_unstable();
+    ensure!(names == ["bind", "dir", "port"], "{text}");
+    Ok(())
+}
+
+fn the_log_warns_of_a_server_that_anyone_can_use(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    for (file, warns) in [
+        ("", true),
+        ("user app on >sesame\n", true),
+        ("user default off\n", false),
+        ("requirepass sesame\n", false),
+        ("bind 127.0.0.1 -::1\n", false),
+        ("bind *\nprotected-mode yes\n", false),
+    ] {
+        let log = start_container(setup, "", file)?.log();
+        let has_warned = log.contains("does not require authentication");
+        ensure!(has_warned == warns, "{file}{log}");
+    }
+    Ok(())
+}
+
 one_poller!(
+    limits_set_no_maxmemory_and_add_nothing_to_the_file,
+    the_log_warns_of_a_server_that_anyone_can_use,
     secrets_leave_the_command_line_of_a_container,
     unwritable_folder_stops_only_a_container_that_is_to_save,
     #[ignore = "needs root or user namespaces"]

@@ -44,10 +44,15 @@ fn version_and_help_are_printed_and_nothing_starts(setup: &Setup) -> Result<()> 
 }
 
 fn a_configuration_error_names_the_same_version_as_the_option(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
     let printed = String::from_utf8(run(setup, &["--version"])?.stdout)?;
-    let version = printed.split(' ').find_map(|word| word.strip_prefix("v="));
+    let version = printed
+        .split(' ')
+        .find_map(|word| word.trim().strip_prefix("dovetail="));
     let version = version.with_context(|| format!("no version in {printed}"))?;
-    let headline = format!("*** FATAL CONFIG FILE ERROR (Redis {version}) ***");
+    let headline = format!("*** FATAL CONFIG FILE ERROR (Dovetail {version}) ***");
     for wrong in [["--maxclients", "abc"], ["--logfile", "no/such/folder/log"]] {
         let said = String::from_utf8(run(setup, &wrong)?.stderr)?;
         ensure!(said.contains(&headline), "no {headline:?} in\n{said}");

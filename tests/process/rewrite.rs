@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::process::{TempDir, free_port};
-use dovetail_tests::{Setup, each_poller};
+use dovetail_tests::{Setup, each_poller, one_poller};
 
 const FILE: &str = "\
 # The head of the file.
@@ -89,6 +89,37 @@ fn rewrite_keeps_comments_and_order(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+fn rewrite_adds_no_line_for_a_derived_value(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    for (file, derived) in [
+        ("tiering yes\n", "appendonly"),
+        ("persistence-backend aof\n", "aof-use-rdb-preamble"),
+        ("replication-mode quorum\n", "aof-checksum"),
+    ] {
+        let server = setup.launch().config(file).start()?;
+        server.client()?.expect("CONFIG REWRITE", "+OK\r\n")?;
+        let text = fs::read_to_string(server.dir().join("server.conf"))?;
+        ensure!(!text.contains(derived), "{text}");
+    }
+    Ok(())
+}
+
+fn rewrite_keeps_the_aof_on_once_no_backend_implies_it(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let launch = setup.launch().config("persistence-backend hybrid\n");
+    let server = launch.start()?;
+    let mut client = server.client()?;
+    client.expect("CONFIG SET persistence-backend auto", "+OK\r\n")?;
+    client.expect("CONFIG REWRITE", "+OK\r\n")?;
+    let text = fs::read_to_string(server.dir().join("server.conf"))?;
+    ensure!(text.contains("appendonly yes\n"), "{text}");
+    Ok(())
+}
+
 fn rewrite_without_a_file_is_refused(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let reply = "-ERR The server is running without a config file\r\n";
@@ -162,4 +193,8 @@ each_poller!(
     included_files_are_read_in_place,
     what_was_set_live_wins_over_an_included_file,
     a_missing_include_stops_the_start,
+);
+one_poller!(
+    rewrite_adds_no_line_for_a_derived_value,
+    rewrite_keeps_the_aof_on_once_no_backend_implies_it,
 );

@@ -180,6 +180,7 @@ impl Config {
             row.set(&mut next, &[value], Source::Client)
                 .and_then(|()| row.check_feature(&next))
                 .map_err(|reason| SetError::Failed { name, reason })?;
+            next.set_derived(row.name, false);
         }
 
         // A lower limit deletes the only copy of the past.

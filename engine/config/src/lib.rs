@@ -81,7 +81,7 @@ pub use lists::{
     OutputLimits, Percentiles, ReplicaOf, STANDARD_OUTPUT_LIMITS, SavePoint, SavePoints,
     ShutdownOptions, SlotStats,
 };
-pub use load::{ConfigSource, LoadError, fatal_headline};
+pub use load::{ConfigSource, FATAL_HEADLINE, LoadError};
 pub use members::{MemberAddress, MemberList};
 pub use memory_limit::MemoryLimit;
 pub use number::{memory_text, parse_memory};
@@ -138,9 +138,12 @@ pub struct Config {
     pub startup: Startup,
     /// Directives for tests and debugging.
     pub test_aids: TestAids,
-    /// `Some` if the server runs in the container image, which has its own defaults. The value says whether the
-    /// container has a memory limit.
-    container: Option<bool>,
+    /// Whether the server runs in the container image, which has its own defaults.
+    is_in_container: bool,
+    /// The memory limit of the process in bytes, if the host has found one.
+    process_memory_limit: Option<u64>,
+    /// The directives whose present value the server has chosen.
+    derived: rewrite::Derived,
     /// For each directive that is set in an included file: its value once the whole configuration was loaded. If the
     /// current value differs, CONFIG REWRITE writes the directive after the last `include` line.
     included: BTreeMap<&'static str, Secret>,
@@ -151,24 +154,25 @@ pub struct Config {
 }
 
 impl Config {
-    /// The defaults of the image for containers. `has_memory_limit`: the container has a memory limit.
+    /// The defaults of the image for containers.
     #[must_use]
-    pub fn in_container(has_memory_limit: bool) -> Self {
+    pub fn in_container() -> Self {
         let mut config = Self {
-            container: Some(has_memory_limit),
+            is_in_container: true,
             ..Self::default()
         };
         // The operator decides who can reach a container over the network, so protected mode is not needed.
         config.network.protected_mode = false;
-        // Without `maxmemory`, the server would be killed when it reaches the memory limit of the container.
-        config.memory.maxmemory.is_auto = has_memory_limit;
         config
     }
 
     /// Returns the default configuration: that of the container image if the server runs in it, else the usual one.
     fn defaults(&self) -> Self {
-        self.container
-            .map_or_else(Self::default, Self::in_container)
+        if self.is_in_container {
+            Self::in_container()
+        } else {
+            Self::default()
+        }
     }
 
     /// The addresses to listen on if no line sets `bind`: all addresses if `requirepass` is set, ACL users are

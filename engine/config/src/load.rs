@@ -101,12 +101,12 @@ pub enum LoadError {
     BusPort(BusPortError),
 }
 
-/// The first line of the error message for an invalid configuration. It names the same version as `--version`.
-#[must_use]
-pub fn fatal_headline() -> String {
-    let version = Config::default().process.redis_version;
-    format!("\n*** FATAL CONFIG FILE ERROR (Redis {version}) ***")
-}
+/// The first line of the error message for an invalid configuration.
+pub const FATAL_HEADLINE: &str = concat!(
+    "\n*** FATAL CONFIG FILE ERROR (Dovetail ",
+    env!("CARGO_PKG_VERSION"),
+    ") ***"
+);
 
 impl fmt::Display for LoadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -116,7 +116,7 @@ impl fmt::Display for LoadError {
                 line,
                 reason,
             } => {
-                writeln!(f, "{}", fatal_headline())?;
+                writeln!(f, "{FATAL_HEADLINE}")?;
                 writeln!(f, "Reading the configuration file, at line {number}")?;
                 writeln!(f, ">>> '{}'", redacted(line, reason))?;
                 writeln!(f, "{reason}")?;
@@ -135,11 +135,11 @@ impl fmt::Display for LoadError {
                 writeln!(f, "Fatal error, can't open config file '{path}': {reason}")
             }
             Self::Conflict(reason) => {
-                writeln!(f, "{}", fatal_headline())?;
+                writeln!(f, "{FATAL_HEADLINE}")?;
                 writeln!(f, "{reason}")
             }
             Self::BusPort(reason) => {
-                writeln!(f, "{}", fatal_headline())?;
+                writeln!(f, "{FATAL_HEADLINE}")?;
                 writeln!(f, "{reason}")
             }
         }
@@ -432,6 +432,7 @@ impl Loader<'_> {
             .map_err(refuse)?;
 
         self.already_set.push(row.name);
+        self.config.set_derived(row.name, false);
         if self.depth > 0 && row.visibility != Visibility::FileOnly {
             self.included.push(row);
         }

@@ -1,5 +1,6 @@
 //! The value of `maxmemory`: a number of bytes that the operator or the server has chosen.
 
+use super::Config;
 use super::error::ConfigError;
 use super::setting::{Kind, OrAuto, Setting, Source};
 
@@ -13,16 +14,25 @@ pub struct MemoryLimit {
     pub is_auto: bool,
 }
 
-impl MemoryLimit {
-    /// Reduces the usual size of a buffer, in bytes, to what `maxmemory auto` has room for.
+impl Config {
+    /// Notes the memory limit of the container or service, for [`Self::fit_buffer`].
+    pub const fn set_process_memory_limit(&mut self, bytes: Option<u64>) {
+        self.process_memory_limit = bytes;
+    }
+
+    /// Reduces the usual size of a buffer, in bytes, to what the process has room for. An operator who sets `maxmemory`
+    /// to a number has planned that room.
     #[must_use]
-    pub fn fit_buffer(self, usual_bytes: u64) -> u64 {
+    pub fn fit_buffer(&self, usual_bytes: u64) -> u64 {
         // Several buffers can be full at once, and each is in memory twice while it grows.
-        const BUFFER_SHARE: u64 = 16;
-        if self.is_auto && self.bytes > 0 {
-            usual_bytes.min(self.bytes / BUFFER_SHARE)
-        } else {
-            usual_bytes
+        const SHARE_OF_MAXMEMORY: u64 = 16;
+        const SHARE_OF_PROCESS: u64 = 32;
+
+        let maxmemory = self.memory.maxmemory;
+        match (maxmemory.bytes, self.process_memory_limit) {
+            (0, Some(limit)) => usual_bytes.min(limit / SHARE_OF_PROCESS),
+            (bytes @ 1.., _) if maxmemory.is_auto => usual_bytes.min(bytes / SHARE_OF_MAXMEMORY),
+            _ => usual_bytes,
         }
     }
 }

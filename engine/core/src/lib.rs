@@ -269,6 +269,12 @@ impl Engine {
         &self.server.config
     }
 
+    /// Whether a new client has to log in before it can run commands.
+    #[must_use]
+    pub fn needs_login(&self) -> bool {
+        self.server.acl.default_user().needs_login()
+    }
+
     /// The databases, with the state of tiering.
     #[must_use]
     pub fn keyspace(&self) -> &dovetail_dataset::keyspace::Keyspace {

@@ -103,6 +103,7 @@ log_events! {
     RESOURCES Notice "resources" "Reports how much memory and CPU the server can use.";
     MEMORY_LIMIT_MISSING Warning "memory-limit-missing" "`maxmemory` is unset or too high, so the kernel may kill the server.";
     LOCAL_ONLY Notice "local-only" "Only local clients can connect.";
+    NO_PASSWORD Warning "no-password" "Anyone who can reach the server over the network can use it without a password.";
     BACKLOG_LIMITED Warning "backlog-limited" "The operating system limit is lower than `tcp-backlog`.";
     OPEN_FILES_RAISED Notice "open-files-raised" "The open file limit was raised to accommodate `maxclients`.";
     OPEN_FILES_LIMITED Warning "open-files-limited" "The open file limit is too low for `maxclients`.";

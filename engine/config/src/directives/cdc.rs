@@ -35,7 +35,8 @@ group! {
 
         /// Memory for changes that the broker has not stored yet. When it is full, the server stops tracking
         /// changes and later compares the whole topic with the dataset. It does not count towards `maxmemory`.
-        /// With `maxmemory auto`, the default is limited to a sixteenth of maxmemory.
+        /// With `maxmemory auto`, the default is limited to a sixteenth of maxmemory. Without `maxmemory`, it is limited
+        /// to a 32nd of the container's memory.
         buffer_size: u64 = Cdc::DEFAULT_BUFFER_SIZE,
         "cdc-buffer-size", memory(16 << 10), Mutable, Live;
 

@@ -104,9 +104,10 @@ fn an_invalid_line_is_reported_in_the_format_of_redis() {
     let error = load("timeout 1\n\n  port abc \n").unwrap_err();
     assert_eq!(
         error.to_string(),
-        "\n*** FATAL CONFIG FILE ERROR (Redis 8.8.0) ***\nReading the configuration file, at \
-         line 3\n>>> 'port abc'\nargument couldn't be parsed into an integer\nThe directive 'port' \
-         takes: integer 0 to 65535\n"
+        format!(
+            "{FATAL_HEADLINE}\nReading the configuration file, at line 3\n>>> 'port abc'\nargument couldn't be parsed \
+             into an integer\nThe directive 'port' takes: integer 0 to 65535\n"
+        )
     );
 }
 
@@ -319,8 +320,7 @@ fn a_cluster_node_cannot_have_replicaof_in_its_file() {
     let error = load("cluster-enabled yes\nreplicaof a 1").unwrap_err();
     assert_eq!(
         error.to_string(),
-        "\n*** FATAL CONFIG FILE ERROR (Redis 8.8.0) ***\nreplicaof directive not allowed in \
-         cluster mode\n"
+        format!("{FATAL_HEADLINE}\nreplicaof directive not allowed in cluster mode\n")
     );
 }
 
@@ -553,10 +553,11 @@ fn renames_are_kept_in_order() {
 
 #[test]
 fn the_generated_file_contains_the_defaults() {
-    assert_eq!(
-        load(&render_default_conf(&Config::default())).unwrap(),
-        Config::default()
-    );
+    let mut defaults = Config::default();
+    let loaded = load(&render_default_conf(&defaults)).unwrap();
+    // The file has a line for it.
+    defaults.set_derived("bind", false);
+    assert_eq!(loaded, defaults);
 }
 
 #[test]

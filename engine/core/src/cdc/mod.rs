@@ -217,7 +217,7 @@ fn journal_of(server: &mut ServerState) -> SharedJournal {
 fn half_buffer(config: &Config) -> usize {
     let mut bytes = config.cdc.buffer_size;
     if bytes == dovetail_config::Cdc::DEFAULT_BUFFER_SIZE {
-        bytes = config.memory.maxmemory.fit_buffer(bytes);
+        bytes = config.fit_buffer(bytes);
     }
     usize::try_from(bytes / 2).unwrap_or(usize::MAX)
 }

@@ -219,6 +219,9 @@ pub(super) fn follow_backend(
     is_given: &dyn Fn(&str) -> bool,
 ) -> Result<(), (&'static str, String)> {
     if config.persistence.backend == BackendName::AUTO {
+        // These two select the backend now, so a restart needs them.
+        config.set_derived("appendonly", false);
+        config.set_derived("aof-use-rdb-preamble", false);
         return Ok(());
     }
 
@@ -226,27 +229,31 @@ pub(super) fn follow_backend(
     let backend = name_of(entry);
     // The backend is opened only to ask it, so the process ID does not matter: pass 0.
     let keeps_aof = Store::open(entry, disk, &settings(config, 0)).keeps_aof();
-    let follow = |directive: &'static str, value: &mut bool, implied: bool| {
-        if *value != implied && is_given(directive) {
-            let keyword = if implied { "yes" } else { "no" };
-            let reason = format!(
-                "persistence-backend {backend} means {directive} {keyword}. Choose another backend, or auto"
-            );
-            return Err((directive, reason));
+    let check = |directive: &'static str, implied: bool| {
+        if !is_given(directive) {
+            return Ok(());
         }
-        *value = implied;
-        Ok(())
+        let keyword = if implied { "yes" } else { "no" };
+        let reason = format!(
+            "persistence-backend {backend} means {directive} {keyword}. Choose another backend, or auto"
+        );
+        Err((directive, reason))
     };
 
-    let directives = &mut config.persistence;
-    follow("appendonly", &mut directives.appendonly, keeps_aof)?;
-    if [LOG, LOG_ON_SNAPSHOT].contains(&backend) {
-        let has_preamble = backend == LOG_ON_SNAPSHOT;
-        follow(
-            "aof-use-rdb-preamble",
-            &mut directives.aof_use_rdb_preamble,
-            has_preamble,
-        )?;
+    if config.persistence.appendonly != keeps_aof {
+        check("appendonly", keeps_aof)?;
+        config.persistence.appendonly = keeps_aof;
+        // `appendonly no` needs its line where another directive makes `yes` the default.
+        config.set_derived("appendonly", keeps_aof);
+    }
+
+    let has_preamble = backend == LOG_ON_SNAPSHOT;
+    if [LOG, LOG_ON_SNAPSHOT].contains(&backend)
+        && config.persistence.aof_use_rdb_preamble != has_preamble
+    {
+        check("aof-use-rdb-preamble", has_preamble)?;
+        config.persistence.aof_use_rdb_preamble = has_preamble;
+        config.set_derived("aof-use-rdb-preamble", true);
     }
     Ok(())
 }

@@ -774,7 +774,7 @@ pub(super) fn settings(config: &Config, pid: u32) -> Settings {
         keeps_replaced_files: directives.aof_disable_auto_gc,
         snapshot_sync_bytes: sync_bytes(directives.rdb_save_incremental_fsync),
         base_sync_bytes: sync_bytes(directives.aof_rewrite_incremental_fsync),
-        waiting_bytes_max: config.memory.maxmemory.fit_buffer(AOF_BUFFER_BYTES),
+        waiting_bytes_max: config.fit_buffer(AOF_BUFFER_BYTES),
     }
 }
 

@@ -102,6 +102,14 @@ impl TestEngine {
         &self.config
     }
 
+    /// See [`Engine::needs_login`].
+    #[must_use]
+    pub fn needs_login(&self) -> bool {
+        self.engine
+            .as_ref()
+            .is_ok_and(|engine| engine.needs_login())
+    }
+
     /// The error that ended the engine, if there was one.
     #[must_use]
     pub fn error(&self) -> Option<&SeamError> {

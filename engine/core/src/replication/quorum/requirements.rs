@@ -43,6 +43,7 @@ pub(super) fn turn_on(server: &mut ServerState, had_checksums: bool) {
     // They are off by default, so that is no mistake of the operator.
     if !server.config.persistence.aof_checksum {
         server.config.persistence.aof_checksum = true;
+        server.config.set_derived("aof-checksum", true);
         server.persistence.apply(&server.config);
         let line = format!("{UNCHECKED_FILES}: aof-checksum is on now");
         server.host.log(log_event::QUORUM_CHANGED, &line);
