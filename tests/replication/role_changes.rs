@@ -171,6 +171,9 @@ fn a_promoted_replica_keeps_its_data_if_it_restarts_with_its_old_configuration(
     let old = start_in_dir(&launch, old.into_dir())?;
     let mut new = restart_as_replica(&launch, new, &old)?;
     new.wait_log("This replica keeps its own data")?;
+    let same_primary = format!("REPLICAOF 127.0.0.1 {}", old.port());
+    let refusal = new.client()?.say(&same_primary)?.text();
+    ensure!(refusal.contains("send REPLICAOF NO ONE first"), "{refusal}");
     new.client()?.expect("GET key", "$3\r\nnew\r\n")
 }
 

@@ -12,8 +12,8 @@ use std::path::Path;
 
 const SECOND: Micros = Micros::from_secs(1);
 const CRASHES: usize = 3;
-/// Without this, a server that starts without data would accept writes before it hears of its replicas.
-const NEEDS_REPLICA: &str = "min-replicas-to-write 1";
+/// Without the second line, a server that starts without data would accept writes before it hears of its replicas.
+const RECOVERS: [&str; 2] = ["recover-from-replica yes", "min-replicas-to-write 1"];
 
 /// Lets the primary save at some time, crash later, and come back soon. Returns the acknowledged writes that no living server
 /// had when it crashed.
@@ -60,7 +60,7 @@ fn ensure_kept(lost: &[String], allowed: &[String]) -> Result<(), String> {
 }
 
 fn live_alone(cluster: &mut Cluster, replicas: usize) -> Result<(), String> {
-    let lines = [&SOON[..], &[NEEDS_REPLICA]].concat();
+    let lines = [&SOON[..], &RECOVERS].concat();
     let mut group = Group::new(cluster, 1 + replicas, Topology::Star, &lines);
     group.add_writers(cluster, 3, Micros::from_millis(by_depth(100, 20)));
     let mut allowed = Vec::new();
@@ -90,7 +90,7 @@ fn a_primary_that_comes_back_with_old_data_gets_the_rest_from_the_replica_that_h
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn with_sentinels_a_primary_that_comes_back_with_old_data_does_not_erase_those_of_its_replicas() {
     run_more(2, 1200, &|cluster| {
-        let lines = [&SOON[..], &[NEEDS_REPLICA]].concat();
+        let lines = [&SOON[..], &RECOVERS].concat();
         let monitored = MonitoredGroup::new(cluster, &lines);
         let group = &monitored.group;
         let mut allowed = Vec::new();

@@ -294,7 +294,7 @@ fn a_replica_backs_off_from_a_primary_that_hangs_up_after_each_handshake() {
 
 #[test]
 fn a_restarted_primary_accepts_no_write_once_a_replica_has_offered_its_data() {
-    let (mut rig, client) = rig_with(&[(b"recover-from-replica", b"yes")]);
+    let (mut rig, client) = late_offers::recovering_rig(&[]);
     let replica = rig.connect();
     let offer = format!("REPLCONF keeps-data {HISTORY}:100");
     assert_eq!(rig.run(replica, &[&offer]), "+OK\r\n");

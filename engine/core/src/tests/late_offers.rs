@@ -1,9 +1,18 @@
 //! A primary has started empty, and a replica offers the lost data long afterwards.
 
+use super::migrate::ResolvingHost;
 use super::replication::{HISTORY, attach_replica, info, rig_with};
 use super::*;
 
-const RECOVERS: (&[u8], &[u8]) = (b"recover-from-replica", b"yes");
+/// Like `rig_with`, and with `recover-from-replica yes`.
+pub(super) fn recovering_rig(pairs: &[(&[u8], &[u8])]) -> (Rig, usize) {
+    let mut parts = parts_with(pairs);
+    parts.config.replication.recover_from_replica = true;
+    parts.host = Box::new(ResolvingHost);
+    let mut rig = Rig::with(parts);
+    let client = rig.connect();
+    (rig, client)
+}
 
 /// Lets an hour pass, and offers data as a replica. Returns the reply.
 fn offer_late(rig: &mut Rig) -> String {
@@ -15,7 +24,7 @@ fn offer_late(rig: &mut Rig) -> String {
 
 #[test]
 fn a_primary_without_writes_tries_once_to_recover() {
-    let (mut rig, client) = rig_with(&[RECOVERS, (b"min-replicas-to-write", b"1")]);
+    let (mut rig, client) = recovering_rig(&[(b"min-replicas-to-write", b"1")]);
     rig.run(client, &["GET k", "SET k refused", "PUBLISH news hello"]);
     assert_eq!(offer_late(&mut rig), "+OK\r\n");
     rig.advance_ms(2000);
@@ -29,14 +38,14 @@ fn a_primary_without_writes_tries_once_to_recover() {
 
 #[test]
 fn writes_wait_after_a_late_offer() {
-    let (mut rig, client) = rig_with(&[RECOVERS]);
+    let (mut rig, client) = recovering_rig(&[]);
     assert_eq!(offer_late(&mut rig), "+OK\r\n");
     assert_eq!(rig.run(client, &["SET k v"]), "");
 }
 
 #[test]
 fn a_recovery_aborts_a_waiting_failover() {
-    let (mut rig, client) = rig_with(&[RECOVERS]);
+    let (mut rig, client) = recovering_rig(&[]);
     let target = attach_replica(&mut rig, 7002);
     rig.run(client, &["PUBLISH news unacknowledged"]);
     assert!(rig.received(target).contains("unacknowledged"));
@@ -61,7 +70,7 @@ fn a_write_or_an_operator_keeps_the_primary_empty() {
         (&["REPLICAOF NO ONE"], "-ERR"),
         (&["ACL SETUSER default -replicaof"], "-NOPERM"),
     ] {
-        let (mut rig, client) = rig_with(&[RECOVERS]);
+        let (mut rig, client) = recovering_rig(&[]);
         rig.run(client, requests);
         assert!(offer_late(&mut rig).starts_with(error), "{requests:?}");
         assert_eq!(rig.run(client, &["SET k v"]), "+OK\r\n");
@@ -70,7 +79,7 @@ fn a_write_or_an_operator_keeps_the_primary_empty() {
 
 #[test]
 fn a_write_command_ends_the_first_seconds_too() {
-    let (mut rig, client) = rig_with(&[RECOVERS]);
+    let (mut rig, client) = recovering_rig(&[]);
     assert_eq!(rig.run(client, &["DEL missing"]), ":0\r\n");
     let replica = rig.connect();
     let reply = rig.run(replica, &[&format!("REPLCONF keeps-data {HISTORY}:100")]);

@@ -292,7 +292,7 @@ fn a_server_follows_a_link_like_a_primary() {
 
 #[test]
 fn a_server_without_data_reads_the_log_before_it_writes_to_it() {
-    let (mut rig, client, log) = rig_with_link();
+    let (mut rig, client, log) = restarted_rig();
     let wire = Rc::default();
     log.borrow_mut().opened.push(Connection(Rc::clone(&wire)));
     rig.end_iteration();
