@@ -28,6 +28,10 @@ one_poller! {
     a_replica_that_may_not_run_info_sets_its_data_aside_by_the_number_of_keys,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     the_replica_of_a_promoted_server_follows_it_after_both_have_restarted,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_promotion_counts_until_the_server_gets_another_role,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    the_end_of_a_chain_notices_a_loss_behind_a_replica_without_persistence,
     a_primary_that_restarts_without_data_gets_them_back_from_its_replica,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replica_remembers_its_primary_across_a_restart,
@@ -291,6 +295,59 @@ fn the_replica_of_a_promoted_server_follows_it_after_both_have_restarted(
     let replica = start_in_dir(&persistent, dir)?;
     ensure_same_data(&[&promoted, &replica])?;
     ensure!(copies(&replica)?.len() == 1, "{}", replica.log());
+    Ok(())
+}
+
+fn a_promotion_counts_until_the_server_gets_another_role(setup: &Setup) -> Result<()> {
+    let launch = without_disk(setup);
+    let old = launch.start()?;
+    let outdated = following(&with_save_points(setup), &old);
+    let promoted = start_replica_with_keys(&with_save_points(setup), &old)?;
+    let mut client = promoted.client()?;
+    await_field(&mut client, "full_sync_unsaved", "0")?;
+    client.expect("SAVE", OK)?;
+
+    // The snapshot is older than the promotion.
+    client.expect("REPLICAOF NO ONE", OK)?;
+    let dir = promoted.into_dir();
+    let old = restart_empty(&launch, old)?;
+    let mut promoted = start_in_dir(&outdated, dir)?;
+    promoted.wait_log("This replica keeps its own data")?;
+
+    // Now it is newer, but the server was told to follow.
+    let mut client = promoted.client()?;
+    client.expect("REPLICAOF NO ONE", OK)?;
+    client.expect("SAVE", OK)?;
+    replicate_from(&promoted, 1)?;
+    let replica = start_in_dir(&outdated, promoted.into_dir())?;
+    ensure_same_data(&[&old, &replica])
+}
+
+fn the_end_of_a_chain_notices_a_loss_behind_a_replica_without_persistence(
+    setup: &Setup,
+) -> Result<()> {
+    for has_snapshot in [true, false] {
+        let launch = without_disk(setup);
+        let primary = launch.start()?;
+        let middle = start_replica_with_keys(&launch, &primary)?;
+        let end = following(&with_aof(setup), &middle).start()?;
+        await_replication(&end)?;
+        await_field(&mut end.client()?, "full_sync_unsaved", "0")?;
+        if has_snapshot {
+            primary.client()?.expect("SAVE", OK)?;
+        }
+        primary.client()?.expect("SET lost v", OK)?;
+        await_same_offset(&[&primary, &middle, &end])?;
+
+        // The number of keys does not show the loss.
+        middle.signal("STOP")?;
+        let primary = crash_and_restart(&launch, primary)?;
+        primary.client()?.expect("MSET k new a 1 b 2", OK)?;
+        middle.signal("CONT")?;
+        await_same_offset(&[&primary, &middle, &end])?;
+        let copy = start_on_copy(&with_aof(setup), &end)?;
+        copy.client()?.expect("GET lost", OLD_VALUE)?;
+    }
     Ok(())
 }
 

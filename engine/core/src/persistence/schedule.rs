@@ -41,7 +41,7 @@ pub(super) struct SaveSchedule {
     saved_changes: u64,
     /// A snapshot starts as soon as no other save is running.
     snapshot_scheduled: bool,
-    /// Set while a snapshot must be saved, as after a switch to a backend without an AOF: the value of `saves_begun` then.
+    /// Set from a switch to a backend without an AOF until it has the dataset: the value of `saves_begun` at that switch.
     owed_snapshot: Option<u64>,
     /// A full resync has replaced the dataset, and no snapshot has the new one.
     has_unsaved_resync: bool,
@@ -61,6 +61,10 @@ impl SaveSchedule {
             SaveKind::Snapshot => &mut self.snapshot_scheduled,
             SaveKind::Base => &mut self.rewrite_scheduled,
         })
+    }
+
+    pub(super) const fn has_snapshot(&self) -> bool {
+        self.snapshot_scheduled
     }
 
     pub(super) const fn has_rewrite(&self) -> bool {
@@ -162,7 +166,7 @@ impl PersistenceState {
             return due(SaveKind::Snapshot, None);
         }
         if self.schedule.owes_snapshot() && self.may_retry_snapshot(now) {
-            let why = "There is no snapshot of the present dataset yet. Saving...";
+            let why = "The persistence backend has no snapshot of the dataset yet. Saving...";
             return due(SaveKind::Snapshot, Some(why.to_owned()));
         }
         let is_rested = self.snapshots.failure.is_none() || self.may_retry_snapshot(now);

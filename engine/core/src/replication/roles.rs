@@ -6,6 +6,7 @@ use super::primary::failover::{FailoverPhase, Promotion};
 use super::primary::replicas::Replica;
 use super::quorum::write_last_marker;
 use super::replica::disconnect::close_primary_conn;
+use super::replica::origin::{forget_promotion, note_promotion};
 use super::replica::primary_state::Primary;
 use super::stream::aof_stream::describe_heartbeats;
 use super::stream::history::ReplicationId;
@@ -58,8 +59,8 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     let has_followed = ctx.server.replication.followed_id == Some(ctx.server.replication.id());
     let is_promotion = is_chosen && has_followed;
     ctx.server.replication.change_id(id, is_promotion);
-    if is_promotion {
-        ctx.server.replication.ancestors.claim_promotion();
+    if is_chosen {
+        note_promotion(ctx);
     }
     ctx.server.replication.adopt_own_changes();
     ctx.server.replication.is_streaming = true;
@@ -133,7 +134,7 @@ fn follow(
 
     // Only a role from the configuration can be outdated.
     if data_loss_policy != DataLossPolicy::Nothing {
-        ctx.server.replication.ancestors.disown_promotions();
+        forget_promotion(ctx);
     }
 
     let mut primary = Primary::new(host.clone(), port, ctx.now.monotonic);
@@ -216,7 +217,7 @@ fn finish_role_change(ctx: &mut ServerCtx<'_>, old_primary: Option<Box<Primary>>
     update_expiry(ctx);
 
     if let Some(old_primary) = old_primary {
-        ctx.server.persistence.cancel_set_aside();
+        ctx.server.persistence.cancel_set_aside(ctx.config);
         close_primary_conn(ctx, old_primary.conn);
     }
     update_connections(ctx);

@@ -15,7 +15,7 @@ use super::primary::overruns::Overruns;
 use super::primary::replicas::{Replica, Replicas, Stage};
 use super::quorum::repair::Repair;
 use super::quorum::{Election, Quorum};
-use super::replica::followed::Followed;
+use super::replica::origin::OriginRecord;
 use super::replica::own_changes::OwnChanges;
 use super::replica::primary_state::{Primary, PrimaryConn};
 use super::replica::received_stream::Stream;
@@ -119,7 +119,7 @@ pub(crate) struct Replication {
     pub(super) last_change: Option<u64>,
     /// The last replication ID under which the data have followed a primary. The AOF keeps it.
     pub(super) followed_id: Option<ReplicationId>,
-    pub(super) followed: Followed,
+    pub(super) origin: OriginRecord,
     /// The primary of this server. `None` if this server is a primary.
     pub(super) primary: Option<Box<Primary>>,
     /// A FAILOVER that waits for its target.
@@ -151,7 +151,7 @@ pub(crate) struct Replication {
     pub(super) own_changes: OwnChanges,
     /// Set while this replica undoes writes that its primary lacks. Its data then match no offset of the stream.
     pub(super) repair: Option<Box<Repair>>,
-    /// The replication ID with which this primary has started, if it had neither data nor a history then.
+    /// The replication ID with which this server or its primary has started, if it had neither data nor a history then.
     pub(super) blank_id: Option<ReplicationId>,
     /// The dataset's change counter when this primary started empty. While the counter stays there, it has nothing to lose,
     /// and accepts a late offer of its lost data. `None` once it has acted on an offer, was flushed, or was given a role.
@@ -208,7 +208,7 @@ impl Replication {
             db: DbIndex(0),
             last_change: None,
             followed_id: None,
-            followed: Followed::default(),
+            origin: OriginRecord::default(),
             primary: None,
             pending_failover: None,
             final_offset: None,

@@ -2,7 +2,7 @@
 //! that has lost data.
 //!
 //! Shape: a copy is a directory from which a server can start. With an AOF, it is a hot backup. Otherwise, or if that fails,
-//! it is a hard link to the snapshot, which is saved first unless it is current. A failed attempt is repeated.
+//! it has the snapshot, which is saved first unless it is current. A failed attempt is repeated.
 //! Not here: the names of the copies, and which of them stay (`shelf`).
 
 mod shelf;
@@ -13,7 +13,6 @@ use super::state::{PersistenceState, folder};
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_config::Config;
-use dovetail_seam::disk::DiskResult;
 use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
 use shelf::{CopyName, Shelf};
@@ -49,8 +48,10 @@ enum Stage {
     Due(Micros),
     /// A hot backup is being made.
     LinkingAof,
-    /// The snapshot is linked as soon as it is current.
-    AwaitingSnapshot,
+    /// The snapshot is linked if it is current, and saved if it is not.
+    CheckingSnapshot,
+    /// A save was requested.
+    Saving,
     /// The directory of the copy has all its files.
     Filled,
 }
@@ -102,7 +103,7 @@ pub(crate) fn continue_set_aside(server: &mut ServerState) -> Poll<()> {
     Poll::Pending
 }
 
-fn advance(server: &mut ServerState, shelf: &Shelf, job: &mut Job) -> DiskResult<Poll<()>> {
+fn advance(server: &mut ServerState, shelf: &Shelf, job: &mut Job) -> Result<Poll<()>, SeamError> {
     if let Stage::Due(time) = job.stage {
         let persistence = &mut server.persistence;
         if server.now.monotonic < time || persistence.backup.is_some() {
@@ -115,43 +116,47 @@ fn advance(server: &mut ServerState, shelf: &Shelf, job: &mut Job) -> DiskResult
             persistence.backup = Some(backup);
             Stage::LinkingAof
         } else {
-            Stage::AwaitingSnapshot
+            Stage::CheckingSnapshot
         };
     }
 
-    if job.stage == Stage::AwaitingSnapshot
-        && let Some(snapshot) = current_snapshot(server, job.changes)
-    {
-        if shelf.link_snapshot(job.name, &snapshot).is_err() {
-            // The file system has no hard links. Another snapshot takes the place of this one.
-            shelf.move_snapshot(job.name, &snapshot)?;
-            server.persistence.save_again();
-        }
-        job.stage = Stage::Filled;
+    if matches!(job.stage, Stage::CheckingSnapshot | Stage::Saving) {
+        continue_with_snapshot(server, shelf, job)?;
     }
 
     if job.stage != Stage::Filled {
         return Ok(Poll::Pending);
     }
-    shelf.finish_copy(job.name).map(Poll::Ready)
+    shelf.finish_copy(job.name)?;
+    Ok(Poll::Ready(()))
 }
 
-/// The path of the snapshot, if it has the first `changes` changes. Otherwise sees to it that one is saved.
-fn current_snapshot(server: &mut ServerState, changes: u64) -> Option<PathBuf> {
+/// Puts the snapshot into the copy if it has all changes, and otherwise asks for a new one.
+fn continue_with_snapshot(
+    server: &mut ServerState,
+    shelf: &Shelf,
+    job: &mut Job,
+) -> Result<(), SeamError> {
     let mut ctx = server.ctx();
     let (persistence, context) = save_context(&mut ctx);
-    if persistence.schedule.owes_snapshot() || persistence.is_saving_snapshot() {
-        return None;
+    if persistence.schedule.has_snapshot() || persistence.is_saving_snapshot() {
+        return Ok(());
     }
 
     let name = context.config.persistence.dbfilename.to_text();
     let path = folder(context.config).join(name);
-    let has_failed = persistence.snapshots.failure().is_some();
-    if has_failed || !persistence.has_snapshot_at(&path, changes, &context) {
-        persistence.save_again();
-        return None;
+    let failure = persistence.snapshots.failure.clone();
+    if failure.is_none() && persistence.has_snapshot_at(&path, job.changes, &context) {
+        shelf.add_snapshot(job.name, &path)?;
+        job.stage = Stage::Filled;
+    } else if job.stage == Stage::Saving {
+        let cancelled = || SeamError::invalid("the snapshot was cancelled or removed");
+        return Err(failure.unwrap_or_else(cancelled));
+    } else {
+        persistence.schedule.request_snapshot();
+        job.stage = Stage::Saving;
     }
-    Some(path)
+    Ok(())
 }
 
 /// Handles the end of the hot backup with this `name`.
@@ -169,7 +174,7 @@ pub(super) fn on_aof_linked(server: &mut ServerState, name: &str, result: Result
         Err(why) => {
             let line = format!("Can't link the AOF, so a snapshot is set aside instead: {why}");
             server.host.log(log_event::DATA_SET_ASIDE, &line);
-            Stage::AwaitingSnapshot
+            Stage::CheckingSnapshot
         }
     };
 }
@@ -179,13 +184,14 @@ impl PersistenceState {
         Shelf::new(self.disk(), config)
     }
 
-    const fn save_again(&mut self) {
-        self.schedule.owe_snapshot(self.saves_begun);
-    }
-
-    /// Gives up the copy that is being made. The next job removes its files.
-    pub(crate) fn cancel_set_aside(&mut self) {
-        self.set_aside.job = None;
+    /// Gives up the copy that is being made.
+    pub(crate) fn cancel_set_aside(&mut self, config: &Config) {
+        // A backup that is still running cleans up when it ends. After a failure, the next job does.
+        if let Some(job) = self.set_aside.job.take()
+            && job.stage != Stage::LinkingAof
+        {
+            drop(self.shelf(config).remove_unfinished());
+        }
     }
 
     /// Looks for the copies of earlier processes.
@@ -209,9 +215,6 @@ impl PersistenceState {
 
     /// Why the dataset could not be set aside so far.
     pub(crate) fn set_aside_failure(&self) -> Option<&str> {
-        let job = self.set_aside.job.as_ref()?;
-        let awaits_snapshot = job.stage == Stage::AwaitingSnapshot;
-        let of_snapshot = self.snapshots.failure().filter(|_| awaits_snapshot);
-        of_snapshot.or(job.failure.as_deref())
+        self.set_aside.job.as_ref()?.failure.as_deref()
     }
 }

@@ -10,15 +10,16 @@
 //! - An older copy is removed only after a newer one is durable. Files with other names are never touched.
 
 use crate::persistence::backup::COLD_FOLDER;
-use crate::persistence::{folder, replace_text};
+use crate::persistence::{folder, replace_text, with_file};
 use dovetail_config::Config;
-use dovetail_seam::disk::DiskResult;
+use dovetail_seam::disk::{Access, Disk, DiskResult, Open, Sync};
 use dovetail_seam::persistence::{SharedDisk, unfinished_stem};
 use std::path::{Path, PathBuf};
 
 const FOLDER: &str = "set-aside";
 const COMPLETE: &str = ".txt";
 const UNFINISHED: &str = ".unfinished";
+const COPIED_BLOCK_BYTES: usize = 1 << 20;
 
 /// Identifies a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,22 +123,15 @@ impl Shelf {
         replace_text(&mut *self.disk.borrow_mut(), &note, &text)
     }
 
-    /// Gives the file `snapshot` a second name in the copy.
-    pub(super) fn link_snapshot(&self, name: CopyName, snapshot: &Path) -> DiskResult<()> {
-        let target = self.make_place_for(name, snapshot)?;
-        self.disk.borrow_mut().link(snapshot, &target)
-    }
-
-    /// Moves the file `snapshot` into the copy.
-    pub(super) fn move_snapshot(&self, name: CopyName, snapshot: &Path) -> DiskResult<()> {
-        let target = self.make_place_for(name, snapshot)?;
-        self.disk.borrow_mut().rename(snapshot, &target)
-    }
-
-    fn make_place_for(&self, name: CopyName, snapshot: &Path) -> DiskResult<PathBuf> {
+    /// Gives the file `snapshot` a second name in the copy. On a file system without hard links, the event loop copies it.
+    pub(super) fn add_snapshot(&self, name: CopyName, snapshot: &Path) -> DiskResult<()> {
+        let disk = &mut *self.disk.borrow_mut();
         let path = self.path_of(name);
-        self.disk.borrow_mut().make_folder(&path)?;
-        Ok(path.join(snapshot.file_name().unwrap_or_default()))
+        disk.make_folder(&path)?;
+
+        let target = path.join(snapshot.file_name().unwrap_or_default());
+        disk.link(snapshot, &target)
+            .or_else(|_| copy_file(disk, snapshot, &target))
     }
 
     /// Makes a copy durable whose directory has all its files, and removes the copies that it displaces.
@@ -183,4 +177,18 @@ impl Shelf {
         }
         Ok(())
     }
+}
+
+/// Copies the file `from` durably.
+fn copy_file(disk: &mut dyn Disk, from: &Path, to: &Path) -> DiskResult<()> {
+    let target = disk.open_with(to, Open::Create, Access::Like(from))?;
+    let copied = with_file(disk, from, Open::Read, |disk, source| {
+        let (mut offset, mut block) = (0, vec![0; COPIED_BLOCK_BYTES]);
+        while let len @ 1.. = disk.read(source, offset, &mut block)? {
+            offset += disk.write(target, &block[..len])? as u64;
+        }
+        disk.sync(target, Sync::Data)
+    });
+    disk.close(target);
+    copied
 }

@@ -19,7 +19,7 @@ use crate::ctx::ServerCtx;
 use crate::dispatch::{flush_propagation, update_recording};
 use crate::replication::Replication;
 use crate::replication::replica::apply::execute_received;
-use crate::replication::replica::followed::Followed;
+use crate::replication::replica::origin::{forget_promotion, load_origin};
 use crate::replication::replica::primary_state::{PrimaryConn, Recovery};
 use crate::replication::roles;
 use crate::replication::state::StreamPosition;
@@ -435,7 +435,9 @@ pub(in crate::replication) fn begin_role(
             server.replication.change_id(id, false);
         }
     }
+    load_origin(&mut server.ctx());
     if replicaof.is_none() {
+        forget_promotion(&mut server.ctx());
         server.replication.adopt_own_changes();
     }
     if has_intact_aof && place.is_none() {
@@ -459,7 +461,6 @@ pub(in crate::replication) fn begin_role(
     server.replication.align(end);
 
     if let Some((host, port)) = replicaof {
-        server.replication.followed = Followed::load(server);
         roles::become_replica_of(&mut server.ctx(), host, port, DataLossPolicy::Nothing);
         let line = "Before turning into a replica, using my own master parameters to synthesize \
                             a cached master: I may be able to synchronize with the new master with just \

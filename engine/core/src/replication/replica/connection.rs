@@ -2,9 +2,9 @@
 
 use super::disconnect::{PrimaryLost, disconnect_replicas, on_primary_lost};
 use super::durable_offset::LoggedOffsets;
-use super::followed::note_synced;
 use super::handshake::{Handshake, HandshakeEvent, ReplicaInfo};
 use super::lost_data::continue_setting_aside;
+use super::origin::note_synced;
 use super::primary_state::PrimaryConn;
 use super::receive_snapshot::{receive_snapshot, wants_no_compression};
 use super::rewind::restart_handshakes;
@@ -562,8 +562,7 @@ fn on_handshake_event(
 /// Begins to read the stream of changes from the primary.
 pub(in crate::replication) fn begin_streaming(server: &mut ServerState, ticket: ConnectTicket) {
     server.replication.note_following();
-    server.replication.ancestors.disown_promotions();
-    note_synced(server);
+    note_synced(&mut server.ctx());
     let offset = server.replication.backlog.end();
     if let Some(primary) = server.replication.primary.as_deref_mut() {
         primary.go_online(ticket, offset, server.now.monotonic);

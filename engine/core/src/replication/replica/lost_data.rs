@@ -44,7 +44,9 @@ pub(super) fn protect_data(
     let loss = primary.and_then(|primary| primary.loss(dataset_summary));
     let loss = loss.filter(|loss| !loss.is_given_up || confirms_writes(&server.replication));
     let Some(loss) = loss else {
-        return stop_setting_aside(server, dataset_summary).map(|()| Protection::Over);
+        await_copy_if_unreported(server, dataset_summary)?;
+        stop_setting_aside(server);
+        return Ok(Protection::Over);
     };
 
     let handshake = primary.and_then(|primary| primary.handshake());
@@ -74,6 +76,7 @@ pub(super) fn protect_data(
         loss.reason
     );
     server.host.log(log_event::PRIMARY_SYNC_STARTED, &line);
+    stop_setting_aside(server);
     Ok(Protection::Over)
 }
 
@@ -139,8 +142,7 @@ pub(super) fn confirms_writes(replication: &Replication) -> bool {
 /// Whether only an operator may give up the data: they may have confirmed writes, or this server was promoted, and has
 /// restarted with the `replicaof` from before that.
 pub(in crate::replication) fn must_keep_data(replication: &Replication, config: &Config) -> bool {
-    let has_outdated_role =
-        !config.cluster.cluster_enabled && replication.ancestors.has_own_promotion();
+    let has_outdated_role = !config.cluster.cluster_enabled && replication.origin.is_promotion();
     confirms_writes(replication) || has_outdated_role
 }
 
@@ -151,7 +153,7 @@ fn may_offer(server: &ServerState, loss: &DataLoss) -> bool {
     let report = primary.handshake().and_then(|it| it.report.as_ref());
     let is_wanted = report.is_some_and(|report| report.takes_data_back);
     // In a cluster, the handshake has checked the node ID.
-    let is_own_primary = server.cluster.is_some() || server.replication.followed.is(primary);
+    let is_own_primary = server.cluster.is_some() || server.replication.origin.is_from(primary);
 
     loss.can_be_offered && (confirms_writes(&server.replication) || (is_wanted && is_own_primary))
 }
@@ -194,28 +196,32 @@ fn set_data_aside(server: &mut ServerState, reason: &str) -> PrimaryLost {
     ))
 }
 
-/// Gives up an unfinished copy, because the primary has its data again, or they need no protection any more.
-///
-/// # Errors
-/// If the primary does not say what data it has. Asking for another snapshot would only show the same loss.
-fn stop_setting_aside(
-    server: &mut ServerState,
+/// Fails while the data are being set aside for a primary that does not say what data it has. Asking for another snapshot
+/// would only show the same loss.
+fn await_copy_if_unreported(
+    server: &ServerState,
     dataset_summary: &DatasetSummary,
 ) -> Result<(), PrimaryLost> {
-    let primary = server.replication.primary.as_deref_mut();
-    let Some(primary) = primary.filter(|primary| primary.set_aside == SetAside::Running) else {
-        return Ok(());
-    };
-    let is_unknown = primary.handshake().is_none_or(|it| it.report.is_none());
-    if is_unknown && dataset_summary.keys_min() > 0 {
+    let is_waiting = server.replication.primary().is_some_and(|primary| {
+        let is_unreported = primary.handshake().is_none_or(|it| it.report.is_none());
+        is_unreported && primary.set_aside == SetAside::Running
+    });
+    if is_waiting && needs_copy(server) && dataset_summary.keys_min() > 0 {
         return Err(PrimaryLost::new(
             "This replica is still setting its own data aside",
         ));
     }
-
-    primary.set_aside = SetAside::NotBegun;
-    server.persistence.cancel_set_aside();
     Ok(())
+}
+
+/// Gives up an unfinished copy, because the primary has its data again, or they need no protection any more.
+fn stop_setting_aside(server: &mut ServerState) {
+    if let Some(primary) = server.replication.primary.as_deref_mut()
+        && primary.set_aside == SetAside::Running
+    {
+        primary.set_aside = SetAside::NotBegun;
+        server.persistence.cancel_set_aside(&server.config);
+    }
 }
 
 fn refuse_sync(server: &mut ServerState, reason: &str, is_offer: bool) {

@@ -66,11 +66,11 @@ pub(in crate::replication) fn end_handshake(
     }
 
     // This replica is about to follow: leave the linearizable shard if the primary is in none,
-    // and adopt the primary's record of a truncated AOF.
+    // and adopt the primary's record of its losses.
     if permission == SyncPermission::UnlessDataLoss {
         leave_for_other_mode(server)?;
     }
-    accept_dropped_tail(server);
+    adopt_losses(server);
     rewind_to_primary(server);
     expect_keys(server, &dataset_summary);
 
@@ -91,12 +91,14 @@ pub(in crate::replication) fn end_handshake(
     Ok(())
 }
 
-/// Takes over the primary's record of a dropped AOF tail, because this replica is about to follow it.
-fn accept_dropped_tail(server: &mut ServerState) {
+/// Takes over the primary's record of an empty start and a dropped AOF tail, because this replica is about to follow it. Its own
+/// replicas then learn of them too.
+fn adopt_losses(server: &mut ServerState) {
     if let Some(PrimaryConn::Handshaking(_, handshake)) = server.replication.primary_conn()
         && let Some(report) = &handshake.report
     {
         let dropped_at = report.tail_dropped_at;
+        server.replication.blank_id = report.has_started_empty.then_some(report.history.id);
         dropped_tail::accept(server, dropped_at);
     }
 }

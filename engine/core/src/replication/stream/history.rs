@@ -97,18 +97,6 @@ const ANCESTORS_MAX: usize = 8;
 
 /// The word after an earlier replication ID that the dataset has left in a promotion.
 const PROMOTED: &str = "promoted";
-/// The same if this server was the promoted one, and has followed no primary since.
-const PROMOTED_HERE: &str = "promoted-here";
-
-/// Why a dataset has left a stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fork {
-    Restart,
-    /// A replica was promoted. Later changes of the stream were given up, and not lost in a restart.
-    Promotion,
-    /// This server was that replica.
-    OwnPromotion,
-}
 
 /// A stream that a dataset has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +104,8 @@ struct Ancestor {
     id: ReplicationId,
     /// The offset up to which the dataset has the changes of the stream.
     end: u64,
-    fork: Fork,
+    /// Whether a replica was promoted there. Later changes of the stream were then given up, and not lost in a restart.
+    is_promotion: bool,
 }
 
 /// The earlier replication IDs of a dataset, oldest first. A primary gets a new ID with each start, and its snapshot may
@@ -137,41 +126,14 @@ impl Ancestors {
         end: u64,
         is_promotion: bool,
     ) {
-        let fork = if is_promotion {
-            Fork::Promotion
-        } else {
-            Fork::Restart
-        };
-        self.push(Ancestor { id, end, fork });
-    }
-
-    fn push(&mut self, new: Ancestor) {
-        let is_same = |known: &Option<Ancestor>| known.is_some_and(|known| known.id == new.id);
+        let is_same = |known: &Option<Ancestor>| known.is_some_and(|known| known.id == id);
         let former = self.0.iter().position(is_same);
         self.0[former.unwrap_or(0)..].rotate_left(1);
-        self.0[ANCESTORS_MAX - 1] = Some(new);
-    }
-
-    /// Notes that the dataset has left its last stream because this server was promoted.
-    pub(in crate::replication) const fn claim_promotion(&mut self) {
-        if let Some(last) = &mut self.0[ANCESTORS_MAX - 1] {
-            last.fork = Fork::OwnPromotion;
-        }
-    }
-
-    /// Whether this server was promoted, and has followed no primary since.
-    pub(in crate::replication) fn has_own_promotion(&self) -> bool {
-        let mut all = self.0.iter().flatten();
-        all.any(|known| known.fork == Fork::OwnPromotion)
-    }
-
-    /// Notes that the dataset is that of a replica, whoever was promoted before.
-    pub(in crate::replication) fn disown_promotions(&mut self) {
-        for known in self.0.iter_mut().flatten() {
-            if known.fork == Fork::OwnPromotion {
-                known.fork = Fork::Promotion;
-            }
-        }
+        self.0[ANCESTORS_MAX - 1] = Some(Ancestor {
+            id,
+            end,
+            is_promotion,
+        });
     }
 
     /// Notes that the earlier history of the dataset is unknown, because it was loaded from an AOF after a crash.
@@ -191,12 +153,7 @@ impl Ancestors {
             let mut words = entry.split(|byte| *byte == b':');
             let id = words.next().and_then(ReplicationId::parse);
             if let Some((id, end)) = id.zip(words.next().and_then(parse_u64)) {
-                let fork = match words.next() {
-                    Some(word) if word == PROMOTED.as_bytes() => Fork::Promotion,
-                    Some(word) if word == PROMOTED_HERE.as_bytes() => Fork::OwnPromotion,
-                    _ => Fork::Restart,
-                };
-                known.push(Ancestor { id, end, fork });
+                known.add_fork(id, end, words.next() == Some(PROMOTED.as_bytes()));
             }
         }
         known
@@ -219,13 +176,17 @@ impl Ancestors {
 
     /// Whether the dataset has left the stream `id` because a replica was promoted.
     pub(in crate::replication) fn has_promotion_from(&self, id: ReplicationId) -> bool {
-        self.find(id)
-            .is_some_and(|known| known.fork != Fork::Restart)
+        self.find(id).is_some_and(|known| known.is_promotion)
     }
 
     /// Whether it is known how much of the stream `id` the dataset has. A crash erases that for the streams before it.
     pub(in crate::replication) fn can_judge(&self, id: ReplicationId) -> bool {
         self.end_of(id).is_some() || self.end_of(ReplicationId::NONE).is_none()
+    }
+
+    /// Whether the dataset has a part of the stream `id`, and no crash has hidden how large that part is.
+    pub(in crate::replication) fn has_exact_end_of(&self, id: ReplicationId) -> bool {
+        self.end_of(id).is_some() && self.end_of(ReplicationId::NONE).is_none()
     }
 
     /// Notes that no earlier stream is shared beyond `offset`.
@@ -246,10 +207,8 @@ impl fmt::Display for Ancestors {
         for (index, known) in self.0.iter().flatten().enumerate() {
             let comma = if index > 0 { "," } else { "" };
             write!(out, "{comma}{}:{}", known.id, known.end)?;
-            match known.fork {
-                Fork::Restart => {}
-                Fork::Promotion => write!(out, ":{PROMOTED}")?,
-                Fork::OwnPromotion => write!(out, ":{PROMOTED_HERE}")?,
+            if known.is_promotion {
+                write!(out, ":{PROMOTED}")?;
             }
         }
         Ok(())

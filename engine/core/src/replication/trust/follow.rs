@@ -103,7 +103,6 @@ impl DatasetSummary {
         if let Some((id, end)) = other.history.previous {
             known.add_fork(id, end, other.has_promotion_from(id));
         }
-        known.disown_promotions();
         known
     }
 
@@ -168,6 +167,10 @@ impl DatasetSummary {
             }
             Some((id, end)) if id == own_id || self.ancestors.include(id, end) => Evidence::Older,
             Some(_) => Evidence::Unrelated,
+            // A replica has no previous ID after a full resync, but it knows the earlier IDs of its primary.
+            None if !other.is_primary && other.ancestors.has_exact_end_of(own_id) => {
+                Evidence::Older
+            }
             None => Evidence::NoHistory,
         }
     }

@@ -129,15 +129,6 @@ fn a_promotion_gives_up_the_last_writes_and_a_restart_does_not() {
 }
 
 #[test]
-fn a_replica_does_not_inherit_the_own_promotion_of_its_primary() {
-    let promoted = descendant(&format!("{OWN}:499:promoted-here"));
-    assert!(promoted.ancestors.has_own_promotion());
-
-    let inherited = dataset_summary().ancestors_of(&promoted);
-    assert_eq!(inherited.to_string(), format!("{OWN}:499:promoted"));
-}
-
-#[test]
 fn a_promotion_is_a_loss_if_it_costs_acknowledged_writes_or_most_keys() {
     let promoted = descendant(&format!("{OWN}:499:promoted"));
     let acknowledged = DatasetSummary {
