@@ -12,6 +12,7 @@ use dovetail_dataset::value::string::{StringRef, len_of};
 use dovetail_dataset::value::write_position::PartStart;
 use dovetail_dataset::value::{Item, Value, object_in_memory, with_text};
 use dovetail_seam::value_type::Page;
+use std::collections::BTreeMap;
 
 /// Elements per command when a large value is written as commands.
 const ITEMS_PER_COMMAND: usize = 64;
@@ -129,12 +130,15 @@ fn write_value_part<O: CommandOutput>(
         key,
         command: AddCommand::default(),
         room: 0,
+        expire_command: None,
+        expiring: BTreeMap::new(),
     };
     let next = commands_from(entry, from, &mut batch);
     debug_assert_eq!(
         batch.command.elements, 0,
         "the last command has fewer words than its header says"
     );
+    batch.write_element_expire_times();
 
     if next.is_none() {
         write_expire_time(out, entry);
@@ -203,6 +207,34 @@ struct CommandBatch<'o, O> {
     command: AddCommand,
     /// How many more elements fit into the current command.
     room: usize,
+    /// The command for the `expiring` elements, if there are any.
+    expire_command: Option<ExpireTimeCommand>,
+    /// The elements of this part of the value that have an expire time, grouped by that time.
+    expiring: BTreeMap<u64, Vec<Vec<u8>>>,
+}
+
+impl<O: CommandOutput> CommandBatch<'_, O> {
+    /// Ends the part with the expire times of its elements. Elements with the same time share a command.
+    fn write_element_expire_times(self) {
+        let Some(command) = self.expire_command else {
+            return;
+        };
+        let (name, keyword) = (command.name.as_bytes(), command.keyword.as_bytes());
+        for (at, elements) in self.expiring {
+            let at = Digits::of_u64(at);
+            for group in elements.chunks(ITEMS_PER_COMMAND) {
+                let count = Digits::of_u64(group.len() as u64);
+                let mut args = vec![name, self.key, at.as_bytes(), keyword, count.as_bytes()];
+                args.extend(group.iter().map(Vec::as_slice));
+                if command.is_optional {
+                    log::optional(self.out.buffer(), &args);
+                } else {
+                    log::command(self.out.buffer(), args);
+                }
+                self.out.flush_if_full();
+            }
+        }
+    }
 }
 
 impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
@@ -266,17 +298,8 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
     }
 
     fn expire_time(&mut self, command: ExpireTimeCommand, at: u64, element: Item<'_>) {
-        let name = command.name.as_bytes();
-        let keyword = command.keyword.as_bytes();
-        let at = Digits::of_u64(at);
-        with_text(element, |element| {
-            let args = [name, self.key, at.as_bytes(), keyword, b"1", element];
-            if command.is_optional {
-                log::optional(self.out.buffer(), &args);
-            } else {
-                log::command(self.out.buffer(), args);
-            }
-        });
-        self.out.flush_if_full();
+        self.expire_command = Some(command);
+        let elements = self.expiring.entry(at).or_default();
+        with_text(element, |element| elements.push(element.to_vec()));
     }
 }

@@ -14,6 +14,7 @@ use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::expiring::{KeptExpireTime, expire_times_of, is_expiring_tag};
 use dovetail_dataset::value::{Kind, hash, kind_of, set};
 use dovetail_resp::Args;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The option of HSETEX or SADDEX that sets, keeps or removes the expire times of the written elements.
@@ -253,7 +254,13 @@ fn write<'a>(
     });
     if ctx.propagation.is_recording() {
         match family.kind {
-            Kind::Hash => record_fields(ctx, key, expire_time, argv.clone()),
+            Kind::Hash if argv.len() == FIELDS.width => {
+                record_fields(ctx, key, expire_time, argv.clone());
+            }
+            Kind::Hash => {
+                let written = final_values(argv.clone());
+                record_fields(ctx, key, expire_time, written.into_iter());
+            }
             _ => record_members(ctx, key, expire_time, argv.clone(), &made_persistent),
         }
     }
@@ -331,6 +338,21 @@ fn create<'a>(
             None => hash::create(vacant, argv, &limits),
         };
     })
+}
+
+/// The effect of writing the fields and values in `argv`: each field once, in its first position and with its last value.
+fn final_values<'a>(mut argv: impl ExactSizeIterator<Item = &'a [u8]>) -> Vec<&'a [u8]> {
+    let mut written = Vec::with_capacity(argv.len());
+    let mut positions = BTreeMap::new();
+    while let (Some(field), Some(value)) = (argv.next(), argv.next()) {
+        let position = *positions.entry(field).or_insert(written.len());
+        if position == written.len() {
+            written.extend([field, value]);
+        } else {
+            written[position + 1] = value;
+        }
+    }
+    written
 }
 
 /// Propagates HSETEX without its conditions and with an absolute time, or as HSET if no field can have an expire time.

@@ -174,6 +174,10 @@ fn deadlines_of_elements_are_recorded_without_conditions_and_as_absolute_times()
             "HSETEX h XX FXX KEEPTTL FIELDS 1 f 1",
             "HSETEX h KEEPTTL FIELDS 1 f 1".into(),
         ),
+        (
+            "HSETEX h KEEPTTL FIELDS 3 f 0 g 2 f 1",
+            "HSETEX h KEEPTTL FIELDS 2 f 1 g 2".into(),
+        ),
         ("HSETEX new KEEPTTL FIELDS 1 f 1", "HSET new f 1".into()),
         (
             "HSETEX fields EX 10 FIELDS 1 f 1",
@@ -220,8 +224,17 @@ fn optional_records_follow_the_transaction_unless_their_order_matters() {
     let add = "SADDEX s PXAT 9000000 MEMBERS 1 a";
     let ttl = optional("s", "SPEXPIREAT 9000000 MEMBERS 1 a");
     let inside = |next: &str| format!("MULTI|SADD s a|{ttl}|{next}|EXEC");
+    let after = |next: &str| format!("MULTI|SADD s a|{next}|EXEC|{ttl}");
     for (next, want) in [
-        ("SET k v", format!("MULTI|SADD s a|SET k v|EXEC|{ttl}")),
+        ("SET k v", after("SET k v")),
+        ("SET k s", after("SET k s")),
+        ("MSET k s l s", after("MSET k s l s")),
+        (
+            "PEXPIREAT s 33177117420000",
+            after("PEXPIREAT s 33177117420000"),
+        ),
+        ("MSET k v s v", inside("MSET k v s v")),
+        ("RENAME first s", inside("RENAME first s")),
         (
             "SADDEX s PXAT 9000001 MEMBERS 1 b",
             format!(
