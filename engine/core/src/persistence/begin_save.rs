@@ -15,7 +15,7 @@ use dovetail_base::Micros;
 use dovetail_config::{ClientClass, Permission, SnapshotMethod};
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::Keyspace;
-use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, Writer};
+use dovetail_dataset::rdb::{Compression, Target, WriteChecksum, Writer};
 use dovetail_seam::disk::Disk;
 use dovetail_seam::error::SeamError;
 use dovetail_seam::host::{ChildProgress, Host, Output, ProgressReporter};
@@ -39,8 +39,8 @@ const ENCODING_COST_FACTOR: u64 = 128;
 /// What the snapshot for a diskless full resync must be like.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplicaSnapshot {
-    /// Data that it cannot store are left out.
-    pub(crate) format: Format,
+    /// Data that its format cannot store are left out.
+    pub(crate) target: Target,
     pub(crate) parts: SnapshotParts,
     pub(crate) skips_compression: bool,
     pub(crate) skips_checksum: bool,
@@ -273,7 +273,8 @@ impl PersistenceState {
         wanted: ReplicaSnapshot,
     ) -> Result<String, String> {
         let mut options = SnapshotOptions {
-            format: wanted.format,
+            format: wanted.target.format,
+            listpacks: wanted.target.listpacks,
             parts: wanted.parts,
             backlog: context.replication.save_backlog_for_replicas(),
             ..context.snapshot_options()

@@ -300,7 +300,9 @@ fn replconf(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         } else if is(option, "rdb-filter-only") {
             row.parts = snapshot_parts(value)?;
         } else if is(option, "version") {
-            row.major_version = value.split(|byte| *byte == b'.').next().and_then(parse_u64);
+            let mut numbers = value.split(|byte| *byte == b'.').map_while(parse_u64);
+            let (major, minor) = (numbers.next(), numbers.next());
+            row.version = major.map(|major| (major, minor.unwrap_or(0)));
         } else {
             let text = "ERR Unrecognized REPLCONF option: ";
             return Err(CmdError::quoting(text, option, ""));

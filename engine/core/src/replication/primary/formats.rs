@@ -6,71 +6,94 @@ use super::replicas::Replica;
 use super::resync::replica_name;
 use crate::server_state::ServerState;
 use dovetail_config::RdbFormat;
-use dovetail_dataset::rdb::Format;
+use dovetail_dataset::rdb::{Format, ListpackForm, Target};
 use dovetail_seam::log_event;
+use std::collections::VecDeque;
 
-/// The first major version of Valkey that has TTLs on hash fields.
-const VALKEY_WITH_FIELD_TTLS: u64 = 9;
+/// The first version of Valkey that has TTLs on hash fields.
+const VALKEY_WITH_FIELD_TTLS: (u64, u64) = (9, 0);
+/// The first version of Valkey that has the current form of listpacks.
+const VALKEY_WITH_CURRENT_LISTPACKS: (u64, u64) = (9, 1);
+/// How many lines [`FormatNotices`] remembers.
+const NOTICES_MAX: usize = 32;
 
-/// Whether `replica` announces that it is Valkey, and can read [`Format::Valkey9`].
-fn reads_valkey_format(replica: &Replica) -> bool {
-    replica.major_version >= Some(VALKEY_WITH_FIELD_TTLS)
-}
-
-/// Chooses the format of the next snapshot for replicas. `file_format` is the format on disk. Replicas that need another
-/// format are removed from `waiting`, and get the next snapshot.
-pub(super) fn choose_format(
+/// Chooses the target of the next snapshot for replicas. `file` is that of a snapshot on disk. Replicas that need another
+/// target are removed from `waiting`, and get the next snapshot.
+pub(super) fn choose_target(
     server: &ServerState,
     waiting: &mut Vec<Replica>,
-    file_format: Format,
-) -> Format {
+    file: Target,
+) -> Target {
     let oldest = server.keyspace.snapshot_format(Format::Redis7);
     // Redis does not announce its version, so only the operator can say that it reads the format of 8.8.
     let for_redis = match server.config.persistence.rdb_format {
-        RdbFormat::Redis88 => file_format,
+        RdbFormat::Redis88 => file.format,
         _ => oldest,
     };
-    let needed_by = |row: &Replica| {
-        if row.is_dovetail {
-            None
-        } else if row.wants_snapshot_only {
-            // A client such as `redis-cli --rdb` makes a backup, which should equal the server's own file.
-            Some(file_format)
-        } else if !reads_valkey_format(row) {
-            Some(for_redis)
-        } else if oldest == Format::Redis8 {
-            Some(Format::Valkey9)
+    let for_valkey = |version: (u64, u64)| Target {
+        format: match oldest {
+            _ if version < VALKEY_WITH_FIELD_TTLS => for_redis,
+            Format::Redis8 => Format::Valkey9,
+            _ => oldest,
+        },
+        listpacks: if version < VALKEY_WITH_CURRENT_LISTPACKS {
+            ListpackForm::Old
         } else {
-            Some(oldest)
+            ListpackForm::Current
+        },
+    };
+    let needed_by = |row: &Replica| {
+        // Dovetail keeps saving in the format that it has loaded, and a client such as `redis-cli --rdb` makes a backup.
+        // So both get the same as the server's own file.
+        if row.is_dovetail || row.wants_snapshot_only {
+            file
+        } else if let Some(version) = row.version {
+            for_valkey(version)
+        } else {
+            Target {
+                format: for_redis,
+                ..file
+            }
         }
     };
 
     // The longest wait decides, so that a replica that fails again and again cannot keep others waiting.
-    let others = waiting.iter().filter(|row| !row.is_dovetail);
-    let first = others.min_by_key(|row| row.sync_since);
-    let format = first.and_then(needed_by).unwrap_or(file_format);
-    waiting.retain(|row| needed_by(row).is_none_or(|needed| needed == format));
-    format
+    let first = waiting.iter().min_by_key(|row| row.sync_since);
+    let target = first.map_or(file, needed_by);
+    waiting.retain(|row| needed_by(row) == target);
+    target
 }
 
-/// Warns if `replica` may be unable to load its snapshot, because TTLs have required this `format`.
-pub(super) fn warn_of_format(server: &mut ServerState, replica: &Replica, format: Format) {
-    if replica.is_dovetail || replica.wants_snapshot_only {
-        return;
-    }
-    let is_chosen = server.config.persistence.rdb_format == RdbFormat::Redis8;
-    let is_valkey = replica.major_version.is_some();
-    let (elements, readers) = match format {
-        Format::Redis8 if is_valkey || !is_chosen => ("hash fields", "Redis 7.4 or Valkey 9"),
-        Format::Redis812 => ("set members", "Redis 8.12"),
-        _ => return,
-    };
+/// The latest log lines about the version that a replica needs. One that is too old asks again and again.
+#[derive(Debug, Default)]
+pub(super) struct FormatNotices(VecDeque<String>);
 
-    let line = format!(
-        "Replica {} needs at least {readers}, because {elements} have TTLs. An older server refuses this \
-         snapshot ({}). Upgrade it, remove the TTLs, or make a file for it with dovetail-check --convert",
-        replica_name(server, replica.conn),
-        format.magic()
-    );
-    server.host.log(log_event::REPLICA_NEEDS_MODULE, &line);
+impl FormatNotices {
+    /// Logs once which version `replica` needs, if TTLs have required this `format`. That is no warning, because a
+    /// Redis replica does not announce its version, and is usually new enough.
+    pub(super) fn report(&mut self, server: &mut ServerState, replica: &Replica, format: Format) {
+        if replica.is_dovetail || replica.wants_snapshot_only {
+            return;
+        }
+        let is_chosen = server.config.persistence.rdb_format == RdbFormat::Redis8;
+        let is_valkey = replica.version.is_some();
+        let (elements, readers) = match format {
+            Format::Redis8 if is_valkey || !is_chosen => ("hash fields", "Redis 7.4 or Valkey 9"),
+            Format::Redis812 => ("set members", "Redis 8.12"),
+            _ => return,
+        };
+
+        let line = format!(
+            "Replica {} needs at least {readers}, because {elements} have TTLs. If it is older, it refuses this \
+             snapshot ({}): upgrade it, remove the TTLs, or make a file for it with dovetail-check --convert",
+            replica_name(server, replica.conn),
+            format.magic()
+        );
+        if self.0.contains(&line) {
+            return;
+        }
+        server.host.log(log_event::SNAPSHOT_FORMAT, &line);
+        self.0.push_front(line);
+        self.0.truncate(NOTICES_MAX);
+    }
 }

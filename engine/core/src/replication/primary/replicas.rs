@@ -183,8 +183,8 @@ pub(crate) struct Replica {
     pub(in crate::replication) checked_types: Vec<TypeName>,
     /// Whether the log has said that the replica must know arrays.
     pub(in crate::replication) is_warned_of_arrays: bool,
-    /// The major version that the replica has announced. Valkey does so since version 8, and Redis never does.
-    pub(in crate::replication) major_version: Option<u64>,
+    /// The major and minor version that the replica has announced. Valkey does so since version 8, and Redis never does.
+    pub(in crate::replication) version: Option<(u64, u64)>,
     /// The replica wants a snapshot but no changes after it.
     pub(in crate::replication) wants_snapshot_only: bool,
     /// The replica loads the snapshot from the socket, and would rather save CPU time than bytes (`rdb-no-compress`).
@@ -232,7 +232,7 @@ impl Replica {
             modules: Vec::new(),
             checked_types: Vec::new(),
             is_warned_of_arrays: false,
-            major_version: None,
+            version: None,
             wants_snapshot_only: false,
             skips_compression: false,
             skips_checksum: false,
@@ -341,7 +341,7 @@ impl Replica {
 
     /// The replica executes CLUSTER SETSLOT in the replication stream, as Valkey does since version 8.
     pub(crate) const fn follows_slot_changes(&self) -> bool {
-        matches!(self.major_version, Some(8..))
+        matches!(self.version, Some((8.., _)))
     }
 
     /// Whether the replica runs Dovetail.

@@ -7,7 +7,7 @@
 //! changes since then for them, in memory or on disk. A new replica with tiering can get a checkpoint instead (`seeding`).
 
 use super::disk_backlog::{await_return, is_held_for_replica};
-use super::formats::{choose_format, warn_of_format};
+use super::formats::{FormatNotices, choose_target};
 use super::overruns::overrun_name;
 use super::replicas::{FullResync, Replica, SnapshotParts, Stage, SyncCommand};
 use super::send::drop_replica;
@@ -23,7 +23,7 @@ use crate::replication::seeding::Seeder;
 use crate::replication::stream::history::ReplicationId;
 use crate::server_state::ServerState;
 use dovetail_base::{ConnId, Micros};
-use dovetail_dataset::rdb::Format;
+use dovetail_dataset::rdb::Target;
 use dovetail_seam::log_event::{self, LogValue};
 use dovetail_seam::persistence::SaveKind;
 
@@ -38,6 +38,7 @@ pub(in crate::replication) struct Snapshots {
     file_child: Option<u64>,
     transfers: Transfers,
     seeder: Seeder,
+    format_notices: FormatNotices,
     /// Some replica has got the maximum bytes of a snapshot for one iteration, and more are ready.
     pub(in crate::replication) has_more_to_send: bool,
 }
@@ -138,24 +139,30 @@ impl Snapshots {
         }
 
         let preferred = server.keyspace.target(server.config.persistence.rdb_format);
-        let file_format = server.keyspace.snapshot_format(preferred.format);
-        let format = if parts.keys {
-            choose_format(server, &mut waiting, file_format)
+        let file = Target {
+            format: server.keyspace.snapshot_format(preferred.format),
+            ..preferred
+        };
+        let target = if parts.keys {
+            choose_target(server, &mut waiting, file)
         } else {
-            Format::Redis7
+            Target::DEFAULT
         };
 
         // Prefer diskless if the snapshot omits some data: the server would load such a file at its next start.
-        let is_complete = format == file_format && parts == SnapshotParts::ALL;
+        let is_complete = target.format == file.format && parts == SnapshotParts::ALL;
+        let needs_other_listpacks =
+            target.listpacks != file.listpacks && server.keyspace.depends_on_listpack_form;
         let wants_diskless = server.config.replication.repl_diskless_sync;
         let setback = self.transfers.take_setback(server.now.monotonic);
-        let prefers_diskless =
-            (wants_diskless && setback != Some(Setback::WritesWaited)) || !is_complete;
+        let prefers_diskless = (wants_diskless && setback != Some(Setback::WritesWaited))
+            || !is_complete
+            || needs_other_listpacks;
         let is_diskless = prefers_diskless && waiting.iter().all(|row| row.supports_eof);
 
         let done = if is_diskless {
             let wanted = ReplicaSnapshot {
-                format,
+                target,
                 parts,
                 skips_compression: waiting.iter().all(|row| row.skips_compression),
                 skips_checksum: waiting.iter().all(|row| row.skips_checksum),
@@ -172,12 +179,16 @@ impl Snapshots {
         self.file_child =
             (done.is_ok() && !is_diskless).then_some(server.persistence.saves_begun());
 
-        let sent_format = if is_diskless { format } else { file_format };
+        let sent_format = if is_diskless {
+            target.format
+        } else {
+            file.format
+        };
         for row in waiting {
             match &done {
                 Ok(()) => {
                     announce_snapshot(server, &row);
-                    warn_of_format(server, &row, sent_format);
+                    self.format_notices.report(server, &row, sent_format);
                 }
                 Err(why) => {
                     let line = format!("BGSAVE for replication failed: {why}");
