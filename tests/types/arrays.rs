@@ -41,7 +41,8 @@ fn a_snapshot_has_the_format_of_redis_8_8_only_while_there_is_an_array(
         let found = magic(&server)?;
         ensure!(found == expected, "after {request}: {found}");
     }
-    ensure!(server.log().contains("cannot store arrays"));
+    let why = "because REDIS0010 (rdb-format auto) cannot store arrays";
+    ensure!(server.log().contains(why));
     Ok(())
 }
 

@@ -65,6 +65,18 @@ fn add_expired_fields(client: &mut Client) -> Result<()> {
 }
 
 #[test]
+fn the_report_names_only_the_servers_that_read_the_listpacks() -> Result<(), ShortError> {
+    let server = setup(0)?.launch().start()?;
+    let add = format!("XADD stream 1-1 a {}", "x".repeat(16_378));
+    send(&mut server.client()?, &[&add, "SAVE"])?;
+    let from = server.dir().join("dump.rdb");
+    let dir = TempDir::new()?;
+    let answer = convert("redis8", &from, &dir.path().join("dump.rdb"), &[])?;
+    answer.expect(0, &["for Redis 7.4 to 8.6:", "not for other versions"])?;
+    Ok(())
+}
+
+#[test]
 fn arrays_are_left_out_only_if_the_user_agrees_or_names_their_type() -> Result<(), ShortError> {
     let launch = setup(0)?.launch();
     let server = launch.start()?;

@@ -491,7 +491,7 @@ impl PersistenceState {
             return;
         }
 
-        let magic = format.magic();
+        let (magic, preferred_magic) = (format.magic(), preferred.magic());
         let keyword = configured.keyword();
         let what = if context.keyspace.format_for_types(preferred) == preferred {
             "the expiry times of all hash fields and set members"
@@ -499,7 +499,7 @@ impl PersistenceState {
             "arrays"
         };
         let line = format!(
-            "The snapshot is written as {magic}, because the format {keyword} (rdb-format) cannot store \
+            "The snapshot is written as {magic}, because {preferred_magic} (rdb-format {keyword}) cannot store \
              {what}. To make a file without them for an older server, \
              use dovetail-check --convert"
         );

@@ -4,7 +4,7 @@ use super::Request;
 use crate::modules::ModuleCounts;
 use crate::snapshot::Excerpt;
 use crate::text_report::{excerpt_text, grouped, plural, put};
-use dovetail_dataset::rdb::{Format, ListpackForm, Omission, Target};
+use dovetail_dataset::rdb::{Format, Omission};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -76,7 +76,7 @@ impl Contents {
             "{}: converted to {}, for {}: {}",
             request.input.display(),
             request.format.magic(),
-            servers(request.format),
+            servers(request.format, self.depends_on_listpack_form),
             plural(self.keys, "key"),
         );
         if self.libraries > 0 {
@@ -120,12 +120,9 @@ impl Contents {
             out.push_str("  left out: the position in the replication stream: replicas copy the whole dataset again\n");
         }
         if self.depends_on_listpack_form {
-            let readers = match Target::named(request.format).listpacks {
-                ListpackForm::Current => "Redis 8.8, Valkey 9.1 and later",
-                ListpackForm::Old => "servers before Redis 8.8 and Valkey 9.1",
-            };
-            let why = "a value has an element that other versions store differently";
-            put!(out, "  only for {readers}: {why}");
+            out.push_str(
+                "  not for other versions: a value has an element that they store differently\n",
+            );
         }
         out
     }
@@ -201,8 +198,12 @@ fn line_for(what: Omission, row: &LeftOut) -> String {
 }
 
 /// The names of the servers that can load `format`, for the report.
-const fn servers(format: Format) -> &'static str {
+const fn servers(format: Format, depends_on_listpack_form: bool) -> &'static str {
     match format {
+        Format::Redis6 if depends_on_listpack_form => "Redis 5.0 to 8.6",
+        Format::Redis7 if depends_on_listpack_form => "Redis 7.0 to 8.6 and Valkey 7.2 to 9.0",
+        Format::Redis8 if depends_on_listpack_form => "Redis 7.4 to 8.6",
+        Format::Valkey9 if depends_on_listpack_form => "Valkey 9.1 and later",
         Format::Redis6 => "Redis 5.0 and later",
         Format::Redis7 => "Redis 7.0 and later and Valkey 7.2 and later",
         Format::Redis8 => "Redis 7.4 and later",
