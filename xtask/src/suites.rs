@@ -154,7 +154,7 @@ macro_rules! deep_libraries {
 /// Selects the targets with `test = false` that every run has.
 macro_rules! unselected {
     () => {
-        "--test differential --test clients --test sentinel --test cluster --test fuzz --test replication-log --test stress"
+        "--test differential --test operations --test clients --test sentinel --test cluster --test fuzz --test replication-log --test stress"
     };
 }
 
@@ -226,6 +226,9 @@ const fn all_spilled(name: &'static str, store: &'static str) -> Suite {
 
 /// The question of the suites whose servers spill all their values.
 const SPILLED: &str = "do clients notice nothing when each value is in a cold store?";
+
+/// The question of the suites that run random scripts of operations.
+const OPERATIONS: &str = "do restarts, crashes, syncs and swaps of the program end as on Redis?";
 
 /// The suites that must pass before a suite can compare the built server with a real Redis.
 const SERVERS: &[&str] = &["build", "setup"];
@@ -432,6 +435,12 @@ pub(crate) const SUITES: &[Suite] = &[
     .needs(SERVERS)
     .waits(),
     target!("differential", "does it answer as Redis does?"),
+    suite("operations", OPERATIONS, one!(Cargo, test_optimized!(), "--test operations"))
+        .needs(SERVERS)
+        .waits(),
+    suite("many-operations", OPERATIONS, one!(Cargo, test_optimized!(), "--test operations -- --ignored"))
+        .needs(SERVERS)
+        .long(),
     target!("clients", "do the client libraries work with it?"),
     suite(
         "python",

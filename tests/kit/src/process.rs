@@ -68,7 +68,9 @@ pub fn free_port() -> Result<u16> {
 
     let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
     for _ in 0..REMEMBERED {
-        let port = unused_port().context("looking for a free port")?;
+        let port = ReservedPort::new()
+            .context("looking for a free port")?
+            .number();
         if recent.contains(&port) {
             continue;
         }
@@ -80,16 +82,38 @@ pub fn free_port() -> Result<u16> {
     bail!("the system offers only ports that other tests have got")
 }
 
-/// Asks the system for a port, with a socket that never listens.
-///
-/// If another thread starts a process at this moment, the child keeps a copy of the socket until it calls `exec`. A
-/// listening copy would accept the first connection meant for the server, and then reset it.
-fn unused_port() -> Result<u16> {
-    let socket = tcp_socket()?;
-    // This lets the server bind the port while such a copy exists.
-    net::sockopt::set_socket_reuseaddr(&socket, true)?;
-    net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0))?;
-    Ok(SocketAddrV4::try_from(net::getsockname(&socket)?)?.port())
+/// A port on 127.0.0.1 that the system gives to nobody else while this value lives. On Linux, a server can listen on it
+/// meanwhile, so it keeps its port while it is down.
+#[derive(Debug)]
+pub struct ReservedPort {
+    number: u16,
+    _socket: OwnedFd,
+}
+
+impl ReservedPort {
+    /// Asks the system for a port, with a socket that never listens.
+    ///
+    /// If another thread starts a process at this moment, the child keeps a copy of the socket until it calls `exec`. A
+    /// listening copy would accept the first connection meant for the server, and then reset it.
+    ///
+    /// # Errors
+    /// When no port is free.
+    pub fn new() -> Result<Self> {
+        let socket = tcp_socket()?;
+        // This lets the server bind the port while this socket or a copy exists.
+        net::sockopt::set_socket_reuseaddr(&socket, true)?;
+        net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0))?;
+        Ok(Self {
+            number: SocketAddrV4::try_from(net::getsockname(&socket)?)?.port(),
+            _socket: socket,
+        })
+    }
+
+    /// The number of the port.
+    #[must_use]
+    pub fn number(&self) -> u16 {
+        self.number
+    }
 }
 
 /// A TCP socket that is close-on-exec.
@@ -213,6 +237,12 @@ impl Launch {
     pub fn env(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.to_owned(), value.to_owned()));
         self
+    }
+
+    /// The server's program.
+    #[must_use]
+    pub fn program(&self) -> &Path {
+        &self.program
     }
 
     /// The command-line client that belongs to this server, if it is installed beside it.
