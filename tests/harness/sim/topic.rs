@@ -8,7 +8,7 @@ use dovetail_seam::cdc::{
 };
 use dovetail_seam::error::SeamError;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 thread_local! {
@@ -90,13 +90,20 @@ impl SimTopic {
         self.0.borrow_mut().is_stalled = is_stalled;
     }
 
-    /// Ends all sessions. The topic keeps a random part of the batch that each was writing.
+    /// Ends all sessions. The topic keeps a random part of the batch that each was writing. Like the real sinks, it
+    /// stores no record after it has lost one with the same key.
     pub fn fail_sessions(&self) {
         let topic = &mut *self.0.borrow_mut();
         for writer in topic.writers.iter_mut().filter(|writer| !writer.has_failed) {
             if let Some(Request::Write(batch)) = writer.requests.front() {
-                let stored = records_of(batch).filter(|_| topic.rng.below(2) == 0);
-                topic.records.extend(stored);
+                let mut lost_keys = BTreeSet::new();
+                for record in records_of(batch) {
+                    if topic.rng.below(2) == 0 && !lost_keys.contains(&record.key) {
+                        topic.records.push(record);
+                    } else {
+                        lost_keys.insert(record.key);
+                    }
+                }
             }
             writer.fail("the broker has failed");
         }

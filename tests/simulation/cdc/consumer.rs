@@ -130,8 +130,16 @@ pub(super) fn ensure_mirrored(topic: &SimTopic, dataset: &Mirror) -> Result<(), 
         compared.map_err(|error| format!("{consumer} consumer: {error}"))?;
     }
 
-    if table_rows(&topic.records()) != table_rows(&compacted) {
-        return Err("a consumer that ignores tombstones has other rows".to_owned());
+    let records = topic.records();
+    let (old_rows, new_rows) = (table_rows(&records), table_rows(&compacted));
+    let mut keys = old_rows.keys().chain(new_rows.keys());
+    if let Some(key) = keys.find(|key| old_rows.get(*key) != new_rows.get(*key)) {
+        let of_key = records.iter().filter(|record| record.key == **key);
+        let values = of_key.map(|record| record.value.as_deref().map(String::from_utf8_lossy));
+        return Err(format!(
+            "a consumer that ignores tombstones has another row for {key:?}: {:#?}",
+            Vec::from_iter(values)
+        ));
     }
 
     let mut next_parts = BTreeMap::new();
