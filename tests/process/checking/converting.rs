@@ -364,6 +364,7 @@ fn rdb_format_never_costs_data() -> Result<(), ShortError> {
         send(&mut client, &["DEBUG RELOAD NOSAVE"])?;
         assert_eq!(field_deadlines(&mut client)?, before, "{format}");
     }
-    server.wait_log("The snapshot is written as REDIS0017, because the format valkey9")?;
+    server
+        .wait_log("The snapshot is written as REDIS0017, because VALKEY080 (rdb-format valkey9)")?;
     Ok(())
 }

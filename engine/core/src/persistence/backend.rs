@@ -6,7 +6,7 @@
 
 use super::state::{PersistenceState, folder, settings};
 use super::store::{Store, name_of};
-use super::text_file::{read_text, replace_text};
+use super::text_file::{NO_SUCH_FILE, read_text, remove_file, replace_text};
 use dovetail_base::Now;
 use dovetail_config::{BackendName, Config};
 use dovetail_dataset::value::restore::Limits;
@@ -23,8 +23,6 @@ const LOG: &str = "aof";
 const LOG_ON_SNAPSHOT: &str = "hybrid";
 /// The backend that shares the files of these two.
 const LOG_ON_CHECKPOINT: &str = "checkpoint";
-/// `ENOENT` ("No such file or directory").
-const NO_SUCH_FILE: i32 = 2;
 
 /// How the backend in use was selected, and the switch to another one.
 #[derive(Debug)]
@@ -117,7 +115,6 @@ struct Transition {
 /// The file that names the backend with the complete AOF.
 #[derive(Debug)]
 struct Marker {
-    dir: PathBuf,
     path: PathBuf,
 }
 
@@ -125,7 +122,7 @@ impl Marker {
     fn of(config: &Config) -> Self {
         let dir = folder(config);
         let path = dir.join(format!("{}.backend", config.persistence.appendfilename));
-        Self { dir, path }
+        Self { path }
     }
 
     fn read(&self, disk: &mut dyn Disk) -> DiskResult<Option<String>> {
@@ -142,11 +139,7 @@ impl Marker {
     }
 
     fn remove(&self, disk: &mut dyn Disk) -> DiskResult<()> {
-        match disk.remove(&self.path) {
-            Ok(()) => disk.sync_folder(&self.dir),
-            Err(error) if error.cause.errno == NO_SUCH_FILE => Ok(()),
-            Err(error) => Err(error),
-        }
+        remove_file(disk, &self.path)
     }
 }
 

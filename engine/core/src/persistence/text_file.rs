@@ -3,6 +3,9 @@
 use dovetail_seam::disk::{Disk, DiskResult, FileId, Open, Sync};
 use std::path::Path;
 
+/// `ENOENT`.
+pub(super) const NO_SUCH_FILE: i32 = 2;
+
 /// Opens a file, calls `work`, and closes the file.
 pub(crate) fn with_file<T>(
     disk: &mut dyn Disk,
@@ -55,4 +58,16 @@ pub(crate) fn replace_text(disk: &mut dyn Disk, path: &Path, text: &str) -> Disk
 
     disk.rename(&temporary, path)?;
     disk.sync_folder(path.parent().unwrap_or(path))
+}
+
+/// Removes a file durably, if it exists.
+///
+/// # Errors
+/// Those of the disk.
+pub(crate) fn remove_file(disk: &mut dyn Disk, path: &Path) -> DiskResult<()> {
+    match disk.remove(path) {
+        Ok(()) => disk.sync_folder(path.parent().unwrap_or(path)),
+        Err(error) if error.cause.errno == NO_SUCH_FILE => Ok(()),
+        Err(error) => Err(error),
+    }
 }

@@ -122,9 +122,9 @@ impl Replication {
     }
 
     /// Whether this server, after a restart as a primary, accepts a replica's offer of the data that it has lost.
-    pub(super) fn takes_data_back(&self, config: &Config) -> bool {
+    pub(super) fn takes_data_back(&self, config: &Config, is_in_cluster: bool) -> bool {
         config.replication.recover_from_replica
-            || config.cluster.cluster_enabled
+            || is_in_cluster
             || self.would_wait_for_acks()
             || self.has_confirming_link()
     }

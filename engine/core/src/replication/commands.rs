@@ -132,7 +132,7 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
 
-    let keeps_data = must_keep_data(ctx.server.replication, ctx.config);
+    let keeps_data = must_keep_data(ctx.server.replication);
     // A nominee (a primary that awaits its majority) follows a replica only to copy its data. For
     // it, the same address is a real change of role.
     if !ctx.server.replication.is_copying_as_nominee()

@@ -42,7 +42,7 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
 
     out.put("master_failover_state", replication.failover().name());
     history_fields(replication, out);
-    if replication.takes_data_back(view.ctx.config) {
+    if replication.takes_data_back(view.ctx.config, view.ctx.server.cluster.is_some()) {
         out.put("master_takes_data_back", 1);
     }
     backlog_fields(view, out);

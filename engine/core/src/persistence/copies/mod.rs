@@ -190,6 +190,11 @@ impl PersistenceState {
         Ok(())
     }
 
+    /// Whether a restart would load data: the configuration stores them, or there is a snapshot anyway.
+    pub(crate) fn has_files(&self, config: &Config) -> bool {
+        self.stores_dataset(config) || self.copies.snapshot.is_some()
+    }
+
     /// Whether the last snapshot that has begun has the first `changes` changes, and is the file at `path`.
     pub(super) fn has_snapshot_at(
         &self,

@@ -71,11 +71,13 @@ fn witness(server: &ServerState, is_empty: bool) -> Witness {
     let may_lack_data =
         is_empty || replication.last_change.is_some() || replication.waits_for_acks();
 
+    let takes_data_back = replication.takes_data_back(&server.config, server.cluster.is_some());
+
     match server.cluster.as_deref() {
         Some(_) if replication.has_confirming_link() => Witness::LogInCluster,
         None if replication.has_confirming_link() => Witness::Log,
         Some(bus) if !bus.has_replicas() => Witness::Nobody,
-        _ if may_lack_data && replication.takes_data_back(&server.config) => Witness::Replicas,
+        _ if may_lack_data && takes_data_back => Witness::Replicas,
         _ => Witness::Nobody,
     }
 }

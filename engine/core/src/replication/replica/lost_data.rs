@@ -17,7 +17,6 @@ use crate::replication::Replication;
 use crate::replication::primary::failover::Promotion;
 use crate::replication::trust::{DataLoss, DataLossPolicy, DatasetSummary};
 use crate::server_state::ServerState;
-use dovetail_config::Config;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::replication::LINK_HOST;
@@ -58,7 +57,7 @@ pub(super) fn protect_data(
         return Ok(Protection::Offered);
     }
 
-    if must_keep_data(&server.replication, &server.config) {
+    if must_keep_data(&server.replication) {
         refuse_sync(server, &loss.reason, is_offer);
         return Err(keeps_data(server, &loss.reason));
     }
@@ -82,7 +81,7 @@ pub(super) fn protect_data(
 
 /// Prepares to judge the primary by the number of keys in its snapshot, if it has not said what data it has.
 pub(super) fn expect_keys(server: &mut ServerState, dataset_summary: &DatasetSummary) {
-    let is_protected = must_keep_data(&server.replication, &server.config) || needs_copy(server);
+    let is_protected = must_keep_data(&server.replication) || needs_copy(server);
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return;
     };
@@ -102,7 +101,7 @@ pub(super) fn expect_keys(server: &mut ServerState, dataset_summary: &DatasetSum
 /// Handles a snapshot with fewer `keys` than [`expect_keys`] has asked for. Returns why it is not loaded.
 pub(super) fn on_small_snapshot(server: &mut ServerState, keys: u64) -> PrimaryLost {
     let reason = format!("it has only {keys} keys");
-    if must_keep_data(&server.replication, &server.config) {
+    if must_keep_data(&server.replication) {
         keeps_data(server, &reason)
     } else {
         set_data_aside(server, &reason)
@@ -141,9 +140,8 @@ pub(super) fn confirms_writes(replication: &Replication) -> bool {
 
 /// Whether only an operator may give up the data: they may have confirmed writes, or this server was promoted, and has
 /// restarted with the `replicaof` from before that.
-pub(in crate::replication) fn must_keep_data(replication: &Replication, config: &Config) -> bool {
-    let has_outdated_role = !config.cluster.cluster_enabled && replication.origin.is_promotion();
-    confirms_writes(replication) || has_outdated_role
+pub(in crate::replication) fn must_keep_data(replication: &Replication) -> bool {
+    confirms_writes(replication) || replication.origin.is_promotion()
 }
 
 fn may_offer(server: &ServerState, loss: &DataLoss) -> bool {

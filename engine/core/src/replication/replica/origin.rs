@@ -7,7 +7,7 @@
 use super::lost_data::confirms_writes;
 use super::primary_state::Primary;
 use crate::ctx::ServerCtx;
-use crate::persistence::{folder, read_text, replace_text};
+use crate::persistence::{folder, read_text, remove_file, replace_text};
 use dovetail_config::Config;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::unfinished_stem;
@@ -76,8 +76,11 @@ pub(super) fn note_synced(ctx: &mut ServerCtx<'_>) {
 }
 
 pub(in crate::replication) fn note_promotion(ctx: &mut ServerCtx<'_>) {
-    let is_stored = true;
-    set(ctx, Origin::Promotion, is_stored);
+    // The role of a cluster node is never outdated.
+    if ctx.server.cluster.is_none() {
+        let is_stored = true;
+        set(ctx, Origin::Promotion, is_stored);
+    }
 }
 
 /// Notes that the role of this server is not the one from before its promotion, if there was one.
@@ -91,7 +94,8 @@ pub(in crate::replication) fn forget_promotion(ctx: &mut ServerCtx<'_>) {
 /// Changes the origin. The file gets it if it `is_stored`, and is otherwise removed.
 fn set(ctx: &mut ServerCtx<'_>, origin: Origin, is_stored: bool) {
     let is_needed = ctx.server.cluster.is_none() && !confirms_writes(ctx.server.replication);
-    let wanted = if is_stored && is_needed {
+    let outlives_restart = ctx.server.persistence.has_files(ctx.config);
+    let wanted = if is_stored && is_needed && outlives_restart {
         origin.clone()
     } else {
         Origin::Unknown
@@ -105,17 +109,13 @@ fn set(ctx: &mut ServerCtx<'_>, origin: Origin, is_stored: bool) {
     let disk = &mut *disk.borrow_mut();
     let path = path(ctx.config);
     let written = match &wanted {
-        Origin::Unknown => disk
-            .remove(&path)
-            .and_then(|()| disk.sync_folder(&folder(ctx.config))),
+        Origin::Unknown => remove_file(disk, &path),
         Origin::Primary(address) => replace_text(disk, &path, &format!("{address}\n")),
         Origin::Promotion => replace_text(disk, &path, &format!("{PROMOTED}\n")),
     };
 
     match written {
         Ok(()) => ctx.server.replication.origin.stored = wanted,
-        // A cache may have no directory in which it can write.
-        Err(_) if !ctx.server.persistence.stores_dataset(ctx.config) => {}
         Err(error) => {
             let line = format!("Can't record which primary this server has followed: {error}");
             ctx.host.log(log_event::SAVE_FAILED, &line);
