@@ -129,13 +129,11 @@ impl PersistenceState {
         self.schedule.has_unsaved_resync = true;
     }
 
-    /// Whether a crash would bring back the data from before the last full resync, although the configuration saves data.
+    /// Whether a file that the configuration asks for still has the data from before the last full resync.
     pub(super) fn is_resync_unsaved(&self, config: &Config) -> bool {
-        if self.keeps_aof() {
-            self.progress.needs_base
-        } else {
-            self.schedule.has_unsaved_resync && self.stores_dataset(config)
-        }
+        let lacks_snapshot =
+            self.schedule.has_unsaved_resync && !self.save_points(config).is_empty();
+        lacks_snapshot || (self.keeps_aof() && self.progress.needs_base)
     }
 
     /// Whether the configuration keeps the dataset on the disk, by save points or an AOF.
