@@ -18,7 +18,7 @@ struct Comparison {
     fleeting_until: SystemTime,
 }
 
-/// What has gone wrong in a step.
+/// The reason why a step failed.
 struct Breach {
     /// The index of the group.
     group: usize,

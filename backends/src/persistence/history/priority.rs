@@ -227,7 +227,7 @@ impl Ranking {
         let pinned = wanted.iter().filter(is_pinned);
         let pinned = pinned.flat_map(|&index| [(index, Keep::Base), (index, Keep::PinnedLog)]);
 
-        // Nobody wants an empty dataset back.
+        // An empty base has no data to restore, so it does not count as the oldest.
         let has_data = |index: &usize| generations[*index].base_bytes() > EMPTY_BASE_BYTES;
         let oldest = bases.iter().copied().find(has_data);
 

@@ -43,7 +43,7 @@ struct Found {
     snapshot: Option<Stamp>,
     /// The suffix for the second name of the ignored copy, if it needs one.
     kept_suffix: Option<String>,
-    /// Who has written the ignored copy, if that is a readable snapshot.
+    /// The program that wrote the ignored copy, if that is a readable snapshot.
     ignored_origin: Option<Origin>,
 }
 
