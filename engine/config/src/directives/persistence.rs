@@ -64,9 +64,9 @@ group! {
         dbfilename: Text = Text::from("dump.rdb"),
         "dbfilename", bare_name(check_dbfilename), Protected, Live;
 
-        /// The server that must be able to load this server's snapshots and DUMP payloads: Redis 7.0 and
-        /// Valkey 7.2 (redis7), Redis 7.4 to 8.6 (redis8), Redis 8.8 (redis88), or Valkey 9 (valkey9). `auto`
-        /// writes Valkey's format after loading a snapshot in that format, and otherwise that of Redis 7.0.
+        /// The format of snapshots and DUMP payloads: redis7 for Redis 7.0 and Valkey 7.2, redis8 for
+        /// Redis 7.4 to 8.6, redis88 for Redis 8.8, or valkey9 for Valkey 9. `auto` writes Valkey's format
+        /// after loading a snapshot in that format, and otherwise that of Redis 7.0.
         /// Only redis88 preserves the idempotent IDs and released entries of streams for Redis, and it also
         /// applies to Redis replicas. redis7 and redis8 write listpacks in the form of servers before Redis 8.8,
         /// and `auto` does so after loading that form.
