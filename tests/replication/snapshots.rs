@@ -25,6 +25,7 @@ one_poller! {
     #[ignore = "needs Redis 7.0"]
     a_replica_refuses_a_damaged_snapshot_and_serves_the_old_dataset_until_the_next_one,
     a_replica_with_save_points_saves_after_each_full_resync,
+    a_replica_without_save_points_replaces_only_the_snapshot_that_redis_would,
     a_replica_reports_its_role_while_it_loads_its_files,
     a_replica_asks_again_if_the_child_that_writes_the_snapshot_dies,
     #[ignore = "needs Redis 7.0"]
@@ -257,6 +258,37 @@ fn a_replica_with_save_points_saves_after_each_full_resync(setup: &Setup) -> Res
 
         replica = start_in_dir(&launch, replica.into_dir())?;
         ensure!(replica.client()?.say("GET key")?.text() == value);
+    }
+    Ok(())
+}
+
+fn a_replica_without_save_points_replaces_only_the_snapshot_that_redis_would(
+    setup: &Setup,
+) -> Result<()> {
+    let primary = quick_replication(setup.launch()).start()?;
+    primary.client()?.expect("SET key new", "+OK\r\n")?;
+
+    for (has_snapshot, diskless_load, after_crash) in [
+        (true, "disabled", "$3\r\nnew\r\n"),
+        (true, "swapdb", "$3\r\nold\r\n"),
+        (false, "disabled", "$-1\r\n"),
+    ] {
+        let launch = quick_replication(setup.launch())
+            .option("save", "")
+            .option("repl-diskless-load", diskless_load);
+        let mut replica = launch.start()?;
+        if has_snapshot {
+            replica.client()?.expect("SET key old", "+OK\r\n")?;
+            replica.client()?.expect("SAVE", "+OK\r\n")?;
+            replica = start_in_dir(&launch, replica.into_dir())?;
+        }
+
+        replicate_from(&replica, primary.port())?;
+        await_replication(&replica)?;
+        await_field(&mut replica.client()?, "full_sync_unsaved", "0")?;
+
+        let restarted = start_in_dir(&launch, replica.into_dir())?;
+        restarted.client()?.expect("GET key", after_crash)?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::state::PersistenceState;
 use dovetail_base::{Micros, Now};
-use dovetail_config::{Config, SavePoint, ShutdownOptions};
+use dovetail_config::{Config, DisklessLoad, SavePoint, ShutdownOptions};
 use dovetail_seam::disk::DiskError;
 use dovetail_seam::persistence::{AofFailure, SaveKind};
 
@@ -111,11 +111,12 @@ impl PersistenceState {
         self.unsaved(changes) == 0 && self.snapshots.failure.is_none()
     }
 
-    /// Whether a shutdown saves a snapshot: with SAVE, or without NOSAVE if save points are configured or
-    /// the backend lacks its first snapshot.
+    /// Whether a shutdown saves a snapshot: with SAVE, or without NOSAVE if save points are configured, or if
+    /// the backend lacks its first snapshot or the one after a full resync.
     #[must_use]
     pub(crate) fn saves_at_end(&self, options: ShutdownOptions, config: &Config) -> bool {
-        let is_wanted = self.schedule.owes_snapshot() || !self.save_points(config).is_empty();
+        let is_owed = self.schedule.owes_snapshot() || self.owes_snapshot_of_resync(config);
+        let is_wanted = is_owed || !self.save_points(config).is_empty();
         options.save || (is_wanted && !options.nosave)
     }
 
@@ -129,11 +130,20 @@ impl PersistenceState {
         self.schedule.has_unsaved_resync = true;
     }
 
-    /// Whether a file that the configuration asks for still has the data from before the last full resync.
+    /// Whether the data of the last full resync have yet to be saved in a snapshot or an AOF.
     pub(super) fn is_resync_unsaved(&self, config: &Config) -> bool {
-        let lacks_snapshot =
-            self.schedule.has_unsaved_resync && !self.save_points(config).is_empty();
-        lacks_snapshot || (self.keeps_aof() && self.progress.needs_base)
+        self.owes_snapshot_of_resync(config) || (self.keeps_aof() && self.progress.needs_base)
+    }
+
+    /// Whether the data of the last full resync need a snapshot, and have none yet.
+    fn owes_snapshot_of_resync(&self, config: &Config) -> bool {
+        // Even without save points, a restart would bring back the replaced data from an old snapshot. Redis
+        // overwrites that file with the one that it receives, unless it loads diskless.
+        let replaces_old_snapshot = self.has_snapshot_file()
+            && !self.keeps_aof()
+            && config.replication.repl_diskless_load == DisklessLoad::Disabled;
+        self.schedule.has_unsaved_resync
+            && (replaces_old_snapshot || !self.save_points(config).is_empty())
     }
 
     /// Whether the configuration keeps the dataset on the disk, by save points or an AOF.
@@ -168,7 +178,7 @@ impl PersistenceState {
             return due(SaveKind::Snapshot, Some(why.to_owned()));
         }
         let is_rested = self.snapshots.failure.is_none() || self.may_retry_snapshot(now);
-        if self.schedule.has_unsaved_resync && is_rested && !self.save_points(config).is_empty() {
+        if self.owes_snapshot_of_resync(config) && is_rested {
             let why = "A full resync has replaced the dataset. Saving...";
             return due(SaveKind::Snapshot, Some(why.to_owned()));
         }

@@ -192,7 +192,12 @@ impl PersistenceState {
 
     /// Whether a restart would load data: the configuration stores them, or there is a snapshot anyway.
     pub(crate) fn has_files(&self, config: &Config) -> bool {
-        self.stores_dataset(config) || self.copies.snapshot.is_some()
+        self.stores_dataset(config) || self.has_snapshot_file()
+    }
+
+    /// Whether the start has found a snapshot, or one has begun since.
+    pub(super) const fn has_snapshot_file(&self) -> bool {
+        self.copies.snapshot.is_some()
     }
 
     /// Whether the last snapshot that has begun has the first `changes` changes, and is the file at `path`.
