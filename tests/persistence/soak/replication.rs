@@ -532,8 +532,14 @@ impl Scenario<'_> {
     fn fail_over(&mut self, traffic: &mut Traffic) -> Result<Injected> {
         const LAST_WRITE: [&str; 3] = ["SET", "unreplicated", "No replica ever gets this write."];
         self.shard.await_recovery()?;
-        for replica in REPLICA..self.shard.nodes.len() {
-            self.shard.isolate(replica);
+        // The links stay open for now, because the primary of a quorum may postpone writes once its replicas are gone.
+        let replicas = REPLICA..self.shard.nodes.len();
+        let silent = ProxyConditions {
+            silent: true,
+            ..ProxyConditions::default()
+        };
+        for replica in replicas.clone() {
+            self.shard.proxy(replica).set(Direction::FromServer, silent);
         }
 
         let old = self.shard.primary();
@@ -547,6 +553,9 @@ impl Scenario<'_> {
             client.read()?;
         }
         old.end(End::Kill)?;
+        for replica in replicas {
+            self.shard.isolate(replica);
+        }
 
         self.shard.promote_replica()?;
         traffic.during(&self.shard.primary().address(), |signals| {
