@@ -169,6 +169,13 @@ impl Propagation {
         unsynced.set_durable(durable);
     }
 
+    /// Makes all keys count as unsynced until the records so far are durable.
+    pub fn note_all_keys_unsynced(&mut self) {
+        if let Some(unsynced) = &mut self.unsynced {
+            unsynced.note_all_keys();
+        }
+    }
+
     /// Stops tracking unsynced keys.
     #[inline]
     pub fn stop_tracking_unsynced(&mut self) {
@@ -559,9 +566,7 @@ impl Propagation {
 
     /// Propagates the command `argv` for a change that the server made on its own, without a request.
     pub fn record(&mut self, db: DbIndex, argv: &[&[u8]]) {
-        if let Some(unsynced) = &mut self.unsynced {
-            unsynced.note_all_keys();
-        }
+        self.note_all_keys_unsynced();
         self.append_record(db, argv);
     }
 

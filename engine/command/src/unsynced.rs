@@ -1,6 +1,8 @@
-//! Tracks which keys have changes that are not durable yet, so that reads of other keys need not wait for the fsync.
+//! Tracks which keys have changes that are not durable yet, so that reads of other keys need not wait for them.
 //!
-//! Shape: a fixed table of offsets, indexed by the hash of a key's name. A bucket holds the offset up to which the AOF must
+//! A change is *durable* when the disk and the replicas have it, as far as `appendfsync` and `replication-mode` require.
+//!
+//! Shape: a fixed table of offsets, indexed by the hash of a key's name. A bucket holds the offset up to which the changes must
 //! be durable for all of its keys. One more offset applies to every key, for changes such as FLUSHALL.
 //! Invariant: every inaccuracy makes a read wait. Keys can share a bucket, all databases share the table, and a change
 //! counts for every key unless its keys are known.
@@ -15,7 +17,7 @@ use dovetail_resp::Args;
 /// The number of buckets. With 100 unsynced keys, one in 40 reads of other keys waits needlessly.
 const BUCKETS: u16 = 4096;
 
-/// The offset of a change whose place in the AOF is not final. The records of a transaction or a script move until it ends.
+/// The offset of a change whose place in the stream is not final. The records of a transaction or a script move until it ends.
 const UNPLACED: u64 = u64::MAX;
 
 /// The keys whose last change is not known to be durable.

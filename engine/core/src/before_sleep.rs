@@ -16,6 +16,7 @@ use crate::client::{
     prepare_next_turns, run_ready_clients, run_slices_of_requests, wake_paused_clients,
 };
 use crate::cluster::next_bus_tick;
+use crate::dispatch::track_unsynced_keys;
 use crate::evict::{check_memory_limit, evict_in_background, has_eviction_work};
 use crate::memory::{free_memory, has_memory_to_free};
 use crate::modules::{next_module_work, work_for_modules};
@@ -55,6 +56,7 @@ impl Engine {
         // Every change is in the AOF before a replica gets it, and in the stream before a client gets its reply.
         self.log_changes();
         self.replicate();
+        track_unsynced_keys(&mut self.server);
         self.update_cluster();
         self.report_confirmed_changes();
 

@@ -31,6 +31,10 @@ pub enum Rule {
     FoundersAgree,
     /// 8: a nominee waits until the leases of its voters have ended.
     LeasesEndFirst,
+    /// 8: a read skips its round only if the lease is still valid after the read has run.
+    ReadsCheckLease,
+    /// 8: under a lease, a read still waits for the unconfirmed changes of its keys.
+    ReadsWaitForTheirKeys,
 }
 
 #[cfg(any(test, debug_assertions))]

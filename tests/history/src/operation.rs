@@ -87,8 +87,12 @@ impl Step {
         ["x", "y"][self.key]
     }
 
+    fn key_in(&self, tag: &str) -> String {
+        format!("{tag}{}", self.name())
+    }
+
     fn command(&self, tag: &str) -> Vec<String> {
-        let key = &format!("{tag}{}", self.name());
+        let key = &self.key_in(tag);
         let words = |words: &[&str]| words.iter().map(|&word| word.to_owned()).collect();
         match &self.action {
             Action::Get => words(&["GET", key]),
@@ -116,7 +120,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// One command, or a transaction of several, on the keys of one group.
+/// One command, or a transaction of several, on the keys of one group. Two reads are sent as one `MGET`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     /// The keys of a group share a hash tag. Each group is checked alone.
@@ -133,7 +137,7 @@ impl Operation {
         Self { group, steps }
     }
 
-    /// A transaction that reads all keys of a group.
+    /// An `MGET` of all keys of a group.
     #[must_use]
     pub fn read_all(group: u32) -> Self {
         let action = Action::Get;
@@ -157,10 +161,24 @@ impl Operation {
         self.steps.iter().all(|step| step.action == Action::Get)
     }
 
+    /// A server may treat `MGET` and a transaction of reads differently, so histories have both.
+    fn is_mget(&self) -> bool {
+        self.steps.len() == KEYS && self.is_read()
+    }
+
+    fn mget(&self, tag: &str) -> Vec<String> {
+        let keys = self.steps.iter().map(|step| step.key_in(tag));
+        std::iter::once("MGET".to_owned()).chain(keys).collect()
+    }
+
     /// The commands to send together, on one connection.
     #[must_use]
     pub fn commands(&self) -> Vec<Vec<String>> {
         let tag = self.hash_tag();
+        if self.is_mget() {
+            return vec![self.mget(&tag)];
+        }
+
         let mut commands: Vec<_> = self.steps.iter().map(|step| step.command(&tag)).collect();
         if commands.len() > 1 {
             commands.insert(0, vec!["MULTI".to_owned()]);
@@ -173,8 +191,8 @@ impl Operation {
     #[must_use]
     pub fn outcome(&self, replies: &[Reply]) -> Outcome {
         let is_error = |reply: &Reply| matches!(reply, Reply::Error(_));
-        let is_transaction = self.steps.len() > 1;
-        let last = if is_transaction {
+        let has_several_steps = self.steps.len() > 1;
+        let last = if has_several_steps && !self.is_mget() {
             self.steps.len() + 1
         } else {
             0
@@ -189,7 +207,7 @@ impl Operation {
                 }
             }
             Some(Reply::Array(items)) if items.iter().any(is_error) => Outcome::Unknown,
-            Some(Reply::Array(items)) if is_transaction => Outcome::Ok(items.clone()),
+            Some(Reply::Array(items)) if has_several_steps => Outcome::Ok(items.clone()),
             Some(reply) => Outcome::Ok(vec![reply.clone()]),
             None => Outcome::Unknown,
         }
@@ -200,6 +218,7 @@ impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.steps.as_slice() {
             [step] => step.fmt(f),
+            _ if self.is_mget() => f.write_str(&self.mget("").join(" ")),
             steps => write!(f, "MULTI {} EXEC", joined(steps)),
         }
     }
@@ -290,15 +309,28 @@ mod tests {
     }
 
     #[test]
-    fn reply_to_exec_decides_a_transaction() {
+    fn two_reads_are_one_command() {
         let read = Operation::read_all(3);
+        assert_eq!(read.commands(), [["MGET", "{g3}x", "{g3}y"]]);
+        let values = vec![Reply::Nil, Reply::Text("v1;".into())];
+        let outcome = read.outcome(&[Reply::Array(values.clone())]);
+        assert_eq!(outcome, Outcome::Ok(values));
+    }
+
+    #[test]
+    fn reply_to_exec_decides_a_transaction() {
+        let mut transaction = Operation::read_all(3);
+        transaction.steps[0].action = Action::Append("v1;".into());
         let mut replies = vec![Reply::Text("OK".into()), error("LOADING"), error("LOADING")];
-        assert_eq!(read.outcome(&replies), Outcome::Unknown);
+        assert_eq!(transaction.outcome(&replies), Outcome::Unknown);
         replies.push(error("EXECABORT discarded"));
-        assert_eq!(read.outcome(&replies), Outcome::NotRun);
+        assert_eq!(transaction.outcome(&replies), Outcome::NotRun);
         replies[3] = Reply::Array(vec![Reply::Nil, error("READONLY")]);
-        assert_eq!(read.outcome(&replies), Outcome::Unknown);
+        assert_eq!(transaction.outcome(&replies), Outcome::Unknown);
         replies[3] = Reply::Array(vec![Reply::Nil; 2]);
-        assert_eq!(read.outcome(&replies), Outcome::Ok(vec![Reply::Nil; 2]));
+        assert_eq!(
+            transaction.outcome(&replies),
+            Outcome::Ok(vec![Reply::Nil; 2])
+        );
     }
 }

@@ -12,6 +12,7 @@ mod election;
 mod expiry;
 mod faults;
 mod hostile;
+mod leases;
 mod liveness;
 mod moves;
 mod operator;

@@ -57,6 +57,12 @@ const DEPOSE: Fault = Fault(|run, [primary, next, other]| {
     nominate(run, next, &[other]);
 });
 
+/// Like [`DEPOSE`], but the old primary also keeps its writers.
+const DEPOSE_WITH_WRITERS: Fault = Fault(|run, [primary, next, other]| {
+    run.isolate(primary);
+    nominate(run, next, &[other]);
+});
+
 /// Lets clients write what `behind` does not get.
 fn hold_back(run: &mut Run<'_>, primary: NodeId, behind: NodeId) {
     run.cluster.partition(&[primary], &[behind], Traffic::Held);
@@ -92,6 +98,19 @@ fn a_round_needs_a_majority() {
 #[test]
 fn a_nominee_must_wait_for_the_end_of_leases() {
     assert_needed(Rule::LeasesEndFirst, Mode::Leases, DEPOSE);
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_deposed_primary_must_check_its_lease() {
+    assert_needed(Rule::ReadsCheckLease, Mode::Leases, DEPOSE);
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn reads_under_a_lease_must_wait_for_their_keys() {
+    let rule = Rule::ReadsWaitForTheirKeys;
+    assert_needed(rule, Mode::Leases, DEPOSE_WITH_WRITERS);
 }
 
 #[test]

@@ -63,7 +63,7 @@ pub(crate) fn classify_reply(
     }
 }
 
-/// Exempts the reply from byte `from` on from waiting for the fsync, if it shows no unsynced change.
+/// Exempts the reply from byte `from` on from waiting for the disk and the replicas, if it shows no unsynced change.
 #[inline(never)]
 fn note_if_durable(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>, from: usize) {
     let row = ctx.commands.row(command);

@@ -231,7 +231,8 @@ impl DelayedReplies {
         self.durable_bytes.add(bytes);
     }
 
-    /// Whether all `bytes` of this iteration's output show only durable changes, and so need not wait for the fsync.
+    /// Whether all `bytes` of this iteration's output show only durable changes, and so need not wait for those of
+    /// other clients.
     #[must_use]
     pub(super) const fn is_durable(&self, bytes: usize) -> bool {
         bytes > 0 && self.durable_bytes.covers(bytes)

@@ -1,5 +1,6 @@
 //! Sends the replies of an iteration (`handleClientsWithPendingWrites` in Redis). A reply is delayed until the AOF and the
-//! replicas have the changes that it shows.
+//! replicas have the changes that it shows: those of its own keys if it is a plain read (`command::unsynced`), and otherwise
+//! all changes so far. In a linearizable shard, a read also waits for a round, unless the primary still has its lease.
 
 use super::connection::{Conn, OUTPUT_UNCHECKED_BYTES};
 use super::delayed_replies::{Errors, Offsets};
@@ -184,6 +185,14 @@ fn required_offsets(server: &ServerState, conn: &Conn, round: ReadRound) -> Offs
         conn.session.last_write_offset
     };
 
+    // Replies that show nothing unsynced wait only for the client's own writes.
+    let is_durable = conn.delayed.is_durable(conn.output.len());
+    let shown = if is_durable { last_write } else { end };
+    let logged = server
+        .persistence
+        .delays_until(shown, last_write)
+        .unwrap_or(0);
+
     // Changes that no replica has would be lost in a crash, so replies that show data wait for replicas. Other
     // replies must not wait: the handshake of a new replica would then wait for that same replica.
     let replication = &server.replication;
@@ -192,22 +201,14 @@ fn required_offsets(server: &ServerState, conn: &Conn, round: ReadRound) -> Offs
     let observers = SessionFlags::PUBSUB | SessionFlags::TRACKING | SessionFlags::SLOT_PEER;
     let may_show_data = !replication.is_linearizable() || conn.session.has(observers);
     let waits_for_replicas = replication.waits_for_acks()
-        && replication.released() < end
+        && replication.released() < shown
         && (has_data || (may_show_data && !conn.delayed.is_unrelated(conn.output.len())));
+    let mut replicated = if waits_for_replicas { shown } else { 0 };
 
-    let mut replicated = if waits_for_replicas { end } else { 0 };
+    // Without a lease, even durable data may be stale: another primary may have changed them.
     if has_data && let ReadRound::ConfirmedAt(offset) = round {
         replicated = replicated.max(offset);
     }
-
-    // Replies that show nothing unsynced need not wait for the changes of other clients. In a linearizable shard they do:
-    // the primary counts towards the majority, so its markers must be durable too.
-    let is_durable = conn.delayed.is_durable(conn.output.len()) && !replication.is_linearizable();
-    let shown = if is_durable { last_write } else { end };
-    let logged = server
-        .persistence
-        .delays_until(shown, last_write)
-        .unwrap_or(0);
     Offsets { logged, replicated }
 }
 

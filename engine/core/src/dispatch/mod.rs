@@ -38,7 +38,9 @@ pub(crate) use checks::rules::is_allowed_by_rules;
 pub(crate) use checks::slots::{ScriptSlots, judge_slots};
 pub(crate) use checks::{Refusal, ScriptLimits, Source, check_maxmemory};
 pub(crate) use effects::Effects;
-pub(crate) use propagate::{check, end_record, flush_propagation, flush_units, update_recording};
+pub(crate) use propagate::{
+    check, end_record, flush_propagation, flush_units, track_unsynced_keys, update_recording,
+};
 pub(crate) use refuse::refuse;
 pub(crate) use replay::{ReplayError, find_command, replay_aof_command, replay_change, shown};
 pub(crate) use request_info::{

@@ -10,6 +10,7 @@ use dovetail_command::keys::keys_of;
 use dovetail_command::spec::Flags;
 use dovetail_command::{CommandId, KeyFlags, Propagation};
 use dovetail_dataset::keyspace::ElementUse;
+use dovetail_quorum::Rule;
 use dovetail_resp::Args;
 use dovetail_seam::replication::ChangeTargets;
 
@@ -59,7 +60,9 @@ pub(crate) fn end_record(
     if is_needed {
         let end = ctx.propagation.end_offset();
         ctx.session().note_write(end);
-        if let Some(unsynced) = ctx.propagation.unsynced_mut() {
+        if let Some(unsynced) = ctx.propagation.unsynced_mut()
+            && Rule::ReadsWaitForTheirKeys.holds()
+        {
             unsynced.note_command(row, args);
         }
     }
@@ -185,6 +188,23 @@ pub(crate) fn flush_units(
 
     replication.send_changes(batch);
     propagation.clear();
+}
+
+/// Tells the table of unsynced keys which changes the disk and the replicas have. The table exists only while it lets
+/// some reads skip a wait.
+#[inline]
+pub(crate) fn track_unsynced_keys(server: &mut ServerState) {
+    let (persistence, replication) = (&server.persistence, &server.replication);
+    let progress = persistence.progress();
+    let logged = (persistence.keeps_aof() && progress.delays_reads).then_some(progress.released);
+    let replicated = replication.waits_for_acks().then(|| replication.released());
+
+    match logged.into_iter().chain(replicated).min() {
+        Some(durable) if !replication.needs_round_for_each_read() => {
+            server.propagation.track_unsynced(durable);
+        }
+        _ => server.propagation.stop_tracking_unsynced(),
+    }
 }
 
 /// Asserts that no effect is left over, and that every change is in the AOF and in the replication stream

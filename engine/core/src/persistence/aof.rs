@@ -21,7 +21,6 @@ pub(crate) fn flush_aof(server: &mut ServerState) {
         return;
     }
     if !server.persistence.keeps_aof() {
-        server.propagation.stop_tracking_unsynced();
         flush_units(
             &mut server.propagation,
             &mut server.persistence,
@@ -45,12 +44,6 @@ pub(crate) fn flush_aof(server: &mut ServerState) {
         now,
     );
     let warning = server.persistence.advance(now, &server.config);
-    let progress = server.persistence.progress();
-    if progress.delays_reads {
-        server.propagation.track_unsynced(progress.released);
-    } else {
-        server.propagation.stop_tracking_unsynced();
-    }
 
     let elapsed_ns = (server.clock_ns)().saturating_sub(begun);
     server.stats.add(Counter::AofNanos, elapsed_ns);

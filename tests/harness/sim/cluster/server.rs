@@ -55,6 +55,7 @@ impl fmt::Debug for LinkOpener {
 pub struct ServerProgram {
     disk: SimDisk,
     process: Option<SimProcess>,
+    used_memory: u64,
     /// The settings and the process of the cluster bus, if the server is a node of a cluster.
     bus: Option<(Settings, Rc<RefCell<Process>>)>,
     /// The disk for cold values, if the server is tiered.
@@ -82,11 +83,21 @@ impl ServerProgram {
         Self {
             disk,
             process: None,
+            used_memory: 0,
             bus: None,
             cold: None,
             link: None,
             dns: SimDns::default(),
             lives: 0,
+        }
+    }
+
+    /// The same server in a process that always seems to use this many bytes, so that a lower `maxmemory` evicts all it may.
+    #[must_use]
+    pub fn with_used_memory(self, used_memory: u64) -> Self {
+        Self {
+            used_memory,
+            ..self
         }
     }
 
@@ -158,6 +169,7 @@ impl Program for ServerProgram {
         let text = self.disk.peek(&path).expect("it is never removed");
         let config = read_config(&text);
         let process = SimProcess::new(self.disk.clone(), seed);
+        process.set_used_memory(self.used_memory);
         process.set_config_file(&path);
         let dns = self.dns.clone();
         process.set_name_server(move |name, port| dns.resolve(name, port));

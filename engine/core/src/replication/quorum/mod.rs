@@ -12,7 +12,8 @@
 //!
 //! Invariants:
 //! - A reply shows data only if a majority has confirmed the primary in the present epoch since the request arrived, or
-//!   if the primary holds a lease of that epoch.
+//!   if the primary still holds a lease of that epoch after the request has run.
+//! - A reply shows only confirmed changes. Under a lease, a read waits just for those of its keys (`command::unsynced`).
 //! - No promise, report or acknowledgement is sent while the file lacks something that it depends on.
 //! - Safety does not depend on the election or the cluster bus.
 //! - In a shard that elects its primary (decision 0053), only a member that a majority has chosen begins an epoch.

@@ -18,7 +18,7 @@ use dovetail_base::{DbIndex, Micros};
 use dovetail_command::Propagation;
 use dovetail_config::Config;
 use dovetail_dataset::keyspace::Keyspace;
-use dovetail_quorum::{Epoch, ServerId};
+use dovetail_quorum::{Epoch, Rule, ServerId};
 use dovetail_seam::log_event;
 use dovetail_seam::replication::Boundary;
 use std::collections::VecDeque;
@@ -203,6 +203,12 @@ impl Replication {
         next
     }
 
+    /// Whether the shard is linearizable, and this server does not lead it with leases.
+    #[inline]
+    pub(crate) fn needs_round_for_each_read(&self) -> bool {
+        self.is_linearizable() && self.term().is_none_or(|term| term.lease_ms == 0)
+    }
+
     /// Whether this server is a primary, and the offset from [`Self::confirm`] is confirmed.
     pub(crate) fn has_confirmed(&self, offset: u64) -> bool {
         self.term().is_some() && self.released() >= offset
@@ -311,7 +317,7 @@ impl Replication {
     }
 }
 
-/// Whether a lease covers the reads of this iteration.
+/// Whether a lease covers the reads of this iteration. Ask only after they have run.
 pub(crate) fn has_lease(server: &ServerState) -> bool {
     let term = server.replication.term().filter(|term| term.lease_ms > 0);
     term.is_some_and(|term| {
@@ -319,7 +325,7 @@ pub(crate) fn has_lease(server: &ServerState) -> bool {
         term.confirmed.is_some_and(|round| {
             let age_ns = (server.clock_ns)().saturating_sub(round.began_ns);
             let age = server.now.monotonic.minus(round.began);
-            age.max(Micros(age_ns / 1000)) < term.lease()
+            age.max(Micros(age_ns / 1000)) < term.lease() || !Rule::ReadsCheckLease.holds()
         })
     })
 }
@@ -365,6 +371,11 @@ fn mark(replication: &mut Replication, propagation: &mut Propagation, keyspace: 
         marker.short_text()
     };
     propagation.record_between_units(&[b"PING", text.as_bytes()]);
+    if term.first_marker_end.is_none() {
+        // Any key may have a change of an earlier epoch, which only this marker confirms.
+        propagation.note_all_keys_unsynced();
+    }
+
     let end = propagation.last_record_end();
     quorum.synced.add(marker, end);
     term.marker_end = end;
