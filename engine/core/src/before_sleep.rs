@@ -2,10 +2,12 @@
 //!
 //! Each step runs in every iteration, and returns at once if it has nothing to do. The function after it says when it is due
 //! next. The event loop sleeps until the earliest of these times, or until there is an event, so **a job without its deadline
-//! stalls on an idle server**.
+//! stalls on an idle server**. [`Engine::check_deadlines`] finds such a job.
 //!
-//! A request can leave a script suspended, with the dataset changed only in part. So after requests have run, whatever changes
-//! or shows the dataset checks `is_unit_suspended` again.
+//! A request can leave a script suspended, with the dataset changed only in part. The iteration then ends as `suspended`
+//! says. So only the steps that run requests are followed by that question, and the other steps never see a suspended script.
+
+mod suspended;
 
 use crate::blocking::{
     announce_own_changes, answer_unblocked_clients, next_end_of_wait, retry_due_clients,
@@ -25,9 +27,8 @@ use crate::persistence::{
     next_snapshot_step, release_writers, report_listpack_form, run_scheduled_aof_switch,
     write_snapshot_slice,
 };
-use crate::replication::{execute_received, keep_aof_current, next_election_step, write_marker};
+use crate::replication::{execute_received, keep_aof_current, write_marker};
 use crate::scripting::{next_relay, relay_to_children, run_script_slice};
-use crate::server_state::ServerState;
 use crate::shutdown::{
     begin_deferred_shutdown, begin_last_save, continue_shutdown, finish_shutdown,
     next_deferred_shutdown, next_shutdown_step,
@@ -46,42 +47,82 @@ impl Engine {
             return finish_shutdown(&mut self.server);
         }
 
+        self.server.budget.renew();
+        run_script_slice(&mut self.server);
+        if self.server.is_unit_suspended() {
+            return self.serve_during_suspension();
+        }
+
         // These steps change the dataset.
-        self.continue_suspended_unit(out);
+        self.advance_time(out);
+        self.start_deferred_shutdown();
         self.continue_migrations();
         self.resume_clients();
+        if self.server.is_unit_suspended() {
+            return self.end_suspended_iteration();
+        }
         self.run_background_jobs();
         self.apply_changes_of_primary();
+        if self.server.is_unit_suspended() {
+            return self.end_suspended_iteration();
+        }
 
         // Every change is in the AOF before a replica gets it, and in the stream before a client gets its reply.
+        announce_own_changes(&mut self.server);
         self.log_changes();
-        self.replicate();
+        self.maintain_role();
+        if self.server.is_unit_suspended() {
+            return self.end_suspended_iteration();
+        }
+        self.serve_replicas();
         track_unsynced_keys(&mut self.server);
         self.update_cluster();
         self.report_confirmed_changes();
 
         // These steps carry out what the others have asked for.
-        self.start_io();
+        self.store_driver.tick(&mut self.server);
+        self.serve_other_clients();
         self.close_clients();
         prepare_next_turns(&mut self.server);
     }
 
     /// When the first step is due, if there is no event before.
     pub(crate) fn next_step_due(&self) -> Micros {
+        let server = &self.server;
         earliest([
             self.links.due(),
-            self.deferred_shutdown_due(),
-            self.migrations_due(),
+            next_deferred_shutdown(&server.shutdown, &server.persistence),
+            self.migrate_due(),
             self.clients_due(),
             self.background_jobs_due(),
-            self.changes_of_primary_due(),
-            next_aof_flush(&self.server.persistence),
+            at_once_if(may_leave_primary(&server.clients)),
+            next_aof_flush(&server.persistence),
             self.replication_due(),
             self.cluster_due(),
-            self.reports_due(),
-            self.io_due(),
-            at_once_if(has_clients_to_close(&self.server)),
+            self.cdc.due(server),
+            self.store_driver.due(server),
+            self.other_clients_due(),
+            at_once_if(has_clients_to_close(server)),
         ])
+    }
+
+    /// Asserts that no job has work left if the event loop is about to sleep. It runs the jobs once more, so call it only in
+    /// a simulation, right after `end_iteration`, where neither the time nor the disk has moved on.
+    ///
+    /// # Panics
+    /// When a job has work but no deadline.
+    pub fn check_deadlines(&mut self) {
+        let server = &self.server;
+        let has_ended = !server.shutdown.is_running() || server.is_unit_suspended();
+        if !cfg!(debug_assertions) || has_ended || self.next_step_due() <= server.now.monotonic {
+            return;
+        }
+
+        self.server.budget.take_last_worker();
+        self.run_background_jobs();
+        self.cdc.tick(&mut self.server);
+        let job = self.server.budget.take_last_worker();
+        assert_eq!(job, None, "a job has work, but the event loop would sleep");
     }
 
     /// Handles the events of replication links, which have no sockets in the poller, and runs the collected requests.
@@ -100,72 +141,78 @@ impl Engine {
         self.requests.run_cross_client_batch(server);
     }
 
-    /// Runs a slice of a suspended script. Once there is none, the time of the keyspace goes on, and a shutdown can begin.
+    /// Lets the time of the keyspace go on, and counts the iteration. Neither happens while a script is suspended.
     #[inline]
-    fn continue_suspended_unit(&mut self, out: &Outbox) {
+    fn advance_time(&mut self, out: &Outbox) {
         let server = &mut self.server;
-        if server.is_unit_suspended() {
-            run_script_slice(server);
-        }
-        if !server.is_unit_suspended() {
-            server.keyspace.set_now(server.now);
-            server.stats.count_iteration(out);
-        }
-        server.budget.renew();
-
-        if self.deferred_shutdown_due() == AT_ONCE {
-            execute_received(&mut self.server);
-            begin_deferred_shutdown(&mut self.server);
-        }
+        server.keyspace.set_now(server.now);
+        server.stats.count_iteration(out);
     }
 
+    /// Begins a shutdown that has waited for a script, for the primary's changes, or for the first AOF.
     #[inline]
-    fn deferred_shutdown_due(&self) -> Micros {
-        let server = &self.server;
-        if server.is_unit_suspended() {
-            return NEVER;
+    fn start_deferred_shutdown(&mut self) {
+        let server = &mut self.server;
+        if next_deferred_shutdown(&server.shutdown, &server.persistence) == AT_ONCE {
+            execute_received(server);
+            begin_deferred_shutdown(server);
         }
-        next_deferred_shutdown(&server.shutdown, &server.persistence)
     }
 
-    /// Reports failed attempts to connect, and advances MIGRATE and slot migrations. These can end the waits of clients.
+    /// Advances MIGRATE and slot migrations. These can end the waits of clients.
     #[inline]
     fn continue_migrations(&mut self) {
-        if may_migrate_keys(&self.server) {
-            self.report_failed_connects();
-            self.migrator.tick(&mut self.server);
-        }
-        if may_work_for_cluster(&self.server) {
+        self.continue_migrate();
+        if self.server.cluster.is_some() {
             self.node.prepare_migrations(&mut self.server);
         }
     }
 
+    /// Reports failed attempts to connect, and advances the MIGRATE command.
     #[inline]
-    fn migrations_due(&self) -> Micros {
+    fn continue_migrate(&mut self) {
+        self.report_failed_connects();
+        self.migrator.tick(&mut self.server);
+    }
+
+    #[inline]
+    fn migrate_due(&self) -> Micros {
         let server = &self.server;
-        if !may_migrate_keys(server) {
-            return NEVER;
-        }
         at_once_if(server.outbound.has_work()).min(self.migrator.due(server))
     }
 
     /// Lets the features wake the clients whose wait is over, and runs their requests.
     #[inline]
     fn resume_clients(&mut self) {
+        self.wake_readers();
+
+        let server = &mut self.server;
+        retry_due_clients(server);
+        unblock_finished_flushes(server);
+        if server.blocked.has_work(server.now) && answer_unblocked_clients(server) {
+            self.migrator.cancel(server);
+        }
+        wake_paused_clients(server);
+        if server.cluster.is_some() {
+            self.fanouts.tick(server);
+        }
+
+        self.run_woken_clients();
+        run_slices_of_requests(&mut self.server, &mut self.requests);
+    }
+
+    /// Wakes the clients that have stopped reading their replies, and those whose cold values have been read.
+    #[inline]
+    fn wake_readers(&mut self) {
         let server = &mut self.server;
         server.clients.wake_stalled_readers(server.now.monotonic);
         Fetching::wake_readers(server);
-        if !server.is_unit_suspended() {
-            retry_due_clients(server);
-            unblock_finished_flushes(server);
-            if server.blocked.has_work(server.now) && answer_unblocked_clients(server) {
-                self.migrator.cancel(server);
-            }
-            wake_paused_clients(server);
-        }
-        if may_work_for_cluster(server) {
-            self.fanouts.tick(server);
-        }
+    }
+
+    /// Runs the requests of the ready clients, and of the writers for which the cold store has room again.
+    #[inline]
+    fn run_woken_clients(&mut self) {
+        let server = &mut self.server;
         run_ready_clients(server, &mut self.requests);
 
         // A few writers may fill the cold store again. The others then stay in their queue, instead of running in vain.
@@ -175,16 +222,11 @@ impl Engine {
             }
             run_ready_clients(server, &mut self.requests);
         }
-
-        run_slices_of_requests(server, &mut self.requests);
     }
 
     #[inline]
     fn clients_due(&self) -> Micros {
         let server = &self.server;
-        if server.is_unit_suspended() {
-            return server.clients.next_turn_due();
-        }
         earliest([
             server.clients.next_turn_due(),
             next_end_of_wait(server),
@@ -195,9 +237,6 @@ impl Engine {
     /// Gives a time slice to each job that has work (`server_state::slice`). No job runs a request.
     #[inline]
     fn run_background_jobs(&mut self) {
-        if self.server.is_unit_suspended() {
-            return;
-        }
         self.run_cron();
 
         let server = &mut self.server;
@@ -230,9 +269,6 @@ impl Engine {
     #[inline]
     fn background_jobs_due(&self) -> Micros {
         let server = &self.server;
-        if server.is_unit_suspended() {
-            return NEVER;
-        }
         earliest([
             server.cron.due(),
             at_once_if(self.expiry.has_work()),
@@ -290,10 +326,6 @@ impl Engine {
     #[inline]
     fn apply_changes_of_primary(&mut self) {
         let server = &mut self.server;
-        if server.is_unit_suspended() {
-            return;
-        }
-
         self.replicator.make_changes(server);
         if may_leave_primary(&server.clients) {
             execute_received(server);
@@ -302,33 +334,29 @@ impl Engine {
         run_ready_clients(server, &mut self.requests);
     }
 
-    #[inline]
-    fn changes_of_primary_due(&self) -> Micros {
-        at_once_if(may_leave_primary(&self.server.clients) && !self.server.is_unit_suspended())
-    }
-
     /// Passes the changes of this iteration to the AOF (group commit), and then to the backlog.
     #[inline]
     fn log_changes(&mut self) {
-        let server = &mut self.server;
-        announce_own_changes(server);
-        write_marker(server);
-        flush_aof(server);
+        write_marker(&mut self.server);
+        flush_aof(&mut self.server);
     }
 
-    /// Talks to the primary, the replicas and the targets of slot migrations, and ends a shutdown that has waited for them.
+    /// Talks to the primary and the targets of slot migrations, and ends a shutdown that has waited for the replicas. The
+    /// requests that it has paused run first.
     #[inline]
-    fn replicate(&mut self) {
+    fn maintain_role(&mut self) {
         let server = &mut self.server;
-        if server.is_unit_suspended() {
-            return self.replicator.send_during_script(server);
-        }
-
         if server.cluster.is_some() {
             self.node.continue_migrations(server);
         }
         self.replicator.maintain_role(server, &mut self.links);
         continue_shutdown(server, &mut self.requests);
+    }
+
+    /// Begins resyncs, and sends the replicas what they lack.
+    #[inline]
+    fn serve_replicas(&mut self) {
+        let server = &mut self.server;
         if self.replicator.answer_replicas(server) {
             self.node.announce_migrations_again(server);
         }
@@ -339,9 +367,6 @@ impl Engine {
     #[inline]
     fn replication_due(&self) -> Micros {
         let server = &self.server;
-        if server.is_unit_suspended() {
-            return next_election_step(server);
-        }
         self.replicator.due(server).min(next_shutdown_step(server))
     }
 
@@ -351,8 +376,6 @@ impl Engine {
         let server = &mut self.server;
         if server.cluster.is_some() {
             self.node.run_bus(server);
-        }
-        if may_work_for_cluster(server) {
             self.node.follow_cluster(server);
         }
     }
@@ -363,9 +386,6 @@ impl Engine {
         let server = &self.server;
         if server.cluster.is_none() {
             return NEVER;
-        }
-        if server.is_unit_suspended() {
-            return next_bus_tick(server);
         }
         earliest([
             self.node.next_migration_step(server),
@@ -380,10 +400,6 @@ impl Engine {
     #[inline]
     fn report_confirmed_changes(&mut self) {
         let server = &mut self.server;
-        if server.is_unit_suspended() {
-            return;
-        }
-
         // A new base file may satisfy WAITAOF, and that client must not see the rewrite still in progress.
         if server.persistence.is_installing_save()
             && !server.is_loading()
@@ -395,30 +411,16 @@ impl Engine {
         self.cdc.tick(server);
     }
 
+    /// Serves HTTP clients, and the clients that debug a script in a child process.
     #[inline]
-    fn reports_due(&self) -> Micros {
-        if self.server.is_unit_suspended() {
-            return NEVER;
-        }
-        self.cdc.due(&self.server)
-    }
-
-    /// Starts the reads and writes of the cold store, and serves HTTP clients and debugged scripts.
-    #[inline]
-    fn start_io(&mut self) {
-        let server = &mut self.server;
-        self.store_driver.tick(server);
-        self.http_clients.tick(server);
-        relay_to_children(server);
+    fn serve_other_clients(&mut self) {
+        self.http_clients.tick(&mut self.server);
+        relay_to_children(&mut self.server);
     }
 
     #[inline]
-    fn io_due(&self) -> Micros {
-        earliest([
-            self.store_driver.due(&self.server),
-            self.http_clients.due(),
-            next_relay(&self.server),
-        ])
+    fn other_clients_due(&self) -> Micros {
+        self.http_clients.due().min(next_relay(&self.server))
     }
 
     /// Closes the connections that use too much memory, or were marked for closing.
@@ -429,18 +431,6 @@ impl Engine {
             self.on_closed(conn);
         }
     }
-}
-
-/// Whether MIGRATE may go on. A transaction or a script can be suspended for its own MIGRATE.
-#[inline]
-fn may_migrate_keys(server: &ServerState) -> bool {
-    !server.is_unit_suspended() || server.migrate.holds_unit()
-}
-
-/// Whether this is a node of a cluster, and its keys and slots may change now.
-#[inline]
-fn may_work_for_cluster(server: &ServerState) -> bool {
-    server.cluster.is_some() && !server.is_unit_suspended()
 }
 
 /// Whether a request waits for the primary's changes, and they may run now. MIGRATE must not find its keys changed.

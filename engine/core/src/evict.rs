@@ -274,13 +274,9 @@ impl Eviction {
 
         // After a change of `maxmemory`, the background task applies the new value.
         let is_limit_new = self.limit != limit;
-        let clients = &*ctx.server.clients;
-        // Commands that a pause holds back, and a suspended script, must find the dataset
-        // unchanged. So must a nominee: a new primary that no majority has confirmed, and that may
-        // yet become a replica.
-        let may_remove = !clients.is_paused()
-            && !ctx.server.replication.is_nominee()
-            && !ctx.server.is_unit_suspended();
+        // Commands that a pause holds back must find the dataset unchanged. So must a nominee: a new primary that no
+        // majority has confirmed, and that may yet become a replica.
+        let may_remove = !ctx.server.clients.is_paused() && !ctx.server.replication.is_nominee();
         debug_assert!(
             excess == 0 || limit > 0,
             "without a limit no key may be evicted"

@@ -333,6 +333,21 @@ impl Engine {
             || server.outbound.has_work()
     }
 
+    /// Adds the iteration that ends `now` to the statistics, and logs its slow replies.
+    #[inline]
+    fn measure_iteration(&mut self, now: Now) {
+        let server = &mut self.server;
+        if server.stats.iterations() == 0 {
+            return;
+        }
+
+        let length = now.monotonic.minus(server.now.monotonic);
+        server.stats.end_iteration(length);
+        if server.stats.slow_replies().is_watching() {
+            log_slow_replies(server, now);
+        }
+    }
+
     /// Passes the actions that the features have requested to the event loop, except those for replication links.
     #[inline]
     fn hand_over_actions(&mut self, out: &mut Outbox) {
@@ -393,23 +408,20 @@ impl Machine for Engine {
     /// Ends the statistics of an iteration, and tells the poller how long it may sleep: until the next
     /// step of `before_sleep` is due, or not at all if a script or a shutdown is ready to continue.
     fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
-        let server = &mut self.server;
-        if server.stats.iterations() > 0 && !server.is_unit_suspended() {
-            server
-                .stats
-                .end_iteration(now.monotonic.minus(server.now.monotonic));
-            if server.stats.slow_replies().is_watching() {
-                log_slow_replies(server, now);
-            }
+        let is_suspended = self.server.is_unit_suspended();
+        if !is_suspended {
+            self.measure_iteration(now);
         }
+        timers::restart_after_long_iteration(&mut self.server, now.monotonic);
 
-        timers::restart_after_long_iteration(server, now.monotonic);
-
-        let sleep = if is_script_ready(server) || server.shutdown.is_requested() {
-            Micros(0)
+        let due = if self.server.shutdown.is_requested() {
+            AT_ONCE
+        } else if is_suspended {
+            self.next_suspended_step_due()
         } else {
-            self.next_step_due().minus(now.monotonic)
+            self.next_step_due()
         };
+        let sleep = due.minus(now.monotonic);
         let woken = self.server.now.monotonic;
         self.server
             .budget

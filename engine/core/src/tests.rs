@@ -246,6 +246,7 @@ impl Rig {
             }
         }
         self.engine.end_iteration(self.now(), &mut self.out);
+        self.engine.check_deadlines();
         let peers = &mut self.peers;
         self.engine
             .drain_replies(&mut |conn, reply: &mut ReplyBuf| {

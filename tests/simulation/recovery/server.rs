@@ -161,6 +161,7 @@ impl SimServer {
     /// Ends an iteration; returns the replies.
     pub(crate) fn tick(&mut self, now: Now) -> Vec<ReplyBytes> {
         self.engine.end_iteration(now, &mut self.out);
+        self.engine.check_deadlines();
         let mut received = Vec::new();
         self.engine
             .drain_replies(&mut |conn, reply: &mut ReplyBuf| {

@@ -194,9 +194,7 @@ pub(crate) fn announce_own_changes(server: &mut ServerState) {
         return;
     }
     let mut dispatcher = server.own_dispatcher();
-    if !dispatcher.ctx.server.is_unit_suspended() {
-        pass_on_changes(&mut dispatcher.ctx);
-        dispatcher.serve_ready_keys();
-    }
+    pass_on_changes(&mut dispatcher.ctx);
+    dispatcher.serve_ready_keys();
     send_broadcasts(&mut dispatcher.ctx);
 }

@@ -96,24 +96,41 @@ impl Node {
 
     /// Lets the cluster bus do its work at the end of an iteration.
     pub(crate) fn run_bus(&mut self, server: &mut ServerState) {
-        let status = replication_status(server, &self.handovers);
-        if let Some(bus) = &mut server.cluster {
-            bus.set_replication(status);
-            let saved = bus.saved_version();
-            bus.end_iteration(server.now, &mut server.out);
-            if bus.saved_version() != saved {
-                // Slot migrations may have been waiting for `nodes.conf` to be saved.
-                self.next_tick = AT_ONCE;
-            }
-            if let Some(until) = bus.take_claim() {
-                server.replication.claim_election_until(until);
-            }
-            if let Some(why) = bus.failure()
-                && server.shutdown.failure().is_none()
-            {
-                end_without_bus(server, why);
-            }
+        note_offset_for_takeover(server);
+        if let Some(why) = self.tick_bus(server) {
+            end_without_bus(server, why, ShutdownOptions::default());
         }
+    }
+
+    /// Like [`Self::run_bus`], while a script is suspended. It has made only some of its changes, so the stream has no final
+    /// offset yet, and the data must not be saved.
+    pub(crate) fn run_bus_during_script(&mut self, server: &mut ServerState) {
+        if let Some(why) = self.tick_bus(server) {
+            let options = ShutdownOptions {
+                nosave: true,
+                ..ShutdownOptions::default()
+            };
+            end_without_bus(server, why, options);
+        }
+    }
+
+    /// Runs the bus. Returns the reason if it has just failed.
+    fn tick_bus(&mut self, server: &mut ServerState) -> Option<String> {
+        let status = replication_status(server, &self.handovers);
+        let bus = server.cluster.as_mut()?;
+        bus.set_replication(status);
+
+        let saved = bus.saved_version();
+        bus.end_iteration(server.now, &mut server.out);
+        if bus.saved_version() != saved {
+            // Slot migrations may have been waiting for `nodes.conf` to be saved.
+            self.next_tick = AT_ONCE;
+        }
+        if let Some(until) = bus.take_claim() {
+            server.replication.claim_election_until(until);
+        }
+        bus.failure()
+            .filter(|_| server.shutdown.failure().is_none())
     }
 
     /// When a view of the cluster must be applied next: at once if there is a new one, otherwise
@@ -334,30 +351,29 @@ pub(crate) fn is_for_bus(server: &ServerState, event: &Event<'_>) -> bool {
 
 /// Ends the process, because the bus cannot write `nodes.conf`. Saves the data first, if the configuration asks for
 /// that and the disk allows it.
-fn end_without_bus(server: &mut ServerState, why: String) {
+fn end_without_bus(server: &mut ServerState, why: String, options: ShutdownOptions) {
     let options = ShutdownOptions {
         now: true,
         force: true,
-        // Do not save while a script is suspended: it has made only some of its changes.
-        nosave: server.is_unit_suspended(),
-        ..ShutdownOptions::default()
+        ..options
     };
     shut_down_now(server, options);
     server.shutdown.fail(why);
 }
 
-/// The replication state of this node, which the bus reports to the other nodes.
-fn replication_status(server: &mut ServerState, handovers: &Handovers) -> ReplicationStatus {
-    let is_loading = server.is_loading_any();
-    // Once writes are paused for a takeover and nothing more can enter the stream, its end is the
-    // offset that the replica must reach.
+/// Once writes are paused for a takeover and nothing more can enter the stream, its end is the offset that the replica must reach.
+fn note_offset_for_takeover(server: &mut ServerState) {
     let is_complete = !server.clients.has_write_pause(WritePause::Migration)
-        && !server.is_unit_suspended()
         && !server.replication.has_commands_for_replicas();
-    let replication = &mut server.replication;
     if server.clients.has_write_pause(WritePause::Takeover) && is_complete {
-        replication.set_final_offset();
+        server.replication.set_final_offset();
     }
+}
+
+/// The replication state of this node, which the bus reports to the other nodes.
+fn replication_status(server: &ServerState, handovers: &Handovers) -> ReplicationStatus {
+    let is_loading = server.is_loading_any();
+    let replication = &server.replication;
     let primary = replication.primary();
     let last_contact = primary.and_then(|primary| primary.last_contact(server.now.monotonic));
 

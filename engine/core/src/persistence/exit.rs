@@ -42,9 +42,9 @@ pub(crate) fn prepare_shutdown(
         if !options.nosave {
             checkpoint_before_shutdown(ctx);
         }
-        // The AOF lacks the changes of a suspended script.
+        // The AOF lacks the records of a script that has not ended.
         let is_complete = close_aof(ctx, options)?
-            && !ctx.server.is_unit_suspended()
+            && !ctx.propagation.has_open_records()
             && !ctx.server.persistence.is_debug_child();
         ctx.server.persistence.aof_closed_at = is_complete.then(|| change_counters(ctx));
     }
@@ -108,7 +108,7 @@ fn save_before_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Re
 /// Writes a checkpoint if that makes the next start faster. A failure does not stop the shutdown, because the AOF has all changes.
 fn checkpoint_before_shutdown(ctx: &mut ServerCtx<'_>) {
     // A checkpoint would have changes that the AOF lacks on purpose, such as those of a suspended script.
-    let differs_from_aof = ctx.server.is_unit_suspended() || ctx.propagation.has_diverged();
+    let differs_from_aof = ctx.propagation.has_open_records() || ctx.propagation.has_diverged();
     let persistence = &mut *ctx.server.persistence;
     if differs_from_aof || !persistence.wants_final_checkpoint(ctx.keyspace, ctx.config) {
         return;

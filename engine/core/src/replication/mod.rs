@@ -219,7 +219,7 @@ impl Replicator {
     /// While a slow script is suspended, sends replicas the changes made before the script began. The replies of
     /// other clients wait until these are acknowledged.
     pub(crate) fn send_during_script(&mut self, server: &mut ServerState) {
-        quorum::tick(server);
+        quorum::tick_during_script(server);
         self.sender.request_acks(server);
         self.sender.send_changes(server);
     }

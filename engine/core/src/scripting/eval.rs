@@ -813,12 +813,16 @@ pub(crate) fn is_script_ready(server: &ServerState) -> bool {
     script.is_some_and(|script| !script.waits_for_client() && !server.migrate.holds_unit())
 }
 
-/// Runs this iteration's slice of the suspended script.
-#[cold]
+/// Runs this iteration's slice of the suspended script, if there is one.
+#[inline]
 pub(crate) fn run_script_slice(server: &mut ServerState) {
-    let Some(suspended) = server.suspended_script.take() else {
-        return;
-    };
+    if let Some(suspended) = server.suspended_script.take() {
+        continue_suspended(server, suspended);
+    }
+}
+
+#[cold]
+fn continue_suspended(server: &mut ServerState, suspended: Box<SuspendedScript>) {
     let conn = suspended.conn;
     server.as_client(conn, |dispatcher| dispatcher.continue_script(suspended));
     if !server.clients.has_flag(conn, SessionFlags::WAITING) {

@@ -359,8 +359,8 @@ impl ServerState {
     }
 
     /// Whether a script or a transaction has yielded to the event loop in the middle of its work. Until it ends, nothing may
-    /// change, save or show the dataset, and the clock of the keyspace stands still. Background jobs need not ask: the
-    /// executor does not run them meanwhile.
+    /// change, save or show the dataset, and the clock of the keyspace stands still. Features need not ask: the
+    /// executor runs only the steps of `before_sleep::suspended` meanwhile.
     #[inline]
     pub(crate) const fn is_unit_suspended(&self) -> bool {
         self.scripts.busy.is_some()

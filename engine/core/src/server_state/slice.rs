@@ -28,7 +28,7 @@
 //! 2. Write `tick` and `due` as above, and keep their state in a field of `Engine`. A slice reads the clock, so begin it only
 //!    if there is work. The work between two calls of `goes_on` should take some microseconds.
 //! 3. In `before_sleep.rs`, call `tick` in `Engine::run_background_jobs`, and list `due` in `Engine::background_jobs_due`.
-//!    Without the latter, the event loop sleeps although the job has work.
+//!    Without the latter, the event loop sleeps although the job has work, and `Engine::check_deadlines` fails the tests.
 //! 4. If a command starts the job, keep the state in `ServerState` instead, and lend it to handlers in `Subsystems` (`ctx.rs`). If
 //!    a client waits for it, also list it in `Engine::is_busy`, or the embedded engine returns without the reply.
 //! 5. Test it with the `Rig` of `tests.rs`. With `clock_ns = ticking`, each slice ends after one batch.
@@ -131,6 +131,8 @@ pub(crate) struct Budget {
     peak_client_nanos: u64,
     /// When the last iteration ended, unless the poller was allowed to sleep then.
     awake_since: Option<Micros>,
+    /// The last job that has done some work in a slice.
+    last_worker: Option<Job>,
 }
 
 impl Budget {
@@ -155,6 +157,11 @@ impl Budget {
         self.peak_client_nanos = useful_nanos.max(peak - peak / PEAK_DECAY);
     }
 
+    /// The last job that has done some work since the previous call.
+    pub(crate) const fn take_last_worker(&mut self) -> Option<Job> {
+        self.last_worker.take()
+    }
+
     /// How many bytes a job may pass to a thread or a socket in one iteration: `quiet`, and up to `most` on a busy server.
     pub(crate) fn batch_bytes(&self, quiet: usize, most: usize) -> usize {
         // The receiver must have work until the end of the next iteration, which may be as long as any recent one.
@@ -175,6 +182,7 @@ pub(crate) struct TimeSlice {
     ends: u64,
     /// The steps after which the slice ends if the clock does not move.
     steps_left: u64,
+    has_worked: bool,
     is_used_up: bool,
 }
 
@@ -205,6 +213,7 @@ impl TimeSlice {
             begun,
             ends: begun + quiet_nanos.max(earned_nanos),
             steps_left: quiet_nanos / SIMULATED_STEP_NANOS,
+            has_worked: false,
             is_used_up: false,
         }
     }
@@ -216,6 +225,7 @@ impl TimeSlice {
 
     /// Like [`Self::goes_on`], after a much smaller or larger batch. A step is about one key or one bucket of a table.
     pub(crate) fn goes_on_after(&mut self, steps: u64) -> bool {
+        self.has_worked = true;
         self.steps_left = self.steps_left.saturating_sub(steps);
         let reading = (self.clock_ns)();
         self.is_used_up = if reading == self.begun {
@@ -238,6 +248,9 @@ impl TimeSlice {
         // Long requests are the clients' work, and so are the pipelines behind them. They earn the other jobs a share.
         if !matches!(self.job, Job::Computation) {
             server.budget.job_nanos += nanos;
+        }
+        if self.has_worked {
+            server.budget.last_worker = Some(self.job);
         }
         server.budget.busy_now |= u32::from(self.is_used_up) << self.job as u32;
         nanos

@@ -37,15 +37,18 @@ pub(crate) fn handle_signals(server: &mut ServerState) {
         let line = format!("Received {name} scheduling shutdown...");
         server.host.log(log_event::STOP_REQUESTED, &line);
 
-        if let Some(script) = &mut server.suspended_script
-            && !options.nosave
-        {
-            // A debugged script might never end.
-            script.detach_debugger();
+        let must_wait = match &mut server.suspended_script {
+            Some(_) if options.nosave => false,
             // The script has made only some of its changes: a snapshot now would be inconsistent.
-            server.shutdown.deferred = Some(options);
-        } else if !server.is_unit_suspended() && server.replication.has_unexecuted_changes() {
+            Some(script) => {
+                // A debugged script might never end.
+                script.detach_debugger();
+                true
+            }
             // A replica executes all changes that it has received before it ends.
+            None => server.replication.has_unexecuted_changes(),
+        };
+        if must_wait {
             server.shutdown.deferred = Some(options);
         } else if server.shutdown.is_running() {
             shut_down_by_signal(server, options);

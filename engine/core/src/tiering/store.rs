@@ -58,30 +58,28 @@ impl StoreDriver {
             return;
         }
 
-        // No value may move while a script is suspended in the middle of its run.
-        if !server.is_unit_suspended() {
-            let mut dispatcher = server.own_dispatcher();
-            dispatcher.eviction.spill_some(&mut dispatcher.ctx);
-            drop(dispatcher);
-            if server.config.tiered.spill_all {
-                self.spill_all(server);
-            }
+        let mut dispatcher = server.own_dispatcher();
+        dispatcher.eviction.spill_some(&mut dispatcher.ctx);
+        drop(dispatcher);
+        if server.config.tiered.spill_all {
+            self.spill_all(server);
         }
 
-        let Some(tier) = server.keyspace.tier() else {
-            return;
-        };
-        self.due = Some(tier.tick(server.now.monotonic));
-
-        self.log_write_failure(server);
+        self.drive_store(server);
 
         // The write-back runs before the writers that wait for the store, or they could postpone a
         // checkpoint forever.
-        if !server.is_unit_suspended() {
-            self.due = self.due.min(Some(erase_slice(server)));
-            if write_back_slice(server) {
-                self.due = Some(AT_ONCE);
-            }
+        self.due = self.due.min(Some(erase_slice(server)));
+        if write_back_slice(server) {
+            self.due = Some(AT_ONCE);
+        }
+    }
+
+    /// The part of [`Self::tick`] that moves no value: lets the store start its I/O, and logs its failures.
+    pub(crate) fn drive_store(&mut self, server: &mut ServerState) {
+        if let Some(tier) = server.keyspace.tier() {
+            self.due = Some(tier.tick(server.now.monotonic));
+            self.log_write_failure(server);
         }
     }
 

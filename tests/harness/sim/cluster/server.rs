@@ -4,6 +4,7 @@ use super::bus::{BUS_PORT, Process};
 use super::{CrashKind, Program, SlotHistory, StartInfo};
 use crate::sim::{ChildPace, SimBlocks, SimDisk, SimDns, SimLog, SimProcess, SimTopic};
 use dovetail_backends::cold::value_log::{LogSizes, LogStore};
+use dovetail_backends::eviction::POLICIES as EVICTION_POLICIES;
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::replication::ACK_POLICIES;
 use dovetail_base::{ConnId, ListenerId, ListenerPurpose, Micros, Now};
@@ -193,6 +194,7 @@ impl Program for ServerProgram {
             },
             disk: Rc::new(RefCell::new(self.disk.clone())),
             persistence: PERSISTENCE_MODES,
+            policies: EVICTION_POLICIES,
             ack_policies: &POLICIES,
             replication_link: self.link.as_ref().map(|open| open.0()),
             change_sink,
@@ -202,13 +204,8 @@ impl Program for ServerProgram {
         };
         self.process = Some(process);
         let engine = Engine::new(crate::tiered::apply(options)).expect("nothing is renamed");
-        match &self.bus {
-            None => Box::new(engine),
-            Some((_, process)) => Box::new(WatchedNode {
-                engine,
-                process: Rc::clone(process),
-            }),
-        }
+        let bus = self.bus.as_ref().map(|(_, process)| Rc::clone(process));
+        Box::new(WatchedServer { engine, bus })
     }
 
     fn listeners(&self) -> Vec<(ListenerId, u16)> {
@@ -273,13 +270,13 @@ impl Program for ServerProgram {
     }
 }
 
-/// A node of a cluster. The messages of its bus are checked before they leave.
-struct WatchedNode {
+/// A running server. Its deadlines are checked, and in a cluster also the messages of its bus before they leave.
+struct WatchedServer {
     engine: Engine,
-    process: Rc<RefCell<Process>>,
+    bus: Option<Rc<RefCell<Process>>>,
 }
 
-impl Machine for WatchedNode {
+impl Machine for WatchedServer {
     fn start(&mut self, now: Now, poller: &'static str, out: &mut Outbox) {
         self.engine.start(now, poller, out);
     }
@@ -294,10 +291,14 @@ impl Machine for WatchedNode {
 
     fn end_iteration(&mut self, now: Now, out: &mut Outbox) {
         self.engine.end_iteration(now, out);
+        self.engine.check_deadlines();
     }
 
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
-        let process = self.process.borrow();
+        let Some(bus) = &self.bus else {
+            return self.engine.drain_replies(send);
+        };
+        let process = bus.borrow();
         self.engine.drain_replies(&mut |conn, output| {
             if output.to_vec().starts_with(b"RCmb") {
                 process.send(conn, output, send)
@@ -309,11 +310,13 @@ impl Machine for WatchedNode {
 
     fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
         let timeout = self.engine.wait_timeout(now);
-        self.process.borrow().limit_sleep(timeout)
+        let bus = self.bus.as_ref();
+        bus.map_or(timeout, |bus| bus.borrow().limit_sleep(timeout))
     }
 
     fn is_finished(&self) -> bool {
-        self.engine.is_finished() || self.process.borrow().has_crashed()
+        let bus = self.bus.as_ref();
+        self.engine.is_finished() || bus.is_some_and(|bus| bus.borrow().has_crashed())
     }
 
     fn check(&self) {

@@ -34,7 +34,7 @@
 
 mod resume;
 
-pub(crate) use resume::{prepare_next_turns, run_ready_clients, run_slices_of_requests};
+pub(crate) use resume::{end_turns, prepare_next_turns, run_ready_clients, run_slices_of_requests};
 
 use super::connection::Conn;
 use super::flags::SessionFlags;

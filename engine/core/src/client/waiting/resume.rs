@@ -109,17 +109,23 @@ pub(crate) fn run_slices_of_requests(server: &mut ServerState, requests: &mut Re
 /// replies are sent between two turns, and the primary's changes run between two long computations.
 #[inline]
 pub(crate) fn prepare_next_turns(server: &mut ServerState) {
-    server.clients.wake_all(Awaited::Turn);
-    if server.keyspace.input_locks().is_any_held() {
-        release_paused_locks(server);
-    }
+    end_turns(server);
     wake_writers_of_released_keys(server);
 
     let locks = server.keyspace.input_locks();
     for lane in Lane::ALL {
-        if locks.needs_passing_on(lane) && !server.is_unit_suspended() {
+        if locks.needs_passing_on(lane) {
             locks.pass_on(lane, server.clients.wake_first(Awaited::Lock(lane)));
         }
+    }
+}
+
+/// The part of [`prepare_next_turns`] that passes on no lock.
+#[inline]
+pub(crate) fn end_turns(server: &mut ServerState) {
+    server.clients.wake_all(Awaited::Turn);
+    if server.keyspace.input_locks().is_any_held() {
+        release_paused_locks(server);
     }
 }
 

@@ -50,9 +50,8 @@ impl Snapshots {
         server: &mut ServerState,
     ) -> bool {
         drop_replicas_without_snapshot(server);
-        // Requests wait during a slow script, and while this restarted primary may lack data that
-        // its replicas still have.
-        if server.is_unit_suspended() || server.replication.delays_replicas() {
+        // Requests wait while this restarted primary may lack data that its replicas still have.
+        if server.replication.delays_replicas() {
             return false;
         }
 

@@ -385,15 +385,21 @@ pub(super) fn tick(server: &mut ServerState) {
     }
 }
 
+/// Like [`tick`], while a script is suspended: it confirms earlier writes and sends heartbeats, but changes no role.
+pub(super) fn tick_during_script(server: &mut ServerState) {
+    if server.replication.needs_majority || server.replication.quorum.is_some() {
+        synced::record(server);
+        election::tick(server);
+        term::count_acknowledgements(server);
+        throttle_writers(server);
+    }
+}
+
 /// Does the quorum's work of one iteration: renews the lease, stores the vote, and takes the next
 /// step as a primary or a nominee.
 fn advance(server: &mut ServerState) {
     synced::record(server);
     election::tick(server);
-    if server.is_unit_suspended() {
-        term::count_acknowledgements(server);
-        return;
-    }
     if server.replication.needs_majority != server.replication.quorum.is_some() {
         switch_mode(server);
         return;

@@ -137,8 +137,7 @@ impl Follower {
         }
     }
 
-    /// Begins to load the snapshot that was received into a file, if there is one. Not while a script is
-    /// suspended: it would find the old dataset gone.
+    /// Begins to load the snapshot that was received into a file, if there is one.
     #[inline]
     pub(in crate::replication) fn load_received_file(
         &mut self,
@@ -151,10 +150,6 @@ impl Follower {
         let Some((path, len)) = self.received_file.take() else {
             return;
         };
-        debug_assert!(
-            !server.is_unit_suspended(),
-            "the dataset of a suspended script must not change"
-        );
 
         let Some(&PrimaryConn::Loading(_, place)) = server.replication.primary_conn() else {
             // The connection was lost. Discard the file: the next connection continues from the old dataset.
