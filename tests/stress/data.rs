@@ -67,8 +67,9 @@ pub(crate) fn add_documents(client: &mut Client) -> Result<()> {
     })
 }
 
-/// Fails unless all documents exist, and their counters add up to at least the acknowledged `visits`.
-pub(crate) fn check_documents(client: &mut Client, visits: u64) -> Result<()> {
+/// Fails unless all documents exist, and their counters add up to the acknowledged `visits`. That number is unknown if
+/// the writer has lost its connection.
+pub(crate) fn check_documents(client: &mut Client, visits: Option<u64>) -> Result<()> {
     const DEPTH: usize = 1000;
     let mut lost = 0;
     let mut counted = 0;
@@ -88,10 +89,12 @@ pub(crate) fn check_documents(client: &mut Client, visits: u64) -> Result<()> {
     }
 
     ensure!(lost == 0, "{lost} of {DOCUMENTS} documents are lost");
-    ensure!(
-        counted >= visits,
-        "only {counted} of {visits} acknowledged writes are left"
-    );
+    if let Some(visits) = visits {
+        ensure!(
+            counted == visits,
+            "the counters show {counted} writes, but {visits} were acknowledged"
+        );
+    }
     Ok(())
 }
 

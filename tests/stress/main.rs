@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! cargo x test --only stress
-//! DOVETAIL_STRESS='snapshot slow-disk' cargo test --test stress     # the rounds of the plan that have both
+//! DOVETAIL_STRESS='snapshot slow-disk' cargo test --test stress     # the rounds of the plan that have these names
 //! cargo x test --only short-stress                                  # the few rounds that CI runs
 //! ```
 //!
 //! A [`round`] combines a [`load`], a background [`job`] and a [`trouble`], on a release build with more than 512 MB of
-//! [`data`]. The [`plan`] covers every pair. No round has checks of its own: all are judged by the same five
-//! [`Check`](verdict::Check)s, so the suite finds faults for which nobody has written a test.
+//! [`data`]. The number of clients and the poller vary too, and the [`plan`] covers every pair of choices. No round has checks
+//! of its own: all are judged by the same five [`Check`](verdict::Check)s, so the suite finds faults for which nobody has
+//! written a test.
 
 mod data;
 mod job;
@@ -35,9 +36,9 @@ const MB: u64 = 1 << 20;
 
 /// The rounds of every CI run. Their jobs are supported features, and each has a different kind of troubled peer.
 const SHORT_PLAN: [&str; 3] = [
-    "deep-pipelines snapshot frozen-reader",
-    "fan-out full-sync slow-subscriber",
-    "short-ttls eviction frozen-replica",
+    "deep-pipelines snapshot frozen-reader 50-clients auto-poller",
+    "fan-out full-sync slow-subscriber 50-clients auto-poller",
+    "short-ttls eviction frozen-replica 50-clients epoll",
 ];
 
 /// Prints a line, even if the test's output is captured.
@@ -48,10 +49,11 @@ fn report(line: &str) -> Result<()> {
 #[test]
 fn the_server_stays_useful() -> Result<(), ShortError> {
     let selection = env::var("DOVETAIL_STRESS").unwrap_or_default();
+    let rounds = plan::select(&selection)?;
     let mut quiet_times = BTreeMap::new();
-    let mut verdict = Verdict::default();
+    let mut verdict = Verdict::of(rounds.len());
 
-    for round in plan::select(&selection)? {
+    for round in rounds {
         let quiet_time = match quiet_times.entry(round.job) {
             Entry::Occupied(known) => *known.get(),
             Entry::Vacant(new) => {
@@ -68,7 +70,7 @@ fn the_server_stays_useful() -> Result<(), ShortError> {
 #[test]
 #[ignore = "needs the optimized build"]
 fn a_few_rounds_keep_clients_and_keys_and_recover() -> Result<(), ShortError> {
-    let mut verdict = Verdict::default();
+    let mut verdict = Verdict::of(SHORT_PLAN.len());
     for selection in SHORT_PLAN {
         for round in plan::select(selection)? {
             verdict.add(round, round::run(round, Timing::Ignored))?;

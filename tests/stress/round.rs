@@ -1,9 +1,11 @@
-//! One round: the load and the trouble begin, the job runs, all of them end, and the server must recover.
+//! One round: the load and the trouble begin, the job runs, all of them end, and the server must recover. If it has an
+//! AOF, it is then killed, and must come back.
 //!
 //! The bounds are counts, or CPU time of the executor, so that a slow or busy machine does not fail a round. Elapsed time
 //! only ends waits that would otherwise last forever.
 
 use std::io::{self, ErrorKind};
+use std::path::Path;
 use std::sync::OnceLock;
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
@@ -16,7 +18,8 @@ use dovetail_tests::{Server, until};
 use crate::job::{Job, RunningJob};
 use crate::plan::Round;
 use crate::servers::{
-    self, Info, MACHINE_MEMORY, MAXMEMORY, Servers, executor_time, release_program,
+    self, Info, MACHINE_MEMORY, MAXMEMORY, Poller, Servers, executor_time, has_aof, peak_memory,
+    release_program,
 };
 use crate::trouble::{DISK_RATE, LINK_RATE, Pace, Trouble};
 use crate::verdict::{Check, Outcome};
@@ -36,11 +39,16 @@ const LONGEST_STRESS: Duration = Duration::from_secs(180);
 /// A job may take this many times as long as on a quiet server, plus [`JOB_SLACK`].
 const JOB_SLOWDOWN: u32 = 5;
 const JOB_SLACK: Duration = Duration::from_secs(3);
-/// The longest wait of a healthy reader, in CPU time of the executor. On a slow core, an iteration in which 50 clients
-/// evict or spill takes up to half of it.
-const LONGEST_WAIT: Duration = Duration::from_secs(2);
-/// At most this share of the reads is excused by appends to the AOF, because the server too can make those slow.
-const APPENDS_PERCENT_MAX: u64 = 50;
+/// The longest wait of a healthy reader, in CPU time of the executor.
+const LONGEST_WAIT: Duration = Duration::from_secs(1);
+/// The fewest writes that must succeed for each 100 reads.
+const WRITES_PER_100_READS: u64 = 75;
+/// While the kernel appends 32 MB to the AOF, only writers wait.
+const WRITES_PER_100_READS_DURING_REWRITE: u64 = 50;
+/// To bound its memory, the server makes writers wait for a slow disk (decision 0016).
+const WRITES_PER_100_READS_ON_SLOW_DISK: u64 = 10;
+/// A restart may take this much more memory than the run before it.
+const RESTART_MEMORY_SLACK: u64 = 64 * MB;
 /// What clients may still hold once the stress is over.
 const IDLE_CLIENT_MEMORY: u64 = 8 * MB;
 
@@ -73,7 +81,7 @@ impl Stop {
 
 /// How long a job takes on this machine, without load and trouble.
 pub(crate) fn quiet_time(job: Job) -> Result<Duration> {
-    let servers = Servers::start(&release_program()?, job, Trouble::None)?;
+    let servers = Servers::start(&release_program()?, job, Trouble::None, Poller::Auto)?;
     thread::sleep(HEAD_START);
 
     let start = Instant::now();
@@ -90,7 +98,7 @@ pub(crate) fn run(round: Round, timing: Timing) -> Result<Outcome> {
         ),
         Timing::Ignored => (subject()?, LONGEST_STRESS),
     };
-    let servers = Servers::start(&program, round.job, round.trouble)?;
+    let servers = Servers::start(&program, round.job, round.trouble, round.poller)?;
     round.load.prepare(&mut servers.primary.client()?)?;
 
     let mut run = Run {
@@ -99,10 +107,49 @@ pub(crate) fn run(round: Round, timing: Timing) -> Result<Outcome> {
         timing,
         job_budget,
         peak_memory: 0,
+        peak_of_followers: 0,
         outcome: Outcome::default(),
     };
-    run.stress_and_judge().with_context(|| servers.log())?;
-    Ok(run.outcome.with_log(servers.log()))
+    let visits = run.stress_and_judge().with_context(|| servers.log())?;
+    let (mut outcome, memory_before) = (run.outcome, run.peak_memory);
+    outcome.set_log(servers.log());
+
+    // The source of a slot migration has become a replica, which would not start from its own files.
+    if has_aof(round.job, round.trouble) && round.job != Job::SlotMigration {
+        let restart = Restart {
+            round,
+            visits,
+            memory_before,
+        };
+        let has_returned = restart.judge(servers, &program, &mut outcome);
+        outcome.judge(Check::Recovers, has_returned.context("the restart"));
+    }
+    Ok(outcome)
+}
+
+/// What a restart after a round is compared with.
+struct Restart {
+    round: Round,
+    visits: Option<u64>,
+    memory_before: u64,
+}
+
+impl Restart {
+    fn judge(&self, servers: Servers, program: &Path, outcome: &mut Outcome) -> Result<()> {
+        let server = servers.restart(program, self.round.job, self.round.poller)?;
+
+        let limit = MACHINE_MEMORY.min(self.memory_before + RESTART_MEMORY_SLACK);
+        judge_memory(outcome, "in a restart", peak_memory(&server)?, limit);
+
+        let documents = data::check_documents(&mut server.client()?, self.visits);
+        outcome.judge(Check::KeepsKeys, documents.context("after a restart"));
+        Ok(())
+    }
+}
+
+fn judge_memory(outcome: &mut Outcome, place: &str, peak: u64, limit: u64) {
+    let figure = format!("{} of {} MB {place}", peak / MB, limit / MB);
+    outcome.measure(Check::FitsMemory, figure, peak <= limit);
 }
 
 /// The time for which the trouble would hold up the job on any server.
@@ -124,13 +171,11 @@ fn write_rate(round: Round) -> u64 {
     }
 }
 
-/// The fewest writes that must succeed for each 100 reads.
-fn least_write_percent(round: Round) -> u64 {
-    // To bound its memory, the server makes writers wait for a slow disk (decision 0016).
-    if round.trouble == Trouble::SlowDisk {
-        10
-    } else {
-        75
+fn least_writes_per_100_reads(round: Round) -> u64 {
+    match (round.job, round.trouble) {
+        (_, Trouble::SlowDisk) => WRITES_PER_100_READS_ON_SLOW_DISK,
+        (Job::Rewrite, _) => WRITES_PER_100_READS_DURING_REWRITE,
+        _ => WRITES_PER_100_READS,
     }
 }
 
@@ -141,11 +186,14 @@ struct Run<'a> {
     /// The job must be done before the executor has used this much CPU time.
     job_budget: Duration,
     peak_memory: u64,
+    /// The most memory that a replica or the target of a migration has had.
+    peak_of_followers: u64,
     outcome: Outcome,
 }
 
 impl<'a> Run<'a> {
-    fn stress_and_judge(&mut self) -> Result<()> {
+    /// Returns the number of acknowledged writes to documents, if it is known.
+    fn stress_and_judge(&mut self) -> Result<Option<u64>> {
         let (mut job, visits) = self.stress()?;
 
         let recovery = self.await_recovery(&mut job);
@@ -157,33 +205,39 @@ impl<'a> Run<'a> {
         }
 
         self.sample_memory()?;
-        let resident = format!(
-            "{} of {} MB resident",
-            self.peak_memory / MB,
-            MACHINE_MEMORY / MB
+        judge_memory(
+            &mut self.outcome,
+            "resident",
+            self.peak_memory,
+            MACHINE_MEMORY,
         );
-        self.outcome.measure(
-            Check::FitsMemory,
-            resident,
-            self.peak_memory <= MACHINE_MEMORY,
-        );
-        Ok(())
+        if self.servers.followers().next().is_some() {
+            judge_memory(
+                &mut self.outcome,
+                "on other servers",
+                self.peak_of_followers,
+                MACHINE_MEMORY,
+            );
+        }
+        Ok(visits)
     }
 
     /// Runs the job under the load and the trouble. Returns it, and the number of acknowledged writes to documents.
-    fn stress(&mut self) -> Result<(RunningJob, u64)> {
+    fn stress(&mut self) -> Result<(RunningJob, Option<u64>)> {
         let Self {
             round,
             servers,
             timing,
             ..
         } = *self;
-        let address = &servers.primary.address();
+        let clients = round
+            .load
+            .connect(&servers.primary.address(), round.clients)?;
         let stop = &Stop::default();
 
         thread::scope(|scope| {
             let load = scope.spawn(|| {
-                let outcome = round.load.run(address, write_rate(round), stop);
+                let outcome = round.load.run(clients, write_rate(round), stop);
                 outcome.map_err(name_reset).context("a client of the load")
             });
             let trouble = scope.spawn(|| round.trouble.run(servers, stop));
@@ -196,23 +250,27 @@ impl<'a> Run<'a> {
 
             self.join(load);
             self.join(trouble);
-            let reader = self.join(reader);
+            let reader = self.join(reader).unwrap_or_default();
             let writer = self.join(writer);
+            let visits = writer.map(|writer| writer.served);
+            let writer = writer.unwrap_or_default();
             if timing != Timing::Ignored {
                 self.judge_waits(reader, writer);
             }
             self.judge_replies(reader, writer)?;
-            Ok((job?, writer.served))
+            Ok((job?, visits))
         })
     }
 
     /// Waits for a thread with healthy clients. If it has failed, one of them was disconnected or got no reply.
-    fn join<T: Default>(&mut self, thread: ScopedJoinHandle<'_, Result<T>>) -> T {
-        let result = thread.join().expect("a client does not panic");
-        result.unwrap_or_else(|error| {
-            self.outcome.judge(Check::ServesClients, Err(error));
-            T::default()
-        })
+    fn join<T>(&mut self, thread: ScopedJoinHandle<'_, Result<T>>) -> Option<T> {
+        match thread.join().expect("a client does not panic") {
+            Ok(result) => Some(result),
+            Err(error) => {
+                self.outcome.judge(Check::ServesClients, Err(error));
+                None
+            }
+        }
     }
 
     /// Starts the job, and watches the server until the job is done or out of time.
@@ -259,7 +317,10 @@ impl<'a> Run<'a> {
     }
 
     fn sample_memory(&mut self) -> Result<()> {
-        self.peak_memory = self.peak_memory.max(self.servers.peak_memory()?);
+        self.peak_memory = self.peak_memory.max(peak_memory(&self.servers.primary)?);
+        for follower in self.servers.followers() {
+            self.peak_of_followers = self.peak_of_followers.max(peak_memory(follower)?);
+        }
         Ok(())
     }
 
@@ -271,19 +332,11 @@ impl<'a> Run<'a> {
             reader.longest_wait <= LONGEST_WAIT,
         );
 
-        let percent_of = |reads: u64| 100 * writer.served / reads.max(1);
-        let excused_max = reader.served * APPENDS_PERCENT_MAX / 100;
-        let percent = percent_of(reader.served - reader.served_during_appends.min(excused_max));
-        let share = match percent_of(reader.served) {
-            of_all if of_all == percent => format!("{percent} writes per 100 reads"),
-            of_all => {
-                format!("{percent} writes per 100 reads ({of_all} with those during appends)")
-            }
-        };
+        let writes = 100 * writer.served / reader.served.max(1);
         self.outcome.measure(
             Check::ServesClients,
-            share,
-            percent >= least_write_percent(self.round),
+            format!("{writes} writes per 100 reads"),
+            writes >= least_writes_per_100_reads(self.round),
         );
     }
 
@@ -293,9 +346,11 @@ impl<'a> Run<'a> {
         self.outcome
             .measure(Check::ServesClients, served, are_both_served);
 
-        // All requests are valid. Redirections begin when a slot migration is done.
+        // All requests are valid. Redirections begin when a slot migration is done, and abort transactions.
         let info = Info::of(&mut self.servers.primary.client()?)?;
-        for error in info.errors().filter(|error| !error.starts_with("MOVED")) {
+        let is_redirection =
+            |error: &str| error.starts_with("MOVED") || error.starts_with("EXECABORT");
+        for error in info.errors().filter(|error| !is_redirection(error)) {
             self.outcome.measure(
                 Check::ServesClients,
                 format!("error replies {error}"),

@@ -1,13 +1,15 @@
 //! The servers of a round, with their settings, and what the kernel knows about them.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 use std::{env, fs};
 
 use anyhow::{Context as _, Result, ensure};
-use dovetail_tests::durable::{await_field, await_no_child, children};
+use dovetail_tests::durable::{await_field, await_no_child, children, start_in_dir};
 use dovetail_tests::preload::Library;
-use dovetail_tests::process::{free_port, tail};
+use dovetail_tests::process::{TempDir, free_port, tail};
+use dovetail_tests::programs::write_script;
 use dovetail_tests::proxy::Proxy;
 use dovetail_tests::replicas::{
     await_cluster, await_replication, await_same_offset, replicate_from,
@@ -23,8 +25,17 @@ use crate::{MB, data};
 pub(crate) const MAXMEMORY: u64 = 800 * MB;
 /// The rule of `docs/operations/sizing.md`.
 pub(crate) const MACHINE_MEMORY: u64 = MAXMEMORY * 3 / 2 + 750 * MB;
-/// The file that `watched_aof.c` writes.
-const AOF_FLAG: &str = "kernel-holds-aof";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Poller {
+    /// The default, which is `io_uring` where the system allows it.
+    Auto,
+    /// What a server gets in most containers.
+    Epoll,
+}
+
+pub(crate) const POLLERS: [(&str, Poller); 2] =
+    [("auto-poller", Poller::Auto), ("epoll", Poller::Epoll)];
 
 pub(crate) struct Servers {
     pub(crate) primary: Server,
@@ -38,20 +49,27 @@ pub(crate) struct Servers {
 
 impl Servers {
     /// Starts the servers, fills the primary, and waits until they are quiet.
-    pub(crate) fn start(program: &Path, job: Job, trouble: Trouble) -> Result<Self> {
+    pub(crate) fn start(
+        program: &Path,
+        job: Job,
+        trouble: Trouble,
+        poller: Poller,
+    ) -> Result<Self> {
+        let scripts = TempDir::new()?;
+        let limited = with_memory_limit(program, &scripts)?;
+        let launch_limited = || launch(&limited, job, poller);
+
         let primary = if trouble == Trouble::SlowDisk {
             let rate = format!("BYTES_PER_SECOND={DISK_RATE}");
             let disk = Library::build(include_str!("slow_disk.c"), &rate)?;
-            disk.preload(launch(program, job)?).start()?
-        } else if job == Job::Rewrite {
-            let flag = format!("FLAG={AOF_FLAG:?}");
-            let watch = Library::build(include_str!("watched_aof.c"), &flag)?;
-            watch.preload(launch(program, job)?).start()?
+            start_and_lift_limit(&disk.preload(launch_limited()?))?
         } else {
-            launch(program, job)?.start()?
+            start_and_lift_limit(&launch_limited()?)?
         };
-        let start_if =
-            |is_needed: bool| is_needed.then(|| launch(program, job)?.start()).transpose();
+        let start_if = |is_needed: bool| {
+            let server = is_needed.then(|| start_and_lift_limit(&launch_limited()?));
+            server.transpose()
+        };
         let servers = Self {
             link: Proxy::to(primary.port())?,
             primary,
@@ -72,8 +90,7 @@ impl Servers {
         data::add_documents(&mut client)?;
         job.prepare(&mut client)?;
 
-        // Without the AOF, most jobs would never meet the disk.
-        if job == Job::Rewrite || trouble == Trouble::SlowDisk {
+        if has_aof(job, trouble) {
             run(&mut client, "CONFIG SET appendonly yes")?;
         }
         await_no_child(&mut client)?;
@@ -123,26 +140,61 @@ impl Servers {
         self.receiver.as_ref().expect("the job has a receiver")
     }
 
-    /// Whether the primary is in a system call that must end before it may acknowledge a write.
-    pub(crate) fn is_aof_held_by_kernel(&self) -> bool {
-        fs::read(self.primary.dir().join(AOF_FLAG)).is_ok_and(|flag| flag == b"1")
+    /// The servers other than the primary.
+    pub(crate) fn followers(&self) -> impl Iterator<Item = &Server> {
+        self.replica.iter().chain(&self.receiver)
+    }
+
+    /// Kills all servers, and starts the primary again from its AOF.
+    pub(crate) fn restart(self, program: &Path, job: Job, poller: Poller) -> Result<Server> {
+        drop((self.replica, self.receiver));
+        let launch = launch(program, job, poller)?.option("appendonly", "yes");
+        start_in_dir(&launch, self.primary.into_dir())
     }
 
     /// The end of the primary's log.
     pub(crate) fn log(&self) -> String {
         tail(&self.primary.log())
     }
+}
 
-    /// The most bytes that the primary has had resident, or, if that is more, what it and its children have now.
-    pub(crate) fn peak_memory(&self) -> Result<u64> {
-        let pid = self.primary.pid();
-        let own = |name| kernel_bytes(pid, "status", name).context("the server has ended");
+/// Whether the primary has an AOF. Without one, most jobs would never meet a slow disk.
+pub(crate) fn has_aof(job: Job, trouble: Trouble) -> bool {
+    job == Job::Rewrite || trouble == Trouble::SlowDisk
+}
 
-        let children = children(pid)?.into_iter();
-        let copied =
-            children.filter_map(|child| kernel_bytes(child, "smaps_rollup", "Private_Dirty:"));
-        Ok(own("VmHWM:")?.max(own("VmRSS:")? + copied.sum::<u64>()))
-    }
+/// The most bytes that a server has had resident, or, if that is more, what it and its children have now.
+pub(crate) fn peak_memory(server: &Server) -> Result<u64> {
+    let pid = server.pid();
+    let own = |name| kernel_bytes(pid, "status", name).context("the server has ended");
+
+    let children = children(pid)?.into_iter();
+    let copied = children.filter_map(|child| kernel_bytes(child, "smaps_rollup", "Private_Dirty:"));
+    Ok(own("VmHWM:")?.max(own("VmRSS:")? + copied.sum::<u64>()))
+}
+
+/// Writes a script that runs `program` with a limit of [`MACHINE_MEMORY`]. The server derives `maxmemory-clients auto` from
+/// that limit as from a container's, which only root could set.
+fn with_memory_limit(program: &Path, scripts: &TempDir) -> Result<PathBuf> {
+    let name = program.file_name().context("the program has no name")?;
+    let script = scripts.path().join(name);
+    let (kilobytes, program) = (MACHINE_MEMORY / 1024, program.display());
+    write_script(
+        &script,
+        &format!("ulimit -S -d {kilobytes} && exec '{program}' \"$@\""),
+    )?;
+    Ok(script)
+}
+
+/// The server reads its limit only at the start. The limit must not stay, because it also counts pages that are not resident.
+fn start_and_lift_limit(launch: &Launch) -> Result<Server> {
+    let server = launch.start()?;
+    let status = Command::new("prlimit")
+        .args([&format!("--pid={}", server.pid()), "--data=unlimited:"])
+        .status()
+        .context("running prlimit, of util-linux")?;
+    ensure!(status.success(), "prlimit: {status}");
+    Ok(server)
 }
 
 /// The program in `DOVETAIL_SERVER`, or else the release build.
@@ -159,16 +211,16 @@ pub(crate) fn release_program() -> Result<PathBuf> {
 }
 
 /// A cache that follows the sizing guide, and has the default settings otherwise.
-fn launch(program: &Path, job: Job) -> Result<Launch> {
-    // This is what `auto` chooses on a machine of that size.
-    let client_memory = (MACHINE_MEMORY - MAXMEMORY) / 2;
-    let launch = Launch::new(program)
+fn launch(program: &Path, job: Job, poller: Poller) -> Result<Launch> {
+    let mut launch = Launch::new(program)
         .without("save")
         .option("maxmemory", &MAXMEMORY.to_string())
         .option("maxmemory-policy", "allkeys-lru")
-        .option("maxmemory-clients", &client_memory.to_string())
         // The default only adds five idle seconds to each sync.
         .option("repl-diskless-sync-delay", "0");
+    if poller == Poller::Epoll {
+        launch = launch.option("poller", "epoll");
+    }
 
     Ok(match job {
         Job::SlotMigration => launch

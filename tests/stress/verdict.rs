@@ -1,5 +1,7 @@
 //! The five checks and the result of a run.
 
+use std::time::Instant;
+
 use anyhow::{Result, ensure};
 
 use crate::plan::Round;
@@ -12,9 +14,9 @@ pub(crate) enum Check {
     FinishesJob,
     /// Healthy clients stay connected, get no errors and wait briefly. Writers keep up with readers.
     ServesClients,
-    /// No live key and no acknowledged write is lost, on the primary or on a replica.
+    /// No live key is lost, and each acknowledged write counts once: on the primary, on its replicas, and after a restart.
     KeepsKeys,
-    /// Resident memory stays within the rule of the sizing guide.
+    /// Each server's resident memory stays within the rule of the sizing guide. A restart needs little more than the run before it.
     FitsMemory,
     /// After the stress, the server releases its buffers and accepts writes, and its replicas catch up.
     Recovers,
@@ -48,41 +50,54 @@ impl Outcome {
         }
     }
 
-    pub(crate) fn with_log(self, log: String) -> Self {
-        Self { log, ..self }
+    pub(crate) fn set_log(&mut self, log: String) {
+        self.log = log;
     }
 }
 
 /// The result of the rounds so far.
-#[derive(Default)]
 pub(crate) struct Verdict {
+    start: Instant,
+    rounds: usize,
     passed: usize,
     failed: Vec<Round>,
 }
 
 impl Verdict {
-    /// Counts a round, and prints what it has shown.
+    /// Begins a run of so many rounds.
+    pub(crate) fn of(rounds: usize) -> Self {
+        Self {
+            start: Instant::now(),
+            rounds,
+            passed: 0,
+            failed: Vec::new(),
+        }
+    }
+
+    /// Counts a round that has just ended, and prints what it has shown.
     pub(crate) fn add(&mut self, round: Round, outcome: Result<Outcome>) -> Result<()> {
-        let outcome = match outcome {
-            Ok(outcome) => outcome,
-            Err(error) => {
-                self.failed.push(round);
-                return report(&format!("{round}: FAILED: {error:#}"));
+        let nth = self.passed + self.failed.len() + 1;
+        let seconds = self.start.elapsed().as_secs();
+        let title = format!("[{nth}/{}, {seconds} s] {round}", self.rounds);
+
+        match outcome {
+            Ok(outcome) => {
+                report(&format!("{title}: {}", outcome.figures.join(", ")))?;
+                if outcome.failures.is_empty() {
+                    self.passed += 1;
+                    return Ok(());
+                }
+
+                for (check, message) in &outcome.failures {
+                    report(&format!("  FAILED {check:?}: {message}"))?;
+                }
+                report(&format!("  the primary's log ends with:\n{}", outcome.log))?;
             }
-        };
-        report(&format!("{round}: {}", outcome.figures.join(", ")))?;
-
-        for (check, message) in &outcome.failures {
-            report(&format!("  FAILED {check:?}: {message}"))?;
+            Err(error) => report(&format!("{title}: FAILED: {error:#}"))?,
         }
 
-        if outcome.failures.is_empty() {
-            self.passed += 1;
-        } else {
-            self.failed.push(round);
-            report(&format!("  the primary's log ends with:\n{}", outcome.log))?;
-        }
-        Ok(())
+        self.failed.push(round);
+        report(&format!("  to repeat it: {}", command_for(round)))
     }
 
     pub(crate) fn conclude(self) -> Result<()> {
@@ -95,12 +110,17 @@ impl Verdict {
         let failed = self
             .failed
             .iter()
-            .map(|round| format!("\nDOVETAIL_STRESS='{round}'"));
+            .map(|round| format!("\n{}", command_for(*round)));
         ensure!(
             self.failed.is_empty(),
-            "to repeat a failed round, set one of:{}",
+            "to repeat a failed round, run one of:{}",
             String::from_iter(failed)
         );
         Ok(())
     }
+}
+
+/// The command that runs only this round.
+fn command_for(round: Round) -> String {
+    format!("DOVETAIL_STRESS='{round}' cargo test --test stress")
 }

@@ -2,9 +2,6 @@
 //!
 //! Both send the same number of requests for random documents, unless the server slows one down. So the reader is the
 //! yardstick for the writer, however fast the machine is.
-//!
-//! Only the writer must wait while the kernel appends to the AOF, which takes a third of the time on some machines. The reads
-//! in that time are no part of the yardstick. Otherwise a server would score better if it let the reader wait too.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -31,8 +28,6 @@ pub(crate) enum Visitor {
 pub(crate) struct Experience {
     /// The requests that have succeeded.
     pub(crate) served: u64,
-    /// Those of them for which the kernel held up the AOF both when they were sent and when they were answered.
-    pub(crate) served_during_appends: u64,
     /// The most CPU time that the executor has used while this client waited for replies.
     pub(crate) longest_wait: Duration,
 }
@@ -56,7 +51,6 @@ impl Visitor {
 
         while !stop.is_requested() {
             let tick = Instant::now();
-            let was_aof_held = servers.is_aof_held_by_kernel();
             let requests =
                 (0..REQUESTS_PER_TICK).map(|_| self.request(rng.random_range(0..DOCUMENTS)));
             client.send_raw(&Vec::from_iter(requests).concat())?;
@@ -67,11 +61,7 @@ impl Visitor {
             let wait = executor_time(pid)? - sent;
 
             experience.longest_wait = experience.longest_wait.max(wait);
-            let served = replies.iter().filter(|reply| !reply.is_error()).count() as u64;
-            experience.served += served;
-            if was_aof_held && servers.is_aof_held_by_kernel() {
-                experience.served_during_appends += served;
-            }
+            experience.served += replies.iter().filter(|reply| !reply.is_error()).count() as u64;
             thread::sleep(TICK.saturating_sub(tick.elapsed()));
         }
         Ok(experience)

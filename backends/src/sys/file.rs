@@ -83,7 +83,6 @@ pub(crate) fn open_with(
 
 /// Appends `bytes`, or as many of them as the system accepts, and returns how many.
 pub(crate) fn append(mut file: &File, bytes: &[u8]) -> Result<usize, SystemError> {
-    // Unlike `write`, this goes through the C library, where the stress suite watches appends and syncs.
     converted("write", file.write(bytes))
 }
 
