@@ -548,6 +548,10 @@ impl NetworkHost for ServerHost {
         self.tls.apply(&config.tls)
     }
 
+    fn tls_memory(&self) -> usize {
+        self.tls.session_memory()
+    }
+
     fn tls_certificates(&mut self) -> TlsCertificates {
         self.tls.certificates()
     }

@@ -13,6 +13,7 @@ use dovetail_seam::host::{HostError, TlsCertificates};
 use dovetail_seam::log_event;
 use dovetail_seam::poller::SystemError;
 use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// The shortest time between two lines about failed connections. A client that tries again and again would fill
@@ -30,7 +31,11 @@ pub(crate) enum OutgoingFailures {
 
 /// The certificates in use. The event loop, the engine or sentinel, and the I/O threads share them. The lock hardly
 /// ever waits: the I/O threads need it only for new clients.
-pub(crate) struct ServerTls(Mutex<State>);
+pub(crate) struct ServerTls {
+    state: Mutex<State>,
+    /// The bytes of all TLS sessions.
+    session_bytes: AtomicUsize,
+}
 
 struct State {
     log: Log,
@@ -76,7 +81,15 @@ impl ServerTls {
             unlogged_failures: 0,
         };
         state.apply(settings)?;
-        Ok(Arc::new(Self(Mutex::new(state))))
+        Ok(Arc::new(Self {
+            state: Mutex::new(state),
+            session_bytes: AtomicUsize::new(0),
+        }))
+    }
+
+    /// The bytes of all TLS sessions.
+    pub(crate) fn session_memory(&self) -> usize {
+        self.session_bytes.load(Ordering::Relaxed)
     }
 
     /// Switches to the certificates that `settings` names, and rereads files that have changed.
@@ -84,12 +97,12 @@ impl ServerTls {
     /// # Errors
     /// With the text for the client. The former certificates stay in use.
     pub(crate) fn apply(&self, settings: &Tls) -> Result<(), HostError> {
-        lock(&self.0).apply(settings)
+        lock(&self.state).apply(settings)
     }
 
     /// Whether TLS is enabled, so that the event loop must support encrypted connections.
     pub(crate) fn is_on(&self) -> bool {
-        lock(&self.0).credentials.is_some()
+        lock(&self.state).credentials.is_some()
     }
 
     pub(crate) fn certificates(&self) -> TlsCertificates {
@@ -147,11 +160,11 @@ impl State {
 
 impl TlsHost for ServerTls {
     fn credentials(&self) -> Option<Arc<Credentials>> {
-        lock(&self.0).credentials.clone()
+        lock(&self.state).credentials.clone()
     }
 
     fn tick(&self, now: Micros) {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         state.now = now;
         if now < state.next_check {
             return;
@@ -164,8 +177,14 @@ impl TlsHost for ServerTls {
         }
     }
 
+    fn on_memory_changed(&self, before: usize, now: usize) {
+        // An atomic addition wraps around too, so this difference can also subtract.
+        self.session_bytes
+            .fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+    }
+
     fn on_failed(&self, peer: &Peer, error: SystemError) {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         let line = match peer {
             Peer::Client(address) => format!("TLS connection from {address} refused: {error}"),
             Peer::Server(_) if state.outgoing == OutgoingFailures::LoggedByMachine => return,

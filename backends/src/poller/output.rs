@@ -12,6 +12,8 @@ use std::os::fd::AsFd;
 const MERGED_BYTES: usize = 16 * 1024;
 /// The maximum number of buffers in one vectored send.
 const PIECES: usize = 64;
+/// The unused slots that a queue may always keep.
+const SPARE_SLOTS: usize = 8;
 
 /// Replies that wait to be sent, in order.
 #[derive(Debug, Default)]
@@ -102,6 +104,12 @@ impl Output {
             }
             self.sent -= first.len();
             self.queue.pop_front();
+
+            // The charge of each reply covers two slots. Any others would count as data.
+            let replies = self.queue.len();
+            if self.queue.capacity() > 2 * replies + SPARE_SLOTS {
+                self.queue.shrink_to(replies + replies / 2);
+            }
         }
         assert_eq!(self.sent, 0, "an empty queue has no partly sent reply");
     }
@@ -213,5 +221,25 @@ impl Conn {
         self.note_fault(fault);
         self.output.clear();
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_gives_its_slots_back_while_it_drains() {
+        let mut output = Output::default();
+        for _ in 0..200 {
+            let mut reply = ReplyBuf::new();
+            reply.tail().resize(MERGED_BYTES, 0);
+            output.push(&mut reply, 0);
+        }
+
+        while output.unsent > 0 {
+            output.advance(MERGED_BYTES);
+            assert!(output.queue.capacity() <= 2 * output.queue.len() + SPARE_SLOTS);
+        }
     }
 }

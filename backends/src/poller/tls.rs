@@ -158,7 +158,11 @@ impl<P: SystemPoller> Tls<P> {
     fn step(&mut self) -> TlsOutput {
         match self.state.pending.pop_front() {
             Some(Pending::Event(event)) => return TlsOutput::Event(event),
-            Some(Pending::Resume(conn)) => return self.state.resume(conn, &mut self.plain),
+            Some(Pending::Resume(conn)) => {
+                let step = self.state.resume(conn, &mut self.plain);
+                self.state.sessions.update_memory(conn);
+                return step;
+            }
             None => {}
         }
 
@@ -166,7 +170,11 @@ impl<P: SystemPoller> Tls<P> {
             return TlsOutput::End;
         };
         match event {
-            Event::Received { conn, bytes } => self.state.on_received(conn, bytes, &mut self.plain),
+            Event::Received { conn, bytes } => {
+                let step = self.state.on_received(conn, bytes, &mut self.plain);
+                self.state.sessions.update_memory(conn);
+                step
+            }
             Event::Accepted {
                 conn,
                 listener,

@@ -50,6 +50,9 @@ pub trait TlsHost: Send + Sync {
     /// A connection has ended because of an error of TLS. The engine never learns of a client whose handshake
     /// failed.
     fn on_failed(&self, _peer: &Peer, _error: SystemError) {}
+    /// The memory of a connection has changed from `before` to `now` bytes. Both are 0 while it does not exist. Any thread
+    /// may call this. The host reports the sum to the engine, so that it does not count as data.
+    fn on_memory_changed(&self, _before: usize, _now: usize) {}
     /// How many handshakes may be incomplete. Beyond that, the connection with the oldest handshake is closed.
     fn handshakes_max(&self) -> usize {
         HANDSHAKES_MAX

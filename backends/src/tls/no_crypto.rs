@@ -57,6 +57,10 @@ pub(crate) struct Codec {
 }
 
 impl Codec {
+    pub(crate) const fn memory(&self) -> usize {
+        match self.never {}
+    }
+
     pub(crate) const fn receive(
         &mut self,
         _: &mut [u8],

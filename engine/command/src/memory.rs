@@ -4,13 +4,14 @@ use super::Ctx;
 use crate::Server;
 
 impl<S: Server + ?Sized> Ctx<'_, S> {
-    /// The bytes that do not count towards `maxmemory`: [`Server::transient_memory`], the current reply buffer, and the queued
-    /// output of a child process.
+    /// The bytes that do not count towards `maxmemory`: [`Server::transient_memory`], the current reply buffer, the queued
+    /// output of a child process, and TLS sessions.
     #[must_use]
     pub fn transient_memory(&self) -> u64 {
+        let outside = self.host.child_output_memory() + self.host.tls_memory();
         self.server
             .transient_memory(self.propagation, self.keyspace)
-            + (self.reply.buf.capacity() + self.host.child_output_memory()) as u64
+            + (self.reply.buf.capacity() + outside) as u64
     }
 
     /// The bytes by which memory use exceeds `maxmemory`, not counting temporary buffers. 0 without a limit. Cheap:

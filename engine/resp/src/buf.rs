@@ -7,7 +7,7 @@
 //! *cut*: it drops all further output, and its connection must be closed. So a command can write a reply of any
 //! length without using up memory.
 
-use crate::meter::{Charge, Loan, OutputMemory};
+use crate::meter::{CHARGED_BUFFER_BYTES, Charge, Loan, OutputMemory};
 use bytes::Bytes;
 use std::io::IoSlice;
 use std::ops::Range;
@@ -247,9 +247,12 @@ impl ReplyBuf {
 
     /// Lets `charge` count this buffer at its present size, in place of any earlier charge.
     pub(crate) fn set_charge(&mut self, mut charge: Box<Charge>) {
+        let splices = match self.splices.capacity() {
+            0 => 0,
+            capacity => charge.block_bytes(capacity * size_of::<Splice>()),
+        };
         charge.set(OutputMemory {
-            own: charge.block_bytes(self.capacity())
-                + self.splices.capacity() * size_of::<Splice>(),
+            own: charge.block_bytes(self.capacity()) + splices + CHARGED_BUFFER_BYTES,
             shared: self.spliced,
         });
         self.charge = Some(charge);

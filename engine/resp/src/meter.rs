@@ -20,6 +20,12 @@ use std::sync::{Arc, Weak};
 /// At least this many loans begin between two searches for those that have ended.
 const LOANS_PER_SWEEP_MIN: usize = 16;
 
+/// What a charged buffer takes beside its contents: the charge, and its place in the queue of a poller, which may be half empty.
+/// That is most of the memory of a reply that only shares a value.
+pub(crate) const CHARGED_BUFFER_BYTES: usize = size_of::<Charge>() + 2 * size_of::<ReplyBuf>();
+/// What a lent piece takes beside its contents: the loan, and its entries in the meter, whose tables may be half empty.
+const LOAN_BYTES: usize = size_of::<(usize, usize, Loan)>() + 4 * size_of::<(PieceId, usize)>();
+
 /// The memory of some output in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OutputMemory {
@@ -185,7 +191,7 @@ impl OutputMeter {
             return loan;
         }
 
-        let bytes = (self.totals.block_bytes)(capacity);
+        let bytes = (self.totals.block_bytes)(capacity) + LOAN_BYTES;
         self.totals.counters.shared.fetch_add(bytes, Relaxed);
         let totals = Arc::clone(&self.totals);
         let loan = Arc::new(Loan { bytes, totals });
@@ -235,9 +241,9 @@ mod tests {
             output
         });
 
-        assert_eq!(meter.memory().shared, 100 * 1024);
+        assert_eq!(meter.memory().shared, 100 * (1024 + LOAN_BYTES));
         drop(first);
-        assert_eq!(meter.memory().shared, 100 * 1024);
+        assert_eq!(meter.memory().shared, 100 * (1024 + LOAN_BYTES));
         second.clear(0);
         assert_eq!(meter.memory().shared, 0);
     }
@@ -255,7 +261,8 @@ mod tests {
             meter.charge(&mut output, &mut account);
             queued.append(&mut output);
 
-            assert_eq!(meter.memory().own, queued.capacity().next_power_of_two());
+            let block = queued.capacity().next_power_of_two();
+            assert_eq!(meter.memory().own, block + CHARGED_BUFFER_BYTES);
             assert_eq!(account.memory(), meter.memory());
         }
 

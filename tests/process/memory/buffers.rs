@@ -1,11 +1,14 @@
 //! Lets clients stop reading from a full cache: their buffers must evict no keys, and INFO must not take them for data.
 
+use std::io::Write as _;
+use std::net::TcpStream;
+
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::certificates::Certificates;
 use dovetail_tests::process::free_port;
 use dovetail_tests::{Address, Client, Launch, Setup, each_poller, one_poller, until};
 
-use super::MB;
+use super::{KB, MB};
 
 const MAXMEMORY: i64 = 8 * MB;
 /// The clients stall until both they and the server have grown by this many bytes.
@@ -216,7 +219,77 @@ fn encrypted_output_does_not_count_as_data(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+/// A reply that only shares a value takes little more than its place in a queue.
+fn queued_replies_do_not_count_as_data(setup: &Setup) -> Result<()> {
+    const REQUESTS: usize = 5000;
+
+    let server = setup.launch().without("value-compression").start()?;
+    let mut observer = server.client()?;
+    observer.call(&["SET", "k", &"v".repeat(300_000)])?;
+    let mut reader = server.client()?;
+    reader.say("GET k")?;
+    let before = Info::of(&mut observer)?;
+
+    reader.send_raw(&b"GET k\r\n".repeat(REQUESTS))?;
+    until("all requests have run", || {
+        let hits = Info::of(&mut observer)?.sum("keyspace_hits:");
+        Ok((hits > i64::try_from(REQUESTS)?).then_some(()))
+    })?;
+
+    let growth = Info::of(&mut observer)?.sum("mem_for_data:") - before.sum("mem_for_data:");
+    ensure!(growth < 200 * KB, "the data have grown by {growth} bytes");
+    Ok(())
+}
+
+/// Clients that are idle, and strangers that stop in the middle of their first record.
+fn tls_sessions_do_not_count_as_data(setup: &Setup) -> Result<()> {
+    const CLIENTS: i64 = 50;
+    /// The header of a handshake record of 16,000 bytes.
+    const HEADER: [u8; 5] = [0x16, 3, 1, 0x3e, 0x80];
+    const SENT_BYTES: u16 = 15_000;
+
+    let certificates = Certificates::new()?;
+    let port = free_port()?;
+    let _server = certificates.serve(setup.launch(), port).start()?;
+    let socket = ([127, 0, 0, 1], port).into();
+    let address = Address::Tls(socket, certificates.client(Some("client"))?);
+    let mut observer = Client::connect(&address)?;
+    // The first INFO allocates its statistics.
+    Info::of(&mut observer)?;
+    let before = Info::of(&mut observer)?;
+    let mut growth = |prefix| anyhow::Ok(Info::of(&mut observer)?.sum(prefix) - before.sum(prefix));
+
+    let mut idle = Vec::new();
+    for _ in 0..CLIENTS {
+        let mut client = Client::connect(&address)?;
+        client.say("PING")?;
+        idle.push(client);
+    }
+    let each = growth("mem_for_data:")? / CLIENTS;
+    ensure!(
+        each.abs() < 2 * KB,
+        "an idle client counts as {each} bytes of data"
+    );
+
+    let mut strangers = Vec::new();
+    for _ in 0..CLIENTS {
+        let mut stranger = TcpStream::connect(socket)?;
+        stranger.write_all(&[&HEADER[..], &[0; SENT_BYTES as usize]].concat())?;
+        strangers.push(stranger);
+    }
+    until("the records are charged", || {
+        Ok((growth("mem_for_clients:")? > CLIENTS * i64::from(SENT_BYTES)).then_some(()))
+    })?;
+
+    drop((idle, strangers));
+    until("the charges end", || {
+        Ok((growth("mem_for_clients:")? < CLIENTS * KB).then_some(()))
+    })
+}
+
 one_poller!(
+    queued_replies_do_not_count_as_data,
+    tls_sessions_do_not_count_as_data,
     old_copies_and_queued_reads_evict_no_keys,
     encrypted_output_does_not_count_as_data
 );

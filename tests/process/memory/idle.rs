@@ -4,14 +4,15 @@
 
 use super::{KB, MB, used_memory};
 use anyhow::{Context, Result, ensure};
+use dovetail_tests::certificates::Certificates;
 use dovetail_tests::durable::await_field;
-use dovetail_tests::process::has_io_threads;
+use dovetail_tests::process::{free_port, has_io_threads};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
 };
 use dovetail_tests::setup::cases_by_depth;
 use dovetail_tests::value::write_request;
-use dovetail_tests::{Client, Launch, Server, Setup, each_poller, one_poller, until};
+use dovetail_tests::{Address, Client, Launch, Server, Setup, each_poller, one_poller, until};
 
 /// The number of keys, channels or elements in a burst.
 const ITEMS: usize = 10_000;
@@ -234,6 +235,42 @@ fn crowd_reads(run: &mut Run) -> Result<()> {
     Ok(())
 }
 
+/// Lets many clients connect with TLS, and leave together.
+fn encrypted_crowd(run: &mut Run) -> Result<()> {
+    let certificates = Certificates::new()?;
+    let port = free_port()?;
+    let [certificate, key, authority] =
+        ["server.crt", "server.key", "ca.crt"].map(|file| certificates.text(file));
+    let files =
+        format!("tls-cert-file {certificate} tls-key-file {key} tls-ca-cert-file {authority}");
+    run_line(
+        &mut run.client,
+        &format!("CONFIG SET {files} tls-port {port}"),
+    )?;
+
+    let address = Address::Tls(
+        ([127, 0, 0, 1], port).into(),
+        certificates.client(Some("client"))?,
+    );
+    let mut crowd = Vec::new();
+    for _ in 0..CROWD {
+        let mut client = Client::connect(&address)?;
+        client.say("PING")?;
+        crowd.push(client);
+    }
+    Ok(())
+}
+
+/// Lets replies that share a value pile up for a client, which then leaves.
+fn stalled_reader_leaves(run: &mut Run) -> Result<()> {
+    const REQUESTS: usize = 3000;
+
+    run.client.call(&["SET", "k", &"v".repeat(300_000)])?;
+    let mut reader = run.server.client()?;
+    reader.send_raw(&b"GET k\r\n".repeat(REQUESTS))?;
+    await_field(&mut run.client, "keyspace_hits", &REQUESTS.to_string())
+}
+
 /// Writes batches, each in an iteration of its own, so that each is sent to the replica by itself.
 fn steady_writes(run: &mut Run) -> Result<()> {
     let value = "v".repeat(10_000);
@@ -346,6 +383,8 @@ const CONNECTIONS: &[Burst] = &[
         .after(crowd_reads)
         .options(THREADS)
         .keeps(THREAD_BUFFERS),
+    burst("unread replies", &["DEL k"]).after(stalled_reader_leaves),
+    burst("TLS sessions", &[]).after(encrypted_crowd),
     burst("a replica", &[]).after(steady_writes).with_replica(),
 ];
 
@@ -416,6 +455,15 @@ const DATA: &[Burst] = &[
     ),
     burst("eviction", PIPELINES)
         .options(&[("maxmemory", "2mb"), ("maxmemory-policy", "allkeys-s3fifo")]),
+    burst(
+        "deleted collections",
+        &[
+            "ZADD k %,member:%",
+            "ZRANGESTORE copy:# k 0 69",
+            "DEL k copy:%",
+        ],
+    )
+    .options(&[("zset-max-listpack-entries", "0")]),
     burst("hash", &["HSET k stays v field:%,TEXT", "HDEL k field:%"]),
     burst("set", &["SADD k stays TEXT:%", "SREM k TEXT:%"]),
     burst("sorted set", &["ZADD k 1 stays %,TEXT:%", "ZREM k TEXT:%"]),

@@ -2,10 +2,11 @@
 
 use crate::poller::output::Output;
 use crate::poller::sockets::Fill;
-use crate::tls::{Codec, Peer};
+use crate::tls::{Codec, Peer, TlsHost};
 use dovetail_base::{ConnId, ListenerId};
 use dovetail_seam::poller::{Reading, SocketInfo, SystemError};
 use std::fmt;
+use std::sync::Arc;
 
 /// The stage of a TLS connection, from the first byte to its end.
 #[derive(Debug, PartialEq, Eq)]
@@ -33,6 +34,27 @@ pub(super) enum Origin {
     Requested,
 }
 
+/// The bytes of a session that its host knows of. Dropping it takes them back, on whichever thread that happens.
+struct Charge {
+    host: Arc<dyn TlsHost>,
+    bytes: usize,
+}
+
+impl Charge {
+    fn set(&mut self, bytes: usize) {
+        if bytes != self.bytes {
+            self.host.on_memory_changed(self.bytes, bytes);
+            self.bytes = bytes;
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
 /// An encrypted connection.
 pub struct Session {
     pub(super) id: ConnId,
@@ -56,6 +78,7 @@ pub struct Session {
     pub(super) has_vanished: bool,
     /// Why the connection has failed.
     pub(super) error: Option<SystemError>,
+    charge: Charge,
 }
 
 impl fmt::Debug for Session {
@@ -68,8 +91,14 @@ impl fmt::Debug for Session {
 }
 
 impl Session {
-    pub(super) fn new(id: ConnId, codec: Codec, origin: Origin, peer: Peer) -> Self {
-        Self {
+    pub(super) fn new(
+        id: ConnId,
+        codec: Codec,
+        origin: Origin,
+        peer: Peer,
+        host: &Arc<dyn TlsHost>,
+    ) -> Self {
+        let mut session = Self {
             id,
             codec,
             phase: Phase::New,
@@ -84,7 +113,24 @@ impl Session {
             is_end_reported: false,
             has_vanished: false,
             error: None,
-        }
+            charge: Charge {
+                host: Arc::clone(host),
+                bytes: 0,
+            },
+        };
+        session.update_memory();
+        session
+    }
+
+    /// Tells the host how much memory the session has now. Replies and `fill` are left out, because the engine counts them.
+    fn update_memory(&mut self) {
+        let first_bytes = match &self.phase {
+            Phase::Waiting(first) => first.capacity(),
+            _ => 0,
+        };
+        let input = first_bytes + self.undelivered.capacity();
+        self.charge
+            .set(size_of::<Self>() + self.codec.memory() + input);
     }
 
     /// Whether the TLS handshake is still to begin or under way.
@@ -135,6 +181,13 @@ impl Sessions {
     pub(super) fn get_mut(&mut self, id: ConnId) -> Option<&mut Session> {
         let session = self.slots.get_mut(id.index())?.as_deref_mut()?;
         (session.id == id).then_some(session)
+    }
+
+    /// Measures a session again, after it has received or delivered input.
+    pub(super) fn update_memory(&mut self, id: ConnId) {
+        if let Some(session) = self.get_mut(id) {
+            session.update_memory();
+        }
     }
 
     pub(super) fn remove(&mut self, id: ConnId) -> Option<Box<Session>> {

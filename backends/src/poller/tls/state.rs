@@ -180,7 +180,7 @@ impl TlsState {
     /// Adds the session of an outgoing connection that the engine has asked for.
     pub(super) fn add_requested(&mut self, id: ConnId, codec: Codec, peer: &Endpoint) {
         let peer = Peer::Server(peer.clone());
-        let session = Session::new(id, codec, Origin::Requested, peer);
+        let session = Session::new(id, codec, Origin::Requested, peer, &self.host);
         self.sessions.insert(Box::new(session));
     }
 
@@ -211,8 +211,9 @@ impl TlsState {
 
         let peer = Peer::Client(socket_info.peer.clone());
         let origin = Origin::Accepted(listener, socket_info);
-        self.sessions
-            .insert(Box::new(Session::new(conn, codec, origin, peer)));
+        self.sessions.insert(Box::new(Session::new(
+            conn, codec, origin, peer, &self.host,
+        )));
         // If I/O threads do the handshakes, the client waits to be assigned to one of them.
         if self.gives_clients_away {
             self.for_others.push(conn);
@@ -529,6 +530,7 @@ impl TlsState {
         session.phase = Phase::Handshake;
         self.begun_in_iteration += 1;
         let _nothing_for_the_machine = self.decrypt(conn, &mut first, plain);
+        self.sessions.update_memory(conn);
     }
 
     /// Handles an expired handshake deadline: fails the connection if its handshake is still incomplete.

@@ -22,6 +22,10 @@ const RECORD_BYTES: usize = 16 * 1024;
 /// limits the message to 64 KiB, but not the size of the records that carry it.
 const INCOMING_BYTES_MAX: usize = 128 * 1024;
 
+/// What rustls allocates for a connection, apart from the peer's certificates. It cannot be asked, so this was measured
+/// with TLS 1.2 and 1.3.
+const RUSTLS_BYTES: usize = 3584;
+
 /// The rustls state of a connection, in which this process is either the TLS server or the TLS client.
 enum Side {
     Server(UnbufferedServerConnection),
@@ -115,6 +119,19 @@ impl Codec {
             Side::Server(server) => server.peer_certificates()?.first(),
             Side::Client(_) => None,
         }
+    }
+
+    /// The bytes that the codec has allocated.
+    pub(crate) fn memory(&self) -> usize {
+        let chain = match &*self.side {
+            Side::Server(server) => server.peer_certificates(),
+            Side::Client(client) => client.peer_certificates(),
+        };
+        let certificates = chain
+            .unwrap_or_default()
+            .iter()
+            .map(|certificate| certificate.len());
+        RUSTLS_BYTES + certificates.sum::<usize>() + self.incoming.capacity()
     }
 
     /// Decrypts `bytes` and appends the result to `plain`. An error leaves an alert for the peer in `outgoing`.

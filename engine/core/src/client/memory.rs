@@ -10,6 +10,7 @@
 //! | a reply | Write it to `ctx.reply`. Outside a command, use `ServerState::as_client`. |
 //! | a message for another client | Call [`send_message`](super::send_message). |
 //! | output that a poller has converted, as TLS does | Call [`ReplyBuf::charge_like`]. |
+//! | other state of a TLS session, which exists before the engine knows of its client | Add it to the session's charge in `backends::poller::tls`. The engine sees only the sum, `Host::tls_memory`. |
 //! | a buffer that belongs to no connection | See `memory::accounting`. |
 //!
 //! Nothing else is needed for `maxmemory`, `maxmemory-clients`, `INFO` and `CLIENT LIST`. `Engine::check` finds a

@@ -148,7 +148,7 @@ impl Usage {
             clients: clients.memory() as u64,
             links: links as u64,
             link_state: links.saturating_sub(clients.server_output_memory()) as u64,
-            client_buffers: clients.transient_memory() as u64,
+            client_buffers: (clients.transient_memory() + ctx.host.tls_memory()) as u64,
             snapshot: (ctx.server.persistence.save_memory() + ctx.host.child_output_memory())
                 as u64,
             transient,

@@ -140,6 +140,10 @@ pub trait NetworkHost {
     fn update_certificates(&mut self, _config: &Config) -> Result<(), HostError> {
         Ok(())
     }
+    /// The bytes of all TLS sessions, with their unfinished handshakes and records. They do not count towards `maxmemory`.
+    fn tls_memory(&self) -> usize {
+        0
+    }
     /// Returns the serial numbers and expire times of the TLS certificates in use, for INFO.
     fn tls_certificates(&mut self) -> TlsCertificates {
         TlsCertificates::default()
