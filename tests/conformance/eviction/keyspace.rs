@@ -160,7 +160,7 @@ fn a_replaced_large_policy_is_destroyed_in_the_background() {
             }
             assert!(keyspace.policy_memory().sum() <= before / 4, "{what}");
             let mut given = 0;
-            keyspace.offload_discarded(1, &mut |_| given += 1);
+            keyspace.offload_discarded(0, &mut |_| given += 1);
             assert_eq!(given, expected, "{} after {what}", policy.entry.name);
             (0..20 * KEYS).for_each(|nth| put(&mut keyspace, nth));
             while keyspace.register_keys(1000) {}

@@ -2,6 +2,7 @@
 
 mod buffers;
 mod defrag;
+mod garbage;
 mod idle;
 mod limits;
 

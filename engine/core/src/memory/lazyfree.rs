@@ -1,17 +1,14 @@
 //! Lazy freeing (lazyfree): frees deleted values in small steps, and returns empty pages to the system.
+//!
+//! This job need not keep up with the clients, because the keyspace bounds its queues where it fills them.
 
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
-use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::keyspace::{FREED_ON_LOOP_PIECES_MAX, Keyspace};
 use dovetail_seam::host::Host;
 
-/// A deleted value with more allocations than this is freed by a background thread, not by the event loop.
-const FREED_ON_LOOP_PIECES_MAX: usize = 4096;
 /// How many allocations of deleted values are freed between two readings of the monotonic clock.
 const BATCH_PIECES: u32 = 512;
-/// If more deleted values than this wait, the background thread takes all of them. Clients can delete far more in an
-/// iteration than the event loop frees, so the backlog would grow without a limit.
-const BACKLOG_MAX: usize = 64;
 /// Bytes of empty pages that are returned to the system at a time.
 const RETURNED_BYTES: usize = 128 << 10;
 
@@ -32,9 +29,6 @@ fn run_slice(server: &mut ServerState) {
     loop {
         if keyspace.pending_free() > 0 {
             free_discarded(keyspace, host, BATCH_PIECES);
-        }
-        if keyspace.pending_free() > BACKLOG_MAX && host.has_lazy_free() {
-            keyspace.offload_discarded(0, &mut |value| host.lazy_free(value));
         }
         keyspace.return_pages(RETURNED_BYTES);
 

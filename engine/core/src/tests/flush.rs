@@ -119,21 +119,70 @@ fn few_keys_are_freed_at_once_unless_their_values_are_large() {
     assert_eq!(rig.received(one), OK);
 }
 
+/// Runs `calls` 200 times in a script. Returns how many objects wait to be freed at its end.
+fn pending_after_script(rig: &mut Rig, client: usize, calls: &str) -> usize {
+    let script = format!("for n = 1, 200 do {calls} end return redis.call('INFO', 'memory')");
+    let info = rig.run(client, &[&format!("EVAL \"{script}\" 0")]);
+    let pending = info
+        .lines()
+        .find_map(|line| line.strip_prefix("lazyfree_pending_objects:"));
+    pending.expect("INFO has the field").parse().unwrap()
+}
+
+/// Adds a sorted set with members of 1 KB.
+fn add_ranking(rig: &mut Rig, client: usize, key: &str, members: usize) {
+    let add = format!("redis.call('ZADD', '{key}', n, string.rep('m', 1000) .. n)");
+    rig.run(
+        client,
+        &[&format!("EVAL \"for n = 1, {members} do {add} end\" 0")],
+    );
+}
+
 #[test]
-fn the_thread_takes_over_when_clients_delete_faster_than_the_event_loop_frees() {
+fn whoever_makes_garbage_faster_than_it_is_freed_frees_it_at_once() {
+    for calls in [
+        "redis.call('COPY', 'ranking', 'copy', 'REPLACE')",
+        "redis.call('COPY', 'ranking', 'copy') redis.call('UNLINK', 'copy')",
+        "redis.call('COPY', 'ranking', 'copy') redis.call('PEXPIRE', 'copy', -1)",
+        "redis.call('COPY', 'ranking', 'one') redis.call('COPY', 'ranking', 'two') redis.call('DEL', 'one', 'two')",
+        "redis.call('SELECT', 0) redis.call('COPY', 'ranking', 'copy', 'DB', 1) \
+         redis.call('SELECT', 1) redis.call('FLUSHDB', 'ASYNC')",
+    ] {
+        let (mut rig, [one, _], _thread) = rig();
+        add_ranking(&mut rig, one, "ranking", 300);
+
+        // 8 MB are fewer than 30 copies.
+        let pending = pending_after_script(&mut rig, one, calls);
+        assert!((1..30).contains(&pending), "{pending} after {calls}");
+    }
+}
+
+#[test]
+fn a_huge_value_is_left_to_the_thread_although_the_queue_is_full() {
     let (mut rig, [one, _], thread) = rig();
-    let members: String = (0..2000).map(|nth| format!(" member:{nth}")).collect();
-    rig.run(one, &[&format!("SADD set{members}")]);
+    add_ranking(&mut rig, one, "ranking", 300);
+    add_ranking(&mut rig, one, "huge", 10_000);
 
-    rig.run(one, &["COPY set copy", "DEL copy"]);
+    let calls = "redis.call('COPY', 'ranking', 'copy', 'REPLACE') if n == 200 then redis.call('UNLINK', 'huge') end";
+    pending_after_script(&mut rig, one, calls);
     rig.end_iteration();
-    assert_eq!(thread.lazy_free_pending(), 0);
+    assert_eq!(thread.lazy_free_pending(), 1);
+}
 
-    let churn = "for n = 1, 200 do redis.call('COPY', 'set', 'copy', 'REPLACE') end";
-    rig.run(one, &[&format!("EVAL \"{churn}\" 0")]);
-    rig.end_iteration();
-    assert_eq!(rig.engine.server.keyspace.pending_free(), 0);
-    assert!(thread.lazy_free_pending() > 100);
+#[test]
+fn huge_values_that_are_deleted_or_expire_together_are_all_left_to_the_thread() {
+    let deletions = ["UNLINK one key:1 two", "UNLINK three"];
+    let expiries = ["PEXPIRE one 10", "PEXPIRE two 10", "PEXPIRE three 10"];
+    for requests in [&deletions[..], &expiries] {
+        let (mut rig, [one, _], thread) = rig();
+        add_ranking(&mut rig, one, "one", 10_000);
+        rig.run(one, &["COPY one two", "COPY one three"]);
+
+        rig.run(one, requests);
+        rig.advance_ms(1000);
+        rig.finish_work();
+        assert_eq!(thread.lazy_free_pending(), 3, "{requests:?}");
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use super::capacity::MemoryUse;
 use super::changes::{Change, Changes, EventClasses, KeyEvent};
 use super::cold::Tier;
 use super::compression::Compression;
+use super::discarded::Discarded;
 use super::input_locks::InputLocks;
 use super::labels::LabelIndex;
 use super::largest::EditedValue;
@@ -46,6 +47,8 @@ pub(super) struct Common {
     pub(super) changes: Changes,
     /// The number of changes to the dataset since the server started.
     pub(super) change_count: Cell<u64>,
+    /// How many of those changes were deletions of a key, which take no memory.
+    deletion_count: Cell<u64>,
     /// The largest value that clients were seen to change in place.
     pub(super) largest_edited: Cell<Option<EditedValue>>,
     /// Whether lookups update the access clock. CLIENT NO-TOUCH turns it off.
@@ -57,7 +60,7 @@ pub(super) struct Common {
     /// The classes that `notify-keyspace-events` enables, for events that a database raises by itself.
     pub(super) notify: Cell<EventClasses>,
     /// Large values that were deleted or overwritten, and wait to be freed.
-    discarded: RefCell<Vec<Value>>,
+    discarded: RefCell<Discarded>,
     /// The label indexes of flushed databases, which wait to be freed. None of them is empty.
     discarded_labels: RefCell<Vec<LabelIndex>>,
     /// The clock (in nanoseconds) that times the freeing of expired and evicted values; `None` if timing is off.
@@ -87,6 +90,12 @@ impl Common {
     #[inline]
     pub(super) fn count_changes(&self, count: u64) {
         self.change_count.set(self.change_count.get() + count);
+    }
+
+    /// Notes that the last change was the deletion of a key.
+    #[inline]
+    pub(super) fn count_deletion(&self) {
+        self.deletion_count.set(self.deletion_count.get() + 1);
     }
 
     /// Sets the time against which expire times are compared. With 0, nothing counts as expired.
@@ -128,13 +137,21 @@ impl Common {
     }
 
     /// Frees a value that was deleted or overwritten. A large one is queued and freed over several event loop
-    /// iterations.
+    /// iterations, unless the queue is full.
     #[inline]
     pub(super) fn discard(&self, object: Option<Box<Value>>) {
         if let Some(object) = object
             && object.free_effort() > ALLOCATIONS_AT_ONCE
         {
-            self.discarded.borrow_mut().push(*object);
+            let writes = self.change_count.get() - self.deletion_count.get();
+            self.discarded.borrow_mut().add_or_free(*object, writes);
+        }
+    }
+
+    /// Like [`Self::discard`], for a value of a flushed database. That is garbage already, so the queue always takes it.
+    pub(super) fn discard_flushed(&self, object: Value) {
+        if object.free_effort() > ALLOCATIONS_AT_ONCE {
+            self.discarded.borrow_mut().add(object);
         }
     }
 
@@ -171,22 +188,7 @@ impl Common {
     /// Frees up to `budget` allocations of the large values that wait to be freed. Returns how many values it
     /// finished.
     pub(super) fn free_objects(&self, budget: &mut u32) -> u64 {
-        let mut discarded = self.discarded.borrow_mut();
-        let mut gone = 0;
-        while *budget > 0
-            && let Some(object) = discarded.last_mut()
-        {
-            object.drain(budget);
-            debug_assert!(
-                *budget == 0 || object.free_effort() == 0,
-                "a value can neither be destroyed nor uses up the budget: this would never end"
-            );
-            if object.free_effort() == 0 {
-                drop(discarded.pop());
-                gone += 1;
-            }
-        }
-        gone
+        self.discarded.borrow_mut().free_some(budget)
     }
 
     /// Queues the label index of a flushed database, so that it is freed over several event loop iterations.
@@ -211,9 +213,7 @@ impl Common {
         allocations: usize,
         take: &mut dyn FnMut(Box<Value>),
     ) -> u64 {
-        let mut discarded = self.discarded.borrow_mut();
-        let given = discarded.extract_if(.., |object| object.free_effort() > allocations);
-        given.map(|object| take(Box::new(object))).count() as u64
+        self.discarded.borrow_mut().offload(allocations, take)
     }
 
     /// The number of large values and label indexes that wait to be destroyed.

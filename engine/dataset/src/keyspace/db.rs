@@ -684,6 +684,7 @@ impl Db {
             return false;
         }
         self.changed(key.bytes);
+        self.common.count_deletion();
         true
     }
 
@@ -855,11 +856,15 @@ impl Db {
         std::mem::swap(&mut self.idempotent_streams, &mut other.idempotent_streams);
     }
 
+    /// Empties the index of labels, before [`Self::take_contents`]. Returns the former one.
+    pub(super) fn take_labels(&mut self) -> LabelIndex {
+        std::mem::take(&mut self.labels)
+    }
+
     /// Empties the database, and signals the change to clients that watch its keys. Returns the store with the former
     /// keys, if there were any.
     pub(super) fn take_contents(&mut self, pages: Rc<dyn PageSource>) -> Option<Store<Value>> {
         self.observers.all_replaced();
-        self.common.discard_labels(std::mem::take(&mut self.labels));
         if self.store.is_empty() {
             return None;
         }

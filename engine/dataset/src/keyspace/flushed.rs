@@ -4,6 +4,7 @@
 //! other keys would not free this memory sooner.
 
 use crate::value::Value;
+use dovetail_base::DbIndex;
 use dovetail_memory::{Body, Store};
 
 /// The event loop frees this many flushed records itself: that is quicker than waking another thread.
@@ -15,6 +16,7 @@ const FEW_BYTES: usize = 4 << 20;
 
 /// The records that a database had when it was flushed.
 struct Flushed {
+    db: DbIndex,
     store: Store<Value>,
     /// Bytes of the large values measured so far. The store's own memory count does not include them.
     weighed_bytes: u64,
@@ -82,8 +84,9 @@ impl Flushed {
 pub(super) struct FlushedStores(Vec<Flushed>);
 
 impl FlushedStores {
-    pub(super) fn add(&mut self, store: Store<Value>) {
+    pub(super) fn add(&mut self, db: DbIndex, store: Store<Value>) {
         self.0.push(Flushed {
+            db,
             next: (store.objects() > 0).then_some(0),
             weighed_bytes: 0,
             store,
@@ -118,6 +121,12 @@ impl FlushedStores {
     pub(super) fn unneeded_records(&self) -> usize {
         let unneeded = self.0.iter().filter(|flushed| !flushed.is_needed());
         unneeded.map(|flushed| flushed.store.len()).sum()
+    }
+
+    /// Whether former contents of `db` wait only to be freed.
+    pub(super) fn has_unneeded_of(&self, db: DbIndex) -> bool {
+        let mut unneeded = self.0.iter().filter(|flushed| !flushed.is_needed());
+        unneeded.any(|flushed| flushed.db == db)
     }
 
     /// Whether the stores that no snapshot needs are all small enough to be freed at once.

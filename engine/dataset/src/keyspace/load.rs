@@ -272,8 +272,9 @@ impl Keyspace {
     }
 
     fn discard_contents(&mut self, mut db: Db) {
+        self.common.discard_labels(db.take_labels());
         if let Some(store) = db.take_contents(Rc::clone(&self.pages)) {
-            self.flushed.add(store);
+            self.flushed.add(db.index, store);
         }
         self.eviction.install(None, &mut db);
     }

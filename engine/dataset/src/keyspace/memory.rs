@@ -254,7 +254,7 @@ impl Keyspace {
             return true;
         }
         self.stats.lazily_freed += self.common.free_objects(&mut budget);
-        let discard = &mut |object| self.common.discard(Some(object));
+        let discard = &mut |object: Box<Value>| self.common.discard_flushed(*object);
         self.stats.lazily_freed += self.flushed.free_unneeded(&mut budget, discard);
         self.common.free_labels(&mut budget);
         self.pending_free() > 0
@@ -268,6 +268,7 @@ impl Keyspace {
 
     /// Passes garbage to `take`, so that another thread frees it: removed values with more than `allocations`
     /// allocations, large flushed databases without cold values, and the state of replaced eviction policies.
+    /// `allocations` is 0 or [`FREED_ON_LOOP_PIECES_MAX`](super::FREED_ON_LOOP_PIECES_MAX), by which the values are ordered.
     pub fn offload_discarded(&mut self, allocations: usize, take: &mut dyn FnMut(Box<dyn Send>)) {
         let mut offload = |garbage: Box<dyn Send>| {
             self.offloaded += 1;

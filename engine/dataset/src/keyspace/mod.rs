@@ -21,6 +21,7 @@ mod common;
 pub mod compression;
 mod contents;
 mod db;
+mod discarded;
 pub mod evict;
 mod evictor;
 pub mod expire;
@@ -55,6 +56,7 @@ use common::Common;
 pub use common::SlowestRemovals;
 pub use contents::Contents;
 pub use db::{Db, Edited, Entry, ExpireTime, Stored};
+pub use discarded::FREED_ON_LOOP_PIECES_MAX;
 pub use evict::Evicted;
 use evict::Eviction;
 pub use expire_elements::{ElementUse, ExpiredElements};
@@ -616,14 +618,30 @@ impl Keyspace {
     }
 
     /// Empties one database and returns how many keys it had. [`Self::free_some`] frees them over several event loop
-    /// iterations.
+    /// iterations, unless the last flush of this database still waits for that.
     pub fn flush(&mut self, index: DbIndex) -> usize {
         let db = &mut self.dbs[index.index()];
         let removed = db.len();
-        if let Some(store) = db.take_contents(Rc::clone(&self.pages)) {
-            self.flushed.add(store);
+        // A replay or a script can fill and flush a database thousands of times in one iteration. All that it has now
+        // was written since the flush that still waits, so freeing it takes less time than those writes did.
+        let is_lazy = db.store.is_capturing() || !self.flushed.has_unneeded_of(index);
+
+        let labels = db.take_labels();
+        if is_lazy {
+            self.common.discard_labels(labels);
+        }
+        if let Some(mut store) = db.take_contents(Rc::clone(&self.pages)) {
             self.tier.iter().for_each(|tier| tier.note_flush());
-            self.eviction.install(self.eviction.policy_of(index), db);
+            let policy = self.eviction.policy_of(index);
+            if is_lazy {
+                self.flushed.add(index, store);
+                self.eviction.install(policy, db);
+            } else {
+                while !store.is_empty() {
+                    store.drain(&mut { u32::MAX }, &mut drop);
+                }
+                drop(db.set_policy(policy));
+            }
         }
         self.common.count_changes(removed as u64);
         debug_assert!(db.is_empty(), "keys are left");

@@ -96,6 +96,8 @@ pub(crate) struct Index {
     /// How many documents the last slice of FT.DROPINDEX DD has left.
     spared: u64,
     is_dropped: bool,
+    /// How many dropped indexes the catalog had queued when this one was created.
+    pub(super) drops_before: u64,
     /// Whether `text` is freed, which is the last part to go.
     is_freed: bool,
     /// Whether it is in the catalog's queue of indexes with work.
@@ -322,6 +324,7 @@ impl Index {
             active_at: now,
             spared: u64::MAX,
             is_dropped: false,
+            drops_before: 0,
             is_freed: false,
             is_queued: false,
         }

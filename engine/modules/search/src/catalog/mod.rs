@@ -129,6 +129,10 @@ pub(crate) struct Catalog {
     prefixes: Rc<RefCell<Prefixes<SharedIndex>>>,
     /// The indexes that have work to do, which take turns. Dropped ones stay until they are freed.
     busy: VecDeque<SharedIndex>,
+    /// How many dropped indexes were left to `busy` since the start.
+    queued_drops: u64,
+    /// How many of those are freed.
+    finished_drops: u64,
     /// For each temporary index, a time before which it does not expire. A use of the index does not change it.
     deadlines: Names<Micros>,
     /// When they are looked at next.
@@ -187,7 +191,8 @@ impl Catalog {
 
         let name = schema.name.clone();
         let served = self.slots.served.clone();
-        let index = Index::new(schema, &self.members, served, keyspace.now().monotonic);
+        let mut index = Index::new(schema, &self.members, served, keyspace.now().monotonic);
+        index.drops_before = self.queued_drops;
         if index.schema().temporary_ms.is_some() {
             self.deadlines.insert(name.clone(), index.expires_at());
             self.next_expiry = self.next_expiry.min(index.expires_at());
@@ -300,6 +305,7 @@ impl Catalog {
         if on_drop == OnDrop::DeleteDocuments {
             delete_documents(ctx, &shared.borrow(), 0, propagate);
         }
+        self.free(ctx.keyspace, &shared);
         propagate(ctx, &[b"FT._DROPINDEXIFX", name, b"_FORCEKEEPDOCS"]);
     }
 
@@ -322,7 +328,7 @@ impl Catalog {
         Progress::More
     }
 
-    /// Frees an index in the background. It gets no more keys.
+    /// Marks an index as dropped, so that it gets no more keys. Call [`Self::free`] next.
     fn retire(&mut self, shared: &SharedIndex) {
         let mut index = shared.borrow_mut();
         self.deadlines.remove(&index.schema().name);
@@ -331,7 +337,24 @@ impl Catalog {
             .remove(&index.schema().prefixes, |other| Rc::ptr_eq(other, shared));
         self.tally.retire(&index);
         index.mark_dropped();
-        enqueue(&mut self.busy, shared, &mut index);
+    }
+
+    /// Frees a dropped index in the background, or at once if it was built and dropped while an earlier one waited for
+    /// that. A replay or a script can do so thousands of times before the background gets its next slice.
+    fn free(&mut self, keyspace: &Keyspace, shared: &SharedIndex) {
+        let mut index = shared.borrow_mut();
+        if self.finished_drops >= index.drops_before {
+            self.queued_drops += 1;
+            enqueue(&mut self.busy, shared, &mut index);
+            return;
+        }
+
+        while index.has_work() {
+            index.work(keyspace, &mut self.buffers, STEP);
+        }
+        if std::mem::take(&mut index.is_queued) {
+            self.busy.retain(|other| !Rc::ptr_eq(other, shared));
+        }
     }
 
     /// Lets the index whose turn it is do one step of its work.
@@ -343,6 +366,9 @@ impl Catalog {
                 index.keep_alive(keyspace.now().monotonic);
             }
             index.work(keyspace, &mut self.buffers, STEP);
+            if index.is_dropped() && !index.has_work() {
+                self.finished_drops += 1;
+            }
             enqueue(&mut self.busy, &shared, &mut index);
         }
     }
@@ -454,6 +480,7 @@ impl ModuleState for Catalog {
         self.prefixes.take();
         for shared in std::mem::take(&mut self.indexes).values() {
             self.retire(shared);
+            self.free(keyspace, shared);
         }
         self.aliases = Names::default();
         self.dictionaries.clear();

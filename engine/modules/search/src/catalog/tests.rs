@@ -343,6 +343,22 @@ fn a_scan_in_steps_misses_no_write_and_a_dropped_index_is_freed_in_steps() {
 }
 
 #[test]
+fn indexes_that_are_dropped_faster_than_they_are_freed_do_not_pile_up() {
+    let mut server = Server::loading(Vec::new());
+    (0..2 * SMALL_DATABASE).for_each(|n| server.write(&format!("k{n}"), Some(n)));
+
+    // Once the background has caught up, it gets the next index again.
+    for _ in 0..2 {
+        for _ in 0..10 {
+            server.say("FT.CREATE i PREFIX 1 k SCHEMA n NUMERIC");
+            server.catalog.dataset_replaced(&server.keyspace);
+        }
+        assert_eq!(server.catalog.busy.len(), 1);
+        server.settle();
+    }
+}
+
+#[test]
 fn a_write_touches_only_the_indexes_that_cover_its_key() {
     let mut server = Server::loading(Vec::new());
     (0..50).for_each(|n| server.say(&format!("FT.CREATE i{n} PREFIX 1 t{n}: SCHEMA n NUMERIC")));
