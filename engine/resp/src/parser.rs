@@ -299,6 +299,39 @@ impl Parser {
         self.remaining_args(bytes, limits)
     }
 
+    /// Whether `bytes` hold at most `most` requests, an incomplete or invalid last one included. Unlike [`Self::advance`], this
+    /// changes no byte. Empty requests count too, which bounds its work.
+    #[must_use]
+    pub fn has_at_most(most: usize, bytes: &[u8]) -> bool {
+        let mut parser = Self::default();
+        for _ in 0..most {
+            if !parser.skip_request(bytes) {
+                return true;
+            }
+        }
+        parser.pos == bytes.len()
+    }
+
+    /// Moves behind the next request. Returns false if there is no complete and valid one.
+    fn skip_request(&mut self, bytes: &[u8]) -> bool {
+        let rest = &bytes[self.pos..];
+        if rest.first() != Some(&b'*') {
+            let line_end = memchr(b'\n', rest);
+            self.pos += line_end.map_or(0, |end| end + 1);
+            return line_end.is_some();
+        }
+
+        let limits = Limits {
+            arg_bytes_max: u64::from(u32::MAX),
+            authenticated: true,
+        };
+        let Ok(Some(count)) = self.count_line(bytes, &limits) else {
+            return false;
+        };
+        self.missing = count;
+        self.remaining_args(bytes, &limits) == Stop::Request
+    }
+
     /// Parses the arguments that the present request still lacks.
     #[inline]
     fn remaining_args(&mut self, bytes: &[u8], limits: &Limits) -> Stop {

@@ -11,6 +11,7 @@ const KEPT: SessionFlags = SessionFlags::TESTED
     .union(SessionFlags::DISCOVERY)
     .union(SessionFlags::NO_EVICT)
     .union(SessionFlags::NO_TOUCH)
+    .union(SessionFlags::LONG_PIPELINE)
     .union(SessionFlags::CAPA_REDIRECT)
     .union(SessionFlags::READS_REPLICA);
 

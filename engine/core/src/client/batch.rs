@@ -2,7 +2,6 @@
 
 use super::flags::SessionFlags;
 use super::turn::Turn;
-use super::waiting::Awaited;
 use crate::ctx::ServerCtx;
 use crate::dispatch::{Dispatcher, Flow, are_replies_whole};
 use crate::server_state::ServerState;
@@ -293,7 +292,8 @@ pub(super) fn finish_frame(parser: &mut Parser, begun: &mut usize) -> Frame {
 }
 
 /// Runs a batch in order. Returns `None` if all requests have run and the next batch may follow.
-/// Otherwise the result says why it has stopped, and where in `bytes` the remaining input is.
+/// Otherwise the result says why it has stopped, and where in `bytes` the remaining input is. `bytes` end with the
+/// input of this client.
 pub(super) fn run_batch(
     dispatcher: &mut Dispatcher<'_>,
     turn: &mut Turn,
@@ -304,8 +304,7 @@ pub(super) fn run_batch(
     let mut frames = frames.iter();
     while let Some(frame) = frames.next() {
         let ctx = &mut dispatcher.ctx;
-        if !turn.allows_request(ctx) {
-            ctx.server.clients.park(ctx.conn, Awaited::Turn);
+        if !turn.has_room(ctx) && turn.end_unless_exempt(ctx, &bytes[frame.end..]) {
             return Some(frame.postponed());
         }
 

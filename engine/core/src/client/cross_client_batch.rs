@@ -205,7 +205,7 @@ fn run_chunk(
     let end = run_batch(
         &mut dispatcher,
         &mut turn,
-        &batch.bytes,
+        &batch.bytes[..chunk.end],
         &batch.parser,
         frames,
     );

@@ -114,6 +114,9 @@ bitflags! {
 
         /// The connection was opened or reset while the default user needed a login, and has not logged in since.
         const UNAUTHENTICATED = 1 << 48;
+
+        /// A turn has ended in the middle of the stored input, so its rest is no short pipeline.
+        const LONG_PIPELINE = 1 << 49;
     }
 }
 

@@ -212,6 +212,11 @@ impl Requests {
         server.clients.set_running_input(id, 0);
 
         self.keep_unfinished(server, id, end, Chunk::Owned(partial), parser);
+        if let Some(conn) = server.clients.get_mut(id)
+            && conn.input.is_empty()
+        {
+            conn.session.clear_flags(SessionFlags::LONG_PIPELINE);
+        }
         // The stored input was consumed: update the connection's memory usage.
         server.clients.update_memory(id);
         check_input_limit(server, id);

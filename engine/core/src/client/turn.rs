@@ -5,6 +5,8 @@
 //!
 //! Invariants:
 //! - A turn ends only between two requests, so transactions and scripts stay whole.
+//! - Up to eight requests run in one turn if they are all that has arrived. Redis does that too, and applications rely on it,
+//!   as with LRANGE and DEL in one packet. Only a request that must wait, or a limit that closes the client, separates them.
 //! - A client waits for its output only while it reads. Many clients send a whole pipeline before they read anything, and some
 //!   never read. Their requests run on in turns, under the output limits.
 //! - A replica waits for neither a turn nor its output. Subscribers and the like do not wait for their output.
@@ -17,11 +19,14 @@ use crate::NEVER;
 use crate::ctx::ServerCtx;
 use dovetail_base::{ConnId, Micros};
 use dovetail_config::Config;
+use dovetail_resp::Parser;
 
+/// A pipeline of at most this many requests is short, and runs in one turn.
+const SHORT_PIPELINE: usize = 8;
 /// A turn ends after this many bytes of replies. The next one waits while as many are unsent.
 const OUTPUT_BYTES: usize = 256 << 10;
 /// A turn lasts for this many ticks. A request uses at most one of them, because the clock also runs while the process is
-/// descheduled. So a short pipeline is answered in one piece.
+/// descheduled. So a pipeline of fast commands is answered in one piece.
 const TICKS: u8 = 4;
 /// The length of a tick. A client's share of input takes less than a turn if its commands are fast, and so is never copied.
 const TICK_NANOS: u64 = 250_000;
@@ -46,6 +51,8 @@ pub(super) struct Turn {
     /// The reading of the monotonic clock at which the present tick ends.
     tick_end_ns: u64,
     ticks_left: u8,
+    /// The number of requests that have asked to run in this turn.
+    requests: usize,
     /// The number of connections that had output to send when the turn began.
     earlier_receivers: usize,
 }
@@ -58,16 +65,39 @@ impl Turn {
             output_end: output_len + OUTPUT_BYTES,
             tick_end_ns: 0,
             ticks_left: TICKS,
+            requests: 0,
             earlier_receivers: clients.with_replies.len(),
         }
     }
 
-    /// Whether the next request may run in this turn. The first one always may.
+    /// Whether the next request fits into this turn. The first one always does. If not, call [`Self::end_unless_exempt`].
     #[inline]
-    pub(super) fn allows_request(&mut self, ctx: &ServerCtx<'_>) -> bool {
-        (self.has_time(ctx.server.clients, ctx.measured_ns)
-            && ctx.reply.buf.len() < self.output_end)
-            || ctx.server.clients.has_flag(ctx.conn, SessionFlags::REPLICA)
+    pub(super) fn has_room(&mut self, ctx: &ServerCtx<'_>) -> bool {
+        self.requests += 1;
+        self.has_time(ctx.server.clients, ctx.measured_ns) && ctx.reply.buf.len() < self.output_end
+    }
+
+    /// Parks the client until its next turn, unless the request that does not fit must run all the same. `behind` is the input
+    /// after that request. Returns whether the turn has ended.
+    #[cold]
+    pub(super) fn end_unless_exempt(&self, ctx: &mut ServerCtx<'_>, behind: &[u8]) -> bool {
+        let Some(conn) = ctx.server.clients.get_mut(ctx.conn) else {
+            return true;
+        };
+
+        let is_short = !conn.session.has(SessionFlags::LONG_PIPELINE)
+            && self.requests <= SHORT_PIPELINE
+            && Parser::has_at_most(SHORT_PIPELINE - self.requests, behind);
+        // A client that is closed for its output never gets the reply to its LRANGE, so its DEL must not run.
+        let is_within_limits =
+            !ctx.reply.buf.is_cut() && ctx.reply.buf.len() < conn.hard_output_limit(ctx.config);
+        if (is_short && is_within_limits) || conn.session.has(SessionFlags::REPLICA) {
+            return false;
+        }
+
+        conn.session.set_flags(SessionFlags::LONG_PIPELINE);
+        ctx.server.clients.park(ctx.conn, Awaited::Turn);
+        true
     }
 
     #[inline]

@@ -1,7 +1,7 @@
 //! A client's turn ends after a bounded amount of work or output, and it waits for its output only while it reads.
 
-use super::Rig;
 use super::expiry::ticking;
+use super::{Rig, wire};
 use dovetail_base::Micros;
 use dovetail_seam::poller::Event;
 
@@ -46,6 +46,79 @@ fn others_are_served_during_a_pipeline_of_slow_commands() {
 
     rig.finish_work();
     assert_eq!(rig.run(other, &["GET count"]), "$2\r\n30\r\n");
+}
+
+/// `count` times `GET page`, as inline requests and in RESP. The latter are short enough for a cross-client batch.
+fn pipelines_of_pages(count: usize) -> [Vec<u8>; 2] {
+    [b"GET page\r\n".to_vec(), wire(&[b"GET", b"page"])].map(|request| request.repeat(count))
+}
+
+#[test]
+fn up_to_eight_requests_run_together_if_they_are_all_that_has_arrived() {
+    let (mut rig, reader, other) = rig();
+    // A long pipeline comes first, and does not affect the short one after it.
+    for (count, in_first_turn) in [(9, 3), (8, 8)] {
+        for pipeline in pipelines_of_pages(count) {
+            rig.send(reader, &pipeline);
+            rig.send(other, &wire(&[b"PING"]));
+            rig.end_iteration();
+            assert_eq!(rig.received(reader).len(), in_first_turn * PAGE_BYTES);
+
+            rig.finish_work();
+            let rest = rig.received(reader).len();
+            assert_eq!(rest, (count - in_first_turn) * PAGE_BYTES);
+        }
+    }
+}
+
+#[test]
+fn the_end_of_a_long_pipeline_runs_in_turns_too() {
+    let (mut rig, reader, _) = rig();
+    rig.run_one_turn(reader, &["GET page"; 9]);
+    rig.end_iteration();
+    assert_eq!(rig.received(reader).len(), 3 * PAGE_BYTES);
+}
+
+#[test]
+fn an_incomplete_request_counts_towards_a_short_pipeline() {
+    for (count, in_first_turn) in [(7, 7), (8, 3)] {
+        let (mut rig, reader, _) = rig();
+        let [_, pipeline] = pipelines_of_pages(count);
+        rig.send(reader, &[&pipeline[..], b"*2\r\n$3\r\nGE"].concat());
+        rig.end_iteration();
+        assert_eq!(rig.received(reader).len(), in_first_turn * PAGE_BYTES);
+    }
+}
+
+#[test]
+fn eight_slow_commands_run_together_also_after_a_wait() {
+    let (mut rig, writer, other) = rig();
+    rig.engine.server.clock_ns = ticking;
+    assert_eq!(
+        rig.run_one_turn(writer, &["INCR count"; 8]).lines().count(),
+        8
+    );
+
+    rig.run(other, &["CLIENT PAUSE 1000 WRITE"]);
+    rig.run(writer, &["INCR count"; 8]);
+    rig.run_one_turn(other, &["CLIENT UNPAUSE"]);
+    assert_eq!(rig.received(writer).lines().count(), 8);
+}
+
+#[test]
+fn a_short_pipeline_ends_at_the_output_limit() {
+    // Only the second limit is large enough to cut a reply.
+    for (limit, pages) in [("300kb", 4), ("2mb", 30)] {
+        let (mut rig, reader, other) = rig();
+        let set = format!("CONFIG SET client-output-buffer-limit \"normal {limit} 0 0\"");
+        assert_eq!(rig.run(other, &[&set]), "+OK\r\n");
+
+        let read = format!("MGET{}", " page".repeat(pages));
+        rig.run_one_turn(reader, &[&read, "DEL page"]);
+        rig.finish_work();
+        assert!(rig.is_closed(reader), "{limit}");
+        assert_eq!(rig.run(other, &["EXISTS page"]), ":1\r\n", "{limit}");
+    }
 }
 
 #[test]
