@@ -368,6 +368,46 @@ fn a_paused_pipeline_keeps_its_order(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+fn a_client_that_leaves_during_a_pause_takes_its_requests_with_it(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut pauser = server.client()?;
+    pauser.expect("CLIENT PAUSE 100000 WRITE", "+OK\r\n")?;
+
+    let mut first = server.client()?;
+    first.send(&["INCR", "n"])?;
+    first.finish_sending()?;
+    ensure!(first.read_to_close()?.is_empty());
+
+    let mut retry = server.client()?;
+    retry.send(&["INCR", "n"])?;
+    pauser.expect("CLIENT UNPAUSE", "+OK\r\n")?;
+    ensure!(retry.read()?.integer() == Some(1));
+    Ok(())
+}
+
+fn the_reads_of_a_client_that_has_gone_are_skipped(setup: &Setup) -> Result<()> {
+    /// More than the server stores for a client that waits, so only a failed send shows that the client has gone.
+    const READS: usize = 300;
+    let server = setup.start()?;
+    let mut other = server.client()?;
+    let padding = "x".repeat(600);
+    let script = "local from = redis.call('TIME')[2] \
+                  repeat until (redis.call('TIME')[2] - from) % 1e6 > 5000";
+    let read = dovetail_tests::value::request(&["EVAL_RO", script, "0", &padding]);
+
+    let mut leaver = server.client()?;
+    leaver.send_raw(&read.repeat(READS))?;
+    leaver.read()?;
+    drop(leaver);
+    other.await_clients(1)?;
+
+    let stats = other.say("INFO commandstats")?.text();
+    let (_, calls) = stats.split_once("eval_ro:calls=").context("a count")?;
+    let calls: usize = calls.split(',').next().context("a count")?.parse()?;
+    ensure!(calls < READS / 2, "{calls} reads have run");
+    Ok(())
+}
+
 fn monitor_shows_the_commands_of_other_clients(setup: &Setup) -> Result<()> {
     let server: Server = setup.start()?;
     let mut monitor = server.client()?;
@@ -416,5 +456,7 @@ each_poller!(
     client_unblock_replies_null_or_an_error,
     client_pause_all_delays_every_command,
     a_paused_pipeline_keeps_its_order,
+    a_client_that_leaves_during_a_pause_takes_its_requests_with_it,
+    the_reads_of_a_client_that_has_gone_are_skipped,
     monitor_shows_the_commands_of_other_clients,
 );

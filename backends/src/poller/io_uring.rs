@@ -120,7 +120,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         );
 
         match conn.send_queued(self.ring.calls_mut()) {
-            Err(fault) => return self.fail(id, fault),
+            Err(fault) => return self.on_send_failed(id, fault),
             Ok(None) => {}
             Ok(Some(_)) if conn.can_finish_closing() => return self.end_connection(id),
             Ok(Some(progress)) => self.sockets.report(progress),
@@ -183,6 +183,13 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         }
     }
 
+    #[cold]
+    fn on_send_failed(&mut self, id: ConnId, fault: SystemError) {
+        if !self.sockets.outlive_peer(id, fault) {
+            self.fail(id, fault);
+        }
+    }
+
     /// Ends the gracefully closing connections that have no unsent replies.
     fn finish_closing(&mut self) {
         for id in std::mem::take(&mut self.closing) {
@@ -235,9 +242,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             }
             Some(errno) => {
                 self.ring.recycle(finished.reply);
-                if let Err(fault) = conn.on_send_failed(SystemError::new("send", errno)) {
-                    return self.fail(id, fault);
-                }
+                return self.on_send_failed(id, SystemError::new("send", errno));
             }
         }
 
@@ -517,7 +522,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
                 } else {
                     match conn.send_first(reply, self.ring.calls_mut()) {
                         Ok(()) => self.watch_writable(id),
-                        Err(fault) => self.fail(id, fault),
+                        Err(fault) => self.on_send_failed(id, fault),
                     }
                 }
             }

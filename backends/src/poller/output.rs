@@ -1,7 +1,8 @@
 //! The replies that wait for room in a socket, and how every poller sends them.
 
-use super::sockets::{Conn, Phase, REPLY_KEPT_BYTES};
+use super::sockets::{Conn, REPLY_KEPT_BYTES, Sockets};
 use crate::sys::{is_interrupted, socket, would_block};
+use dovetail_base::ConnId;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{CATCH_UP_BYTES, CallCounts, Event, SystemError};
 use std::collections::VecDeque;
@@ -140,7 +141,7 @@ impl Conn {
     /// Sends a reply on a connection that has no queued replies. Bytes that the kernel does not take are queued.
     ///
     /// # Errors
-    /// When the connection must end.
+    /// When the send fails. Pass the error to [`Sockets::outlive_peer`].
     #[inline]
     pub(super) fn send_first(
         &mut self,
@@ -158,7 +159,7 @@ impl Conn {
             Err(fault) if would_block(fault) || is_interrupted(fault) => 0,
             Err(fault) => {
                 reply.clear(REPLY_KEPT_BYTES);
-                return self.on_send_failed(fault);
+                return Err(fault);
             }
         };
         self.output.push(reply, sent);
@@ -169,7 +170,7 @@ impl Conn {
     /// Sends queued replies, now that the socket has room. Returns the event that reports the progress, if there is any.
     ///
     /// # Errors
-    /// When the connection must end.
+    /// When the send fails. Pass the error to [`Sockets::outlive_peer`].
     pub(super) fn send_queued(
         &mut self,
         calls: &mut CallCounts,
@@ -197,7 +198,7 @@ impl Conn {
             let sent = match socket::send_vectored(self.fd.as_fd(), &pieces[..used]) {
                 Ok(sent) => sent,
                 Err(fault) if would_block(fault) || is_interrupted(fault) => break,
-                Err(fault) => return self.on_send_failed(fault),
+                Err(fault) => return Err(fault),
             };
             self.output.advance(sent);
             if sent < offered {
@@ -207,20 +208,22 @@ impl Conn {
         }
         Ok(())
     }
+}
 
+impl Sockets {
     /// Handles a failed send. If the peer has gone, the kernel may still have its last input. The output is dropped then,
-    /// and the connection ends when that input is read.
-    ///
-    /// # Errors
-    /// `fault`, if the connection must end now.
-    pub(super) fn on_send_failed(&mut self, fault: SystemError) -> Result<(), SystemError> {
+    /// and the connection ends when that input is read. Returns false if the connection must end now.
+    pub(super) fn outlive_peer(&mut self, id: ConnId, fault: SystemError) -> bool {
         let is_gone = matches!(fault.errno, libc::EPIPE | libc::ECONNRESET);
-        if !is_gone || self.phase != Phase::Open {
-            return Err(fault);
-        }
-        self.note_fault(fault);
-        self.output.clear();
-        Ok(())
+        let Some(conn) = self.table.get_open(id).filter(|_| is_gone) else {
+            return false;
+        };
+
+        conn.note_fault(fault);
+        conn.output.clear();
+        self.report(Event::OutputLost { conn: id });
+        self.report(Event::Drained { conn: id });
+        true
     }
 }
 

@@ -195,13 +195,22 @@ impl<S: ReadySource> Readiness<S> {
         }
     }
 
+    #[cold]
+    fn on_send_failed(&mut self, id: ConnId, fault: SystemError) {
+        if self.sockets.outlive_peer(id, fault) {
+            self.update_interest(id);
+        } else {
+            self.fail(id, fault);
+        }
+    }
+
     /// Sends waiting replies, now that the socket is writable.
     fn flush(&mut self, id: ConnId) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
             return;
         };
         match conn.send_queued(&mut self.calls) {
-            Err(fault) => return self.fail(id, fault),
+            Err(fault) => return self.on_send_failed(id, fault),
             Ok(None) => {}
             Ok(Some(_)) if conn.can_finish_closing() => return self.end_connection(id),
             Ok(Some(progress)) => self.sockets.report(progress),
@@ -588,7 +597,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
                 match conn.send_first(reply, &mut self.calls) {
                     Ok(()) if conn.output.unsent > 0 => self.update_interest(id),
                     Ok(()) => {}
-                    Err(fault) => self.fail(id, fault),
+                    Err(fault) => self.on_send_failed(id, fault),
                 }
             }
             _ => conn.output.push(reply, 0),

@@ -491,6 +491,7 @@ pub(super) const fn conn_of(event: &Event<'_>) -> Option<ConnId> {
         | Event::EndOfInput { conn }
         | Event::Stalled { conn, .. }
         | Event::Drained { conn }
+        | Event::OutputLost { conn }
         | Event::Closed { conn, .. } => Some(*conn),
         Event::AcceptFailed { .. } | Event::Woken => None,
     }
@@ -520,6 +521,7 @@ pub(super) fn detach(event: Event<'_>) -> Result<Event<'static>, (ConnId, &mut [
         Event::EndOfInput { conn } => Event::EndOfInput { conn },
         Event::Stalled { conn, unsent } => Event::Stalled { conn, unsent },
         Event::Drained { conn } => Event::Drained { conn },
+        Event::OutputLost { conn } => Event::OutputLost { conn },
         Event::Closed { conn, result } => Event::Closed { conn, result },
         Event::Woken => Event::Woken,
     })

@@ -193,6 +193,7 @@ impl<P: SystemPoller> Tls<P> {
             Event::EndOfInput { conn } => self.state.on_end_of_input(conn),
             Event::Stalled { conn, unsent } => self.state.on_stalled(conn, unsent),
             Event::Drained { conn } => self.on_drained(conn),
+            Event::OutputLost { conn } => self.state.on_output_lost(conn),
             Event::Closed { conn, result } => self.state.on_closed(conn, result),
             Event::Filling { conn } => TlsOutput::Event(Event::Filling { conn }),
             Event::Filled { conn, buffer } => TlsOutput::Event(Event::Filled { conn, buffer }),

@@ -3,7 +3,7 @@
 use crate::Engine;
 use crate::client::{
     Origin, SessionFlags, on_accept_failed, on_accepted, on_drained, on_end_of_input, on_filling,
-    on_stalled, remove_client,
+    on_output_lost, on_stalled, remove_client,
 };
 use crate::cluster::is_for_bus;
 use crate::outbound::{ConnectionEvent, Purpose, outbound_event};
@@ -84,6 +84,7 @@ impl Engine {
             Event::EndOfInput { conn } => on_end_of_input(server, conn),
             Event::Stalled { conn, unsent } => on_stalled(server, conn, unsent),
             Event::Drained { conn } => on_drained(&mut server.clients, server.now, conn),
+            Event::OutputLost { conn } => on_output_lost(&mut server.clients, conn),
             Event::Closed { conn, .. } => self.on_closed(conn),
             Event::Connected { .. } | Event::Received { .. } => {}
         }

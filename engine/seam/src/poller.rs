@@ -43,6 +43,7 @@ use std::sync::Arc;
 ///    that the loop does not spin.
 /// 7. *Input outlives its peer.* If a send fails because the peer has gone, the input that the kernel has is still
 ///    delivered, and output is dropped meanwhile. So a paused connection may end only after it is read again.
+///    `OutputLost` reports the failure at once.
 /// 8. *Fairness.* In one iteration, a connection delivers at most its [`Share`] of input, and a listener accepts at most
 ///    [`SocketOptions::accepts_per_iteration`] connections. Ready connections are served in turn, until
 ///    [`ITERATION_BYTES`] end the iteration. A [layer](Layers) may add one client's share that it has buffered.

@@ -23,6 +23,8 @@ pub(crate) struct ConnectionRecord {
     pub(crate) stalled: Option<usize>,
     /// How many times its output has drained.
     pub(crate) drained: u32,
+    /// Whether a send has failed while its input was still to be delivered.
+    pub(crate) has_lost_output: bool,
     /// Whether its peer has closed the sending direction.
     pub(crate) finished: bool,
     /// How it has ended.
@@ -396,6 +398,7 @@ fn note(
         | Event::EndOfInput { conn }
         | Event::Stalled { conn, .. }
         | Event::Drained { conn }
+        | Event::OutputLost { conn }
         | Event::Closed { conn, .. } => conn,
     };
     let known = known.get_mut(&conn).expect("a known connection");
@@ -449,6 +452,7 @@ fn note_known(
             known.stalled = Some(unsent);
         }
         Event::Drained { .. } => known.drained += 1,
+        Event::OutputLost { .. } => known.has_lost_output = true,
         Event::Closed { result, .. } => known.closed = Some(result),
         _ => unreachable!("the others were dealt with above"),
     }

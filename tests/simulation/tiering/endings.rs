@@ -1,7 +1,8 @@
-//! Connections end while their requests wait, and nothing that was received is lost.
+//! Connections end while their requests wait, and no write is lost by accident.
 //!
 //! A run sends writes to cold values, cut off at a random byte: as a primary, or as a client. Meanwhile the server waits
 //! for one or two other things, and the connection ends in some way. Then exactly the complete writes must have run.
+//! Only a client that leaves during CLIENT PAUSE takes its writes with it.
 
 use super::node::{Disks, Node};
 use super::workload::pick;
@@ -246,6 +247,10 @@ fn end_link_to_primary(seed: u64) {
 fn end_client(seed: u64) {
     use Wait::{Computation, Nothing, Pause, StalledDisk};
     let mut run = Run::new(seed, &[Nothing, StalledDisk, Pause, Computation]);
+    // The first request is a write or a transaction with one, so a pause holds back all of them.
+    if run.waits.contains(&Pause) {
+        run.writes.lengths = [100; KEYS];
+    }
     let client = run.node.connect();
     run.send_writes(client);
     let ending = pick(&mut run.rng, &["close", "half-close", "both"]);
@@ -284,6 +289,6 @@ fn a_replica_executes_all_that_it_has_received_however_it_loses_its_primary() {
 }
 
 #[test]
-fn the_writes_of_a_client_are_executed_however_it_leaves() {
+fn the_writes_of_a_client_are_executed_unless_it_leaves_during_a_pause() {
     hold(30, end_client);
 }

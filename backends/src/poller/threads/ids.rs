@@ -135,6 +135,7 @@ impl ConnIds {
             | Event::EndOfInput { conn }
             | Event::Stalled { conn, .. }
             | Event::Drained { conn }
+            | Event::OutputLost { conn }
             | Event::Closed { conn, .. } => *conn = self.machine_id(*conn),
             Event::Woken => {}
             Event::AcceptFailed { .. } | Event::Connected { .. } => {

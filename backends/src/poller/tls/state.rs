@@ -410,6 +410,14 @@ impl TlsState {
         TlsOutput::Event(Event::Stalled { conn, unsent })
     }
 
+    /// Handles a failed send. During the handshake, the engine does not know the connection.
+    pub(super) fn on_output_lost(&self, conn: ConnId) -> TlsOutput {
+        match self.sessions.get(conn) {
+            Some(session) if session.phase != Phase::Open => TlsOutput::Again,
+            _ => TlsOutput::Event(Event::OutputLost { conn }),
+        }
+    }
+
     /// Handles a connection that the wrapped poller has closed.
     pub(super) fn on_closed(&mut self, conn: ConnId, result: Result<(), SystemError>) -> TlsOutput {
         let Some(session) = self.sessions.remove(conn) else {

@@ -423,7 +423,10 @@ impl Machine for ClusterBus {
                 let line = format!("Accepting a connection of another node: {error}");
                 self.state.host.log(log_event::CLUSTER_BAD_INPUT, &line);
             }
-            Event::Filling { .. } | Event::Filled { .. } | Event::Woken => {}
+            Event::Filling { .. }
+            | Event::Filled { .. }
+            | Event::OutputLost { .. }
+            | Event::Woken => {}
         }
 
         self.state.links.move_actions(&mut out.actions);

@@ -11,8 +11,8 @@ group! {
         /// Maximum number of connected clients. Further clients get an error and are disconnected. The server
         /// lowers this limit at startup if the system does not allow enough open files. Two kinds of
         /// connection do not count, and are closed to make room for clients: unfinished TLS handshakes, and
-        /// up to 10,000 clients that disconnected while their requests were waiting, for example during a
-        /// pause. A disconnected client that has not logged in does count while its requests run.
+        /// up to 10,000 clients that disconnected while their requests were waiting, for example for a slow
+        /// disk. A disconnected client that has not logged in does count while its requests run.
         maxclients: u32 = 10_000,
         "maxclients", int(1, u32::MAX as i64), Mutable(Process, SocketOptions), Live;
 

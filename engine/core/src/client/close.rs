@@ -1,12 +1,18 @@
 //! Frees clients that have disconnected, or that the server disconnects (`freeClient` in Redis).
 //!
-//! Invariant: the requests that a client has delivered are executed, whatever they wait for and however the client ends
-//! its connection. There are three exceptions. A command such as BLPOP takes no data for a client that may never read them,
-//! and the requests behind it are dropped with it. A closed client that has to log in gets only a few requests for that.
-//! And a client that the server disconnects runs no further request.
+//! | the client | its requests that have not run |
+//! | --- | --- |
+//! | closes or half-closes, which look the same | run, and get their replies |
+//! | resets the connection, or a send to it fails | run, except for reads |
+//! | is disconnected by the server, as with CLIENT KILL | are dropped |
+//!
+//! Three things end the requests of a client in the first two rows. One of them is held back by CLIENT PAUSE or a failover:
+//! the client has probably timed out, and will send it again. One of them is a command such as BLPOP, which takes no data for a
+//! client that may never read them. Or the client has to log in, and has used up the few requests that it gets for that.
 
 use super::flags::SessionFlags;
 use super::reply::is_close_delayed;
+use super::waiting::Awaited;
 use crate::blocking::{Blocked, UnblockReason};
 use crate::client::Clients;
 use crate::ctx::ServerCtx;
@@ -94,6 +100,9 @@ fn has_requests_left(server: &ServerState, id: ConnId) -> bool {
         Some(_) => has_input,
         // The client waits for its script, or for DEBUG RELOAD.
         None if is_blocked => !server.debug_children.contains(&id),
+        None if conn.session.awaited == Some(Awaited::EndOfPause) => {
+            !server.clients.has_requested_pause()
+        }
         None => conn.session.awaited.is_some(),
     }
 }
@@ -118,6 +127,13 @@ pub(crate) fn on_end_of_input(server: &mut ServerState, id: ConnId) {
     server.clients.half_close(id);
     // Do not wait for the end of the iteration: another client might push an element before.
     close_if_peer_finished(server, id);
+}
+
+/// Handles a failed send to a client whose input has not ended yet.
+pub(crate) fn on_output_lost(clients: &mut Clients, id: ConnId) {
+    if let Some(session) = clients.session_mut(id) {
+        session.set_flags(SessionFlags::OUTPUT_LOST);
+    }
 }
 
 /// If the client has closed its sending side and all its requests have run, closes the connection after the replies.

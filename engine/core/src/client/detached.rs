@@ -2,12 +2,8 @@
 
 use super::connection::Conn;
 use super::flags::SessionFlags;
-use super::waiting::Awaited;
 use dovetail_base::ConnId;
-use std::collections::BTreeMap;
-
-/// The most input that closed clients without a login may hold together while they are exempt from `maxclients`.
-const STRANGER_INPUT_BYTES_MAX: usize = 16 << 20;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The connections without a slot. The lookups are never inlined, so that those by slot stay small.
 #[derive(Debug, Default)]
@@ -15,11 +11,10 @@ pub(super) struct Detached {
     /// The few connections on which the server runs commands itself, such as those of its primary.
     #[expect(clippy::vec_box, reason = "a connection is large, and comes in a box")]
     internal: Vec<Box<Conn>>,
-    /// Closed clients whose requests still wait. Thousands may give up during one pause.
+    /// Closed clients whose requests still wait. Thousands may give up during one stall of the disk.
     gone: BTreeMap<ConnId, Box<Conn>>,
-    /// Those of them that are exempt from `maxclients`, each with its share of `stranger_input_bytes`.
-    exempt: BTreeMap<ConnId, usize>,
-    stranger_input_bytes: usize,
+    /// Those of them that are exempt from `maxclients`.
+    exempt: BTreeSet<ConnId>,
 }
 
 impl Detached {
@@ -35,28 +30,14 @@ impl Detached {
 
     /// Decides again whether `id` is exempt from `maxclients`, if it is a closed client. Call it after its requests have run.
     ///
-    /// Without a login it is not, or strangers could queue any amount of work. During a pause it is, because the request that
-    /// waits may be its AUTH, and the retries of an application must not lock everybody out.
+    /// Without a login it is not, or strangers could queue any amount of work.
     pub(super) fn update_exemption(&mut self, id: ConnId) {
-        self.end_exemption(id);
-        let Some(conn) = self.gone.get(&id) else {
-            return;
-        };
-        if !conn.session.has(SessionFlags::UNAUTHENTICATED) {
-            self.exempt.insert(id, 0);
-            return;
+        let conn = self.gone.get(&id);
+        if conn.is_some_and(|conn| !conn.session.has(SessionFlags::UNAUTHENTICATED)) {
+            self.exempt.insert(id);
+        } else {
+            self.exempt.remove(&id);
         }
-
-        let bytes = conn.input.len();
-        let fits = self.stranger_input_bytes + bytes <= STRANGER_INPUT_BYTES_MAX;
-        if fits && conn.session.awaited == Some(Awaited::EndOfPause) {
-            self.exempt.insert(id, bytes);
-            self.stranger_input_bytes += bytes;
-        }
-    }
-
-    fn end_exemption(&mut self, id: ConnId) {
-        self.stranger_input_bytes -= self.exempt.remove(&id).unwrap_or(0);
     }
 
     /// The number of closed clients that are exempt from `maxclients`.
@@ -77,7 +58,7 @@ impl Detached {
     }
 
     pub(super) fn remove(&mut self, id: ConnId) -> Option<Box<Conn>> {
-        self.end_exemption(id);
+        self.exempt.remove(&id);
         match self.internal.iter().position(|conn| conn.id == id) {
             Some(index) => Some(self.internal.remove(index)),
             None => self.gone.remove(&id),

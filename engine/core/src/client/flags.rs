@@ -117,6 +117,8 @@ bitflags! {
 
         /// A turn has ended in the middle of the stored input, so its rest is no short pipeline.
         const LONG_PIPELINE = 1 << 49;
+        /// No reply can reach the client any more, so its reads are skipped. The poller may still have input of it.
+        const OUTPUT_LOST = 1 << 50;
     }
 }
 
@@ -164,6 +166,7 @@ impl SessionFlags {
         .union(Self::DISCOVERY)
         .union(Self::IMPORT_SOURCE)
         .union(Self::ABANDONED)
+        .union(Self::OUTPUT_LOST)
         .union(Self::TESTED);
     /// If any of these flags is set, a command needs an extra check, or its keys must be remembered for CLIENT
     /// TRACKING.

@@ -42,7 +42,9 @@ mod waiting;
 pub(crate) use accept::{on_accept_failed, on_accepted};
 pub(crate) use adopt::{adopt_client, can_adopt};
 pub(crate) use check::check;
-pub(crate) use close::{close_marked_connections, kill_client, on_end_of_input, remove_client};
+pub(crate) use close::{
+    close_marked_connections, kill_client, on_end_of_input, on_output_lost, remove_client,
+};
 pub(crate) use connection::{Conn, no_socket};
 pub(crate) use discovery_port::check_discovery_command;
 pub(crate) use eviction::{has_clients_to_close, limit_clients};

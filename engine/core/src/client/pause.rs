@@ -77,6 +77,15 @@ impl Throttle {
 }
 
 impl Clients {
+    /// Whether an operator has asked for a pause: with CLIENT PAUSE, a failover or a shutdown. A client that leaves meanwhile
+    /// takes its requests with it, as in Redis. The server's own pauses are no reason to lose a write.
+    pub(super) const fn has_requested_pause(&self) -> bool {
+        self.pause.is_some()
+            || self.has_write_pause(WritePause::Failover)
+            || self.has_write_pause(WritePause::Takeover)
+            || self.has_write_pause(WritePause::Shutdown)
+    }
+
     /// Whether writes may stay paused for long. Short pauses, such as those of MIGRATE, can follow each other closely, so work
     /// that started again after each might never end.
     pub(crate) fn has_long_pause(&self, now: Micros) -> bool {

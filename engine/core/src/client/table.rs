@@ -339,7 +339,10 @@ impl Clients {
         let Some(conn) = self.get_mut(id) else {
             return;
         };
-        let flags = SessionFlags::GONE | SessionFlags::HALF_CLOSED | SessionFlags::ABANDONED;
+        let flags = SessionFlags::GONE
+            | SessionFlags::HALF_CLOSED
+            | SessionFlags::ABANDONED
+            | SessionFlags::OUTPUT_LOST;
         conn.session.flags.insert(flags);
         (conn.output, conn.delayed) = Default::default();
         conn.has_replies = false;

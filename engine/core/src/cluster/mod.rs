@@ -341,6 +341,7 @@ pub(crate) fn is_for_bus(server: &ServerState, event: &Event<'_>) -> bool {
         | Event::EndOfInput { conn }
         | Event::Stalled { conn, .. }
         | Event::Drained { conn }
+        | Event::OutputLost { conn }
         | Event::Closed { conn, .. }
         | Event::Connected { conn, .. } => {
             server.clients.get(*conn).is_none() && bus.has_connection(*conn)

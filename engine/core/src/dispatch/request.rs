@@ -19,7 +19,7 @@ use crate::pubsub::send_own_messages;
 use crate::tiering::Values;
 use crate::timers::refresh_time;
 use crate::tracking::begin_tracked_request;
-use crate::transaction::queue_command;
+use crate::transaction::{discard_transaction, queue_command};
 use dovetail_command::CommandId;
 use dovetail_command::spec::Traits;
 use dovetail_command::table::LookupError;
@@ -141,6 +141,12 @@ impl Dispatcher<'_> {
                 return flow;
             }
             Err(Refusal::Postponed(awaited)) => return postpone(ctx, awaited),
+            Err(Refusal::Skipped) => {
+                if runs_queue(ctx, command) {
+                    discard_transaction(ctx);
+                }
+                return Flow::Continue;
+            }
             Err(Refusal::Closing) => return Flow::Halt,
         }
 

@@ -2,6 +2,7 @@
 
 use super::replication::rig_with;
 use super::{Rig, parts_with};
+use crate::client::Awaited;
 use dovetail_config::Rename;
 use dovetail_seam::poller::Event;
 
@@ -134,39 +135,24 @@ fn retries_whose_login_waits_for_a_pause_lock_nobody_out() {
             assert_eq!(rig.run(client, &["AUTH old", "INCR n"]), "");
             leave(&mut rig, client);
         }
+        assert!(has_room(&mut rig));
 
         rig.advance_ms(2000);
-        assert_eq!(rig.run(admin, &["GET n"]), "$1\r\n9\r\n");
+        assert_eq!(rig.run(admin, &["GET n"]), "$-1\r\n");
     }
 }
 
 #[test]
-fn strangers_who_leave_during_a_pause_get_only_a_few_requests() {
+fn a_stranger_who_has_left_gets_only_a_few_requests() {
     let (mut rig, admin) = with_password();
-    rig.run(admin, &["CLIENT PAUSE 1000 ALL"]);
-    for _ in 0..9 {
-        let client = rig.connect();
-        assert_eq!(rig.run(client, &["AUTH wrong"; 100]), "");
-        rig.closed(client);
-    }
+    let client = rig.connect();
+    let conn = rig.peers[client].id;
+    rig.engine.server.clients.park(conn, Awaited::Turn);
+    rig.send(client, &b"AUTH wrong\r\n".repeat(100));
+    let result = Ok(());
+    rig.event(Event::Closed { conn, result });
 
-    rig.advance_ms(2000);
+    rig.finish_work();
     let stats = rig.run(admin, &["INFO stats"]);
-    assert!(stats.contains("acl_access_denied_auth:72\r\n"), "{stats}");
-    assert!(has_room(&mut rig));
-}
-
-#[test]
-fn strangers_who_leave_much_input_during_a_pause_keep_their_places() {
-    let (mut rig, admin) = with_password();
-    rig.run(admin, &["CLIENT PAUSE 1000 ALL"]);
-    // Each leaves 3 MB, so five of them are exempt.
-    let requests = b"AUTH wrong\r\n".repeat(250_000);
-    for _ in 0..7 {
-        assert!(has_room(&mut rig));
-        let client = rig.connect();
-        rig.send(client, &requests);
-        rig.closed(client);
-    }
-    assert!(!has_room(&mut rig));
+    assert!(stats.contains("acl_access_denied_auth:8\r\n"), "{stats}");
 }

@@ -1,8 +1,11 @@
-//! A received request is executed, whatever it waits for and however its connection ends.
+//! What becomes of received requests when their connection ends; `client::close` has the rules.
 //! `tests/simulation/tiering/endings.rs` crosses these at random, and with cold values.
 
-use super::replication::{HISTORY, follow_primary, greet, info, rig_with, stream_position};
+use super::replication::{
+    HISTORY, attach_replica, follow_primary, greet, info, rig_with, stream_position,
+};
 use super::*;
+use crate::client::{Awaited, Throttle, WritePause};
 
 const SET: [&[u8]; 3] = [b"SET", b"a", b"1"];
 
@@ -74,11 +77,124 @@ fn only_a_command_that_makes_a_replica_leave_its_primary_ends_its_pause() {
     assert_eq!(rig.run(client, &["EXISTS a"]), ":1\r\n");
 }
 
+impl Rig {
+    /// Makes writes wait for flow control, or lets them run.
+    fn throttle(&mut self, is_throttled: bool) {
+        let clients = &mut self.engine.server.clients;
+        clients.set_throttled(Throttle::Replicas, is_throttled);
+        self.end_iteration();
+    }
+
+    /// A send to a peer fails, and the iteration ends.
+    fn lose_output(&mut self, peer: usize) {
+        let conn = self.peers[peer].id;
+        self.event(Event::OutputLost { conn });
+        self.end_iteration();
+    }
+}
+
 #[test]
-fn clients_that_have_left_during_a_pause_do_not_lock_out_new_ones() {
+fn a_client_that_leaves_during_a_pause_or_a_failover_takes_its_requests_with_it() {
+    for (begin, end) in [
+        ("CLIENT PAUSE 1000 WRITE", "CLIENT UNPAUSE"),
+        ("FAILOVER", "FAILOVER ABORT"),
+    ] {
+        for leave in [Rig::finish, Rig::closed] {
+            let (mut rig, admin) = rig_with(&[]);
+            attach_replica(&mut rig);
+            assert_eq!(rig.run(admin, &["SET n 0", begin]), "+OK\r\n+OK\r\n");
+
+            let [first, retry] = [rig.connect(), rig.connect()];
+            assert_eq!(rig.run(first, &["EXISTS n", "INCR n", "INCR n"]), ":1\r\n");
+            let clients = rig.engine.server.clients.len();
+            leave(&mut rig, first);
+            rig.end_iteration();
+            assert_eq!(rig.engine.server.clients.len(), clients - 1, "{begin}");
+
+            rig.run(retry, &["INCR n"]);
+            rig.run(admin, &[end]);
+            assert_eq!(rig.received(retry), ":1\r\n", "{begin}");
+        }
+    }
+}
+
+#[test]
+fn a_pause_also_drops_the_writes_that_reach_it_after_their_client_has_left() {
+    for leave in [Rig::finish, Rig::closed] {
+        let (mut rig, admin) = rig_with(&[]);
+        rig.run(admin, &["CLIENT PAUSE 1000 WRITE"]);
+        rig.engine.server.clock_ns = expiry::ticking;
+        let client = rig.connect();
+        rig.run_one_turn(client, &[&["PING"; 30][..], &["SET k v"]].concat());
+        leave(&mut rig, client);
+        rig.finish_work();
+
+        rig.advance_ms(2000);
+        assert_eq!(rig.run(admin, &["EXISTS k"]), ":0\r\n");
+    }
+}
+
+#[test]
+fn a_pause_that_the_server_has_begun_itself_loses_no_write() {
+    for leave in [Rig::finish, Rig::closed] {
+        let (mut rig, admin) = rig_with(&[]);
+        let client = rig.connect();
+        let server = &mut rig.engine.server;
+        server.set_write_pause(WritePause::Migration, true);
+        rig.send(client, b"SET k v\r\n");
+        let conn = rig.peers[client].id;
+        assert!(rig.engine.server.clients.awaits(conn, Awaited::EndOfPause));
+        leave(&mut rig, client);
+
+        let server = &mut rig.engine.server;
+        server.set_write_pause(WritePause::Migration, false);
+        rig.end_iteration();
+        assert_eq!(rig.run(admin, &["EXISTS k"]), ":1\r\n");
+    }
+}
+
+#[test]
+fn only_the_reads_of_a_client_that_can_get_no_reply_are_skipped() {
+    let requests = [
+        "INCR n",
+        "GET n",
+        "EVAL_RO \"return redis.call('GET', 'n')\" 0",
+        "MULTI",
+        "GET n",
+        "EXEC",
+        "SELECT 1",
+        "MULTI",
+        "STRLEN n",
+        "INCR n",
+        "EXEC",
+        "INCR n",
+    ];
+    let endings = [
+        (Rig::finish as fn(&mut Rig, usize), true),
+        (Rig::closed, false),
+        (Rig::lose_output, false),
+    ];
+    for (leave, runs_reads) in endings {
+        let (mut rig, admin) = rig_with(&[]);
+        let client = rig.connect();
+        rig.throttle(true);
+        rig.run(client, &requests);
+        leave(&mut rig, client);
+        rig.throttle(false);
+
+        let stats = rig.run(admin, &["INFO commandstats"]);
+        assert_eq!(stats.contains("cmdstat_get:"), runs_reads, "{stats}");
+        assert!(stats.contains("cmdstat_incr:calls=3,"), "{stats}");
+        let replies = rig.run(admin, &["SELECT 1", "GET n"]);
+        assert_eq!(replies, "+OK\r\n$1\r\n2\r\n");
+    }
+}
+
+#[test]
+fn clients_that_have_left_during_a_wait_do_not_lock_out_new_ones() {
     for leave in [Rig::finish, Rig::closed] {
         let (mut rig, admin) = rig_with(&[(b"maxclients", b"3"), (b"maxclients-reserved", b"0")]);
-        rig.run(admin, &["CLIENT PAUSE 1000 WRITE"]);
+        rig.throttle(true);
         for _ in 0..9 {
             let client = rig.connect();
             assert_eq!(rig.run(client, &["EXISTS n", "INCR n"]), ":0\r\n");
@@ -89,33 +205,22 @@ fn clients_that_have_left_during_a_pause_do_not_lock_out_new_ones() {
             rig.end_iteration();
             assert_eq!(rig.is_closed(client), is_refused);
         }
-        rig.advance_ms(2000);
+        rig.throttle(false);
         assert_eq!(rig.run(admin, &["GET n"]), "$1\r\n9\r\n");
         assert_eq!(rig.engine.server.clients.counted(), 3);
     }
 }
 
 #[test]
-fn a_half_closed_client_gets_the_replies_that_have_waited_for_a_pause() {
-    let (mut rig, admin) = rig_with(&[]);
-    let client = rig.connect();
-    rig.run(admin, &["CLIENT PAUSE 1000 ALL"]);
-    rig.run(client, &["SET k v", "GET k"]);
-    rig.finish(client);
-    rig.advance_ms(2000);
-    assert_eq!(rig.received(client), "+OK\r\n$1\r\nv\r\n");
-    assert!(rig.is_closed(client));
-}
-
-#[test]
-fn a_blocking_command_takes_nothing_for_a_client_that_has_left_during_a_pause() {
-    for leave in [Rig::finish, Rig::closed] {
+fn a_blocking_command_takes_nothing_for_a_client_that_has_left_during_a_wait() {
+    for leave in [Rig::finish, Rig::closed, Rig::lose_output] {
         let (mut rig, admin) = rig_with(&[]);
         let client = rig.connect();
-        rig.run(admin, &["RPUSH l x", "CLIENT PAUSE 1000 WRITE"]);
+        rig.run(admin, &["RPUSH l x"]);
+        rig.throttle(true);
         rig.run(client, &["SET k v", "BLPOP l 0"]);
         leave(&mut rig, client);
-        rig.advance_ms(2000);
+        rig.throttle(false);
         assert_eq!(rig.run(admin, &["EXISTS k l"]), ":2\r\n");
         assert_eq!(rig.engine.server.clients.len(), 1);
     }
@@ -153,17 +258,12 @@ fn the_requests_of_a_client_that_has_left_end_with_its_user_or_by_client_kill() 
     for order in ["ACL DELUSER ann", "CLIENT KILL USER ann"] {
         let (mut rig, admin) = rig_with(&[]);
         let client = rig.connect();
-        rig.run(
-            admin,
-            &[
-                "ACL SETUSER ann on nopass ~* +@all",
-                "CLIENT PAUSE 1000 WRITE",
-            ],
-        );
+        rig.run(admin, &["ACL SETUSER ann on nopass ~* +@all"]);
+        rig.throttle(true);
         rig.run(client, &["AUTH ann any", "SET k v"]);
         rig.closed(client);
         assert_eq!(rig.run(admin, &[order]), ":1\r\n");
-        rig.advance_ms(2000);
+        rig.throttle(false);
         assert_eq!(rig.run(admin, &["EXISTS k"]), ":0\r\n", "{order}");
         assert_eq!(rig.engine.server.clients.len(), 1);
     }

@@ -89,6 +89,12 @@ pub enum Event<'a> {
         /// The connection.
         conn: ConnId,
     },
+    /// A send has failed because the peer has gone, so nobody reads the output. The remaining input follows, and then
+    /// `Closed`. Each further send can repeat this event.
+    OutputLost {
+        /// The connection.
+        conn: ConnId,
+    },
     /// The connection is closed. This is its last event; the `slot` of its id may be reused from now on.
     Closed {
         /// The connection.

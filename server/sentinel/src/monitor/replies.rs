@@ -20,6 +20,7 @@ impl Monitor {
             | Event::EndOfInput { conn }
             | Event::Closed { conn, .. }
             | Event::Stalled { conn, .. }
+            | Event::OutputLost { conn }
             | Event::Drained { conn } => connections.outbound.ticket_of(*conn),
             _ => None,
         };

@@ -401,7 +401,11 @@ impl SimPoller {
             Transfer::WouldBlock => {}
             Transfer::End | Transfer::Broken => match self.sockets.get_mut(id) {
                 // The connection fails when its input is read.
-                Some(conn) if conn.phase == Phase::Open => conn.output = VecDeque::new(),
+                Some(conn) if conn.phase == Phase::Open => {
+                    conn.output = VecDeque::new();
+                    let event = Event::OutputLost { conn: id };
+                    self.sockets.pending_events.push_back(event);
+                }
                 _ => self.fail(id, "send"),
             },
         }

@@ -128,6 +128,13 @@ pub fn a_failed_send_drops_no_input<S: Environment>() {
         fixture.send(conn, b"for a closed connection");
         fixture.run_idle_iterations();
     }
+    // A layer that has read to the end of the input may already have closed the connection.
+    fixture.repeat_until("the failure is reported despite the pause", |fixture| {
+        fixture.send(conn, b"for a closed connection");
+        fixture.run_idle_iterations();
+        let known = &fixture.known[&conn];
+        known.has_lost_output || known.closed.is_some()
+    });
     fixture.pause(conn, Reading::On);
     let _ = fixture.until_closed(conn);
     assert_eq!(fixture.received(conn), b"last words");

@@ -107,6 +107,8 @@ pub(crate) enum Refusal {
     /// The request must wait: for the end of a pause, of a long computation or of a SCRIPT DEBUG session, or for the
     /// primary's changes.
     Postponed(Awaited),
+    /// The request only reads, and its reply could not reach the client.
+    Skipped,
     /// The connection is being closed: there is no reply.
     Closing,
 }
@@ -195,7 +197,9 @@ pub(crate) fn admit_client(
     }
     // The client may have given up on its replies, so a command like BLPOP must not take data for
     // it.
-    if flags.intersects(SessionFlags::ABANDONED) && takes_or_blocks(ctx, flags, command) {
+    if flags.intersects(SessionFlags::ABANDONED | SessionFlags::OUTPUT_LOST)
+        && takes_or_blocks(ctx, flags, command)
+    {
         ctx.server.clients.close_after_reply(ctx.conn);
         return Err(Refusal::Closing);
     }
@@ -213,6 +217,9 @@ pub(crate) fn admit_client(
     check_slots(ctx, flags, command, args)?;
     check_redirect(ctx, flags, command, args)?;
     check_modes(ctx, flags, command, args)?;
+    if flags.intersects(SessionFlags::OUTPUT_LOST) && only_replies(ctx, command, args) {
+        return Err(Refusal::Skipped);
+    }
 
     let request = request_flags(ctx, command, args);
     check_persistence(ctx, command, request)?;
@@ -271,6 +278,25 @@ fn takes_or_blocks(ctx: &ServerCtx<'_>, session: SessionFlags, command: CommandI
     flags.intersects(Flags::BLOCKING)
         && flags.intersects(Flags::WRITE)
         && !session.intersects(SessionFlags::MULTI)
+}
+
+/// Whether a request has no effect but its reply: a read that does not block, or the EXEC of such reads. Inside MULTI a read is
+/// still queued, because its checks can abort the transaction.
+fn only_replies(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
+    let is_read = |command, args: &Args<'_>| {
+        let flags = effective_flags(ctx, command, args);
+        flags.intersects(USES_DATA)
+            && !flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE | Flags::BLOCKING)
+    };
+
+    let mut queue = commands_of_exec(ctx, command).iter();
+    match ctx.multi() {
+        None => is_read(command, args),
+        Some(_) => {
+            runs_queue(ctx, command)
+                && queue.all(|queued| is_read(queued.command, &queued.args.args()))
+        }
+    }
 }
 
 /// Checks a command of a client that was accepted beyond `maxclients`, which may run only server, connection and

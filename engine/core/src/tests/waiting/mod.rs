@@ -41,26 +41,36 @@ fn a_long_pipeline_is_read_no_faster_than_it_runs() {
 }
 
 #[test]
-fn received_requests_run_after_a_disconnect() {
+fn received_writes_run_after_a_disconnect_unless_a_pause_holds_them_back() {
     for mut scene in Scene::all() {
         scene.rig.send(scene.client, INCR);
         scene.rig.closed(scene.client);
         scene.finish();
 
-        assert_eq!(scene.ask("GET count"), "$1\r\n1\r\n", "{:?}", scene.awaited);
+        let expected = match scene.awaited {
+            Awaited::EndOfPause => "$-1\r\n",
+            _ => "$1\r\n1\r\n",
+        };
+        assert_eq!(scene.ask("GET count"), expected, "{:?}", scene.awaited);
         assert!(scene.is_client_gone(), "{:?}", scene.awaited);
     }
 }
 
 #[test]
-fn a_client_that_half_closes_gets_its_replies() {
+fn a_client_that_half_closes_gets_its_replies_unless_a_pause_holds_it_back() {
     for mut scene in Scene::all() {
         scene.rig.send(scene.client, b"ECHO last\r\n");
         scene.rig.finish(scene.client);
         scene.finish();
 
         let replies = scene.rig.received(scene.client);
-        assert!(replies.ends_with("last\r\n"), "{:?}", scene.awaited);
+        let is_served = scene.awaited != Awaited::EndOfPause;
+        assert_eq!(
+            replies.ends_with("last\r\n"),
+            is_served,
+            "{:?}",
+            scene.awaited
+        );
         assert!(scene.is_client_gone(), "{:?}", scene.awaited);
     }
 }
