@@ -170,6 +170,38 @@ fn a_huge_value_is_left_to_the_thread_although_the_queue_is_full() {
 }
 
 #[test]
+fn huge_values_are_left_to_the_thread_whatever_was_deleted_before() {
+    let mass_deletion = "for n = 1, 100 do redis.call('COPY', 'ranking', n) end \
+         for n = 1, 100 do redis.call('UNLINK', n) end redis.call('SET', 'x', 1)";
+    let churn = "for n = 1, 4 do redis.call('COPY', 'one', 'copy') redis.call('DEL', 'copy') end";
+    for (earlier, ends_iteration) in [(mass_deletion, false), (churn, true)] {
+        let (mut rig, [one, _], thread) = rig();
+        add_ranking(&mut rig, one, "ranking", 300);
+        add_ranking(&mut rig, one, "one", 10_000);
+        rig.run(one, &["COPY one two"]);
+        let earlier = format!("EVAL \"{earlier}\" 0");
+
+        let mut requests = vec![&*earlier, "UNLINK one two"];
+        if ends_iteration {
+            rig.run(one, &[requests.remove(0)]);
+        }
+        let before = thread.lazy_free_pending();
+        rig.run(one, &requests);
+        assert_eq!(thread.lazy_free_pending(), before + 2, "{earlier}");
+    }
+}
+
+#[test]
+fn a_database_that_was_swapped_out_is_flushed_lazily() {
+    let (mut rig, [one, _], thread) = rig();
+    rig.run(one, &["SELECT 1", "SET stale 1"]);
+
+    let staging = ["FLUSHDB ASYNC", "SWAPDB 0 1", "FLUSHDB ASYNC"];
+    rig.run(one, &staging);
+    assert_eq!(thread.lazy_free_pending(), 1);
+}
+
+#[test]
 fn huge_values_that_are_deleted_or_expire_together_are_all_left_to_the_thread() {
     let deletions = ["UNLINK one key:1 two", "UNLINK three"];
     let expiries = ["PEXPIRE one 10", "PEXPIRE two 10", "PEXPIRE three 10"];

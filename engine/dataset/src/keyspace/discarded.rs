@@ -3,15 +3,17 @@
 //! Only the end of an iteration empties the queue, but a replay or a script runs thousands of commands in one. So the queue
 //! is bounded where it is filled: whoever makes garbage faster than it is freed pays for it.
 //!
-//! Invariant: the queue exceeds its bound only by a value that is larger than all others together, and by one run of
+//! Values for the background thread have a queue of their own, which is emptied in every iteration. So a huge `UNLINK` stays
+//! lazy however many smaller values wait.
+//!
+//! Invariant: a queue exceeds its bound only by a value that is larger than all others together, and by one run of
 //! deletions with no write between them. Such a run takes no new memory, so `UNLINK` of several huge keys is lazy too.
 
 use crate::value::Value;
-use std::collections::VecDeque;
 
 /// A deleted value with more allocations than this is freed by a background thread, not by the event loop.
 pub const FREED_ON_LOOP_PIECES_MAX: usize = 4096;
-/// The queue is full if its values have more bytes than this.
+/// A queue is full if its values have more bytes than this.
 const BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug)]
@@ -23,53 +25,83 @@ struct Waiting {
 
 #[derive(Debug, Default)]
 pub(super) struct Discarded {
-    /// The values for the background thread are at the front, and the event loop frees from the back.
-    values: VecDeque<Waiting>,
-    bytes: usize,
-    /// The number of writes at the beginning of the current run of deletions.
-    writes_before_run: u64,
-    /// Whether the queue was full then.
-    was_full: bool,
+    for_event_loop: Queue,
+    /// Without a background thread, the event loop frees these too.
+    for_thread: Queue,
 }
 
 impl Discarded {
     #[inline]
-    pub(super) fn len(&self) -> usize {
-        self.values.len()
+    pub(super) const fn len(&self) -> usize {
+        self.for_event_loop.values.len() + self.for_thread.values.len()
     }
 
-    /// Queues a value, or frees it at once if the queue is full. `writes` counts all changes that can take memory.
+    /// Queues a value, or frees it at once if its queue is full. `writes` counts all changes that can take memory.
     pub(super) fn add_or_free(&mut self, value: Value, writes: u64) {
-        let is_full = self.bytes > BYTES_MAX;
-        if writes != self.writes_before_run {
-            self.writes_before_run = writes;
-            self.was_full = is_full;
+        self.queue_of(&value).add_or_free(value, writes);
+    }
+
+    /// Queues a value, whether or not its queue is full.
+    pub(super) fn add(&mut self, value: Value) {
+        self.queue_of(&value).add(value);
+    }
+
+    /// Frees up to `budget` allocations. Returns how many values it finished.
+    pub(super) fn free_some(&mut self, budget: &mut u32) -> u64 {
+        self.for_event_loop.free_some(budget) + self.for_thread.free_some(budget)
+    }
+
+    /// Hands the values with more than `allocations` allocations to `take`. Returns their number.
+    pub(super) fn offload(&mut self, allocations: usize, take: &mut dyn FnMut(Box<Value>)) -> u64 {
+        let mut given = self.for_thread.offload(allocations, take);
+        if allocations < FREED_ON_LOOP_PIECES_MAX {
+            given += self.for_event_loop.offload(allocations, take);
         }
+        given
+    }
+
+    fn queue_of(&mut self, value: &Value) -> &mut Queue {
+        if value.free_effort() > FREED_ON_LOOP_PIECES_MAX {
+            &mut self.for_thread
+        } else {
+            &mut self.for_event_loop
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    values: Vec<Waiting>,
+    bytes: usize,
+    /// The number of writes at the beginning of the current run of deletions.
+    writes_before_run: u64,
+    /// Whether the queue has been full since then.
+    has_stayed_full: bool,
+}
+
+impl Queue {
+    fn add_or_free(&mut self, value: Value, writes: u64) {
+        let is_new_run = std::mem::replace(&mut self.writes_before_run, writes) != writes;
+        self.has_stayed_full = self.bytes > BYTES_MAX && (is_new_run || self.has_stayed_full);
 
         // The client that unlinks a huge value must not stall the server because others have filled the queue.
-        if is_full && self.was_full && value.estimated_memory() <= self.bytes {
+        if self.has_stayed_full && value.estimated_memory() <= self.bytes {
             drop(value);
         } else {
             self.add(value);
         }
     }
 
-    /// Queues a value, whether or not the queue is full.
-    pub(super) fn add(&mut self, value: Value) {
+    fn add(&mut self, value: Value) {
         let bytes = value.estimated_memory();
         self.bytes += bytes;
-        if value.free_effort() > FREED_ON_LOOP_PIECES_MAX {
-            self.values.push_front(Waiting { value, bytes });
-        } else {
-            self.values.push_back(Waiting { value, bytes });
-        }
+        self.values.push(Waiting { value, bytes });
     }
 
-    /// Frees up to `budget` allocations. Returns how many values it finished.
-    pub(super) fn free_some(&mut self, budget: &mut u32) -> u64 {
+    fn free_some(&mut self, budget: &mut u32) -> u64 {
         let mut gone = 0;
         while *budget > 0
-            && let Some(Waiting { value, bytes }) = self.values.back_mut()
+            && let Some(Waiting { value, bytes }) = self.values.last_mut()
         {
             value.drain(budget);
             debug_assert!(
@@ -78,7 +110,7 @@ impl Discarded {
             );
             if value.free_effort() == 0 {
                 self.bytes -= *bytes;
-                self.values.pop_back();
+                self.values.pop();
                 gone += 1;
             }
         }
@@ -86,11 +118,10 @@ impl Discarded {
         gone
     }
 
-    /// Hands the values at the front that have more than `allocations` allocations to `take`. Returns their number.
-    pub(super) fn offload(&mut self, allocations: usize, take: &mut dyn FnMut(Box<Value>)) -> u64 {
+    fn offload(&mut self, allocations: usize, take: &mut dyn FnMut(Box<Value>)) -> u64 {
         let is_large = |waiting: &mut Waiting| waiting.value.free_effort() > allocations;
         let mut given = 0;
-        while let Some(Waiting { value, bytes }) = self.values.pop_front_if(is_large) {
+        for Waiting { value, bytes } in self.values.extract_if(.., is_large) {
             self.bytes -= bytes;
             take(Box::new(value));
             given += 1;
@@ -102,7 +133,7 @@ impl Discarded {
     /// A long run of deletions must not leave its capacity behind.
     fn release_slots(&mut self) {
         if self.values.is_empty() {
-            self.values = VecDeque::new();
+            self.values = Vec::new();
         }
     }
 }

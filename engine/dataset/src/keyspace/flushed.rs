@@ -16,7 +16,8 @@ const FEW_BYTES: usize = 4 << 20;
 
 /// The records that a database had when it was flushed.
 struct Flushed {
-    db: DbIndex,
+    /// The database whose keys were all added after this flush. `None` if these records were replaced by a loaded dataset.
+    db: Option<DbIndex>,
     store: Store<Value>,
     /// Bytes of the large values measured so far. The store's own memory count does not include them.
     weighed_bytes: u64,
@@ -84,7 +85,7 @@ impl Flushed {
 pub(super) struct FlushedStores(Vec<Flushed>);
 
 impl FlushedStores {
-    pub(super) fn add(&mut self, db: DbIndex, store: Store<Value>) {
+    pub(super) fn add(&mut self, db: Option<DbIndex>, store: Store<Value>) {
         self.0.push(Flushed {
             db,
             next: (store.objects() > 0).then_some(0),
@@ -126,7 +127,18 @@ impl FlushedStores {
     /// Whether former contents of `db` wait only to be freed.
     pub(super) fn has_unneeded_of(&self, db: DbIndex) -> bool {
         let mut unneeded = self.0.iter().filter(|flushed| !flushed.is_needed());
-        unneeded.any(|flushed| flushed.db == db)
+        unneeded.any(|flushed| flushed.db == Some(db))
+    }
+
+    /// Notes that two databases have swapped their contents.
+    pub(super) fn note_swap(&mut self, a: DbIndex, b: DbIndex) {
+        for flushed in &mut self.0 {
+            if flushed.db == Some(a) {
+                flushed.db = Some(b);
+            } else if flushed.db == Some(b) {
+                flushed.db = Some(a);
+            }
+        }
     }
 
     /// Whether the stores that no snapshot needs are all small enough to be freed at once.

@@ -274,7 +274,7 @@ impl Keyspace {
     fn discard_contents(&mut self, mut db: Db) {
         self.common.discard_labels(db.take_labels());
         if let Some(store) = db.take_contents(Rc::clone(&self.pages)) {
-            self.flushed.add(db.index, store);
+            self.flushed.add(None, store);
         }
         self.eviction.install(None, &mut db);
     }

@@ -268,7 +268,6 @@ impl Keyspace {
 
     /// Passes garbage to `take`, so that another thread frees it: removed values with more than `allocations`
     /// allocations, large flushed databases without cold values, and the state of replaced eviction policies.
-    /// `allocations` is 0 or [`FREED_ON_LOOP_PIECES_MAX`](super::FREED_ON_LOOP_PIECES_MAX), by which the values are ordered.
     pub fn offload_discarded(&mut self, allocations: usize, take: &mut dyn FnMut(Box<dyn Send>)) {
         let mut offload = |garbage: Box<dyn Send>| {
             self.offloaded += 1;

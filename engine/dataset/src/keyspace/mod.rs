@@ -614,6 +614,7 @@ impl Keyspace {
         self.eviction.apply(&mut left[low]);
         self.eviction.apply(&mut right[0]);
         self.common.compression.note_swap();
+        self.flushed.note_swap(a, b);
         self.common.count_changes(1);
     }
 
@@ -634,7 +635,7 @@ impl Keyspace {
             self.tier.iter().for_each(|tier| tier.note_flush());
             let policy = self.eviction.policy_of(index);
             if is_lazy {
-                self.flushed.add(index, store);
+                self.flushed.add(Some(index), store);
                 self.eviction.install(policy, db);
             } else {
                 while !store.is_empty() {
