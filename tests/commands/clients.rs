@@ -386,13 +386,12 @@ fn a_client_that_leaves_during_a_pause_takes_its_requests_with_it(setup: &Setup)
 }
 
 fn the_reads_of_a_client_that_has_gone_are_skipped(setup: &Setup) -> Result<()> {
-    /// More than the server stores for a client that waits, so only a failed send shows that the client has gone.
+    /// More than the server stores for a client that waits, so the end of its input stays unread.
     const READS: usize = 300;
     let server = setup.start()?;
     let mut other = server.client()?;
     let padding = "x".repeat(600);
-    let script = "local from = redis.call('TIME')[2] \
-                  repeat until (redis.call('TIME')[2] - from) % 1e6 > 5000";
+    let script = "local from = os.clock() repeat until os.clock() - from > 0.02";
     let read = dovetail_tests::value::request(&["EVAL_RO", script, "0", &padding]);
 
     let mut leaver = server.client()?;

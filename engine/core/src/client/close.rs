@@ -6,9 +6,11 @@
 //! | resets the connection, or a send to it fails | run, except for reads |
 //! | is disconnected by the server, as with CLIENT KILL | are dropped |
 //!
-//! Three things end the requests of a client in the first two rows. One of them is held back by CLIENT PAUSE or a failover:
-//! the client has probably timed out, and will send it again. One of them is a command such as BLPOP, which takes no data for a
-//! client that may never read them. Or the client has to log in, and has used up the few requests that it gets for that.
+//! In the first two rows, a request is dropped all the same, with all that follow it:
+//! - if the client has left during CLIENT PAUSE or a failover, which holds the request back. It has probably timed out, and
+//!   will send the request again.
+//! - if it is a command such as BLPOP, which must take no data for a client that may never read them.
+//! - if the client has to log in, and has used up the few requests that it gets for that.
 
 use super::flags::SessionFlags;
 use super::reply::is_close_delayed;
@@ -32,6 +34,7 @@ use dovetail_seam::poller::Close;
 
 /// Removes a client that has disconnected, and returns its flags. `None` if it is no client, or cannot be removed yet.
 pub(crate) fn remove_client(server: &mut ServerState, id: ConnId) -> Option<SessionFlags> {
+    note_departure(&mut server.clients, id);
     let runs_script = server
         .suspended_script
         .as_ref()
@@ -87,6 +90,16 @@ fn cancel_waits_and_subscriptions(server: &mut ServerState, id: ConnId) {
     server.stats.end_key_trace(id);
 }
 
+/// Notes whether a client leaves during a pause. One that has left earlier has not timed out because of it.
+fn note_departure(clients: &mut Clients, id: ConnId) {
+    if clients.has_requested_pause()
+        && let Some(session) = clients.session_mut(id)
+        && !session.has(SessionFlags::HALF_CLOSED)
+    {
+        session.set_flags(SessionFlags::LEFT_DURING_PAUSE);
+    }
+}
+
 /// Whether a client has requests that must still run, although it sends no more. A blocked command alone does not count.
 fn has_requests_left(server: &ServerState, id: ConnId) -> bool {
     let Some(conn) = server.clients.get(id) else {
@@ -101,7 +114,8 @@ fn has_requests_left(server: &ServerState, id: ConnId) -> bool {
         // The client waits for its script, or for DEBUG RELOAD.
         None if is_blocked => !server.debug_children.contains(&id),
         None if conn.session.awaited == Some(Awaited::EndOfPause) => {
-            !server.clients.has_requested_pause()
+            !(conn.session.has(SessionFlags::LEFT_DURING_PAUSE)
+                && server.clients.has_requested_pause())
         }
         None => conn.session.awaited.is_some(),
     }
@@ -124,6 +138,7 @@ pub(crate) fn on_end_of_input(server: &mut ServerState, id: ConnId) {
         return;
     }
 
+    note_departure(&mut server.clients, id);
     server.clients.half_close(id);
     // Do not wait for the end of the iteration: another client might push an element before.
     close_if_peer_finished(server, id);

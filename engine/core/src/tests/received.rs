@@ -5,7 +5,7 @@ use super::replication::{
     HISTORY, attach_replica, follow_primary, greet, info, rig_with, stream_position,
 };
 use super::*;
-use crate::client::{Awaited, Throttle, WritePause};
+use crate::client::Throttle;
 
 const SET: [&[u8]; 3] = [b"SET", b"a", b"1"];
 
@@ -101,7 +101,7 @@ fn a_client_that_leaves_during_a_pause_or_a_failover_takes_its_requests_with_it(
     ] {
         for leave in [Rig::finish, Rig::closed] {
             let (mut rig, admin) = rig_with(&[]);
-            attach_replica(&mut rig);
+            attach_replica(&mut rig, 7001);
             assert_eq!(rig.run(admin, &["SET n 0", begin]), "+OK\r\n+OK\r\n");
 
             let [first, retry] = [rig.connect(), rig.connect()];
@@ -135,21 +135,20 @@ fn a_pause_also_drops_the_writes_that_reach_it_after_their_client_has_left() {
 }
 
 #[test]
-fn a_pause_that_the_server_has_begun_itself_loses_no_write() {
+fn a_pause_that_begins_after_a_client_has_left_drops_none_of_its_writes() {
     for leave in [Rig::finish, Rig::closed] {
         let (mut rig, admin) = rig_with(&[]);
+        rig.engine.server.clock_ns = expiry::ticking;
         let client = rig.connect();
-        let server = &mut rig.engine.server;
-        server.set_write_pause(WritePause::Migration, true);
-        rig.send(client, b"SET k v\r\n");
-        let conn = rig.peers[client].id;
-        assert!(rig.engine.server.clients.awaits(conn, Awaited::EndOfPause));
+        rig.run_one_turn(client, &["INCR n"; 100]);
         leave(&mut rig, client);
+        rig.run(admin, &["CLIENT PAUSE 1000 WRITE"]);
+        rig.finish_work();
+        assert_ne!(rig.run(admin, &["GET n"]), "$3\r\n100\r\n");
 
-        let server = &mut rig.engine.server;
-        server.set_write_pause(WritePause::Migration, false);
-        rig.end_iteration();
-        assert_eq!(rig.run(admin, &["EXISTS k"]), ":1\r\n");
+        rig.advance_ms(2000);
+        rig.finish_work();
+        assert_eq!(rig.run(admin, &["GET n"]), "$3\r\n100\r\n");
     }
 }
 

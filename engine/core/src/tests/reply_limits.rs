@@ -102,9 +102,14 @@ fn many_replies_at_once_are_limited_together() {
     let client = rig.connect();
     assert_eq!(rig.run(client, &["LRANGE l 0 -1"]).len(), 6 + 100 * 10_010);
 
-    // The replies of a pipeline pile up only if its client does not read them.
+    // A short pipeline runs in one turn, and the limit holds for it too.
+    let short = rig.connect();
+    rig.run(short, &["LRANGE l 0 -1"; 5]);
+    assert!(rig.is_closed(short));
+
+    // The replies of a long one pile up only if its client does not read them.
     let pipeline = rig.connect();
-    rig.run(pipeline, &["LRANGE l 0 -1"; 5]);
+    rig.run(pipeline, &["LRANGE l 0 -1"; 9]);
     assert!(!rig.is_closed(pipeline));
     rig.run_unread(pipeline, &["LRANGE l 0 -1"; 40]);
     assert!(rig.is_closed(pipeline));

@@ -132,7 +132,7 @@ pub fn a_failed_send_drops_no_input<S: Environment>() {
     fixture.repeat_until("the failure is reported despite the pause", |fixture| {
         fixture.send(conn, b"for a closed connection");
         fixture.run_idle_iterations();
-        let known = &fixture.known[&conn];
+        let known = &fixture.connections[&conn];
         known.has_lost_output || known.closed.is_some()
     });
     fixture.pause(conn, Reading::On);
