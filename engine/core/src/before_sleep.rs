@@ -2,7 +2,7 @@
 //!
 //! Each step runs in every iteration, and returns at once if it has nothing to do. The function after it says when it is due
 //! next. The event loop sleeps until the earliest of these times, or until there is an event, so **a job without its deadline
-//! stalls on an idle server**. [`Engine::check_deadlines`] finds such a job.
+//! stalls on an idle server**. [`Engine::check_deadlines`] finds such a job if it works in time slices.
 //!
 //! A request can leave a script suspended, with the dataset changed only in part. The iteration then ends as `suspended`
 //! says. So only the steps that run requests are followed by that question, and the other steps never see a suspended script.
@@ -106,7 +106,7 @@ impl Engine {
         ])
     }
 
-    /// Asserts that no job has work left if the event loop is about to sleep. It runs the jobs once more, so call it only in
+    /// Asserts that no sliced job has work left if the event loop is about to sleep. It runs them once more, so call it only in
     /// a simulation, right after `end_iteration`, where neither the time nor the disk has moved on.
     ///
     /// # Panics
@@ -119,7 +119,10 @@ impl Engine {
         }
 
         self.server.budget.take_last_worker();
-        self.run_background_jobs();
+        self.run_sliced_jobs();
+        if self.server.cluster.is_some() {
+            self.node.delete_keys(&mut self.server);
+        }
         self.cdc.tick(&mut self.server);
         let job = self.server.budget.take_last_worker();
         assert_eq!(job, None, "a job has work, but the event loop would sleep");
@@ -234,24 +237,13 @@ impl Engine {
         ])
     }
 
-    /// Gives a time slice to each job that has work (`server_state::slice`). No job runs a request.
+    /// Runs the periodic work, and advances each job that has work. No job runs a request.
     #[inline]
     fn run_background_jobs(&mut self) {
         self.run_cron();
+        self.run_sliced_jobs();
 
         let server = &mut self.server;
-        self.expiry.tick(server);
-        evict_in_background(server);
-        work_for_modules(server);
-        self.defrag.tick(server);
-        self.compression.tick(server);
-
-        if let Some(ended) = write_snapshot_slice(server) {
-            self.replicator.on_save_ended(server, &ended);
-        }
-        release_writers(server);
-        free_memory(server);
-
         self.replicator.load_received_file(server, &mut self.loader);
         if let Some(loaded) = self.loader.tick(server) {
             self.replicator.on_loaded(server, loaded);
@@ -264,6 +256,23 @@ impl Engine {
         if server.cluster.is_some() {
             self.node.delete_keys(server);
         }
+    }
+
+    /// Gives a time slice to each job that has work (`server_state::slice`).
+    #[inline]
+    fn run_sliced_jobs(&mut self) {
+        let server = &mut self.server;
+        self.expiry.tick(server);
+        evict_in_background(server);
+        work_for_modules(server);
+        self.defrag.tick(server);
+        self.compression.tick(server);
+
+        if let Some(ended) = write_snapshot_slice(server) {
+            self.replicator.on_save_ended(server, &ended);
+        }
+        release_writers(server);
+        free_memory(server);
     }
 
     #[inline]
@@ -341,8 +350,8 @@ impl Engine {
         flush_aof(&mut self.server);
     }
 
-    /// Talks to the primary and the targets of slot migrations, and ends a shutdown that has waited for the replicas. The
-    /// requests that it has paused run first.
+    /// Talks to the primary and the targets of slot migrations, and ends a shutdown that has waited for the replicas. A
+    /// shutdown runs the requests that it has paused, so this step can leave a script suspended.
     #[inline]
     fn maintain_role(&mut self) {
         let server = &mut self.server;

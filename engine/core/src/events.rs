@@ -7,6 +7,7 @@ use crate::client::{
 };
 use crate::cluster::is_for_bus;
 use crate::outbound::{ConnectionEvent, Purpose, outbound_event};
+use crate::persistence::feed_snapshot;
 use crate::process::use_poller;
 use crate::replication::{forget_replica, on_member_event};
 use crate::shutdown::handle_signals;
@@ -49,6 +50,7 @@ impl Engine {
         // suspended script must keep seeing the same time.
         self.replicator.detect_stall(server);
         if !server.is_unit_suspended() {
+            feed_snapshot(server);
             server.keyspace.set_now(server.now);
         }
 

@@ -23,15 +23,19 @@ const DATASET: &str =
     "FLUSHALL, MSET a 1 b 2 quiet 3, SET volatile 4 EX 100, HSET hash old 1 brief 2";
 
 /// A change, and reads that show it.
-const CHANGES_OF_KEYS: [(&str, &[&str]); 8] = [
+const CHANGES_OF_KEYS: [(&str, &[&str]); 6] = [
     ("SET a 9", &["GET a", "MGET quiet a", "MGET a quiet"]),
     ("MSET a 7 b 8", &["GET a", "GET b", "EXISTS quiet b"]),
     ("RENAME a new", &["GET a", "TYPE new"]),
     ("MULTI, INCR a, DEL b, EXEC", &["GET a", "GET b"]),
     ("EVAL redis.call([[INCR]],[[b]]) 0", &["GET b"]),
-    ("PEXPIRE a 20", &["GET a", "PTTL a"]),
-    ("HPEXPIRE hash 20 FIELDS 1 brief", &["HGETALL hash"]),
     (EVICT, &["GET volatile", "MGET quiet volatile"]),
+];
+
+/// A TTL that is confirmed in time and then runs out, and reads that show that.
+const EXPIRIES: [(&str, &[&str]); 2] = [
+    ("PEXPIRE a 80", &["GET a", "PTTL a"]),
+    ("HPEXPIRE hash 80 FIELDS 1 brief", &["HGETALL hash"]),
 ];
 
 /// The server does not examine these reads, so they wait for any change.
@@ -81,10 +85,14 @@ fn received(peer: &mut SimPeer) -> String {
 fn assert_reads_wait_for_their_keys(lines: &[&str]) {
     let cluster = &mut Cluster::new(0);
     let [primary, replicas @ ..] = leased_shard(cluster, lines);
-    for (change, reads) in CHANGES_OF_KEYS {
+    let changes = CHANGES_OF_KEYS.map(|(change, reads)| ("PING", change, reads));
+    let expiries = EXPIRIES.map(|(ttl, reads)| (ttl, "PING", reads));
+    for (before, change, reads) in changes.into_iter().chain(expiries) {
         assert_eq!(say(cluster, primary, DATASET), "+OK +OK +OK :2");
+        say(cluster, primary, before);
         cluster.partition(&[primary], &replicas, Traffic::Held);
         let _writer = send(cluster, primary, change);
+        let change = format!("{before}, {change}");
 
         let reads = reads.iter().chain(&OTHER_READS);
         let mut waiting: Vec<_> = reads

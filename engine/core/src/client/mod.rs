@@ -63,5 +63,6 @@ pub(crate) use reply::{send_all_replies, start_reply_timeouts};
 pub(crate) use session::{NO_COMMAND, Session};
 pub(crate) use table::Clients;
 pub(crate) use waiting::{
-    Awaited, end_turns, prepare_next_turns, run_ready_clients, run_slices_of_requests,
+    Awaited, STEPS_PER_SLICE, end_turns, prepare_next_turns, run_ready_clients,
+    run_slices_of_requests,
 };

@@ -481,6 +481,15 @@ impl PersistenceState {
         }
     }
 
+    /// The running save, if the event loop writes it in slices.
+    #[inline]
+    pub(super) fn slices_mut(&mut self) -> Option<&mut Slices> {
+        match &mut self.running.as_mut()?.by {
+            SavedBy::Slices(slices) => Some(slices),
+            SavedBy::Child(_) => None,
+        }
+    }
+
     /// Continues a save that runs without a child process, for as long as `goes_on` returns true.
     pub(super) fn write_slice(
         &mut self,
@@ -489,9 +498,7 @@ impl PersistenceState {
         keyspace: &mut Keyspace,
         goes_on: &mut dyn FnMut() -> bool,
     ) {
-        if let Some(running) = &mut self.running
-            && let SavedBy::Slices(slices) = &mut running.by
-        {
+        if let Some(slices) = self.slices_mut() {
             slices.advance(now, budget, keyspace, goes_on);
         }
     }

@@ -6,7 +6,7 @@ use super::state::{PersistenceState, RunningSave};
 use crate::client::Throttle;
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
-use crate::server_state::{ServerState, TimeSlice};
+use crate::server_state::{ServerState, Share, TimeSlice};
 use crate::stats::Job;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::Micros;
@@ -14,6 +14,9 @@ use dovetail_dataset::keyspace::cold::{TieredKeyspace, WriteBack};
 use dovetail_seam::cold::Scanned;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::SaveKind;
+
+/// In an iteration that is longer than this, a snapshot gets a slice this often.
+const FEED_PERIOD: Micros = Micros::from_millis(20);
 
 /// Starts to write a snapshot, or a new base file for the AOF, in the background.
 ///
@@ -145,6 +148,39 @@ pub(crate) fn check_save(server: &mut ServerState) -> Option<FinishedSave> {
         ctx.server.stats.note_latency("aof-rename", micros, ctx.now);
     }
     Some(ended)
+}
+
+/// Gives the running snapshot a further slice if the clients have kept it waiting for [`FEED_PERIOD`]. Call it between turns.
+///
+/// Its buffers hold only a little of the dataset. With one slice in each iteration, the disk would be idle for most of a long one.
+#[inline]
+pub(crate) fn feed_snapshot(server: &mut ServerState) {
+    let Some(last_slice) = server.persistence.slices_mut().map(|it| it.last_slice()) else {
+        return;
+    };
+    let now = server.latest_time().monotonic;
+    if now.minus(last_slice.max(server.now.monotonic)) >= FEED_PERIOD {
+        run_extra_slice(server, now);
+    }
+}
+
+#[cold]
+fn run_extra_slice(server: &mut ServerState, now: Micros) {
+    // As at the end of an iteration, the clients keep two thirds of the time.
+    let share = Share {
+        quiet_nanos: FEED_PERIOD.0 * 1000 / 3,
+        percent: 0,
+        command_percent: 0,
+    };
+    let mut slice = TimeSlice::with_share(server, Job::Snapshot, share);
+    if let Some(slices) = server.persistence.slices_mut() {
+        let goes_on = &mut || slice.goes_on_after(1);
+        slices.advance(now, &server.budget, &mut server.keyspace, goes_on);
+        if slices.is_capturing() {
+            slices.feed_disk();
+        }
+    }
+    slice.finish(server);
 }
 
 /// Writes a slice of the running snapshot, unless a child process writes it. Returns the save if it has finished.

@@ -25,6 +25,7 @@ use dovetail_dataset::rdb::{BlockPosition, ModuleBlock, Usage, Writer};
 use dovetail_dataset::value::write_position::PartStart;
 use dovetail_lua::Functions;
 use dovetail_seam::cold::{CheckpointEnd, ColdError, Scanned, Scanner};
+use dovetail_seam::disk::DiskError;
 use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::{ChildEnd, ChildProgress};
 use dovetail_seam::persistence::SaveKind;
@@ -458,7 +459,7 @@ pub(super) struct Slices {
     waits_for_store: bool,
     /// The bytes of the write that the disk is busy with.
     writing_bytes: usize,
-    /// The size of the next write. The disk gets at most one in each iteration, so it grows with their length.
+    /// The size of the next write. The disk gets at most one after each slice, so it grows with the time between them.
     batch_bytes: usize,
     /// The number of buffered bytes above which writers wait.
     buffer_limit: usize,
@@ -470,6 +471,10 @@ pub(super) struct Slices {
     key_delay_us: u64,
     /// When the next slice is due.
     next_slice: Micros,
+    /// When the last slice began.
+    last_slice: Micros,
+    /// The error of a write, until [`Self::poll`] reports it.
+    write_error: Option<DiskError>,
 }
 
 impl fmt::Debug for Slices {
@@ -545,6 +550,8 @@ impl Slices {
             peak_bytes: 0,
             key_delay_us: u64::try_from(options.key_delay_us).unwrap_or(0),
             next_slice: Micros(0),
+            last_slice: Micros(0),
+            write_error: None,
         }
     }
 
@@ -610,6 +617,11 @@ impl Slices {
         (has_work && has_room).then_some(self.next_slice)
     }
 
+    /// When [`Self::advance`] was last called.
+    pub(super) const fn last_slice(&self) -> Micros {
+        self.last_slice
+    }
+
     /// Runs one slice if it is due: encodes more records of the snapshot, as long as `goes_on` returns true.
     pub(super) fn advance(
         &mut self,
@@ -620,6 +632,7 @@ impl Slices {
     ) {
         self.batch_bytes =
             budget.batch_bytes(QUIET_BATCH_BYTES, self.buffer_limit / BATCHES_IN_BUFFERS);
+        self.last_slice = now;
         self.waits_for_store = false;
         if self.next_slice().is_some_and(|due| due <= now)
             && self.encoder.0.borrow().failure.is_none()
@@ -764,35 +777,57 @@ impl Slices {
             }
         };
 
-        let Some(file) = &mut self.file else {
+        if self.file.is_none() {
             let is_over = self.stage == Stage::Captured && waiting == 0;
             return (progress, is_over.then_some(ChildEnd::Done));
-        };
-
-        match file.is_ready() {
-            Ok(true) => self.writing_bytes = 0,
-            Ok(false) => return (progress, None),
-            Err(error) => return (progress, Some(ChildEnd::Failed(error.into()))),
         }
 
-        let end = match self.stage {
-            Stage::Abandoned => Some(ChildEnd::Failed(stalled_disk())),
-            Stage::HandedOver => is_durable.then_some(ChildEnd::Done),
-            Stage::Capturing if waiting < PIECE_BYTES => None,
-            Stage::Capturing | Stage::Captured => {
-                let raw = self.encoder.0.borrow_mut().take_raw(self.batch_bytes);
-                self.writing_bytes = raw.pieces.len();
-                self.stalled_since = None;
-                if self.stage == Stage::Captured && self.writing_bytes == waiting {
-                    self.stage = Stage::HandedOver;
-                    file.write(raw, Part::Last);
-                } else {
-                    file.write(raw, Part::Some);
-                }
-                None
-            }
+        let is_idle = self.feed_disk();
+        let end = match (self.write_error.take(), self.stage) {
+            (Some(error), _) => Some(ChildEnd::Failed(error.into())),
+            (None, Stage::Abandoned) if is_idle => Some(ChildEnd::Failed(stalled_disk())),
+            (None, Stage::HandedOver) if is_idle && is_durable => Some(ChildEnd::Done),
+            (None, _) => None,
         };
         (progress, end)
+    }
+
+    /// Gives the disk the next batch once it has written the last one. Returns whether it is idle all the same.
+    pub(super) fn feed_disk(&mut self) -> bool {
+        let waiting = self.waiting_bytes();
+        let Some(file) = self.file.as_mut().filter(|_| self.write_error.is_none()) else {
+            return false;
+        };
+        match file.is_ready() {
+            Ok(true) => self.writing_bytes = 0,
+            Ok(false) => return false,
+            Err(error) => {
+                self.write_error = Some(error);
+                return false;
+            }
+        }
+
+        match self.stage {
+            Stage::Abandoned | Stage::HandedOver => return true,
+            Stage::Capturing if waiting < PIECE_BYTES => return true,
+            Stage::Capturing | Stage::Captured => {}
+        }
+
+        let raw = self.encoder.0.borrow_mut().take_raw(self.batch_bytes);
+        self.writing_bytes = raw.pieces.len();
+        self.stalled_since = None;
+        if self.stage == Stage::Captured && self.writing_bytes == waiting {
+            self.stage = Stage::HandedOver;
+            file.write(raw, Part::Last);
+        } else {
+            file.write(raw, Part::Some);
+        }
+        false
+    }
+
+    /// Whether records are left to capture, and no error has ended the snapshot. Only [`Self::poll`] may complete its file.
+    pub(super) fn is_capturing(&self) -> bool {
+        self.stage == Stage::Capturing && self.encoder.0.borrow().failure.is_none()
     }
 
     /// Whether the values that the file names in the store are durable.

@@ -45,9 +45,9 @@ pub(crate) use aof_position::STORED_OFFSET_LIMIT;
 pub(crate) use backup::continue_backup;
 pub(crate) use begin_save::ReplicaSnapshot;
 pub(crate) use bgsave::{
-    WriteBackProgress, begin_due_save, cancel_running_save, check_save, next_snapshot_step,
-    release_writers, report_fork, save_context, save_empty_snapshot, start_save,
-    write_snapshot_slice,
+    WriteBackProgress, begin_due_save, cancel_running_save, check_save, feed_snapshot,
+    next_snapshot_step, release_writers, report_fork, save_context, save_empty_snapshot,
+    start_save, write_snapshot_slice,
 };
 pub(crate) use checkpoint::write_back_slice;
 pub(crate) use erasure::erase_slice;

@@ -359,15 +359,16 @@ impl ServerState {
     }
 
     /// Whether a script or a transaction has yielded to the event loop in the middle of its work. Until it ends, nothing may
-    /// change, save or show the dataset, and the clock of the keyspace stands still. Features need not ask: the
-    /// executor runs only the steps of `before_sleep::suspended` meanwhile.
+    /// change, save or show the dataset, and the clock of the keyspace stands still. Background work need not ask: the
+    /// executor runs only the steps of `before_sleep::suspended` meanwhile. Apart from the code that runs requests, only a
+    /// shutdown, an election and the reports of the server's state depend on it.
     #[inline]
     pub(crate) const fn is_unit_suspended(&self) -> bool {
         self.scripts.busy.is_some()
     }
 
     /// Whether changes from the primary or from a slot migration must wait: for a slow script, a pause, room in the buffers of a
-    /// snapshot, or a long computation. They run before the next long computation begins.
+    /// snapshot, or a long computation. If they have waited for an iteration, they run before the next computation begins.
     #[inline]
     pub(crate) fn must_stream_wait(&self) -> bool {
         let awaits_computation = match self.keyspace.input_locks().holder(Lane::Strings) {

@@ -27,7 +27,7 @@
 //! 1. Add a row to `jobs!` in `stats/jobs.rs`. `INFO debug` then shows its time, and the compiler asks for its [`Share`].
 //! 2. Write `tick` and `due` as above, and keep their state in a field of `Engine`. A slice reads the clock, so begin it only
 //!    if there is work. The work between two calls of `goes_on` should take some microseconds.
-//! 3. In `before_sleep.rs`, call `tick` in `Engine::run_background_jobs`, and list `due` in `Engine::background_jobs_due`.
+//! 3. In `before_sleep.rs`, call `tick` in `Engine::run_sliced_jobs`, and list `due` in `Engine::background_jobs_due`.
 //!    Without the latter, the event loop sleeps although the job has work, and `Engine::check_deadlines` fails the tests.
 //! 4. If a command starts the job, keep the state in `ServerState` instead, and lend it to handlers in `Subsystems` (`ctx.rs`). If
 //!    a client waits for it, also list it in `Engine::is_busy`, or the embedded engine returns without the reply.
@@ -49,8 +49,10 @@ use dovetail_config::Config;
 
 /// The length of a slice on a quiet server, in nanoseconds.
 const QUIET_NANOS: u64 = 200_000;
-/// However long the clients take, they earn a job no longer slice than this. An expiry cycle of Redis has the same limit.
-const EARNED_NANOS_MAX: u64 = 25_000_000;
+/// An iteration earns a share for at most this long. That is the time of thousands of busy clients, or of a very slow command.
+const CLIENT_NANOS_MAX: u64 = 1_000_000_000;
+/// Commands extend a slice only up to this length. An expiry cycle of Redis has the same limit.
+const EXTENDED_NANOS_MAX: u64 = 25_000_000;
 /// In simulations the monotonic clock does not move, so each step counts as this many nanoseconds of a quiet slice.
 const SIMULATED_STEP_NANOS: u64 = 200;
 /// The steps that [`TimeSlice::goes_on`] counts.
@@ -153,7 +155,7 @@ impl Budget {
         // One slow command or a frozen process is no load, so a long iteration counts only after another one.
         let peak = self.peak_client_nanos;
         self.client_nanos = nanos.min(peak);
-        let useful_nanos = nanos.min(EARNED_NANOS_MAX * 100 / Share::USUAL.percent);
+        let useful_nanos = nanos.min(CLIENT_NANOS_MAX);
         self.peak_client_nanos = useful_nanos.max(peak - peak / PEAK_DECAY);
     }
 
@@ -198,13 +200,15 @@ impl TimeSlice {
         let jobs = u64::from((budget.busy | 1 << job as u32).count_ones());
         let quiet_nanos = share.quiet_nanos / jobs;
 
-        let shared_nanos = (budget.client_nanos * share.percent / 100).min(EARNED_NANOS_MAX) / jobs;
+        let shared_nanos = budget.client_nanos * share.percent / 100 / jobs;
         let command_nanos = server
             .stats
             .iteration_command_nanos()
             .min(budget.peak_client_nanos);
         let own_nanos = command_nanos * share.command_percent / 100;
-        let earned_nanos = (shared_nanos + own_nanos).min(EARNED_NANOS_MAX);
+        let earned_nanos = (shared_nanos + own_nanos)
+            .min(EXTENDED_NANOS_MAX)
+            .max(shared_nanos);
 
         let begun = (server.clock_ns)();
         Self {
@@ -334,7 +338,8 @@ mod tests {
         assert_eq!(steady(10, &[Job::Snapshot]), [200]);
         assert_eq!(steady(10, &[Job::Expiry]), [50]);
         assert_eq!(steady(6000, &[Job::Snapshot]), [3000]);
-        assert_eq!(steady(9_000_000, &[Job::Snapshot]), [25_000]);
+        assert_eq!(steady(600_000, &[Job::Snapshot]), [300_000]);
+        assert_eq!(steady(9_000_000, &[Job::Snapshot]), [500_000]);
     }
 
     #[test]

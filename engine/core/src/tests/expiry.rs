@@ -77,6 +77,21 @@ fn many_expired_keys_are_removed_in_slices() {
 }
 
 #[test]
+#[cfg(debug_assertions)]
+#[should_panic = "a job has work, but the event loop would sleep"]
+fn a_job_with_work_but_no_deadline_fails_the_check() {
+    let mut rig = Rig::new();
+    let conn = rig.connect();
+    rig.fill(conn, "k", 100, "PX 1");
+
+    // The keys expire behind the back of the job, long before the next cycle of periodic work.
+    let server = &mut rig.engine.server;
+    server.now.unix_us += 5_000;
+    server.keyspace.set_now(server.now);
+    rig.engine.check_deadlines();
+}
+
+#[test]
 fn no_database_starves_the_expiry_of_another() {
     let mut rig = Rig::new();
     let conn = rig.connect();

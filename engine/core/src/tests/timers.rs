@@ -255,7 +255,7 @@ fn stopwatch() -> u64 {
 }
 
 /// A stopwatch by which each command, and each call of `os.clock`, takes a millisecond.
-fn slow_stopwatch() -> u64 {
+pub(super) fn slow_stopwatch() -> u64 {
     ELAPSED_US.set(ELAPSED_US.get() + 1000);
     stopwatch()
 }
@@ -282,7 +282,7 @@ impl ForkHost for RunningHost {}
 impl NetworkHost for RunningHost {}
 impl ConfigHost for RunningHost {}
 
-fn with_running_clocks(clock_ns: fn() -> u64) -> (Rig, usize) {
+pub(super) fn with_running_clocks(clock_ns: fn() -> u64) -> (Rig, usize) {
     ELAPSED_US.set(0);
     let mut options = parts_with(&[]);
     options.host = Box::new(RunningHost);

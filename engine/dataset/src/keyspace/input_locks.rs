@@ -2,7 +2,8 @@
 //!
 //! The command takes the [`InputLock`] of its [`Lane`], guards its keys with it, and keeps it in its continuation. Meanwhile the
 //! executor postpones the requests that would change those keys, and those that want the lock. When the lock is dropped, the
-//! writers run first, and then the executor passes it on to the client that has waited longest.
+//! writers run first, and then the executor passes it on to the client that has waited longest. That happens within
+//! the iteration, for as long as the share of long requests lasts.
 //!
 //! Not every change can wait: expiry, eviction, FLUSHALL and undeclared keys of scripts do not. So the databases also report
 //! each change, and the command starts again if one has concerned an input.

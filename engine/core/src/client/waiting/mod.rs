@@ -34,7 +34,9 @@
 
 mod resume;
 
-pub(crate) use resume::{end_turns, prepare_next_turns, run_ready_clients, run_slices_of_requests};
+pub(crate) use resume::{
+    STEPS_PER_SLICE, end_turns, prepare_next_turns, run_ready_clients, run_slices_of_requests,
+};
 
 use super::connection::Conn;
 use super::flags::SessionFlags;
@@ -126,6 +128,9 @@ pub(crate) struct Waiters {
     /// The parked clients by reason and ticket. So each reason has a queue in the order of arrival.
     parked: BTreeMap<(Awaited, u64), ConnId>,
     last_ticket: u64,
+    /// Whether a computation has held back the changes of a primary or of a slot migration in the last iteration. They run late in
+    /// an iteration, and only while nobody computes, so the input locks then pass on only at its end.
+    are_changes_overdue: bool,
     /// The woken clients, in the order in which they will run. Some may have disconnected.
     ready: VecDeque<ConnId>,
     /// The number of clients that INFO shows as blocked.
@@ -208,6 +213,13 @@ impl Clients {
     pub(crate) fn make_ready(&mut self, id: ConnId) {
         self.begin_wait(id, SessionFlags::POSTPONED, Some(Awaited::Turn));
         self.waiters.ready.push_back(id);
+    }
+
+    /// Ends the primary's wait for its next slice, which the caller then runs. Returns whether it was waiting for one.
+    pub(crate) fn end_slice_wait_of_primary(&mut self) -> bool {
+        let place = self.get(PRIMARY).map(|conn| (Awaited::Slice, conn.ticket));
+        let parked = place.and_then(|place| self.waiters.parked.remove(&place));
+        parked.is_some() && self.end_wait(PRIMARY)
     }
 
     /// Ends the wait of a request that will not go on, and drops its progress.

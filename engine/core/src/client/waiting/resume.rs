@@ -3,6 +3,7 @@
 use super::Awaited;
 use crate::client::read::Requests;
 use crate::client::streamed_reply::continue_streaming;
+use crate::persistence::feed_snapshot;
 use crate::replication::throttle_writers;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::{Job, begin_fetched_requests, begin_late_requests, end_late_requests};
@@ -12,10 +13,11 @@ use dovetail_dataset::keyspace::Lane;
 /// Turns can wake further clients. After this many rounds those wait, or two clients that wake each other would stall the rest.
 const ROUNDS_MAX: usize = 4;
 /// A long request gets at most this many slices in an iteration, which take about as long as a turn. Some requests yield only
-/// to wait for the next iteration, and would otherwise spin.
+/// to wait for the next iteration, and would otherwise spin. The holder of an input lock has no such limit, because all who wait
+/// for the lock share its slices.
 const SLICES_PER_REQUEST: usize = 4;
 /// A slice of a request counts as this many steps of a background job.
-const STEPS_PER_SLICE: u64 = 256;
+pub(crate) const STEPS_PER_SLICE: u64 = 256;
 
 /// Gives a turn to each ready client, and to those that these turns wake.
 ///
@@ -33,9 +35,18 @@ fn run_rounds(server: &mut ServerState, requests: &mut Requests) {
         for _ in 0..server.clients.waiters.ready.len() {
             if let Some((id, awaited)) = server.clients.take_ready() {
                 resume(server, requests, id, awaited);
-                wake_writers_of_released_keys(server);
+                after_turn(server);
             }
         }
+    }
+}
+
+/// Does what need not wait for the end of the iteration, unless the turn has left a script suspended.
+#[inline]
+fn after_turn(server: &mut ServerState) {
+    if !server.is_unit_suspended() {
+        wake_writers_of_released_keys(server);
+        feed_snapshot(server);
     }
 }
 
@@ -86,17 +97,36 @@ fn resume(server: &mut ServerState, requests: &mut Requests, id: ConnId, awaited
 /// Runs the next slices of the requests that do long work, one client after the other. Together they are one background job.
 #[inline]
 pub(crate) fn run_slices_of_requests(server: &mut ServerState, requests: &mut Requests) {
-    if !server.clients.any_awaits(Awaited::Slice) {
-        return;
+    let locks = server.keyspace.input_locks();
+    if server.clients.any_awaits(Awaited::Slice)
+        || Lane::ALL
+            .into_iter()
+            .any(|lane| locks.needs_passing_on(lane))
+    {
+        run_slices(server, requests);
     }
+}
 
-    let waiting = server.clients.awaiting(Awaited::Slice).count();
+#[inline(never)]
+fn run_slices(server: &mut ServerState, requests: &mut Requests) {
+    let mut slices_left = server.clients.awaiting(Awaited::Slice).count() * SLICES_PER_REQUEST;
     let mut slice = TimeSlice::begin(server, Job::Computation);
-    for _ in 0..waiting * SLICES_PER_REQUEST {
-        // The requests behind a finished one run too, and may leave a script suspended.
-        if server.is_unit_suspended() || server.clients.wake_first(Awaited::Slice).is_none() {
+
+    // The requests behind a finished one run too, and may leave a script suspended.
+    while !server.is_unit_suspended() {
+        if !server.clients.waiters.are_changes_overdue {
+            pass_on_locks(server);
+        }
+        if slices_left > 0 {
+            slices_left -= 1;
+            server.clients.wake_first(Awaited::Slice);
+        } else {
+            wake_lock_holders(server);
+        }
+        if !server.clients.has_ready() {
             break;
         }
+
         run_ready_clients(server, requests);
         if !slice.goes_on_after(STEPS_PER_SLICE) {
             break;
@@ -105,19 +135,39 @@ pub(crate) fn run_slices_of_requests(server: &mut ServerState, requests: &mut Re
     slice.finish(server);
 }
 
-/// Wakes the clients that run in the next iteration: those whose turn has ended, and the next holder of each input lock. So
-/// replies are sent between two turns, and the primary's changes run between two long computations.
-#[inline]
-pub(crate) fn prepare_next_turns(server: &mut ServerState) {
-    end_turns(server);
-    wake_writers_of_released_keys(server);
+fn wake_lock_holders(server: &mut ServerState) {
+    let locks = server.keyspace.input_locks();
+    for holder in Lane::ALL.into_iter().filter_map(|lane| locks.holder(lane)) {
+        server.clients.wake(holder, Awaited::Slice);
+    }
+}
 
+/// Reserves each free input lock for the client that has waited longest, and wakes it.
+#[inline]
+fn pass_on_locks(server: &mut ServerState) {
     let locks = server.keyspace.input_locks();
     for lane in Lane::ALL {
         if locks.needs_passing_on(lane) {
             locks.pass_on(lane, server.clients.wake_first(Awaited::Lock(lane)));
         }
     }
+}
+
+/// Wakes the clients that run in the next iteration: those whose turn has ended, and the next holder of each input lock. So
+/// replies are sent between two turns.
+#[inline]
+pub(crate) fn prepare_next_turns(server: &mut ServerState) {
+    end_turns(server);
+    wake_writers_of_released_keys(server);
+
+    let is_computing = server
+        .keyspace
+        .input_locks()
+        .holder(Lane::Strings)
+        .is_some();
+    server.clients.waiters.are_changes_overdue = is_computing
+        && (server.replication.has_unexecuted_changes() || !server.migrations.is_idle());
+    pass_on_locks(server);
 }
 
 /// The part of [`prepare_next_turns`] that passes on no lock.
@@ -150,7 +200,7 @@ fn release_paused_locks(server: &mut ServerState) {
 
 #[inline]
 fn wake_writers_of_released_keys(server: &mut ServerState) {
-    if !server.is_unit_suspended() && server.keyspace.take_released_inputs() {
+    if server.keyspace.take_released_inputs() {
         server.clients.wake_all(Awaited::Keys);
     }
 }

@@ -11,13 +11,13 @@ use super::connection::{BEHIND_BYTES_MAX, Follower};
 use super::disconnect::{PrimaryLost, on_primary_lost};
 use super::primary_state::{Primary, PrimaryConn};
 use super::received_stream::Stream;
-use crate::client::{Awaited, SessionFlags};
+use crate::client::{Awaited, STEPS_PER_SLICE, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{Dispatcher, ReplayError, Source, find_command, replay_change, shown};
 use crate::memory::reason_to_stop_replica;
 use crate::replication::quorum::{read_marker, repair};
-use crate::server_state::ServerState;
-use crate::stats::{Counter, error_text};
+use crate::server_state::{ServerState, TimeSlice};
+use crate::stats::{Counter, Job, error_text};
 use crate::tiering::{ReadAhead, is_store_refusing};
 use dovetail_aof::{AofItem, Reader};
 use dovetail_base::Micros;
@@ -90,6 +90,25 @@ impl Follower {
     /// Executes the changes that were received from the primary, as far as they need not wait.
     #[inline]
     pub(in crate::replication) fn apply_stream(&mut self, server: &mut ServerState) {
+        self.apply_until_wait(server);
+        if server.keyspace.input_locks().holder(Lane::Strings) == Some(PRIMARY) {
+            self.continue_computations(server);
+        }
+    }
+
+    /// Gives the long computations of the primary the share of a job. With one slice in each iteration, a replica with busy
+    /// readers would fall behind.
+    #[cold]
+    fn continue_computations(&mut self, server: &mut ServerState) {
+        let mut slice = TimeSlice::begin(server, Job::Computation);
+        while slice.goes_on_after(STEPS_PER_SLICE) && server.clients.end_slice_wait_of_primary() {
+            self.apply_until_wait(server);
+        }
+        slice.finish(server);
+    }
+
+    #[inline]
+    fn apply_until_wait(&mut self, server: &mut ServerState) {
         if server.keyspace.input_locks().is_any_held() {
             cancel_unusable_computation(server);
         }
