@@ -16,6 +16,7 @@ use dovetail_tests::setup::subject;
 use dovetail_tests::{Server, until};
 
 use crate::job::{Job, RunningJob};
+use crate::load::Load;
 use crate::plan::Round;
 use crate::servers::{
     self, Info, MACHINE_MEMORY, MAXMEMORY, Poller, Servers, executor_time, has_aof, peak_memory,
@@ -43,8 +44,8 @@ const JOB_SLACK: Duration = Duration::from_secs(3);
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
 /// The fewest writes that must succeed for each 100 reads.
 const WRITES_PER_100_READS: u64 = 75;
-/// While the kernel appends 32 MB to the AOF, only writers wait.
-const WRITES_PER_100_READS_DURING_REWRITE: u64 = 50;
+/// While the kernel appends a large value to the AOF, only writers wait. With such values, it does so for half of the time.
+const WRITES_PER_100_READS_BESIDE_LARGE_APPENDS: u64 = 38;
 /// To bound its memory, the server makes writers wait for a slow disk (decision 0016).
 const WRITES_PER_100_READS_ON_SLOW_DISK: u64 = 10;
 /// A restart may take this much more memory than the run before it.
@@ -172,9 +173,9 @@ fn write_rate(round: Round) -> u64 {
 }
 
 fn least_writes_per_100_reads(round: Round) -> u64 {
-    match (round.job, round.trouble) {
-        (_, Trouble::SlowDisk) => WRITES_PER_100_READS_ON_SLOW_DISK,
-        (Job::Rewrite, _) => WRITES_PER_100_READS_DURING_REWRITE,
+    match (round.load, round.job, round.trouble) {
+        (_, _, Trouble::SlowDisk) => WRITES_PER_100_READS_ON_SLOW_DISK,
+        (Load::LargeValues, Job::Rewrite, _) => WRITES_PER_100_READS_BESIDE_LARGE_APPENDS,
         _ => WRITES_PER_100_READS,
     }
 }
