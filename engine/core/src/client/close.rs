@@ -7,8 +7,8 @@
 //! | is disconnected by the server, as with CLIENT KILL | are dropped |
 //!
 //! In the first two rows, a request is dropped all the same, with all that follow it:
-//! - if the client has left during CLIENT PAUSE or a failover, which holds the request back. It has probably timed out, and
-//!   will send the request again.
+//! - if the client has left during CLIENT PAUSE, a failover or a shutdown, which holds the request back. It has probably
+//!   timed out, and will send the request again.
 //! - if it is a command such as BLPOP, which must take no data for a client that may never read them.
 //! - if the client has to log in, and has used up the few requests that it gets for that.
 
@@ -94,7 +94,7 @@ fn cancel_waits_and_subscriptions(server: &mut ServerState, id: ConnId) {
 fn note_departure(clients: &mut Clients, id: ConnId) {
     if clients.has_requested_pause()
         && let Some(session) = clients.session_mut(id)
-        && !session.has(SessionFlags::HALF_CLOSED)
+        && !session.has(SessionFlags::HALF_CLOSED | SessionFlags::OUTPUT_LOST)
     {
         session.set_flags(SessionFlags::LEFT_DURING_PAUSE);
     }
@@ -146,6 +146,7 @@ pub(crate) fn on_end_of_input(server: &mut ServerState, id: ConnId) {
 
 /// Handles a failed send to a client whose input has not ended yet.
 pub(crate) fn on_output_lost(clients: &mut Clients, id: ConnId) {
+    note_departure(clients, id);
     if let Some(session) = clients.session_mut(id) {
         session.set_flags(SessionFlags::OUTPUT_LOST);
     }

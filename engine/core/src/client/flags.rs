@@ -119,7 +119,7 @@ bitflags! {
         const LONG_PIPELINE = 1 << 49;
         /// No reply can reach the client any more, so its reads are skipped. The poller may still have input of it.
         const OUTPUT_LOST = 1 << 50;
-        /// The client has closed or reset its connection while an operator had paused the server.
+        /// The client has closed or reset its connection during CLIENT PAUSE, a failover or a shutdown.
         const LEFT_DURING_PAUSE = 1 << 51;
     }
 }

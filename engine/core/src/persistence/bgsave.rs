@@ -16,7 +16,7 @@ use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::SaveKind;
 
 /// In an iteration that is longer than this, a snapshot gets a slice this often.
-const FEED_PERIOD: Micros = Micros::from_millis(20);
+const FEED_PERIOD: Micros = Micros::from_millis(12);
 
 /// Starts to write a snapshot, or a new base file for the AOF, in the background.
 ///
@@ -150,22 +150,22 @@ pub(crate) fn check_save(server: &mut ServerState) -> Option<FinishedSave> {
     Some(ended)
 }
 
-/// Gives the running snapshot a further slice if the clients have kept it waiting for [`FEED_PERIOD`]. Call it between turns.
+/// Gives the running snapshot a part of its share early, if the clients have kept it waiting for [`FEED_PERIOD`]. Call it between turns.
 ///
 /// Its buffers hold only a little of the dataset. With one slice in each iteration, the disk would be idle for most of a long one.
 #[inline]
 pub(crate) fn feed_snapshot(server: &mut ServerState) {
-    let Some(last_slice) = server.persistence.slices_mut().map(|it| it.last_slice()) else {
+    let Some(last_slice) = server.persistence.slices_mut().map(|it| it.early.last) else {
         return;
     };
     let now = server.latest_time().monotonic;
     if now.minus(last_slice.max(server.now.monotonic)) >= FEED_PERIOD {
-        run_extra_slice(server, now);
+        run_early_slice(server, now);
     }
 }
 
 #[cold]
-fn run_extra_slice(server: &mut ServerState, now: Micros) {
+fn run_early_slice(server: &mut ServerState, now: Micros) {
     // As at the end of an iteration, the clients keep two thirds of the time.
     let share = Share {
         quiet_nanos: FEED_PERIOD.0 * 1000 / 3,
@@ -175,22 +175,30 @@ fn run_extra_slice(server: &mut ServerState, now: Micros) {
     let mut slice = TimeSlice::with_share(server, Job::Snapshot, share);
     if let Some(slices) = server.persistence.slices_mut() {
         let goes_on = &mut || slice.goes_on_after(1);
-        slices.advance(now, &server.budget, &mut server.keyspace, goes_on);
+        slices.advance(
+            server.now.monotonic,
+            &server.budget,
+            &mut server.keyspace,
+            goes_on,
+        );
         if slices.is_capturing() {
             slices.feed_disk();
         }
     }
-    slice.finish(server);
+
+    let nanos = slice.finish(server);
+    if let Some(slices) = server.persistence.slices_mut() {
+        slices.early.last = now;
+        slices.early.nanos += nanos;
+    }
 }
 
 /// Writes a slice of the running snapshot, unless a child process writes it. Returns the save if it has finished.
 #[must_use]
 pub(crate) fn write_snapshot_slice(server: &mut ServerState) -> Option<FinishedSave> {
-    server
-        .persistence
-        .running_save()
-        .filter(|save| save.is_in_slices())?;
+    let early_nanos = std::mem::take(&mut server.persistence.slices_mut()?.early.nanos);
     let mut slice = TimeSlice::begin(server, Job::Snapshot);
+    slice.shorten(early_nanos);
     let now = server.now.monotonic;
     let goes_on = &mut || slice.goes_on_after(1);
     server

@@ -439,6 +439,15 @@ fn stalled_disk() -> SeamError {
     SeamError::new(ErrorKind::Io, why)
 }
 
+/// The slices that a snapshot has had between the turns of this iteration.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct EarlySlices {
+    /// When the last one began.
+    pub(super) last: Micros,
+    /// The time of all of them.
+    pub(super) nanos: u64,
+}
+
 /// A snapshot that is written in slices.
 pub(super) struct Slices {
     encoder: Rc<Encoder>,
@@ -471,8 +480,7 @@ pub(super) struct Slices {
     key_delay_us: u64,
     /// When the next slice is due.
     next_slice: Micros,
-    /// When the last slice began.
-    last_slice: Micros,
+    pub(super) early: EarlySlices,
     /// The error of a write, until [`Self::poll`] reports it.
     write_error: Option<DiskError>,
 }
@@ -550,7 +558,7 @@ impl Slices {
             peak_bytes: 0,
             key_delay_us: u64::try_from(options.key_delay_us).unwrap_or(0),
             next_slice: Micros(0),
-            last_slice: Micros(0),
+            early: EarlySlices::default(),
             write_error: None,
         }
     }
@@ -617,11 +625,6 @@ impl Slices {
         (has_work && has_room).then_some(self.next_slice)
     }
 
-    /// When [`Self::advance`] was last called.
-    pub(super) const fn last_slice(&self) -> Micros {
-        self.last_slice
-    }
-
     /// Runs one slice if it is due: encodes more records of the snapshot, as long as `goes_on` returns true.
     pub(super) fn advance(
         &mut self,
@@ -632,7 +635,6 @@ impl Slices {
     ) {
         self.batch_bytes =
             budget.batch_bytes(QUIET_BATCH_BYTES, self.buffer_limit / BATCHES_IN_BUFFERS);
-        self.last_slice = now;
         self.waits_for_store = false;
         if self.next_slice().is_some_and(|due| due <= now)
             && self.encoder.0.borrow().failure.is_none()
@@ -792,7 +794,7 @@ impl Slices {
         (progress, end)
     }
 
-    /// Gives the disk the next batch once it has written the last one. Returns whether it is idle all the same.
+    /// Gives the disk the next batch once it has written the last one. Returns true if it is idle and got nothing.
     pub(super) fn feed_disk(&mut self) -> bool {
         let waiting = self.waiting_bytes();
         let Some(file) = self.file.as_mut().filter(|_| self.write_error.is_none()) else {

@@ -38,6 +38,8 @@
 //! keep up with writes gets more: twice the time of their commands. A job whose output leaves once per iteration also sizes its
 //! buffer with [`Budget::batch_bytes`], or that buffer would limit its speed.
 //!
+//! A snapshot gets a part of its share early, between the turns of a long iteration (`persistence::feed_snapshot`).
+//!
 //! Invariant: each job does some work in each of its slices.
 //! Not here: `expiry-cycle sampled`, which has its own time limit, as in Redis.
 
@@ -49,8 +51,10 @@ use dovetail_config::Config;
 
 /// The length of a slice on a quiet server, in nanoseconds.
 const QUIET_NANOS: u64 = 200_000;
-/// An iteration earns a share for at most this long. That is the time of thousands of busy clients, or of a very slow command.
-const CLIENT_NANOS_MAX: u64 = 1_000_000_000;
+/// An iteration counts as this long at most, unless it has served many clients. So slow commands earn no long slices.
+const CLIENT_NANOS_MAX: u64 = 50_000_000;
+/// An iteration with many clients counts as this long for each of them at most. That is about two turns.
+const NANOS_PER_CLIENT_MAX: u64 = 2_000_000;
 /// Commands extend a slice only up to this length. An expiry cycle of Redis has the same limit.
 const EXTENDED_NANOS_MAX: u64 = 25_000_000;
 /// In simulations the monotonic clock does not move, so each step counts as this many nanoseconds of a quiet slice.
@@ -129,6 +133,12 @@ pub(crate) struct Budget {
     job_nanos: u64,
     /// The rest of the last iteration, as far as it earns a share.
     client_nanos: u64,
+    /// The part of `client_nanos` that was not spent in slices of long requests.
+    short_request_nanos: u64,
+    /// The time of such slices so far in this iteration.
+    computation_nanos: u64,
+    /// The number of clients that have got replies in this iteration.
+    served_clients: u64,
     /// The longest time that clients have taken in recent iterations.
     peak_client_nanos: u64,
     /// When the last iteration ended, unless the poller was allowed to sleep then.
@@ -143,6 +153,12 @@ impl Budget {
         self.busy = std::mem::take(&mut self.busy_now);
     }
 
+    /// Notes how many clients get replies in this iteration.
+    #[inline]
+    pub(crate) const fn count_served_clients(&mut self, clients: usize) {
+        self.served_clients = clients as u64;
+    }
+
     /// Measures the clients' time in the iteration from `woken` to `ended`, after which the poller waits for at most `sleep`.
     #[inline]
     pub(crate) fn measure_iteration(&mut self, woken: Micros, ended: Micros, sleep: Micros) {
@@ -155,7 +171,10 @@ impl Budget {
         // One slow command or a frozen process is no load, so a long iteration counts only after another one.
         let peak = self.peak_client_nanos;
         self.client_nanos = nanos.min(peak);
-        let useful_nanos = nanos.min(CLIENT_NANOS_MAX);
+        let computed_nanos = std::mem::take(&mut self.computation_nanos);
+        self.short_request_nanos = nanos.saturating_sub(computed_nanos).min(peak);
+        let crowd_nanos = std::mem::take(&mut self.served_clients) * NANOS_PER_CLIENT_MAX;
+        let useful_nanos = nanos.min(CLIENT_NANOS_MAX.max(crowd_nanos));
         self.peak_client_nanos = useful_nanos.max(peak - peak / PEAK_DECAY);
     }
 
@@ -200,7 +219,12 @@ impl TimeSlice {
         let jobs = u64::from((budget.busy | 1 << job as u32).count_ones());
         let quiet_nanos = share.quiet_nanos / jobs;
 
-        let shared_nanos = budget.client_nanos * share.percent / 100 / jobs;
+        // Long requests must not earn their own share, or each of their slices would make the next one longer.
+        let client_nanos = match job {
+            Job::Computation => budget.short_request_nanos,
+            _ => budget.client_nanos,
+        };
+        let shared_nanos = client_nanos * share.percent / 100 / jobs;
         let command_nanos = server
             .stats
             .iteration_command_nanos()
@@ -220,6 +244,11 @@ impl TimeSlice {
             has_worked: false,
             is_used_up: false,
         }
+    }
+
+    /// Takes `nanos` off the slice, because the job has had them earlier in this iteration.
+    pub(crate) const fn shorten(&mut self, nanos: u64) {
+        self.ends = self.ends.saturating_sub(nanos);
     }
 
     /// Returns whether more work may follow a small batch of it, such as 16 keys.
@@ -250,8 +279,9 @@ impl TimeSlice {
         let nanos = (self.clock_ns)().saturating_sub(self.begun);
         server.stats.add_job_nanos(self.job, nanos);
         // Long requests are the clients' work, and so are the pipelines behind them. They earn the other jobs a share.
-        if !matches!(self.job, Job::Computation) {
-            server.budget.job_nanos += nanos;
+        match self.job {
+            Job::Computation => server.budget.computation_nanos += nanos,
+            _ => server.budget.job_nanos += nanos,
         }
         if self.has_worked {
             server.budget.last_worker = Some(self.job);
@@ -338,8 +368,33 @@ mod tests {
         assert_eq!(steady(10, &[Job::Snapshot]), [200]);
         assert_eq!(steady(10, &[Job::Expiry]), [50]);
         assert_eq!(steady(6000, &[Job::Snapshot]), [3000]);
-        assert_eq!(steady(600_000, &[Job::Snapshot]), [300_000]);
-        assert_eq!(steady(9_000_000, &[Job::Snapshot]), [500_000]);
+        assert_eq!(steady(9_000_000, &[Job::Snapshot]), [25_000]);
+    }
+
+    #[test]
+    fn the_share_does_not_shrink_with_the_number_of_clients() {
+        for clients in [50, 500, 5000] {
+            let mut server = server();
+            let client_us = 600 * clients as u64;
+            for _ in 0..2 {
+                server.budget.count_served_clients(clients);
+                iterate(&mut server, client_us, &[]);
+            }
+            let slices = iterate(&mut server, client_us, &[Job::Defrag]);
+            assert_eq!(slices, [client_us / 2]);
+        }
+    }
+
+    #[test]
+    fn long_requests_earn_a_share_only_for_other_jobs() {
+        for (job, slice_us) in [(Job::Computation, 2000), (Job::Defrag, 3000)] {
+            let mut server = server();
+            for _ in 0..2 {
+                server.budget.computation_nanos = 2_000_000;
+                iterate(&mut server, 6000, &[]);
+            }
+            assert_eq!(iterate(&mut server, 6000, &[job]), [slice_us]);
+        }
     }
 
     #[test]

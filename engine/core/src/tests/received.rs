@@ -153,6 +153,20 @@ fn a_pause_that_begins_after_a_client_has_left_drops_none_of_its_writes() {
 }
 
 #[test]
+fn a_pause_that_the_server_has_begun_itself_loses_no_write() {
+    for leave in [Rig::finish, Rig::closed] {
+        let (mut rig, admin, client) = migrate::rig_with(&[]);
+        let target = migrate::begin(&mut rig, admin, "MIGRATE h 1 a 0 100");
+        assert_eq!(rig.run(client, &["SET k v"]), "");
+        leave(&mut rig, client);
+
+        assert_eq!(rig.answer(target, "+OK\r\n+OK\r\n", admin), "+OK\r\n");
+        rig.finish_work();
+        assert_eq!(rig.run(admin, &["EXISTS k"]), ":1\r\n");
+    }
+}
+
+#[test]
 fn only_the_reads_of_a_client_that_can_get_no_reply_are_skipped() {
     let requests = [
         "INCR n",

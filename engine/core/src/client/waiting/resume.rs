@@ -114,6 +114,8 @@ fn run_slices(server: &mut ServerState, requests: &mut Requests) {
 
     // The requests behind a finished one run too, and may leave a script suspended.
     while !server.is_unit_suspended() {
+        // The writers of the last holder's keys run before the next holder, which may lock the same keys.
+        wake_writers_of_released_keys(server);
         if !server.clients.waiters.are_changes_overdue {
             pass_on_locks(server);
         }
