@@ -29,13 +29,13 @@ fn replicas_follow_over_tls(setup: &Setup) -> Result<()> {
     ];
     for (name, primary, replica) in pairs {
         let port = free_port()?;
-        let own_port = free_port()?;
         let launch = |launch: &Launch, port| {
             quick_replication(certificates.serve(launch.clone(), port))
                 .option("tls-replication", "yes")
         };
         let primary = launch(primary, port).start()?;
         fill(&mut primary.client()?)?;
+        let own_port = free_port()?;
         let replica = launch(replica, own_port).start()?;
         replicate_from(&replica, port)?;
         await_replication(&replica).context(name)?;
