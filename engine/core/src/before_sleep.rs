@@ -2,7 +2,7 @@
 //!
 //! Each step runs in every iteration, and returns at once if it has nothing to do. The function after it says when it is due
 //! next. The event loop sleeps until the earliest of these times, or until there is an event, so **a job without its deadline
-//! stalls on an idle server**. [`Engine::check_deadlines`] finds such a job if it works in time slices.
+//! stalls on an idle server**. [`Engine::check_deadlines`] finds such a job if it works on the keyspace.
 //!
 //! A request can leave a script suspended, with the dataset changed only in part. The iteration then ends as `suspended`
 //! says. So only the steps that run requests are followed by that question, and the other steps never see a suspended script.
@@ -106,24 +106,30 @@ impl Engine {
         ])
     }
 
-    /// Asserts that no sliced job has work left if the event loop is about to sleep. It runs them once more, so call it only in
-    /// a simulation, right after `end_iteration`, where neither the time nor the disk has moved on.
+    /// Asserts that no job on the keyspace has work left if the event loop is about to sleep. It runs them once more, so call
+    /// it only in a simulation, right after `end_iteration`.
+    ///
+    /// Jobs that poll a disk, a socket or the cold store are left out: a second poll can find new work for them.
     ///
     /// # Panics
     /// When a job has work but no deadline.
     pub fn check_deadlines(&mut self) {
         let server = &self.server;
-        let has_ended = !server.shutdown.is_running() || server.is_unit_suspended();
-        if !cfg!(debug_assertions) || has_ended || self.next_step_due() <= server.now.monotonic {
+        let may_run_jobs = server.shutdown.is_running()
+            && !server.is_unit_suspended()
+            && server.keyspace.tier().is_none();
+        if !cfg!(debug_assertions) || !may_run_jobs || self.next_step_due() <= server.now.monotonic
+        {
             return;
         }
 
         self.server.budget.take_last_worker();
-        self.run_sliced_jobs();
+        self.run_keyspace_jobs();
+        free_memory(&mut self.server);
         if self.server.cluster.is_some() {
             self.node.delete_keys(&mut self.server);
         }
-        self.cdc.tick(&mut self.server);
+
         let job = self.server.budget.take_last_worker();
         assert_eq!(job, None, "a job has work, but the event loop would sleep");
     }
@@ -241,9 +247,15 @@ impl Engine {
     #[inline]
     fn run_background_jobs(&mut self) {
         self.run_cron();
-        self.run_sliced_jobs();
+        self.run_keyspace_jobs();
 
         let server = &mut self.server;
+        if let Some(ended) = write_snapshot_slice(server) {
+            self.replicator.on_save_ended(server, &ended);
+        }
+        release_writers(server);
+        free_memory(server);
+
         self.replicator.load_received_file(server, &mut self.loader);
         if let Some(loaded) = self.loader.tick(server) {
             self.replicator.on_loaded(server, loaded);
@@ -258,21 +270,15 @@ impl Engine {
         }
     }
 
-    /// Gives a time slice to each job that has work (`server_state::slice`).
+    /// Gives a time slice to each job that works on the keyspace and has work (`server_state::slice`).
     #[inline]
-    fn run_sliced_jobs(&mut self) {
+    fn run_keyspace_jobs(&mut self) {
         let server = &mut self.server;
         self.expiry.tick(server);
         evict_in_background(server);
         work_for_modules(server);
         self.defrag.tick(server);
         self.compression.tick(server);
-
-        if let Some(ended) = write_snapshot_slice(server) {
-            self.replicator.on_save_ended(server, &ended);
-        }
-        release_writers(server);
-        free_memory(server);
     }
 
     #[inline]

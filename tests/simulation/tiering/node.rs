@@ -422,7 +422,6 @@ impl Node {
         let mut received = std::mem::take(&mut self.received);
         self.meter.measure(|| {
             self.engine.end_iteration(now, &mut self.out);
-            self.engine.check_deadlines();
             self.engine
                 .drain_replies(&mut |conn, reply: &mut ReplyBuf| {
                     if let Some(bytes) = received.get_mut(&conn) {
