@@ -152,6 +152,7 @@ fn a_stranger_who_has_left_gets_only_a_few_requests() {
     let result = Ok(());
     rig.event(Event::Closed { conn, result });
 
+    rig.end_iteration();
     rig.finish_work();
     let stats = rig.run(admin, &["INFO stats"]);
     assert!(stats.contains("acl_access_denied_auth:8\r\n"), "{stats}");
