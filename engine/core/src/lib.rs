@@ -423,9 +423,10 @@ impl Machine for Engine {
         };
         let sleep = due.minus(now.monotonic);
         let woken = self.server.now.monotonic;
+        let slow_nanos = self.server.stats.take_slow_nanos();
         self.server
             .budget
-            .measure_iteration(woken, now.monotonic, sleep);
+            .measure_iteration(woken, now.monotonic, sleep, slow_nanos);
 
         // If the next iteration begins much later than this, the process must have been frozen.
         self.replicator

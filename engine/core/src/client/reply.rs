@@ -289,7 +289,6 @@ pub(crate) fn send_all_replies(
         send_delayed_replies(server, send);
     }
     let mut ids = std::mem::take(&mut server.clients.with_replies);
-    server.budget.count_served_clients(ids.len());
     for id in ids.drain(..) {
         send_or_delay_replies(server, id, round, send);
     }

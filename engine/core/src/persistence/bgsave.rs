@@ -155,7 +155,7 @@ pub(crate) fn check_save(server: &mut ServerState) -> Option<FinishedSave> {
 /// Its buffers hold only a little of the dataset. With one slice in each iteration, the disk would be idle for most of a long one.
 #[inline]
 pub(crate) fn feed_snapshot(server: &mut ServerState) {
-    let Some(last_slice) = server.persistence.slices_mut().map(|it| it.early.last) else {
+    let Some(last_slice) = server.persistence.slices_mut().map(|it| it.early.last()) else {
         return;
     };
     let now = server.latest_time().monotonic;
@@ -188,15 +188,14 @@ fn run_early_slice(server: &mut ServerState, now: Micros) {
 
     let nanos = slice.finish(server);
     if let Some(slices) = server.persistence.slices_mut() {
-        slices.early.last = now;
-        slices.early.nanos += nanos;
+        slices.early.count(now, nanos);
     }
 }
 
 /// Writes a slice of the running snapshot, unless a child process writes it. Returns the save if it has finished.
 #[must_use]
 pub(crate) fn write_snapshot_slice(server: &mut ServerState) -> Option<FinishedSave> {
-    let early_nanos = std::mem::take(&mut server.persistence.slices_mut()?.early.nanos);
+    let early_nanos = server.persistence.slices_mut()?.early.end_iteration();
     let mut slice = TimeSlice::begin(server, Job::Snapshot);
     slice.shorten(early_nanos);
     let now = server.now.monotonic;

@@ -51,10 +51,8 @@ use dovetail_config::Config;
 
 /// The length of a slice on a quiet server, in nanoseconds.
 const QUIET_NANOS: u64 = 200_000;
-/// An iteration counts as this long at most, unless it has served many clients. So slow commands earn no long slices.
-const CLIENT_NANOS_MAX: u64 = 50_000_000;
-/// An iteration with many clients counts as this long for each of them at most. That is about two turns.
-const NANOS_PER_CLIENT_MAX: u64 = 2_000_000;
+/// Slow commands make an iteration count as this long at most. Only many fast ones earn longer slices.
+const SLOW_ITERATION_NANOS_MAX: u64 = 50_000_000;
 /// Commands extend a slice only up to this length. An expiry cycle of Redis has the same limit.
 const EXTENDED_NANOS_MAX: u64 = 25_000_000;
 /// In simulations the monotonic clock does not move, so each step counts as this many nanoseconds of a quiet slice.
@@ -137,8 +135,6 @@ pub(crate) struct Budget {
     short_request_nanos: u64,
     /// The time of such slices so far in this iteration.
     computation_nanos: u64,
-    /// The number of clients that have got replies in this iteration.
-    served_clients: u64,
     /// The longest time that clients have taken in recent iterations.
     peak_client_nanos: u64,
     /// When the last iteration ended, unless the poller was allowed to sleep then.
@@ -153,15 +149,16 @@ impl Budget {
         self.busy = std::mem::take(&mut self.busy_now);
     }
 
-    /// Notes how many clients get replies in this iteration.
-    #[inline]
-    pub(crate) const fn count_served_clients(&mut self, clients: usize) {
-        self.served_clients = clients as u64;
-    }
-
     /// Measures the clients' time in the iteration from `woken` to `ended`, after which the poller waits for at most `sleep`.
+    /// Slow commands took `slow_nanos` of it.
     #[inline]
-    pub(crate) fn measure_iteration(&mut self, woken: Micros, ended: Micros, sleep: Micros) {
+    pub(crate) fn measure_iteration(
+        &mut self,
+        woken: Micros,
+        ended: Micros,
+        sleep: Micros,
+        slow_nanos: u64,
+    ) {
         // A wait without sleep is work: io_uring sends and receives in it.
         let begun = self.awake_since.unwrap_or(woken);
         self.awake_since = (sleep == Micros(0)).then_some(ended);
@@ -173,8 +170,9 @@ impl Budget {
         self.client_nanos = nanos.min(peak);
         let computed_nanos = std::mem::take(&mut self.computation_nanos);
         self.short_request_nanos = nanos.saturating_sub(computed_nanos).min(peak);
-        let crowd_nanos = std::mem::take(&mut self.served_clients) * NANOS_PER_CLIENT_MAX;
-        let useful_nanos = nanos.min(CLIENT_NANOS_MAX.max(crowd_nanos));
+
+        let fast_nanos = nanos.saturating_sub(slow_nanos);
+        let useful_nanos = nanos.min(SLOW_ITERATION_NANOS_MAX).max(fast_nanos);
         self.peak_client_nanos = useful_nanos.max(peak - peak / PEAK_DECAY);
     }
 
@@ -201,6 +199,8 @@ pub(crate) struct TimeSlice {
     begun: u64,
     /// The monotonic time at which the slice must end.
     ends: u64,
+    /// The time of this iteration's slices when this one began.
+    earlier_job_nanos: u64,
     /// The steps after which the slice ends if the clock does not move.
     steps_left: u64,
     has_worked: bool,
@@ -240,13 +240,14 @@ impl TimeSlice {
             clock_ns: server.clock_ns,
             begun,
             ends: begun + quiet_nanos.max(earned_nanos),
+            earlier_job_nanos: budget.job_nanos,
             steps_left: quiet_nanos / SIMULATED_STEP_NANOS,
             has_worked: false,
             is_used_up: false,
         }
     }
 
-    /// Takes `nanos` off the slice, because the job has had them earlier in this iteration.
+    /// Takes `nanos` off the slice, because the job has had them early.
     pub(crate) const fn shorten(&mut self, nanos: u64) {
         self.ends = self.ends.saturating_sub(nanos);
     }
@@ -276,8 +277,14 @@ impl TimeSlice {
 
     /// Ends the slice, and adds its time to the statistics of its job. Returns that time in nanoseconds.
     pub(crate) fn finish(self, server: &mut ServerState) -> u64 {
-        let nanos = (self.clock_ns)().saturating_sub(self.begun);
+        // A snapshot can have early slices inside a slice of long requests.
+        let inner_nanos = server
+            .budget
+            .job_nanos
+            .saturating_sub(self.earlier_job_nanos);
+        let nanos = (self.clock_ns)().saturating_sub(self.begun + inner_nanos);
         server.stats.add_job_nanos(self.job, nanos);
+
         // Long requests are the clients' work, and so are the pipelines behind them. They earn the other jobs a share.
         match self.job {
             Job::Computation => server.budget.computation_nanos += nanos,
@@ -350,8 +357,9 @@ mod tests {
             while slice.goes_on() {}
             slice.finish(server);
         }
+        let slow_nanos = server.stats.take_slow_nanos();
         let budget = &mut server.budget;
-        budget.measure_iteration(Micros(0), Micros(client_us), Micros(1));
+        budget.measure_iteration(Micros(0), Micros(client_us), Micros(1), slow_nanos);
         lengths
     }
 
@@ -364,25 +372,36 @@ mod tests {
     }
 
     #[test]
-    fn slices_grow_with_the_time_of_clients_up_to_a_limit() {
+    fn slices_grow_with_the_time_of_clients() {
         assert_eq!(steady(10, &[Job::Snapshot]), [200]);
         assert_eq!(steady(10, &[Job::Expiry]), [50]);
         assert_eq!(steady(6000, &[Job::Snapshot]), [3000]);
-        assert_eq!(steady(9_000_000, &[Job::Snapshot]), [25_000]);
+    }
+
+    /// The slice of a job if each iteration has so many commands of this length.
+    fn beside_commands(commands: u64, command_us: u64) -> u64 {
+        let mut server = server();
+        let mut lengths = Vec::new();
+        for _ in 0..3 {
+            for _ in 0..commands {
+                server.stats.count_command_nanos(command_us * 1000);
+            }
+            lengths = iterate(&mut server, commands * command_us, &[Job::Defrag]);
+        }
+        lengths[0]
     }
 
     #[test]
     fn the_share_does_not_shrink_with_the_number_of_clients() {
         for clients in [50, 500, 5000] {
-            let mut server = server();
-            let client_us = 600 * clients as u64;
-            for _ in 0..2 {
-                server.budget.count_served_clients(clients);
-                iterate(&mut server, client_us, &[]);
-            }
-            let slices = iterate(&mut server, client_us, &[Job::Defrag]);
-            assert_eq!(slices, [client_us / 2]);
+            assert_eq!(beside_commands(clients, 600), clients * 300);
         }
+    }
+
+    #[test]
+    fn slow_commands_earn_no_long_slices() {
+        assert_eq!(beside_commands(1, 20_000), 10_000);
+        assert_eq!(beside_commands(3, 600_000), 25_000);
     }
 
     #[test]
@@ -424,7 +443,7 @@ mod tests {
             let mut budget = Budget::default();
             for ended in [1000, 2000, 3000] {
                 budget.job_nanos = 300_000;
-                budget.measure_iteration(Micros(ended - 400), Micros(ended), sleep);
+                budget.measure_iteration(Micros(ended - 400), Micros(ended), sleep, 0);
             }
             assert_eq!(budget.client_nanos, client_nanos);
         }

@@ -8,6 +8,8 @@ use dovetail_base::Micros;
 use dovetail_seam::machine::{LoopCounters, Outbox};
 use dovetail_seam::poller::ThreadLoad;
 
+/// A command counts as slow beyond this time, which is about two turns.
+const FAST_COMMAND_NANOS: u64 = 2_000_000;
 /// The time between two samples of the rates, such as operations per second.
 const SAMPLE_PERIOD: Micros = Micros::from_millis(100);
 /// After this many samples, the largest recent buffers of clients are forgotten.
@@ -26,6 +28,8 @@ pub(super) struct LoopStats {
     thread_loads: Vec<ThreadLoad>,
     samples: u32,
     next_sample: Micros,
+    /// By how much the commands of this iteration have exceeded [`FAST_COMMAND_NANOS`].
+    slow_nanos: u64,
 }
 
 /// The longest and the fullest iteration, and where the present one began.
@@ -91,6 +95,19 @@ impl Stats {
             commands_before: commands,
             nanos_before: self.counter(Counter::CommandNanos),
         };
+    }
+
+    /// Counts the time of one command.
+    #[inline]
+    pub(crate) fn count_command_nanos(&mut self, nanos: u64) {
+        self.add(Counter::CommandNanos, nanos);
+        self.event_loop.slow_nanos += nanos.saturating_sub(FAST_COMMAND_NANOS);
+    }
+
+    /// How much longer slow commands have taken since the last call than fast ones would have, in nanoseconds.
+    #[inline]
+    pub(crate) fn take_slow_nanos(&mut self) -> u64 {
+        std::mem::take(&mut self.event_loop.slow_nanos)
     }
 
     /// Excludes `nanos` from the command time of this iteration, because that part of a command was computed in earlier

@@ -470,7 +470,7 @@ impl Stats {
     #[inline]
     pub(crate) fn record(&mut self, command: u16, nanos: u64) {
         self.add(Counter::Commands, 1);
-        self.add(Counter::CommandNanos, nanos);
+        self.count_command_nanos(nanos);
         let stats = &mut self.commands[usize::from(command)];
         stats.calls += 1;
         stats.nanos += nanos;
