@@ -150,12 +150,20 @@ fn compare(
     [ours, theirs]: &[Server; 2],
     documents: &'static str,
 ) -> Result<()> {
+    // Version 2.10 searches a NOSTEM field for the stem of a word too, and Redis 8 does not.
+    let attributes = named(&ours.client()?.say("FT.INFO i")?, "attributes")?;
+    let avoids_stems = attributes.to_string().contains("NOSTEM");
+
     for connect in [Server::client, Server::client_resp3] {
         let mut ours = connect(ours)?;
         let mut theirs = connect(theirs)?;
         for dialect in ["d1", "d2", "d2", "d3"].repeat(30) {
             generator.modes[2..].copy_from_slice(&[documents, dialect]);
-            let command = generator.command("read", 0);
+            let mut command = generator.command("read", 0);
+            if avoids_stems {
+                command.insert(3, b"VERBATIM".to_vec());
+            }
+
             let got = comparable(&command, ours.call(&command)?);
             let want = comparable(&command, theirs.call(&command)?);
             ensure!(
@@ -168,10 +176,12 @@ fn compare(
     Ok(())
 }
 
-/// Removes the total from the reply to an aggregation with FILTER. Version 2.10 counts the removed rows, and Redis 8.8
-/// does not.
+/// Removes the total from the reply to an aggregation in which version 2.10 differs from Redis 8. It counts the rows that a
+/// FILTER removes, and without sorting or groups, it stops counting at the first row.
 fn comparable(command: &Command, reply: Value) -> Value {
-    if command[0] != b"FT.AGGREGATE" || !command.iter().any(|word| word == b"FILTER") {
+    let has = |name: &str| command.iter().any(|word| word == name.as_bytes());
+    let has_same_total = !has("FILTER") && (has("SORTBY") || has("GROUPBY"));
+    if command[0] != b"FT.AGGREGATE" || has_same_total {
         return reply;
     }
     let Some(mut items) = reply.items() else {

@@ -114,8 +114,7 @@ struct Pipeline {
     /// The total of a reply is the number of rows that are pushed in at this position; `None` if no
     /// rows are counted. After a grouping or a fusion, the total is the number of its rows instead.
     counted: Option<usize>,
-    /// A filter before this position reduces the total. All rows reach that stage before the first one is written, so
-    /// the total is still open. It is 0 if there is no such stage.
+    /// A filter before this position reduces the total.
     total_open_until: usize,
     /// The position of the last stage that reads documents.
     last_load: Option<usize>,
@@ -140,8 +139,8 @@ impl LocalPlan {
         let orders_hits = plan.order_hits(nearest, hits_have_values);
         let stages = take(&mut plan.stages);
 
-        // Like Redis, count only the documents that were needed for the first row, unless
-        // WITHCOUNT is given. These are the rows that the ordering stage has let out by then.
+        // Like Redis, count only the documents that were needed for the reply, unless WITHCOUNT
+        // is given. These are the rows that the ordering stage lets out.
         let counts_needed_only = orders_hits && !request.counts_all;
         // Each shard can put its own hits in document order, but the nearest K need all shards.
         let shard_only_stages = if orders_hits && nearest.is_none() {
@@ -184,21 +183,26 @@ impl Pipeline {
         stages: Vec<Stage>,
         names: Vec<Vec<u8>>,
         counted: Option<usize>,
-        adds_scores: bool,
+        request: &Request<'_>,
     ) -> Self {
+        // A count of all matches must not depend on the size of a page, so only the filters that see every row reduce it.
+        let total_open_until = if request.counts_all || request.hybrid.is_some() {
+            let sees_all = |stage: &Stage| matches!(stage, Stage::Sort(_) | Stage::Count);
+            stages.iter().rposition(sees_all).unwrap_or(0)
+        } else {
+            stages.len()
+        };
+
         Self {
             counters: vec![0; stages.len()],
-            total_open_until: stages
-                .iter()
-                .rposition(|stage| matches!(stage, Stage::Sort(_) | Stage::Count))
-                .unwrap_or(0),
+            total_open_until,
             last_load: stages
                 .iter()
                 .rposition(|stage| matches!(stage, Stage::Load(_))),
             stages,
             names,
             draining: 0,
-            adds_scores,
+            adds_scores: request.adds_scores,
             counted,
         }
     }
@@ -509,7 +513,7 @@ impl Aggregation {
                 limits: ctx.limits(),
                 row: RowBudget::new(ctx.limits()),
             },
-            pipeline: Pipeline::new(stages, names, counted, request.adds_scores),
+            pipeline: Pipeline::new(stages, names, counted, &request),
         };
 
         if aggregation.paging.is_some() || side == Side::Shard {

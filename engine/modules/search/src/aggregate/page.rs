@@ -13,10 +13,8 @@ pub(crate) struct Page {
     rows_max: usize,
     /// Whether it has the shape of FT.HYBRID.
     is_hybrid: bool,
-    /// The documents or groups that were counted since the page began.
+    /// The documents or groups that were counted since the page began. This is the total of the reply.
     pub(super) count: u64,
-    /// The value of `count` when the first row was added.
-    total: Option<u64>,
     /// On a shard: the packed rows, and the length in bytes at which the page is full.
     batch: Option<(Vec<u8>, usize)>,
 }
@@ -30,7 +28,6 @@ impl Page {
             rows_max,
             is_hybrid: false,
             count: 0,
-            total: None,
             batch: None,
         }
     }
@@ -87,8 +84,6 @@ impl Page {
             row.reply(names, self.rows.is_expanded, &mut reply);
         }
 
-        // The reply has the total as it was when its first row was written.
-        self.total.get_or_insert(self.count);
         costs.steps += 15 * row.values.len() as u64;
         self.rows.end_row(&mut costs.claim)
     }
@@ -103,9 +98,8 @@ impl Page {
 
     /// Writes the total and the rows: see [`Rows::reply`].
     pub(crate) fn reply(&mut self, ctx: &mut Ctx<'_>) {
-        let total = self.total.unwrap_or(self.count);
         if !self.is_hybrid {
-            self.rows.reply(total, 1, &mut ctx.reply);
+            self.rows.reply(self.count, 1, &mut ctx.reply);
             return;
         }
 
@@ -113,7 +107,7 @@ impl Page {
         let reply = &mut ctx.reply;
         reply.map(4);
         reply.simple("total_results");
-        reply.unsigned(total);
+        reply.unsigned(self.count);
         reply.simple("results");
         reply.array(self.rows.len);
         reply.buf.append(&mut self.rows.buf);

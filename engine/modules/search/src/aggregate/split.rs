@@ -77,7 +77,7 @@ pub(super) enum Counting {
 
 /// Chooses how a coordinator with these `stages` gets the total that a single server would reply.
 /// With `counts_needed_only`, such a server counts only the documents that were needed for the
-/// first row. `nearest` is the K of a KNN query.
+/// reply. `nearest` is the K of a KNN query.
 pub(super) fn counting(
     stages: &[Stage],
     counts_needed_only: bool,

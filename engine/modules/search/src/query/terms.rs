@@ -308,23 +308,32 @@ impl<'q> Parser<'q> {
     /// the same stem, and that stem itself.
     fn expanded(&self, term: Vec<u8>) -> Result<Node, String> {
         let expander = self.reading.expander;
+        let schema = &self.reading.schema;
+        let fields = self.fields();
+
         let mut others = Vec::new();
         if expander.includes(Expander::Synonyms) {
-            let groups = self.reading.schema.synonyms.groups_of(&term).iter();
-            others.extend(groups.map(|group| [&[SYNONYM_MARK][..], group].concat()));
+            for group in schema.synonyms.groups_of(&term) {
+                others.push(([&[SYNONYM_MARK][..], group].concat(), fields));
+            }
         }
         if expander.includes(Expander::Phonetic)
-            && self.has_phonetic(self.fields())
+            && self.has_phonetic(fields)
             && let Some(code) = phonetic::code(&term)
         {
-            others.push([&[PHONETIC_MARK], code.as_bytes()].concat());
+            others.push(([&[PHONETIC_MARK], code.as_bytes()].concat(), fields));
         }
+
+        // A field with NOSTEM has no marked stems, but it can have the stem as a word of its own.
+        let stemmed_fields = fields & !schema.unstemmed_fields;
+        let has_only_unstemmed_fields = fields != 0 && stemmed_fields == 0;
         if expander.includes(Expander::Stems)
+            && !has_only_unstemmed_fields
             && let Some(stem) = self.reading.language.stem(&term)
         {
-            others.push([&[STEM_MARK], stem.as_bytes()].concat());
+            others.push(([&[STEM_MARK], stem.as_bytes()].concat(), fields));
             if stem.as_bytes() != term {
-                others.push(stem.as_bytes().to_vec());
+                others.push((stem.as_bytes().to_vec(), stemmed_fields));
             }
         }
 
@@ -333,9 +342,9 @@ impl<'q> Parser<'q> {
             return Ok(term);
         }
         let mut parts = vec![term];
-        for other in others {
+        for (other, fields) in others {
             self.use_room(other.len())?;
-            parts.push(self.leaf(Pattern::Exact(other)));
+            parts.push(Test::Term(Pattern::Exact(other), fields).into());
         }
         Ok(Test::Or(parts).into())
     }

@@ -73,6 +73,8 @@ pub(crate) struct Schema {
     pub(crate) fields: Vec<Field>,
     /// The bits of the text fields with PHONETIC.
     pub(crate) phonetic_fields: TextFields,
+    /// The bits of the text fields with NOSTEM.
+    pub(crate) unstemmed_fields: TextFields,
     /// The position of each name in `fields`.
     positions: BTreeMap<Vec<u8>, usize>,
 }
@@ -249,6 +251,9 @@ impl Schema {
         }
         if field.is_phonetic() {
             self.phonetic_fields |= field.text_bit();
+        }
+        if field.lacks_stems() {
+            self.unstemmed_fields |= field.text_bit();
         }
 
         self.positions.insert(field.name.clone(), self.fields.len());
