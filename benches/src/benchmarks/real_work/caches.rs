@@ -1,4 +1,4 @@
-//! Plain strings: a cache with room to spare, a full cache, and records that must be durable. An operation is one command.
+//! A cache with room to spare, a full cache, a cache in one hash, and records that must be durable. An operation is one command.
 
 use std::rc::Rc;
 
@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 
 use super::batch::{Batch, Reply, command};
 use super::data::Data;
-use super::workload::{Definition, Workload, send_items};
+use super::workload::{Definition, Workload, load_script, send_items};
 use crate::load::Client;
 
 pub(super) const CACHE: Definition = Definition::of::<Cache>("cache", 20_000);
@@ -17,6 +17,8 @@ pub(super) const EVICT_ALLKEYS: Definition = Definition::of::<FullCache>("evict-
 pub(super) const EVICT_VOLATILE: Definition =
     Definition::of::<FullCache>("evict-volatile", 100_000)
         .with_directives(&["--maxmemory-policy", "volatile-lru"]);
+
+pub(super) const MAP_CACHE: Definition = Definition::of::<MapCache>("map-cache", 5_000);
 
 #[rustfmt::skip]
 pub(super) const FSYNC_ALWAYS: Definition = Definition::of::<Orders>("fsync-always", 5_000)
@@ -113,6 +115,44 @@ impl Workload for FullCache {
         let key = format!("cache:row:{}", data.next_serial());
         let row = self.rows.any(data);
         batch.push(command!["SET", key, row, "EX", TTL_SECONDS], Reply::OK);
+    }
+}
+
+/// One hash whose fields have TTLs, as Redisson's `RMapCacheNative` keeps it.
+#[derive(Default)]
+struct MapCache {
+    rows: Records,
+    sha: String,
+}
+
+/// Replaces a field, renews its TTL, and returns the old value.
+const PUT: &str = "
+    local old = redis.call('HGET', KEYS[1], ARGV[1])
+    redis.call('HSET', KEYS[1], ARGV[1], ARGV[2])
+    redis.call('HPEXPIRE', KEYS[1], 86400000, 'FIELDS', 1, ARGV[1])
+    return old";
+
+impl Workload for MapCache {
+    fn write_item(&mut self, field: u32, data: &mut Data, batch: &mut Batch) {
+        let row = self.rows.any(data);
+        batch.push(command!["HSET", "map", field, row], Reply::Integer(1));
+        let expire = command!["HEXPIRE", "map", TTL_SECONDS, "FIELDS", 1, field];
+        batch.push(expire, Reply::Array(vec![Reply::Integer(1)]));
+    }
+
+    fn reports_memory(&self) -> bool {
+        false
+    }
+
+    fn prepare(&mut self, _data: &mut Data, client: &mut Client) -> Result<()> {
+        self.sha = load_script(client, PUT)?;
+        Ok(())
+    }
+
+    fn write_turn(&mut self, _connection: u32, data: &mut Data, batch: &mut Batch) {
+        let field = data.any_item();
+        let put = command!["EVALSHA", self.sha, 1, "map", field, self.rows.any(data)];
+        batch.push(put, Reply::AnyText);
     }
 }
 

@@ -71,6 +71,7 @@ const WORKLOADS: &[Definition] = &[
     caches::CACHE,
     caches::EVICT_ALLKEYS,
     caches::EVICT_VOLATILE,
+    caches::MAP_CACHE,
     caches::FSYNC_ALWAYS,
 ];
 

@@ -2,12 +2,12 @@
 
 use super::{
     ChangedElements, ElementList, Family, ListSyntax, edit_elements, element_expire_time,
-    elements_at, finish, has_collection, remove_where, unknown_argument,
+    elements_at, find_collection, finish, has_collection, remove_where, unknown_argument,
 };
 use crate::collections::notify_key_miss;
 use crate::expire::{ExpireCondition, Unit};
 use crate::{CmdError, Ctx, Options, Outcome, refuse};
-use dovetail_dataset::value::expiring::{expire_time_of, expire_times_of, is_expiring_tag};
+use dovetail_dataset::value::expiring::{Editor, expire_time_of, expire_times_of, is_expiring_tag};
 use dovetail_resp::Args;
 use std::ops::Range;
 
@@ -31,7 +31,7 @@ const REMOVED: i64 = 2;
 /// When the key holds another type, or an argument is wrong.
 pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -> Outcome {
     let key = ctx.key(args.get(1));
-    let key_exists = has_collection(ctx, &key, family)?;
+    let entry = find_collection(ctx, &key, family)?;
     let expire_time = element_expire_time(ctx, args.get(2), unit)?;
     let (conditions, range) = read_conditions(ctx, args, family)?;
     let elements = args.iter_from(range.start).take(range.len());
@@ -52,18 +52,23 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
         }
     };
 
-    let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
-    debug_assert!(key_exists || entry.is_none(), "the key was just looked up");
-    let old_times = || elements.clone().map(expire_times_of(entry));
+    // A command without an effect must not change the encoding, so the edit begins only at the first affected element.
+    let old_times = elements.clone().map(expire_times_of(entry));
+    let mut answers = Vec::with_capacity(elements.len());
+    answers.extend(
+        old_times
+            .take_while(|old| !is_affected(*old))
+            .map(unchanged),
+    );
+
     ctx.reply.array(elements.len());
-    // A command without an effect must not change the encoding, so it does not edit the collection.
-    if !old_times().any(is_affected) {
-        old_times().for_each(|old| ctx.reply.integer(unchanged(old)));
+    let mut elements = elements.skip(answers.len()).peekable();
+    let Some(&first) = elements.peek() else {
+        answers.iter().for_each(|answer| ctx.reply.integer(*answer));
         return Ok(());
-    }
+    };
 
     let mut changed = ChangedElements::default();
-    let mut answers = Vec::with_capacity(elements.len());
     if ctx.keyspace.is_past(expire_time) {
         changed.removed = remove_where(ctx, &key, elements, |entry, element| {
             let old = expire_time_of(entry, element);
@@ -78,17 +83,20 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
     } else {
         changed.expire_time = Some(expire_time);
         edit_elements(ctx, &key, family, |editor, limits| {
-            for element in elements {
+            let mut set = |editor: &mut Editor<'_, '_>, element| {
+                editor.set_expire_time(element, Some(expire_time), limits);
+                changed.expiring.push(element);
+                CHANGED
+            };
+
+            answers.push(set(editor, first));
+            for element in elements.skip(1) {
                 let old = editor.expire_time(element);
                 answers.push(if is_affected(old) {
-                    CHANGED
+                    set(editor, element)
                 } else {
                     unchanged(old)
                 });
-                if is_affected(old) {
-                    editor.set_expire_time(element, Some(expire_time), limits);
-                    changed.expiring.push(element);
-                }
             }
         });
     }

@@ -164,10 +164,18 @@ fn element_expire_time(ctx: &Ctx<'_>, arg: &[u8], unit: Unit) -> Result<u64, Cmd
 /// # Errors
 /// When it holds another type.
 pub fn has_collection(ctx: &Ctx<'_>, key: &Key<'_>, family: &Family) -> Result<bool, CmdError> {
+    Ok(find_collection(ctx, key, family)?.is_some())
+}
+
+/// Like [`has_collection`], but returns the collection.
+fn find_collection<'c>(
+    ctx: &'c Ctx<'_>,
+    key: &Key<'_>,
+    family: &Family,
+) -> Result<Option<Entry<'c>>, CmdError> {
     match ctx.keyspace.peek_db(ctx.db).find(key) {
-        None => Ok(false),
-        Some(entry) if kind_of(entry) == family.kind => Ok(true),
-        Some(_) => Err(CmdError::WrongType),
+        Some(entry) if kind_of(entry) != family.kind => Err(CmdError::WrongType),
+        entry => Ok(entry),
     }
 }
 

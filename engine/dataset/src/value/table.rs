@@ -191,7 +191,7 @@ impl Table {
     #[inline]
     pub(super) fn remove(&mut self, field: &[u8]) -> bool {
         if self.expire_times.is_some() {
-            self.forget_expire_time(field);
+            self.take_expire_time(field);
         }
         if self.pages.is_some() {
             return self.remove_paged(field);

@@ -21,6 +21,14 @@ impl Slots {
     fn bytes(&self) -> usize {
         heap_bytes(size_of_val(&*self.0))
     }
+
+    /// Both parts in a new block. For so few bytes, that is much faster than `realloc`, which has no fast path in jemalloc.
+    fn join(first: &[u64], second: &[u64]) -> Self {
+        let mut slots = Vec::with_capacity(first.len() + second.len());
+        slots.extend_from_slice(first);
+        slots.extend_from_slice(second);
+        Self(slots.into_boxed_slice())
+    }
 }
 
 /// A hash index that maps the hash of a member to the leaf that stores it.
@@ -142,10 +150,7 @@ impl Index {
         let address = self.table.address(hash);
         let slots = self.table.at_mut(address);
         self.slot_bytes -= slots.bytes();
-        let mut list = std::mem::take(&mut slots.0).into_vec();
-        list.reserve_exact(1);
-        list.push(slot(hash, leaf));
-        slots.0 = list.into_boxed_slice();
+        *slots = Slots::join(&slots.0, &[slot(hash, leaf)]);
         self.slot_bytes += slots.bytes();
         let fill = slots.0.len();
         self.table.added(fill);
@@ -158,10 +163,9 @@ impl Index {
         let address = self.table.address(hash);
         let slots = self.table.at_mut(address);
         self.slot_bytes -= slots.bytes();
-        let mut list = std::mem::take(&mut slots.0).into_vec();
-        let found = list.iter().position(|&other| other == slot(hash, leaf));
-        list.swap_remove(found.expect("each member has a slot"));
-        slots.0 = list.into_boxed_slice();
+        let found = slots.0.iter().position(|&other| other == slot(hash, leaf));
+        let at = found.expect("each member has a slot");
+        *slots = Slots::join(&slots.0[..at], &slots.0[at + 1..]);
         self.slot_bytes += slots.bytes();
         self.table.removed(fill);
         if self.table.is_sparse() {
@@ -223,9 +227,7 @@ impl Index {
         let bytes = &mut self.slot_bytes;
         let join = |siblings: Siblings<'_, Slots>| {
             *bytes -= siblings.low.bytes() + siblings.high.bytes();
-            siblings.low.0 = [&*siblings.low.0, &*siblings.high.0]
-                .concat()
-                .into_boxed_slice();
+            *siblings.low = Slots::join(&siblings.low.0, &siblings.high.0);
             *bytes += siblings.low.bytes();
         };
         self.table.shrink(join, fill);

@@ -379,6 +379,14 @@ impl RankTree {
         Some((member, score))
     }
 
+    /// The lowest score. Unlike [`Self::at`], this does not search the tree.
+    #[inline]
+    pub fn first_score(&self) -> Option<f64> {
+        let score = (!self.is_empty()).then(|| self.tree.leaf(self.tree.first).score(0));
+        debug_assert_eq!(score, self.at(0).map(|(_, score)| score));
+        score
+    }
+
     /// Calls `visit` for the members with these ranks and their scores, in order.
     #[inline]
     pub fn visit<'a>(&'a self, ranks: Range<usize>, mut visit: impl FnMut(&'a [u8], f64)) {

@@ -389,6 +389,18 @@ impl<'e, 's> Editor<'e, 's> {
         kept: KeptExpireTime,
         limits: &Limits,
     ) -> bool {
+        self.is_changed = true;
+        if self.small.is_none() && kept == KeptExpireTime::No {
+            // The two changes tell what was there, so neither structure is searched twice.
+            let now_ms = self.now_ms;
+            let table = self.table_mut();
+            let is_new = set_in_table(table, element, value, limits);
+            return is_new
+                || table
+                    .take_expire_time(element)
+                    .is_some_and(|at| at <= now_ms);
+        }
+
         // `stored` also finds an expired element. The inner option is its expire time.
         let stored = self.stored(element);
         let existed = self.is_live(stored);
@@ -401,7 +413,6 @@ impl<'e, 's> Editor<'e, 's> {
         if self.small.is_none() {
             set_in_table(self.table_mut(), element, value, limits);
         }
-        self.is_changed = true;
 
         // An expired element counts as new, so it never keeps its old TTL.
         if stored.flatten().is_some() && (kept == KeptExpireTime::No || !existed) {

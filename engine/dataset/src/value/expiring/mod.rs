@@ -122,14 +122,14 @@ impl<'a> Source<'a> {
     fn any_expire_time(self) -> Option<u64> {
         match self {
             Self::Packed(bytes, _) => Packed::new(bytes).expire_times().next().map(|(_, at)| at),
-            Self::Table(table) => table.expire_time_at(0),
+            Self::Table(table) => table.first_expire_time(),
         }
     }
 
     fn earliest(self) -> Option<u64> {
         match self {
             Self::Packed(bytes, _) => Packed::new(bytes).earliest(),
-            Self::Table(table) => table.expire_time_at(0),
+            Self::Table(table) => table.first_expire_time(),
         }
     }
 }

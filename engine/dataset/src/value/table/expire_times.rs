@@ -57,7 +57,8 @@ impl Table {
             "a deadline without an element would never pass"
         );
         let Some(at) = expire_time else {
-            return self.forget_expire_time(element);
+            self.take_expire_time(element);
+            return;
         };
         let hasher = &self.hasher;
         let rehash = |element: &[u8]| hasher.hash_one(element);
@@ -65,16 +66,23 @@ impl Table {
         expire_times.insert(rehash(element), element, score_of(at), &rehash);
     }
 
-    pub(super) fn forget_expire_time(&mut self, element: &[u8]) {
-        let Some(expire_times) = &mut self.expire_times else {
-            return;
-        };
+    /// Removes the TTL of `element`, and returns its expire time.
+    pub(in crate::value) fn take_expire_time(&mut self, element: &[u8]) -> Option<u64> {
+        let expire_times = self.expire_times.as_mut()?;
         let hasher = &self.hasher;
         let rehash = |element: &[u8]| hasher.hash_one(element);
-        expire_times.remove(rehash(element), element, &rehash);
+        let score = expire_times.remove(rehash(element), element, &rehash);
         if expire_times.is_empty() {
             self.expire_times = None;
         }
+        score.map(expire_time_of)
+    }
+
+    /// The earliest expire time. Each lookup of the key asks for it.
+    #[inline]
+    pub(in crate::value) fn first_expire_time(&self) -> Option<u64> {
+        let score = self.expire_times.as_ref()?.first_score()?;
+        Some(expire_time_of(score))
     }
 
     /// The expire time at position `rank` in the order of time. Rank 0 is the earliest expire time.
