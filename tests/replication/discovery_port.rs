@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 one_poller! {
     the_discovery_port_passes_for_a_sentinel_and_serves_no_data,
     the_discovery_port_uses_the_password_and_the_tls_of_the_members,
+    without_a_primary_only_the_discovery_port_hangs_up_on_hello,
 }
 
 const ROLE: &str = "*2\r\n$8\r\nsentinel\r\n*1\r\n$8\r\nmymaster\r\n";
@@ -100,4 +101,18 @@ fn the_discovery_port_uses_the_password_and_the_tls_of_the_members(setup: &Setup
     client.expect("ROLE", "-NOAUTH Authentication required.\r\n")?;
     client.expect("AUTH secret", "+OK\r\n")?;
     client.expect("ROLE", ROLE)
+}
+
+fn without_a_primary_only_the_discovery_port_hangs_up_on_hello(setup: &Setup) -> Result<()> {
+    let ports = [free_port()?, free_port()?, free_port()?];
+    let discovery_port = free_port()?;
+    let mut alone = member(setup.launch(), ports, discovery_port).spawn(ports[0])?;
+    alone.wait_ready()?;
+
+    let mut client = Client::connect(&Address::local(discovery_port))?;
+    client.expect("ROLE", ROLE)?;
+    let hello = client.say("HELLO 3");
+    ensure!(hello.is_err(), "the connection stays open: {hello:?}");
+    ensure!(!alone.client()?.say("HELLO 3")?.is_error());
+    Ok(())
 }

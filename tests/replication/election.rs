@@ -6,7 +6,7 @@ use dovetail_tests::certificates::Certificates;
 use dovetail_tests::durable::{await_no_child, field};
 use dovetail_tests::process::{free_port, tail};
 use dovetail_tests::setup::Setup;
-use dovetail_tests::{Launch, Server, Value, one_poller, until};
+use dovetail_tests::{Address, Client, Launch, Server, Value, one_poller, until};
 
 one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
@@ -21,6 +21,7 @@ one_poller! {
     a_slow_command_causes_no_failover,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replaced_primary_ends_its_endless_script,
+    a_member_describes_the_shard_while_it_loads,
     a_single_server_becomes_a_shard_with_its_data,
     members_that_have_reached_maxclients_still_fail_over,
     a_copy_of_the_primary_is_refused,
@@ -144,6 +145,52 @@ fn members_replace_a_killed_primary_and_take_it_back(setup: &Setup) -> Result<()
         members.servers[0].port() == new_port,
         "the old primary has deposed the new one"
     );
+    Ok(())
+}
+
+fn a_member_describes_the_shard_while_it_loads(setup: &Setup) -> Result<()> {
+    let mut members = Members::start(setup.launch().option("rdbcompression", "no"))?;
+    let fill = "for key = 1, 6000 do redis.call('SETRANGE', key, 1024, 'x') end";
+    let mut writer = members.servers[0].client()?;
+    ensure!(!writer.call(&["EVAL", fill, "0"])?.is_error());
+    until("a rewrite is accepted", || {
+        Ok((!writer.say("BGREWRITEAOF")?.is_error()).then_some(()))
+    })?;
+    await_no_child(&mut writer)?;
+
+    // The former primary needs ten minutes for its keys, so only the others can tell it who has replaced it.
+    let old = kill(members.servers.remove(0))?;
+    members.settle()?;
+    let discovery_port = free_port()?;
+    let slowly = (members.launch.clone())
+        .option("quorum-discovery-port", &discovery_port.to_string())
+        .option("key-load-delay", "100000")
+        .option("loading-process-events-interval-bytes", "1024");
+    let port = old.port();
+    let loading = slowly.spawn_in(old.into_dir(), port)?;
+    let mut client = until("a connection", || Ok(loading.client().ok()))?;
+
+    let [primary, replica] = [0, 1].map(|index| members.servers[index].port());
+    let questions = [
+        ("GET-MASTER-ADDR-BY-NAME mymaster", primary),
+        ("MASTER mymaster", primary),
+        ("MASTERS", primary),
+        ("REPLICAS mymaster", replica),
+        ("SENTINELS mymaster", primary),
+        ("SENTINELS mymaster", replica),
+    ];
+    for (question, port) in questions {
+        let field = format!("\r\n{port}\r\n");
+        until(question, || {
+            let reply = client.say(&format!("SENTINEL {question}"))?.encode();
+            Ok(String::from_utf8(reply)?.contains(&field).then_some(()))
+        })?;
+    }
+
+    // Lettuce needs HELLO, and Redisson needs PING.
+    ensure!(!client.say("HELLO 2")?.is_error());
+    Client::connect(&Address::local(discovery_port))?.expect("PING", "+PONG\r\n")?;
+    ensure!(field(&mut client, "loading")? == "1");
     Ok(())
 }
 

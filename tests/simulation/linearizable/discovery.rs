@@ -5,6 +5,7 @@ use super::election::{await_write, with_three};
 use super::script::say;
 use super::shard::field;
 use dovetail_base::Micros;
+use dovetail_tests::Value;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 
@@ -18,9 +19,15 @@ fn offered_replicas(cluster: &mut Cluster, asked: NodeId) -> Vec<NodeId> {
     let reply = cluster.ask(asked, &["SENTINEL", "REPLICAS", "mymaster"]);
     let all = reply.and_then(|reply| reply.items()).expect("a list");
 
-    // Predis finds the address and the flags by their positions.
+    // Predis finds the address and the flags by their positions. rueidis looks only for `s-down-time`.
+    let is_healthy = |fields: &Vec<Value>| {
+        let is_up = fields[9].text() == "slave";
+        let has_down_time = fields.iter().any(|field| field.text() == "s-down-time");
+        assert_eq!(has_down_time, !is_up, "{fields:?}");
+        is_up
+    };
     let all = all.iter().map(|fields| fields.items().expect("a map"));
-    let healthy = all.filter(|fields| fields[9].text() == "slave");
+    let healthy = all.filter(is_healthy);
     let hosts: Vec<String> = healthy.map(|fields| fields[3].text()).collect();
     let is_offered = |node: &NodeId| hosts.contains(&cluster.address(*node).ip().to_string());
     cluster.nodes().filter(is_offered).collect()
@@ -38,11 +45,12 @@ fn assert_replica_without_primary(cluster: &mut Cluster, member: NodeId) {
     let values = names.map(|name| field(&info, name));
     assert_eq!(values, ["slave", "?", "0", "down"]);
 
-    let primary = say(cluster, member, "SENTINEL MASTER mymaster");
-    assert_eq!(
-        primary,
-        "-ERR This member knows no primary. Ask another member"
-    );
+    for question in ["MASTER", "GET-MASTER-ADDR-BY-NAME"] {
+        assert_eq!(
+            say(cluster, member, &format!("SENTINEL {question} mymaster")),
+            "-IDONTKNOW This member knows no primary. Ask another member"
+        );
+    }
 }
 
 #[test]
@@ -135,6 +143,88 @@ fn a_planned_failover_closes_the_connections_of_blocked_clients_and_idle_writers
         cluster.run_for(HEARTBEATS);
         let received = clients.map(|mut client| client.received());
         assert_eq!(received, ["<closed>", "<closed>", ""]);
+        Ok(())
+    });
+}
+
+/// Connections under WATCH that have written: an ordinary one, and one that caches keys.
+fn watchers(cluster: &mut Cluster, primary: NodeId) -> [Connection; 2] {
+    let mut clients = ["PING", "HELLO 3, CLIENT TRACKING ON"].map(|setup| {
+        let commands = format!("{setup}, INCR counter, WATCH stock");
+        Connection::open(cluster, primary, &commands)
+    });
+    cluster.run_for(HEARTBEATS);
+    for client in &mut clients {
+        client.received();
+    }
+    clients
+}
+
+#[track_caller]
+fn assert_transaction_fails_first(cluster: &mut Cluster, [mut buyer, mut cache]: [Connection; 2]) {
+    assert_eq!(cache.received(), "<closed>");
+    assert_eq!(buyer.received(), "");
+
+    assert_eq!(buyer.say(cluster, "MULTI"), "+OK\r\n");
+    let refusal = buyer.say(cluster, "SET stock 9");
+    assert!(
+        refusal.starts_with("-READONLY ") && refusal.ends_with("\r\n"),
+        "{refusal}"
+    );
+    assert_sent_away(&buyer.say(cluster, "EXEC"), "-EXECABORT ");
+}
+
+#[test]
+fn a_planned_failover_closes_a_connection_under_watch_only_after_its_transaction() {
+    with_three(|cluster, [old, others @ ..]| {
+        let clients = watchers(cluster, old);
+        assert_eq!(say(cluster, old, "SENTINEL FAILOVER mymaster"), "+OK");
+        await_write(cluster, &others, DETECTION)?;
+        cluster.run_for(HEARTBEATS);
+
+        assert_transaction_fails_first(cluster, clients);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_cut_off_primary_closes_a_connection_under_watch_only_after_its_transaction() {
+    with_three(|cluster, [old, others @ ..]| {
+        let clients = watchers(cluster, old);
+        cluster.partition(&[old], &others, Traffic::Held);
+        cluster.run_for(DETECTION);
+
+        assert_transaction_fails_first(cluster, clients);
+        Ok(())
+    });
+}
+
+#[test]
+fn the_first_answer_of_a_restarted_replica_names_the_primary() {
+    with_three(|cluster, [primary, replica, _]| {
+        let question = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
+        let address = say(cluster, primary, question);
+
+        cluster.kill(replica, CrashKind::Process);
+        cluster.run_for(HEARTBEATS);
+        cluster.start(replica);
+        assert_eq!(say(cluster, replica, question), address);
+        Ok(())
+    });
+}
+
+#[test]
+fn only_a_member_that_reaches_a_majority_says_that_other_sentinels_are_down() {
+    with_three(|cluster, [primary, one, other]| {
+        cluster.partition(&[other], &[primary, one], Traffic::Held);
+        cluster.run_for(DETECTION);
+
+        let down = [primary, other].map(|asked| {
+            let sentinels = say(cluster, asked, "SENTINEL SENTINELS mymaster");
+            assert!(sentinels.starts_with("*2 "), "{sentinels}");
+            sentinels.matches("s_down").count()
+        });
+        assert_eq!(down, [1, 0]);
         Ok(())
     });
 }

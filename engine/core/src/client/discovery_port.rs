@@ -5,6 +5,7 @@
 //! [`SessionFlags::DISCOVERY`](super::SessionFlags::DISCOVERY), and this module keeps all other use away from the port.
 
 use crate::ctx::ServerCtx;
+use crate::replication::knows_primary;
 use dovetail_base::Endpoint;
 use dovetail_command::{CmdError, CommandId, Group, Outcome};
 use dovetail_config::Config;
@@ -34,4 +35,13 @@ pub(crate) fn check_discovery_command(ctx: &ServerCtx<'_>, command: CommandId) -
     Err(CmdError::fixed(
         "ERR unknown command on quorum-discovery-port. Ask SENTINEL GET-MASTER-ADDR-BY-NAME for the primary",
     ))
+}
+
+/// Whether to close the connection instead of running `command`, so that the client asks another member.
+///
+/// Lettuce does that only if its handshake fails. No error would do: redis-py gives up after all but LOADING, and after that one,
+/// Redisson repeats its handshake for ever.
+pub(crate) fn ends_handshake(ctx: &ServerCtx<'_>, command: CommandId) -> bool {
+    let is_hello = ctx.commands.row(command).spec.name == "hello";
+    is_hello && !knows_primary(ctx.server.replication, ctx.now.monotonic)
 }

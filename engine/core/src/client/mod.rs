@@ -46,7 +46,7 @@ pub(crate) use close::{
     close_marked_connections, kill_client, on_end_of_input, on_output_lost, remove_client,
 };
 pub(crate) use connection::{Conn, no_socket};
-pub(crate) use discovery_port::check_discovery_command;
+pub(crate) use discovery_port::{check_discovery_command, ends_handshake};
 pub(crate) use eviction::{has_clients_to_close, limit_clients};
 pub(crate) use flags::SessionFlags;
 pub(crate) use limits::{

@@ -33,9 +33,9 @@ pub(crate) use primary::resync::forget_replica;
 pub(crate) use primary::send::note_overrun;
 pub(crate) use primary::wait;
 pub(crate) use quorum::{
-    DISCOVERY_COMMANDS, chained_members, change_shard, check_publisher, check_requirements,
-    foreign_replicas, has_lease, keep_vote, leave_shard, next_election_step, on_member_event,
-    warn_of_sentinel, why_unconfirmed, write_marker,
+    DISCOVERY_COMMANDS, awaits_members, chained_members, change_shard, check_publisher,
+    check_requirements, foreign_replicas, has_lease, keep_vote, knows_primary, leave_shard,
+    next_election_step, on_member_event, warn_of_sentinel, why_unconfirmed, write_marker,
 };
 pub(crate) use quorum::{has_member_login, is_discovery_channel};
 pub(crate) use quorum::{is_busy_notice, on_busy_notice, throttle_writers};

@@ -14,7 +14,7 @@ use super::primary::failover::{FailoverPhase, PendingFailover, Promotion};
 use super::primary::overruns::Overruns;
 use super::primary::replicas::{Replica, Replicas, Stage};
 use super::quorum::repair::Repair;
-use super::quorum::{Election, Quorum};
+use super::quorum::{Election, Overheard, Quorum};
 use super::replica::origin::OriginRecord;
 use super::replica::own_changes::OwnChanges;
 use super::replica::primary_state::{Primary, PrimaryConn};
@@ -133,6 +133,8 @@ pub(crate) struct Replication {
     pub(super) quorum: Option<Box<Quorum>>,
     /// Set if the shard elects its own primary.
     pub(super) election: Option<Box<Election>>,
+    /// What this member has heard of the others before its election began.
+    pub(super) overheard: Overheard,
     /// Set after the process was suspended, until a replica or Sentinel confirms that this is still the
     /// primary.
     pub(super) stalled: Option<Stall>,
@@ -215,6 +217,7 @@ impl Replication {
             needs_majority: false,
             quorum: None,
             election: None,
+            overheard: Overheard::default(),
             stalled: None,
             restart_check: None,
             is_complete: false,

@@ -74,6 +74,8 @@ pub(crate) enum Awaited {
     Store,
     /// The answers of other nodes of the cluster.
     Nodes,
+    /// News of the primary from the other members of the shard, just after a start.
+    Members,
     /// The changes that this replica has received, because the request may make it leave its primary.
     Changes,
     /// The end of a pause: CLIENT PAUSE, a pause of writes or of hash slots, or the script debugger.
@@ -92,6 +94,7 @@ impl Awaited {
             | Self::Slice
             | Self::Store
             | Self::Nodes
+            | Self::Members
             | Self::Changes
             | Self::FlowControl => SHORT_WAIT_INPUT_BYTES,
             Self::Output | Self::Lock(_) | Self::Keys | Self::EndOfPause | Self::EndOfDelay => {
@@ -114,6 +117,7 @@ impl Awaited {
             | Self::Lock(_)
             | Self::Keys
             | Self::Nodes
+            | Self::Members
             | Self::Changes
             | Self::EndOfPause
             | Self::FlowControl
@@ -289,7 +293,7 @@ impl Clients {
 
     /// The client that has waited longest for `awaited`.
     #[inline]
-    pub(super) fn first_awaiting(&self, awaited: Awaited) -> Option<ConnId> {
+    pub(crate) fn first_awaiting(&self, awaited: Awaited) -> Option<ConnId> {
         // Each iteration asks several times, and usually nobody is parked.
         if self.waiters.parked.is_empty() {
             return None;

@@ -44,14 +44,14 @@ use super::request_info::{
     request_flags, runs_queue, runs_script,
 };
 use crate::client::{
-    Awaited, PauseScope, Session, SessionFlags, Throttle, check_discovery_command,
+    Awaited, PauseScope, Session, SessionFlags, Throttle, check_discovery_command, ends_handshake,
 };
 use crate::evict::{Eviction, OUT_OF_MEMORY};
 use crate::persistence::PersistenceRestriction;
 use crate::readiness;
 use crate::replication::{
-    FailoverPhase, ReplicationId, ReplicationRestriction, check_publisher, is_busy_notice,
-    no_quorum_error,
+    FailoverPhase, ReplicationId, ReplicationRestriction, awaits_members, check_publisher,
+    is_busy_notice, no_quorum_error,
 };
 use dovetail_acl::DeniedIn;
 use dovetail_base::hash_slot::slot_of;
@@ -211,6 +211,10 @@ pub(crate) fn admit_client(
     }
     if flags.intersects(SessionFlags::DISCOVERY) {
         check_discovery_command(ctx, command)?;
+        if ends_handshake(ctx, command) {
+            ctx.server.clients.close_after_reply(ctx.conn);
+            return Err(Refusal::Closing);
+        }
     }
 
     check_rules(ctx, flags, command, args)?;
@@ -221,8 +225,11 @@ pub(crate) fn admit_client(
         return Err(Refusal::Skipped);
     }
 
+    // A sentinel has no dataset, so the discovery port answers PING whatever the state of this one is.
     let request = request_flags(ctx, command, args);
-    check_persistence(ctx, command, request)?;
+    if !flags.intersects(SessionFlags::DISCOVERY) {
+        check_persistence(ctx, command, request)?;
+    }
     if ctx.server.replication.is_linearizable() {
         check_linearizable(ctx, flags, command, args, request)?;
     } else {
@@ -252,6 +259,9 @@ pub(crate) fn admit_client(
     // A replica must execute the changes that it has received before it leaves its primary.
     if overtakes_changes(ctx, command, args) {
         return Err(Refusal::Postponed(Awaited::Changes));
+    }
+    if awaits_members(ctx, command) {
+        return Err(Refusal::Postponed(Awaited::Members));
     }
 
     // Check the memory last, because this evicts keys: a command that is refused must not cause

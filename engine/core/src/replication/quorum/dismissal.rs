@@ -20,7 +20,7 @@
 //! Invariant: only what a client asks for gets it disconnected. Connections that use no data, such as those of operators
 //! and other servers, stay open. An idle client stays too: if its connection closed while a write was on its
 //! way, it could not know that the write was never run. The exception is a client that has written to one of the
-//! `quorum-members` that hangs up.
+//! `quorum-members` that hangs up, and has begun no transaction.
 
 use super::{Stage, is_discovery_channel};
 use crate::NEVER;
@@ -242,10 +242,12 @@ fn disconnect_listeners(server: &mut ServerState) {
 
 /// Disconnects the idle clients that have written. A pool replaces a closed connection before it uses it, whereas a refusal
 /// reaches the application: RQ would stop after each job during which the primary has changed.
+///
+/// A client in a transaction stays until that is refused. Lettuce would reconnect, and send EXEC without its WATCH.
 fn disconnect_idle_writers(server: &mut ServerState) {
     let busy = SessionFlags::MULTI | SessionFlags::WAITING | SessionFlags::CLOSING;
     disconnect_misled(server, |session| {
-        session.last_write_offset() > 0 && !session.has(busy)
+        session.last_write_offset() > 0 && !session.has(busy) && !session.is_watching()
     });
 }
 

@@ -46,7 +46,8 @@ mod term;
 
 pub(crate) use dismissal::check_publisher;
 pub(crate) use election::{
-    DISCOVERY_COMMANDS, Election, due as next_election_step, on_member_event,
+    DISCOVERY_COMMANDS, Election, Overheard, awaits_members, due as next_election_step,
+    knows_primary, on_member_event,
 };
 pub(super) use election::{check_member_changes, handover_timeout, on_heartbeat};
 pub(crate) use election::{is_busy_notice, on_busy_notice};

@@ -39,6 +39,7 @@ impl Scene {
             Awaited::Keys,
             Awaited::Store,
             Awaited::Nodes,
+            Awaited::Members,
             Awaited::Changes,
             Awaited::EndOfPause,
             Awaited::FlowControl,
@@ -102,7 +103,7 @@ impl Scene {
                     .set_throttled(Throttle::Replicas, true);
                 "SET a 1\r\n"
             }
-            Awaited::EndOfDelay => {
+            Awaited::Members | Awaited::EndOfDelay => {
                 rig.engine.server.clients.park(id, awaited);
                 "PING\r\n"
             }
@@ -126,6 +127,7 @@ impl Scene {
         let clients = &mut self.rig.engine.server.clients;
         clients.set_throttled(Throttle::Replicas, false);
         clients.wake_all(Awaited::Nodes);
+        clients.wake_all(Awaited::Members);
         clients.wake_all(Awaited::EndOfDelay);
 
         self.rig.end_iteration();

@@ -1,7 +1,8 @@
 //! Sentinel's discovery commands, with which a client finds the primary by asking any member.
 //!
 //! Shape: a member describes the shard as a sentinel would, and lists the other members both as replicas and as sentinels.
-//! It names a primary only while it is connected to one that serves. Otherwise, clients go on to the next member.
+//! It names a primary only while it hears from one that serves. Otherwise, an error sends clients on to the next member.
+//! Each library has its own idea of these replies, so run `cargo x client-suites failover` after any change (decision 0053).
 //! On `quorum-discovery-port`, it also says that it is a sentinel (`client::discovery_port`).
 
 use super::{Election, Peer};
@@ -9,7 +10,9 @@ use crate::client::SessionFlags;
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, server_spec};
 use crate::pubsub::{Publication, Topic, deliver};
 use crate::replication::primary::failover::fail_over_to_any;
+use crate::replication::state::Replication;
 use crate::server_state::ServerState;
+use dovetail_base::Micros;
 use dovetail_command::rows::{ADMIN, CLIENTS_ONLY};
 use dovetail_command::{CmdError, Flags, Group, Outcome, docs, refuse};
 use dovetail_config::{Config, MemberAddress};
@@ -95,84 +98,113 @@ fn write_all(reply: &mut Reply<'_>, all: &[Fields]) {
     all.iter().for_each(|fields| fields.write(reply));
 }
 
-/// The election of the shard that the third argument names.
-fn named<'a>(ctx: &'a ServerCtx<'_>, args: &Args<'_>) -> Result<&'a Election, CmdError> {
-    if args.get(2) != ctx.config.replication.quorum_name.as_bytes() || !ctx.config.has_members() {
-        return Err("ERR No such master with that name".into());
+/// The entry of the primary that this member names to clients.
+fn named_primary(replication: &Replication, now: Micros) -> Option<&Peer> {
+    match replication.election.as_deref() {
+        Some(election) => election.serving_primary(),
+        None => replication.overheard.serving_primary(now),
     }
-    ctx.server
-        .replication
-        .election
-        .as_deref()
-        .ok_or(CmdError::LOADING)
 }
 
-/// `SENTINEL GET-MASTER-ADDR-BY-NAME name`: the host and port of the primary, or null if this member knows none.
-fn address(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let primary = named(ctx, args).ok().and_then(Election::serving_primary);
-    match primary.map(|primary| primary.address().clone()) {
-        Some(MemberAddress { host, port }) => {
-            ctx.reply.bulks([host, port.to_string()]);
-        }
-        None => {
-            ctx.reply.null_array();
-        }
+/// Whether this member can tell clients where the primary is.
+pub(crate) fn knows_primary(replication: &Replication, now: Micros) -> bool {
+    named_primary(replication, now).is_some()
+}
+
+/// The members that this one can describe.
+fn known_members(replication: &Replication) -> &[Peer] {
+    match replication.election.as_deref() {
+        Some(election) => &election.peers,
+        None => replication.overheard.members(),
+    }
+}
+
+/// Checks that the third argument is the name of this shard.
+fn check_name(config: &Config, args: &Args<'_>) -> Outcome {
+    if args.get(2) != config.replication.quorum_name.as_bytes() || !config.has_members() {
+        return refuse("ERR No such master with that name");
     }
     Ok(())
 }
 
-/// Describes the primary. Without one that serves, describes the last one as down.
-fn describe_primary(election: &Election, config: &Config) -> Option<Fields> {
-    let (peer, flags) = match election.serving_primary() {
-        Some(peer) => (peer, "master"),
-        None => {
-            let mut peers = election.peers.iter();
-            let last = peers.find(|peer| Some(peer.address()) == election.announced.as_ref());
-            (last.or(election.peers.first())?, "s_down,o_down,master")
-        }
-    };
+/// The election of the shard that the third argument names.
+fn named<'a>(ctx: &'a ServerCtx<'_>, args: &Args<'_>) -> Result<&'a Election, CmdError> {
+    check_name(ctx.config, args)?;
+    let election = ctx.server.replication.election.as_deref();
+    election.ok_or(CmdError::LOADING)
+}
 
+/// The primary, or an error that makes clients ask the next member. Redisson and Predis would give up after null, and
+/// node-redis would keep asking a member that says that the primary is down.
+fn required_primary<'a>(ctx: &'a ServerCtx<'_>) -> Result<&'a Peer, CmdError> {
+    let unknown = "IDONTKNOW This member knows no primary. Ask another member";
+    named_primary(ctx.server.replication, ctx.now.monotonic).ok_or(CmdError::fixed(unknown))
+}
+
+/// `SENTINEL GET-MASTER-ADDR-BY-NAME name`: the host and port of the primary, or null for the name of another shard.
+fn address(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    if check_name(ctx.config, args).is_err() {
+        ctx.reply.null_array();
+        return Ok(());
+    }
+
+    let MemberAddress { host, port } = required_primary(ctx)?.address().clone();
+    ctx.reply.bulks([host, port.to_string()]);
+    Ok(())
+}
+
+fn describe_primary(peer: &Peer, flags: &str, config: &Config) -> Fields {
     let settings = &config.replication;
-    let others = election.peers.len() - 1;
+    let others = settings.quorum_members.0.len().saturating_sub(1);
+    let epoch = peer.status().map(|status| status.report.promise.number);
+
     let name = settings.quorum_name.to_text();
-    let fields = Fields::new(name, peer, peer.address().port, flags)
+    Fields::new(name, peer, peer.address().port, flags)
         .with(
             "down-after-milliseconds",
             settings.quorum_election_timeout_ms,
         )
         .with("role-reported", "master")
-        .with("config-epoch", election.own.status.report.promise.number)
+        .with("config-epoch", epoch.unwrap_or_default())
         .with("num-slaves", others)
         .with("num-other-sentinels", others)
-        .with("quorum", settings.replication_copies / 2 + 1);
-    Some(fields)
+        .with("quorum", settings.replication_copies / 2 + 1)
 }
 
-/// `SENTINEL MASTER name`. node-redis asks the next member only after an error: told that the primary is down, it would
-/// keep asking a member that is cut off.
+/// `SENTINEL MASTER name`
 fn primary(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let election = named(ctx, args)?;
-    if election.serving_primary().is_none() {
-        return refuse("ERR This member knows no primary. Ask another member");
-    }
-
-    let fields = describe_primary(election, ctx.config).ok_or(CmdError::LOADING)?;
+    check_name(ctx.config, args)?;
+    let fields = describe_primary(required_primary(ctx)?, "master", ctx.config);
     fields.write(&mut ctx.reply);
     Ok(())
 }
 
+/// `SENTINEL MASTERS`. Without a primary that serves, describes the last one as down.
 fn primaries(ctx: &mut ServerCtx<'_>, _: &Args<'_>) -> Outcome {
-    let election = ctx.server.replication.election.as_deref();
-    let fields = election.and_then(|election| describe_primary(election, ctx.config));
+    let replication = &ctx.server.replication;
+    let fields = match named_primary(replication, ctx.now.monotonic) {
+        Some(peer) => Some(describe_primary(peer, "master", ctx.config)),
+        None => {
+            let last = replication.election.as_deref().and_then(last_primary);
+            last.map(|peer| describe_primary(peer, "s_down,o_down,master", ctx.config))
+        }
+    };
     write_all(&mut ctx.reply, fields.as_slice());
     Ok(())
+}
+
+/// The primary that clients were last told about, or else any member.
+fn last_primary(election: &Election) -> Option<&Peer> {
+    let mut peers = election.peers.iter();
+    let last = peers.find(|peer| Some(peer.address()) == election.announced.as_ref());
+    last.or(election.peers.first())
 }
 
 /// `SENTINEL REPLICAS name`. Clients read from each replica that is up, so a member counts as up only if it follows
 /// the present primary and would answer them.
 fn replicas(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let election = named(ctx, args)?;
-    let primary = election.serving_primary();
+    check_name(ctx.config, args)?;
+    let primary = named_primary(ctx.server.replication, ctx.now.monotonic);
     let primary_address = primary.map(Peer::address);
     let primary_id = primary.and_then(Peer::status).map(|status| status.id());
 
@@ -189,7 +221,7 @@ fn replicas(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             "s_down,slave"
         };
 
-        Fields::new(peer.address().to_string(), peer, peer.address().port, flags)
+        let fields = Fields::new(peer.address().to_string(), peer, peer.address().port, flags)
             .with("role-reported", "slave")
             .with("master-link-status", if follows { "ok" } else { "err" })
             .with(
@@ -200,11 +232,17 @@ fn replicas(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
                 "master-port",
                 primary_address.map_or(0, |address| address.port),
             )
-            .with("slave-priority", status.map_or(0, |status| status.priority))
+            .with("slave-priority", status.map_or(0, |status| status.priority));
+
+        // rueidis ignores the flags, and only looks whether this field is there.
+        if serves_reads {
+            fields
+        } else {
+            fields.with("s-down-time", 0)
+        }
     };
 
-    let others = election
-        .peers
+    let others = known_members(ctx.server.replication)
         .iter()
         .filter(|peer| Some(peer.address()) != primary_address);
     let all: Vec<_> = others.map(describe).collect();
@@ -215,8 +253,18 @@ fn replicas(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// `SENTINEL SENTINELS name`. Clients add these addresses to their list, so on the discovery port they get only other
 /// discovery ports.
 fn sentinels(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let election = named(ctx, args)?;
-    let own = election.peer(election.own.status.id()).map(Peer::address);
+    check_name(ctx.config, args)?;
+    let election = ctx.server.replication.election.as_deref();
+    let own = election.and_then(|election| election.peer(election.own.status.id()));
+    let others = known_members(ctx.server.replication)
+        .iter()
+        .filter(|peer| Some(peer.address()) != own.map(Peer::address));
+
+    // Redisson forgets the sentinels that are down. It would be left with this one, just when this one is cut off.
+    let is_up = |peer: &&Peer| peer.is_up(ctx.now.monotonic);
+    let majority = ctx.config.replication.replication_copies as usize / 2 + 1;
+    let is_cut_off = 1 + others.clone().filter(is_up).count() < majority;
+
     let is_discovery_port = ctx
         .server
         .clients
@@ -226,15 +274,14 @@ fn sentinels(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         if is_discovery_port {
             address.port = peer.status()?.discovery_port;
         }
-        let is_up = peer.is_up(ctx.now.monotonic);
-        let flags = if is_up { "sentinel" } else { "s_down,sentinel" };
+        let flags = if is_up(&peer) || is_cut_off {
+            "sentinel"
+        } else {
+            "s_down,sentinel"
+        };
         (address.port != 0).then(|| Fields::new(address.to_string(), peer, address.port, flags))
     };
 
-    let others = election
-        .peers
-        .iter()
-        .filter(|peer| Some(peer.address()) != own);
     let all: Vec<_> = others.filter_map(describe).collect();
     write_all(&mut ctx.reply, &all);
     Ok(())

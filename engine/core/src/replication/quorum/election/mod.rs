@@ -2,7 +2,8 @@
 //!
 //! Shape: this server exchanges heartbeats with every member (`peer`). From their statuses, `dovetail_quorum` decides which
 //! member it wants as the primary. Once a majority agrees, this server becomes the nominee or its replica (`role`), and the
-//! rest of `quorum` takes over. Clients find the primary with Sentinel's commands (`discovery`).
+//! rest of `quorum` takes over. Clients find the primary with Sentinel's commands (`discovery`), also on a member that is
+//! still loading (`startup`).
 //! In a cluster, the bus lists the members and carries out the change of roles (`cluster`).
 //! Invariant: the election only changes roles, as REPLICAOF would. No guarantee about data depends on it.
 
@@ -17,13 +18,15 @@ mod own_entry;
 mod peer;
 mod role;
 mod rollback;
+mod startup;
 
-pub(crate) use discovery::SPECS as DISCOVERY_COMMANDS;
+pub(crate) use discovery::{SPECS as DISCOVERY_COMMANDS, knows_primary};
 pub(super) use info::info;
 pub(super) use peer::busy::BUSY_MAX;
 pub(crate) use peer::busy::{is_busy_notice, on_busy_notice};
 pub(in crate::replication) use peer::on_heartbeat;
 pub(crate) use peer::on_member_event;
+pub(crate) use startup::{Overheard, awaits_members};
 
 use super::{Ballot, Quorum, lineage};
 use crate::AT_ONCE;
@@ -73,6 +76,8 @@ pub(crate) struct Election {
     degraded_since: Option<Micros>,
     load: OwnLoad,
     disk_lag: DiskLag,
+    /// When this server began to take part.
+    since: Micros,
     /// When [`Self::advance`] must run next.
     due: Micros,
 }
@@ -106,6 +111,7 @@ impl Election {
             degraded_since: None,
             load: OwnLoad::default(),
             disk_lag: DiskLag::default(),
+            since: server.now.monotonic,
             due: AT_ONCE,
         })
     }
@@ -155,6 +161,8 @@ impl Election {
         // While a primary is elected, positions change with every write and matter to nobody.
         let is_news = self.own.update(status, self.obeyed.is_none());
         self.own.kept = rollback::Kept::of(server);
+        let own_entry = self.peer(self.own.status.id());
+        self.own.entry = own_entry.map(|peer| peer.address().to_string());
         self.forget_replaced();
         if self.in_cluster.is_some() {
             cluster::obey(self, server);
@@ -437,6 +445,8 @@ impl Replication {
 /// Does the work of the election in this iteration, and starts or ends the election as the directives say.
 #[inline]
 pub(super) fn tick(server: &mut ServerState) {
+    startup::release_questions(server);
+
     let has_peers = server.config.has_members() || server.cluster.is_some();
     let is_wanted = has_peers && server.replication.quorum.is_some();
     if is_wanted == server.replication.has_election() && server.now.monotonic < due(server) {
@@ -467,7 +477,7 @@ pub(super) fn tick(server: &mut ServerState) {
 /// When [`tick`] must run next, if no event comes before.
 #[inline]
 pub(crate) fn due(server: &ServerState) -> Micros {
-    match server.replication.election.as_deref() {
+    let next_step = match server.replication.election.as_deref() {
         None => Micros::NEVER,
         // Clients of the other members wait for this news.
         Some(election)
@@ -476,7 +486,8 @@ pub(crate) fn due(server: &ServerState) -> Micros {
             AT_ONCE
         }
         Some(election) => election.due,
-    }
+    };
+    next_step.min(startup::next_release(server))
 }
 
 /// Checks the `changes` of CONFIG SET against the election.

@@ -46,6 +46,8 @@ const OTHER_MODE: &str = "ERR This node has another replication-mode";
 const OTHER_PROGRAM: &str = "ERR Unrecognized REPLCONF option";
 /// Why a member is down whose files are a copy of this server's, or their original.
 pub(super) const SAME_ID: &str = "it has the same quorum ID as this server, so one of the two has a copy of the other's quorum-config-file";
+/// The prefix of [`Heartbeat::entry`].
+const ENTRY: &str = "entry=";
 /// How often the result of a DNS lookup is checked.
 const LOOKUP_PERIOD: Micros = Micros::from_millis(10);
 
@@ -63,6 +65,8 @@ pub(super) struct Heartbeat {
     pub(super) identity: Option<ClusterIdentity>,
     pub(super) status: Status,
     pub(super) kept: Option<Kept>,
+    /// The sender's own entry in `quorum-members`, for a receiver that is still loading.
+    pub(super) entry: Option<String>,
 }
 
 impl Heartbeat {
@@ -75,6 +79,7 @@ impl Heartbeat {
             identity,
             status,
             kept: None,
+            entry: None,
         }
     }
 
@@ -91,6 +96,7 @@ impl Heartbeat {
         let text = str::from_utf8(text)
             .ok()
             .filter(|text| text.len() <= REPLY_BYTES_MAX)?;
+        let entry = text.split(' ').find_map(|word| word.strip_prefix(ENTRY));
         let mut fields = text.splitn(3, ' ');
         Some(Self {
             run: fields.next()?.parse().ok()?,
@@ -100,6 +106,7 @@ impl Heartbeat {
             identity: ClusterIdentity::find_in(text),
             status: Status::parse(fields.next()?)?,
             kept: Kept::find_in(text.as_bytes(), Kept::OWN),
+            entry: entry.map(str::to_owned),
         })
     }
 }
@@ -109,6 +116,9 @@ impl fmt::Display for Heartbeat {
         write!(out, "{} {} {}", self.run, self.version, self.status)?;
         if let Some(kept) = self.kept {
             write!(out, " {}{kept}", Kept::OWN)?;
+        }
+        if let Some(entry) = &self.entry {
+            write!(out, " {ENTRY}{entry}")?;
         }
         if let Some(lineage) = &self.lineage {
             write!(out, " {lineage}")?;
@@ -188,6 +198,15 @@ impl Peer {
             has_news: false,
             problem: None,
             is_foreign: false,
+        }
+    }
+
+    /// A member that is known only by a heartbeat that it has sent.
+    pub(super) fn overheard(listing: Listing, heartbeat: Heartbeat, up_until: Micros) -> Self {
+        Self {
+            last: Some(heartbeat),
+            up_until,
+            ..Self::new(listing)
         }
     }
 
@@ -519,6 +538,8 @@ pub(in crate::replication) fn on_heartbeat(ctx: &mut ServerCtx<'_>, text: &[u8])
     let heartbeat = Heartbeat::parse(text).ok_or(CmdError::Syntax)?;
     rollback::check(ctx, text);
     let Some(election) = ctx.server.replication.election.as_deref_mut() else {
+        super::startup::overhear(ctx, heartbeat);
+
         let is_in_cluster = ctx.server.cluster.is_some();
         let is_starting = is_in_cluster && ctx.server.replication.is_linearizable();
         return if is_starting || ctx.server.persistence.is_loading() {
