@@ -65,7 +65,7 @@ pub(crate) fn require_libraries() -> Result<()> {
 }
 
 /// Replaces the folder by one whose `jars` has these artifacts, given as `GROUP:NAME:VERSION`, and all that they need.
-fn maven_install(folder: &Path, artifacts: &[&str]) -> Result<()> {
+pub(crate) fn maven_install(folder: &Path, artifacts: &[&str]) -> Result<()> {
     require("mvn", "maven")?;
     start_afresh(folder)?;
     println!("installing {}", artifacts.join(" "));

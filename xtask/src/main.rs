@@ -87,6 +87,9 @@ enum Task {
         /// Install a Debian with Redis and Valkey, and an S3 service instead, for the suite `guides`. This needs root.
         #[arg(long, conflicts_with_all = ["programs", "kafka"])]
         guides: bool,
+        /// Install Spring Boot, Redisson, Jedis, Go and its clients instead, for `client-suites failover`.
+        #[arg(long, conflicts_with_all = ["programs", "kafka", "guides"])]
+        clients: bool,
     },
     /// Build the static programs, the Debian package or the image, in target/release-artifacts.
     Package(package::PackageArgs),
@@ -204,6 +207,7 @@ fn run(task: Task) -> Result<()> {
         Task::Surface => surface::run(&workspace),
         Task::Setup { kafka: true, .. } => kafka::install(&workspace),
         Task::Setup { guides: true, .. } => guides::install(&workspace),
+        Task::Setup { clients: true, .. } => client_suites::libraries::install(&workspace),
         Task::Setup { programs: true, .. } => programs::install(&workspace),
         Task::Setup { .. } => setup::install(&workspace),
         Task::Python { programs } => python::test(&workspace, programs),

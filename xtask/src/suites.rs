@@ -664,7 +664,10 @@ pub(crate) const SUITES: &[Suite] = &[
     suite(
         "client-suites",
         "do the test suites of clients for PHP, Ruby, Perl and Go pass, as far as they do with Redis, and do clients follow a failover?",
-        one!(XtaskAsDebianRoot, "client-suites"),
+        &[
+            (Program::XtaskAsDebianRoot, "setup --clients"),
+            (Program::XtaskAsDebianRoot, "client-suites"),
+        ],
     )
     .needs(&["build", "setup", "setup-programs"])
     .long()

@@ -2,9 +2,10 @@
 //!
 //! Shape: each row of [`CLIENTS`] has a script and a list of expected failures in `tests/client_suites`. This module
 //! installs what the script needs and runs it in namespaces of its own. `results` judges its output.
-//! The row `failover` runs the programs of the guide for clients instead, and also needs `cargo x setup`.
+//! The row `failover` runs the programs of the guide for clients instead, and also needs `cargo x setup` and its `--clients`.
 //! The row `workers` runs job workers through failovers, and needs `cargo x setup --programs`.
 
+pub(crate) mod libraries;
 mod results;
 mod sources;
 
@@ -78,18 +79,18 @@ const CLIENTS: &[Client] = &[
         format: results::GO,
         tests_min: 157,
     },
-    // The programs of docs/operations/failover-clients.md: ten clients in each of three scenarios.
+    // The programs of docs/operations/failover-clients.md: 15 in each of four scenarios, 14 on a frozen host, and 44 counts.
     Client {
         name: "failover",
-        packages: "golang-github-fzambia-sentinel-dev golang-go golang-gopkg-redis.v5-dev haproxy libredis-perl \
-                   nodejs php-cli php-redis python3 python3-async-timeout ruby ruby-connection-pool",
+        packages: "haproxy libredis-perl nodejs php-cli php-redis python3 python3-async-timeout ruby \
+                   ruby-connection-pool",
         sources: &[
             Source::new("trixie", "php-nrk-predis", "2.4.0"),
             Source::new("trixie", "ruby-redis", "5.3.0"),
             Source::new("trixie", "ruby-redis-client", "0.22.2"),
         ],
         format: results::TAP,
-        tests_min: 30,
+        tests_min: 118,
     },
     // Celery, RQ and BullMQ, each with three kinds of fault.
     Client {
