@@ -11,6 +11,7 @@ import subprocess
 import sys
 import threading
 import time
+import zlib
 from pathlib import Path
 
 import compilers
@@ -194,10 +195,13 @@ def examples(scenario):
             yield f"{name}-plain", {**sources, "yaml": settings}
 
 
-def build(scenario, name, sources):
+def build(name, sources):
     """Writes the files of a section, and compiles them. Returns the commands that run them, by language."""
-    folder = Path(f"{scenario}-{name}").resolve()
-    folder.mkdir()
+    # Scenarios with the same code share a folder, so that it is compiled once.
+    code = "".join(source for language, source in sources.items() if language != "yaml")
+    folder = Path(f"{name}-{zlib.crc32(code.encode())}").resolve()
+    folder.mkdir(exist_ok=True)
+
     commands = {}
     for language, source in sources.items():
         file_name, interpreter = LANGUAGES[language]
@@ -245,7 +249,7 @@ def run(scenario, shard, programs):
     faults = faults_of(scenario)
     chosen = os.environ.get("DOVETAIL_CLIENTS", "").split()
     wanted = [(name, sources) for name, sources in examples(scenario) if name in chosen or not chosen]
-    built = [(name, build(scenario, name, sources)) for name, sources in wanted]
+    built = [(name, build(name, sources)) for name, sources in wanted]
 
     primary = shard.primary()
     if slow_load in faults:
