@@ -20,9 +20,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
 use std::thread;
+use std::time::{Duration, Instant};
 
-/// Waiting batches are written together until they have this many bytes.
-const GROUP_BYTES: usize = 8 << 20;
+/// Waiting batches are written together, as a group. Its size adapts to the speed of the broker, within these limits.
+const GROUP_BYTES_MIN: usize = 64 << 10;
+const GROUP_BYTES_MAX: usize = 8 << 20;
+/// How long a group should take. A broker aborts a write that takes too long, and no claim is renewed meanwhile.
+const GROUP_TIME: Duration = Duration::from_secs(1);
 /// The number of records in a part of a listing.
 const LISTING_RECORDS: usize = 256;
 /// A listing pauses while the engine has not taken this many parts.
@@ -250,6 +254,7 @@ fn serve<B: Broker>(
     shared: &Arc<Shared>,
 ) -> Result<(), SeamError> {
     let mut writer = broker.connect(name)?;
+    let mut group_bytes = GROUP_BYTES_MIN;
     let mut next = None;
     loop {
         let request = next
@@ -262,8 +267,12 @@ fn serve<B: Broker>(
             }
             Ok(Request::Write(first)) => {
                 let mut batches = vec![first];
-                next = take_batches(queue, &mut batches);
+                next = take_batches(queue, &mut batches, group_bytes);
+                let begun = Instant::now();
                 writer.write(&batches)?;
+                let written = batches.iter().map(Batch::bytes).sum();
+                group_bytes = next_group_bytes(group_bytes, written, begun.elapsed());
+
                 for batch in batches {
                     // The engine counts the memory as free when it gets the event.
                     drop(batch);
@@ -283,10 +292,25 @@ fn serve<B: Broker>(
     }
 }
 
-/// Adds the batches that are waiting in `queue`. Returns a request of another kind if that has ended the group.
-fn take_batches(queue: &Receiver<Request>, batches: &mut Vec<Batch>) -> Option<Request> {
+/// The limit for the next group, after one with `written` bytes has taken the time `elapsed`.
+fn next_group_bytes(limit: usize, written: usize, elapsed: Duration) -> usize {
+    let next = if elapsed > GROUP_TIME {
+        written / 2
+    } else {
+        limit.max(written * 2)
+    };
+    next.clamp(GROUP_BYTES_MIN, GROUP_BYTES_MAX)
+}
+
+/// Adds the batches that are waiting in `queue`, until the group has `limit` bytes. Returns a request of another kind if
+/// that has ended the group.
+fn take_batches(
+    queue: &Receiver<Request>,
+    batches: &mut Vec<Batch>,
+    limit: usize,
+) -> Option<Request> {
     let mut bytes: usize = batches.iter().map(Batch::bytes).sum();
-    while bytes < GROUP_BYTES {
+    while bytes < limit {
         match queue.try_recv().ok()? {
             Request::Write(batch) => {
                 bytes += batch.bytes();
