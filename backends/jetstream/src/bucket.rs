@@ -9,6 +9,7 @@ use async_nats::jetstream::object_store::ObjectInfo;
 use async_nats::jetstream::stream::Stream;
 use futures_util::TryStreamExt as _;
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 /// An object whose upload has ended.
 pub(crate) struct Described {
@@ -16,6 +17,7 @@ pub(crate) struct Described {
     /// The subject and the sequence of its description.
     subject: String,
     pub(crate) sequence: u64,
+    pub(crate) stored_at: SystemTime,
 }
 
 /// What an object store contains at one moment.
@@ -57,6 +59,7 @@ impl Contents {
                     info,
                     subject: subject.clone(),
                     sequence: message.sequence,
+                    stored_at: message.time.into(),
                 });
             }
         }

@@ -31,14 +31,14 @@ use bucket::Contents;
 use bytes::Bytes;
 use dovetail_log::{
     Announcement, Broker, Confirmation, Extent, Invalid, Message, Messages, Pieces, Requests,
-    StoredSnapshot, Writer,
+    Retention, StoredSnapshot, Writer,
 };
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt as _, stream};
 use reader::Reader;
 use std::fmt;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{sleep, timeout};
 
@@ -197,6 +197,33 @@ impl Broker for JetStream {
         }
     }
 
+    /// A handle only has names, so it also works with streams that were created again.
+    async fn ensure_current(&self) -> Result<()> {
+        self.context.get_object_store(bucket(&self.name)).await?;
+        Ok(())
+    }
+
+    async fn retention(&self) -> Result<Retention> {
+        let changes = self.context.get_stream(&self.name).await?;
+        let changes = &changes.cached_info().config;
+        let store = format!("OBJ_{}", bucket(&self.name));
+        let store = self.context.get_stream(store).await?;
+
+        // In NATS, 0 and -1 mean no limit.
+        let ages = [changes.max_age, store.cached_info().config.max_age];
+        let age = ages.into_iter().filter(|age| !age.is_zero()).min();
+        // With the policy `new`, a full stream deletes nothing.
+        let limit = |value: i64| match u64::try_from(value) {
+            Ok(value @ 1..) if changes.discard == DiscardPolicy::Old => value,
+            _ => u64::MAX,
+        };
+        Ok(Retention {
+            age: age.unwrap_or(Duration::MAX),
+            bytes: limit(changes.max_bytes),
+            messages: limit(changes.max_messages),
+        })
+    }
+
     async fn extent(&self) -> Result<Extent> {
         let stream = self.context.get_stream(&self.name).await;
         let stream = stream.context("cannot reach the log")?;
@@ -294,6 +321,13 @@ impl Broker for JetStream {
     async fn snapshot_bytes(&self, name: &str) -> u64 {
         let found = self.snapshots.info(name).await;
         found.map_or(0, |object| object.size as u64)
+    }
+
+    async fn snapshot_time(&self, name: &str) -> Result<Option<SystemTime>> {
+        let contents = self.contents().await?;
+        let mut objects = contents.objects().await?.into_iter();
+        let found = objects.find(|it| it.info.name == name && contents.has_all_pieces(&it.info));
+        Ok(found.map(|object| object.stored_at))
     }
 
     async fn remove_unannounced(&self) -> Result<()> {

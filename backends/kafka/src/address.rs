@@ -1,6 +1,7 @@
 //! The value of `replication-log` for Kafka, and the settings of librdkafka that follow from it.
 
 use crate::client::Topic;
+use crate::connection_error::ConnectionError;
 use crate::security;
 use anyhow::{Context as _, Result, bail, ensure};
 use percent_encoding::percent_decode_str;
@@ -8,6 +9,8 @@ use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::KafkaError;
 use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 const SHAPE: &str = "a Kafka address must be kafka://host:port, several separated by commas, and may end with \
     ?property=value&property=value";
@@ -28,6 +31,8 @@ pub struct Address {
     name: String,
     /// False with `dovetail.commit=false`, for a broker that lacks the request EndTxn. A transaction then never ends.
     pub(crate) commits: bool,
+    /// Whether the brokers have ever answered a client with these properties. Clones share it.
+    has_worked: Arc<AtomicBool>,
 }
 
 impl fmt::Debug for Address {
@@ -84,6 +89,7 @@ impl Address {
             config,
             name: name.to_owned(),
             commits,
+            has_worked: Arc::default(),
         };
 
         address.ensure_kept_in(&address.consumer_config())?;
@@ -106,6 +112,11 @@ impl Address {
             );
         }
         Ok(())
+    }
+
+    /// A place for the connection errors of a new producer.
+    pub(crate) fn connection_error(&self) -> ConnectionError {
+        ConnectionError::new(Arc::clone(&self.has_worked))
     }
 
     pub(crate) fn topic(&self, topic: Topic) -> String {

@@ -1,31 +1,34 @@
-//! The connection to Kafka: creates the topics, and reads and writes single records.
+//! The connection to Kafka: opens the log, and reads and writes single records.
 
 use crate::address::Address;
 use crate::connection_error::{ConnectionError, name_missing_acl};
-use anyhow::{Context as _, Result, bail};
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
-use rdkafka::client::DefaultClientContext;
+use crate::topics::{self, Admin, Settings};
+use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_log::Retention;
+use rdkafka::admin::AdminOptions;
 use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::message::{Header, Headers as _, OwnedHeaders, OwnedMessage};
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer as _};
 use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// How long a call waits for the brokers.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
-/// The number of copies of each topic, if there are enough brokers.
-const COPIES: usize = 3;
+/// The time between two checks whether a new topic is ready.
+pub(crate) const CREATION_POLL: Duration = Duration::from_millis(50);
+/// How long the retention of the topics counts as known. The brokers log each request for it that an ACL denies.
+const RETENTION_LIFETIME: Duration = Duration::from_secs(30);
 
 /// The topics of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,12 +39,8 @@ pub(crate) enum Topic {
     Requests,
 }
 
-/// The number of brokers, and the topics of a log that do not exist yet.
-struct Inventory {
-    /// The number of brokers.
-    brokers: usize,
-    /// The names of the topics that they lack.
-    missing: Vec<String>,
+impl Topic {
+    pub(crate) const ALL: [Self; 3] = [Self::Changes, Self::Snapshots, Self::Requests];
 }
 
 /// The address of the log and the keys of this process. Each attempt to open the log gets new clients, because librdkafka
@@ -79,7 +78,7 @@ struct Keys {
 /// The clients of librdkafka for one attempt to use the log.
 pub(crate) struct Client {
     address: Address,
-    admin: AdminClient<DefaultClientContext>,
+    admin: Admin,
     /// Writes everything except for changes, outside of transactions.
     producer: FutureProducer<ConnectionError>,
     /// Only the producer has a thread that gets such errors. The other clients have the same brokers and credentials.
@@ -87,6 +86,12 @@ pub(crate) struct Client {
     /// Reads single records and offsets, for one task at a time.
     probe: Arc<Mutex<Reader>>,
     keys: Rc<Keys>,
+    /// The offset that each topic is known to have reached.
+    ends: [Cell<i64>; Topic::ALL.len()],
+    /// The retention of the log, and when it was read.
+    retention: Cell<Option<(Retention, Instant)>>,
+    /// The name of the last snapshot that was looked up, and when it was written.
+    pub(crate) snapshot_time: RefCell<Option<(String, SystemTime)>>,
 }
 
 impl fmt::Debug for Client {
@@ -102,7 +107,7 @@ impl Client {
         // The next read would wait for the end of the last fetch.
         probe.set("fetch.wait.max.ms", "1");
 
-        let connection_error = ConnectionError::default();
+        let connection_error = address.connection_error();
         Ok(Self {
             admin: address.config().create()?,
             producer: address
@@ -112,6 +117,9 @@ impl Client {
             probe: Arc::new(Mutex::new(Reader::new(&probe)?)),
             keys,
             address,
+            ends: Default::default(),
+            retention: Cell::default(),
+            snapshot_time: RefCell::default(),
         })
     }
 
@@ -141,28 +149,26 @@ impl Client {
         }
     }
 
-    /// Asks the brokers what they have. Asking for all topics creates none, whatever the brokers' settings are.
-    async fn inventory(&self) -> Result<Inventory> {
+    /// The topics that do not exist. Asking for all topics creates none, whatever the brokers' settings are.
+    async fn missing_topics(&self) -> Result<Vec<Topic>> {
         let producer = self.producer.clone();
-        let topics = [Topic::Changes, Topic::Snapshots, Topic::Requests];
-        let mut missing = Vec::from(topics.map(|topic| self.address.topic(topic)));
-
         let look = move || {
             let metadata = producer.client().fetch_metadata(None, TIMEOUT)?;
-            missing.retain(|name| metadata.topics().iter().all(|topic| topic.name() != name));
-            Ok(Inventory {
-                brokers: metadata.brokers().len(),
-                missing,
-            })
+            let names = metadata.topics().iter().map(|it| it.name().to_owned());
+            Ok(names.collect::<Vec<_>>())
         };
-        self.reached(spawn_blocking(look).await?)
+        let names = self.reached(spawn_blocking(look).await?)?;
+
+        let is_missing = |topic: &Topic| !names.contains(&self.address.topic(*topic));
+        Ok(Topic::ALL.into_iter().filter(is_missing).collect())
     }
 
     /// Fails if a topic is missing.
     pub(crate) async fn ensure_topics(&self) -> Result<()> {
-        let Some(name) = self.inventory().await?.missing.into_iter().next() else {
+        let Some(topic) = self.missing_topics().await?.into_iter().next() else {
             return Ok(());
         };
+        let name = self.address.topic(topic);
         self.ensure_visible(&name).await?;
         bail!("there is no topic {name}: check the name of the log, or start its primary")
     }
@@ -188,32 +194,55 @@ impl Client {
 
     /// Creates the topics that are missing. An operator may have created them with other settings.
     pub(crate) async fn create_topics(&self) -> Result<()> {
-        let Inventory { brokers, missing } = self.inventory().await?;
-        let copies = brokers.clamp(1, COPIES);
-
-        for name in missing {
+        let missing = self.missing_topics().await?;
+        for topic in &missing {
+            let name = self.address.topic(*topic);
             self.ensure_visible(&name).await?;
-            let mut new = NewTopic::new(&name, 1, TopicReplication::Fixed(copies.try_into()?))
-                .set("cleanup.policy", "delete")
-                .set("unclean.leader.election.enable", "false");
-            if copies == COPIES {
-                new = new.set("min.insync.replicas", "2");
-            }
-            let options = AdminOptions::new().request_timeout(Some(TIMEOUT));
-            let created = self.admin.create_topics([&new], &options).await;
-            match created.context("cannot create a topic")?.pop() {
-                Some(Err((_, code))) if code != Code::TopicAlreadyExists => {
-                    let error = name_missing_acl(KafkaError::AdminOp(code));
-                    return Err(error.context(format!("cannot create the topic {name}")));
+            let created = topics::create(&self.admin, &name, 1, &[("cleanup.policy", "delete")]);
+            let created = created.await;
+            created.with_context(|| format!("cannot create the topic {name}"))?;
+        }
+
+        // The controller answers before the brokers know of a new topic.
+        let deadline = Instant::now() + TIMEOUT;
+        for topic in missing {
+            let name = self.address.topic(topic);
+            loop {
+                // This also replaces what librdkafka remembers about the missing topic.
+                self.ensure_visible(&name).await?;
+                match self.offsets(topic).await {
+                    Ok(_) => break,
+                    Err(_) if Instant::now() < deadline => sleep(CREATION_POLL).await,
+                    Err(error) => return Err(error),
                 }
-                _ => {}
             }
         }
         Ok(())
     }
 
-    /// The offsets that the topic has now.
+    /// How much the topics of the changes and the snapshots keep. It needs no ACL, because it can assume the defaults.
+    pub(crate) async fn retention(&self) -> Retention {
+        if let Some((retention, read_at)) = self.retention.get()
+            && read_at.elapsed() < RETENTION_LIFETIME
+        {
+            return retention;
+        }
+
+        let of = async |topic| {
+            let settings = Settings::read(&self.admin, &self.address.topic(topic)).await;
+            settings.unwrap_or_default().retention()
+        };
+        let mut retention = of(Topic::Changes).await;
+        retention.age = retention.age.min(of(Topic::Snapshots).await.age);
+        self.retention.set(Some((retention, Instant::now())));
+        retention
+    }
+
+    /// The offsets that the topic has now. Fails if it was replaced, because these clients may be unable to read the new one.
     pub(crate) async fn offsets(&self, topic: Topic) -> Result<Range<i64>> {
+        let end = &self.ends[topic as usize];
+        let known_end = end.get();
+
         // Only a consumer has an isolation level.
         let probe = Arc::clone(&self.probe).lock_owned().await;
         let name = self.address.topic(topic);
@@ -226,6 +255,13 @@ impl Client {
             }
         });
         let (low, high) = self.reached(found.await?)?;
+
+        ensure!(
+            high >= known_end,
+            "the topic {} was replaced by an older one or an empty one",
+            self.address.topic(topic)
+        );
+        end.update(|end| end.max(high));
         Ok(low..high)
     }
 

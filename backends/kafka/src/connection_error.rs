@@ -8,6 +8,7 @@ use anyhow::anyhow;
 use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -40,13 +41,17 @@ impl<'a> Failure<'a> {
         }
     }
 
+    fn was_closed(self) -> bool {
+        self.text.contains("Disconnected")
+    }
+
     /// Says which setting is wrong. `None` for a plain network error.
     fn diagnose(self) -> Option<&'static str> {
         let says = |words| self.text.contains(words);
         let protocol = self.text.split_once("://").map_or("", |(name, _)| name);
         let uses_tls = protocol.ends_with("ssl");
         let uses_sasl = protocol.starts_with("sasl");
-        let was_closed = says("Disconnected");
+        let was_closed = self.was_closed();
 
         let diagnosis = match self.state {
             // librdkafka gives the same text for all of these causes.
@@ -92,16 +97,28 @@ struct Cause {
 
 /// Keeps the last error of the connections of a producer. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ConnectionError(Arc<Mutex<Option<Cause>>>);
+pub(crate) struct ConnectionError {
+    cause: Arc<Mutex<Option<Cause>>>,
+    /// Whether the brokers have ever answered with these settings.
+    has_worked: Arc<AtomicBool>,
+}
 
 impl ConnectionError {
+    pub(crate) fn new(has_worked: Arc<AtomicBool>) -> Self {
+        Self {
+            cause: Arc::default(),
+            has_worked,
+        }
+    }
+
     fn cause(&self) -> MutexGuard<'_, Option<Cause>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cause.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Forgets the error, because the brokers have answered.
     pub(crate) fn clear(&self) {
         *self.cause() = None;
+        self.has_worked.store(true, Ordering::Relaxed);
     }
 
     /// Replaces the `error` of a request by its cause, if that is known.
@@ -134,7 +151,9 @@ impl ClientContext for ConnectionError {
         let failure = Failure::parse(&line);
         let mut cause = self.cause();
         let diagnosed_at = cause.as_ref().and_then(|cause| cause.diagnosed_at);
-        if let Some(diagnosis) = failure.diagnose() {
+        // A broker that is killed closes its connections just like one that expects another protocol.
+        let is_outage = failure.was_closed() && self.has_worked.load(Ordering::Relaxed);
+        if !is_outage && let Some(diagnosis) = failure.diagnose() {
             *cause = Some(Cause {
                 text: format!("{diagnosis} ({})", failure.text),
                 diagnosed_at: Some(Instant::now()),
@@ -168,6 +187,17 @@ pub(crate) fn name_missing_acl(error: KafkaError) -> anyhow::Error {
     anyhow!("access is denied: this user needs an ACL that allows {acl}")
 }
 
+/// Explains why a producer could not register for transactions, just after the brokers have answered other requests.
+pub(crate) fn explain_registration(error: KafkaError) -> anyhow::Error {
+    match error.rdkafka_error_code() {
+        Some(Code::OperationTimedOut | Code::CoordinatorNotAvailable) => anyhow!(
+            "no broker coordinates transactions. If Kafka has fewer than three brokers, set \
+             transaction.state.log.replication.factor and transaction.state.log.min.isr to 1 in their server.properties"
+        ),
+        _ => name_missing_acl(error),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -189,6 +219,19 @@ mod tests {
             "[thrd:b]: sasl_ssl://b:1/2: Connection refused (after 0ms in state CONNECT)",
         ]);
         assert!(text.starts_with("authentication has failed"), "{text}");
+    }
+
+    #[test]
+    fn a_killed_broker_is_not_blamed_on_settings_that_have_worked() {
+        let line = "[thrd:a]: a:1/1: Disconnected (after 0ms in state APIVERSION_QUERY)";
+        assert!(explained(&[line]).contains("requires TLS"));
+
+        let earlier = ConnectionError::default();
+        earlier.clear();
+        let error = ConnectionError::new(earlier.has_worked);
+        error.log(RDKafkaLogLevel::Info, "FAIL", line);
+        let failed = KafkaError::MetadataFetch(Code::BrokerTransportFailure);
+        assert_eq!(error.explain(failed).to_string(), "a:1/1: Disconnected");
     }
 
     #[test]

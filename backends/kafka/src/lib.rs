@@ -4,7 +4,8 @@
 //! | --- | --- |
 //! | `address` | the value of `replication-log`, and the settings of librdkafka |
 //! | `cdc` | the topic for change data capture, which has nothing to do with the log |
-//! | `client` | creates the topics, and reads and writes single records |
+//! | `client` | opens the log, and reads and writes single records |
+//! | `topics` | creates topics, and reads their settings |
 //! | `connection_error` | why the brokers cannot be reached, or refuse a request |
 //! | `security` | checks the properties for TLS and SASL |
 //! | `writer` | the transactional producer of a primary |
@@ -26,6 +27,7 @@ mod security;
 mod snapshots;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod writer;
 
 pub use address::Address;
@@ -37,13 +39,15 @@ use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use client::{Client, Topic, header};
 use dovetail_log::{
-    Announcement, Broker, Extent, Invalid, Message, Messages, Pieces, Requests, StoredSnapshot,
+    Announcement, Broker, Extent, Invalid, Message, Messages, Pieces, Requests, Retention,
+    StoredSnapshot,
 };
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream;
 use rdkafka::Message as _;
 use rdkafka::message::OwnedMessage;
 use std::rc::Rc;
+use std::time::SystemTime;
 use tokio::io::AsyncRead;
 
 /// The header with the sequence of the last announcement before a message. Kafka cannot search for one.
@@ -88,6 +92,17 @@ impl Broker for Kafka {
     /// Never returns: librdkafka has no such state. A reader notices the loss when it asks for the extent.
     async fn until_cut_off(&self) {
         std::future::pending().await
+    }
+
+    async fn ensure_current(&self) -> Result<()> {
+        for topic in Topic::ALL {
+            self.0.offsets(topic).await?;
+        }
+        Ok(())
+    }
+
+    async fn retention(&self) -> Result<Retention> {
+        Ok(self.0.retention().await)
     }
 
     async fn extent(&self) -> Result<Extent> {
@@ -160,6 +175,10 @@ impl Broker for Kafka {
 
     async fn snapshot_bytes(&self, name: &str) -> u64 {
         snapshots::bytes(name)
+    }
+
+    async fn snapshot_time(&self, name: &str) -> Result<Option<SystemTime>> {
+        snapshots::time(&self.0, name).await
     }
 
     /// Kafka deletes only from the start of a topic, so pieces after an announced snapshot stay as long as it does.

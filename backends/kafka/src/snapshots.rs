@@ -8,6 +8,7 @@ use dovetail_log::{Pieces, StoredSnapshot};
 use futures_util::stream;
 use rdkafka::Message as _;
 use rdkafka::message::OwnedMessage;
+use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::timeout;
 
@@ -66,19 +67,47 @@ pub(crate) fn bytes(name: &str) -> u64 {
     locate(name).map_or(0, |(_, bytes)| bytes)
 }
 
-/// Returns the length and the pieces of a snapshot. `None` if its first piece is no longer in the topic.
-pub(crate) async fn get(client: &Client, name: &str) -> Result<Option<(u64, Pieces)>> {
-    let (first, bytes) = locate(name).context("its name has no offset")?;
+/// When the first piece of a snapshot was written. `None` if it is no longer in the topic.
+pub(crate) async fn time(client: &Client, name: &str) -> Result<Option<SystemTime>> {
+    let offsets = client.offsets(Topic::Snapshots).await?;
+    if !offsets.contains(&offset(name)) {
+        return Ok(None);
+    }
+    // A piece is too large to read it each time.
+    if let Some((known, time)) = &*client.snapshot_time.borrow()
+        && known == name
+    {
+        return Ok(Some(*time));
+    }
+
+    let Some(record) = first_piece(client, name).await? else {
+        return Ok(None);
+    };
+    let time = match record.timestamp().to_millis() {
+        Some(millis) => SystemTime::UNIX_EPOCH + Duration::from_millis(millis.unsigned_abs()),
+        None => SystemTime::now(),
+    };
+    client.snapshot_time.replace(Some((name.to_owned(), time)));
+    Ok(Some(time))
+}
+
+async fn first_piece(client: &Client, name: &str) -> Result<Option<OwnedMessage>> {
+    let first = offset(name);
     if !client.offsets(Topic::Snapshots).await?.contains(&first) {
         return Ok(None);
     }
 
     let record = client.read(Topic::Snapshots, first).await?;
     // If the topic was deleted and created again, another snapshot may lie at this offset.
-    let is_first = |record: &_| {
+    Ok(record.filter(|record| {
         header(record, PIECE_AT) == Some("0") && record_key(record).starts_with(prefix(name))
-    };
-    let Some(record) = record.filter(is_first) else {
+    }))
+}
+
+/// Returns the length and the pieces of a snapshot. `None` if its first piece is no longer in the topic.
+pub(crate) async fn get(client: &Client, name: &str) -> Result<Option<(u64, Pieces)>> {
+    let (first, bytes) = locate(name).context("its name has no offset")?;
+    let Some(record) = first_piece(client, name).await? else {
         return Ok(None);
     };
 

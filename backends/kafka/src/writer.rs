@@ -6,7 +6,7 @@
 
 use crate::address::Address;
 use crate::client::{TIMEOUT, Topic, headers};
-use crate::connection_error::name_missing_acl;
+use crate::connection_error::{explain_registration, name_missing_acl};
 use crate::{LAST_ANNOUNCEMENT, sequence_of};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use dovetail_log::{Confirmation, Message, Writer};
@@ -65,7 +65,7 @@ impl KafkaWriter {
 
         start
             .await?
-            .map_err(name_missing_acl)
+            .map_err(explain_registration)
             .context("cannot become the writer of the log")?;
         Ok(Self {
             jobs,

@@ -154,7 +154,7 @@ pub(crate) async fn readmit<B: Broker>(
     is_own: impl Fn(Position) -> bool,
 ) -> Result<Attempt> {
     if B::Writer::ENDS_WITH_AN_ERROR {
-        return replace_writer(client, log, writer, epoch, is_own).await;
+        return replace_writer::<B>(client, writer, epoch, is_own).await;
     }
 
     // The writer has survived the error, so only the end of the log must be found again.
@@ -176,7 +176,6 @@ pub(crate) async fn readmit<B: Broker>(
 /// brokers to fence the old writer.
 async fn replace_writer<B: Broker>(
     client: &B::Client,
-    log: &B,
     writer: &mut B::Writer,
     epoch: Option<Epoch>,
     is_own: impl Fn(Position) -> bool,
@@ -184,10 +183,10 @@ async fn replace_writer<B: Broker>(
     // A new writer would fence another primary, so check first that the log is still ours.
     let inspect = async {
         // The log may have been deleted. The former handle may then be unable to read the new one.
-        let reopened = B::open(client).await?;
-        anyhow::Ok((rival(&reopened, epoch).await?, find_end(&reopened).await?))
+        let log = B::open(client).await?;
+        anyhow::Ok((rival(&log, epoch).await?, find_end(&log).await?, log))
     };
-    let (other_primary, end) = match inspect.await {
+    let (other_primary, end, log) = match inspect.await {
         Ok(found) => found,
         Err(error) => return Ok(Attempt::Retry(error)),
     };
@@ -203,7 +202,7 @@ async fn replace_writer<B: Broker>(
         Ok(new_writer) => new_writer,
         Err(error) => return Ok(Attempt::Retry(error)),
     };
-    Ok(find_end(log).await.into())
+    Ok(find_end(&log).await.into())
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use anyhow::Result;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::LocalBoxStream;
 use std::rc::Rc;
+use std::time::{Duration, SystemTime};
 use tokio::io::AsyncRead;
 
 /// The range of the sequences in the log.
@@ -28,6 +29,17 @@ pub struct StoredSnapshot {
     pub name: String,
     /// Its length.
     pub bytes: u64,
+}
+
+/// How much a broker keeps before it deletes the oldest data by itself. The highest value of a field means no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention {
+    /// The age of a message or a snapshot.
+    pub age: Duration,
+    /// The size of all messages.
+    pub bytes: u64,
+    /// The number of messages.
+    pub messages: u64,
 }
 
 /// Messages in the order of the log, each with its sequence. The stream waits for new ones.
@@ -62,6 +74,10 @@ pub trait Broker: Clone + 'static {
     async fn open_existing(client: &Self::Client) -> Result<Self>;
     /// Returns when the connection is known to be lost.
     async fn until_cut_off(&self);
+    /// Fails if the log must be opened again, because a part of it was deleted.
+    async fn ensure_current(&self) -> Result<()>;
+    /// How much the broker keeps, as far as this server can find out.
+    async fn retention(&self) -> Result<Retention>;
 
     /// Returns the first and the last sequence.
     async fn extent(&self) -> Result<Extent>;
@@ -85,6 +101,8 @@ pub trait Broker: Clone + 'static {
     async fn get_snapshot(&self, name: &str) -> Result<Option<(u64, Pieces)>>;
     /// The length of a snapshot. 0 if it is missing.
     async fn snapshot_bytes(&self, name: &str) -> u64;
+    /// When a snapshot was stored. `None` if it is missing, or lacks pieces.
+    async fn snapshot_time(&self, name: &str) -> Result<Option<SystemTime>>;
     /// Removes the snapshots that were stored after the last announced one, whole or in part, by any process. A broker
     /// that can only remove its oldest data may leave them to [`Self::remove_before`].
     async fn remove_unannounced(&self) -> Result<()>;

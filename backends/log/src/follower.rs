@@ -7,7 +7,7 @@
 
 use crate::broker::{Broker, Pieces};
 use crate::control::Control;
-use crate::log::{Start, find};
+use crate::log::{Start, find, find_end};
 use crate::message::{Announcement, Message, Position};
 use crate::pipe::TaskEnd;
 use crate::tail::{Next, Tail};
@@ -23,6 +23,9 @@ use tokio::time::Instant;
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const SILENT: &str = "No primary has written to the log for a minute, not even a heartbeat, so the data may be old. \
     See replication_log_problem on the primary";
+
+const BEHIND: &str = "The log ends before the data of this server, for example because it was restored from a backup. \
+    This server keeps its data until a primary writes to the log";
 
 /// A gap in the log: changes that the follower needs are missing there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +74,10 @@ async fn follow<B: Broker>(
         }
     };
 
+    // A log that ends before the gap is a new one.
+    let last = log.extent().await?.last;
+    gap.take_if(|gap| gap.sequence > last);
+
     // If the engine has stopped at a gap, only a snapshot from after that gap lets it continue.
     let known_gap =
         gap.filter(|gap| position.is_some_and(|position| position.offset == gap.offset));
@@ -86,6 +93,10 @@ async fn follow<B: Broker>(
             pipe.send(line.into_bytes()).await?;
             (start, position.offset)
         }
+        None if is_ahead(&log, position).await? => {
+            refuse(pipe, BEHIND).await?;
+            bail!(BEHIND);
+        }
         None => full_resync(&log, pipe, known_gap).await?,
     };
 
@@ -95,6 +106,15 @@ async fn follow<B: Broker>(
         ended = skip_acknowledgements(pipe) => ended,
         () = log.until_cut_off() => bail!("its servers cannot be reached"),
     }
+}
+
+/// Whether a follower at `position` has all changes of the log, and more. A snapshot would only take it back in time.
+async fn is_ahead(log: &impl Broker, position: Option<Position>) -> Result<bool> {
+    let Some(own) = position else {
+        return Ok(false);
+    };
+    let end = find_end(log).await?.position;
+    Ok(end.is_some_and(|end| end.id == own.id && end.offset < own.offset))
 }
 
 /// Answers the engine's PSYNC with an error, after which it tries again.

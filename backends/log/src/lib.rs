@@ -7,6 +7,7 @@
 //! | `admission` | decides whether a primary may write to the log |
 //! | `fencing` | whether another primary has replaced this server in the log, also after a restart |
 //! | `follower` | reads them from there for a replica |
+//! | `renewal` | when the broker's retention calls for a new snapshot |
 //! | `requests` | what servers ask the one that writes to the log |
 //! | `source` | asks the engine for its changes and for snapshots |
 //! | `cutter` | cuts the stream of changes into messages |
@@ -34,12 +35,15 @@ mod message;
 mod pacing;
 mod pipe;
 mod publisher;
+mod renewal;
 mod requests;
 mod scanner;
 mod source;
 mod tail;
 
-pub use broker::{Broker, Confirmation, Extent, Messages, Pieces, StoredSnapshot, Writer};
+pub use broker::{
+    Broker, Confirmation, Extent, Messages, Pieces, Retention, StoredSnapshot, Writer,
+};
 pub use message::{Announcement, Changes, Invalid, Message, Part, Position};
 pub use requests::Requests;
 

@@ -4,7 +4,7 @@
 //! affect the changes that a follower reads.
 
 use crate::broker::{Broker, Extent};
-use crate::message::{Changes, Message, Part, Position};
+use crate::message::{Announcement, Changes, Message, Part, Position};
 use anyhow::Result;
 use dovetail_core::psync::ReplicationId;
 use dovetail_seam::replication::Epoch;
@@ -46,6 +46,8 @@ pub(crate) struct Start {
 pub(crate) async fn find_end(log: &impl Broker) -> Result<End> {
     let Extent { first, last } = log.extent().await?;
     let mut last_epoch = None;
+    // On a quiet log, retention may have left nothing but the announcement of a renewed snapshot.
+    let mut renewed_at = None;
     for sequence in (first.max(1)..=last).rev() {
         let Some(message) = log.read(sequence).await? else {
             continue;
@@ -56,11 +58,14 @@ pub(crate) async fn find_end(log: &impl Broker) -> Result<End> {
             // Skip a long change whose last part is missing: the publisher writes that change again.
             Message::Changes(changes) if changes.part.is_unfinished() => continue,
             Message::Changes(changes) => (changes.end(), changes.next_db),
-            // Only an announcement that starts the log over defines a position.
+            // An announcement that starts the log over replaces all that came before it.
             Message::Snapshot(announcement) if announcement.begin == sequence => {
                 (announcement.at, 0)
             }
-            Message::Snapshot(_) => continue,
+            Message::Snapshot(Announcement { at, snapshot, .. }) => {
+                renewed_at = renewed_at.or((at.offset == snapshot.offset).then_some(at));
+                continue;
+            }
         };
         return Ok(End {
             position: Some(position),
@@ -71,7 +76,7 @@ pub(crate) async fn find_end(log: &impl Broker) -> Result<End> {
     }
 
     Ok(End {
-        position: None,
+        position: renewed_at,
         db: 0,
         last,
         epoch: last_epoch.flatten(),
@@ -115,24 +120,21 @@ pub(crate) async fn before_heartbeats(log: &impl Broker, end: Position) -> Resul
 /// Finds the message at which a follower continues, if it has executed everything before `position`. `None` if
 /// the log lacks some of the changes after `position`.
 pub(crate) async fn find(log: &impl Broker, position: Position) -> Result<Option<Start>> {
-    let announcement = log
-        .last_announcement()
-        .await?
-        .map(|(_, announcement)| announcement);
+    let announcement = log.last_announcement().await?;
     let extent = log.extent().await?;
     // A follower that has just loaded the last snapshot continues where its announcement says.
-    if let Some(announcement) = &announcement
+    if let Some((own, announcement)) = &announcement
         && announcement.snapshot == position
-        && extent.first <= announcement.next_sequence
+        && extent.first <= announcement.first_needed(*own)
     {
-        let sequence = announcement.next_sequence;
+        let sequence = announcement.next_sequence.max(extent.first);
         let id = next_id(log, sequence, extent.last, position).await?;
         return Ok(Some(Start { sequence, id }));
     }
 
     // Without an announcement, retention has deleted it together with all that came before it.
     let first = announcement
-        .map_or(1, |announcement| announcement.begin)
+        .map_or(1, |(_, announcement)| announcement.begin)
         .max(extent.first);
     let Some((sequence, changes)) = last_before(log, first..extent.last + 1, position).await?
     else {

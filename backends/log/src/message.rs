@@ -151,6 +151,18 @@ impl Changes {
     }
 }
 
+impl Announcement {
+    /// The first sequence that a new follower needs, if this announcement has the sequence `own`.
+    ///
+    /// On a quiet log, `next_sequence` can be a sequence that the broker has skipped long ago.
+    pub(crate) fn first_needed(&self, own: u64) -> u64 {
+        if self.at.offset == self.snapshot.offset {
+            return own;
+        }
+        self.next_sequence
+    }
+}
+
 impl Message {
     /// The headers, with their names. Empty fields are left out, and the checksum comes last.
     #[must_use]

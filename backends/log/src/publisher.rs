@@ -15,12 +15,14 @@ use crate::fencing::Claim;
 use crate::log::End;
 use crate::message::{Announcement, Changes, Message, Position};
 use crate::pacing::Pacing;
+use crate::renewal::{Finding, INSPECTION_INTERVAL, Inspection, Renewal, Step, Written, inspect};
 use crate::requests::Responder;
 use crate::source::{ALIVE_INTERVAL, Answer, Source, Wanted, ask, remove_unannounced};
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_base::DbIndex;
 use dovetail_core::psync::{ReplicationId, SnapshotEnd};
 use dovetail_seam::replication::Epoch;
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt as _};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -53,6 +55,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 const SNAPSHOT_INTERVAL_BYTES: u64 = 128 << 20;
 const FUTILE_SNAPSHOTS: &str = "Followers keep asking for a new snapshot, so this server writes them less and less often. \
     The broker may delete a snapshot, or the changes after it, before a follower has read them. Raise its retention";
+const FUTILE_RENEWAL: &str = "There is no new snapshot in the log: the broker deletes each one, or the changes after it, \
+    within seconds. A primary that loses its data could not recover. Raise the retention of the broker";
 
 /// Writes changes to the log whenever this server is a primary, and retries after errors, until shutdown.
 pub(crate) async fn run<B: Broker>(control: &Arc<Control>, client: &B::Client) {
@@ -131,6 +135,8 @@ struct Beginning {
     db: u32,
     next_sequence: u64,
     last_snapshot: Option<Announcement>,
+    /// The sequence of that announcement.
+    announced_at: u64,
     /// The size of the last snapshot in bytes.
     snapshot_bytes: u64,
 }
@@ -160,6 +166,8 @@ struct Publisher<'a, B: Broker> {
     begin: u64,
     /// The announcement of the latest snapshot in the log.
     last_snapshot: Option<Announcement>,
+    /// The sequence of that announcement.
+    announced_at: u64,
     /// The size of the last snapshot in bytes.
     snapshot_bytes: u64,
     /// Bytes of changes since the last snapshot.
@@ -174,6 +182,9 @@ struct Publisher<'a, B: Broker> {
     marks: VecDeque<Mark>,
     requests: Responder,
     pacing: Pacing,
+    /// The inspection of the log, if one runs.
+    inspection: FuturesOrdered<LocalBoxFuture<'a, Result<Inspection<B>>>>,
+    renewal: Renewal,
 }
 
 /// Writes changes to the log until an error. Returns `Ok` at once if the log refuses this server.
@@ -199,7 +210,7 @@ async fn publish<B: Broker>(
         repl-diskless-sync-delay";
     let asked = ask(control, Wanted::ChangesAfter(end.position));
     let mut source = control.watch(cause, asked).await?;
-    let last_snapshot = log.last_announcement().await?.map(|(_, last)| last);
+    let (announced_at, last_snapshot) = log.last_announcement().await?.unzip();
     // Record which part of the log this server is about to write, also for its next start.
     control.claim(Claim {
         id: source.answer.id(),
@@ -223,6 +234,7 @@ async fn publish<B: Broker>(
                 db: end.db,
                 next_sequence: end.last + 1,
                 last_snapshot: last_snapshot.clone(),
+                announced_at: announced_at.unwrap_or(0),
                 snapshot_bytes,
             }
         }
@@ -295,6 +307,7 @@ async fn begin_with_snapshot(
         db: 0,
         next_sequence: sequence + 1,
         last_snapshot: Some(announcement),
+        announced_at: sequence,
         snapshot_bytes: object.bytes,
     })
 }
@@ -342,6 +355,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
             confirmations: FuturesOrdered::new(),
             begin: start.last_snapshot.as_ref().map_or(0, |last| last.begin),
             last_snapshot: start.last_snapshot,
+            announced_at: start.announced_at,
             snapshot_bytes: start.snapshot_bytes,
             since_snapshot: 0,
             running_snapshot: JoinSet::new(),
@@ -350,6 +364,8 @@ impl<'a, B: Broker> Publisher<'a, B> {
             marks: VecDeque::new(),
             requests,
             pacing: Pacing::default(),
+            inspection: FuturesOrdered::new(),
+            renewal: Renewal::default(),
         }
     }
 
@@ -368,6 +384,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
     async fn run(mut self) -> Result<()> {
         let mut acks = ticks(ACK_INTERVAL);
         let mut alive = ticks(ALIVE_INTERVAL);
+        let mut inspections = ticks(INSPECTION_INTERVAL);
         let mut received = std::mem::take(&mut self.source.unread);
         let mut next_read = Instant::now();
         let mut acknowledged = self.confirmed.offset;
@@ -404,6 +421,11 @@ impl<'a, B: Broker> Publisher<'a, B> {
                 _ = alive.tick() => self.source.acknowledge(self.confirmed.offset).await?,
                 // Reap a finished removal of old messages, so that the next snapshot may start.
                 Some(_) = self.removal.join_next() => {}
+                _ = inspections.tick(), if self.inspection.is_empty() => self.start_inspection(),
+                // If the broker cannot be reached, the next message fails too and reports it.
+                Some(inspection) = self.inspection.next() => if let Ok(inspection) = inspection {
+                    self.on_inspection(inspection).await?;
+                },
             }
         }
     }
@@ -571,6 +593,62 @@ impl<'a, B: Broker> Publisher<'a, B> {
         !self.running_snapshot.is_empty() || self.stored_snapshot.is_some()
     }
 
+    /// Whether a snapshot may start. The removal of old ones would delete it too.
+    fn may_start_snapshot(&self) -> bool {
+        !self.is_taking_snapshot() && self.removal.is_empty()
+    }
+
+    fn start_inspection(&mut self) {
+        let written = Written {
+            snapshot: self.last_snapshot.clone(),
+            announced_at: self.announced_at,
+            sequence: self.next_sequence - 1 - self.unconfirmed.len() as u64,
+            offset: self.confirmed.offset,
+        };
+        let inspection = inspect(self.client, self.log.clone(), written);
+        self.inspection.push_back(Box::pin(inspection));
+    }
+
+    /// Starts a snapshot if the broker has deleted the last one, or will do so.
+    ///
+    /// # Errors
+    /// When the log was replaced. This server must then be admitted again.
+    async fn on_inspection(&mut self, inspection: Inspection<B>) -> Result<()> {
+        let Inspection { finding, reopened } = inspection;
+        ensure!(
+            finding != Finding::Replaced,
+            "it was deleted, or replaced by an older one"
+        );
+        // After an error here, the next inspection opens the log again.
+        if let Some(log) = reopened
+            && self.requests.move_to(&log).await.is_ok()
+        {
+            self.log = log;
+        }
+        if finding == Finding::Intact || !self.may_start_snapshot() {
+            return Ok(());
+        }
+
+        match self.renewal.next_step(finding, Instant::now()) {
+            Step::Renew if finding == Finding::Lost => {
+                let text = "The broker has deleted the last snapshot, or changes after it: writing a new one";
+                self.control.warn(text.to_owned());
+                self.start_snapshot();
+            }
+            Step::Renew => {
+                let text = "Writing a new snapshot to the log, before the broker's retention ends for the last one";
+                self.control.note(text.to_owned());
+                self.start_snapshot();
+            }
+            Step::WaitAfterSecondLoss if !self.is_waiting => {
+                let problem = FUTILE_RENEWAL.to_owned();
+                self.control.report_problem("publishing", problem);
+            }
+            Step::WaitAfterSecondLoss | Step::WaitAfterFailure => {}
+        }
+        Ok(())
+    }
+
     /// Starts a snapshot when one is due, and announces it once it is stored. New followers start from that
     /// snapshot, so older messages can be removed.
     async fn continue_snapshot(&mut self) -> Result<()> {
@@ -579,6 +657,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
                 Ok(stored) => self.stored_snapshot = Some(stored),
                 Err(error) => {
                     self.pacing.on_snapshot_ended(Instant::now());
+                    self.renewal.on_failed(Instant::now());
                     let text = format!("There is no new snapshot in the log: {error:#}");
                     self.control.report_problem("publishing", text);
                 }
@@ -596,8 +675,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
         }
 
         let is_due = self.since_snapshot >= SNAPSHOT_INTERVAL_BYTES.max(self.snapshot_bytes);
-        // Start no snapshot while old ones are being removed: the removal would delete the new one too.
-        if self.is_taking_snapshot() || !self.removal.is_empty() {
+        if !self.may_start_snapshot() {
             return Ok(());
         }
 
@@ -606,10 +684,13 @@ impl<'a, B: Broker> Publisher<'a, B> {
             self.report_publishing();
         }
         let is_requested = self.requests.take_snapshot_request() && self.pacing.admit(now);
-        if !is_requested && !is_due {
-            return Ok(());
+        if is_requested || is_due {
+            self.start_snapshot();
         }
+        Ok(())
+    }
 
+    fn start_snapshot(&mut self) {
         self.since_snapshot = 0;
         self.marks.clear();
         let control = Arc::clone(self.control);
@@ -622,7 +703,6 @@ impl<'a, B: Broker> Publisher<'a, B> {
             let object = source.store_snapshot(&control, &log, position, end).await?;
             Ok(Stored { position, object })
         });
-        Ok(())
     }
 
     /// Announces a stored snapshot in the log, and starts to remove what is no longer needed.
@@ -662,6 +742,10 @@ impl<'a, B: Broker> Publisher<'a, B> {
         // This ends the problem of an earlier snapshot that has failed.
         self.report_publishing();
         self.snapshot_bytes = stored.object.bytes;
+        self.announced_at = sequence;
+        self.renewal.on_announced(Instant::now());
+        // A running inspection is about the former snapshot.
+        self.inspection.clear();
 
         let former = self.last_snapshot.replace(announcement);
         self.start_removal(former);

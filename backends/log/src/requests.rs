@@ -71,6 +71,13 @@ impl Responder {
         Ok(Self { task, requests })
     }
 
+    /// Listens through a new handle from now on.
+    pub(crate) async fn move_to(&mut self, log: &impl Broker) -> Result<()> {
+        let task = spawn_local(log.answer(Rc::clone(&self.requests)).await?);
+        std::mem::replace(&mut self.task, task).abort();
+        Ok(())
+    }
+
     /// Whether a follower has asked for a new snapshot since the last call.
     pub(crate) fn take_snapshot_request(&self) -> bool {
         self.requests.wants_snapshot.take()

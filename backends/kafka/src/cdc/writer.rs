@@ -3,14 +3,13 @@
 use super::ends::Ends;
 use super::reader::PartitionReader;
 use super::{KafkaTopic, partition_of, seam_error};
-use crate::client::TIMEOUT;
-use crate::connection_error::{ConnectionError, name_missing_acl};
+use crate::client::{CREATION_POLL, TIMEOUT};
+use crate::connection_error::{ConnectionError, explain_registration, name_missing_acl};
+use crate::topics::{self, Admin, Settings};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use dovetail_cdc::{Claim, Writer};
 use dovetail_seam::cdc::{Batch, Record};
 use dovetail_seam::error::SeamError;
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
-use rdkafka::client::DefaultClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::message::DeliveryResult;
@@ -23,18 +22,28 @@ use std::sync::OnceLock;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-/// The number of copies of each topic, if there are enough brokers.
-const COPIES: usize = 3;
+/// How long a transaction may take, in milliseconds. Consumers with `read_committed` wait this long for the open
+/// transaction of a dead server that has no successor.
+const TRANSACTION_MS: &str = "60000";
+/// A transaction fails if the brokers store none of its records for this long. After a burst, a quota can hold a client
+/// back for its whole window, which is 11 seconds by default.
+const STALL_MAX: Duration = Duration::from_secs(15);
+/// Room for the header of a batch, which Kafka counts towards `max.message.bytes`.
+const BATCH_HEADER_BYTES: u64 = 128;
 /// The time between two checks whether the brokers have stored a transaction's records.
 const DELIVERY_POLL: Duration = Duration::from_millis(1);
 /// How many events of librdkafka are read to find the cause of an error.
 const EVENTS_MAX: usize = 64;
 /// The settings of the topic with the claims. Its writers add a record every second, so it is compacted early.
-const WRITERS_SETTINGS: &[(&str, &str)] =
-    &[("segment.ms", "600000"), ("delete.retention.ms", "3600000")];
+const WRITERS_SETTINGS: &[(&str, &str)] = &[
+    COMPACTED,
+    ("segment.ms", "600000"),
+    ("delete.retention.ms", "3600000"),
+];
+const COMPACTED: (&str, &str) = ("cleanup.policy", "compact");
 
 /// Keeps the causes of a producer's errors.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Causes {
     connection: ConnectionError,
     /// The first record that was not stored. The transaction only says that it must be aborted.
@@ -61,12 +70,21 @@ impl ProducerContext for Causes {
 struct FencedProducer(BaseProducer<Causes>);
 
 impl FencedProducer {
-    fn new(topic: &KafkaTopic, writer: &str) -> Result<Self> {
+    /// `topic_limit` is the topic's `max.message.bytes`, if it is known.
+    fn new(topic: &KafkaTopic, writer: &str, topic_limit: Option<u64>) -> Result<Self> {
         let mut config = topic.address.producer_config();
+        // Kafka limits the size of a batch, and not that of its records.
+        if config.get("batch.size").is_none() {
+            let limit = topic_limit.unwrap_or(u64::MAX);
+            let limit = limit.saturating_sub(BATCH_HEADER_BYTES);
+            let bytes = limit.clamp(1, topic.max_record_bytes.into());
+            config.set("batch.size", bytes.to_string());
+        }
+
         config
             .set("transactional.id", format!("{}.{writer}", topic.name))
-            // Consumers with `read_committed` wait this long for the open transaction of a dead server that has no successor.
-            .set("transaction.timeout.ms", "20000")
+            .set("transaction.timeout.ms", TRANSACTION_MS)
+            .set("message.timeout.ms", TRANSACTION_MS)
             .set(
                 "message.max.bytes",
                 topic.max_record_bytes.max(1_000_000).to_string(),
@@ -78,29 +96,45 @@ impl FencedProducer {
             .set("queue.buffering.max.messages", "0")
             .set("delivery.report.only.error", "true");
         topic.address.ensure_kept_in(&config)?;
-        Ok(Self(config.create_with_context(Causes::default())?))
+
+        let causes = Causes {
+            connection: topic.address.connection_error(),
+            delivery: OnceLock::new(),
+        };
+        Ok(Self(config.create_with_context(causes)?))
     }
 
     /// Fences every earlier producer with this ID, and aborts its open transaction.
     fn register(&self) -> Result<()> {
         self.0
             .init_transactions(TIMEOUT)
-            .map_err(|error| self.explain(error))
+            .map_err(explain_registration)
     }
 
     /// Calls `send` in a transaction, and commits that.
     fn transact(&self, send: impl FnOnce(&Self) -> Result<(), KafkaError>) -> Result<()> {
         let sent = self.0.begin_transaction().and_then(|()| send(self));
-        let committed = sent.and_then(|()| {
-            // The commit would wait for the records too, but in steps of 100 ms.
-            let deadline = Instant::now() + TIMEOUT;
-            while self.0.in_flight_count() > 0 && Instant::now() < deadline {
-                thread::sleep(DELIVERY_POLL);
-                self.0.poll(Duration::ZERO);
-            }
-            self.0.commit_transaction(TIMEOUT)
-        });
+        let stored = sent.and_then(|()| self.await_records());
+        let committed = stored.and_then(|()| self.0.commit_transaction(TIMEOUT));
         committed.map_err(|error| self.explain(error))
+    }
+
+    /// Waits for as long as the brokers keep storing records. The commit would wait too, but in steps of 100 ms.
+    fn await_records(&self) -> Result<(), KafkaError> {
+        let mut waiting = self.0.in_flight_count();
+        let mut last_progress = Instant::now();
+        while waiting > 0 {
+            thread::sleep(DELIVERY_POLL);
+            self.0.poll(Duration::ZERO);
+
+            let before = std::mem::replace(&mut waiting, self.0.in_flight_count());
+            if waiting < before {
+                last_progress = Instant::now();
+            } else if last_progress.elapsed() > STALL_MAX {
+                return Err(KafkaError::MessageProduction(Code::MessageTimedOut));
+            }
+        }
+        Ok(())
     }
 
     fn send(&self, topic: &str, partition: i32, records: &[Record<'_>]) -> Result<(), KafkaError> {
@@ -167,11 +201,15 @@ impl fmt::Debug for TopicWriter {
 
 impl TopicWriter {
     pub(super) fn connect(topic: &KafkaTopic, name: &str) -> Result<Self> {
-        let producer = FencedProducer::new(topic, name)?;
-        let partitions = ensure_topic(topic, &producer, &topic.name, topic.partitions, &[])?;
+        // The real producer depends on the settings of the topic, so one that never registers looks them up.
+        let scout = FencedProducer::new(topic, name, None)?;
+        let partitions = ensure_topic(topic, &scout, &topic.name, topic.partitions, &[COMPACTED])?;
         let writers = topic.writers_topic();
-        let writers_partitions = ensure_topic(topic, &producer, &writers, 1, WRITERS_SETTINGS)?;
-        ensure_compacted(topic, &[&topic.name, &writers])?;
+        let writers_partitions = ensure_topic(topic, &scout, &writers, 1, WRITERS_SETTINGS)?;
+        let settings = ensure_compacted(topic, &topic.name)?;
+        ensure_compacted(topic, &writers)?;
+
+        let producer = FencedProducer::new(topic, name, settings.limit("max.message.bytes"))?;
         producer.register().context("cannot register as a writer")?;
 
         let mut config = topic.address.consumer_config();
@@ -264,8 +302,8 @@ impl Writer for TopicWriter {
     }
 
     fn fence(&mut self, writer: &str) -> Result<(), SeamError> {
-        let fenced =
-            FencedProducer::new(&self.topic, writer).and_then(|successor| successor.register());
+        let fenced = FencedProducer::new(&self.topic, writer, None)
+            .and_then(|successor| successor.register());
         let removed = fenced
             .context("cannot fence the previous writer")
             .and_then(|()| self.store_claim(writer, None));
@@ -273,7 +311,7 @@ impl Writer for TopicWriter {
     }
 }
 
-/// Creates the compacted topic `name` if it is missing. Returns the number of its partitions.
+/// Creates the topic `name` if it is missing. Returns the number of its partitions.
 fn ensure_topic(
     topic: &KafkaTopic,
     producer: &FencedProducer,
@@ -288,6 +326,8 @@ fn ensure_topic(
         let metadata = metadata
             .map_err(|error| producer.explain(error))
             .context("cannot reach Kafka")?;
+        producer.0.context().connection.clear();
+
         let found = metadata
             .topics()
             .first()
@@ -297,8 +337,8 @@ fn ensure_topic(
                 return Ok(found.partitions().len().try_into()?);
             }
             Some(Code::UnknownTopicOrPartition) if !is_created => {
-                let copies = metadata.brokers().len().clamp(1, COPIES);
-                create_topic(topic, name, partitions, copies, settings)
+                let admin: Admin = topic.address.config().create()?;
+                block_on(topics::create(&admin, name, partitions, settings))?
                     .with_context(|| format!("cannot create the topic {name}"))?;
                 is_created = true;
             }
@@ -308,7 +348,7 @@ fn ensure_topic(
                     Instant::now() < deadline,
                     "the topic {name} is not available"
                 );
-                thread::sleep(Duration::from_millis(50));
+                thread::sleep(CREATION_POLL);
             }
             Some(code) => bail!(
                 "cannot open the topic {name}: {}",
@@ -318,73 +358,34 @@ fn ensure_topic(
     }
 }
 
-/// Refuses topics whose records Kafka deletes by age or size, because keys that do not change would disappear.
-fn ensure_compacted(topic: &KafkaTopic, names: &[&str]) -> Result<()> {
-    let admin: AdminClient<DefaultClientContext> = topic.address.config().create()?;
-    let options = AdminOptions::new().request_timeout(Some(TIMEOUT));
-    let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+/// Returns the settings of a topic. Refuses one whose records Kafka deletes by age or size, because keys that do not
+/// change would disappear.
+fn ensure_compacted(topic: &KafkaTopic, name: &str) -> Result<Settings> {
+    let admin: Admin = topic.address.config().create()?;
     let deadline = Instant::now() + TIMEOUT;
-
-    for name in names {
-        let resource = ResourceSpecifier::Topic(name);
-        let policy = loop {
-            let described = runtime
-                .block_on(admin.describe_configs([&resource], &options))
-                .with_context(|| format!("cannot read the settings of the topic {name}"))?;
-            let mut settings = described.iter().flatten();
-            if let Some(policy) =
-                settings.find_map(|found| found.get("cleanup.policy")?.value.clone())
-            {
-                break policy;
-            }
-
-            // The client drops the error of a topic, so a missing ACL looks like a new topic that this broker does not know yet.
+    loop {
+        let settings = block_on(Settings::read(&admin, name))?
+            .with_context(|| format!("cannot read the settings of the topic {name}"))?;
+        if let Some(policy) = settings.get("cleanup.policy") {
             ensure!(
-                Instant::now() < deadline,
-                "cannot read the settings of the topic {name}: this user probably needs an ACL that allows DescribeConfigs on the topic"
+                policy.contains("compact") && !policy.contains("delete"),
+                "the topic {name} has the cleanup.policy `{policy}`, so Kafka would not keep the last record of each key. \
+                 Change it to `compact`. A consumer that started before this server may have created the topic"
             );
-            thread::sleep(Duration::from_millis(100));
-        };
+            return Ok(settings);
+        }
+
+        // A missing ACL looks like a new topic that this broker does not know yet.
         ensure!(
-            policy.contains("compact") && !policy.contains("delete"),
-            "the topic {name} has the cleanup.policy `{policy}`, so Kafka would not keep the last record of each key. Change it to `compact`"
+            Instant::now() < deadline,
+            "cannot read the settings of the topic {name}: this user probably needs an ACL that allows DescribeConfigs on the topic"
         );
+        thread::sleep(Duration::from_millis(100));
     }
-    Ok(())
 }
 
-fn create_topic(
-    topic: &KafkaTopic,
-    name: &str,
-    partitions: i32,
-    copies: usize,
-    settings: &[(&str, &str)],
-) -> Result<()> {
-    let mut new = NewTopic::new(
-        name,
-        partitions,
-        TopicReplication::Fixed(copies.try_into()?),
-    )
-    .set("cleanup.policy", "compact")
-    .set("unclean.leader.election.enable", "false");
-    if copies == COPIES {
-        new = new.set("min.insync.replicas", "2");
-    }
-    new.config.extend_from_slice(settings);
-
-    let admin: AdminClient<DefaultClientContext> = topic.address.config().create()?;
-    let options = AdminOptions::new()
-        .request_timeout(Some(TIMEOUT))
-        .operation_timeout(Some(TIMEOUT / 2));
+/// Waits for a request of the admin client, which has no blocking calls.
+fn block_on<T>(request: impl Future<Output = T>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    match runtime
-        .block_on(admin.create_topics([&new], &options))?
-        .pop()
-    {
-        // Another shard may have been faster.
-        Some(Err((_, code))) if code != Code::TopicAlreadyExists => {
-            Err(name_missing_acl(KafkaError::AdminOp(code)))
-        }
-        _ => Ok(()),
-    }
+    Ok(runtime.block_on(request))
 }
