@@ -23,7 +23,7 @@ struct NatsServer {
     monitor_port: u16,
     words: Vec<String>,
     child: Option<Child>,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 /// A command that runs `nats-server`. Debian puts it into a folder that the `PATH` of ordinary users lacks.
@@ -97,7 +97,7 @@ impl Cluster {
                 monitor_port,
                 words: line.split(' ').map(str::to_owned).collect(),
                 child: None,
-                _dir: dir,
+                dir,
             };
             server.start()?;
             servers.push(server);
@@ -196,6 +196,12 @@ impl Cluster {
         until("the end of NATS", || Ok(child.try_wait()?))?;
         server.child = None;
         Ok(())
+    }
+
+    /// The folder in which a server stores its streams.
+    #[must_use]
+    pub fn dir(&self, index: usize) -> &std::path::Path {
+        self.servers[index].dir.path()
     }
 
     /// Kills a server.

@@ -1,4 +1,4 @@
-//! A log that was wiped, lacks messages, or has those of strangers.
+//! A log that was purged, lacks messages, or has those of strangers.
 
 use anyhow::{Result, ensure};
 use dovetail_tests::dataset;
@@ -20,31 +20,6 @@ each_log! {
     on_own_kafka:
         a_missing_message_is_noticed_and_replaced_by_a_new_snapshot,
         a_deleted_snapshot_is_replaced_for_a_new_follower;
-}
-
-#[test]
-fn a_wiped_log_begins_again_and_followers_lose_nothing() -> Result<()> {
-    wipe(&Log::on_jetstream()?)
-}
-
-#[test]
-fn a_deleted_topic_begins_again_on_kafka() -> Result<()> {
-    let mut log = Log::on_own_kafka()?;
-    await_state(&launch(&log)?.start()?, "publishing")?;
-
-    // The restart raises the leader epoch of the topics. A client that has seen it ignores the lower one of the new topics.
-    log.restart()?;
-    wipe(&log)
-}
-
-fn wipe(log: &Log) -> Result<()> {
-    let primary = launch(log)?.start()?;
-    dataset::fill(&mut primary.client()?)?;
-    let copy = follower(log)?.start()?;
-    await_same_offset(&[&primary, &copy])?;
-    log.delete()?;
-    primary.client()?.expect("SET after:wipe 1", "+OK\r\n")?;
-    patiently(|| ensure_same_digests(&[&primary, &copy]))
 }
 
 #[test]

@@ -3,8 +3,10 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::field;
 use dovetail_tests::mirror::Mirror;
 use dovetail_tests::nats::{self, Cluster};
@@ -18,6 +20,7 @@ use dovetail_tests::setup::subject;
 use dovetail_tests::{Client, Launch, SOURCES, Server, until};
 
 use crate::group::restart;
+use crate::kafka::Broker;
 use crate::log::{Log, Place as _, each_log};
 
 each_log! {
@@ -547,6 +550,51 @@ fn a_topic_without_compaction_is_refused_on_kafka() -> Result<()> {
     let server = launch(&log)?.start()?;
     let problem = format!("the topic {} has the cleanup.policy `delete`", log.name());
     await_field(&server, "cdc_problem", &problem)
+}
+
+/// Writes new keys with values of this size, and checks that one session captures them. Prints how long that takes.
+fn ensure_burst_is_captured(log: &Log, keys: usize, value_bytes: usize) -> Result<()> {
+    let server = Launch::new(&subject()?)
+        .option("cdc-url", &log.addresses())
+        .option("cdc-topic", log.name())
+        .start()?;
+    await_field(&server, "cdc_caught_up", "1")?;
+    let mut client = server.client()?;
+    let snapshots = field(&mut client, "cdc_snapshots")?;
+
+    let begun = Instant::now();
+    let value = "x".repeat(value_bytes);
+    let set = |number| vec!["SET".to_owned(), format!("key:{number}"), value.clone()];
+    let commands: Vec<_> = (0..keys).map(set).collect();
+    for part in commands.chunks(1000) {
+        client.pipeline(part)?;
+    }
+
+    patiently(|| {
+        until("a record for each key", || {
+            let is_stored = field(&mut client, "cdc_records")?.parse::<usize>()? >= keys;
+            let has_failed = field(&mut client, "cdc_snapshots")? != snapshots;
+            Ok((is_stored || has_failed).then_some(()))
+        })
+    })?;
+    let bytes = field(&mut client, "cdc_bytes")?;
+    println!("{bytes} bytes of records in {:?}", begun.elapsed());
+    let has_failed = field(&mut client, "cdc_snapshots")? != snapshots;
+    ensure!(!has_failed, "{}", tail(&server.log()));
+    Ok(())
+}
+
+#[test]
+fn a_quota_only_slows_capture_down_on_own_kafka() -> Result<()> {
+    let broker = Broker::start()?;
+    broker.limit_producers(512 << 10)?;
+    ensure_burst_is_captured(&Log::Kafka(broker), 20_000, 700)
+}
+
+#[test]
+fn small_records_fit_into_a_topic_with_a_low_limit_on_own_kafka() -> Result<()> {
+    let broker = Broker::start_with(&[], "message.max.bytes=65536", &[])?;
+    ensure_burst_is_captured(&Log::Kafka(broker), 100_000, 10)
 }
 
 /// NATS checks the condition of a claim in another place if the stream has several copies.

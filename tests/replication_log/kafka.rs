@@ -22,6 +22,10 @@ const PRODUCE: i16 = 0;
 const LIST_OFFSETS: i16 = 2;
 const DELETE_TOPICS: i16 = 20;
 const DELETE_RECORDS: i16 = 21;
+const ALTER_CLIENT_QUOTAS: i16 = 49;
+
+/// Stands for the offset at the end of a partition.
+pub(crate) const LATEST: i64 = -1;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -52,6 +56,12 @@ pub(crate) struct Broker {
     own: Option<Server>,
 }
 
+/// What lets the topics of transactions survive the loss of one of three brokers.
+const REPLICATED: &str = "
+transaction.state.log.replication.factor=3
+transaction.state.log.min.isr=2
+";
+
 impl Broker {
     /// The broker that `DOVETAIL_KAFKA` names, or else a new one.
     pub(crate) fn any() -> Result<Self> {
@@ -80,17 +90,32 @@ impl Broker {
         properties: &str,
         scram_users: &[&str],
     ) -> Result<Self> {
+        let controller = format!("127.0.0.1:{}", free_port()?);
+        let mut listeners = listeners.to_vec();
+        listeners.insert(0, format!("CONTROLLER://{controller}"));
+        let properties = format!("controller.quorum.voters=1@{controller}\n{properties}");
+        Self::start_node(&listeners, &properties, scram_users)
+    }
+
+    /// Starts a cluster. Returns the broker that is also its controller, and the two others.
+    pub(crate) fn start_three() -> Result<(Self, [Self; 2])> {
+        let controller = format!("127.0.0.1:{}", free_port()?);
+        let shared = format!("{REPLICATED}controller.quorum.voters=1@{controller}\n");
+        let first = Self::start_node(&[format!("CONTROLLER://{controller}")], &shared, &[])?;
+
+        let other = |id: u32| {
+            let properties = format!("{shared}node.id={id}\nprocess.roles=broker");
+            Self::start_node(&[], &properties, &[])
+        };
+        Ok((first, [other(2)?, other(3)?]))
+    }
+
+    fn start_node(listeners: &[String], properties: &str, scram_users: &[&str]) -> Result<Self> {
         let (dir, port) = (TempDir::new()?, free_port()?);
         let address = format!("127.0.0.1:{port}");
-        let controller = format!("127.0.0.1:{}", free_port()?);
-        let own = [
-            format!("PLAINTEXT://{address}"),
-            format!("CONTROLLER://{controller}"),
-        ];
-        let settings = format!(
-            "{PROPERTIES}controller.quorum.voters=1@{controller}\nlisteners={}\n{properties}",
-            [&own, listeners].concat().join(",")
-        );
+        let plaintext = [format!("PLAINTEXT://{address}")];
+        let listeners = [&plaintext, listeners].concat().join(",");
+        let settings = format!("{PROPERTIES}listeners={listeners}\n{properties}");
         fs::write(dir.path().join("server.properties"), settings)?;
 
         let mut format = java(Jars::Broker, "kafka.tools.StorageTool")?;
@@ -121,6 +146,11 @@ impl Broker {
     pub(crate) fn process(&self) -> Result<&Server> {
         let own = self.own.as_ref();
         own.context("the test has not started this broker")
+    }
+
+    pub(crate) fn await_exit(&mut self) -> Result<()> {
+        let kafka = self.own.as_mut().context("there is no broker")?;
+        until("the end of Kafka", || kafka.poll_exit()).map(drop)
     }
 
     /// Kills the broker, unless it has ended, and starts it with its files.
@@ -193,7 +223,6 @@ impl Broker {
 
     pub(crate) fn count_records(&self, topic: &str) -> Result<u64> {
         const NO_REPLICA: i32 = -1;
-        const LATEST: i64 = -1;
         const EARLIEST: i64 = -2;
 
         let offset_at = |time: i64| {
@@ -223,6 +252,30 @@ impl Broker {
         Ok(())
     }
 
+    /// Sets a quota for all that the servers write.
+    pub(crate) fn limit_producers(&self, bytes_per_second: u32) -> Result<()> {
+        let one = 1_i32.to_be_bytes();
+        let body = [
+            &one[..],
+            &one,
+            &string("client-id")?,
+            &string("dovetail")?,
+            &one,
+            &string("producer_byte_rate")?,
+            &f64::from(bytes_per_second).to_be_bytes(),
+            // Neither remove the quota, nor only validate it.
+            &[0, 0],
+        ];
+        let reply = self.request(ALTER_CLIENT_QUOTAS, 0, &body.concat())?;
+        // The error code follows the correlation id, the throttle time and a count.
+        ensure!(
+            reply.get(12..14) == Some(&[0, 0]),
+            "{}",
+            reply.escape_ascii()
+        );
+        Ok(())
+    }
+
     /// Writes a record without headers. The broker must lead the partition.
     pub(crate) fn produce(&self, topic: &str, value: &str) -> Result<()> {
         let batch = batch(value.as_bytes())?;
@@ -247,8 +300,7 @@ impl Broker {
     }
 
     fn topic(&self, ending: &str) -> Result<Vec<u8>> {
-        let name = format!("{}.{ending}", self.name);
-        Ok([&i16::try_from(name.len())?.to_be_bytes(), name.as_bytes()].concat())
+        string(&format!("{}.{ending}", self.name))
     }
 
     fn request(&self, key: i16, version: i16, body: &[u8]) -> Result<Vec<u8>> {
@@ -269,6 +321,11 @@ impl Broker {
         stream.read_exact(&mut reply)?;
         Ok(reply)
     }
+}
+
+/// A string in Kafka's protocol.
+fn string(text: &str) -> Result<Vec<u8>> {
+    Ok([&i16::try_from(text.len())?.to_be_bytes(), text.as_bytes()].concat())
 }
 
 /// The parts of Kafka that are installed separately.

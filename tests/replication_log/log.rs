@@ -1,9 +1,14 @@
 //! The broker of a test: NATS JetStream or Kafka.
 
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
 use anyhow::{Context as _, Result};
 use dovetail_tests::nats::Cluster;
+use dovetail_tests::process::TempDir;
 
-use crate::kafka::Broker;
+use crate::kafka::{Broker, run};
 
 /// Declares each test for both logs. `on_kafka` takes any broker. `on_own_kafka` starts one that it can kill or damage.
 /// The tests take a [`Log`], or the type that stands before `=>`.
@@ -30,6 +35,18 @@ pub(crate) use each_log;
 pub(crate) enum Log {
     JetStream(Cluster),
     Kafka(Broker),
+}
+
+/// A topic or a stream of the log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Part {
+    Changes,
+    Snapshots,
+    Requests,
+}
+
+impl Part {
+    pub(crate) const ALL: [Self; 3] = [Self::Changes, Self::Snapshots, Self::Requests];
 }
 
 /// Where the servers of a test find their log.
@@ -97,11 +114,51 @@ impl Log {
         }
     }
 
-    /// Deletes the stream or the topic with the changes.
-    pub(crate) fn delete(&self) -> Result<()> {
+    /// The folder with all that the broker stores.
+    fn data(&self) -> Result<PathBuf> {
+        Ok(match self {
+            Self::JetStream(cluster) => cluster.dir(0).join("jetstream"),
+            Self::Kafka(broker) => broker.process()?.dir().join("data"),
+        })
+    }
+
+    /// Copies the files of the broker, as a snapshot of its disk would.
+    pub(crate) fn back_up(&self) -> Result<TempDir> {
+        self.signal("STOP")?;
+        let backup = copy_of(&self.data()?);
+        self.signal("CONT")?;
+        backup
+    }
+
+    /// Kills the broker, and starts it with the files of a backup.
+    pub(crate) fn restore(&mut self, backup: &TempDir) -> Result<()> {
         match self {
-            Self::JetStream(cluster) => jetstream(cluster, "$JS.API.STREAM.DELETE.dovetail", ""),
-            Self::Kafka(broker) => broker.delete_topic("changes"),
+            Self::JetStream(cluster) => cluster.kill(0),
+            Self::Kafka(broker) => {
+                broker.process()?.signal("KILL")?;
+                broker.await_exit()?;
+            }
+        }
+
+        let data = self.data()?;
+        fs::remove_dir_all(&data)?;
+        copy_folder(backup.path(), &data)?;
+        self.restart()
+    }
+
+    pub(crate) fn delete(&self, part: Part) -> Result<()> {
+        match (self, part) {
+            (Self::JetStream(cluster), Part::Changes) => {
+                jetstream(cluster, "$JS.API.STREAM.DELETE.dovetail", "")
+            }
+            (Self::JetStream(cluster), Part::Snapshots) => {
+                jetstream(cluster, "$JS.API.STREAM.DELETE.OBJ_dovetail-snapshots", "")
+            }
+            // NATS does not store requests.
+            (Self::JetStream(_), Part::Requests) => Ok(()),
+            (Self::Kafka(broker), Part::Changes) => broker.delete_topic("changes"),
+            (Self::Kafka(broker), Part::Snapshots) => broker.delete_topic("snapshots"),
+            (Self::Kafka(broker), Part::Requests) => broker.delete_topic("requests"),
         }
     }
 
@@ -146,6 +203,16 @@ impl Log {
             Self::Kafka(broker) => broker.produce(ending, text),
         }
     }
+}
+
+pub(crate) fn copy_of(folder: &Path) -> Result<TempDir> {
+    let copy = TempDir::new()?;
+    copy_folder(folder, copy.path())?;
+    Ok(copy)
+}
+
+pub(crate) fn copy_folder(from: &Path, to: &Path) -> Result<()> {
+    run(Command::new("cp").arg("-R").arg(from.join(".")).arg(to))
 }
 
 fn jetstream(cluster: &Cluster, subject: &str, payload: &str) -> Result<()> {

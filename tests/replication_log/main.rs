@@ -16,6 +16,7 @@ mod migration;
 mod quorum;
 mod random_failovers;
 mod random_failures;
+mod recovery;
 mod restarts;
 mod security;
 mod shard;

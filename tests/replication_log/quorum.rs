@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use dovetail_tests::deadline::patiently;
-use dovetail_tests::durable::field;
+use dovetail_tests::durable::{aof_folder, field};
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::{Client, Server, until};
 
@@ -10,13 +10,15 @@ use crate::group::{
     Network, await_log, await_problem, await_published, await_state, await_stored, ensure_no_gap,
     follower, launch, start_follower,
 };
-use crate::log::{Log, Place, each_log};
+use crate::log::{Log, Part, Place, copy_of, each_log};
 use crate::shard::{COPIES, Shard};
 
 each_log! {
     on_kafka:
         a_primary_that_is_cut_off_publishes_no_write_and_loses_the_log,
         the_log_goes_on_after_the_whole_shard_has_restarted,
+        the_successor_of_a_killed_primary_takes_the_log_over,
+        a_shard_from_a_backup_is_refused_until_the_log_is_deleted,
         a_shard_does_not_overwrite_the_log_of_another;
 }
 
@@ -122,6 +124,36 @@ fn the_log_goes_on_after_the_whole_shard_has_restarted(log: Log) -> Result<()> {
     Ok(())
 }
 
+fn the_successor_of_a_killed_primary_takes_the_log_over(log: Log) -> Result<()> {
+    let mut shard = start(&log)?;
+    let copy = start_follower(&log)?;
+    shard.await_copies()?;
+
+    shard.primary().signal("KILL")?;
+    shard.elect(1, 2)?;
+    await_all_changes(&shard, &copy)
+}
+
+fn a_shard_from_a_backup_is_refused_until_the_log_is_deleted(log: Log) -> Result<()> {
+    let mut shard = start(&log)?;
+    shard.write("SET from backup")?;
+    let backup = copy_of(&aof_folder(shard.primary().dir()))?;
+    shard.write("SET from newer")?;
+    let copy = start_follower(&log)?;
+    shard.await_same_data(&copy)?;
+
+    shard.restore(backup.path())?;
+    await_state(shard.primary(), "refused")?;
+    shard.write("SET restored 1")?;
+    copy.client()?.expect("GET from", "$5\r\nnewer\r\n")?;
+
+    Part::ALL.iter().try_for_each(|part| log.delete(*part))?;
+    patiently(|| await_stored(shard.primary()))?;
+    let late = start_follower(&log)?;
+    shard.await_same_data(&late)?;
+    late.client()?.expect("GET from", "$6\r\nbackup\r\n")
+}
+
 fn a_shard_does_not_overwrite_the_log_of_another(log: Log) -> Result<()> {
     let alone = launch(&log)?.without("replication-log");
     let mut other = Shard::start([(); COPIES].map(|()| alone.clone()))?;
@@ -134,6 +166,7 @@ fn a_shard_does_not_overwrite_the_log_of_another(log: Log) -> Result<()> {
     other.add_option("replication-log", &log.addresses());
     other.restart_all("KILL", 0)?;
     await_problem(other.primary(), "The log has changes that this shard lacks")?;
+    other.write("SET from second")?;
     copy.client()?.expect("GET from", "$5\r\nfirst\r\n")
 }
 

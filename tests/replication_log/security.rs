@@ -16,8 +16,9 @@ use dovetail_tests::{Launch, Server, until};
 
 use crate::cdc::await_field;
 use crate::group::{await_state, follower, force_snapshot, launch};
-use crate::kafka::{Broker, run};
+use crate::kafka::{Broker, LATEST, run};
 use crate::log::Place;
+use crate::recovery::RENEWS_AFTER_LOSS;
 
 /// Ann's password, `s3cret&1`, as it is written in an address. All passwords of these tests begin with [`SECRET`].
 const PASSWORD: &str = "s3cret%261";
@@ -300,7 +301,8 @@ fn each_wrong_setting_is_named_on_own_kafka() -> Result<()> {
 /// Also proves that the ACLs in the guide are enough.
 #[test]
 fn each_missing_acl_is_named_on_own_kafka() -> Result<()> {
-    let kafka = SecureKafka::start()?;
+    let mut kafka = SecureKafka::start()?;
+    "shop".clone_into(&mut kafka.broker.name);
     let address = unencrypted(kafka.sasl_plaintext, "PLAIN", "eve", SECRET);
     let access = Access::new(&address, "shop");
     let mut primary = launch(&access)?.spawn(free_port()?)?;
@@ -331,7 +333,13 @@ fn each_missing_acl_is_named_on_own_kafka() -> Result<()> {
     // The ACL for deleting old snapshots is optional.
     let output = primary.log();
     ensure!(!output.contains("cannot delete from"), "{output}");
-    Ok(())
+
+    // So is the one for reading the retention.
+    kafka.broker.delete_records_before("snapshots", LATEST)?;
+    primary.wait_log(RENEWS_AFTER_LOSS)?;
+    until("a new snapshot", || {
+        Ok((kafka.broker.count_records("snapshots")? > 0).then_some(()))
+    })
 }
 
 /// Also proves that the ACLs in the guide are enough.

@@ -1,13 +1,18 @@
 //! Three servers under `replication-mode quorum`, whose primary the test nominates.
 
+use std::path::Path;
+use std::process::Command;
+
 use anyhow::{Context as _, Result, ensure};
-use dovetail_tests::durable::await_field;
+use dovetail_tests::durable::{aof_folder, await_field};
 use dovetail_tests::process::tail;
 use dovetail_tests::proxy::Proxy;
 use dovetail_tests::replicas::{await_replication, replicate_from};
 use dovetail_tests::{Launch, Server, until};
 
 use crate::group::{restart, set_silent};
+use crate::kafka::run;
+use crate::log::copy_folder;
 
 pub(crate) const COPIES: usize = 3;
 
@@ -111,14 +116,31 @@ impl Shard {
 
     /// Ends all servers with `signal`, and starts them again with `leader` as the primary.
     pub(crate) fn restart_all(&mut self, signal: &str, leader: usize) -> Result<()> {
+        self.end_all(signal)?;
+        self.leader = leader;
+        (0..COPIES).try_for_each(|index| self.restart(index))
+    }
+
+    fn end_all(&mut self, signal: &str) -> Result<()> {
         let [first, second] = self.replicas();
         for index in [self.leader, first, second] {
             let server = &mut self.members[index].server;
             server.signal(signal)?;
             until("the end of a server", || server.poll_exit())?;
         }
+        Ok(())
+    }
 
-        self.leader = leader;
+    /// Restores the AOF in `backup` as the guide says: each server loses its files, and the primary gets that AOF.
+    pub(crate) fn restore(&mut self, backup: &Path) -> Result<()> {
+        self.end_all("KILL")?;
+        for member in &self.members {
+            let mut remove = Command::new("sh");
+            remove.args(["-c", "rm -r appendonlydir quorum.conf*"]);
+            run(remove.current_dir(member.server.dir()))?;
+        }
+
+        copy_folder(backup, &aof_folder(self.primary().dir()))?;
         (0..COPIES).try_for_each(|index| self.restart(index))
     }
 

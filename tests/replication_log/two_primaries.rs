@@ -144,6 +144,7 @@ fn replace(former: Server, log: &Log, signal: &str) -> Result<[Server; 3]> {
     former.client()?.expect("SET from former", "+OK\r\n")?;
     await_same_offset(&[&former, &new, &copy])?;
     former.signal(signal)?;
+    copy.client()?.expect("GET from", "$6\r\nformer\r\n")?;
     new.client()?.expect("REPLICAOF NO ONE", "+OK\r\n")?;
     patiently(|| await_state(&new, "publishing"))?;
     new.client()?.expect("SET from new", "+OK\r\n")?;
@@ -273,7 +274,10 @@ fn a_primary_whose_aof_ends_at_an_unknown_position_waits_for_an_operator(log: Lo
 
     let mut client = primary.client()?;
     client.expect("REPLICAOF replication-log 0", "+OK\r\n")?;
-    ensure_same_digests(&[&copy, &primary])
+    ensure_same_digests(&[&copy, &primary])?;
+    client.expect("REPLICAOF NO ONE", "+OK\r\n")?;
+    ensure!(insist(&primary, "SET from promoted")? == "OK");
+    ensure_same_digests(&[&primary, &copy])
 }
 
 fn a_primary_with_an_aof_goes_on_after_a_crash(log: Log) -> Result<()> {
