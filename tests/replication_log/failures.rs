@@ -8,7 +8,7 @@ use dovetail_tests::load::Load;
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
 
-use crate::group::{await_state, follower, launch, restart};
+use crate::group::{await_state, await_stored, follower, launch, restart};
 use crate::journal::{Journal, ensure_complete};
 use crate::log::{Log, each_log};
 
@@ -24,6 +24,7 @@ each_log! {
 
 fn followers_get_all_changes_and_new_ones_begin_with_a_snapshot(log: Log) -> Result<()> {
     let primary = launch(&log)?.start()?;
+    await_stored(&primary)?;
     dataset::fill(&mut primary.client()?)?;
     let first = follower(&log)?.start()?;
     ensure_same_digests(&[&primary, &first])?;
@@ -57,9 +58,10 @@ fn no_change_is_lost_when_the_leader_of_the_log_is_killed() -> Result<()> {
 
 fn changes_wait_while_the_log_is_gone(mut log: Log) -> Result<()> {
     let primary = launch(&log)?.start()?;
+    await_stored(&primary)?;
     let copy = follower(&log)?.start()?;
     await_same_offset(&[&primary, &copy])?;
-    // The follower has asked for a snapshot while the first one was on its way.
+    // Neither the follower nor the primary has seen a need for a second snapshot.
     await_field(&mut primary.client()?, "sync_full", "1")?;
     log.signal("KILL")?;
     await_field(&mut copy.client()?, "master_link_status", "down")?;
@@ -75,6 +77,7 @@ fn a_restarted_primary_continues_the_log_and_a_restarted_follower_continues_to_r
     log: Log,
 ) -> Result<()> {
     let primary = launch(&log)?.option("appendonly", "yes").start()?;
+    await_stored(&primary)?;
     let copy = follower(&log)?.start()?;
     dataset::fill(&mut primary.client()?)?;
     await_same_offset(&[&primary, &copy])?;
@@ -84,6 +87,7 @@ fn a_restarted_primary_continues_the_log_and_a_restarted_follower_continues_to_r
         .option("appendonly", "yes")
         .spawn_in(primary.into_dir(), port)?;
     primary.wait_ready()?;
+    await_stored(&primary)?;
     primary.client()?.expect("SET after:restart 1", "+OK\r\n")?;
     ensure_same_digests(&[&primary, &copy])?;
     copy.client()?.expect("SAVE", "+OK\r\n")?;
@@ -95,6 +99,7 @@ fn a_restarted_primary_continues_the_log_and_a_restarted_follower_continues_to_r
 
 fn a_promoted_follower_continues_the_log(log: Log) -> Result<()> {
     let mut primary = launch(&log)?.start()?;
+    await_stored(&primary)?;
     let copies = [follower(&log)?.start()?, follower(&log)?.start()?];
     dataset::fill(&mut primary.client()?)?;
     await_same_offset(&[&primary, &copies[0], &copies[1]])?;
