@@ -190,6 +190,23 @@ fn a_member_describes_the_shard_while_it_loads(setup: &Setup) -> Result<()> {
     // Lettuce needs HELLO, and Redisson needs PING.
     ensure!(!client.say("HELLO 2")?.is_error());
     Client::connect(&Address::local(discovery_port))?.expect("PING", "+PONG\r\n")?;
+
+    // rueidis listens only to the member that it has asked.
+    let mut subscriber = loading.client()?;
+    subscriber.say("SUBSCRIBE +switch-master")?;
+    until("a planned failover", || {
+        let mut leaving = members.servers[0].client()?;
+        if field(&mut leaving, "role")? == "master" {
+            leaving.say("SENTINEL FAILOVER mymaster")?;
+        }
+        let named = client.say("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")?;
+        Ok(named
+            .to_string()
+            .contains(&replica.to_string())
+            .then_some(()))
+    })?;
+    ensure!(subscriber.read()?.to_string().contains("+switch-master"));
+
     ensure!(field(&mut client, "loading")? == "1");
     Ok(())
 }

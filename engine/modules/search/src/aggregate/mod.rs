@@ -185,12 +185,17 @@ impl Pipeline {
         counted: Option<usize>,
         request: &Request<'_>,
     ) -> Self {
-        // A count of all matches must not depend on the size of a page, so only the filters that see every row reduce it.
-        let total_open_until = if request.counts_all || request.hybrid.is_some() {
+        // Without sorting or groups, the total is the number of rows, so each filter reduces it. Otherwise it counts all
+        // matches or groups, and only a filter that sees all of them does.
+        let counted_stages = &stages[counted.unwrap_or(0)..];
+        let counts_rows = !request.counts_all
+            && request.hybrid.is_none()
+            && !counted_stages.iter().any(Stage::holds_rows);
+        let total_open_until = if counts_rows {
+            stages.len()
+        } else {
             let sees_all = |stage: &Stage| matches!(stage, Stage::Sort(_) | Stage::Count);
             stages.iter().rposition(sees_all).unwrap_or(0)
-        } else {
-            stages.len()
         };
 
         Self {

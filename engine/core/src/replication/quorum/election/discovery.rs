@@ -339,16 +339,25 @@ pub(super) fn announce_primary(election: &mut Election, server: &mut ServerState
         return;
     }
 
+    let new = new.clone();
+    let old = election.announced.replace(new.clone());
+    publish_switch(&mut server.ctx(), old.as_ref(), &new);
+}
+
+pub(super) fn publish_switch(
+    ctx: &mut ServerCtx<'_>,
+    old: Option<&MemberAddress>,
+    new: &MemberAddress,
+) {
     // After a restart, this member does not know which primary its subscribers have.
-    let old = election.announced.as_ref().unwrap_or(new);
-    let name = server.config.replication.quorum_name.to_text();
+    let old = old.unwrap_or(new);
+    let name = ctx.config.replication.quorum_name.to_text();
     let message = format!("{name} {} {} {} {}", old.host, old.port, new.host, new.port);
-    election.announced = Some(new.clone());
 
     let publication = Publication {
         topic: Topic::Channel,
         channel: "+switch-master".into(),
         message: message.into(),
     };
-    deliver(&mut server.ctx(), &publication);
+    deliver(ctx, &publication);
 }

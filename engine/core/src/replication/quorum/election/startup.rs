@@ -12,6 +12,7 @@ use crate::replication::state::Replication;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_command::{CommandId, Group};
+use dovetail_config::MemberAddress;
 
 /// How long questions can wait after the start of the process, and again after the start of the election. The other members
 /// try to connect several times meanwhile.
@@ -21,17 +22,21 @@ const TIMEOUTS_PER_HEARTBEAT: u64 = 4;
 
 /// The members that have sent heartbeats while this server had no election. Only clients are told about them.
 #[derive(Debug, Default)]
-pub(crate) struct Overheard(Vec<Peer>);
+pub(crate) struct Overheard {
+    members: Vec<Peer>,
+    /// The primary that the last `+switch-master` has named.
+    announced: Option<MemberAddress>,
+}
 
 impl Overheard {
     pub(super) fn members(&self) -> &[Peer] {
-        &self.0
+        &self.members
     }
 
     /// The member that has most recently said that it serves.
     pub(super) fn serving_primary(&self, now: Micros) -> Option<&Peer> {
         let serves = |peer: &&Peer| peer.status().is_some_and(|status| status.is_serving);
-        let members = self.0.iter().filter(|peer| peer.is_up(now));
+        let members = self.members.iter().filter(|peer| peer.is_up(now));
         members.filter(serves).max_by_key(|peer| peer.up_until())
     }
 }
@@ -46,13 +51,28 @@ pub(super) fn overhear(ctx: &mut ServerCtx<'_>, heartbeat: Heartbeat) {
 
     let lifetime = Micros(timeout(ctx.config).0 * TIMEOUTS_PER_HEARTBEAT);
     let up_until = ctx.now.monotonic.plus(lifetime);
-    let members = &mut ctx.server.replication.overheard.0;
+    let members = &mut ctx.server.replication.overheard.members;
     members.retain(|peer| *peer.address() != address);
     let listing = Listing {
         address,
         node: None,
     };
     members.push(Peer::overheard(listing, heartbeat, up_until));
+    announce_primary(ctx);
+}
+
+/// Publishes `+switch-master` when another member has begun to serve. A client may listen only to the member that it has asked.
+fn announce_primary(ctx: &mut ServerCtx<'_>) {
+    let overheard = &mut ctx.server.replication.overheard;
+    let Some(primary) = overheard.serving_primary(ctx.now.monotonic) else {
+        return;
+    };
+
+    let new = primary.address().clone();
+    let old = overheard.announced.replace(new.clone());
+    if old.as_ref() != Some(&new) {
+        discovery::publish_switch(ctx, old.as_ref(), &new);
+    }
 }
 
 /// Whether `command` asks about the shard, and must wait for news of the primary.
