@@ -238,6 +238,28 @@ fn a_renewal_that_fails_raises_the_alert_on_jetstream() -> Result<()> {
     await_log(&primary, "Over (replication-log)")
 }
 
+#[test]
+fn a_store_that_cannot_be_created_again_raises_the_alert_on_jetstream() -> Result<()> {
+    let cluster = Cluster::start(1)?;
+    let primary = launch(&cluster)?.start()?;
+    await_stored(&primary)?;
+
+    // Another stream takes the subjects of the store. The primary may be faster, and create the store first.
+    let mut nats = cluster.client()?;
+    let other = r#"{"name":"other","subjects":["$O.dovetail-snapshots.C.>"]}"#;
+    until("a stream in place of the store", || {
+        nats.command("$JS.API.STREAM.DELETE.OBJ_dovetail-snapshots", "")?;
+        Ok(nats.command("$JS.API.STREAM.CREATE.other", other).ok())
+    })?;
+    await_problem(&primary, "The snapshot in the log cannot be checked")?;
+    await_log(&primary, "Alert (replication-log)")?;
+
+    let mut nats = cluster.client()?;
+    nats.command("$JS.API.STREAM.DELETE.other", "")?;
+    await_log(&primary, "Over (replication-log)")?;
+    await_log(&primary, RENEWS_AFTER_LOSS)
+}
+
 fn a_planned_promotion_loses_no_confirmed_write(log: Log) -> Result<()> {
     let former = launch(&log)?.start()?;
     await_stored(&former)?;

@@ -53,6 +53,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 /// The minimum number of bytes of changes between two snapshots. The changes must also be at least as large as the
 /// last snapshot.
 const SNAPSHOT_INTERVAL_BYTES: u64 = 128 << 20;
+/// So many failed inspections in a row raise the alert. Fewer can come from a broker that changes its leader.
+const FAILED_INSPECTIONS_MAX: u32 = 5;
 const FUTILE_SNAPSHOTS: &str = "Followers keep asking for a new snapshot, so this server writes them less and less often. \
     The broker may delete a snapshot, or the changes after it, before a follower has read them. Raise its retention";
 const FUTILE_RENEWAL: &str = "There is no new snapshot in the log: the broker deletes each one, or the changes after it, \
@@ -184,6 +186,8 @@ struct Publisher<'a, B: Broker> {
     pacing: Pacing,
     /// The inspection of the log, if one runs.
     inspection: FuturesOrdered<LocalBoxFuture<'a, Result<Inspection<B>>>>,
+    /// How many inspections in a row have failed.
+    failed_inspections: u32,
     renewal: Renewal,
 }
 
@@ -365,6 +369,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
             requests,
             pacing: Pacing::default(),
             inspection: FuturesOrdered::new(),
+            failed_inspections: 0,
             renewal: Renewal::default(),
         }
     }
@@ -422,9 +427,9 @@ impl<'a, B: Broker> Publisher<'a, B> {
                 // Reap a finished removal of old messages, so that the next snapshot may start.
                 Some(_) = self.removal.join_next() => {}
                 _ = inspections.tick(), if self.inspection.is_empty() => self.start_inspection(),
-                // If the broker cannot be reached, the next message fails too and reports it.
-                Some(inspection) = self.inspection.next() => if let Ok(inspection) = inspection {
-                    self.on_inspection(inspection).await?;
+                Some(inspection) = self.inspection.next() => match inspection {
+                    Ok(inspection) => self.on_inspection(inspection).await?,
+                    Err(error) => self.on_failed_inspection(&error),
                 },
             }
         }
@@ -500,6 +505,9 @@ impl<'a, B: Broker> Publisher<'a, B> {
     /// # Errors
     /// When the log does not end with a message of this server.
     async fn recover(&mut self, error: &anyhow::Error) -> Result<()> {
+        // This error explains the failed inspections too.
+        self.failed_inspections = 0;
+
         let mut problem = format!("{error:#}");
         // Pause after a repeated failure: a reachable log may refuse every message, for example when it is full.
         let mut must_pause = std::mem::replace(&mut self.is_waiting, true);
@@ -609,11 +617,25 @@ impl<'a, B: Broker> Publisher<'a, B> {
         self.inspection.push_back(Box::pin(inspection));
     }
 
+    /// Changes may still reach the log while its snapshots cannot be read, so nothing else would report this.
+    fn on_failed_inspection(&mut self, error: &anyhow::Error) {
+        self.failed_inspections = self.failed_inspections.saturating_add(1);
+        if self.failed_inspections >= FAILED_INSPECTIONS_MAX && !self.is_waiting {
+            let problem = format!("The snapshot in the log cannot be checked: {error:#}");
+            self.control.report_problem("publishing", problem);
+        }
+    }
+
     /// Starts a snapshot if the broker has deleted the last one, or will do so.
     ///
     /// # Errors
     /// When the log was replaced. This server must then be admitted again.
     async fn on_inspection(&mut self, inspection: Inspection<B>) -> Result<()> {
+        let failures = std::mem::take(&mut self.failed_inspections);
+        if failures >= FAILED_INSPECTIONS_MAX && !self.is_waiting {
+            self.report_publishing();
+        }
+
         let Inspection { finding, reopened } = inspection;
         ensure!(
             finding != Finding::Replaced,
@@ -735,7 +757,10 @@ impl<'a, B: Broker> Publisher<'a, B> {
 
         let sequence = match announce(&mut self.writer, &announcement, sequence).await {
             Ok(sequence) => sequence,
-            Err(error) => return self.recover(&error).await,
+            Err(error) => {
+                self.renewal.on_failed(Instant::now());
+                return self.recover(&error).await;
+            }
         };
         self.next_sequence = sequence + 1;
         self.control.report_sequence(sequence);

@@ -11,7 +11,7 @@ use dovetail_core::psync::{
     Ancestors, DataLossPolicy, DatasetSummary, Handshake, HandshakeEvent, ReceiveState,
     ReplicaInfo, ReplicationId, SnapshotEnd, SnapshotReceiver,
 };
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
@@ -268,7 +268,7 @@ pub(crate) async fn remove_unannounced(control: &Control, log: &impl Broker) {
 }
 
 impl Source {
-    /// Stores the snapshot that the engine sends next, under a name made of `position`.
+    /// Stores the snapshot that the engine sends next, under a name made of `position` and the time.
     ///
     /// # Errors
     /// When the engine or the log fail.
@@ -282,7 +282,9 @@ impl Source {
         // What an earlier attempt has left may take the room that this one needs.
         remove_unannounced(control, log).await;
 
-        let name = format!("{}-{}.rdb", position.id, position.offset);
+        // On a quiet log, a renewed snapshot has the same position. It must not replace the one that followers are loading.
+        let millis = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+        let name = format!("{}-{}-{millis}.rdb", position.id, position.offset);
         let (writer, reader) = tokio::io::duplex(SNAPSHOT_BUFFER_BYTES);
         // An error cancels the upload, which would otherwise store the first part as a whole snapshot.
         match tokio::try_join!(self.feed(writer, end), log.put_snapshot(&name, reader)) {
