@@ -134,12 +134,12 @@ fn load_gives_all_of_a_sortable_json_array(setup: &Setup) -> Result<()> {
     check(
         client,
         &format!("{load} 2"),
-        r#"[1 [g ["x","y"] n 1] [g z n 3]]"#,
+        r#"[2 [g ["x","y"] n 1] [g z n 3]]"#,
     )?;
     check(
         client,
         &format!("{load} 3"),
-        r#"[1 [g [["x","y"]] n [1,2]] [g z n 3]]"#,
+        r#"[2 [g [["x","y"]] n [1,2]] [g z n 3]]"#,
     )
 }
 
@@ -268,7 +268,7 @@ fn the_limits_of_results_hold_without_limit_too(setup: &Setup) -> Result<()> {
     let client = &mut server.client()?;
     fill(client)?;
     client.say("FT.CONFIG SET MAXAGGREGATERESULTS 2")?;
-    check(client, "FT.AGGREGATE i * LOAD 1 n", "[1 [n 10] [n 20.5]]")?;
+    check(client, "FT.AGGREGATE i * LOAD 1 n", "[2 [n 10] [n 20.5]]")?;
     check(
         client,
         "FT.AGGREGATE i * SORTBY 2 @n DESC",
@@ -287,7 +287,7 @@ fn the_limits_of_results_hold_without_limit_too(setup: &Setup) -> Result<()> {
     page(
         client,
         "FT.AGGREGATE i * LOAD 1 n WITHCURSOR",
-        "[1 [n 10] [n 20.5]]",
+        "[2 [n 10] [n 20.5]]",
     )?;
     client.say("FT.CONFIG SET MAXSEARCHRESULTS 2")?;
     check(
