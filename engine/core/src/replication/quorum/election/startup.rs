@@ -14,9 +14,11 @@ use dovetail_base::Micros;
 use dovetail_command::{CommandId, Group};
 use dovetail_config::MemberAddress;
 
-/// How long questions can wait after the start of the process, and again after the start of the election. The other members
-/// try to connect several times meanwhile.
+/// How long a member listens for the primary before it says that it knows none: after its start, and again after the start of
+/// its election. The other members try to connect several times meanwhile.
 const PATIENCE: Micros = Micros::from_secs(1);
+/// A longer step of the load, such as a large transaction, has kept the member from listening.
+const STEP_MAX: Micros = Micros::from_millis(250);
 /// A heartbeat counts for this many election timeouts. A server that is loading reads its connections less often.
 const TIMEOUTS_PER_HEARTBEAT: u64 = 4;
 
@@ -26,6 +28,28 @@ pub(crate) struct Overheard {
     members: Vec<Peer>,
     /// The primary that the last `+switch-master` has named.
     announced: Option<MemberAddress>,
+    listening: Listening,
+}
+
+/// Since when a member that is starting has read its connections without a long break.
+#[derive(Debug, Default)]
+struct Listening {
+    /// `None` before the first iteration.
+    since: Option<Micros>,
+    /// When the last iteration began, if the member had no election then.
+    last_step: Option<Micros>,
+}
+
+impl Listening {
+    fn since(&self, now: Micros) -> Micros {
+        let has_stalled = self.last_step.is_some_and(|at| now.minus(at) > STEP_MAX);
+        self.since.filter(|_| !has_stalled).unwrap_or(now)
+    }
+
+    fn count_iteration(&mut self, now: Micros, has_election: bool) {
+        self.since = Some(self.since(now));
+        self.last_step = (!has_election).then_some(now);
+    }
 }
 
 impl Overheard {
@@ -83,13 +107,19 @@ pub(crate) fn awaits_members(ctx: &ServerCtx<'_>, command: CommandId) -> bool {
 
     let now = ctx.now.monotonic;
     let replication = &ctx.server.replication;
-    let started = ctx.server.stats.started().monotonic;
-    now < end_of_patience(replication, started) && !discovery::knows_primary(replication, now)
+    now < end_of_patience(replication, now) && !discovery::knows_primary(replication, now)
 }
 
 /// Lets the waiting questions go on, once they have an answer or have waited long enough.
 pub(super) fn release_questions(server: &mut ServerState) {
-    if server.now.monotonic >= next_release(server) {
+    let now = server.now.monotonic;
+    if server.config.has_members() {
+        let has_election = server.replication.has_election();
+        let listening = &mut server.replication.overheard.listening;
+        listening.count_iteration(now, has_election);
+    }
+
+    if now >= next_release(server) {
         server.clients.wake_all(Awaited::Members);
     }
 }
@@ -104,12 +134,32 @@ pub(super) fn next_release(server: &ServerState) -> Micros {
         return AT_ONCE;
     }
 
-    end_of_patience(replication, server.stats.started().monotonic)
+    end_of_patience(replication, server.now.monotonic)
 }
 
-/// Until when questions wait, in a process that has started at the time `started`.
-fn end_of_patience(replication: &Replication, started: Micros) -> Micros {
+/// Until when questions wait.
+fn end_of_patience(replication: &Replication, now: Micros) -> Micros {
+    let listening = replication.overheard.listening.since(now);
     let election = replication.election.as_deref();
-    let since = election.map_or(started, |election| election.since);
+    let since = election.map_or(listening, |election| election.since.max(listening));
     since.plus(PATIENCE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Listening, Micros};
+
+    #[test]
+    fn a_long_step_of_the_load_does_not_count_as_listening() {
+        let at = Micros::from_millis;
+        let mut listening = Listening::default();
+        listening.count_iteration(at(1000), false);
+        listening.count_iteration(at(1100), false);
+        assert_eq!(listening.since(at(1200)), at(1000));
+        assert_eq!(listening.since(at(5000)), at(5000));
+
+        // Once there is an election, a slow command makes no question wait.
+        listening.count_iteration(at(5000), true);
+        assert_eq!(listening.since(at(9000)), at(5000));
+    }
 }
