@@ -15,7 +15,9 @@ use dovetail_seam::cold::Scanned;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::SaveKind;
 
-/// In an iteration that is longer than this, a snapshot gets a slice this often.
+/// In an iteration up to this length, the slice at its end is enough for a snapshot. More would only delay the replies.
+const LONG_ITERATION: Micros = Micros::from_millis(50);
+/// In the rest of a longer iteration, a snapshot gets a slice this often.
 const FEED_PERIOD: Micros = Micros::from_millis(12);
 
 /// Starts to write a snapshot, or a new base file for the AOF, in the background.
@@ -150,7 +152,7 @@ pub(crate) fn check_save(server: &mut ServerState) -> Option<FinishedSave> {
     Some(ended)
 }
 
-/// Gives the running snapshot a part of its share early, if the clients have kept it waiting for [`FEED_PERIOD`]. Call it between turns.
+/// Gives the running snapshot a part of its share early, if the clients have kept it waiting for long. Call it between turns.
 ///
 /// Its buffers hold only a little of the dataset. With one slice in each iteration, the disk would be idle for most of a long one.
 #[inline]
@@ -159,7 +161,7 @@ pub(crate) fn feed_snapshot(server: &mut ServerState) {
         return;
     };
     let now = server.latest_time().monotonic;
-    if now.minus(last_slice.max(server.now.monotonic)) >= FEED_PERIOD {
+    if now.minus(server.now.monotonic) >= LONG_ITERATION && now.minus(last_slice) >= FEED_PERIOD {
         run_early_slice(server, now);
     }
 }

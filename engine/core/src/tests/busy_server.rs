@@ -61,7 +61,7 @@ fn a_snapshot_goes_on_in_the_middle_of_a_long_iteration() {
 
     // Each request takes a millisecond, and the iteration does not end.
     let before = rig.engine.server.stats.job_nanos(Job::Snapshot);
-    for _ in 0..200 {
+    for _ in 0..250 {
         let client = rig.connect();
         rig.send(client, b"PING\r\n");
     }
