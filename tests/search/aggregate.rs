@@ -191,7 +191,7 @@ fn long_pipelines_give_the_same_in_slices_as_in_one_piece(setup: &Setup) -> Resu
     ensure!(client.call(&["EVAL", script, "0"])?.is_null());
     await_index(client, "i")?;
     for (steps, expected) in [
-        ("LOAD 1 g LIMIT 5998 9", "[5999 [g 2999] [g 0]]"),
+        ("LOAD 1 g LIMIT 5998 9", "[6000 [g 2999] [g 0]]"),
         ("SORTBY 2 @n DESC LIMIT 4000 1", "[6000 [n 2000]]"),
         (
             "GROUPBY 1 @g REDUCE SUM 1 n AS s SORTBY 2 @s DESC MAX 1",

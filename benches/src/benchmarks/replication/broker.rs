@@ -10,12 +10,12 @@ use std::net::{SocketAddr, TcpStream};
 use std::rc::Rc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_log::{
     Announcement, Broker, Confirmation, Extent, Invalid, LogLink, Message, Messages, Pieces,
-    Requests, StoredSnapshot, Writer,
+    Requests, Retention, StoredSnapshot, Writer,
 };
 use dovetail_seam::replication::{LinkSettings, ReplicationLink};
 use dovetail_server::{Backends, LinkEntry};
@@ -164,6 +164,18 @@ impl Broker for Connection {
         pending().await
     }
 
+    async fn ensure_current(&self) -> Result<()> {
+        Ok(())
+    }
+
+    async fn retention(&self) -> Result<Retention> {
+        Ok(Retention {
+            age: Duration::MAX,
+            bytes: u64::MAX,
+            messages: u64::MAX,
+        })
+    }
+
     async fn extent(&self) -> Result<Extent> {
         let oldest = self.call(&["XRANGE", MESSAGES, "-", "+", "COUNT", "1"]);
         let newest = self.call(&["XREVRANGE", MESSAGES, "+", "-", "COUNT", "1"]);
@@ -240,6 +252,12 @@ impl Broker for Connection {
         let reply = self.call(&["STRLEN", name]).await.ok();
         let len = reply.and_then(|reply| reply.integer());
         len.map_or(0, i64::unsigned_abs)
+    }
+
+    async fn snapshot_time(&self, name: &str) -> Result<Option<SystemTime>> {
+        // This broker keeps a snapshot for ever, so its age does not matter.
+        let exists = self.call(&["EXISTS", name]).await?.integer() == Some(1);
+        Ok(exists.then(SystemTime::now))
     }
 
     async fn remove_unannounced(&self) -> Result<()> {
