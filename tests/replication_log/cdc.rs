@@ -1,6 +1,7 @@
 //! Change data capture with real brokers: the consumer from the guide keeps SQLite equal to the dataset.
 
 use std::fs;
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
@@ -578,7 +579,11 @@ fn ensure_burst_is_captured(log: &Log, keys: usize, value_bytes: usize) -> Resul
         })
     })?;
     let bytes = field(&mut client, "cdc_bytes")?;
-    println!("{bytes} bytes of records in {:?}", begun.elapsed());
+    writeln!(
+        io::stderr(),
+        "{bytes} bytes of records in {:?}",
+        begun.elapsed()
+    )?;
     let has_failed = field(&mut client, "cdc_snapshots")? != snapshots;
     ensure!(!has_failed, "{}", tail(&server.log()));
     Ok(())

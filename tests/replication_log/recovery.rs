@@ -1,5 +1,6 @@
 //! The log recovers by itself from what happens to the broker, and the guide's procedures lose nothing.
 
+use std::io::{self, Write as _};
 use std::process::Command;
 use std::time::Instant;
 
@@ -62,7 +63,11 @@ fn running_servers_replicate_again_after_each_deletion(mut log: Log) -> Result<(
         let deleted_at = Instant::now();
         primary.client()?.say("INCR deletions")?;
         ensure_same_digests(&[&primary, &copy]).with_context(|| format!("{parts:?}"))?;
-        println!("without {parts:?}: {:?}", deleted_at.elapsed());
+        writeln!(
+            io::stderr(),
+            "without {parts:?}: {:?}",
+            deleted_at.elapsed()
+        )?;
 
         // The log is whole again, and its primary answers other servers.
         let late = follower(&log)?.start()?;
