@@ -237,9 +237,12 @@ impl Trio {
                 None => text,
             };
         }
+
+        // The names go first, because a random one can contain the digits of a port.
         for (index, name) in self.names.iter().enumerate() {
-            let (server, bus_port) = &self.nodes[index];
             text = text.replace(name, &format!("${index}"));
+        }
+        for (index, (server, bus_port)) in self.nodes.iter().enumerate() {
             text = text.replace(&server.port().to_string(), &format!("port{index}"));
             text = text.replace(&bus_port.to_string(), &format!("bus{index}"));
         }
