@@ -19,6 +19,7 @@ each_log! {
         the_log_goes_on_after_the_whole_shard_has_restarted,
         the_successor_of_a_killed_primary_takes_the_log_over,
         a_shard_from_a_backup_is_refused_until_the_log_is_deleted,
+        a_restored_shard_that_has_kept_its_votes_is_refused_too,
         a_shard_does_not_overwrite_the_log_of_another;
 }
 
@@ -135,21 +136,30 @@ fn the_successor_of_a_killed_primary_takes_the_log_over(log: Log) -> Result<()> 
 }
 
 fn a_shard_from_a_backup_is_refused_until_the_log_is_deleted(log: Log) -> Result<()> {
-    let mut shard = start(&log)?;
+    restore(&log, "appendonlydir quorum.conf*")
+}
+
+/// The shard keeps its ID, so its next epoch supersedes that of the log.
+fn a_restored_shard_that_has_kept_its_votes_is_refused_too(log: Log) -> Result<()> {
+    restore(&log, "appendonlydir quorum.conf.*")
+}
+
+fn restore(log: &Log, removed: &str) -> Result<()> {
+    let mut shard = start(log)?;
     shard.write("SET from backup")?;
     let backup = copy_of(&aof_folder(shard.primary().dir()))?;
     shard.write("SET from newer")?;
-    let copy = start_follower(&log)?;
+    let copy = start_follower(log)?;
     shard.await_same_data(&copy)?;
 
-    shard.restore(backup.path())?;
+    shard.restore(backup.path(), removed)?;
     await_state(shard.primary(), "refused")?;
     shard.write("SET restored 1")?;
     copy.client()?.expect("GET from", "$5\r\nnewer\r\n")?;
 
     Part::ALL.iter().try_for_each(|part| log.delete(*part))?;
     patiently(|| await_stored(shard.primary()))?;
-    let late = start_follower(&log)?;
+    let late = start_follower(log)?;
     shard.await_same_data(&late)?;
     late.client()?.expect("GET from", "$6\r\nbackup\r\n")
 }

@@ -131,16 +131,16 @@ impl Shard {
         Ok(())
     }
 
-    /// Restores the AOF in `backup` as the guide says: each server loses its files, and the primary gets that AOF.
-    pub(crate) fn restore(&mut self, backup: &Path) -> Result<()> {
+    /// Gives each server the AOF in `backup`, after it has lost the files that match the shell patterns in `removed`.
+    pub(crate) fn restore(&mut self, backup: &Path, removed: &str) -> Result<()> {
         self.end_all("KILL")?;
         for member in &self.members {
             let mut remove = Command::new("sh");
-            remove.args(["-c", "rm -r appendonlydir quorum.conf*"]);
+            remove.args(["-c", &format!("rm -r {removed}")]);
             run(remove.current_dir(member.server.dir()))?;
+            copy_folder(backup, &aof_folder(member.server.dir()))?;
         }
 
-        copy_folder(backup, &aof_folder(self.primary().dir()))?;
         (0..COPIES).try_for_each(|index| self.restart(index))
     }
 

@@ -10,11 +10,12 @@ use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
 use dovetail_tests::{Launch, Server, until};
 
 use crate::group::{await_problem, await_state, await_stored, follower, launch, restart};
-use crate::log::{Log, each_log};
+use crate::log::{Log, Part, each_log};
 
 each_log! {
     on_kafka:
         the_second_primary_is_refused_until_an_operator_chooses_its_data,
+        a_refused_primary_leaves_a_deleted_log_to_the_other,
         a_primary_that_comes_back_without_data_reads_the_log_first,
         a_primary_that_comes_back_with_old_data_reads_the_log_first,
         a_primary_that_restarts_twice_after_losing_its_aof_reads_the_log_first,
@@ -74,6 +75,24 @@ fn the_second_primary_is_refused_until_an_operator_chooses_its_data(log: Log) ->
     second.client()?.expect("REPLICAOF NO ONE", "+OK\r\n")?;
     second.client()?.expect("GET from", "$6\r\nsecond\r\n")?;
     ensure_same_digests(&[&second, &copy])
+}
+
+fn a_refused_primary_leaves_a_deleted_log_to_the_other(log: Log) -> Result<()> {
+    let first = launch(&log)?.start()?;
+    first.client()?.expect("SET from first", "+OK\r\n")?;
+    await_stored(&first)?;
+    let second = launch(&log)?.start()?;
+    await_problem(&second, "Another primary writes to this log")?;
+
+    // The second one finds the log empty before the first one can.
+    first.signal("STOP")?;
+    Part::ALL.iter().try_for_each(|part| log.delete(*part))?;
+    patiently(|| await_problem(&second, "Another primary has written to this log"))?;
+    first.signal("CONT")?;
+
+    let copy = follower(&log)?.start()?;
+    patiently(|| ensure_same_digests(&[&first, &copy]))?;
+    await_problem(&second, "Another primary writes to this log")
 }
 
 fn a_primary_that_comes_back_without_data_reads_the_log_first(log: Log) -> Result<()> {

@@ -1,7 +1,8 @@
 //! Decides whether a primary may write to the log.
 //!
 //! Shape: the log stays with the primary that writes to it, for as long as that one answers. In a linearizable shard a
-//! majority has decided already, so the higher epoch takes the log at once, and a lower one never gets it back.
+//! majority has decided already, so the higher epoch takes the log at once, unless the shard was restored from a backup.
+//! A lower epoch never gets it back.
 //! Invariant: a server gets its writer last, after all checks, because a new writer may fence the rightful primary.
 
 use crate::broker::{Broker, Writer as _};
@@ -10,15 +11,17 @@ use crate::fencing::FencingState;
 use crate::log::{End, find_end};
 use crate::message::Position;
 use crate::requests::Responder;
-use crate::source::refusal;
+use crate::source::{refusal, refusal_of_successor};
 use anyhow::{Result, anyhow, bail, ensure};
 use dovetail_seam::replication::{Epoch, LinkStatus};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// The timeout for looking up the end of the log after an error.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
+const EMPTY: &str = "Another primary has written to this log, which is now empty. This server takes it over unless that \
+    primary returns within 30 seconds";
 
 /// The end of the log and the handles that a primary needs to write to it.
 pub(crate) struct Admitted<W> {
@@ -80,7 +83,10 @@ async fn objection(
 ) -> Result<Option<String>> {
     if let Some((own, written)) = epoch.zip(end.epoch) {
         if own.supersedes(written) {
-            return Ok(None);
+            return match end.position {
+                Some(position) => refusal_of_successor(control, log, position).await,
+                None => Ok(None),
+            };
         }
         if written.supersedes(own) {
             return Ok(Some(format!(
@@ -100,10 +106,13 @@ async fn objection(
         )));
     }
 
-    // A server that may lack changes of the log must compare its data with the log first.
     let Some(position) = end.position else {
-        return Ok(None);
+        let must_wait =
+            control.with_fencing(|fencing| fencing.must_leave_empty_log(Instant::now()));
+        return Ok(must_wait.then(|| EMPTY.to_owned()));
     };
+
+    // A server that may lack changes of the log must compare its data with the log first.
     let is_in_doubt = match epoch {
         // An election says nothing about a log that another shard has written, or a server in another mode.
         Some(_) => end.epoch != epoch,

@@ -10,6 +10,11 @@ use dovetail_seam::replication::LinkRole;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a refused primary leaves a deleted log to the primary that has written to it.
+const HEAD_START: Duration = Duration::from_secs(30);
 
 /// The part of the log that a publisher writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +70,8 @@ pub(crate) struct FencingState {
     reason: Reason,
     has_role: bool,
     has_met_other: bool,
+    /// When the server first found the log empty, since another primary last answered.
+    empty_since: Option<Instant>,
     /// Whether the server was a replica and has not written since. Its predecessor may still answer for a while.
     is_successor: bool,
 }
@@ -75,6 +82,7 @@ impl FencingState {
             reason: Reason::Started(last_claim),
             has_role: false,
             has_met_other: false,
+            empty_since: None,
             is_successor: false,
         }
     }
@@ -100,6 +108,13 @@ impl FencingState {
     /// Records that another primary has answered. A successor expects that of its predecessor.
     pub(crate) const fn on_other_primary(&mut self) {
         self.has_met_other = !self.is_successor;
+        self.empty_since = None;
+    }
+
+    /// Records that the log is empty, and returns whether another primary may still fill it. An empty log accepts the
+    /// first server that comes, and that must not be the one that was refused.
+    pub(crate) fn must_leave_empty_log(&mut self, now: Instant) -> bool {
+        self.has_met_other && now < *self.empty_since.get_or_insert(now) + HEAD_START
     }
 
     /// Whether a log that ends at `end` may have changes that this server lacks. After a start it always may: even the
@@ -138,6 +153,18 @@ mod tests {
         let verdicts = ends.map(|(id, offset)| fencing.may_be_replaced(position(id, offset)));
         assert_eq!(verdicts, [false, false, true, true]);
         assert!(fencing.is_in_doubt(position(2, 90)));
+    }
+
+    #[test]
+    fn refused_primary_takes_an_empty_log_only_if_the_other_stays_away() {
+        let (mut fencing, start) = (FencingState::new(None), Instant::now());
+        assert!(!fencing.must_leave_empty_log(start));
+
+        for deleted_at in [start, start + 10 * HEAD_START] {
+            fencing.on_other_primary();
+            assert!(fencing.must_leave_empty_log(deleted_at));
+            assert!(!fencing.must_leave_empty_log(deleted_at + HEAD_START));
+        }
     }
 
     #[test]

@@ -662,6 +662,12 @@ impl<'a, B: Broker> Publisher<'a, B> {
                 self.control.note(text.to_owned());
                 self.start_snapshot();
             }
+            Step::RenewAgain => {
+                let text = "Writing a new snapshot to the log, before the broker's retention ends for the last one, which \
+                    is only seconds old. Raise the retention, because each snapshot costs a fork and an upload";
+                self.control.warn(text.to_owned());
+                self.start_snapshot();
+            }
             Step::WaitAfterSecondLoss if !self.is_waiting => {
                 let problem = FUTILE_RENEWAL.to_owned();
                 self.control.report_problem("publishing", problem);

@@ -111,6 +111,8 @@ async fn examine(log: &impl Broker, written: &Written) -> Result<Finding> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Renew,
+    /// The snapshot is expiring only seconds after it was written. The next one will not last longer.
+    RenewAgain,
     /// The last attempt has failed, and has reported why.
     WaitAfterFailure,
     /// The broker has also deleted the snapshot that was to replace a lost one.
@@ -140,7 +142,11 @@ impl Renewal {
         }
 
         self.follows_loss = is_lost;
-        Step::Renew
+        if is_recent && !is_lost {
+            Step::RenewAgain
+        } else {
+            Step::Renew
+        }
     }
 
     pub(crate) const fn on_announced(&mut self, now: Instant) {
@@ -161,8 +167,12 @@ mod tests {
     #[test]
     fn only_a_renewal_that_has_not_helped_is_followed_by_a_pause() {
         let (mut renewal, start) = (Renewal::default(), Instant::now());
-        for finding in [Finding::Lost, Finding::Expiring, Finding::Lost] {
-            assert_eq!(renewal.next_step(finding, start), Step::Renew);
+        for (finding, step) in [
+            (Finding::Lost, Step::Renew),
+            (Finding::Expiring, Step::RenewAgain),
+            (Finding::Lost, Step::Renew),
+        ] {
+            assert_eq!(renewal.next_step(finding, start), step);
             renewal.on_announced(start);
         }
         let step = renewal.next_step(Finding::Lost, start);

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use dovetail_aof::write::command;
 use dovetail_core::psync::{
     Ancestors, DataLossPolicy, DatasetSummary, Handshake, HandshakeEvent, ReceiveState,
-    ReplicaInfo, ReplicationId, SnapshotEnd, SnapshotReceiver,
+    ReplicaInfo, ReplicationId, ServerReport, SnapshotEnd, SnapshotReceiver,
 };
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::io::AsyncWriteExt as _;
@@ -162,16 +162,8 @@ pub(crate) async fn refusal(
     log: &impl Broker,
     position: Position,
 ) -> Result<Option<String>> {
-    // In the handshake, the engine reports the history of its dataset.
     let pipe = control.connect_to_engine();
-    let mut handshake = Handshake::default();
-    let mut request = Vec::new();
-    handshake.start(&ReplicaInfo::default(), &mut request);
-    read_reply(&pipe, &mut handshake, &mut request).await?;
-    let report = handshake
-        .report
-        .take()
-        .context("this server does not know its data")?;
+    let report = report(&pipe).await?;
 
     // If the log has the point at which the engine's history forked, both have a common ancestor.
     let mut ancestors = Ancestors::default();
@@ -224,6 +216,37 @@ pub(crate) async fn refusal(
     let loss = changes_only.loss(&report, DataLossPolicy::Nothing);
     let why = if is_leader { FOREIGN } else { STALE_AOF };
     Ok(loss.map(|_| why.to_owned()))
+}
+
+/// Returns the reason why an elected primary must not continue the log of its own shard, which ends at `position`.
+///
+/// The log has only confirmed changes, and an election never loses one. So a log that is ahead of the primary's history
+/// shows that the shard was restored from a backup. A log that is far behind shows nothing, and gets a new snapshot.
+///
+/// # Errors
+/// When the engine or the log do not answer now.
+pub(crate) async fn refusal_of_successor(
+    control: &Control,
+    log: &impl Broker,
+    position: Position,
+) -> Result<Option<String>> {
+    let report = report(&control.connect_to_engine()).await?;
+    let is_ahead = |Position { id, offset }| report.has_forked_before(id, offset);
+
+    // Heartbeats need no majority, so the successor may lack the last ones.
+    let is_restored = is_ahead(position) && is_ahead(before_heartbeats(log, position).await?);
+    Ok(is_restored.then(|| FOREIGN.to_owned()))
+}
+
+/// Asks the engine for the history of its dataset, which it reports in the handshake of a replica.
+async fn report(pipe: &TaskEnd) -> Result<ServerReport> {
+    let mut handshake = Handshake::default();
+    let mut request = Vec::new();
+    handshake.start(&ReplicaInfo::default(), &mut request);
+    read_reply(pipe, &mut handshake, &mut request).await?;
+
+    let report = handshake.report.take();
+    report.context("this server does not know its data")
 }
 
 /// Offers the engine the data of the log, which end at `position`. Returns whether it takes them.

@@ -65,7 +65,7 @@ pub use testing::{Reset, TestEngine};
 pub mod psync {
     pub use crate::replication::{
         Ancestors, DataLossPolicy, DatasetSummary, Handshake, HandshakeEvent, ReceiveState,
-        ReplicaInfo, ReplicationId, SnapshotEnd, SnapshotReceiver,
+        ReplicaInfo, ReplicationId, ServerReport, SnapshotEnd, SnapshotReceiver,
     };
 }
 

@@ -55,7 +55,7 @@ pub(crate) use stream::dropped_tail::record_dropped_tail;
 pub use stream::history::{Ancestors, ReplicationId};
 pub(crate) use stream::links::Links;
 pub(crate) use trust::ReplicationRestriction;
-pub use trust::{DataLossPolicy, DatasetSummary};
+pub use trust::{DataLossPolicy, DatasetSummary, ServerReport};
 
 use crate::AT_ONCE;
 use crate::outbound::ConnectionEvent;

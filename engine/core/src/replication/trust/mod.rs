@@ -17,7 +17,7 @@ mod serve;
 
 pub(super) use follow::DataLoss;
 pub use follow::{DataLossPolicy, DatasetSummary};
-pub(super) use report::ServerReport;
+pub use report::ServerReport;
 pub(super) use restart_check::{Offer, REPLICA_WAIT, RestartCheck};
 pub(super) use resume::{LogWait, Start, Storage, Witness};
 pub(crate) use serve::ReplicationRestriction;
