@@ -160,11 +160,13 @@ fn an_interrupted_first_snapshot_leaves_the_broker(remote: Remote) -> Result<()>
 }
 
 fn an_interrupted_later_snapshot_leaves_the_broker(remote: Remote) -> Result<()> {
-    remote.stall_after((8 + 6) * MIB);
     let primary = remote.start_primary(8 * MIB)?;
     await_stored(&primary)?;
     // With this file, the restarted primary recognizes the data in the log as its own.
     primary.client()?.expect("SAVE", "+OK\r\n")?;
+    // The proxy counts the bytes of each connection, and only one of the brokers' clients would keep its connection.
+    remote.proxy.cut();
+    remote.stall_after(6 * MIB);
     force_snapshot(&primary)?;
     let primary = remote.restart_when_stalled(primary)?;
     if let Log::JetStream(_) = remote.log {

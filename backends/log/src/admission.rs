@@ -7,7 +7,6 @@
 
 use crate::broker::{Broker, Writer as _};
 use crate::control::Control;
-use crate::fencing::FencingState;
 use crate::log::{End, find_end};
 use crate::message::Position;
 use crate::requests::Responder;
@@ -98,7 +97,7 @@ async fn objection(
     }
 
     if let Some(other) = rival(log, epoch).await? {
-        control.with_fencing(FencingState::on_other_primary);
+        control.with_fencing(|fencing| fencing.on_other_primary(end.position));
         return Ok(Some(format!(
             "Another primary writes to this log, with the replication id {other}. The changes of this server do not \
              reach it. Stop one of the two, or make it a replica of the other; datasets of their own need a \

@@ -64,14 +64,23 @@ enum Reason {
     Admitted(Claim),
 }
 
+/// Whether another primary has the first right to the log if that is deleted.
+#[derive(Clone, Copy, Debug)]
+enum HeadStart {
+    None,
+    /// Another primary has answered for a log that had data.
+    Earned,
+    /// The log has been found empty since then.
+    Until(Instant),
+}
+
 /// A server's knowledge of other primaries of the log.
 #[derive(Debug)]
 pub(crate) struct FencingState {
     reason: Reason,
     has_role: bool,
     has_met_other: bool,
-    /// When the server first found the log empty, since another primary last answered.
-    empty_since: Option<Instant>,
+    head_start: HeadStart,
     /// Whether the server was a replica and has not written since. Its predecessor may still answer for a while.
     is_successor: bool,
 }
@@ -82,7 +91,7 @@ impl FencingState {
             reason: Reason::Started(last_claim),
             has_role: false,
             has_met_other: false,
-            empty_since: None,
+            head_start: HeadStart::None,
             is_successor: false,
         }
     }
@@ -92,6 +101,7 @@ impl FencingState {
     pub(crate) fn on_role(&mut self, role: LinkRole) {
         let is_first = !std::mem::replace(&mut self.has_role, true);
         self.has_met_other = false;
+        self.head_start = HeadStart::None;
         self.is_successor |= role == LinkRole::Replica;
         if role == LinkRole::Replica || (!is_first && matches!(self.reason, Reason::Started(_))) {
             self.reason = Reason::Chosen;
@@ -102,19 +112,26 @@ impl FencingState {
     pub(crate) const fn on_admitted(&mut self, claim: Claim) {
         self.reason = Reason::Admitted(claim);
         self.has_met_other = false;
+        self.head_start = HeadStart::None;
         self.is_successor = false;
     }
 
-    /// Records that another primary has answered. A successor expects that of its predecessor.
-    pub(crate) const fn on_other_primary(&mut self) {
+    /// Records that another primary has answered for a log that ends at `end`. A successor expects that of its predecessor.
+    pub(crate) const fn on_other_primary(&mut self, end: Option<Position>) {
         self.has_met_other = !self.is_successor;
-        self.empty_since = None;
+        // The members of a new shard all begin as primaries, and none of them has written anything.
+        if end.is_some() {
+            self.head_start = HeadStart::Earned;
+        }
     }
 
     /// Records that the log is empty, and returns whether another primary may still fill it. An empty log accepts the
     /// first server that comes, and that must not be the one that was refused.
     pub(crate) fn must_leave_empty_log(&mut self, now: Instant) -> bool {
-        self.has_met_other && now < *self.empty_since.get_or_insert(now) + HEAD_START
+        if let HeadStart::Earned = self.head_start {
+            self.head_start = HeadStart::Until(now + HEAD_START);
+        }
+        matches!(self.head_start, HeadStart::Until(end) if now < end)
     }
 
     /// Whether a log that ends at `end` may have changes that this server lacks. After a start it always may: even the
@@ -158,10 +175,14 @@ mod tests {
     #[test]
     fn refused_primary_takes_an_empty_log_only_if_the_other_stays_away() {
         let (mut fencing, start) = (FencingState::new(None), Instant::now());
+        fencing.on_other_primary(None);
         assert!(!fencing.must_leave_empty_log(start));
 
+        // A promoted follower gives the head start too.
+        fencing.on_role(LinkRole::Replica);
+        fencing.on_role(LinkRole::Primary);
         for deleted_at in [start, start + 10 * HEAD_START] {
-            fencing.on_other_primary();
+            fencing.on_other_primary(Some(position(1, 5)));
             assert!(fencing.must_leave_empty_log(deleted_at));
             assert!(!fencing.must_leave_empty_log(deleted_at + HEAD_START));
         }

@@ -30,16 +30,13 @@ pub struct ServerReport {
 }
 
 impl ServerReport {
-    /// Whether the history of this primary provably ends before `offset` of the stream `id`. A stream that is only too
-    /// old to be remembered proves nothing.
+    /// Whether this primary has begun its own stream before `offset` of another stream `id`, and so lacks that change.
+    ///
+    /// The ancestors would prove nothing: a replica that catches up with a new primary notes too early an end of the old stream.
     #[must_use]
     pub fn has_forked_before(&self, id: ReplicationId, offset: u64) -> bool {
-        if self.history.continues(id, offset) || self.ancestors.include(id, offset) {
-            return false;
-        }
-
         let own_start = self.history.previous.map_or(0, |(_, end)| end);
-        offset > own_start || self.ancestors.has_exact_end_of(id)
+        id != self.history.id && offset > own_start
     }
 
     /// Parses the reply to INFO. `None` if it has no replication ID.

@@ -260,3 +260,17 @@ fn each_kind_of_evidence_is_recognized_and_has_its_reason() {
         "it has only 10 keys, and this server has 100"
     );
 }
+
+#[test]
+fn only_a_stream_beyond_the_election_shows_that_a_primary_was_restored() {
+    let elected = report(NEW, Some((OWN, 500)), 1);
+    let ends = [
+        (OWN, 500),
+        (OWN, 501),
+        (OTHER, 400),
+        (OTHER, 501),
+        (NEW, 900),
+    ];
+    let verdicts = ends.map(|(stream, offset)| elected.has_forked_before(id(stream), offset));
+    assert_eq!(verdicts, [false, true, false, true, false]);
+}
