@@ -23,16 +23,22 @@ pub(super) const ENTRY: PolicyEntry = PolicyEntry::new("tinylfu", open)
     .with_parameters(&[PERIOD]);
 
 const LRU: usize = 0;
+/// A key that nobody uses can share all its counters with popular keys, and would then turn every new key away for good.
+/// So the oldest key makes way for the next one after it has beaten this many keys that were requested repeatedly.
+const WINS_MAX: u32 = 16;
 
 struct TinyLfu {
     lists: Lists<1>,
     sketch: Sketch,
+    /// The last key that has beaten such a key, and how many it has beaten in a row.
+    winner: Option<(Locator, u32)>,
 }
 
 fn open(settings: PolicySettings) -> Box<dyn EvictionPolicy> {
     Box::new(TinyLfu {
         lists: Lists::default(),
         sketch: Sketch::new(settings.parameters.get_integer(PERIOD)),
+        winner: None,
     })
 }
 
@@ -43,8 +49,23 @@ impl EvictionPolicy for TinyLfu {
         let Some(oldest) = self.lists.front(LRU) else {
             return true;
         };
-        let victim = self.lists.victim(oldest, keys);
-        victim.is_none_or(|victim| Sketch::admits(count, self.sketch.count(victim.key)))
+        let Some(victim) = self.lists.victim(oldest, keys) else {
+            return true;
+        };
+        if Sketch::admits(count, self.sketch.count(victim.key)) {
+            return true;
+        }
+
+        let would_beat_an_unused_key = Sketch::admits(count, 1);
+        if would_beat_an_unused_key {
+            let same = self.winner.filter(|(key, _)| *key == victim.key);
+            let wins = same.map_or(0, |(_, wins)| wins) + 1;
+            self.winner = Some((victim.key, wins));
+            if wins >= WINS_MAX {
+                self.lists.move_to(LRU, oldest);
+            }
+        }
+        false
     }
 
     fn enter(&mut self, new: Candidate) -> u16 {

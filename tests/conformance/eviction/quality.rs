@@ -152,6 +152,29 @@ fn percent_when_warm(policy: &str, trace: &[u64]) -> f64 {
     100.0 * warm.iter().filter(|&&is_hit| is_hit).count() as f64 / warm.len() as f64
 }
 
+/// Only in a cache of this size do the popular keys cover all counters of some unused key.
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn tinylfu_learns_a_loop_that_fits_into_a_large_full_cache() {
+    const KEYS: u64 = 10_000;
+    const LOOP: u64 = 8000;
+    let mut fixture = PolicyFixture::new(row("tinylfu"));
+    (LOOP..LOOP + KEYS).for_each(|id| fixture.insert(id));
+
+    let mut hits = 0;
+    for _ in 0..40 {
+        hits = 0;
+        for id in 0..LOOP {
+            if fixture.hit(id) {
+                hits += 1;
+            } else if fixture.offer(id) {
+                fixture.evict().unwrap();
+            }
+        }
+    }
+    assert!(hits >= LOOP * 9 / 10, "{hits}");
+}
+
 #[test]
 fn every_policy_has_a_purpose() {
     for policy in POLICIES {
