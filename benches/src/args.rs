@@ -161,6 +161,9 @@ pub(crate) struct CompareArgs {
     /// Directory for the servers' data, which determines the disk under test [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
+    /// Also show how certain each difference is, for pollers, persistence, eviction and replication
+    #[arg(long)]
+    pub(crate) verbose: bool,
     /// Write all measurements to this JSON file
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,

@@ -8,6 +8,7 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 
+use crate::compare::interrupt;
 pub(crate) use crate::compare::progress::steps as progress;
 use crate::parameters::{Parameter, Parameters, Role, Scenario, values_of};
 use crate::record::journal::Output;
@@ -296,7 +297,7 @@ impl Round {
     ) -> Option<T> {
         let system = &self.systems[index];
         let key = (scenario.clone(), system.name.clone());
-        if self.failed.contains(&key) {
+        if self.failed.contains(&key) || interrupt::has_arrived() {
             return None;
         }
 
@@ -313,8 +314,11 @@ impl Round {
 
         let mut row = Row::new(scenario, system);
         let result = step(trial, &mut row);
+        if interrupt::has_arrived() {
+            return None;
+        }
         match &result {
-            Ok(_) if row.metrics.is_empty() => {}
+            Ok(_) if row == Row::new(scenario, system) => {}
             Ok(_) => self.results.rows.push(row),
             Err(error) => {
                 self.results.remarks.push(format!("{name}: {error:#}"));

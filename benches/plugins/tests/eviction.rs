@@ -20,10 +20,13 @@ fn run(params: &str, recording: &str) -> String {
 
 /// Whether the policy has refused writes, and whether it has lost permanent keys.
 fn harm(text: &str, policy: &str) -> [bool; 2] {
-    let mut table = text.lines().skip_while(|line| !line.contains("refused %"));
+    let mut table = text.lines().skip_while(|line| !line.contains("  refuse"));
     let line = table.find(|line| line.starts_with(policy)).expect(text);
-    let cells = Vec::from_iter(line.split_whitespace());
-    [2, 3].map(|column| cells[column].parse::<f64>().expect(text) > 0.0)
+    let mut cells = line
+        .rsplit("   ")
+        .map(str::trim)
+        .filter(|cell| !cell.is_empty());
+    [(); 2].map(|()| !["none", "no"].contains(&cells.next().expect(text)))
 }
 
 #[test]
@@ -57,6 +60,10 @@ fn recorded_queue_must_not_be_evicted() {
     );
 
     assert!(text.contains("Use noeviction"), "{text}");
+    assert!(
+        text.contains("\n    maxmemory-policy noeviction\n"),
+        "{text}"
+    );
     assert!(!text.contains("permanent"), "{text}");
     assert!(text.contains("written: eviction.html"), "{text}");
     assert_eq!(harm(&text, "noeviction"), [true, false], "{text}");

@@ -11,7 +11,7 @@ fn persistence(folder: &Path, params: &str) -> (String, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"))
         .current_dir(folder)
         .args(
-            "persistence seconds=0.05 rate=200 uptime=0 cores=free --rounds 1 --json record.json"
+            "persistence sample=0.05 rate=200 uptime=0 cores=free --rounds 1 --json record.json"
                 .split(' '),
         )
         .args(params.split(' '))
@@ -37,18 +37,21 @@ fn values_of(record: &str, label: &str) -> Vec<f64> {
 #[test]
 fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
     let folder = TempDir::new().unwrap();
-    let (screen, record) = persistence(folder.path(), "keys=100 clients=2 period=5 --export paper");
+    let (screen, record) = persistence(
+        folder.path(),
+        "keys=100 bytes=10k clients=2 seconds=0.05 period=5 --export paper",
+    );
     assert!(
         screen
             .replace('\n', " ")
-            .contains("scaled to 5 s with one save"),
+            .contains("a snapshot of all data every 5 s"),
         "{screen}"
     );
 
     let table =
         fs::read_to_string(folder.path().join("paper/persistence-side-by-side.csv")).unwrap();
     assert!(
-        table.starts_with(",p50,p99,k/s,CPU,MB,restart,lost"),
+        table.starts_with(",can lose,write latency,CPU time,disk writes,restart"),
         "{table}"
     );
     let names = Vec::from_iter(
@@ -70,6 +73,12 @@ fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
         fs::read_to_string(folder.path().join("paper/persistence-conditions.txt")).unwrap();
     assert!(conditions.contains("appendfsync always"), "{conditions}");
 
+    for event in ["a snapshot begins", "a rewrite begins"] {
+        assert!(record.contains(event), "{record}");
+    }
+    let page = fs::read_to_string(folder.path().join("persistence.html")).unwrap();
+    assert!(page.contains("a rewrite begins") && !page.contains('`'));
+
     let lost = values_of(
         &record,
         "acknowledged writes lost in an emulated power failure",
@@ -87,7 +96,7 @@ fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
 #[test]
 fn slower_save_of_the_same_file_writes_as_many_bytes() {
     let folder = TempDir::new().unwrap();
-    let params = "persistence=rdb snapshot=fork rdb-key-save-delay=0,20000 rdbcompression=no keys=20 bytes=100k clients=1 period=0.05";
+    let params = "persistence=rdb snapshot=fork rdb-key-save-delay=0,20000 rdbcompression=no keys=20 bytes=100k clients=1 seconds=0.05 period=0.05";
     let (_, record) = persistence(folder.path(), params);
     let [fast, slow] = values_of(&record, "written per period, MB")[..] else {
         panic!("{record}");
@@ -97,20 +106,24 @@ fn slower_save_of_the_same_file_writes_as_many_bytes() {
 }
 
 #[test]
-fn recording_has_separate_latencies_for_reads_and_writes() {
+fn aof_of_a_recording_is_charged_only_the_rewrites_that_its_growth_causes() {
     let folder = TempDir::new().unwrap();
-    let lines = [
-        "1700000000.000000 [0 127.0.0.1:1] \"SET\" \"a\" \"1\"\n",
-        "1700000000.001000 [0 127.0.0.1:1] \"GET\" \"a\"\n",
-        "1700000000.002000 [0 127.0.0.1:1] \"INCR\" \"a\"\n",
+    let mut lines = vec![
+        format!(
+            r#"1.000000 [0 recorder] "SET" "idle" "{}""#,
+            "x".repeat(2_000_000)
+        ),
+        r#"1.000000 [0 recorder] "ECHO" "{\"start\":{\"left_out\":0}}""#.to_owned(),
     ];
-    fs::write(folder.path().join("app.txt"), lines.concat()).unwrap();
-    let (screen, _) = persistence(
-        folder.path(),
-        "persistence=hybrid-always workload=./app.txt",
-    );
-    assert!(
-        screen.contains("Replayed ") && screen.contains("  read  "),
-        "{screen}"
-    );
+    lines.extend((1..=9).map(|second| format!(r#"{second}.000000 [0 a] "INCR" "a""#)));
+    fs::write(folder.path().join("app.txt"), lines.join("\n") + "\n").unwrap();
+
+    let params = "persistence=rdb,hybrid-no rdbcompression=no workload=./app.txt period=1";
+    let (screen, record) = persistence(folder.path(), params);
+    assert!(screen.contains("Replayed "), "{screen}");
+    let [rdb, hybrid] = values_of(&record, "written per period, MB")[..] else {
+        panic!("{record}");
+    };
+    // Both are 0 in a directory that is in memory.
+    assert!(hybrid <= rdb / 4.0, "{hybrid} and {rdb}");
 }

@@ -15,7 +15,7 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
 /// Replays `recording` with `pollers`. Returns the screen, on one line.
 fn replay(folder: &Path, recording: &str) -> String {
     fs::write(folder.join("replayed.txt"), recording).expect("a writable folder");
-    let args = "pollers poller=poll workload=replayed.txt cores=free --rounds 1";
+    let args = "pollers poller=poll workload=replayed.txt sample=600 cores=free --rounds 1";
     let output = Command::new(PROGRAM)
         .current_dir(folder)
         .args(args.split(' '))
@@ -80,9 +80,15 @@ fn job_queue_with_loaded_scripts_replays_faithfully() {
     let recording = fs::read_to_string(&file).unwrap();
     let screen = replay(server.dir(), &recording);
     assert!(
-        screen.contains("without Lua's CPU time") && screen.contains("write p50"),
+        !screen.contains("Lua's CPU time") && screen.contains("median latency"),
         "{screen}"
     );
+
+    // Redis does not return the text of a script.
+    let lines = recording.lines().filter(|line| !line.contains(r#""LOAD""#));
+    let of_redis = replay(server.dir(), &(Vec::from_iter(lines).join("\n") + "\n"));
+    assert!(of_redis.contains("Lua's CPU time"), "{of_redis}");
+    assert!(!of_redis.contains("not faithful"), "{of_redis}");
     assert!(!screen.contains("not faithful"), "{screen}");
     assert!(!screen.contains("truncated"), "{screen}");
 
@@ -100,6 +106,21 @@ fn job_queue_with_loaded_scripts_replays_faithfully() {
             "{screen}"
         );
     }
+}
+
+#[test]
+fn messages_get_a_verdict_only_with_their_subscribers() {
+    let folder = TempDir::new().unwrap();
+    let publish = "2.000000 [0 a] \"PUBLISH\" \"room\" \"hello\"\n";
+    let end = |hidden: u32| {
+        let totals = format!(r#"\"keys\":0,\"evicted\":0,\"hidden_deliveries\":{hidden}"#);
+        format!(r#"2.000000 [0 recorder] "ECHO" "{{\"end\":{{{totals}}}}}""#) + "\n"
+    };
+    assert_eq!(replay(folder.path(), &[publish, &end(20)].concat()), "");
+
+    let subscribe = "1.900000 [0 b] \"PSUBSCRIBE\" \"r*\"\n";
+    let screen = replay(folder.path(), &[subscribe, publish, &end(0)].concat());
+    assert!(screen.contains("CPU time per request"), "{screen}");
 }
 
 #[test]

@@ -13,7 +13,7 @@ const RECORDING: &str = r#"1.000000 [0 127.0.0.1:1] "SET" "a" "1"
 fn run(command: &str) -> String {
     let folder = TempDir::new().expect("a folder can be made");
     fs::write(folder.path().join("app.txt"), RECORDING).expect("the folder can be written");
-    let short = "clients=2 seconds=0.05 cores=free repl-ack-timeout-ms=60000 --rounds 1";
+    let short = "clients=2 cores=free repl-ack-timeout-ms=60000 --rounds 1";
     let output = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"))
         .current_dir(folder.path())
         .args(command.split(' ').chain(short.split(' ')))
@@ -28,15 +28,19 @@ fn run(command: &str) -> String {
 
 #[test]
 fn log_and_outside_backends_are_compared_with_a_majority() {
-    let screen = run("replication ack=quorum,first-replica,log,to-file rate=100");
+    let screen = run("replication ack=quorum,first-replica,log,to-file rate=100 seconds=0.05");
     let lost = |mode: &str| {
-        let (_, cells) = screen.split_once(&format!("{mode}  ")).expect(&screen);
-        cells.split_whitespace().nth(4).unwrap().parse::<f64>().ok()
+        let line = screen
+            .lines()
+            .find(|line| line.starts_with(&format!("{mode}  ")));
+        line.and_then(|line| line.rsplit("   ").next())
+            .expect(&screen)
+            .trim()
     };
-    assert_eq!(lost("quorum"), Some(0.0), "{screen}");
-    assert_eq!(lost("first-replica"), Some(0.0), "{screen}");
-    assert!(lost("log (emulated broker)").is_some(), "{screen}");
-    assert_eq!(lost("to-file"), None, "{screen}");
+    assert_eq!(lost("quorum"), "nothing", "{screen}");
+    assert_eq!(lost("first-replica"), "nothing", "{screen}");
+    assert_ne!(lost("log"), "-", "{screen}");
+    assert_eq!(lost("to-file"), "-", "{screen}");
 }
 
 #[test]
@@ -47,5 +51,5 @@ fn recording_is_replayed_before_the_failure() {
 
 #[test]
 fn requests_are_measured_with_the_log() {
-    run("requests server=dovetail ack=log workload=set keys=100");
+    run("requests server=dovetail ack=log workload=set keys=100 seconds=0.05");
 }

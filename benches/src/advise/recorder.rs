@@ -4,9 +4,9 @@
 //! this part so arrives at the state of one moment, and the server needs neither a fork nor a pause.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{self, File};
-use std::io::{BufWriter, Write as _};
+use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -14,22 +14,25 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_config::parse_memory;
 use dovetail_config::text::quote;
+use dovetail_engine::command::options::is;
 use dovetail_engine::core::KeyUse;
 use dovetail_testkit::Value;
 
 use super::cache::{ask_each, databases, measure};
 use super::monitor::{MONITOR_WARNING, Monitor, Next, backlog_limit, without_unread_bytes};
 use super::{countdown, observation_time, remote_of};
-use crate::load::recorded::{Mark, RECORDER};
+use crate::load::recorded::{Mark, RECORDER, Totals, is_message, is_subscription};
 use crate::load::{Client, Endpoint};
 use crate::report::{capital, print_text};
 use crate::server::TlsFiles;
-use crate::trace::monitor::Decoder;
+use crate::trace::monitor::{Decoder, Line};
 
 /// The number of keys that are scanned and copied at a time.
 const BATCH_KEYS: usize = 128;
 /// The recording ends when the traffic has this size.
 const MAX_TRAFFIC_BYTES: usize = 512 << 20;
+/// The connection for commands, and the one for MONITOR.
+const OWN_CONNECTIONS: u64 = 2;
 /// The longest scan for expired keys. MONITOR stays on meanwhile, although the time is up or the user has pressed Ctrl-C.
 const MAX_FINAL_SCAN: Duration = Duration::from_secs(5);
 
@@ -116,6 +119,30 @@ fn product_at(endpoint: &Endpoint) -> Result<String> {
 /// A database and a name.
 type Key = (u32, Vec<u8>);
 
+type BytesByAddress = BTreeMap<String, Option<u64>>;
+
+/// What the recording shows of pub/sub.
+#[derive(Default)]
+struct Messages {
+    /// The published messages of the measured part, and their size with their channels.
+    count: u64,
+    bytes: u64,
+    /// The addresses of the clients that have subscribed during the recording.
+    subscribers: HashSet<String>,
+    sent_at_start: BytesByAddress,
+}
+
+impl Messages {
+    fn note(&mut self, line: &Line) {
+        if is_subscription(line) {
+            self.subscribers.insert(line.client.clone());
+        } else if is_message(line) {
+            self.count += 1;
+            self.bytes += line.args.iter().map(|arg| arg.len() as u64).sum::<u64>();
+        }
+    }
+}
+
 struct Recorder {
     client: Client,
     monitor: Monitor,
@@ -123,11 +150,15 @@ struct Recorder {
     /// The most bytes of replies that may wait in the server.
     reply_limit: u64,
     evicted_before: u64,
+    misses_before: u64,
     /// The TTL and the payload of each copy whose DUMP has not come through MONITOR yet.
     copies: HashMap<Key, (i64, Value)>,
     /// During the copy: how often the application has changed each key.
     changes: Option<HashMap<Key, u64>>,
     decoder: Decoder,
+    /// The hashes of the scripts that the application has called.
+    scripts: HashSet<Vec<u8>>,
+    messages: Messages,
     /// It takes the place of the recorder's next command.
     mark: Option<Mark>,
     has_ended: bool,
@@ -149,9 +180,12 @@ impl Recorder {
             file: BufWriter::new(file),
             reply_limit,
             evicted_before: info.integer("evicted_keys")?,
+            misses_before: 0,
             copies: HashMap::new(),
             changes: Some(HashMap::new()),
             decoder: Decoder::new(),
+            scripts: HashSet::new(),
+            messages: Messages::default(),
             mark: Some(Mark::Copy),
             has_ended: false,
             lines: 0,
@@ -195,7 +229,16 @@ impl Recorder {
                 "Left out {left_out} keys because of --max-copy, their size, or heavy traffic. A replay will not find them."
             ));
         }
-        self.mark = Some(Mark::Start { left_out });
+
+        self.messages.sent_at_start = self.list_subscribers()?.unwrap_or_default();
+        (self.messages.count, self.messages.bytes) = (0, 0);
+        let info = self.client.info("default")?;
+        self.misses_before = info.integer("keyspace_misses")?;
+        let connections = info.integer("connected_clients")?;
+        self.mark = Some(Mark::Start {
+            left_out,
+            connections: connections.saturating_sub(OWN_CONNECTIONS),
+        });
         self.catch_up()?;
         Ok(self)
     }
@@ -288,18 +331,55 @@ impl Recorder {
         }
         drop(goes_on);
 
+        let hidden_deliveries = self.count_hidden_deliveries()?;
         self.remove_expired_keys()?;
         self.catch_up()?;
         let info = self.client.info("default")?;
-        self.mark = Some(Mark::End {
+        let since = |name, before| anyhow::Ok(info.integer(name)?.saturating_sub(before));
+        self.mark = Some(Mark::End(Totals {
             keys: databases(&info).iter().map(|db| db.keys).sum(),
-            evicted: info
-                .integer("evicted_keys")?
-                .saturating_sub(self.evicted_before),
-        });
+            evicted: since("evicted_keys", self.evicted_before)?,
+            misses: Some(since("keyspace_misses", self.misses_before)?),
+            hidden_deliveries,
+        }));
         self.catch_up()?;
         self.file.flush()?;
         Ok(self.lines)
+    }
+
+    /// The clients that have subscriptions, each with the bytes that it has been sent if the server counts them. `None` if
+    /// the server does not list its clients.
+    fn list_subscribers(&mut self) -> Result<Option<BytesByAddress>> {
+        let reply = self.client.ask(&["CLIENT", "LIST", "TYPE", "pubsub"])?;
+        self.catch_up()?;
+
+        let parse = |line: &str| {
+            let field = |name| line.split(' ').find_map(|field| field.strip_prefix(name));
+            let sent = field("tot-net-out=").and_then(|bytes| bytes.parse().ok());
+            Some((field("addr=")?.to_owned(), sent))
+        };
+        Ok((!reply.is_error()).then(|| reply.text().lines().filter_map(parse).collect()))
+    }
+
+    /// How many messages have gone to clients that subscribed before the recording. No command tells to what they did.
+    fn count_hidden_deliveries(&mut self) -> Result<Option<u64>> {
+        let Some(subscribers) = self.list_subscribers()? else {
+            return Ok(None);
+        };
+
+        let messages = &self.messages;
+        let mean_bytes = messages.bytes / messages.count.max(1);
+        let deliveries = |(address, sent): (&String, &Option<u64>)| {
+            let before = messages.sent_at_start.get(address).copied().flatten();
+            let bytes = sent.map(|sent| sent.saturating_sub(before.unwrap_or(0)));
+            bytes.map_or(messages.count, |bytes| {
+                messages.count.min(bytes / mean_bytes.max(1))
+            })
+        };
+        let hidden = subscribers
+            .iter()
+            .filter(|(address, _)| !messages.subscribers.contains(*address));
+        Ok(Some(hidden.map(deliveries).sum()))
     }
 
     /// The server counts an expired key until something, such as a scan, comes across it.
@@ -314,58 +394,91 @@ impl Recorder {
 
     /// Writes what the server has run until now. Returns how long the next call may wait.
     fn catch_up(&mut self) -> Result<Duration> {
+        // The text of a script must come before its first call, so the lines are held back.
+        let mut output = Vec::new();
+        let mut new_scripts = Vec::new();
+        let mut first_time = None;
         let next = self
             .monitor
             .catch_up(&mut self.client, |text, line, is_own| {
                 if self.has_ended {
                     return Ok(());
                 }
-                if !is_own {
-                    if let Some(changes) = &mut self.changes {
-                        let mentions = self.decoder.mentions(line, u64::MAX).into_iter();
-                        for key in mentions.filter(|key| key.kind != KeyUse::Read) {
-                            *changes.entry((key.db, key.name)).or_default() += 1;
-                        }
+                first_time.get_or_insert(line.time);
+                if is_own {
+                    if let Some(mark) = self.mark.take() {
+                        self.has_ended = matches!(mark, Mark::End(_));
+                        let args = [&b"ECHO"[..], &serde_json::to_vec(&mark)?];
+                        return Ok(write_line(&mut output, line.time, line.db, &args)?);
                     }
-                    self.lines += 1;
-                    self.bytes += text.len();
-                    self.file.write_all(text)?;
-                    return Ok(self.file.write_all(b"\n")?);
+                    return Ok(write_copy(&mut output, line, &mut self.copies)?);
                 }
 
-                let mut write = |args: &[&[u8]]| {
-                    let (seconds, micros) = (line.time.as_secs(), line.time.subsec_micros());
-                    write!(self.file, "{seconds}.{micros:06} [{} {RECORDER}] ", line.db)?;
-                    self.file
-                        .write_all(&Vec::from_iter(args.iter().copied().map(quote)).join(&b' '))?;
-                    self.file.write_all(b"\n")
-                };
-                if let Some(mark) = self.mark.take() {
-                    self.has_ended = matches!(mark, Mark::End { .. });
-                    write(&[b"ECHO", &serde_json::to_vec(&mark)?])?;
-                } else if let [command, name] = &line.args[..]
-                    && command == b"DUMP"
-                    && let Some((ttl, payload)) = self.copies.remove(&(line.db, name.clone()))
+                if let Some(changes) = &mut self.changes {
+                    let mentions = self.decoder.mentions(line, u64::MAX).into_iter();
+                    for key in mentions.filter(|key| key.kind != KeyUse::Read) {
+                        *changes.entry((key.db, key.name)).or_default() += 1;
+                    }
+                }
+                self.messages.note(line);
+                if let [command, hash, ..] = &line.args[..]
+                    && (is(command, "evalsha") || is(command, "evalsha_ro"))
+                    && self.scripts.insert(hash.clone())
                 {
-                    match payload.bytes() {
-                        Some(payload) => write(&[
-                            b"RESTORE",
-                            name,
-                            ttl.to_string().as_bytes(),
-                            payload,
-                            b"REPLACE",
-                        ])?,
-                        None => write(&[b"DEL", name])?,
-                    }
+                    new_scripts.push(String::from_utf8_lossy(hash).into_owned());
                 }
-                Ok(())
-            })?;
 
-        match next {
+                self.lines += 1;
+                self.bytes += text.len();
+                output.extend_from_slice(text);
+                output.push(b'\n');
+                Ok(())
+            });
+
+        // Valkey and Dovetail return the text of a script. Redis refuses, and a replay then sends the script's commands.
+        for hash in new_scripts {
+            if let Ok(reply) = self.client.ask(&["SCRIPT", "SHOW", &hash])
+                && let Some(text) = reply.bytes().filter(|_| !reply.is_error())
+            {
+                let time = first_time.unwrap_or_default();
+                write_line(&mut self.file, time, 0, &[b"SCRIPT", b"LOAD", text])?;
+            }
+        }
+        self.file.write_all(&output)?;
+
+        match next? {
             Next::Pause(pause) => Ok(pause),
             Next::Stop => bail!(
                 "the output of MONITOR piled up in the server, where it takes memory from the keys: record closer to the server"
             ),
         }
     }
+}
+
+/// Writes the copy of a key in place of its DUMP. Does nothing for the recorder's other commands.
+fn write_copy(
+    output: &mut impl Write,
+    line: &Line,
+    copies: &mut HashMap<Key, (i64, Value)>,
+) -> io::Result<()> {
+    if let [command, name] = &line.args[..]
+        && command == b"DUMP"
+        && let Some((ttl, payload)) = copies.remove(&(line.db, name.clone()))
+    {
+        let ttl = ttl.to_string();
+        let args: &[&[u8]] = match payload.bytes() {
+            Some(payload) => &[b"RESTORE", name, ttl.as_bytes(), payload, b"REPLACE"],
+            None => &[b"DEL", name],
+        };
+        write_line(output, line.time, line.db, args)?;
+    }
+    Ok(())
+}
+
+/// Writes a line as MONITOR would show it, for the client [`RECORDER`].
+fn write_line(output: &mut impl Write, time: Duration, db: u32, args: &[&[u8]]) -> io::Result<()> {
+    let (seconds, micros) = (time.as_secs(), time.subsec_micros());
+    write!(output, "{seconds}.{micros:06} [{db} {RECORDER}] ")?;
+    output.write_all(&Vec::from_iter(args.iter().copied().map(quote)).join(&b' '))?;
+    output.write_all(b"\n")
 }

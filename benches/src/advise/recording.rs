@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 
 use super::cache::Cache;
 use super::observation::Observation;
+use crate::load::recorded::RECORDER;
 use crate::parameters::rounded_down;
 use crate::trace::Input;
 use crate::trace::monitor::{Decoder, Lines, Misses};
@@ -33,7 +34,10 @@ pub(super) fn read(path: &Path, maxmemory: u64, policy: &str) -> Result<(Cache, 
 
         let Some(line) = lines.read()? else { break };
         for mention in decoder.mentions(&line, observation.highest_id()) {
-            observation.add(decoder.access(&mention, None));
+            let access = decoder.access(&mention, None);
+            if line.client != RECORDER {
+                observation.add(access);
+            }
         }
     }
     observation.add_totals(decoder.reads, None);

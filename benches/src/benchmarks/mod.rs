@@ -22,6 +22,7 @@ mod tls_handshakes;
 mod turnover;
 pub(crate) mod vectors;
 
+use crate::parameters::{Parameters, number, values_of};
 use crate::round::Benchmark;
 
 /// The comparisons of the four traits. `--help` and `list` begin with them, and each prints only one screen.
@@ -64,4 +65,33 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Benchmark> {
 
 pub(crate) fn is_main(name: &str) -> bool {
     MAIN.iter().any(|benchmark| benchmark.name == name)
+}
+
+/// Roughly how many seconds a round of one of the four comparisons takes for each server. `None` for other benchmarks.
+pub(crate) fn seconds_per_system(benchmark: &Benchmark, params: &Parameters) -> Option<f64> {
+    /// How fast a server gets the keys of a recording.
+    const RESTORED_BYTES_PER_SECOND: f64 = 100e6;
+
+    let value = |name| values_of(params, name).first();
+    let seconds = |name| value(name).and_then(|text| number(text)).unwrap_or(0.0);
+    let count = |name| values_of(params, name).len() as f64;
+    let file = value(replay::WORKLOAD.name).and_then(|path| std::fs::metadata(path).ok());
+    let restoring = file.map(|file| file.len() as f64 / RESTORED_BYTES_PER_SECOND);
+    let sample = seconds(replay::SAMPLE.name);
+
+    // The constants are for starting, filling and restarting the servers.
+    Some(match (benchmark.name, restoring) {
+        (pollers::NAME, None) => count("load") * (seconds("seconds") + 0.15),
+        (pollers::NAME, Some(restoring)) => restoring + sample + 0.1,
+        (persistence::NAME, None) => sample + seconds("seconds") + 1.2,
+        (persistence::NAME, Some(restoring)) => restoring + sample + 0.5,
+        (replication::modes::NAME, None) => count("ack") * (seconds("seconds") + 0.9),
+        (replication::modes::NAME, Some(restoring)) => {
+            count("ack") * (3.0 * restoring + sample + 1.0)
+        }
+        (eviction::NAME, _) => {
+            eviction::policy_count(params) as f64 * (restoring.unwrap_or(0.0) + 0.8)
+        }
+        _ => return None,
+    })
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! if let Some(recording) = replay::recording(round)? {
-//!     let plan = Plan::paced(&recording, length, 5_000.0);
+//!     let plan = replay::sample(trial, &recording);
 //!     let mut replay = Replay::prepare(&recording, server.addr, plan)?;
 //!     let (replayed, usage) = server.process.usage_during(|| replay.run())?;
 //!     replay::judge(&replay, &replayed, row)?;
@@ -11,12 +11,12 @@
 
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 pub(crate) use crate::load::recorded::{Plan, Recording, Replay, Replayed};
 use crate::parameters::{Parameter, Role, values_of};
 use crate::record::{Row, Section};
-use crate::round::Round;
+use crate::round::{Round, Trial};
 
 pub(crate) const WORKLOAD: Parameter = Parameter::text(
     "workload",
@@ -25,9 +25,18 @@ pub(crate) const WORKLOAD: Parameter = Parameter::text(
 )
 .with_role(Role::Setting);
 
+/// Whole seconds contain whole cycles of the server's periodic work, such as the fsync of `everysec`.
+pub(crate) const SAMPLE: Parameter = Parameter::text(
+    "sample",
+    "1",
+    "the seconds of traffic that each backend gets in a round, at their own pace",
+)
+.within(0.001, 1e5);
+
 /// The rates of the recorded application. [`judge`] adds them to the row.
 pub(crate) const RECORDED_READS: &str = "recorded reads per second";
 pub(crate) const RECORDED_WRITES: &str = "recorded writes per second";
+pub(crate) const RECORDED_REQUESTS: &str = "recorded requests per second";
 
 /// The beginning of the note that says what was replayed.
 const REPLAYED: &str = "Replayed ";
@@ -39,11 +48,26 @@ pub(crate) fn recording(round: &Round) -> Result<Option<Arc<Recording>>> {
     path.map(|path| Recording::shared(path)).transpose()
 }
 
+/// The part of the recording that the parameter `sample` asks for.
+pub(crate) fn sample(trial: Trial<'_>, recording: &Recording) -> Plan {
+    Plan::sample(recording, trial.scenario.duration_of(SAMPLE.name))
+}
+
+/// Fails if the recording has no writes, without which the backends of `subject` do not differ.
+pub(crate) fn ensure_writes(recording: &Recording, subject: &str) -> Result<()> {
+    ensure!(
+        recording.writes_per_second() > 0.0,
+        "no verdict: the recording has no writes, so {subject} has nothing to do"
+    );
+    Ok(())
+}
+
 /// Notes in the row what was replayed, and invalidates it with the reason if the replay was not faithful. The server must still run.
 pub(crate) fn judge(replay: &Replay, replayed: &Replayed, row: &mut Row) -> Result<()> {
     let recording = replay.recording();
     row.detail(RECORDED_READS, recording.reads_per_second());
     row.detail(RECORDED_WRITES, recording.writes_per_second());
+    row.detail(RECORDED_REQUESTS, recording.requests_per_second());
     row.note(format!("{REPLAYED}{}", replay.description()));
     if !recording.skipped.is_empty() {
         let names = recording

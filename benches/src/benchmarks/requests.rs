@@ -204,8 +204,7 @@ fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row
     let (endpoint, _proxies) = delayed(&server.endpoint, scenario.duration_of("rtt") / 2000)?;
 
     if let Some(recording) = workload.recording() {
-        let plan =
-            Plan::full_speed(recording, usize::MAX).with_depth(scenario.usize_of("pipeline"));
+        let plan = Plan::full_speed(recording, scenario.usize_of("pipeline"));
         let mut replay = Replay::prepare(recording, endpoint, plan)?;
         let (mut replayed, usage) = server.usage_during(|| replay.run())?;
         replay::judge_and_take_error(&replay, &mut replayed, row)?;

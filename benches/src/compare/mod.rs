@@ -3,6 +3,7 @@
 //! Each round measures every section once, so that a short disturbance of the machine cannot spoil a whole table.
 
 pub(crate) mod effect;
+pub(crate) mod interrupt;
 mod lessons;
 mod limits;
 pub(crate) mod progress;
@@ -78,13 +79,17 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     let remarks = record.sections.iter().flat_map(|one| one.remarks.clone());
     let remarks: Vec<String> = remarks.collect();
     ensure!(
+        !record.is_empty() || !interrupt::has_arrived(),
+        "interrupted before the first result"
+    );
+    ensure!(
         !record.is_empty(),
         "nothing was measured: {}",
         remarks.join("; ")
     );
 
     save(args, &record, Results::Final)?;
-    print_text(&overview::text(&record));
+    print_text(&overview::text(&record, args.verbose));
     print_text(&format!("written: {}", args.page().display()));
     if let Some(folder) = &args.export {
         export::write(folder, &record)?;
@@ -188,6 +193,10 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
     }
 
     let is_single = jobs.len() == 1;
+    if let [job] = &jobs[..] {
+        job.announce(args, time)?;
+    }
+
     // The highest ratio so far of the actual time of a round to its expected time.
     let mut slowness = 1.0_f64;
     for number in 0.. {
@@ -214,7 +223,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
                     (fits, format!("round {}", number + 1))
                 }
             };
-            if job.has_ended || !fits {
+            if job.has_ended || !fits || interrupt::has_arrived() {
                 continue;
             }
 
@@ -238,7 +247,10 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
             }
         }
         if !has_run {
-            ensure!(number > 0, "the time is too short for any section");
+            ensure!(
+                number > 0 || interrupt::has_arrived(),
+                "the time is too short for any section"
+            );
             break;
         }
     }
@@ -336,6 +348,20 @@ impl Job {
         args.rounds.unwrap_or(self.invocation.default_rounds())
     }
 
+    /// For one of the four comparisons, says how long it takes, and lets Ctrl-C end it with a result.
+    fn announce(&self, args: &CompareArgs, time_limit: Option<Duration>) -> Result<()> {
+        let Invocation {
+            benchmark, params, ..
+        } = &self.invocation;
+        let Some(each) = benchmarks::seconds_per_system(benchmark, params) else {
+            return Ok(());
+        };
+
+        let measurements = self.systems.len() as f64 * f64::from(self.rounds(args));
+        progress::announce(time_limit.map_or(each * measurements, |time| time.as_secs_f64()));
+        interrupt::catch()
+    }
+
     /// Whether the job is a sweep that runs to its end in one go. Under a time limit, it runs round by round instead.
     fn is_whole_sweep(&self, args: &CompareArgs) -> bool {
         self.invocation.benchmark.name == miss_ratio::BENCHMARK.name && args.minutes.is_none()
@@ -413,6 +439,19 @@ impl Job {
                 .results
                 .other_load
                 .extend((0..rounds).filter_map(|_| load));
+        }
+
+        // Rounds are compared in pairs, so a part of one counts only if there is nothing else.
+        if interrupt::has_arrived() {
+            let rounds = match number {
+                0 => "in the first round".to_owned(),
+                done => format!("after {done} of {} rounds", self.rounds(args).max(done + 1)),
+            };
+            let limits = &mut record.sections[section].limits;
+            limits.push(format!("The run was interrupted {rounds}."));
+            if number > 0 || ended.is_err() {
+                return Ok(Ok(()));
+            }
         }
 
         let error = ended.as_ref().err().map(|error| format!("{error:#}"));

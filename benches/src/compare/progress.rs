@@ -36,6 +36,16 @@ pub(crate) fn log(line: &str) {
     }
 }
 
+/// Tells the user that the run will take about this many seconds.
+pub(super) fn announce(seconds: f64) {
+    let time = match crate::parameters::rounded_down((seconds / 60.0).round()) {
+        0 | 1 => "a minute".to_owned(),
+        minutes => format!("{minutes} minutes"),
+    };
+    let line = format!("This takes about {time}. Ctrl-C shows what is known by then.");
+    writeln!(std::io::stderr(), "{line}").ok();
+}
+
 /// The work that remains when a round begins.
 #[derive(Clone, Debug)]
 pub(super) enum Outlook {

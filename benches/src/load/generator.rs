@@ -18,6 +18,7 @@ use super::request::Requests;
 use super::schedule::{OpenOutcome, Schedule};
 use super::ycsb::Ycsb;
 use crate::measure::{Latencies, thread_cpu_ns};
+use crate::record::ReplyLog;
 
 /// How long a load runs before the measurement starts.
 pub(crate) const WARM_UP: Duration = Duration::from_millis(150);
@@ -80,6 +81,7 @@ pub(crate) struct Generator {
     /// The connections whose operations have another command, which is not sent yet.
     continued: Vec<usize>,
     last_reply: Instant,
+    pub(crate) log: ReplyLog,
 }
 
 impl Generator {
@@ -97,6 +99,7 @@ impl Generator {
             ready: VecDeque::with_capacity(connections),
             continued: Vec::new(),
             last_reply: Instant::now(),
+            log: ReplyLog::default(),
         })
     }
 
@@ -326,6 +329,7 @@ impl Generator {
             outcome.requests += replies;
             let latency = self.last_reply.duration_since(start);
             outcome.latencies.record(latency, replies);
+            self.log.note(self.last_reply, latency, replies);
         }
         Ok(())
     }

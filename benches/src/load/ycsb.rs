@@ -14,7 +14,6 @@ use rand::{Rng as _, SeedableRng as _};
 
 use super::client::Client;
 use super::keys::Zipf;
-use super::request::value;
 
 /// The bytes of each field of a record.
 pub(super) const FIELD_BYTES: usize = 100;
@@ -34,8 +33,8 @@ const RANKS: u64 = 10_000_000_000;
 /// The sum of `rank^-THETA` over these ranks.
 const ZETA_OF_RANKS: f64 = 26.469_028_201_783_02;
 
-/// Field values are slices of a random text of this length.
-const TEXT_BYTES: usize = 64 * 1024;
+/// YCSB takes six characters from each random number. Each is a space plus these bits, five bits after the last.
+const CHARACTER_MASKS: [u8; 6] = [31, 63, 95, 31, 63, 95];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
@@ -100,7 +99,6 @@ pub(crate) struct Ycsb {
     inserting: BTreeSet<u64>,
     zipf: Zipf,
     rng: SmallRng,
-    text: String,
     /// The next step of each connection.
     steps: Vec<Next>,
 }
@@ -119,7 +117,6 @@ impl Ycsb {
             inserting: BTreeSet::new(),
             zipf,
             rng: SmallRng::seed_from_u64(seed),
-            text: value(TEXT_BYTES),
             steps: Vec::new(),
         }
     }
@@ -252,13 +249,26 @@ impl Ycsb {
 
     fn write_fields(&mut self, record: u64, fields: &[&str], out: &mut Vec<u8>) {
         let key = key_of(record);
-        let mut args = vec!["HMSET", &key];
-        for field in fields {
-            let from = self.rng.random_range(0..TEXT_BYTES - FIELD_BYTES);
-            args.extend([field, &self.text[from..from + FIELD_BYTES]]);
+        let values = Vec::from_iter(fields.iter().map(|_| field_value(&mut self.rng)));
+        let mut args = vec![&b"HMSET"[..], key.as_bytes()];
+        for (field, value) in fields.iter().zip(&values) {
+            args.extend([field.as_bytes(), value]);
         }
         write_request(&args, out);
     }
+}
+
+/// Each value is new, so that it compresses no better than one of YCSB's.
+fn field_value(rng: &mut SmallRng) -> [u8; FIELD_BYTES] {
+    let mut value = [0; FIELD_BYTES];
+    for characters in value.chunks_mut(CHARACTER_MASKS.len()) {
+        let bits: u32 = rng.random();
+        for (index, character) in characters.iter_mut().enumerate() {
+            let [low, ..] = (bits >> (5 * index)).to_le_bytes();
+            *character = b' ' + (low & CHARACTER_MASKS[index]);
+        }
+    }
+    value
 }
 
 fn write_index_entry(record: u64, out: &mut Vec<u8>) {
@@ -288,6 +298,17 @@ fn score_of(key: &str) -> String {
 mod tests {
     use super::*;
     use crate::load::texts;
+
+    #[test]
+    fn values_compress_as_little_as_those_of_ycsb() {
+        let mut rng = SmallRng::seed_from_u64(1);
+        let values = Vec::from_iter((0..2000).flat_map(|_| field_value(&mut rng)));
+        let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+        std::io::Write::write_all(&mut packed, &values).unwrap();
+
+        let percent = 100 * packed.finish().unwrap().len() / values.len();
+        assert!((75..=83).contains(&percent), "{percent}");
+    }
 
     fn workload(name: &str) -> Ycsb {
         Ycsb::new(named(name).expect("a core workload"), 1_000, 1)

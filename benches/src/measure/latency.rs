@@ -44,6 +44,10 @@ impl Latencies {
         self.histogram.len()
     }
 
+    pub(crate) fn mean_micros(&self) -> f64 {
+        self.histogram.mean() / 1_000.0
+    }
+
     /// A percentile, such as the 99.9th, in microseconds.
     pub(crate) fn micros_at(&self, percent: f64) -> f64 {
         self.histogram.value_at_percentile(percent) as f64 / 1_000.0

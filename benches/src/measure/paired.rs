@@ -27,17 +27,6 @@ pub(crate) enum Verdict {
     Undecided,
 }
 
-impl Verdict {
-    pub(crate) const fn text(self) -> &'static str {
-        match self {
-            Self::Ahead => "ahead",
-            Self::Behind => "behind",
-            Self::Within => "within 5 %",
-            Self::Undecided => "undecided",
-        }
-    }
-}
-
 /// The ratio of two systems' values, with its confidence interval.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Ratio {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::add_new;
+use super::over_time::OverTime;
 use crate::measure::{Percentiles, Stats};
 use crate::parameters::Scenario;
 use crate::server::{Kind, System};
@@ -42,6 +43,9 @@ pub(crate) struct Row {
     /// What happened when, for the timelines of the lessons. A round adds at most one episode.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) episodes: Vec<Vec<Span>>,
+    /// The course of one run, from the first round.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) over_time: Option<OverTime>,
 }
 
 /// Operations that show an anomaly. The last one has the reply that no order explains.
@@ -171,6 +175,7 @@ impl Row {
             curves: Vec::new(),
             timelines: Vec::new(),
             episodes: Vec::new(),
+            over_time: None,
         }
     }
 
@@ -225,6 +230,10 @@ impl Row {
     /// Adds a note, unless the row has it already.
     pub(crate) fn note(&mut self, text: impl Into<String>) {
         add_new(&mut self.notes, [text.into()]);
+    }
+
+    pub(crate) fn has_note(&self, text: &str) -> bool {
+        self.notes.iter().any(|note| note == text)
     }
 
     /// Marks the row as invalid, with all its rounds. The first reason is kept.
@@ -303,6 +312,7 @@ impl Row {
             self.draw_timeline(timeline);
         }
         self.episodes.extend(again.episodes);
+        self.over_time = self.over_time.take().or(again.over_time);
         self.invalid = self.invalid.take().or(again.invalid);
         add_new(&mut self.notes, again.notes);
     }

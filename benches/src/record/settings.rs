@@ -23,6 +23,11 @@ impl Settings {
             .or_insert(directives);
     }
 
+    /// The line of a configuration file that gives `system` its value of the directive `name`.
+    pub(crate) fn line(&self, system: &str, name: &str) -> Option<String> {
+        Some(config_line(name, self.0.get(system)?.get(name)?))
+    }
+
     pub(super) fn join(&mut self, other: Self) {
         for (system, directives) in other.0 {
             self.add(system, directives);

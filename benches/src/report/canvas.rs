@@ -347,6 +347,11 @@ impl Figure {
         self.svg(&format!("style=\"max-width:{most}px\""), 0.0)
     }
 
+    /// An element that is as wide as the page.
+    pub(super) fn full_width_element(&self) -> String {
+        self.svg("", 0.0)
+    }
+
     /// An SVG file with a white background.
     pub(super) fn file(&self) -> String {
         self.file_on("#fff")

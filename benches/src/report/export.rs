@@ -146,8 +146,10 @@ fn files(section: &Section) -> Vec<File> {
         ));
     }
 
-    let side_by_side =
-        Screen::of(section).map(|screen| Block::new("side by side", Some(screen.table)));
+    let side_by_side = Screen::of(section).map(|mut screen| {
+        screen.table.rows.retain(|cells| !cells.is_empty());
+        Block::new("side by side", Some(screen.table))
+    });
     for block in side_by_side.into_iter().chain(blocks(section)) {
         let title = &block.title;
         if let Some(table) = &block.table {

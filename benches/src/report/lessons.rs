@@ -612,7 +612,7 @@ mod tests {
 
     #[test]
     fn peers_do_not_change_the_result_of_dovetail() {
-        let text = overview::text(&record(6));
+        let text = overview::text(&record(6), false);
         assert!(text.contains("Dovetail: With a round trip"), "{text}");
         assert!(text.contains("100 times as many"), "{text}");
         assert!(
@@ -671,7 +671,7 @@ mod tests {
         for mut record in [record(6), Record::default()] {
             for is_unoptimized in [false, true] {
                 record.machine.is_unoptimized = is_unoptimized;
-                for report in [overview::text(&record), overview::page(&record)] {
+                for report in [overview::text(&record, false), overview::page(&record)] {
                     assert_eq!(report.contains("unoptimized build"), is_unoptimized);
                 }
             }

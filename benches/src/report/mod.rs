@@ -154,16 +154,33 @@ impl Table {
         rows.iter().map(line).collect()
     }
 
-    /// The table as aligned text. The first column, and a last one with prose, are aligned left.
-    fn print(&self) -> String {
+    /// The table as text for a screen, where all columns but the first have figures.
+    fn print_figures(&self) -> String {
+        let widths = self.widths();
+        let line = |row: &Vec<String>| {
+            let mut cells = row.iter().zip(&widths);
+            let name = cells.next().map(|(cell, &width)| format!("{cell:<width$}"));
+            let figures = cells.map(|(cell, &width)| format!("   {cell:>width$}"));
+            String::from_iter(name.into_iter().chain(figures))
+                .trim_end()
+                .to_owned()
+        };
+        Vec::from_iter(self.rows.iter().map(line)).join("\n")
+    }
+
+    fn widths(&self) -> Vec<usize> {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let width = |column: usize| {
             let cells = self.rows.iter().filter_map(|row| row.get(column));
             let lengths = cells.map(|cell| cell.chars().count());
             lengths.max().unwrap_or(0)
         };
-        let widths: Vec<usize> = (0..columns).map(width).collect();
+        (0..columns).map(width).collect()
+    }
 
+    /// The table as aligned text. The first column, and a last one with prose, are aligned left.
+    fn print(&self) -> String {
+        let widths = self.widths();
         let mut text = String::new();
         for row in &self.rows {
             let mut line = String::new();

@@ -2,7 +2,7 @@
 
 use super::blocks::{Block, blocks, common_parameters, shortened};
 use super::comparison::comparisons;
-use super::page::Page;
+use super::page::{Page, SCREEN_STYLE};
 use super::screen::Screen;
 use super::spec::Summary;
 use super::{INVALID, Table, lessons, number, sweeps};
@@ -127,11 +127,11 @@ pub(super) fn add_conditions(page: &mut Page, record: &Record) {
 }
 
 /// The results of a run for the terminal. A warning about the build comes last, so that it does not scroll away.
-pub(crate) fn text(record: &Record) -> String {
+pub(crate) fn text(record: &Record, is_verbose: bool) -> String {
     let results = match (lessons::experiments(record), only_screen(record)) {
         (Some(experiments), _) => lessons::text(&experiments),
-        (None, Some(screen)) => screen.text(&warnings(&record.sections[0])),
-        (None, None) => tables(record),
+        (None, Some(screen)) => screen.text(&warnings(&record.sections[0]), is_verbose),
+        (None, None) => tables(record, is_verbose),
     };
     match record.build_warning() {
         Some(warning) => format!("{}\n\n{warning}", results.trim_end()),
@@ -156,7 +156,7 @@ fn warnings(section: &Section) -> Vec<String> {
         .collect()
 }
 
-fn tables(record: &Record) -> String {
+fn tables(record: &Record, is_verbose: bool) -> String {
     let mut text = versions(record);
     for section in record.sections.iter().filter(|one| one.runs > 0) {
         text += &format!("\n\n== {}", section.title);
@@ -165,7 +165,7 @@ fn tables(record: &Record) -> String {
             continue;
         }
         if let Some(screen) = Screen::of(section) {
-            text += &format!("\n\n{}", screen.text(&[]));
+            text += &format!("\n\n{}", screen.text(&[], is_verbose));
         } else {
             for Block { title, table, .. } in blocks(section) {
                 text.extend(table.map(|table| format!("\n\n{title}{}", table.print())));
@@ -182,14 +182,15 @@ pub(crate) fn page(record: &Record) -> String {
         return lessons::page(record, &experiments);
     }
 
+    if let Some(screen) = only_screen(record) {
+        return page_of_screen(record, &screen);
+    }
+
     let is_single = record.sections.len() == 1;
     let mut page = Page::new(match &record.sections[..] {
         [section] => &section.title,
         _ => "Dovetail compared with other servers",
     });
-    for screen in record.sections.iter().filter_map(Screen::of) {
-        screen.add_to(&mut page);
-    }
     add_conditions(&mut page, record);
 
     let (measured, left_out): (Vec<&Section>, Vec<&Section>) =
@@ -204,7 +205,11 @@ pub(crate) fn page(record: &Record) -> String {
         if !is_single {
             page.heading(&section.title);
         }
-        add_section(&mut page, section);
+        if let Some(screen) = Screen::of(section) {
+            screen.add_to(&mut page, &[]);
+        }
+        add_method(&mut page, section);
+        add_results(&mut page, section);
     }
     if !left_out.is_empty() {
         page.heading("Not measured");
@@ -220,7 +225,27 @@ pub(crate) fn page(record: &Record) -> String {
     if rows.any(|row| row.kind == Kind::Peer) {
         page.text(SPEEDUP);
     }
+    if measured.iter().any(|section| Screen::of(section).is_some()) {
+        return page.render_with_style(SCREEN_STYLE);
+    }
     page.render()
+}
+
+/// The page of one of the four comparisons. It opens with the conclusion, and folds away what few readers need.
+fn page_of_screen(record: &Record, screen: &Screen) -> String {
+    let section = &record.sections[0];
+    let mut page = Page::new(&section.title);
+    let mut warnings = warnings(section);
+    warnings.extend(record.build_warning().map(str::to_owned));
+    screen.add_to(&mut page, &warnings);
+
+    page.folded("All measurements", |page| add_results(page, section));
+    page.folded("Method, machine and settings", |page| {
+        add_method(page, section);
+        add_conditions(page, record);
+        page.text(METHOD);
+    });
+    page.render_with_style(SCREEN_STYLE)
 }
 
 /// Makes the summary table: for each metric, how many times better Dovetail is than the best other
@@ -243,18 +268,22 @@ fn overview(sections: &[&Section]) -> Table {
     table
 }
 
-/// Appends the text, remarks and blocks of a section, and the commands that repeat its rows.
-fn add_section(page: &mut Page, section: &Section) {
+/// Appends the text, the command and the remarks of a section.
+fn add_method(page: &mut Page, section: &Section) {
     page.text(&section.text);
     page.code(&section.command);
+    if Summary::of(section).is_none() {
+        remarks(section).iter().for_each(|line| page.text(line));
+    }
+}
+
+/// Appends the blocks of a section, and the commands that repeat its rows.
+fn add_results(page: &mut Page, section: &Section) {
     if let Some(summary) = Summary::of(section) {
         summary.add_to(page);
         return;
     }
 
-    for line in remarks(section) {
-        page.text(&line);
-    }
     // Comparisons that have only one small chart are shown side by side.
     let is_small = |block: &Block| block.charts.len() == 1 && block.exact.is_some();
     for group in blocks(section).chunk_by(|one, other| is_small(one) == is_small(other)) {

@@ -35,6 +35,11 @@ pre{margin:4px 0 14px;padding:8px 12px;border-radius:6px;background:var(--grid);
 white-space:pre-wrap;overflow-wrap:anywhere}
 ";
 
+/// The additions for a page that opens with a conclusion.
+pub(super) const SCREEN_STYLE: &str = include_str!("screen.css");
+/// The width in which the large chart is drawn for a phone, in pixels.
+const NARROW: f64 = 340.0;
+
 /// A page to which elements are appended.
 #[derive(Clone, Debug)]
 pub(crate) struct Page {
@@ -60,7 +65,67 @@ impl Page {
     }
 
     pub(crate) fn text(&mut self, text: &str) {
-        self.element("p", text);
+        self.body += &format!("<p>{}</p>\n", with_code(text));
+    }
+
+    pub(super) fn warning(&mut self, text: &str) {
+        self.body += &format!("<p class=\"warning\">{}</p>\n", with_code(text));
+    }
+
+    /// Appends a box with the paragraphs of a conclusion, and the lines to paste.
+    pub(super) fn conclusion(&mut self, paragraphs: &[String], directives: &[String]) {
+        self.body += "<div class=\"conclusion\">\n";
+        for text in paragraphs {
+            self.text(&with_micro_signs(text));
+        }
+        if !directives.is_empty() {
+            self.code(&directives.join("\n"));
+        }
+        self.body += "</div>\n";
+    }
+
+    /// Appends a chart that fills the width of the page. A phone gets a drawing of its own, so that the text stays legible.
+    pub(super) fn large_bars(&mut self, groups: &[Group]) {
+        if groups.is_empty() {
+            return;
+        }
+        for (class, width) in [("on-wide", bars::DOCUMENT), ("on-narrow", NARROW)] {
+            let figure = bars::of_metric("", groups, width).full_width_element();
+            self.body += &format!("<div class=\"{class}\">{figure}</div>\n");
+        }
+    }
+
+    /// Appends charts, which stand beside each other if the page is wide enough.
+    pub(super) fn charts(&mut self, charts: &[Chart]) {
+        self.grid("charts", charts.iter().map(Chart::svg).collect());
+    }
+
+    /// Appends the table of a screen. The lines that begin with one of the `chosen` names stand out, and so do headings.
+    pub(super) fn table_of_figures(&mut self, table: &Table, chosen: &[String]) {
+        self.body += "<div class=\"wide\"><table class=\"figures\">\n";
+        let mut is_heading = true;
+        for cells in &table.rows {
+            // An empty row comes before another heading.
+            let Some(name) = cells.first() else {
+                is_heading = true;
+                continue;
+            };
+            let kind = if std::mem::take(&mut is_heading) {
+                "th"
+            } else {
+                "td"
+            };
+            self.body += if chosen.contains(name) {
+                "<tr class=\"chosen\">"
+            } else {
+                "<tr>"
+            };
+            for cell in cells {
+                self.element(kind, &with_micro_signs(cell));
+            }
+            self.body += "</tr>\n";
+        }
+        self.body += "</table></div>\n";
     }
 
     /// Appends a paragraph that begins with a few bold words.
@@ -198,6 +263,25 @@ fn follow_theme(colour: Colour) -> String {
 /// A chart as an SVG file.
 pub(super) fn chart_file(chart: &Chart) -> String {
     chart.file()
+}
+
+/// Spells the unit `us` as the charts do.
+fn with_micro_signs(text: &str) -> String {
+    let words = text.split(' ').map(|word| match word {
+        "us" => "\u{b5}s",
+        "us." => "\u{b5}s.",
+        other => other,
+    });
+    Vec::from_iter(words).join(" ")
+}
+
+/// Escapes a text, and shows what it has between backticks as code.
+fn with_code(text: &str) -> String {
+    let part = |(index, part): (usize, &str)| match index % 2 {
+        0 => escape(part),
+        _ => format!("<code>{}</code>", escape(part)),
+    };
+    text.split('`').enumerate().map(part).collect()
 }
 
 pub(super) fn escape(text: &str) -> String {

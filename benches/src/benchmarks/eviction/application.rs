@@ -2,11 +2,14 @@
 //!
 //! A *cache entry* is stored again after each miss. A *permanent key*, such as a job or a session, cannot be recomputed.
 
+use std::collections::HashSet;
+
 use anyhow::Result;
 
 use super::{PERMANENT, WITH_TTL};
 use crate::benchmarks::miss_ratio::warm_up_of;
 use crate::parameters::{Scenario, rounded_down};
+use crate::report::thousands;
 use crate::trace::Trace;
 
 /// The size of the values if neither the trace nor the parameter `bytes` gives one.
@@ -55,11 +58,29 @@ pub(super) struct Step {
     pub(super) action: Action,
 }
 
+/// A database in which the cache entries can have a policy that does not apply to the permanent keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CacheDatabase {
+    /// They are alone in this one.
+    Own(u32),
+    /// They would have to move to this one.
+    Unused(u32),
+}
+
+impl Default for CacheDatabase {
+    fn default() -> Self {
+        Self::Unused(1)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Application {
     pub(super) steps: Vec<Step>,
     /// The number of steps at the start whose hits and misses do not count.
     pub(super) warm_up: usize,
+    pub(super) cache_database: CacheDatabase,
+    /// Whether the real application has further keys, of which nothing is known.
+    pub(super) has_unseen_keys: bool,
     /// For the caption of the results.
     pub(super) description: String,
 }
@@ -109,14 +130,37 @@ impl Application {
             format => format!(", read as {format}"),
         };
         let description = format!(
-            "{}{reading}: {entries} cache entries, {percent} % with {ttls} TTLs, and {permanent} permanent keys without a TTL.",
-            trace.name()
+            "Replayed the trace {}{reading}, with {} cache entries, of which {percent} % have a TTL, and {} permanent keys \
+             without a TTL.",
+            trace.name(),
+            thousands(&entries.to_string()),
+            thousands(&permanent.to_string())
         );
         Ok(Self {
             steps,
             warm_up,
+            cache_database: CacheDatabase::default(),
+            has_unseen_keys: false,
             description,
         })
+    }
+
+    pub(super) fn is_cache(&self) -> bool {
+        self.steps
+            .iter()
+            .any(|step| matches!(step.action, Action::Lookup(_)))
+    }
+
+    /// How many permanent keys it stores, and how many of them with a TTL.
+    pub(super) fn permanent_keys(&self) -> (usize, usize) {
+        let (mut all, mut with_ttl) = (HashSet::new(), HashSet::new());
+        for step in &self.steps {
+            if let Action::Store(object) = step.action {
+                all.insert(step.key);
+                with_ttl.extend(object.expiry.map(|_| step.key));
+            }
+        }
+        (all.len(), with_ttl.len())
     }
 
     pub(super) fn largest_value(&self) -> usize {

@@ -13,6 +13,7 @@ use dovetail_testkit::value::write_request;
 
 use super::application::{Action, Application, Step};
 use crate::load::{Client, ReplyCounts, key_name, value};
+use crate::record::ReplyLog;
 
 /// The client sleeps only if its next request is due later than this: a sleep is too imprecise for shorter waits.
 const SHORT: Duration = Duration::from_micros(100);
@@ -42,6 +43,7 @@ pub(super) struct CacheLoad<'a> {
     /// The other values are its prefixes.
     longest_value: String,
     pub(super) answered: Answered,
+    pub(super) log: ReplyLog,
 }
 
 impl<'a> CacheLoad<'a> {
@@ -51,6 +53,7 @@ impl<'a> CacheLoad<'a> {
             depth,
             longest_value: value(application.largest_value()),
             answered: Answered::default(),
+            log: ReplyLog::default(),
         }
     }
 
@@ -82,11 +85,14 @@ impl<'a> CacheLoad<'a> {
                 self.encode(step, &mut requests);
             }
             await_time(due);
+            let sent = Instant::now();
             self.client.send_requests(&requests)?;
 
-            for step in batch {
+            for &step in &batch {
                 refills.extend(self.answered.count(step, &self.client.answer()?));
             }
+            let now = Instant::now();
+            self.log.note(now, now - sent, batch.len() as u64);
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ mod application;
 mod load;
 mod recorded;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::net::ToSocketAddrs as _;
 use std::time::Instant;
 
@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_backends::eviction::POLICIES;
 use dovetail_seam::eviction::{NO_EVICTION, Scope, maxmemory_policies};
 
-use self::application::{Action, Application, Step};
+use self::application::{Application, CacheDatabase, Step};
 use self::load::{Answered, CacheLoad};
 use super::common::{CORES, PIPELINE, megabytes, put_errors, values_beside};
 use super::miss_ratio::loaded::selection;
@@ -27,7 +27,7 @@ use super::miss_ratio::{
 use super::replay::WORKLOAD;
 use crate::load::Client;
 use crate::measure::Process;
-use crate::parameters::{Parameter, Role, Scenario, number, owned, values_of};
+use crate::parameters::{Parameter, Parameters, Role, Scenario, number, owned, values_of};
 use crate::plugins;
 use crate::record::row::ALL_MISSED;
 use crate::record::{Row, distinct};
@@ -114,6 +114,12 @@ const PERMANENT: &str = "permanent";
 pub(crate) const MISSES: &str = "misses, %";
 pub(crate) const LOST: &str = "permanent keys lost";
 pub(crate) const PERMANENT_KEYS: &str = "permanent keys";
+pub(crate) const PERMANENT_WITH_TTL: &str = "permanent keys with a TTL";
+/// The number of a database that only the cache entries use, or else of one to which they can move.
+pub(crate) const OWN_DATABASE: &str = "database of the cache";
+pub(crate) const UNUSED_DATABASE: &str = "unused database";
+/// The note of a row whose recording lacks some keys, which may have TTLs.
+pub(crate) const UNSEEN_KEYS: &str = "not all keys are known";
 pub(crate) const CPU: &str = "server CPU time per request, including refills, us";
 pub(crate) const MAXMEMORY: &str = "maxmemory";
 pub(crate) const REFUSED: &str = "refused writes, %";
@@ -125,6 +131,8 @@ pub(crate) const KEYS_AT_END: &str = "keys";
 #[rustfmt::skip]
 const CLASSIC: [&str; 6] = [NO_EVICTION, "volatile-ttl", "volatile-random", "allkeys-random", "volatile-lru", "allkeys-lru"];
 const MODERN: [&str; 3] = ["sieve", "s3fifo", "wtinylfu"];
+/// Without cache entries, only the scope of a policy matters.
+const SCOPES: [&str; 3] = [NO_EVICTION, "volatile-lru", "allkeys-lru"];
 
 /// The defaults of the parameter `share`. A recording is short, so it has seen only the more popular keys.
 const TRACE_SHARE: f64 = 10.0;
@@ -146,12 +154,6 @@ const SPEED: &str = "speed";
 /// Measures in three passes: the memory that the keys need without a limit, the highest rate of
 /// each server, and then each policy, with one `maxmemory` and rate for all.
 fn round(round: &mut Round) -> Result<()> {
-    let policies = policies(values_of(&round.params, "policy"));
-    let variants = sweep::variants_of(round.benchmark, &round.params, &policies)?;
-    let live = values_of(&round.params, "live").iter();
-    round.systems.extend(live.map(|text| running_server(text)));
-    let contenders = contenders(&round.systems, &variants)?;
-
     let traces = load_reads(round)?;
     let trace_of = |scenario: &Scenario| {
         traces
@@ -166,6 +168,15 @@ fn round(round: &mut Round) -> Result<()> {
         };
         applications.insert(scenario, application);
     }
+
+    let policies = match values_of(&round.params, "policy") {
+        [] if !applications.values().any(Application::is_cache) => owned(&SCOPES),
+        given => policies(given),
+    };
+    let variants = sweep::variants_of(round.benchmark, &round.params, &policies)?;
+    let live = values_of(&round.params, "live").iter();
+    round.systems.extend(live.map(|text| running_server(text)));
+    let contenders = contenders(&round.systems, &variants)?;
 
     round.measure_each(|trial, row| {
         with_cache(trial, |client, _| {
@@ -345,6 +356,11 @@ fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
 pub(crate) fn is_directive_value(policy: &str) -> bool {
     let prefixes = ["allkeys-", "volatile-", "noeviction"];
     prefixes.iter().any(|prefix| policy.starts_with(prefix))
+}
+
+/// How many policies a run with these parameters compares, at most.
+pub(super) fn policy_count(params: &Parameters) -> usize {
+    policies(values_of(params, "policy")).len()
 }
 
 /// Converts the values of the parameter `policy` to values of `maxmemory-policy`.
@@ -559,22 +575,28 @@ fn measure(
 
     let evicted_before = evicted(client)?;
     let mut load = cache_load(trial, client, application);
+    if trial.is_first {
+        load.log.start();
+    }
     let (begin, before) = (Instant::now(), usage()?);
     load.send(warm_up, rate)?;
     (load.answered.lookups, load.answered.hits) = (0, 0);
+    let warmed_up = [(Instant::now(), "misses count from here")];
     load.send(counted, rate)?;
     let cpu = usage()?
         .zip(before)
         .map(|(after, before)| after.cpu - before.cpu);
     let seconds = begin.elapsed().as_secs_f64();
+    let events = if warm_up.is_empty() {
+        &[][..]
+    } else {
+        &warmed_up
+    };
+    row.over_time = load.log.finish(begin, events);
     let answered = load.finish()?;
 
     let hit_ratio = 100.0 * answered.hits as f64 / answered.lookups as f64;
-    let stores = steps
-        .iter()
-        .filter(|step| matches!(step.action, Action::Store(_)));
-    let permanent: HashSet<u32> = stores.map(|step| step.key).collect();
-    row.note(&application.description);
+    put_application(row, application);
     row.higher_is_better(HIT_RATIO, hit_ratio);
     row.lower_is_better(CPU, cpu.map(|cpu| 1e6 * cpu / steps.len() as f64));
     row.detail(MISSES, 100.0 - hit_ratio);
@@ -583,7 +605,6 @@ fn measure(
         100.0 * answered.refused as f64 / answered.writes as f64,
     );
     row.highest(LOST, answered.lost.len() as f64);
-    row.detail(PERMANENT_KEYS, permanent.len() as f64);
 
     if trial.scenario.given(WORKLOAD.name).is_none() {
         put_entries(client, &answered, row)?;
@@ -599,6 +620,22 @@ fn measure(
         row.note(ALL_MISSED);
     }
     Ok(())
+}
+
+/// Adds what the advice must know about the application's keys.
+fn put_application(row: &mut Row, application: &Application) {
+    row.note(&application.description);
+    if application.has_unseen_keys {
+        row.note(UNSEEN_KEYS);
+    }
+
+    let (permanent, with_ttl) = application.permanent_keys();
+    row.detail(PERMANENT_KEYS, permanent as f64);
+    row.detail(PERMANENT_WITH_TTL, with_ttl as f64);
+    match application.cache_database {
+        CacheDatabase::Own(db) => row.detail(OWN_DATABASE, f64::from(db)),
+        CacheDatabase::Unused(db) => row.detail(UNUSED_DATABASE, f64::from(db)),
+    }
 }
 
 /// Adds how many cache entries of a trace were evicted, and how many remain.

@@ -1,4 +1,4 @@
-//! Compares the kinds of persistence: what each costs in a period with one save, and what a power failure takes.
+//! Compares the kinds of persistence: what each costs with the saves that its settings cause, and what a power failure takes.
 //!
 //! Servers are controlled only with directives, commands and INFO fields of Redis.
 //! Not here: the memory and the pauses of a save ([`snapshots`]), and the load time of each file format ([`recovery`]).
@@ -15,7 +15,7 @@ use self::power_failure::PowerFailure;
 use super::common::{BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS};
 use super::replay;
 use crate::load::Client;
-use crate::parameters::Parameter;
+use crate::parameters::{Parameter, values_of};
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, Server, await_idle, save};
 
@@ -24,8 +24,8 @@ pub(crate) const NAME: &str = "persistence";
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: NAME,
     title: "Which persistence for which need",
-    text: "All servers get the same requests, and one snapshot or rewrite per period. A period costs one \
-        save, plus a sample of the requests that is scaled to the period. Throughput is measured in a closed loop. The loss \
+    text: "All servers get the same requests. A sample of them is scaled to one period. It is charged one snapshot, or as \
+        many AOF rewrites as the growth of the AOF causes. Throughput is measured in a closed loop. The loss \
         is measured apart, and only for the Dovetail that is built into this program. The power failure is emulated: the \
         server is killed shortly after a save, and its files are cut to what a completed fsync has covered.",
     params: &[
@@ -33,16 +33,16 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         Parameter::text(
             "period",
             "60",
-            "seconds from the start of one save to the start of the next",
+            "seconds from one snapshot to the next, as in the directive save",
         )
         .within(0.001, 1e5),
         Parameter::integer(
             "rate",
             "3k",
-            "SETs per second, or the requests per second to which a recording is sped up",
+            "SETs per second of the built-in load, and before a power failure",
         )
         .within(1.0, 1e6),
-        // A real server rewrites an AOF that has doubled, so the data must not be tiny beside the writes of a period.
+        replay::SAMPLE,
         KEYS.with_default("100k"),
         BYTES.with_default("100"),
         CLIENTS,
@@ -59,12 +59,22 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         CORES,
     ],
     has_servers: true,
-    rounds: 8,
+    rounds: 6,
     measure: round,
 };
 
 fn round(round: &mut Round) -> Result<()> {
     let recording = replay::recording(round)?;
+    if let Some(recording) = &recording {
+        replay::ensure_writes(recording, NAME)?;
+        // `aof` and `hybrid` differ only in their rewrites and restarts, and a recording is too short for either.
+        if values_of(&round.params, NAME) == ["all"] {
+            let is_aof = |setting: &String| setting.starts_with("persistence=aof-");
+            round
+                .systems
+                .retain(|system| !system.settings.iter().any(is_aof));
+        }
+    }
     turn_off_save_rules(round);
     round.measure_each(|trial, row| period::measure(trial, recording.as_ref(), row))?;
 

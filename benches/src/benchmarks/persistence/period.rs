@@ -1,22 +1,23 @@
-//! What a server spends in one period, which has one save and a fixed number of requests, and how long it takes to restart.
+//! What a server spends in one period, from one snapshot to the next, and how long it takes to restart.
 //!
-//! A real period is too long to wait for in each round, and a short one would exaggerate the saves. So the save and a sample
-//! of the requests are measured separately, and only the sample is scaled. The duration of the save is no part of that sum.
+//! A real period is too long to wait for in each round. So a save and a sample of the requests are measured separately. A
+//! period has the requests of many samples, and one snapshot or as many rewrites as the growth of the AOF causes.
 
 use std::sync::Arc;
+use std::thread;
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
-use super::{begin_period, is_persistent};
+use super::{REWRITE, begin_period, is_persistent, save_command};
 use crate::benchmarks::common::{self, fill_strings, megabytes};
-use crate::benchmarks::replay::{self, Plan, Recording, Replay};
-use crate::load::{Arrivals, Generator, Limit, Outcome, Schedule};
+use crate::benchmarks::replay::{self, Recording, Replay, SAMPLE};
+use crate::load::{Arrivals, Generator, Limit, OpenOutcome, Schedule, Worker};
 use crate::measure::{COUNTER, Latencies};
-use crate::parameters::{Scenario, rounded_down};
-use crate::record::Row;
+use crate::parameters::rounded_down;
+use crate::record::{ReplyLog, Row};
 use crate::round::Trial;
-use crate::server::Server;
+use crate::server::{Server, save};
 
 pub(crate) const P50: &str = "p50 write latency, us";
 pub(crate) const P99: &str = "p99 write latency, us";
@@ -26,40 +27,59 @@ pub(crate) const WRITTEN: &str = "written per period, MB";
 pub(crate) const RESTART: &str = "time to restart, ms";
 pub(crate) const SAVE_MB: &str = "save MB";
 pub(super) const SAVE_TIME: &str = "save duration s";
-pub(crate) const WRITE_RATE: &str = "writes/s";
-pub(crate) const LOGGED: &str = "writes between save and restart";
+pub(crate) const REWRITE_INTERVAL: &str = "minutes between rewrites";
 /// These two are measured in the closed loop.
 pub(crate) const SET_THROUGHPUT: &str = "throughput, k SETs/s";
 pub(crate) const SET_CPU: &str = "server CPU time per SET, us";
 
-/// Even a slow machine replays this many commands per second. It limits the replay before a restart to about `seconds`.
-const FULL_SPEED: f64 = 25_000.0;
-
-pub(crate) fn throughput_label(scenario: &Scenario) -> &'static str {
-    match scenario.given(replay::WORKLOAD.name) {
-        Some(_) => "throughput, k requests/s",
-        None => SET_THROUGHPUT,
-    }
-}
+/// The note of a row whose saves are of an unknown amount of data.
+pub(crate) const NO_DATASET: &str = "the recording lacks the keys that a save would write";
+/// The note of a row whose save was scaled up to the keys that the recorded server had at the end.
+pub(crate) const SCALED_SAVE: &str = "the cost of a save is scaled up to all keys";
 
 /// What a server and its children have spent.
 #[derive(Clone, Copy, Debug)]
 struct Cost {
     cpu_s: f64,
     written_mb: f64,
+    /// By how many bytes the AOF has grown.
+    logged: f64,
 }
 
 impl Cost {
     fn of<T>(server: &Server, work: impl FnOnce() -> Result<T>) -> Result<(T, Self)> {
+        let mut client = server.client()?;
         let written = || server.process.fields_of("io")?.integer("write_bytes");
-        let before = written()?;
+        let mut logged = || {
+            let size = client.info("persistence")?.integer("aof_current_size");
+            anyhow::Ok(size.unwrap_or(0))
+        };
+
+        let (logged_before, written_before) = (logged()?, written()?);
         let (result, usage) = server.process.usage_during(work)?;
         let cost = Self {
             cpu_s: usage.cpu,
-            written_mb: megabytes(written()?.saturating_sub(before)),
+            written_mb: megabytes(written()?.saturating_sub(written_before)),
+            logged: logged()?.saturating_sub(logged_before) as f64,
         };
         Ok((result, cost))
     }
+
+    fn times(self, factor: f64) -> Self {
+        Self {
+            cpu_s: self.cpu_s * factor,
+            written_mb: self.written_mb * factor,
+            logged: self.logged * factor,
+        }
+    }
+}
+
+/// A snapshot or a rewrite.
+#[derive(Clone, Copy, Debug)]
+struct Save {
+    cost: Cost,
+    /// By how many bytes the AOF grows from one rewrite to the next. `None` without an AOF.
+    growth: Option<f64>,
 }
 
 pub(super) fn measure(
@@ -69,48 +89,61 @@ pub(super) fn measure(
 ) -> Result<()> {
     let mut server = trial.start_server(&[])?;
     if let Some(recording) = recording {
-        server.watched(|server| measure_paced_replay(trial, recording, server, row))?;
-        // Each replay needs the initial state of the recording.
-        server = trial.start_server(&[])?;
-        server.watched(|server| measure_fast_replay(trial, recording, server, row))?;
-    } else {
-        server.watched(|server| measure_sets(trial, server, row))?;
+        server.watched(|server| measure_replay(trial, recording, server, row))?;
+        if trial.is_first {
+            // Each replay needs the initial state of the recording.
+            server = trial.start_server(&[])?;
+            server.watched(|server| show_replay(trial, recording, server, row))?;
+        }
+        return Ok(());
     }
 
+    server.watched(|server| measure_sets(trial, server, row))?;
     if is_persistent(&trial.system.settings) {
         let testbed = trial.testbed;
         let restarted = testbed.start_in(trial.system, server.crash(), testbed.pinning.server)?;
         row.lower_is_better(RESTART, 1e3 * restarted.ready_after.as_secs_f64());
-        if recording.is_none() {
-            restarted
-                .client()?
-                .ensure_keys(trial.scenario.u32_of("keys"))?;
-        }
+        restarted
+            .client()?
+            .ensure_keys(trial.scenario.u32_of("keys"))?;
     }
     Ok(())
 }
 
-/// Measures the built-in load, and leaves the server in the middle of a period, where the average crash finds it.
+/// Measures the built-in load, and leaves the AOF halfway to its next rewrite, where the average crash finds it.
 fn measure_sets(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
-    let (keys, rate) = (scenario.u32_of("keys"), scenario.number_of("rate"));
-    let per_period = rate * scenario.number_of("period");
-
+    let keys = scenario.u32_of("keys");
     let mut client = fill_strings(trial, server, keys)?;
     let mut generator = common::set_generator(trial, server.addr)?;
     measure_closed_loop(trial, server, &mut generator, row)?;
-    let save = measure_save(trial, server, row)?;
-
-    let first_half = rounded_down(per_period / 2.0);
-    let mut sets = common::sets(trial, keys, 1)?;
-    client.send_groups(first_half, |_, out| sets.write_batch(out))?;
-    row.detail(LOGGED, f64::from(first_half));
+    if trial.is_first {
+        generator.log.start();
+        show_save(trial, server, row, || {
+            run_at_rate(trial, &mut generator)?;
+            Ok(std::mem::take(&mut generator.log))
+        })?;
+    }
+    let save = measure_save(trial, server, 1.0, row)?;
 
     settle_files(server)?;
-    let (outcome, sample) = Cost::of(server, || run_at_rate(trial, &mut generator, row))?;
+    let (run, sample) = Cost::of(server, || run_at_rate(trial, &mut generator))?;
+    let outcome = &run.outcome;
+    row.total("rounds behind the rate", run.is_saturated().then_some(1.0));
     common::put_replies(row, &outcome.counts);
-    put_writes(row, &outcome.latencies, rate);
-    put_period(row, save, sample, per_period / outcome.requests as f64);
+    put_writes(row, &outcome.latencies);
+
+    let each = sample.times(1.0 / outcome.requests as f64);
+    let per_period = scenario.number_of("rate") * scenario.number_of("period");
+    put_period(trial, row, save, each.times(per_period));
+
+    if let Some(growth) = save.growth.filter(|_| each.logged > 0.0) {
+        let missing = rounded_down((growth / 2.0 - sample.logged) / each.logged);
+        let mut sets = common::sets(trial, keys, 1)?;
+        // Only the length of the AOF matters here, and waiting for the disk would take longer than the measurement.
+        client.configure("appendfsync", "no")?;
+        client.send_groups(missing, |_, out| sets.write_batch(out))?;
+    }
     Ok(())
 }
 
@@ -145,102 +178,165 @@ fn measure_closed_loop(
 }
 
 /// Sends SETs in an open loop. The outcome has at least one.
-fn run_at_rate(trial: Trial<'_>, generator: &mut Generator, row: &mut Row) -> Result<Outcome> {
+fn run_at_rate(trial: Trial<'_>, generator: &mut Generator) -> Result<OpenOutcome> {
     let schedule = Schedule {
         rate: trial.scenario.number_of("rate"),
         arrivals: Arrivals::Uniform,
-        length: trial.scenario.duration_of("seconds"),
+        length: trial.scenario.duration_of(SAMPLE.name),
         seed: trial.seed,
     };
     loop {
         let run = generator.run_open(schedule)?;
         ensure!(
             run.offered() > 0.0,
-            "no SET is due in so short a time: raise seconds or rate"
+            "no SET is due in so short a time: raise sample or rate"
         );
         // If this process was paused for the whole schedule, it has sent nothing.
         if run.outcome.requests > 0 {
-            row.total("rounds behind the rate", run.is_saturated().then_some(1.0));
-            return Ok(run.outcome);
+            return Ok(run);
         }
     }
 }
 
 /// Measures the latencies of a recording, and the cost of a period at its recorded rate.
-fn measure_paced_replay(
+fn measure_replay(
     trial: Trial<'_>,
     recording: &Arc<Recording>,
     server: &Server,
     row: &mut Row,
 ) -> Result<()> {
-    let scenario = trial.scenario;
-    let length = scenario.duration_of("seconds");
-    let plan = Plan::paced(recording, length, scenario.number_of("rate"));
+    let plan = replay::sample(trial, recording);
     let mut replay = Replay::prepare(recording, server.addr, plan)?;
 
     settle_files(server)?;
-    let (replayed, sample) = Cost::of(server, || replay.run())?;
+    let (replayed, sample) = Cost::of(server, || {
+        let replayed = replay.run()?;
+        // The last request comes before the end of the sample, and perhaps before its fsync.
+        let length = plan.length().unwrap_or_default();
+        thread::sleep(length.saturating_sub(replayed.outcome.elapsed));
+        Ok(replayed)
+    })?;
     replay::judge(&replay, &replayed, row)?;
     ensure!(
         replayed.writes.count() > 0,
-        "the replayed part has no write: raise seconds, or record again"
+        "the replayed part has no write: raise sample, or record again"
     );
-    put_writes(row, &replayed.writes, recording.writes_per_second());
+    put_writes(row, &replayed.writes);
     if replayed.reads.count() > 0 {
         row.lower_is_better(READ_P99, replayed.reads.percentiles().p99);
     }
 
-    let save = measure_save(trial, server, row)?;
-    let per_period = recording.writes_per_second() * scenario.number_of("period");
-    let samples = per_period / replayed.writes.count() as f64;
-    put_period(row, save, sample, samples);
+    let keys = server.client()?.keys_in_all_databases()?;
+    let save = measure_save(
+        trial,
+        server,
+        missing_data_factor(recording, keys, row),
+        row,
+    )?;
+
+    let period = trial.scenario.number_of("period");
+    let by_requests = period * recording.requests_per_second() / replayed.outcome.requests as f64;
+    let by_writes = period * recording.writes_per_second() / replayed.writes.count() as f64;
+    let requests = Cost {
+        cpu_s: sample.cpu_s * by_requests,
+        ..sample.times(by_writes)
+    };
+    put_period(trial, row, save, requests);
     Ok(())
 }
 
-/// Measures the throughput of a recording, and leaves the server as near to the middle of a period as the time allows.
-fn measure_fast_replay(
+/// How many times more keys the recorded server had at its end than a replay with `keys` has. Notes that in the row.
+fn missing_data_factor(recording: &Recording, keys: u64, row: &mut Row) -> f64 {
+    /// A smaller difference is not worth a word.
+    const NOTABLE: f64 = 1.1;
+
+    let Some(left_out) = recording
+        .left_out
+        .filter(|&left_out| left_out == 0 || keys > 0)
+    else {
+        row.note(NO_DATASET);
+        return 1.0;
+    };
+    let all = recording.final_keys().unwrap_or(0).max(keys + left_out);
+    let factor = all.max(1) as f64 / keys.max(1) as f64;
+    if factor > NOTABLE {
+        row.note(SCALED_SAVE);
+    }
+    factor
+}
+
+/// Adds the course of a replay during which the server saves.
+fn show_replay(
     trial: Trial<'_>,
     recording: &Arc<Recording>,
     server: &Server,
     row: &mut Row,
 ) -> Result<()> {
-    let plan = fast_plan(recording, trial.scenario);
-    let mut replay = Replay::prepare(recording, server.addr, plan)?;
-    begin_period(trial, server)?;
-    let mut replayed = replay.run()?;
-    row.higher_is_better(
-        throughput_label(trial.scenario),
-        replayed.outcome.per_second() / 1e3,
-    );
-    replay::judge(&replay, &replayed, row)?;
+    let mut replay = Replay::prepare(recording, server.addr, replay::sample(trial, recording))?;
+    replay.log.start();
+    show_save(trial, server, row, || {
+        replay.run()?;
+        Ok(replay.log)
+    })
+}
 
-    // A slow server must not restart from a shorter AOF, so it gets the rest without waiting for the disk.
-    server.client()?.configure("appendfsync", "no")?;
-    let mut writes = 0;
-    while replayed.outcome.requests > 0 {
-        writes += replayed.writes.count();
-        replayed = replay.run()?;
-    }
-    row.detail(LOGGED, writes as f64);
+/// Starts a save in the first third of a `load`, and adds the course of that load to the row.
+fn show_save(
+    trial: Trial<'_>,
+    server: &Server,
+    row: &mut Row,
+    load: impl FnOnce() -> Result<ReplyLog>,
+) -> Result<()> {
+    let mut client = server.client()?;
+    let command = save_command(&mut client)?;
+    let [begins, ends] = match command {
+        REWRITE => ["a rewrite begins", "it ends"],
+        _ => ["a snapshot begins", "it ends"],
+    };
+    let pause = trial.scenario.duration_of(SAMPLE.name) / 3;
+    let has_files = is_persistent(&trial.system.settings);
+
+    let begin = Instant::now();
+    let saver = Worker::start(move |_| {
+        if !has_files {
+            return Ok(Vec::new());
+        }
+        thread::sleep(pause);
+        let begun_at = Instant::now();
+        save(&mut client, command)?;
+        Ok(vec![(begun_at, begins), (Instant::now(), ends)])
+    });
+    let log = load();
+    let events = saver.finish()?;
+    row.over_time = log?.finish(begin, &events);
     Ok(())
 }
 
-/// The requests of half a period, or as many as fit into `seconds`.
-fn fast_plan(recording: &Recording, scenario: &Scenario) -> Plan {
-    let length = scenario.duration_of("seconds");
-    let rate = recording.reads_per_second() + recording.writes_per_second();
-    let first_half = rounded_down(rate * scenario.number_of("period") / 2.0) as usize;
-    let affordable = recording.requests_within(rounded_down(FULL_SPEED * length.as_secs_f64()));
-    Plan::full_speed(recording, first_half.min(affordable).max(1)).within(length)
-}
-
-fn measure_save(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<Cost> {
+/// Measures a save. Its costs are multiplied by `factor`, if the server has only a part of the data.
+fn measure_save(trial: Trial<'_>, server: &Server, factor: f64, row: &mut Row) -> Result<Save> {
     let begin = Instant::now();
-    let ((), save) = Cost::of(server, || begin_period(trial, server))?;
-    row.detail(SAVE_TIME, begin.elapsed().as_secs_f64());
-    row.detail("save CPU s", save.cpu_s);
-    row.detail(SAVE_MB, save.written_mb);
-    Ok(save)
+    let ((), cost) = Cost::of(server, || begin_period(trial, server))?;
+    let cost = cost.times(factor);
+    row.detail(SAVE_TIME, factor * begin.elapsed().as_secs_f64());
+    row.detail("save CPU s", cost.cpu_s);
+    row.detail(SAVE_MB, cost.written_mb);
+
+    let mut client = server.client()?;
+    let info = client.info("persistence")?;
+    if info.field("aof_enabled") != Some("1") {
+        return Ok(Save { cost, growth: None });
+    }
+
+    // By default, a server rewrites an AOF that has doubled, unless it is below this size.
+    let reply = client.call(&["CONFIG", "GET", "auto-aof-rewrite-min-size"])?;
+    let size_min = reply
+        .elements()
+        .last()
+        .context("no auto-aof-rewrite-min-size")?;
+    let size_min: f64 = size_min.text().parse()?;
+    let base = factor * info.integer("aof_base_size")? as f64;
+    let growth = Some(size_min.max(2.0 * base) - base);
+    Ok(Save { cost, growth })
 }
 
 /// Keeps costs that occur only once out of the sample, because scaling would multiply them.
@@ -256,15 +352,23 @@ fn settle_files(server: &Server) -> Result<()> {
     Ok(())
 }
 
-fn put_writes(row: &mut Row, latencies: &Latencies, per_second: f64) {
+fn put_writes(row: &mut Row, latencies: &Latencies) {
     let latencies = latencies.percentiles();
     row.lower_is_better(P50, latencies.p50);
     row.lower_is_better(P99, latencies.p99);
-    row.detail(WRITE_RATE, per_second);
 }
 
-/// Adds the cost of a period, which has `samples` times the writes of the sample.
-fn put_period(row: &mut Row, save: Cost, sample: Cost, samples: f64) {
-    row.lower_is_better(CPU, save.cpu_s + samples * sample.cpu_s);
-    row.lower_is_better(WRITTEN, save.written_mb + samples * sample.written_mb);
+/// Adds the cost of a period: that of its `requests`, and of the saves that they cause.
+fn put_period(trial: Trial<'_>, row: &mut Row, save: Save, requests: Cost) {
+    let saves = save.growth.map_or(1.0, |growth| requests.logged / growth);
+    if save.growth.is_some() {
+        row.detail(
+            REWRITE_INTERVAL,
+            trial.scenario.number_of("period") / 60.0 / saves,
+        );
+    }
+
+    let saves = save.cost.times(saves);
+    row.lower_is_better(CPU, requests.cpu_s + saves.cpu_s);
+    row.lower_is_better(WRITTEN, requests.written_mb + saves.written_mb);
 }

@@ -11,7 +11,8 @@ use anyhow::{Context as _, Result, ensure};
 use dovetail_testkit::process::TempDir;
 
 use super::period::SAVE_TIME;
-use super::{begin_period, is_persistent, sync_journal};
+use super::sync_journal::{self, FileStates};
+use super::{begin_period, is_persistent};
 use crate::benchmarks::common::megabytes;
 use crate::load::{Client, ReplyCounts, Request, SET, Worker, key_name};
 use crate::record::Row;
@@ -22,6 +23,8 @@ pub(crate) const LOST: &str = "acknowledged writes lost in an emulated power fai
 pub(crate) const LOST_MS: &str = "age of the oldest lost write in an emulated power failure, ms";
 pub(crate) const KEPT: &str = "max kept";
 const UNSYNCED: &str = "unsynced MB";
+/// The note of a row whose loss is unknown.
+pub(crate) const UNSEEN_WRITES: &str = "writes files without the trait Disk, so the emulated power failure cannot tell what it would lose";
 
 /// Linux writes a dirty page back by itself after about this many seconds (`vm.dirty_expire_centisecs`).
 const WRITEBACK_S: f64 = 30.0;
@@ -39,7 +42,7 @@ const CHECKED_TOGETHER: usize = 500;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Loss {
     Nothing,
-    /// The backend syncs between saves. In the worst round, it has lost the writes of so many seconds.
+    /// The backend or the kernel syncs between saves. The writes of so many seconds are lost at worst.
     SinceSync(f64),
     /// No write after the save has survived in any round, so the loss grows with the period, to so many seconds.
     SinceSave(f64),
@@ -47,11 +50,14 @@ pub(crate) enum Loss {
 }
 
 impl Loss {
-    /// Judges all rounds of a row. `None` if it has had no power failure.
+    /// Judges all rounds of a row. `None` if it has had no power failure, or one that has missed some of its files.
     pub(crate) fn of(row: &Row) -> Option<Self> {
         let worst = |label| row.metric(label)?.values.iter().copied().reduce(f64::max);
         if !is_persistent(&row.settings) {
             return Some(Self::Everything);
+        }
+        if row.has_note(UNSEEN_WRITES) {
+            return None;
         }
         if worst(LOST)? == 0.0 {
             return Some(Self::Nothing);
@@ -60,15 +66,16 @@ impl Loss {
             return Some(Self::SinceSync(worst(LOST_MS)? / 1e3));
         }
 
+        // An AOF that is never synced is rewritten too rarely for that to help.
+        if worst(UNSYNCED).is_some_and(|size| size > 0.0) {
+            return Some(Self::SinceSync(WRITEBACK_S));
+        }
+
         // A save protects nothing until it has ended, and the next one cannot begin earlier.
         let save = row.value_of(SAVE_TIME).unwrap_or_default();
-        let unsaved = row.scenario.number_of("period").max(save) + save;
-        let was_in_page_cache = worst(UNSYNCED).is_some_and(|size| size > 0.0);
-        Some(Self::SinceSave(if was_in_page_cache {
-            unsaved.min(WRITEBACK_S)
-        } else {
-            unsaved
-        }))
+        Some(Self::SinceSave(
+            row.scenario.number_of("period").max(save) + save,
+        ))
     }
 
     /// The age of the oldest lost write. `None` if it has no limit.
@@ -86,6 +93,8 @@ impl Loss {
 pub(super) struct PowerFailure {
     /// The system without the journal, for the restart.
     system: System,
+    /// Its files before the writes.
+    saved: FileStates,
     writer: Worker<Vec<Instant>>,
     /// Returns the time of the kill, and the server's files.
     killer: Worker<(Instant, TempDir)>,
@@ -106,6 +115,7 @@ impl PowerFailure {
 
         server.client()?.call(&["SET", SAVED_KEY, "1"])?;
         begin_period(trial, &server)?;
+        let saved = FileStates::of(server.directory())?;
         let request = Request::parse(SET, scenario.usize_of("bytes"))?;
         let writer = write_at_rate(server.addr, request, scenario.u32_of("rate"))?;
 
@@ -121,6 +131,7 @@ impl PowerFailure {
         });
         Ok(Self {
             system,
+            saved,
             writer,
             killer,
         })
@@ -130,7 +141,12 @@ impl PowerFailure {
     pub(super) fn finish(self, trial: Trial<'_>, row: &mut Row) -> Result<()> {
         let (failure, directory) = self.killer.finish()?;
         let acknowledged = self.writer.finish()?;
-        let discarded = sync_journal::discard_unsynced(directory.path())?;
+        let damage = sync_journal::discard_unsynced(directory.path(), &self.saved)?;
+        if damage.has_unseen_writes {
+            row.note(UNSEEN_WRITES);
+            return Ok(());
+        }
+
         let testbed = trial.testbed;
         let server = testbed.start_in(&self.system, directory, testbed.pinning.server);
         let server = server.context("restarting after the power failure")?;
@@ -151,7 +167,7 @@ impl PowerFailure {
         row.highest("max lost", lost);
         row.detail("acknowledged", acknowledged.len() as f64);
         row.highest(KEPT, kept as f64);
-        row.detail(UNSYNCED, megabytes(discarded));
+        row.detail(UNSYNCED, megabytes(damage.discarded_bytes));
         Ok(())
     }
 }
@@ -238,7 +254,7 @@ mod tests {
             ("period=60", 0.0, 0.0, 1.0, Loss::SinceSave(61.0)),
             ("period=2", 0.0, 0.0, 1.0, Loss::SinceSave(3.0)),
             ("period=2", 0.0, 0.0, 5.0, Loss::SinceSave(10.0)),
-            ("period=60", 0.0, 0.1, 1.0, Loss::SinceSave(WRITEBACK_S)),
+            ("period=2", 0.0, 0.1, 1.0, Loss::SinceSync(WRITEBACK_S)),
             ("period=60", 7.0, 0.1, 1.0, Loss::SinceSync(0.75)),
         ] {
             let mut row = row(scenario, "backend", LOST_MS, &[250.0, 750.0, 500.0]);

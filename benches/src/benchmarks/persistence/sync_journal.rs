@@ -13,6 +13,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::SystemTime;
 
 use anyhow::{Context as _, Result};
 use dovetail_base::Micros;
@@ -26,6 +27,8 @@ pub(super) const BACKEND: &str = "journaled";
 
 /// The name of the journal in the server's directory.
 const JOURNAL: &str = "syncs.journal";
+/// The file to which the test kit sends a server's messages.
+const SERVER_LOG: &str = "stdout.log";
 
 /// Adds [`BACKEND`], which is the backend `name` on a disk with a journal.
 pub(crate) fn add_to(backends: Backends, name: &str) -> Result<Backends> {
@@ -42,37 +45,64 @@ pub(crate) fn add_to(backends: Backends, name: &str) -> Result<Backends> {
     Ok(backends.with_persistence(entry)?)
 }
 
-/// Cuts each file that a dead server has written in `directory` to the length that was synced. Returns the number of
-/// discarded bytes.
-pub(super) fn discard_unsynced(directory: &Path) -> Result<u64> {
+/// What an emulated power failure has done to the files of a dead server.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Damage {
+    pub(super) discarded_bytes: u64,
+    /// Whether some file was written around the journal, so that nobody knows how much of it would have survived.
+    pub(super) has_unseen_writes: bool,
+}
+
+/// The length and the time of the last change of some files, by their paths.
+#[derive(Debug, Default)]
+pub(super) struct FileStates(BTreeMap<PathBuf, (u64, SystemTime)>);
+
+impl FileStates {
+    /// All files below `directory`, apart from the journal and the server's log.
+    pub(super) fn of(directory: &Path) -> Result<Self> {
+        let mut states = Self::default();
+        for entry in fs::read_dir(directory)? {
+            let path = entry?.path();
+            match fs::metadata(&path) {
+                // A running server may have removed it meanwhile.
+                Err(_) => {}
+                Ok(file) if file.is_dir() => states.0.extend(Self::of(&path)?.0),
+                Ok(_) if path.ends_with(JOURNAL) || path.ends_with(SERVER_LOG) => {}
+                Ok(file) => drop(states.0.insert(path, (file.len(), file.modified()?))),
+            }
+        }
+        Ok(states)
+    }
+}
+
+/// Cuts each file that a dead server has written in `directory` to the length that was synced. `saved` has the files from
+/// before the writes that can be lost.
+pub(super) fn discard_unsynced(directory: &Path, saved: &FileStates) -> Result<Damage> {
     let journal = match fs::read_to_string(directory.join(JOURNAL)) {
         // The backend has written only snapshots.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         journal => journal.context("reading the journal of fsyncs")?,
     };
     // The server may have died in the middle of the last line. It has not learned of that sync then.
     let complete = journal.rsplit_once('\n').unwrap_or_default().0;
-    let mut synced = BTreeMap::new();
+    let mut synced = BTreeMap::<u64, u64>::new();
     for line in complete.lines() {
         let (inode, len) = line.split_once(' ').unwrap_or_default();
         synced.insert(inode.parse()?, len.parse()?);
     }
-    cut_files(directory, &synced)
-}
 
-fn cut_files(directory: &Path, synced: &BTreeMap<u64, u64>) -> Result<u64> {
-    let mut discarded = 0;
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        let file = fs::metadata(&path)?;
-        if file.is_dir() {
-            discarded += cut_files(&path, synced)?;
-        } else if let Some(&len) = synced.get(&file.ino()).filter(|&&len| len < file.len()) {
-            File::options().write(true).open(&path)?.set_len(len)?;
-            discarded += file.len() - len;
+    let mut damage = Damage::default();
+    for (path, state @ (len, _)) in FileStates::of(directory)?.0 {
+        match synced.get(&fs::metadata(&path)?.ino()) {
+            Some(&synced) if synced < len => {
+                File::options().write(true).open(&path)?.set_len(synced)?;
+                damage.discarded_bytes += len - synced;
+            }
+            Some(_) => {}
+            None => damage.has_unseen_writes |= saved.0.get(&path) != Some(&state),
         }
     }
-    Ok(discarded)
+    Ok(damage)
 }
 
 #[derive(Debug)]
@@ -238,6 +268,7 @@ mod tests {
         let mut disk = JournaledDisk::new(SystemDisk::new().new_handle(), directory.path());
         disk.make_folder(&path("aof")).unwrap();
         fs::write(path("foreign"), "kept").unwrap();
+        let saved = FileStates::of(directory.path()).unwrap();
         let [never, blocking, background] = ["never", "temporary", "aof/background"].map(|name| {
             let file = disk.open(&path(name), Open::CreateNew).unwrap();
             disk.write(file, b"early").unwrap();
@@ -253,9 +284,17 @@ mod tests {
         let has_ended = || Ok(disk.take_finished_sync().is_some());
         crate::load::wait_until(timeout, "the sync has not ended", has_ended).unwrap();
 
-        assert_eq!(discard_unsynced(directory.path()).unwrap(), 20);
+        let damage = discard_unsynced(directory.path(), &saved).unwrap();
+        assert_eq!(
+            (damage.discarded_bytes, damage.has_unseen_writes),
+            (20, false)
+        );
         let left = ["never", "renamed", "aof/background", "foreign"];
         let left = left.map(|name| fs::read_to_string(path(name)).unwrap());
         assert_eq!(left, ["", "early", "early", "kept"]);
+
+        fs::write(path("foreign"), "never synced").unwrap();
+        let damage = discard_unsynced(directory.path(), &saved).unwrap();
+        assert!(damage.has_unseen_writes);
     }
 }

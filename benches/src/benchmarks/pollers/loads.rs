@@ -17,6 +17,7 @@ use crate::load::{
     ReplyCounts, Request, Requests, SET, Worker,
 };
 use crate::parameters::Scenario;
+use crate::record::over_time::OverTime;
 
 const GET: &str = "GET key:__key__";
 const SMALL_BYTES: usize = 16;
@@ -30,6 +31,8 @@ const NOISY_PIPELINE: usize = 10_000;
 #[derive(Debug)]
 pub(crate) struct Load {
     pub(crate) name: &'static str,
+    /// A few ordinary words for the line of a table, and a full description.
+    pub(crate) title: &'static str,
     pub(crate) text: &'static str,
     /// How many connections are open at a time.
     pub(crate) connections: u32,
@@ -53,19 +56,19 @@ type Neighbour = fn(Client, &AtomicBool) -> Result<u64>;
 
 #[rustfmt::skip]
 pub(crate) const LOADS: &[Load] = &[
-    Load { name: "busy", connections: 50, judged_by: CPU, shape: Shape::Gets,
+    Load { name: "busy", title: "50 busy clients", connections: 50, judged_by: CPU, shape: Shape::Gets,
         text: "50 clients send GETs, each one at a time" },
-    Load { name: "idle", connections: 901, judged_by: CPU, shape: Shape::MostlyIdle,
+    Load { name: "idle", title: "1 client among 900 idle ones", connections: 901, judged_by: CPU, shape: Shape::MostlyIdle,
         text: "one client sends GETs beside 900 idle connections" },
-    Load { name: "churn", connections: 1, judged_by: CPU, shape: Shape::Churn,
+    Load { name: "churn", title: "a connection for each request", connections: 1, judged_by: CPU, shape: Shape::Churn,
         text: "a client opens a new connection for each GET" },
-    Load { name: "large-values", connections: 8, judged_by: CPU, shape: Shape::LargeValues,
+    Load { name: "large-values", title: "values of 64 KiB", connections: 8, judged_by: CPU, shape: Shape::LargeValues,
         text: "8 clients write and read values of 64 KiB" },
-    Load { name: "fan-out", connections: 101, judged_by: CPU, shape: Shape::FanOut,
+    Load { name: "fan-out", title: "messages to 100 subscribers", connections: 101, judged_by: CPU, shape: Shape::FanOut,
         text: "a client publishes to 100 subscribers; each delivery counts as a request" },
-    Load { name: "slow-reader", connections: 2, judged_by: P99, shape: Shape::Beside(read_slowly),
+    Load { name: "slow-reader", title: "beside a slow reader", connections: 2, judged_by: P99, shape: Shape::Beside(read_slowly),
         text: "one client sends GETs while a neighbour slowly reads 16 MiB of replies" },
-    Load { name: "noisy-neighbour", connections: 2, judged_by: P99, shape: Shape::Beside(flood),
+    Load { name: "noisy-neighbour", title: "beside a bulk load", connections: 2, judged_by: P99, shape: Shape::Beside(flood),
         text: "one client sends GETs while a neighbour sends pipelines of 10,000 SETs" },
 ];
 
@@ -123,6 +126,18 @@ pub(super) struct Clients {
 }
 
 impl Clients {
+    /// Runs the load, and returns its course. `None` if each request has a connection of its own.
+    pub(super) fn run_over_time(&mut self, length: Duration) -> Result<Option<OverTime>> {
+        let begin = Instant::now();
+        if let Some(generator) = &mut self.generator {
+            generator.log.start();
+        }
+        self.run(length)?;
+
+        let generator = self.generator.as_mut();
+        Ok(generator.and_then(|generator| generator.log.finish(begin, &[])))
+    }
+
     /// Runs the load. A neighbour's requests count, because the server works on them, but their latencies do not.
     pub(super) fn run(&mut self, length: Duration) -> Result<Outcome> {
         let Some(generator) = &mut self.generator else {

@@ -6,18 +6,18 @@
 mod loads;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 
 use self::loads::Clients;
 pub(crate) use self::loads::{LOADS, Load};
 use super::common::{self, CORES, SECONDS};
-use super::replay::{self, Plan, Recording, Replay, WORKLOAD};
+use super::replay::{self, Recording, Replay, SAMPLE, WORKLOAD};
 use super::requests::CPU;
 use crate::load::Outcome;
 use crate::null::THREADS;
-use crate::parameters::{Parameter, rounded_down};
+use crate::parameters::Parameter;
 use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, Server, System};
@@ -34,6 +34,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
             .one_of(|| LOADS.iter().map(|load| load.name).collect()),
         WORKLOAD.instead_of("load"),
         SECONDS.with_default("0.12"),
+        SAMPLE,
         CORES,
     ],
     has_servers: true,
@@ -51,8 +52,8 @@ pub(crate) const WRITE_P50: &str = "p50 latency of writes, us";
 pub(crate) const WRITE_P99: &str = "p99 latency of writes, us";
 pub(crate) const CONNECTIONS: &str = "connections";
 
-/// Each server must get the same part of a recording. So `seconds` counts as a number of commands, at this rate.
-const REPLAYED_PER_SECOND: f64 = 150_000.0;
+/// The length of the run whose course the report shows.
+const SHOWN_RUN: Duration = Duration::from_millis(600);
 /// The loads have only one key, so they warm up quickly.
 const WARM_UP: Duration = Duration::from_millis(15);
 /// In a round, each server gets its `seconds` in this many parts.
@@ -78,13 +79,37 @@ fn round(round: &mut Round) -> Result<()> {
         let outcome = server.watched(|server| measure(server, run, |outcome| outcome, row))?;
         common::put_replies(row, &outcome.counts);
         Ok(())
+    })?;
+
+    let first_load = round.scenarios().remove(0);
+    add_to_first_round(round, |trial, row| {
+        if *trial.scenario == first_load
+            && let Some((mut clients, _server)) = prepare(trial, None)?
+        {
+            row.over_time = clients.run_over_time(SHOWN_RUN)?;
+        }
+        Ok(())
     })
 }
 
+/// The turns are too short to show a course over time, so the first round has a longer run for that.
+fn add_to_first_round(
+    round: &mut Round,
+    run: impl FnMut(Trial<'_>, &mut Row) -> Result<()>,
+) -> Result<()> {
+    match round.number {
+        0 => round.measure_each(run),
+        _ => Ok(()),
+    }
+}
+
 fn replay_in_turns(recording: &Arc<Recording>, round: &mut Round) -> Result<()> {
+    if let Some(missing) = recording.missing_traffic() {
+        bail!("no verdict: {missing}");
+    }
+
     let mut prepare = |trial: Trial<'_>, _: Option<(Replay, Server)>| {
-        let commands = rounded_down(REPLAYED_PER_SECOND * trial.scenario.number_of("seconds"));
-        let plan = Plan::full_speed(recording, recording.requests_within(commands));
+        let plan = replay::sample(trial, recording);
         let server = trial.start_server(&[])?;
         Ok((Replay::prepare(recording, server.addr, plan)?, server))
     };
@@ -104,6 +129,15 @@ fn replay_in_turns(recording: &Arc<Recording>, round: &mut Round) -> Result<()> 
         }
         row.detail(CONNECTIONS, recording.connections as f64);
         replay::judge(replay, &replayed, row)
+    })?;
+
+    add_to_first_round(round, |trial, row| {
+        let (mut replay, _server) = prepare(trial, None)?;
+        let begin = Instant::now();
+        replay.log.start();
+        replay.run()?;
+        row.over_time = replay.log.finish(begin, &[]);
+        Ok(())
     })
 }
 
@@ -141,12 +175,13 @@ fn measure<T>(
     let requests = outcome.requests as f64;
     let latencies = outcome.latencies.percentiles();
     row.lower_is_better(CPU, 1e6 * usage.cpu / requests);
-    row.lower_is_better(P99, latencies.p99);
+    let has_latencies = outcome.latencies.count() > 0;
+    row.lower_is_better(P99, has_latencies.then_some(latencies.p99));
     row.lower_is_better(
         SYSCALLS,
         count("poller_syscalls").map(|calls| calls / requests),
     );
-    row.detail(P50, latencies.p50);
+    row.detail(P50, has_latencies.then_some(latencies.p50));
     row.detail(
         PER_WAKEUP,
         count("poller_waits").map(|waits| requests / waits),

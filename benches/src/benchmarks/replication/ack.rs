@@ -67,26 +67,27 @@ pub(super) fn route(system: &System) -> Route {
     }
 }
 
-/// The directives that select this value of `ack`, as a user would write them.
-pub(crate) fn directives(ack: &str, replicas: usize) -> String {
-    let is_link = plugins::backends()
-        .links()
-        .iter()
-        .any(|link| link.name == ack);
+/// The lines of a configuration file that select this value of `ack`. With `wait`, the application sends WAIT besides.
+pub(crate) fn directives(ack: &str, replicas: usize) -> Vec<String> {
+    let mut links = plugins::backends().links().iter();
     match ack {
-        "async" => "`replication-mode async`".to_owned(),
-        WAIT => "`replication-mode async`, and WAIT 1 after each write".to_owned(),
-        LOG => "`replication-log URL`".to_owned(),
-        LEASE => format!(
-            "{}, `quorum-lease-ms {}`",
-            directives("quorum", replicas),
-            LEASE_OPTION[1]
-        ),
-        link if is_link => format!("`replication-link {link}`"),
-        mode => format!(
-            "`replication-mode {mode}`, `replication-copies {}`",
-            replicas + 1
-        ),
+        "async" | WAIT => owned(&["replication-mode async"]),
+        LOG => owned(&["replication-mode async", "replication-log URL"]),
+        LEASE => {
+            let mut lines = directives("quorum", replicas);
+            lines.push(format!("quorum-lease-ms {}", LEASE_OPTION[1]));
+            lines
+        }
+        link if links.any(|entry| entry.name == link) => {
+            vec![
+                "replication-mode async".to_owned(),
+                format!("replication-link {link}"),
+            ]
+        }
+        mode => vec![
+            format!("replication-mode {mode}"),
+            format!("replication-copies {}", replicas + 1),
+        ],
     }
 }
 

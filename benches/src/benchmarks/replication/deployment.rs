@@ -146,27 +146,28 @@ impl Deployment {
     }
 
     /// Promotes the replica with the largest offset, after each has got all that it can still get. `None` without replicas.
-    pub(super) fn promote(&self) -> Result<Option<Client>> {
+    pub(super) fn promote(&self) -> Result<Option<&Server>> {
         let mut replicas = Vec::new();
         for replica in &self.group.replicas {
             let mut client = replica.client()?;
             wait_until(TIMEOUT, "a replica still waits for changes", || {
                 self.is_drained(&mut client)
             })?;
-            replicas.push((offset(&mut client)?, client));
+            replicas.push((offset(&mut client)?, replica));
         }
-        let Some((_, mut best)) = replicas.into_iter().max_by_key(|(offset, _)| *offset) else {
+        let Some((_, server)) = replicas.into_iter().max_by_key(|(offset, _)| *offset) else {
             return Ok(None);
         };
 
         // The promoted server has no replicas yet, so it must not wait for any. Other servers reject the directive.
+        let mut best = server.client()?;
         best.ask(&["CONFIG", "SET", "replication-mode", "async"])?;
         best.call(&["REPLICAOF", "NO", "ONE"])?;
         if self.route == Route::Log {
             // The log accepts a new primary only when that has read all of it.
             await_publishing(&mut best)?;
         }
-        Ok(Some(best))
+        Ok(Some(server))
     }
 
     fn is_drained(&self, replica: &mut Client) -> Result<bool> {

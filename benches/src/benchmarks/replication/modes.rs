@@ -17,11 +17,11 @@ use super::ack::{self, ACK};
 use super::deployment::{Deployment, TIMEOUT};
 use super::group::Group;
 use crate::benchmarks::common::{CLIENTS, CORES, SECONDS};
-use crate::benchmarks::replay::{self, Plan, Recording, Replay, WORKLOAD};
+use crate::benchmarks::replay::{self, Recording, Replay, SAMPLE, WORKLOAD};
 use crate::load::{Acknowledged, Client, Worker, Writers, Written, wait_until, writer_key};
 use crate::measure::Latencies;
 use crate::parameters::{Parameter, Role};
-use crate::record::Row;
+use crate::record::{ReplyLog, Row};
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::Server;
 
@@ -54,6 +54,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         Parameter::integer("replicas", "2", "replicas of the primary").within(1.0, 100.0),
         CLIENTS,
         SECONDS.with_default("0.6"),
+        SAMPLE,
         CORES,
     ],
     has_servers: true,
@@ -63,6 +64,8 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
 
 pub(crate) const LATENCY: &str = "p50 write latency, ms";
 pub(crate) const READ_LATENCY: &str = "p50 read latency, ms";
+/// Only a recording has a mix of reads and writes.
+pub(crate) const MEAN_LATENCY: &str = "mean latency of all requests, ms";
 pub(crate) const LAG: &str = "p50 replica lag, ms";
 pub(crate) const LOST: &str = "acknowledged writes lost";
 pub(crate) const CPU: &str = "primary CPU us/request";
@@ -93,7 +96,8 @@ fn without_login(url: &str) -> Result<String> {
 fn round(round: &mut Round) -> Result<()> {
     let recording = replay::recording(round)?;
     ack::split_systems(round);
-    if recording.is_some() {
+    if let Some(recording) = &recording {
+        replay::ensure_writes(recording, "replication")?;
         round.systems.retain(|system| !ack::waits(system));
         ensure!(
             !round.systems.is_empty(),
@@ -151,11 +155,10 @@ fn run_recording(
     primary: &Server,
     row: &mut Row,
 ) -> Result<Costs> {
-    let length = trial.scenario.duration_of("seconds");
-    let plan = Plan::paced(recording, length, trial.scenario.number_of("rate"));
-    let mut replay = Replay::prepare(recording, primary.addr, plan.within(length * 3 / 2))?;
+    let mut replay = Replay::prepare(recording, primary.addr, replay::sample(trial, recording))?;
     let (replayed, usage) = primary.process.usage_during(|| replay.run())?;
     replay::judge(&replay, &replayed, row)?;
+    row.lower_is_better(MEAN_LATENCY, replayed.outcome.latencies.mean_micros() / 1e3);
     Ok(Costs {
         cpu: usage.cpu / replayed.outcome.requests as f64,
         writes: replayed.writes,
@@ -188,7 +191,14 @@ fn write_until_failure(
     writers.write_until(&|| begin.elapsed() >= WARM_UP)?;
 
     let answered = Arc::clone(&writers.answered);
-    let writing = Worker::start(move |stop| writers.write_until(&|| stop.load(Ordering::SeqCst)));
+    let begin = Instant::now();
+    if trial.is_first {
+        writers.log.start();
+    }
+    let writing = Worker::start(move |stop| {
+        let written = writers.write_until(&|| stop.load(Ordering::SeqCst))?;
+        Ok((written, writers.log))
+    });
     let probed = group
         .primary
         .process
@@ -202,8 +212,9 @@ fn write_until_failure(
 
     // Replies that come after this do not count, so no write counts as lost that was acknowledged after the failure.
     writing.ask_to_stop();
+    let failed_at = Instant::now();
     deployment.fail_primary()?;
-    let written = writing.finish()?;
+    let (written, mut log) = writing.finish()?;
     let (Probed { lags, reads }, usage) = probed?;
     ensure!(!has_ended_early, "the server closed a connection");
     if let Some(refusal) = &written.first_refusal {
@@ -211,14 +222,21 @@ fn write_until_failure(
     }
     ensure!(written.count > 0, "no write was acknowledged");
 
-    if let Some(mut promoted) = deployment.promote()? {
-        let lost = lost_writes(&written, &mut promoted)?;
+    let mut events = vec![(failed_at, "the primary fails")];
+    if let Some(promoted) = deployment.promote()? {
+        events.push((Instant::now(), "a replica is promoted"));
+        let lost = lost_writes(&written, &mut promoted.client()?)?;
+        if trial.is_first {
+            log = keep_writing(trial, promoted, log, length / 2)?;
+        }
         row.lower_is_better(LOST, lost);
         row.lower_is_better(LAG, median_ms(&lags));
         row.highest("max lag ms", lags.percentiles().max / 1e3);
         row.total("kills", 1.0);
         row.total("kills with loss", f64::from(lost > 0.0));
     }
+
+    row.over_time = log.finish(begin, &events);
 
     let per_second = |writes: u64| writes as f64 / written.elapsed.as_secs_f64();
     match rate {
@@ -236,6 +254,25 @@ fn write_until_failure(
         writes: written.latencies,
         reads,
     })
+}
+
+/// Sends the same load to the promoted replica, and adds its replies to `log`. That server has no replicas to wait for.
+fn keep_writing(
+    trial: Trial<'_>,
+    promoted: &Server,
+    log: ReplyLog,
+    length: Duration,
+) -> Result<ReplyLog> {
+    let (clients, rate) = (
+        trial.scenario.usize_of("clients"),
+        trial.scenario.u32_of("rate"),
+    );
+    let mut writers = Writers::connect(promoted.addr, clients, Acknowledged::ByReply, rate)?;
+    writers.log = log;
+
+    let begin = Instant::now();
+    writers.write_until(&|| begin.elapsed() >= length)?;
+    Ok(writers.log)
 }
 
 /// Every writer overwrites its own key with increasing numbers, so its loss is the last acknowledged number minus the

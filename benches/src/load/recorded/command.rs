@@ -15,8 +15,7 @@ pub(super) const SKIPPED: &[&str] = &[
     // The recording already shows their result: an aborted transaction is empty.
     "UNWATCH", "WATCH",
     // After them, a connection no longer gets exactly one reply for each command.
-    "CLIENT", "MONITOR", "PSUBSCRIBE", "PSYNC", "PUNSUBSCRIBE", "QUIT", "REPLCONF", "SSUBSCRIBE", "SUBSCRIBE",
-    "SUNSUBSCRIBE", "SYNC", "UNSUBSCRIBE",
+    "CLIENT", "MONITOR", "PSYNC", "QUIT", "REPLCONF", "SYNC",
     // The recording has no passwords.
     "AUTH", "RESET",
     // They administer the server, or reach other servers.
@@ -26,6 +25,23 @@ pub(super) const SKIPPED: &[&str] = &[
 
 pub(super) fn name_of(line: &Line) -> String {
     String::from_utf8_lossy(&line.args[0]).to_ascii_uppercase()
+}
+
+pub(crate) fn is_message(line: &Line) -> bool {
+    is(&line.args[0], "publish") || is(&line.args[0], "spublish")
+}
+
+/// Whether the command begins or ends a subscription.
+pub(crate) fn is_subscription(line: &Line) -> bool {
+    let names = [
+        "subscribe",
+        "psubscribe",
+        "ssubscribe",
+        "unsubscribe",
+        "punsubscribe",
+        "sunsubscribe",
+    ];
+    names.iter().any(|name| is(&line.args[0], name))
 }
 
 /// Makes a blocking command wait forever, and returns the timeout that it had. `None` for other commands.

@@ -5,12 +5,13 @@
 //! Not here: making a recording, which is in `advise/recorder.rs`.
 
 mod command;
+mod plan;
 mod reader;
 mod replay;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
@@ -20,6 +21,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::command::{is_message, is_subscription};
+pub(crate) use self::plan::Plan;
 pub(crate) use self::replay::{Replay, Replayed};
 use crate::report::number;
 
@@ -29,8 +32,10 @@ pub(crate) const RECORDER: &str = "recorder";
 pub(crate) const TRUNCATED: &str = " The file is truncated.";
 /// The connection for the steps that no recorded client has sent.
 const CONTROL: usize = 0;
-/// A part does not stand for its recording if their shares of writes differ by more than this factor.
-const ATYPICAL: f64 = 2.0;
+/// The poller `select` can serve this many.
+const MAX_CONNECTIONS: usize = 900;
+/// Work that a replay lacks may decide a comparison if it comes to more than one in this many requests.
+const DECISIVE_ONE_IN: u64 = 4;
 
 /// The parts of a file from `record`. Each mark is the argument of an ECHO, in JSON.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -38,10 +43,27 @@ const ATYPICAL: f64 = 2.0;
 pub(crate) enum Mark {
     /// The copies of the keys follow, each at its place among the commands that ran meanwhile.
     Copy,
-    /// The measured part follows. This many keys were not copied.
-    Start { left_out: u64 },
-    /// The server has this many keys, and has evicted this many during the recording.
-    End { keys: u64, evicted: u64 },
+    /// The measured part follows.
+    Start {
+        /// How many keys were not copied.
+        left_out: u64,
+        /// How many clients are connected, idle or not.
+        #[serde(default)]
+        connections: u64,
+    },
+    End(Totals),
+}
+
+/// What the recorded server says at the end.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Totals {
+    pub(crate) keys: u64,
+    /// The keys that it has evicted during the recording.
+    pub(crate) evicted: u64,
+    /// The reads of the measured part that have found no key. Older files lack the count.
+    pub(crate) misses: Option<u64>,
+    /// About how many messages have gone to clients whose subscriptions are older than the recording.
+    pub(crate) hidden_deliveries: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +75,8 @@ enum Action {
     Block,
     /// Ends the wait of this connection, if nothing has served it.
     Unblock(usize),
+    /// Begins or ends a subscription, on a connection whose replies and messages are read and dropped.
+    Subscribe,
     /// Restores or expires a key.
     Upkeep,
 }
@@ -66,6 +90,8 @@ struct Step {
     action: Action,
     /// This many steps, from the first on, must be done before this one is sent.
     after: usize,
+    /// Whether the client has sent it without waiting for the reply to its previous step.
+    is_pipelined: bool,
     commands: u32,
     bytes: Box<[u8]>,
 }
@@ -83,18 +109,21 @@ pub(crate) struct Recording {
     steps: Vec<Step>,
     /// The steps before this one build the initial state.
     start: usize,
-    /// The number of recorded clients, and of the connections that stand for them.
+    /// The number of recorded clients, and of the connections that stand for them and for the idle clients.
     clients: usize,
     pub(crate) connections: usize,
+    /// The connections with subscriptions, and the time by which each has had its first.
+    subscribers: BTreeSet<usize>,
+    subscribed_at: Duration,
     pub(crate) length: Duration,
-    /// How many keys the initial state lacks. `None` if the file has no initial state.
-    left_out: Option<u64>,
-    /// The figures of [`Mark::End`].
-    final_keys: Option<u64>,
-    evicted_keys: u64,
+    /// The figures of [`Mark::Start`]. `None` if the file has no initial state.
+    pub(crate) left_out: Option<u64>,
+    initial_connections: u64,
+    totals: Option<Totals>,
     has_unknown_scripts: bool,
     reads: u64,
     writes: u64,
+    messages: u64,
     /// How often each command that cannot be replayed occurs.
     pub(crate) skipped: BTreeMap<String, u64>,
 }
@@ -122,15 +151,32 @@ impl Recording {
         self.writes as f64 / self.length.as_secs_f64()
     }
 
-    /// How many requests begin within the first `commands` commands. A script can have dozens.
-    pub(crate) fn requests_within(&self, commands: u32) -> usize {
-        let mut left = commands;
-        let fitting = self.requests().take_while(|(_, step)| {
-            let fits = left > 0;
-            left = left.saturating_sub(step.commands);
-            fits
-        });
-        fitting.count()
+    /// How many keys the recorded server had at the end, if the file says so.
+    pub(crate) fn final_keys(&self) -> Option<u64> {
+        self.totals.map(|totals| totals.keys)
+    }
+
+    /// Counts blocking commands and subscriptions too.
+    pub(crate) fn requests_per_second(&self) -> f64 {
+        self.requests().count() as f64 / self.length.as_secs_f64()
+    }
+
+    /// What the replay lacks of the work on sockets, if that is enough to decide between pollers.
+    pub(crate) fn missing_traffic(&self) -> Option<&'static str> {
+        let is_decisive = |count: u64| count * DECISIVE_ONE_IN > self.reads + self.writes;
+        let hidden = self.totals.and_then(|totals| totals.hidden_deliveries);
+        if is_decisive(hidden.unwrap_or(self.messages)) {
+            return Some(
+                "the subscribers of its messages are unknown, because they subscribed before the recording. Record again, \
+                 and make them reconnect in its first seconds, for example with CLIENT KILL TYPE pubsub",
+            );
+        }
+
+        let new_clients = (self.clients as u64).saturating_sub(self.initial_connections);
+        (self.clients > MAX_CONNECTIONS / 10 && is_decisive(new_clients)).then_some(
+            "the application connects again every few requests, and a replay keeps its connections. \
+             `dovetail-bench pollers load=churn` measures such clients",
+        )
     }
 
     /// The measured requests, with their places among the steps.
@@ -139,23 +185,20 @@ impl Recording {
         measured.filter(|(_, step)| step.is_request())
     }
 
-    /// Such as "the first 12.0 of the 60.0 s of app.txt (310 reads and 95.0 writes per second) at full speed."
+    /// Such as "2 s of app.txt (310 reads and 95.0 writes per second) at its own pace."
     fn description(&self, plan: Plan) -> String {
-        let length = number(self.length.as_secs_f64());
-        let part = match self.requests().nth(plan.requests) {
-            Some((_, next)) => format!(
-                "the first {} of the {length}",
-                number(next.time.as_secs_f64())
-            ),
-            None => format!("all {length}"),
-        };
         let pace = match plan.speed {
-            Some(1.0) => "its own speed".to_owned(),
-            Some(speed) => format!("{} times its speed", number(speed)),
+            Some(1.0) => "its own pace".to_owned(),
+            Some(speed) => format!("{} times its pace", number(speed)),
             None => "full speed".to_owned(),
         };
+        let part = match plan.length {
+            Some(length) if length < self.length => format!("{} of the", length.as_secs_f64()),
+            _ => "all".to_owned(),
+        };
         let mut clauses = vec![format!(
-            "{part} s of {} ({} reads and {} writes per second) at {pace}",
+            "{part} {} s of {} ({} reads and {} writes per second) at {pace}",
+            number(self.length.as_secs_f64()),
             self.name,
             number(self.reads_per_second()),
             number(self.writes_per_second())
@@ -174,94 +217,18 @@ impl Recording {
         }
 
         let mut text = clauses.join(", ") + ".";
-        if self.left_out.is_some() && self.final_keys.is_none() {
+        if self.left_out.is_some() && self.totals.is_none() {
             text += TRUNCATED;
         }
         if self.has_unknown_scripts {
-            text += " A script counts as one request and runs as a transaction, without Lua's CPU time.";
+            text += " The file lacks the text of some scripts, so the times are too low: they leave out Lua's CPU time.";
         }
-        text.extend(self.warning_about_first(plan.requests));
+        if let Some(missing) = self.missing_traffic() {
+            text += &format!(" The times are too low: {missing}.");
+        }
+        if !plan.is_typical {
+            text += " The traffic comes in bursts, and this part is not typical: raise `sample`.";
+        }
         text
-    }
-
-    /// A sentence to append if the first `requests` have a very different share of writes than the whole recording.
-    fn warning_about_first(&self, requests: usize) -> Option<String> {
-        let count = |action| {
-            let steps = self.requests().take(requests);
-            steps.filter(|(_, step)| step.action == action).count() as u64
-        };
-        let percent = |writes: u64, reads: u64| 100.0 * writes as f64 / (writes + reads) as f64;
-        let part = percent(count(Action::Write), count(Action::Read));
-        let whole = percent(self.writes, self.reads);
-
-        let is_atypical = part > ATYPICAL * whole || whole > ATYPICAL * part;
-        is_atypical.then(|| {
-            let [part, whole] = [part, whole].map(number);
-            format!(" This part is not typical: it has {part} % writes, against {whole} % overall. Raise seconds to replay more.")
-        })
-    }
-}
-
-/// Which part of a recording is replayed, and how fast. It depends only on the recording, so all backends get the same requests.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Plan {
-    /// How many requests are replayed, from the first on. A transaction or a script is one request.
-    pub(crate) requests: usize,
-    /// How many times faster than recorded; `None` for as fast as the server answers.
-    pub(crate) speed: Option<f64>,
-    /// The most requests in flight on one connection.
-    depth: usize,
-    time_limit: Duration,
-    /// Whether latencies count from the time at which a request was due. The replay then polls, and never sleeps.
-    is_open_loop: bool,
-}
-
-impl Plan {
-    /// At most `max_requests`, as fast as the server answers.
-    pub(crate) fn full_speed(recording: &Recording, max_requests: usize) -> Self {
-        Self {
-            requests: recording.requests().take(max_requests).count(),
-            speed: None,
-            depth: 1,
-            time_limit: Duration::MAX,
-            is_open_loop: false,
-        }
-    }
-
-    /// Compresses the recording into `length`. If that takes more than `max_rate` requests per second, only its beginning is
-    /// replayed, at that rate. It is never slowed down, so `max_rate` 0 keeps the recorded pace, and a short recording ends early.
-    pub(crate) fn paced(recording: &Recording, length: Duration, max_rate: f64) -> Self {
-        let max_requests = crate::parameters::rounded_down(max_rate * length.as_secs_f64());
-        let beyond = recording.requests().nth(max_requests as usize);
-        let covered = beyond
-            .map_or(recording.length, |(_, step)| step.time)
-            .max(length);
-        let requests = recording
-            .requests()
-            .take_while(|(_, step)| step.time <= covered);
-        Self {
-            speed: Some(covered.div_duration_f64(length)),
-            depth: usize::MAX,
-            ..Self::full_speed(recording, requests.count())
-        }
-    }
-
-    /// The whole recording, each request at its recorded time divided by `speed`.
-    pub(crate) fn open_loop(recording: &Recording, speed: f64) -> Self {
-        Self {
-            speed: Some(speed),
-            depth: usize::MAX,
-            is_open_loop: true,
-            ..Self::full_speed(recording, usize::MAX)
-        }
-    }
-
-    pub(crate) fn with_depth(self, depth: usize) -> Self {
-        Self { depth, ..self }
-    }
-
-    /// Ends each run after `time_limit`, even if a slow server has not got all requests. The next run continues from there.
-    pub(crate) fn within(self, time_limit: Duration) -> Self {
-        Self { time_limit, ..self }
     }
 }

@@ -9,17 +9,20 @@ use dovetail_engine::command::options::is;
 use dovetail_engine::core::KeyUse;
 use dovetail_testkit::value::write_request;
 
-use super::command::{SKIPPED, keeps_expire_time, make_portable, name_of, take_timeout};
-use super::{Action, CONTROL, Mark, RECORDER, Recording, Step};
+use super::command::{
+    SKIPPED, is_message, is_subscription, keeps_expire_time, make_portable, name_of, take_timeout,
+};
+use super::{Action, CONTROL, MAX_CONNECTIONS, Mark, RECORDER, Recording, Step};
 use crate::trace::monitor::{Decoder, Expiry, Line, Lines, Mention};
 
-/// The poller `select` can serve this many. Further clients share the last [`SHARED_CONNECTIONS`] of them.
-const MAX_CONNECTIONS: usize = 900;
+/// Clients beyond [`MAX_CONNECTIONS`] share the last connections, this many.
 const SHARED_CONNECTIONS: usize = 100;
 /// The steps are kept in memory, so that a replay spends no time on parsing.
 const MAX_BYTES: usize = 2 << 30;
 /// An idle server notices a timeout only at its next tick, and serves the client until then.
 const TIMEOUT_DELAY: Duration = Duration::from_millis(100);
+/// MONITOR does not show pipelines. But a request that runs so soon after its client's last one has left no time for a round trip.
+const PIPELINE_GAP: Duration = Duration::from_micros(15);
 
 pub(super) fn read(input: impl BufRead) -> Result<Recording> {
     let mut lines = Lines::new(input);
@@ -51,7 +54,8 @@ pub(super) fn read(input: impl BufRead) -> Result<Recording> {
         "it has no command that can be replayed"
     );
     recording.clients = reader.clients.len();
-    recording.connections = reader.connections.len() - 1;
+    let open = usize::try_from(recording.initial_connections)?.min(MAX_CONNECTIONS);
+    recording.connections = open.max(reader.connections.len() - 1);
     // Rates must be finite.
     recording.length = recording.length.max(Duration::from_micros(1));
     Ok(recording)
@@ -73,6 +77,7 @@ struct Draft {
     keys: Vec<(u64, bool)>,
     /// Whether it keeps its order with all other steps, as FLUSHALL must.
     is_barrier: bool,
+    is_pipelined: bool,
 }
 
 impl Draft {
@@ -106,6 +111,8 @@ struct Connection {
     awaited: Option<Vec<(u64, bool)>>,
     /// The least [`Step::after`] of its next step.
     after: usize,
+    /// The Unix time at which its last command has run.
+    last_time: Option<Duration>,
 }
 
 /// The latest of some steps, as values for [`Step::after`].
@@ -202,6 +209,10 @@ impl Reader {
             self.skip(name);
             return Ok(());
         }
+        if is_subscription(&call.line) {
+            self.add_subscription(&call.line);
+            return Ok(());
+        }
         if ends_transaction && !self.transactions.contains_key(&client) {
             self.skip(format!("{name} without MULTI"));
             return Ok(());
@@ -234,22 +245,42 @@ impl Reader {
         let mark = serde_json::from_slice(&line.args[1..].concat());
         match mark.context("it has an unknown mark")? {
             Mark::Copy => self.is_copying = true,
-            Mark::Start { left_out } => {
+            Mark::Start {
+                left_out,
+                connections,
+            } => {
                 self.is_copying = false;
                 self.origin = Some(line.time);
                 self.recording = Recording {
                     start: self.recording.steps.len(),
                     steps: std::mem::take(&mut self.recording.steps),
+                    subscribers: std::mem::take(&mut self.recording.subscribers),
                     left_out: Some(left_out),
+                    initial_connections: connections,
                     ..Recording::default()
                 };
             }
-            Mark::End { keys, evicted } => {
-                self.recording.final_keys = Some(keys);
-                self.recording.evicted_keys = evicted;
-            }
+            Mark::End(totals) => self.recording.totals = Some(totals),
         }
         Ok(())
+    }
+
+    /// A subscriber gets a connection for that purpose, because messages could not be told from the replies to its other commands.
+    fn add_subscription(&mut self, line: &Line) {
+        let subscriber = format!("{} as a subscriber", line.client);
+        let has_room = self.clients.len() < MAX_CONNECTIONS - SHARED_CONNECTIONS;
+        if !has_room && !self.clients.contains_key(&subscriber) {
+            return self.skip(name_of(line));
+        }
+
+        self.run_timers(line.time);
+        let connection = self.connection_of(subscriber);
+        if self.recording.subscribers.insert(connection) {
+            self.recording.subscribed_at = self.recording.length;
+        }
+        let mut draft = Draft::on(connection);
+        draft.write(&line.args);
+        self.push(Action::Subscribe, draft);
     }
 
     fn connection_of(&mut self, client: String) -> usize {
@@ -309,6 +340,11 @@ impl Reader {
         self.unblock(connection);
 
         let mut draft = Draft::on(connection);
+        let last = &calls[calls.len() - 1];
+        let end = last.effects.last().unwrap_or(&last.line).time;
+        let previous = self.connections[connection].last_time.replace(end);
+        draft.is_pipelined = previous.is_some_and(|time| calls[0].line.time <= time + PIPELINE_GAP);
+
         let is_transaction = calls.len() > 1;
         let first = &mut calls[0].line;
         let deadline =
@@ -330,6 +366,9 @@ impl Reader {
     }
 
     fn add_call(&mut self, draft: &mut Draft, call: Call, is_in_transaction: bool) {
+        let lines = call.effects.iter().chain([&call.line]);
+        self.recording.messages += lines.filter(|line| is_message(line)).count() as u64;
+
         if self.can_send(draft, &call.line) {
             self.write(draft, call.line);
             for effect in &call.effects {
@@ -443,11 +482,15 @@ impl Reader {
         self.bytes += size_of::<Step>() + draft.bytes.len();
         self.recording.reads += u64::from(action == Action::Read);
         self.recording.writes += u64::from(action == Action::Write);
+        // A pipeline leaves in one piece.
+        let previous = self.recording.steps[self.recording.start..].last();
+        let previous = previous.filter(|step| draft.is_pipelined && step.connection == connection);
         self.recording.steps.push(Step {
-            time: self.recording.length,
+            time: previous.map_or(self.recording.length, |step| step.time),
             connection,
             action,
             after,
+            is_pipelined: draft.is_pipelined,
             commands: draft.commands,
             bytes: draft.bytes.into(),
         });

@@ -8,11 +8,13 @@ use anyhow::{Result, bail, ensure};
 use dovetail_base::Micros;
 use dovetail_testkit::value::write_request;
 
+use super::plan::Clients;
 use super::{Action, CONTROL, Plan, Recording};
 use crate::load::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
 use crate::load::replies::Scanner;
 use crate::load::{Client, Endpoint, OpenOutcome, Outcome, ReplyCounts};
 use crate::measure::{Latencies, thread_cpu_ns};
+use crate::record::ReplyLog;
 
 /// With this many steps in flight, the replay waits for replies, so that its buffers stay bounded.
 const MAX_IN_FLIGHT: usize = 100_000;
@@ -22,6 +24,8 @@ const MAX_BURST: usize = 256;
 const RESTORE_DEPTH: usize = 64;
 /// The longest sleep. After it, the replay checks its time limit.
 const MAX_SLEEP: Duration = Duration::from_millis(5);
+/// For so long after a request, a sample polls for the reply: its own wakeup would take as long as a fast server.
+const POLLING: Duration = Duration::from_micros(300);
 
 /// In a faithful replay, at most one in this many requests fails, and one in this many keys is missing or left over.
 const TOLERATED_ONE_IN: u64 = 100;
@@ -59,7 +63,7 @@ impl Replayed {
         match action {
             Action::Read => self.reads.record(latency, 1),
             Action::Write => self.writes.record(latency, 1),
-            Action::Block | Action::Unblock(_) | Action::Upkeep => {}
+            Action::Block | Action::Unblock(_) | Action::Subscribe | Action::Upkeep => {}
         }
         self.failed += u64::from(counts.errors > 0);
         self.outcome.counts.add(counts);
@@ -86,17 +90,17 @@ pub(crate) struct Replay {
     plan: Plan,
     connections: Connections,
     lanes: Vec<Lane>,
-    /// The next step to send, and the one at which the plan ends.
+    /// The next step to send.
     next: usize,
-    end: usize,
     /// The steps that are sent and not done.
     in_flight: BTreeSet<usize>,
     /// The first error on the connection that restores the keys.
     control_error: Option<String>,
+    pub(crate) log: ReplyLog,
 }
 
 impl Replay {
-    /// Brings an empty server to the recording's initial state, with ordinary commands.
+    /// Brings an empty server to the state in which the plan begins, with ordinary commands.
     pub(crate) fn prepare(
         recording: &Arc<Recording>,
         endpoint: impl Into<Endpoint>,
@@ -109,7 +113,6 @@ impl Replay {
             "a recording cannot be replayed on a cluster, or in a chosen database"
         );
 
-        let beyond = recording.requests().nth(plan.requests);
         let mut replay = Self {
             recording: Arc::clone(recording),
             connections: Connections::open(&endpoint, recording.connections + 1)?,
@@ -117,20 +120,19 @@ impl Replay {
             endpoint,
             plan,
             next: 0,
-            end: beyond.map_or(recording.steps.len(), |(index, _)| index),
             in_flight: BTreeSet::new(),
             control_error: None,
+            log: ReplyLog::default(),
         };
         replay.ask_for_ids()?;
 
         // The application's own commands may fail here, because some of them come before the copies of their keys.
-        let restoring = Plan::full_speed(recording, 0).with_depth(RESTORE_DEPTH);
-        replay.run_to(recording.start, restoring)?;
+        replay.run_to(plan.first, Plan::full_speed(recording, RESTORE_DEPTH))?;
         Ok(replay)
     }
 
     fn ask_for_ids(&mut self) -> Result<()> {
-        let blocking = self.recording.steps[..self.end]
+        let blocking = self.recording.steps[..self.plan.end]
             .iter()
             .filter(|step| step.action == Action::Block);
         let asking = BTreeSet::from_iter(blocking.map(|step| step.connection));
@@ -161,13 +163,13 @@ impl Replay {
 
     /// Replays the rest of the plan.
     pub(crate) fn run(&mut self) -> Result<Replayed> {
-        self.run_to(self.end, self.plan)
+        self.run_to(self.plan.end, self.plan)
     }
 
     /// Replays the next of `turns` equal parts of the plan.
     pub(crate) fn run_turn(&mut self, turns: u32) -> Result<Replayed> {
-        let steps = (self.end - self.recording.start).div_ceil(turns as usize);
-        self.run_to(self.end.min(self.next + steps), self.plan)
+        let steps = (self.plan.end - self.plan.first).div_ceil(turns as usize);
+        self.run_to(self.plan.end.min(self.next + steps), self.plan)
     }
 
     fn run_to(&mut self, mut end: usize, plan: Plan) -> Result<Replayed> {
@@ -179,15 +181,16 @@ impl Replay {
             .unwrap_or_default();
         let mut replayed = Replayed::default();
         let mut written = Vec::new();
+        let is_open_loop = plan.clients == Clients::OpenLoop;
         let cpu_before = thread_cpu_ns();
         let begin = Instant::now();
 
-        let mut last_event = begin;
+        let (mut last_event, mut last_request) = (begin, begin);
         // Until this time the server has held the replay back, which is no lag of the generator.
         let mut held_until = begin;
         while self.next < end || !self.in_flight.is_empty() {
             let now = Instant::now();
-            if now - begin >= plan.time_limit {
+            if now - begin >= plan.time_limit() {
                 end = self.next;
             }
 
@@ -204,7 +207,8 @@ impl Replay {
                     (sleep, held_until) = (MAX_SLEEP, now);
                     break;
                 }
-                self.write_next(if plan.is_open_loop { due } else { now });
+                self.write_next(if is_open_loop { due } else { now });
+                last_request = now;
                 written.push(step.connection);
                 replayed.outcome.requests += u64::from(step.is_request());
                 replayed
@@ -218,7 +222,8 @@ impl Replay {
             for index in written.drain(..) {
                 self.connections.send_output(index);
             }
-            if plan.is_open_loop {
+            let expects_reply = !self.in_flight.is_empty() && now < last_request + POLLING;
+            if is_open_loop || (expects_reply && plan.clients == Clients::AsRecorded) {
                 sleep = Duration::ZERO;
             } else if self.next == end && !self.in_flight.is_empty() {
                 sleep = MAX_SLEEP;
@@ -244,10 +249,11 @@ impl Replay {
     fn must_wait(&self, plan: Plan) -> bool {
         let step = &self.recording.steps[self.next];
         // Behind a long pipeline, the server could read the PING without the blocking command.
-        let depth = if step.action == Action::Block {
-            1
-        } else {
-            plan.depth
+        let depth = match plan.clients {
+            _ if step.action == Action::Block => 1,
+            Clients::AsRecorded if !step.is_pipelined => 1,
+            Clients::AsRecorded | Clients::OpenLoop => usize::MAX,
+            Clients::Pipelined(depth) => depth,
         };
         self.in_flight
             .first()
@@ -267,6 +273,7 @@ impl Replay {
             Action::Unblock(blocked) => {
                 write_request(&["CLIENT", "UNBLOCK", &self.lanes[blocked].id], output)
             }
+            Action::Subscribe => return output.extend_from_slice(&step.bytes),
             _ => output.extend_from_slice(&step.bytes),
         }
         self.lanes[step.connection].sent.push_back((index, start));
@@ -286,6 +293,8 @@ impl Replay {
                 .connections
                 .arrival_with(&mut ReplyCounts::default(), keep)?
             {
+                Some(Arrival::Replies(connection, _))
+                    if self.recording.subscribers.contains(&connection) => {}
                 Some(Arrival::Replies(connection, _)) => {
                     self.sort_replies(connection, &input, replayed)?
                 }
@@ -329,6 +338,9 @@ impl Replay {
             if connection == CONTROL && self.control_error.is_none() {
                 self.control_error.clone_from(&counts.first_error);
             }
+            if matches!(step.action, Action::Read | Action::Write) {
+                self.log.note(now, now - start, 1);
+            }
             replayed.add(step.action, now - start, counts);
         }
         Ok(())
@@ -358,16 +370,17 @@ impl Replay {
         }
 
         let recording = &self.recording;
-        let Some(original) = recording
-            .final_keys
+        let Some(totals) = recording
+            .totals
             .filter(|_| self.next == recording.steps.len())
         else {
             return Ok(None);
         };
+        let original = totals.keys;
         let keys = Client::connect(&self.endpoint)?.keys_in_all_databases()?;
         let tolerance = TOLERATED_KEYS.max(original / TOLERATED_ONE_IN);
         let least = original.saturating_sub(recording.left_out.unwrap_or(0) + tolerance);
-        let most = original + recording.evicted_keys + tolerance;
+        let most = original + totals.evicted + tolerance;
         let is_close = (least..=most).contains(&keys);
         Ok((!is_close)
             .then(|| format!("it ends with {keys} keys, and the original with {original}")))

@@ -103,23 +103,73 @@ fn timeouts_and_ttls_end_at_their_recorded_places() {
 }
 
 #[test]
-fn paced_plan_compresses_up_to_its_rate() {
-    let recording = recording(&["0 a PING", "2 a PING", "4 a PING", "8 a PING"]);
-    for (max_rate, requests, speed) in [(100.0, 4, 4.0), (1.0, 3, 2.0), (0.0, 2, 1.0)] {
-        let plan = Plan::paced(&recording, Duration::from_secs(2), max_rate);
-        assert_eq!((plan.requests, plan.speed), (requests, Some(speed)));
-    }
+fn sample_is_the_first_part_that_is_typical() {
+    let mut lines = vec!["0 a GET k"];
+    lines.extend(["3 a DEL k"; 40]);
+    lines.extend(["5 a DEL k"; 20]);
+    lines.extend(["7 a DEL k"; 20]);
+    lines.push("8 a GET k");
+    let plan = Plan::sample(&recording(&lines), Duration::from_secs(2));
+    assert_eq!((plan.first, plan.end, plan.is_typical), (41, 61, true));
+
+    lines.drain(41..81);
+    let recording = recording(&lines);
+    let text = recording.description(Plan::sample(&recording, Duration::from_secs(2)));
+    assert!(text.starts_with("2 of the 8.00 s"), "{text}");
+    assert!(text.contains("not typical"), "{text}");
 }
 
 #[test]
-fn description_names_the_part_and_warns_if_it_is_not_typical() {
-    let recording = recording(&["0 a DEL k", "2 a GET k", "4 a GET k", "8 a GET k"]);
-    let [short, long] =
-        [1, 3].map(|requests| recording.description(Plan::full_speed(&recording, requests)));
+fn only_a_recorded_pipeline_has_several_requests_in_flight() {
+    let text = r#"1.000000 [0 a] "SET" "k" "1"
+1.000002 [0 a] "SET" "k" "2"
+1.000200 [0 a] "GET" "k"
+"#;
+    let recording = Arc::new(reader::read(text.as_bytes()).unwrap());
+    let pipelined = recording.steps.iter().map(|step| step.is_pipelined);
+    assert_eq!(Vec::from_iter(pipelined), [false, true, false]);
 
-    assert!(short.starts_with("the first 2.00 of the 8.00 s"), "{short}");
-    assert!(short.contains("100 % writes, against 25.0 %"), "{short}");
-    assert!(!long.contains("not typical"), "{long}");
+    const STALL: Duration = Duration::from_millis(200);
+    let server = TestServer::start(2, |earlier| {
+        if earlier == 0 {
+            std::thread::sleep(STALL);
+        }
+    });
+    let plan = Plan::sample(&recording, Duration::from_secs(1));
+    let mut replay = Replay::prepare(&recording, server.addr, plan).unwrap();
+    let replayed = replay.run().unwrap();
+
+    // A read that was sent behind the writes would have waited for all of the run but 200 us.
+    let read = Duration::from_secs_f64(replayed.reads.percentiles().max / 1e6);
+    assert!(read + STALL / 2 < replayed.outcome.elapsed, "{replayed:?}");
+}
+
+#[test]
+fn messages_need_their_subscribers() {
+    let is_missing = |hidden: u32, others: usize| {
+        let end = format!(
+            r#"9 recorder ECHO {{\"end\":{{\"keys\":0,\"evicted\":0,\"hidden_deliveries\":{hidden}}}}}"#
+        );
+        let mut lines = vec!["1 a PUBLISH room hello"];
+        lines.extend(vec!["2 a GET k"; others]);
+        lines.push(&end);
+        recording(&lines).missing_traffic().is_some()
+    };
+    assert_eq!(
+        [(0, 0), (1, 0), (1, 9), (20, 9)].map(|(hidden, others)| is_missing(hidden, others)),
+        [false, true, false, true]
+    );
+
+    let subscribed = recording(&["1 a PSUBSCRIBE room*", "2 a PING"]);
+    let steps = subscribed.steps.iter();
+    let steps = Vec::from_iter(steps.map(|step| (step.action, step.connection)));
+    assert_eq!(steps, [(Action::Subscribe, 1), (Action::Read, 2)]);
+}
+
+#[test]
+fn idle_clients_get_connections_too() {
+    let start = r#"1 recorder ECHO {\"start\":{\"left_out\":0,\"connections\":40}}"#;
+    assert_eq!(recording(&[start, "2 a GET k"]).connections, 40);
 }
 
 #[test]
@@ -143,7 +193,7 @@ const MONITOR: &str = r#"OK
 7.000030 [5 [::1]:2] "select" "5"
 7.000040 [5 [::1]:2] "EVAL" "redis.call('incr','n')" "0"
 7.000050 [5 lua] "incr" "n"
-7.000070 [2 127.0.0.1:3] "subscribe" "news"
+7.000070 [2 127.0.0.1:3] "wait" "1" "0"
 7.000080 [2 127.0.0.1:1] "multi"
 6.000000 [2 127.0.0.1:1] "JSON.GET" "d"
 7.020010 [2 127.0.0.1:1] "exec"
@@ -154,7 +204,7 @@ fn each_client_sends_its_commands_in_order_on_its_own_connection() {
     let recording = Arc::new(reader::read(MONITOR.as_bytes()).unwrap());
     for (plan, least_millis) in [
         (Plan::open_loop(&recording, 2.0), 10),
-        (Plan::full_speed(&recording, 99), 0),
+        (Plan::full_speed(&recording, 1), 0),
     ] {
         let server = TestServer::start(3, |_| {});
         let replayed = Replay::prepare(&recording, server.addr, plan)
@@ -178,7 +228,7 @@ fn each_client_sends_its_commands_in_order_on_its_own_connection() {
 #[test]
 fn skipped_commands_are_counted_by_name() {
     let skipped = reader::read(MONITOR.as_bytes()).unwrap().skipped;
-    let names = ["EXEC without MULTI", "SUBSCRIBE", "an incomplete last line"];
+    let names = ["EXEC without MULTI", "WAIT", "an incomplete last line"];
     assert_eq!(skipped, names.map(|name| (name.to_owned(), 1)).into());
 }
 

@@ -1,28 +1,84 @@
-//! The result of one of the four comparisons, on one screen: the conclusion, one table, and the reason.
+//! The result of one of the four comparisons, for somebody who has not read the guide: the conclusion, the directives to
+//! paste, one table, and what its columns mean.
 //!
-//! Invariants: 1. an undecided result is never a recommendation; 2. a reason quotes the measured figures from which it follows;
-//! 3. an invalid row is not ranked.
-//! Not here: charts and all other metrics, which follow the screen on the HTML page.
+//! Invariants: 1. a difference that is not certain is never claimed; 2. the table has the figure that has decided;
+//! 3. an invalid row is not ranked; 4. the directives are safe to paste as they are.
+//! Not here: the other metrics, which the HTML page folds away.
 
 mod eviction;
+mod page;
 mod persistence;
 mod pollers;
 mod ranking;
 mod replication;
 
 use super::advice::wrapped;
-use super::page::Page;
-use super::{Table, number};
+use super::bars::Group;
+use super::{INVALID, Table, thousands};
 use crate::benchmarks;
 use crate::record::{Row, Section};
 use crate::server::Kind;
 
 pub(super) struct Screen {
-    conclusion: String,
-    /// The text above the table, which describes the load and gives the units.
+    advice: Advice,
+    /// The text above the table, which describes the load.
     caption: String,
     pub(super) table: Table,
-    reason: String,
+    /// The paragraphs below the table, which explain its columns and its differences.
+    explanation: Vec<String>,
+    /// The ratios with their intervals, for `--verbose` and the page.
+    intervals: Option<ranking::Intervals>,
+    /// The figures that have decided, for the large chart of the page.
+    chart: Vec<Group>,
+    /// What the charts over time show, as the end of a sentence.
+    course: &'static str,
+    /// The rows, with the names that the screen gives them.
+    rows: Vec<Row>,
+}
+
+#[derive(Debug, Default)]
+struct Advice {
+    /// Each sentence or two about one choice begins a new line.
+    conclusion: Vec<String>,
+    /// Lines of a configuration file. The first choice is active, and the others are comments.
+    directives: Vec<String>,
+    /// The systems that it recommends, beginning with the first choice.
+    choices: Vec<String>,
+}
+
+impl Advice {
+    fn without_verdict(text: impl Into<String>) -> Self {
+        Self {
+            conclusion: vec![text.into()],
+            ..Self::default()
+        }
+    }
+
+    /// Adds a choice with all its `directives`. After the first one, only those are shown that differ.
+    fn recommend(&mut self, name: &str, text: String, mut directives: Vec<String>) {
+        self.conclusion.push(text);
+        if self.choices.is_empty() {
+            self.directives = directives;
+        } else {
+            directives.retain(|line| !self.directives.contains(line));
+            let comment = format!("# For {name} instead: {}", directives.join(", "));
+            self.directives
+                .extend((!directives.is_empty()).then_some(comment));
+        }
+        self.choices.push(name.to_owned());
+    }
+
+    fn is_choice(&self, row: &Row) -> bool {
+        self.choices.contains(&row.system)
+    }
+
+    /// The row with which the others are compared: that of the first choice, or else the first.
+    fn reference<'a>(&self, rows: &'a [Row]) -> Option<&'a Row> {
+        let chosen = rows
+            .iter()
+            .find(|row| Some(&row.system) == self.choices.first());
+        chosen.or(rows.first())
+    }
 }
 
 impl Screen {
@@ -38,43 +94,97 @@ impl Screen {
     }
 
     /// The text for the terminal, which ends with the `warnings`.
-    pub(super) fn text(&self, warnings: &[String]) -> String {
-        let remarks = [&self.reason].into_iter().chain(warnings);
-        let remarks = Vec::from_iter(remarks.map(|remark| wrapped(remark))).join("\n");
+    pub(super) fn text(&self, warnings: &[String], is_verbose: bool) -> String {
+        let lines =
+            |texts: &[String]| Vec::from_iter(texts.iter().map(|text| wrapped(text))).join("\n");
+        let directives = self
+            .advice
+            .directives
+            .iter()
+            .map(|line| format!("    {line}"));
         let mut paragraphs = vec![
-            wrapped(&self.conclusion),
-            wrapped(&self.caption) + &self.table.print(),
-            remarks.trim_start().to_owned(),
+            lines(&self.advice.conclusion),
+            Vec::from_iter(directives).join("\n"),
+            wrapped(&self.caption),
+            self.table.print_figures(),
+            lines(&self.explanation),
         ];
+
+        if let Some(intervals) = self.intervals.as_ref().filter(|_| is_verbose) {
+            paragraphs.extend([wrapped(&intervals.caption), intervals.table.print_figures()]);
+        }
+        paragraphs.push(lines(warnings));
         paragraphs.retain(|paragraph| !paragraph.is_empty());
         paragraphs.join("\n\n")
     }
+}
 
-    pub(super) fn add_to(&self, page: &mut Page) {
-        page.statement("Conclusion.", &self.conclusion);
-        page.text(&self.caption);
-        page.table(&self.table);
-        page.text(&self.reason);
+/// The rows of a section. A variant of Dovetail is named by its settings, without the name of the compared `parameter`:
+/// `io_uring io-uring-multishot=no`.
+fn with_short_names(section: &Section, parameter: &str) -> Vec<Row> {
+    let prefix = format!("{parameter}=");
+    let mut rows = section.rows.clone();
+    for row in &mut rows {
+        if matches!(row.kind, Kind::Dovetail(_)) && !row.settings.is_empty() {
+            let settings = row.settings.iter();
+            let values = settings.map(|one| one.strip_prefix(&prefix).unwrap_or(one));
+            row.system = Vec::from_iter(values).join(" ");
+        }
+    }
+    rows
+}
+
+/// The lines with which the system of `row` was started, for the directives `names` and those that the user has varied.
+fn directives_of(section: &Section, row: &Row, names: &[&str]) -> Vec<String> {
+    let is_same = |other: &&Row| other.kind == row.kind && other.settings == row.settings;
+    let mut same = section.rows.iter().filter(is_same);
+    let Some(original) = same
+        .clone()
+        .find(|other| other.system == row.system)
+        .or(same.next())
+    else {
+        return Vec::new();
+    };
+
+    let varied = row
+        .settings
+        .iter()
+        .filter_map(|setting| setting.split('=').next());
+    let names = crate::record::distinct(names.iter().copied().chain(varied));
+    let lines = names
+        .into_iter()
+        .filter_map(|name| section.settings.line(&original.system, name));
+    lines.collect()
+}
+
+/// The first cell of a row's line.
+fn name_cell(row: &Row) -> String {
+    match row.invalid {
+        Some(_) => format!("{} ({INVALID})", row.system),
+        None => row.system.clone(),
     }
 }
 
-/// Names a variant of Dovetail by its settings, without the name of the compared `parameter`: `io_uring io-uring-multishot=no`.
-fn with_short_name(row: &Row, parameter: &str) -> Row {
-    let mut row = row.clone();
-    if matches!(row.kind, Kind::Dovetail(_)) && !row.settings.is_empty() {
-        let prefix = format!("{parameter}=");
-        let settings = row
-            .settings
-            .iter()
-            .map(|one| one.strip_prefix(&prefix).unwrap_or(one));
-        row.system = Vec::from_iter(settings).join(" ");
-    }
-    row
+/// Formats a measured value with two digits, or as a whole number. Further digits would differ in the next run.
+fn rounded(value: f64) -> String {
+    let decimals = match value.abs() {
+        0.0 | 9.95.. => 0,
+        0.995.. => 1,
+        0.0995.. => 2,
+        _ => 3,
+    };
+    thousands(&format!("{value:.decimals$}"))
+}
+
+/// A value with its unit, or a dash if there is none.
+fn with_unit(value: Option<f64>, unit: &str) -> String {
+    let text = |value| format!("{} {unit}", rounded(value)).trim_end().to_owned();
+    value.map_or("-".to_owned(), text)
 }
 
 /// The value of the metric `label`, or a dash if the row has none.
 fn figure(row: &Row, label: &str) -> String {
-    row.value_of(label).map_or("-".to_owned(), number)
+    with_unit(row.value_of(label), "")
 }
 
 /// Joins `names` as in "a, b and c", with `conjunction` before the last.
@@ -97,12 +207,13 @@ mod testing {
         Vec::from_iter(rounds.map(|(drift, noise)| cost * noise * f64::from(drift)))
     }
 
-    /// The `screen` of these rows, on one line.
+    /// The `screen` of these rows, with single spaces between its words.
     pub(super) fn text_of(screen: fn(&Section) -> Option<Screen>, rows: &[Row]) -> String {
         let section = Section {
             rows: rows.to_vec(),
             ..Section::default()
         };
-        screen(&section).unwrap().text(&[]).replace('\n', " ")
+        let text = screen(&section).unwrap().text(&[], false);
+        Vec::from_iter(text.split_whitespace()).join(" ")
     }
 }

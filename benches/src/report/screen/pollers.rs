@@ -1,16 +1,18 @@
 //! The screen of `pollers`: which poller to use, and which counter says why.
 
-use super::ranking::{Ranking, TOO_FEW_ROUNDS, cost_ratio, ratio_text};
-use super::{Screen, figure, listed, with_short_name};
-use crate::benchmarks::pollers::{
-    CONNECTIONS, Load, P50, P99, PER_WAKEUP, READ_P50, READ_P99, SYSCALLS, WRITE_P50, WRITE_P99,
+use super::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, cost_ratio};
+use super::{
+    Advice, Screen, directives_of, figure, listed, name_cell, rounded, with_short_names, with_unit,
 };
-use crate::benchmarks::replay;
+use crate::benchmarks::pollers::{CONNECTIONS, Load, P50, P99, PER_WAKEUP, SYSCALLS};
+use crate::benchmarks::replay::{self, RECORDED_REQUESTS};
 use crate::benchmarks::requests::CPU;
 use crate::measure::{Ratio, Verdict};
+use crate::null::THREADS;
 use crate::record::{Row, Section, distinct};
+use crate::report::bars::Group;
 use crate::report::blocks::common_parameters;
-use crate::report::{INVALID, Table, number};
+use crate::report::{INVALID, Table};
 use crate::server::Kind;
 
 /// Two counters count as different from this factor on.
@@ -18,8 +20,14 @@ const NOTABLE: f64 = 1.2;
 /// From about this many connections per request, checking them costs as much as the request. Lesson 1 measures it.
 const LONG_SCAN: f64 = 100.0;
 
-const MANY_LOADS: &str = "Server CPU time per request (p99 latency for the loads marked *): the lowest, and the others' ratios to \
-    it with their intervals. = is within 5 %, ? is undecided, and the rest is behind.";
+/// The large chart has this many loads.
+const CHARTED_LOADS: usize = 2;
+
+const THREAD_PER_CONNECTION: &str = "thread per connection";
+const ABOUT_POLLERS: &str =
+    "A poller is how the server's one thread finds out which connections have a request.";
+const ABOUT_THREADS: &str = "A thread per connection needs no poller. It only answers here and runs no commands, so a real \
+    server of that kind would cost more.";
 
 /// The rows of one load.
 struct Results {
@@ -30,44 +38,90 @@ struct Results {
 }
 
 pub(super) fn screen(section: &Section) -> Option<Screen> {
-    let common = common_parameters(section);
-    let mut loads = Vec::new();
-    for scenario in distinct(section.rows.iter().map(|row| &row.scenario)) {
-        let shown = scenario.only(|param| param == "load" || common.given(param).is_none());
-        let rows = section.rows.iter().filter(|row| row.scenario == *scenario);
-        loads.push(Results {
-            name: shown.short_name(),
-            load: Load::of(scenario),
-            rows: rows.map(|row| with_short_name(row, "poller")).collect(),
-        });
+    let mut rows = with_short_names(section, "poller");
+    for row in &mut rows {
+        if row.kind == Kind::Null(THREADS.to_owned()) {
+            THREAD_PER_CONNECTION.clone_into(&mut row.system);
+        }
+    }
+    let loads = by_load(section, &rows);
+    let all_systems = distinct(rows.iter().map(|row| row.system.as_str()));
+    let pollers = rows.iter().filter(|row| !row.kind.is_null());
+    let pollers = distinct(pollers.map(|row| row.system.as_str()));
+
+    let flaw = rows.iter().find_map(|row| row.invalid.as_ref());
+    let mut advice = Advice::default();
+    match (flaw, conclusion(&loads, &pollers)) {
+        (Some(flaw), _) if replay::caption(section).is_some() => {
+            advice = Advice::without_verdict(format!("No verdict, because {flaw}."));
+        }
+        (_, None) => advice = Advice::without_verdict(TOO_FEW_ROUNDS),
+        (_, Some((best, text))) => {
+            let row = rows.iter().find(|row| row.system == best)?;
+            advice.recommend(best, text, directives_of(section, row, &["poller"]));
+        }
     }
 
-    let rows = loads.iter().flat_map(|results| &results.rows);
-    let systems = distinct(
-        rows.filter(|row| !row.kind.is_null())
-            .map(|row| row.system.as_str()),
-    );
-    let (caption, table) = match &loads[..] {
+    let (caption, table, mut explanation) = match &loads[..] {
         [] => return None,
-        [only] => (only.caption(section), only.table()),
-        _ => (MANY_LOADS.to_owned(), summary(&loads, &systems)),
+        [only] => (only.caption(section), only.table(), only.legend()),
+        _ => (
+            format!("{ABOUT_POLLERS} Lower figures are better."),
+            summary(&loads, &all_systems),
+            Vec::new(),
+        ),
     };
+    explanation.extend(reasons(&loads, &pollers));
+    if all_systems.contains(&THREAD_PER_CONNECTION) {
+        explanation.push(ABOUT_THREADS.to_owned());
+    }
 
-    let flaw = section.rows.iter().find_map(|row| row.invalid.as_ref());
-    let conclusion = match flaw {
-        Some(flaw) if replay::caption(section).is_some() => format!("No verdict, because {flaw}."),
-        _ => conclusion(&loads, &systems),
-    };
+    let reference = &advice.reference(&rows)?.system;
     Some(Screen {
-        conclusion,
+        intervals: Some(intervals(&loads, &all_systems, reference)),
+        chart: loads
+            .iter()
+            .take(CHARTED_LOADS)
+            .map(|results| results.bars(&advice))
+            .collect(),
+        advice,
         caption,
+        course: "the first load",
         table,
-        reason: reasons(&loads, &systems),
+        explanation,
+        rows,
     })
 }
 
+fn by_load(section: &Section, rows: &[Row]) -> Vec<Results> {
+    let common = common_parameters(section);
+    let of_scenario = |scenario| {
+        let load = Load::of(scenario);
+        let varied = scenario.only(|param| param != "load" && common.given(param).is_none());
+        let mut name = vec![load.map_or("the recording", |load| load.title).to_owned()];
+        name.extend(
+            load.map(|_| varied.short_name())
+                .filter(|text| !text.is_empty()),
+        );
+        Results {
+            name: name.join(", "),
+            load,
+            rows: rows
+                .iter()
+                .filter(|row| row.scenario == *scenario)
+                .cloned()
+                .collect(),
+        }
+    };
+    distinct(rows.iter().map(|row| &row.scenario))
+        .into_iter()
+        .map(of_scenario)
+        .collect()
+}
+
 /// Recommends the system whose largest certain loss is the smallest. A count of wins would hide one large loss.
-fn conclusion(loads: &[Results], systems: &[&str]) -> String {
+/// Among equals, the first one is the server's default.
+fn conclusion<'a>(loads: &[Results], systems: &[&'a str]) -> Option<(&'a str, String)> {
     let ratios = |one: &str, other: &str| {
         Vec::from_iter(loads.iter().filter_map(|results| results.ratio(one, other)))
     };
@@ -87,7 +141,7 @@ fn conclusion(loads: &[Results], systems: &[&str]) -> String {
     complete.retain(|system| ratios(system, system).len() == loads.len());
     complete.sort_by(|one, other| worst_case(one).total_cmp(&worst_case(other)));
     let [first, _, ..] = complete[..] else {
-        return TOO_FEW_ROUNDS.to_owned();
+        return None;
     };
 
     let (mut leaders, mut behind) = (vec![first], Vec::new());
@@ -100,76 +154,115 @@ fn conclusion(loads: &[Results], systems: &[&str]) -> String {
         }
     }
 
-    let count = |other: &str, verdict| {
-        ratios(first, other)
+    let against = |other: &str| ratios(first, other);
+    let text = match leaders[1..] {
+        [] => win(first, behind[0], &against(behind[0])),
+        ref others if others.iter().any(|other| loss(first, other).is_some()) => format!(
+            "Use {first} or {}, depending on your load: `dovetail-bench record` lets you compare them on it.",
+            listed(others, "or")
+        ),
+        ref others => {
+            let mut ratios = others.iter().flat_map(|other| against(other));
+            let others = listed(others, "or");
+            if ratios.all(|ratio| ratio.verdict() == Verdict::Within) {
+                format!(
+                    "Use {first}, although {others} would do as well: the difference is below 5 %."
+                )
+            } else {
+                format!(
+                    "Use {first}: no other poller was certainly better. This run could not tell it from {others}."
+                )
+            }
+        }
+    };
+    Some((first, text))
+}
+
+/// The conclusion if `best` is ahead of all others. It has these `ratios` to the runner-up.
+fn win(best: &str, runner_up: &str, ratios: &[Ratio]) -> String {
+    if let [only] = ratios {
+        let percent = rounded(100.0 * (1.0 - only.estimate));
+        return format!("Use {best}. It did {percent} % better than the runner-up, {runner_up}.");
+    }
+
+    let count = |verdict| {
+        ratios
             .iter()
             .filter(|ratio| ratio.verdict() == verdict)
             .count()
     };
-    let rest = match behind.len() {
-        0 => String::new(),
-        1 => format!(" {} is behind.", behind[0]),
-        _ => format!(" {} are behind.", listed(&behind, "and")),
-    };
-
-    match leaders[1..] {
-        [] if loads.len() == 1 => {
-            format!("Use {first}: it is ahead of {}.", listed(&behind, "and"))
-        }
-        [] => format!(
-            "Use {first}: it has the best worst case. It is ahead of the runner-up, {}, under {} of {} loads, and behind under {}.",
-            behind[0],
-            count(behind[0], Verdict::Ahead),
-            loads.len(),
-            count(behind[0], Verdict::Behind)
-        ),
-        ref others
-            if others
-                .iter()
-                .all(|other| count(other, Verdict::Within) == loads.len()) =>
-        {
-            format!("Use {}: they are within 5 %.{rest}", listed(&leaders, "or"))
-        }
-        ref others if others.iter().any(|other| loss(first, other).is_some()) => {
-            format!(
-                "The choice between {} depends on the load, so record yours.{rest}",
-                listed(&leaders, "and")
-            )
-        }
-        _ => format!(
-            "Undecided between {}: more --rounds or a quieter machine may decide.{rest}",
-            listed(&leaders, "and")
-        ),
-    }
+    let [won, lost] = [Verdict::Ahead, Verdict::Behind].map(|verdict| match count(verdict) {
+        0 => "none".to_owned(),
+        some => some.to_string(),
+    });
+    format!(
+        "Use {best}. It beat the runner-up, {runner_up}, under {won} of {} loads, and lost under {lost}.",
+        ratios.len()
+    )
 }
 
-/// A line for each load, and a column for each system.
+/// A line for each load, and a column for each system. The loads of each deciding metric have a heading.
 fn summary(loads: &[Results], systems: &[&str]) -> Table {
-    let mut table = Table::new(&[&["load"], systems].concat());
-    for results in loads {
-        let ranking = results.ranking();
-        let mark = if results.judged_by() == P99 { " *" } else { "" };
-        let mut cells = vec![format!("{}{mark}", results.name)];
-        for system in systems {
-            let ratio = ranking.as_ref().and_then(|it| it.ratio_of(system));
-            cells.push(results.summary_cell(system, ratio));
+    let mut table = Table { rows: Vec::new() };
+    for label in distinct(loads.iter().map(Results::judged_by)) {
+        if !table.rows.is_empty() {
+            table.row(Vec::new());
         }
-        table.row(cells);
+        table.row(crate::parameters::owned(
+            &[&[heading(label)], systems].concat(),
+        ));
+
+        for results in loads.iter().filter(|results| results.judged_by() == label) {
+            let cell = |system: &&str| match results.row(system) {
+                Some(row) if row.invalid.is_some() => INVALID.to_owned(),
+                row => with_unit(row.and_then(|row| row.value_of(label)), "us"),
+            };
+            table.row(
+                [results.name.clone()]
+                    .into_iter()
+                    .chain(systems.iter().map(cell))
+                    .collect(),
+            );
+        }
     }
     table
 }
 
+fn heading(label: &str) -> &'static str {
+    match label {
+        P99 => "wait of the slowest 1 % of reads",
+        _ => "server CPU time per request",
+    }
+}
+
+fn intervals(loads: &[Results], systems: &[&str], reference: &str) -> Intervals {
+    let mut header = vec![""];
+    header.extend(systems.iter().filter(|system| **system != reference));
+
+    let mut intervals = Intervals::new(reference, &header);
+    for results in loads {
+        let cells = header[1..]
+            .iter()
+            .map(|system| Intervals::cell(results.ratio(system, reference)));
+        intervals
+            .table
+            .row([results.name.clone()].into_iter().chain(cells).collect());
+    }
+    intervals
+}
+
 /// A sentence for each reason, with all systems to which it applies.
-fn reasons(loads: &[Results], systems: &[&str]) -> String {
+fn reasons(loads: &[Results], systems: &[&str]) -> Vec<String> {
     let reason_of = |system: &&str| reason_for_largest_loss(loads, system);
-    let mut sentences = Vec::new();
-    for reason in distinct(systems.iter().filter_map(reason_of)) {
+    let sentence = |reason: String| {
         let mut names = systems.to_vec();
         names.retain(|system| reason_of(system).as_ref() == Some(&reason));
-        let verb = if names.len() == 1 { "is" } else { "are" };
-        sentences.push(format!("{} {verb} {reason}.", listed(&names, "and")));
-    }
-    sentences.join(" ")
+        format!("With {}, {reason}.", listed(&names, "and"))
+    };
+    distinct(systems.iter().filter_map(reason_of))
+        .into_iter()
+        .map(sentence)
+        .collect()
 }
 
 fn reason_for_largest_loss(loads: &[Results], system: &str) -> Option<String> {
@@ -179,11 +272,10 @@ fn reason_for_largest_loss(loads: &[Results], system: &str) -> Option<String> {
     });
     let (results, _) = losses.max_by(|(_, one), (_, other)| one.total_cmp(other))?;
 
-    let reason = results.reason(system);
-    let reason = reason.as_deref().unwrap_or("the counters do not show why");
+    let reason = results.reason(system)?;
     Some(match loads {
-        [_] => format!("behind: {reason}"),
-        _ => format!("furthest behind under {}: {reason}", results.name),
+        [_] => reason,
+        _ => format!("{reason} ({})", results.name),
     })
 }
 
@@ -206,67 +298,61 @@ impl Results {
 
     fn caption(&self, section: &Section) -> String {
         let load = match self.load {
-            Some(load) => format!("{}: {}.", self.name, load.text),
+            Some(load) => format!("In this load, {}.", load.text),
             None => replay::caption(section).unwrap_or_default().to_owned(),
         };
-        format!(
-            "{load} Times are in microseconds. CPU time and system calls are the server's, per request, and a batch is the \
-             requests of one wakeup."
-        )
-    }
-
-    /// The marked `ratio` of a system to the best one, or else its own figure.
-    fn summary_cell(&self, system: &str, ratio: Option<Ratio>) -> String {
-        if let Some(ratio) = ratio {
-            let mark = match ratio.verdict() {
-                Verdict::Within => "=",
-                Verdict::Undecided => "?",
-                Verdict::Ahead | Verdict::Behind => "",
-            };
-            return format!("{mark}{}", ratio_text(ratio));
-        }
-
-        match self.row(system) {
-            Some(row) if row.invalid.is_none() => format!("{} us", figure(row, self.judged_by())),
-            _ => INVALID.to_owned(),
-        }
+        format!("{ABOUT_POLLERS} {load}")
     }
 
     /// A line for each system.
     fn table(&self) -> Table {
-        let latencies: &[_] = match self.load {
-            Some(_) => &[("p50", P50), ("p99", P99)],
-            None => &[
-                ("read p50", READ_P50),
-                ("p99", READ_P99),
-                ("write p50", WRITE_P50),
-                ("p99", WRITE_P99),
-            ],
-        };
-        let counters = [("syscalls", SYSCALLS), ("batch", PER_WAKEUP)];
-        let columns = [&[("CPU", CPU)], latencies, &counters].concat();
-
-        let mut header = vec![""];
-        header.extend(columns.iter().map(|(heading, _)| *heading));
-        header.push(if self.judged_by() == P99 {
-            "p99 ratio"
+        let share_of_core =
+            |row: &Row| Some(row.value_of(CPU)? * row.value_of(RECORDED_REQUESTS)? / 1e4);
+        let second = if self.load.is_some() {
+            "slowest 1 %"
         } else {
-            "CPU ratio"
-        });
+            "share of a core"
+        };
 
-        let ranking = self.ranking();
-        let mut table = Table::new(&header);
+        let mut table = Table::new(&[
+            "",
+            "CPU time per request",
+            second,
+            "median latency",
+            "system calls",
+        ]);
         for row in &self.rows {
-            let mut cells = vec![row.system.clone()];
-            cells.extend(columns.iter().map(|(_, label)| figure(row, label)));
-            cells.push(match &ranking {
-                _ if row.invalid.is_some() => INVALID.to_owned(),
-                Some(ranking) if !row.kind.is_null() => ranking.cell(&row.system),
-                _ => "not ranked".to_owned(),
-            });
-            table.row(cells);
+            table.row(vec![
+                name_cell(row),
+                with_unit(row.value_of(CPU), "us"),
+                match self.load {
+                    Some(_) => with_unit(row.value_of(P99), "us"),
+                    None => with_unit(share_of_core(row), "%"),
+                },
+                with_unit(row.value_of(P50), "us"),
+                figure(row, SYSCALLS),
+            ]);
         }
         table
+    }
+
+    fn legend(&self) -> Vec<String> {
+        let decides = match self.judged_by() {
+            P99 => "The latency of the slowest 1 % of the requests decides.",
+            _ => "The server's CPU time decides.",
+        };
+        vec![format!(
+            "{decides} Latency is the time from sending a request to its reply. System calls are the server's, per request."
+        )]
+    }
+
+    fn bars(&self, advice: &Advice) -> Group {
+        let title = format!(
+            "{}: {} (us)",
+            crate::report::capital(&self.name),
+            heading(self.judged_by())
+        );
+        bars(&title, &self.rows, (self.judged_by(), 1.0), advice)
     }
 
     /// The counter that is most likely to explain why `system` is behind. It must set it apart from each system that is not behind.
@@ -292,7 +378,7 @@ impl Results {
             let stands_out = values.all(|value| value.is_some_and(|value| is_notable(own, value)));
             let best = ranking.best;
             let against = format!("against {} with {}", figure(best, label), best.system);
-            stands_out.then(|| (number(own), against))
+            stands_out.then(|| (rounded(own), against))
         };
         let is_higher = |own, other| own > NOTABLE * other;
         let is_lower = |own, other| other > NOTABLE * own;
@@ -302,14 +388,14 @@ impl Results {
         let batch = row.value_of(PER_WAKEUP)?;
         if scans(row) && !leaders.iter().copied().any(scans) && connections / batch >= LONG_SCAN {
             return Some(format!(
-                "the kernel checks all {connections} connections to find {batch:.1} requests"
+                "the kernel checks all {connections} connections each time that the server waits"
             ));
         }
 
         if self.judged_by() == P99 {
             let (own, best) = differs(PER_WAKEUP, is_higher)?;
             return Some(format!(
-                "a client waits behind {own} requests per wakeup, {best}"
+                "a client waits behind {own} other requests, {best}"
             ));
         }
 
@@ -357,16 +443,17 @@ mod tests {
     fn conclusion_and_reason_follow_the_figures() {
         let idle = ("idle", "epoll", 1.0, 0.0, 3.0);
         #[rustfmt::skip]
-        let cases: [(&[Measured], _, _); 8] = [
+        let cases: [(&[Measured], _, _); 9] = [
             (&[("busy", "ring", 0.9, 0.0, 1.0), ("busy", "poll", 1.2, 0.0, 3.0), ("busy", "select", 1.3, 0.0, 3.0)],
-                "Use ring:", "1.00 with ring. poll and select are behind: the counters do not show why."),
-            (&[("busy", "select", 1.2, 0.02, 3.0)], "Use epoll:", "the counters do not show why"),
-            (&[("busy", "ring", 0.9, 0.02, 1.0)], "Use ring:", "3.00 system calls per request, against 1.00"),
-            (&[("busy", "ring", 0.99, 0.02, 1.0)], "Use epoll or ring:", "within 5 %"),
-            (&[("busy", "ring", 0.9, 0.3, 1.0)], "Undecided between", "undecided"),
-            (&[("busy", "ring", 0.99, 0.0, 1.0), ("busy", "select", 1.5, 0.0, 2.9)], "Use epoll or", "do not show why"),
-            (&[("busy", "poll", 0.9, 0.0, 3.0), idle, ("idle", "poll", 9.0, 0.0, 3.0)], "Use epoll:", "all 901 connections"),
-            (&[("busy", "ring", 0.8, 0.05, 3.0), idle, ("idle", "ring", 1.25, 0.05, 3.0)], "The choice", "depends"),
+                "Use ring. It did 10 % better than the runner-up, epoll.", "With epoll, the server makes"),
+            (&[("busy", "select", 1.2, 0.02, 3.0)], "Use epoll.", "CPU time decides"),
+            (&[("busy", "ring", 0.9, 0.02, 1.0)], "Use ring.", "3.0 system calls per request, against 1.0"),
+            (&[("busy", "ring", 0.99, 0.02, 1.0)], "Use epoll, although ring", "below 5 %"),
+            (&[("busy", "ring", 0.9, 0.3, 1.0)], "Use epoll: no other poller was certainly better", "could not tell it from ring"),
+            (&[("busy", "ring", 0.99, 0.0, 1.0), ("busy", "select", 1.5, 0.0, 2.9)], "Use epoll, although ring", "select"),
+            (&[("busy", "poll", 0.9, 0.0, 3.0), idle, ("idle", "poll", 9.0, 0.0, 3.0)], "Use epoll.", "all 901 connections"),
+            (&[("busy", "poll", 1.5, 0.0, 3.0), idle, ("idle", "poll", 1.0, 0.0, 3.0)], "Use epoll.", "1 of 2 loads, and lost under none"),
+            (&[("busy", "ring", 0.8, 0.05, 3.0), idle, ("idle", "ring", 1.25, 0.05, 3.0)], "Use ", "depending on your load"),
         ];
         for (others, start, part) in cases {
             let text = text(10, &[&[EPOLL], others].concat());

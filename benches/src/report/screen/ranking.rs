@@ -1,11 +1,13 @@
 //! Ranks the systems of one scenario by one metric, round by round.
 
-use crate::measure::{Ratio, Verdict};
+use super::Advice;
+use crate::measure::{EQUAL_RATIO, Ratio, Verdict};
 use crate::record::{MetricKind, Row};
-use crate::report::number;
+use crate::report::bars::{Bar, Group};
+use crate::report::{Table, number};
 
 pub(super) const TOO_FEW_ROUNDS: &str =
-    "No verdict: that needs two backends with five valid rounds.";
+    "No verdict: that takes at least two backends and five rounds.";
 
 /// How many times worse `row` is than `reference` in the metric `label`. `None` if one is invalid or has too few rounds.
 pub(super) fn cost_ratio(row: &Row, reference: &Row, label: &str) -> Option<Ratio> {
@@ -19,8 +21,95 @@ pub(super) fn cost_ratio(row: &Row, reference: &Row, label: &str) -> Option<Rati
     }
 }
 
+/// Whether `row` is certainly better than `other` in the metric `label`, and by more than 5 %.
+pub(super) fn is_ahead(row: &Row, other: &Row, label: &str) -> bool {
+    let is_notable =
+        |ratio: Ratio| ratio.verdict() == Verdict::Ahead && ratio.estimate * EQUAL_RATIO < 1.0;
+    cost_ratio(row, other, label).is_some_and(is_notable)
+}
+
+/// The bars of the metric `label`, multiplied by `factor`. Those of the recommended systems have a colour.
+pub(super) fn bars(
+    title: &str,
+    rows: &[Row],
+    (label, factor): (&str, f64),
+    advice: &Advice,
+) -> Group {
+    let bar = |row: &Row| {
+        let values = &row.metric(label).filter(|_| row.invalid.is_none())?.values;
+        Some(Bar::of_rounds(
+            &row.system,
+            values,
+            factor,
+            advice.is_choice(row),
+        ))
+    };
+    Group {
+        title: title.to_owned(),
+        note: String::new(),
+        scale: None,
+        bars: rows.iter().filter_map(bar).collect(),
+    }
+}
+
+/// The ratios of all systems to one reference, with their intervals.
+pub(super) struct Intervals {
+    pub(super) caption: String,
+    pub(super) table: Table,
+}
+
+impl Intervals {
+    /// A table with this `header`, whose cells come from [`Self::cell`].
+    pub(super) fn new(reference: &str, header: &[&str]) -> Self {
+        Self {
+            caption: format!(
+                "Each figure divided by that of {reference} in the same round, with its confidence interval. A question mark \
+                 means that the interval allows both no difference and one of more than 5 %."
+            ),
+            table: Table::new(header),
+        }
+    }
+
+    /// A line for each row but the reference of the `advice`, and a column for each pair of a heading and a label.
+    pub(super) fn of(rows: &[Row], advice: &Advice, columns: &[(&str, &str)]) -> Option<Self> {
+        let reference = advice.reference(rows)?;
+        let columns = Vec::from_iter(
+            columns
+                .iter()
+                .filter(|(_, label)| reference.metric(label).is_some()),
+        );
+        let header = Vec::from_iter(
+            [""].into_iter()
+                .chain(columns.iter().map(|(heading, _)| *heading)),
+        );
+
+        let mut intervals = Self::new(&reference.system, &header);
+        for row in rows.iter().filter(|row| row.system != reference.system) {
+            let cells = columns
+                .iter()
+                .map(|(_, label)| Self::cell(cost_ratio(row, reference, label)));
+            intervals
+                .table
+                .row([row.system.clone()].into_iter().chain(cells).collect());
+        }
+        Some(intervals)
+    }
+
+    pub(super) fn cell(ratio: Option<Ratio>) -> String {
+        match ratio {
+            // The reference has none of this cost.
+            Some(ratio) if ratio.high > 1e6 => "more".to_owned(),
+            Some(ratio) if ratio.verdict() == Verdict::Undecided => {
+                format!("{}?", ratio_text(ratio))
+            }
+            Some(ratio) => ratio_text(ratio),
+            None => "-".to_owned(),
+        }
+    }
+}
+
 /// Formats a ratio with its interval: `1.12 (1.08-1.15)`.
-pub(super) fn ratio_text(ratio: Ratio) -> String {
+fn ratio_text(ratio: Ratio) -> String {
     let [estimate, low, high] = [ratio.estimate, ratio.low, ratio.high].map(|value| {
         if value < 1.0 {
             format!("{value:.2}")
@@ -68,17 +157,5 @@ impl<'a> Ranking<'a> {
             .iter()
             .filter(|(_, ratio)| ratio.verdict() == verdict);
         found.map(|(row, _)| row.system.as_str()).collect()
-    }
-
-    /// The ratio and the verdict of `system`, for a table.
-    pub(super) fn cell(&self, system: &str) -> String {
-        match self.ratio_of(system) {
-            Some(ratio) => format!("{} {}", ratio_text(ratio), ratio.verdict().text()),
-            None if system != self.best.system => "-".to_owned(),
-            None if self.with_verdict(Verdict::Behind).len() == self.others.len() => {
-                "1.00 ahead".to_owned()
-            }
-            None => "1.00 reference".to_owned(),
-        }
     }
 }

@@ -2,29 +2,44 @@
 //!
 //! Invariant: a mode counts as safe only if its shard is linearizable. A few failures without a loss prove nothing.
 
-use super::ranking::{TOO_FEW_ROUNDS, cost_ratio, ratio_text};
-use super::{Screen, figure, listed, with_short_name};
-use crate::benchmarks::replay::{self, RECORDED_WRITES};
+use super::ranking::{Intervals, TOO_FEW_ROUNDS, bars, cost_ratio, is_ahead};
+use super::{Advice, Screen, figure, listed, name_cell, rounded, with_short_names, with_unit};
+use crate::benchmarks::replay::{self, WORKLOAD};
 use crate::benchmarks::replication::ack;
 use crate::benchmarks::replication::modes::{
-    CPU, LAG, LATENCY, LINEARIZABLE, LOST, READ_LATENCY, UNDELAYED,
+    LAG, LATENCY, LINEARIZABLE, LOST, MEAN_LATENCY, READ_LATENCY, UNDELAYED,
 };
 use crate::measure::Verdict;
 use crate::parameters::Scenario;
-use crate::plugins::{LEASE, LOG};
+use crate::plugins::{LEASE, LOG, WAIT};
 use crate::record::{Row, Section, distinct};
-use crate::report::{INVALID, Table, number};
+use crate::report::Table;
 use crate::server::Kind;
 
-const COLUMNS: [(&str, &str); 4] = [
-    ("write ms", LATENCY),
-    ("read ms", READ_LATENCY),
-    ("lag ms", LAG),
-    ("CPU us", CPU),
-];
+const WRITE: (&str, &str) = ("write (ms)", LATENCY);
+const READ: (&str, &str) = ("read (ms)", READ_LATENCY);
+const BUILT_IN_COLUMNS: [(&str, &str); 3] = [WRITE, READ, ("replica lag (ms)", LAG)];
+/// The lag comes from the benchmark's own writes, so a recording has none.
+const RECORDED_COLUMNS: [(&str, &str); 3] = [WRITE, READ, ("average request (ms)", MEAN_LATENCY)];
 
-/// A lease trusts the clocks. That is worth the risk only if reads take at most this share of their time without one.
-const LEASE_READ_RATIO_MAX: f64 = 0.5;
+/// When each mode acknowledges a write.
+const MODES: [(&str, &str); 6] = [
+    ("async", "async replies before any replica has the write"),
+    (
+        "quorum",
+        "quorum waits for a majority of the servers, also in reads",
+    ),
+    ("all", "all waits for every server, and stops if one fails"),
+    (
+        LEASE,
+        "lease is quorum, but trusts the clocks so that most reads need not wait",
+    ),
+    (WAIT, "wait is async with the command WAIT after each write"),
+    (
+        LOG,
+        "log is async through a message broker, for many or distant readers",
+    ),
+];
 
 /// The modes for the two needs.
 #[derive(Clone, Copy)]
@@ -42,17 +57,40 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         return None;
     }
 
-    let rows = Vec::from_iter(section.rows.iter().map(|row| with_short_name(row, "ack")));
+    let rows = with_short_names(section, "ack");
     let candidates = rows.iter().filter(|row| is_candidate(row));
     let choice = Choice {
         safe: best(candidates.clone().filter(|row| is_safe(row)), "quorum"),
         fast: best(candidates.filter(|row| !is_safe(row)), "async"),
     };
+    let advice = advice(&rows, choice);
+
+    let mut columns = match scenario.given(WORKLOAD.name) {
+        Some(_) => RECORDED_COLUMNS.to_vec(),
+        None => BUILT_IN_COLUMNS.to_vec(),
+    };
+    columns.retain(|(_, label)| {
+        *label != READ_LATENCY || rows.iter().any(|row| row.metric(label).is_some())
+    });
+    let chart = match scenario.given(WORKLOAD.name) {
+        Some(_) => vec![("Time of an average request (ms)", MEAN_LATENCY)],
+        None => vec![
+            ("Time of a write (ms)", LATENCY),
+            ("Time of a read (ms)", READ_LATENCY),
+        ],
+    };
     Some(Screen {
-        conclusion: conclusion(&rows, choice),
-        caption: caption(section, scenario, &rows),
-        table: table(&rows, choice.fast.or(choice.safe)),
-        reason: reason(&rows, choice, scenario),
+        caption: caption(section, scenario),
+        course: "the benchmark's own writes around the failure. The promoted server has no replicas to wait for",
+        table: table(&rows, &columns),
+        explanation: explanation(&rows),
+        intervals: Intervals::of(&rows, &advice, &columns),
+        chart: chart
+            .iter()
+            .map(|(title, label)| bars(title, &rows, (label, 1.0), &advice))
+            .collect(),
+        advice,
+        rows,
     })
 }
 
@@ -60,17 +98,13 @@ fn has_ack(row: &Row, ack: &str) -> bool {
     row.settings.contains(&format!("ack={ack}"))
 }
 
-fn has_note(row: &Row, note: &str) -> bool {
-    row.notes.iter().any(|own| own == note)
-}
-
 /// Whether the mode has enough valid failures, on the same network as the others.
 fn is_candidate(row: &Row) -> bool {
-    row.kind != Kind::Peer && cost_ratio(row, row, LOST).is_some() && !has_note(row, UNDELAYED)
+    row.kind != Kind::Peer && cost_ratio(row, row, LOST).is_some() && !row.has_note(UNDELAYED)
 }
 
 fn is_safe(row: &Row) -> bool {
-    has_note(row, LINEARIZABLE) && mean_loss(row) == Some(0.0)
+    row.has_note(LINEARIZABLE) && mean_loss(row) == Some(0.0)
 }
 
 /// The median would hide a loss in a few of the failures.
@@ -79,182 +113,192 @@ fn mean_loss(row: &Row) -> Option<f64> {
     Some(losses.iter().sum::<f64>() / losses.len() as f64)
 }
 
-fn verdict(row: &Row, reference: &Row, label: &str) -> Option<Verdict> {
-    Some(cost_ratio(row, reference, label)?.verdict())
+/// The figure in which `row` is faster than `other`. For a recording, only the mix of its reads and writes counts.
+fn gain(row: &Row, other: &Row) -> Option<&'static str> {
+    let labels: &[_] = match row.metric(MEAN_LATENCY) {
+        Some(_) => &[MEAN_LATENCY],
+        None => &[LATENCY, READ_LATENCY],
+    };
+    let loses = labels.iter().any(|label| is_ahead(other, row, label));
+    labels
+        .iter()
+        .copied()
+        .find(|label| !loses && is_ahead(row, other, label))
 }
 
-/// The `usual` mode, unless another one is ahead of it in a latency, and behind in nothing.
+/// The `usual` mode, unless another one is faster, and neither lags nor loses more.
 fn best<'a>(rows: impl Iterator<Item = &'a Row>, usual: &str) -> Option<&'a Row> {
     let mut rows = Vec::from_iter(rows);
     rows.sort_by_key(|row| !has_ack(row, usual));
     rows.into_iter().reduce(|best, row| {
-        let is = |wanted, label| verdict(row, best, label) == Some(wanted);
-        let gains = if has_ack(row, LEASE) {
-            cost_ratio(row, best, READ_LATENCY)
-                .is_some_and(|ratio| ratio.high <= LEASE_READ_RATIO_MAX)
-        } else {
-            is(Verdict::Ahead, LATENCY) || is(Verdict::Ahead, READ_LATENCY)
-        };
-        let mut costs = [LATENCY, READ_LATENCY, LAG, LOST].into_iter();
+        let mut costs = [LAG, LOST].into_iter();
         // `all` is behind in availability, which is not measured here.
-        let loses = has_ack(row, "all") || costs.any(|label| is(Verdict::Behind, label));
-        if gains && !loses { row } else { best }
+        let loses =
+            has_ack(row, "all") || (!is_safe(row) && costs.any(|label| is_ahead(best, row, label)));
+        if gain(row, best).is_some() && !loses {
+            row
+        } else {
+            best
+        }
     })
 }
 
-fn conclusion(rows: &[Row], choice: Choice<'_>) -> String {
+/// Such as "a read takes 0.1 ms instead of 2.3".
+fn contrast(row: &Row, other: &Row, label: &str) -> String {
+    let request = match label {
+        MEAN_LATENCY => "an average request",
+        READ_LATENCY => "a read",
+        _ => "a write",
+    };
+    format!(
+        "{request} takes {} ms instead of {}",
+        figure(row, label),
+        figure(other, label)
+    )
+}
+
+fn advice(rows: &[Row], choice: Choice<'_>) -> Advice {
     // The invalid mode might have been the right one.
     if rows.iter().any(|row| row.invalid.is_some()) {
-        return "No verdict: some results are invalid, for the reasons below.".to_owned();
+        return Advice::without_verdict(
+            "No verdict: some results are invalid, for the reasons below.",
+        );
     }
-
-    let for_safety = |safe: &Row| {
-        format!(
-            "Use {} if no acknowledged write may be lost.",
-            with_directives(safe)
-        )
-    };
-    match (choice.safe, choice.fast) {
-        (Some(safe), Some(fast)) => {
-            let name = &fast.system;
-            let for_speed = match verdict(fast, safe, LATENCY) {
-                Some(Verdict::Ahead) => {
-                    format!("Use {} if latency matters more.", with_directives(fast))
-                }
-                Some(Verdict::Within | Verdict::Behind) => format!("{name} writes no faster."),
-                Some(Verdict::Undecided) | None => {
-                    format!("Whether {name} writes faster is undecided.")
-                }
-            };
-            format!("{} {for_speed}", for_safety(safe))
-        }
-        (Some(safe), None) => for_safety(safe),
-        (None, Some(_)) => {
-            "None of these modes guarantees that an acknowledged write survives.".to_owned()
-        }
-        (None, None) => TOO_FEW_ROUNDS.to_owned(),
-    }
-}
-
-/// The name of a mode, and how to configure it.
-fn with_directives(row: &Row) -> String {
-    let replicas = row.scenario.usize_of("replicas");
-    match row.settings.iter().find_map(|one| one.strip_prefix("ack=")) {
-        Some(mode) => format!("{} ({})", row.system, ack::directives(mode, replicas)),
-        None => row.system.clone(),
-    }
-}
-
-fn caption(section: &Section, scenario: &Scenario, rows: &[Row]) -> String {
-    let [rate, replicas, delay] = ["rate", "replicas", "delay"].map(|name| scenario.text_of(name));
-    let mut text = match replay::caption(section) {
-        Some(replayed) => {
-            format!("{replayed} Lag and loss are for {rate} SETs per second afterwards.")
-        }
-        None => format!("{rate} SETs per second until the primary's machine fails."),
-    };
-    text += &format!(
-        " {replicas} replicas, {delay} ms per hop. Times are medians, CPU is the primary's per request, and lost is \
-         acknowledged writes per failure."
-    );
-    if rows.iter().any(|row| has_note(row, UNDELAYED)) {
-        text += " * has no added delay, so its lag and loss do not compare.";
-    }
-    if rows.iter().any(|row| row.metric(LOST).is_none()) {
-        text += " A link without a lag has no replicas: no server can follow it.";
-    }
-    text
-}
-
-fn name(row: &Row) -> String {
-    let broker = match row.scenario.given("broker") {
-        _ if !has_ack(row, LOG) => "",
-        Some(_) => " (real broker)",
-        None => " (emulated broker)",
-    };
-    let mark = if has_note(row, UNDELAYED) { " *" } else { "" };
-    format!("{}{broker}{mark}", row.system)
-}
-
-fn loss(row: &Row) -> String {
-    mean_loss(row).map_or("-".to_owned(), number)
-}
-
-fn table(rows: &[Row], reference: Option<&Row>) -> Table {
-    let headings = COLUMNS.map(|(heading, _)| heading);
-    let mut table = Table::new(&[&["ack"][..], &headings, &["lost", "write ratio"]].concat());
-    for row in rows {
-        let mut cells = vec![name(row)];
-        cells.extend(COLUMNS.map(|(_, label)| figure(row, label)));
-        cells.push(loss(row));
-
-        let ratio = reference.and_then(|reference| cost_ratio(row, reference, LATENCY));
-        cells.push(match ratio {
-            _ if row.invalid.is_some() => INVALID.to_owned(),
-            _ if reference == Some(row) => "1.00 reference".to_owned(),
-            Some(ratio) => format!("{} {}", ratio_text(ratio), ratio.verdict().text()),
-            None => "-".to_owned(),
+    let Some(safe) = choice.safe else {
+        return Advice::without_verdict(match choice.fast {
+            Some(_) => "None of these modes guarantees that an acknowledged write survives.",
+            None => TOO_FEW_ROUNDS,
         });
+    };
+
+    let mut advice = Advice::default();
+    let text = format!("Use {} if no acknowledged write may be lost.", safe.system);
+    advice.recommend(&safe.system, text, directives(safe));
+    if let Some(quorum) = rows.iter().find(|row| has_ack(row, "quorum"))
+        && let Some(label) = gain(safe, quorum)
+    {
+        let mut text = format!(
+            "It is faster than quorum: {}.",
+            contrast(safe, quorum, label)
+        );
+        if has_ack(safe, LEASE) {
+            text += " It needs clocks that run at a steady rate.";
+        }
+        advice.conclusion.push(text);
+    }
+
+    let Some(fast) = choice.fast else {
+        return advice;
+    };
+    let name = &fast.system;
+    let label = if fast.metric(MEAN_LATENCY).is_some() {
+        MEAN_LATENCY
+    } else {
+        LATENCY
+    };
+    match cost_ratio(fast, safe, label).map(crate::measure::Ratio::verdict) {
+        Some(Verdict::Ahead) => {
+            let risk = match mean_loss(fast) {
+                Some(0.0) => "nothing guarantees that a write survives a failure".to_owned(),
+                _ => format!("a failure of the primary loses {}", loss(fast)),
+            };
+            let text = format!(
+                "Use {name} if speed matters more: {}, but {risk}.",
+                contrast(fast, safe, label)
+            );
+            advice.recommend(name, text, directives(fast));
+        }
+        _ => advice
+            .conclusion
+            .push(format!("This run did not show that {name} is any faster.")),
+    }
+    advice
+}
+
+fn directives(row: &Row) -> Vec<String> {
+    let mode = row.settings.iter().find_map(|one| one.strip_prefix("ack="));
+    mode.map_or(Vec::new(), |mode| {
+        ack::directives(mode, row.scenario.usize_of("replicas"))
+    })
+}
+
+fn caption(section: &Section, scenario: &Scenario) -> String {
+    let [rate, replicas, delay] = ["rate", "replicas", "delay"].map(|name| scenario.text_of(name));
+    let load = match replay::caption(section) {
+        Some(replayed) => replayed.to_owned(),
+        None => format!("Clients sent {rate} writes per second."),
+    };
+    format!(
+        "{load} The primary had {replicas} replicas, each {delay} ms away (`delay` changes that). Then its machine failed, \
+         and a replica took over."
+    )
+}
+
+/// What a failure takes. For a recording it is a time, because the benchmark has found it with writes at another rate.
+fn loss(row: &Row) -> String {
+    let milliseconds = |writes| 1e3 * writes / row.scenario.number_of("rate");
+    match mean_loss(row) {
+        None => "-".to_owned(),
+        Some(0.0) => "nothing".to_owned(),
+        Some(writes) if row.scenario.given(WORKLOAD.name).is_some() => {
+            format!("{} ms of writes", rounded(milliseconds(writes)))
+        }
+        writes => with_unit(writes, "writes"),
+    }
+}
+
+fn table(rows: &[Row], columns: &[(&str, &str)]) -> Table {
+    let mut header = vec![""];
+    header.extend(columns.iter().map(|(heading, _)| *heading));
+    header.push("the failure lost");
+
+    let mut table = Table::new(&header);
+    for row in rows {
+        let mut cells = vec![name_cell(row)];
+        cells.extend(columns.iter().map(|(_, label)| figure(row, label)));
+        cells.push(loss(row));
         table.row(cells);
     }
     table
 }
 
-fn reason(rows: &[Row], choice: Choice<'_>, scenario: &Scenario) -> String {
-    let with_ack = |ack| {
-        rows.iter()
-            .find(|row| has_ack(row, ack) && is_candidate(row))
+fn explanation(rows: &[Row]) -> Vec<String> {
+    let is_measured = |ack: &str| rows.iter().any(|row| has_ack(row, ack));
+    let modes = MODES.iter().filter(|(ack, _)| is_measured(ack));
+    let modes = Vec::from_iter(modes.map(|(_, text)| format!("{text}."))).join(" ");
+
+    let mut columns =
+        "The times of a write and of a read are medians, from sending it to its reply.".to_owned();
+    if rows[0].scenario.given(WORKLOAD.name).is_none() {
+        columns += " The lag is the time until a replica has a write.";
+    }
+    let mut remark = |applies: &dyn Fn(&Row) -> bool, text: &str| {
+        let names = Vec::from_iter(
+            rows.iter()
+                .filter(|row| applies(row))
+                .map(|row| row.system.as_str()),
+        );
+        if !names.is_empty() {
+            columns += &format!(" {} {text}.", listed(&names, "and"));
+        }
     };
-    let mut sentences = Vec::new();
-
-    if let Some(safe) = choice.safe {
-        let (name, write) = (&safe.system, figure(safe, LATENCY));
-        sentences.push(format!(
-            "{name} waits {write} ms for replicas, and loses nothing."
-        ));
-        if has_ack(safe, LEASE)
-            && let Some(quorum) = with_ack("quorum")
-        {
-            let [own, other] = [safe, quorum].map(|row| figure(row, READ_LATENCY));
-            sentences.push(format!(
-                "It reads in {own} ms and quorum in {other}, but it needs steady clocks."
-            ));
-        }
-    }
-
-    if let Some(fast) = choice.fast {
-        let (name, write, lost) = (&fast.system, figure(fast, LATENCY), loss(fast));
-        let recorded = fast.value_of(RECORDED_WRITES).zip(mean_loss(fast));
-        let scaled = recorded.map_or(String::new(), |(rate, lost)| {
-            let expected = number(lost * rate / scenario.number_of("rate"));
-            format!(" (about {expected} at the recorded rate)")
-        });
-        sentences.push(format!(
-            "{name} replies in {write} ms, and loses {lost} writes{scaled}."
-        ));
-
-        if let Some(log) = with_ack(LOG)
-            && verdict(log, fast, LAG) == Some(Verdict::Behind)
-        {
-            let [own, other] = [log, fast].map(|row| figure(row, LAG));
-            sentences.push(format!(
-                "The log is for many or distant readers: its batches and second hop raise the lag from {other} to {own} ms."
-            ));
-        }
-    }
-
-    let is_lucky = |row: &&Row| is_candidate(row) && !is_safe(row) && mean_loss(row) == Some(0.0);
-    let lucky = Vec::from_iter(rows.iter().filter(is_lucky).map(|row| row.system.as_str()));
-    if !lucky.is_empty() {
-        let names = listed(&lucky, "and");
-        sentences.push(format!(
-            "{names} lost nothing here, but without a guarantee."
-        ));
-    }
-    if with_ack("all").is_some() {
-        sentences.push("all stops if any server fails.".to_owned());
-    }
-    sentences.join(" ")
+    remark(
+        &|row| !is_safe(row) && mean_loss(row) == Some(0.0),
+        "lost nothing here, but without a guarantee",
+    );
+    remark(
+        &|row| has_ack(row, LOG) && row.scenario.given("broker").is_none(),
+        "ran with an emulated broker",
+    );
+    remark(
+        &|row| row.has_note(UNDELAYED),
+        "had no added delay, so its lag and loss do not compare",
+    );
+    remark(
+        &|row| row.metric(LOST).is_none(),
+        "had no replicas, because no server can follow that link",
+    );
+    vec![modes, columns]
 }
 
 #[cfg(test)]
@@ -288,17 +332,28 @@ mod tests {
     fn conclusion_and_reason_follow_the_figures() {
         #[rustfmt::skip]
         let cases = [
-            (("all", [1.8, 2.0, 1.0, 0.0]), "Use quorum", "async replies in 0.100 ms, and loses 2.00 writes"),
-            ((LEASE, [2.0, 1.8, 1.0, 0.0]), "Use quorum", "Use async (`replication-mode async`)"),
-            ((LEASE, [2.0, 0.1, 1.0, 0.0]), "Use lease", "(`replication-mode quorum`, `replication-copies 3`, `quorum-lease-ms 500`)"),
-            ((LEASE, [2.0, 0.1, 1.0, 0.0]), "Use lease", "reads in 0.100 ms and quorum in 2.00"),
+            (("all", [1.8, 2.0, 1.0, 0.0]), "Use quorum", "a write takes 0.10 ms instead of 2.0, but a failure of the primary loses 2.0 writes"),
+            ((LEASE, [2.0, 2.0, 1.0, 0.0]), "Use quorum", "# For async instead: replication-mode async"),
+            ((LEASE, [2.0, 0.1, 1.0, 0.0]), "Use lease", "replication-mode quorum replication-copies 3 quorum-lease-ms 500"),
+            ((LEASE, [2.0, 0.1, 1.0, 0.0]), "Use lease", "a read takes 0.10 ms instead of 2.0. It needs clocks"),
             (("wait", [1.5, 0.1, 1.0, 0.0]), "Use quorum", "wait lost nothing here, but without a guarantee"),
-            ((LOG, [0.05, 0.1, 5.0, 7.0]), "Use async", "log (emulated broker)"),
-            (("mine", [0.05, 0.1, 1.0, 2.0]), "Use mine", "mine replies in 0.050 ms"),
+            ((LOG, [0.05, 0.1, 5.0, 7.0]), "Use async", "log ran with an emulated broker"),
+            (("mine", [0.05, 0.1, 1.0, 2.0]), "Use mine", "a write takes 0.050 ms"),
         ];
         for (third, advice, part) in cases {
             let text = text_of(screen, &rows(&[third, ASYNC, QUORUM]));
             assert!(text.contains(advice) && text.contains(part), "{text}");
+        }
+    }
+
+    #[test]
+    fn mix_of_a_recording_decides_on_the_lease() {
+        for (mean, advice) in [(2.0, "Use quorum"), (0.5, "Use lease")] {
+            let mut rows = rows(&[QUORUM, (LEASE, [2.0, 0.1, 1.0, 0.0])]);
+            for (row, mean) in rows.iter_mut().zip([2.0, mean]) {
+                (0..8).for_each(|_| row.lower_is_better(MEAN_LATENCY, mean));
+            }
+            assert!(text_of(screen, &rows).starts_with(advice));
         }
     }
 
@@ -310,7 +365,7 @@ mod tests {
 
         let mut noisy = rows(&[ASYNC, QUORUM]);
         noisy[0].metrics[0].values[..3].fill(9.0);
-        assert!(text_of(screen, &noisy).contains("Whether async writes faster is undecided"));
+        assert!(text_of(screen, &noisy).contains("did not show that async is any faster"));
 
         noisy[0].invalidate("the replay is not faithful");
         assert!(text_of(screen, &noisy).starts_with("No verdict: some results are invalid"));

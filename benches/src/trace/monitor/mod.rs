@@ -13,6 +13,7 @@ pub(crate) use self::fills::{FILL_MICROS, Fills, Misses, Observed};
 pub(crate) use self::lines::{Line, Lines};
 use super::Trace;
 use super::builder::{Builder, Record};
+use crate::load::recorded::RECORDER;
 
 /// Whether a file that begins with `head` is a recording of MONITOR.
 pub(super) fn is_recording(head: &[u8]) -> bool {
@@ -42,8 +43,13 @@ pub(super) fn read(reader: &mut dyn BufRead, all: &mut Builder) -> Result<String
         && let Some(line) = lines.read()?
     {
         for mention in decoder.mentions(&line, u64::MAX) {
-            let mut complete = fills.push(decoder.access(&mention, None));
-            complete.try_for_each(|request| add(all, request))?;
+            // A copy tells the size of its key, but the application has not written it.
+            let access = decoder.access(&mention, None);
+            if line.client != RECORDER {
+                fills
+                    .push(access)
+                    .try_for_each(|request| add(all, request))?;
+            }
         }
     }
     fills.finish().try_for_each(|request| add(all, request))?;
@@ -101,6 +107,10 @@ mod tests {
         assert!(is_recording(text.as_bytes()) && is_recording(&text.as_bytes()[..35]));
         assert!(!is_recording(b"OK\n1\n2\n"));
 
+        text.insert_str(
+            3,
+            "0.000000 [0 recorder] \"RESTORE\" \"idle\" \"0\" \"x\"\n",
+        );
         let trace = Trace::parsed(|all| read(&mut text.as_bytes(), all)).unwrap();
         let policy = Policy::named("exact-lru").unwrap();
         let outcome = policy

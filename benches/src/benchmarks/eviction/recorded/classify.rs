@@ -1,0 +1,252 @@
+//! Decides which keys of a recording the application can recompute.
+//!
+//! Shape: first each key's own requests give [`Evidence`]. Then keys with similar names, a [`Family`], decide on those that
+//! have shown nothing, such as idle sessions.
+//! Invariant: a key that `record` has not copied is unknown, not absent.
+
+use std::collections::HashMap;
+
+use anyhow::{Result, bail};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{Key, Recorded, Version, key_of};
+use crate::trace::Op;
+
+/// A cache refills at least this many keys, and reuses as many. A queue also looks for keys before it creates them, such as results.
+const CACHE_KEYS_MIN: usize = 20;
+/// A value that is read this often counts as reused.
+const REUSED_READS: u32 = 3;
+/// Clients that miss a key together all store it within this many microseconds.
+const STAMPEDE_MICROS: u64 = 100_000;
+/// A new session looks like a refill. So a family is irreplaceable if it has one such key for this many refilled ones.
+const REFILLS_PER_IRREPLACEABLE_MAX: usize = 10;
+
+/// What the recording shows about a key. A later variant overrides an earlier one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Evidence {
+    #[default]
+    NeverWritten,
+    /// It was read and then written, but it may have existed: it was not copied, or the server was evicting keys.
+    PerhapsRefilled,
+    Refilled,
+    /// It was written without a miss, or changed in place.
+    Permanent,
+}
+
+/// The keys of a database whose names differ only in their IDs, such as `session:17` and `session:9f3a`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Family(u64);
+
+impl Family {
+    pub(super) fn of(db: u32, name: &[u8]) -> Self {
+        let mut pattern = Vec::new();
+        for word in name.split(|byte| b":./|".contains(byte)) {
+            let letters = word
+                .iter()
+                .take_while(|byte| !byte.is_ascii_digit())
+                .count();
+            // A word with a digit is an ID, unless it is a name with a number, as in `user17`.
+            if word[letters..].iter().all(u8::is_ascii_digit) {
+                pattern.extend_from_slice(&word[..letters]);
+            }
+            pattern.push(b':');
+        }
+        Self(xxh3_64_with_seed(&pattern, db.into()))
+    }
+}
+
+/// The keys of a family, by their own evidence.
+#[derive(Clone, Copy, Debug, Default)]
+struct Members {
+    all: usize,
+    refilled: usize,
+    permanent: usize,
+}
+
+impl Members {
+    /// What the family's keys are. `None` if it is too small to tell.
+    fn evidence(self) -> Option<Evidence> {
+        if self.permanent * REFILLS_PER_IRREPLACEABLE_MAX > self.refilled {
+            Some(Evidence::Permanent)
+        } else if self.refilled > 0 {
+            Some(Evidence::Refilled)
+        } else {
+            // Nothing shows that the application could recompute any of these many keys.
+            (self.all >= CACHE_KEYS_MIN).then_some(Evidence::Permanent)
+        }
+    }
+}
+
+impl Recorded {
+    /// Makes each key that has existed either `Refilled` or `Permanent`.
+    pub(super) fn classify(&mut self) -> Result<()> {
+        self.gather_evidence();
+        if self.count(Evidence::NeverWritten) == self.keys.len() {
+            bail!(
+                "no verdict: the recording has no writes, so it does not show what the application can recompute"
+            );
+        }
+
+        self.settle_doubtful_refills()?;
+        if self.is_cache() {
+            self.decide_by_family();
+            return Ok(());
+        }
+
+        let has_existed =
+            |key: &&mut Key| key.copy.is_some() || key.evidence != Evidence::NeverWritten;
+        for key in self.keys.iter_mut().filter(has_existed) {
+            key.evidence = Evidence::Permanent;
+        }
+        Ok(())
+    }
+
+    /// MONITOR shows no replies, so a read with a write after it counts as a miss, unless the key must still exist, as
+    /// when a session is updated.
+    fn gather_evidence(&mut self) {
+        let was_evicting = self.totals.is_some_and(|totals| totals.evicted > 0);
+        let has_all_keys = self.left_out == Some(0);
+        let state_of = |key: &Key| (key.copy, has_all_keys || key.copy.is_some(), 0);
+        let mut states = Vec::from_iter(self.keys.iter().map(state_of));
+
+        for request in &self.requests {
+            let index = key_of(request) as usize;
+            let (key, (current, is_known, reads)) = (&mut self.keys[index], &mut states[index]);
+            match (request.op, Version::after(request)) {
+                (Op::Delete, _) => (*current, *is_known) = (None, true),
+                (Op::Replace, changed) => *current = changed,
+                (_, None) => {
+                    *reads += 1;
+                    key.is_reused |= *reads >= REUSED_READS;
+                }
+                (_, Some(new)) => {
+                    let old = current
+                        .replace(new)
+                        .filter(|old| old.expire_time.is_none_or(|end| end > new.written));
+                    let is_repeated = old.is_some_and(|old| {
+                        old.bytes == new.bytes && new.written <= old.written + STAMPEDE_MICROS
+                    });
+                    let evidence = match old {
+                        Some(_) if is_repeated => Evidence::NeverWritten,
+                        _ if !request.is_recomputed() => Evidence::Permanent,
+                        None if *is_known => Evidence::Refilled,
+                        Some(_) if !was_evicting => Evidence::Permanent,
+                        _ => Evidence::PerhapsRefilled,
+                    };
+                    key.evidence = key.evidence.max(evidence);
+
+                    // The reads so far may have been polls for a key that did not exist yet.
+                    key.is_reused &= key.copy.or(key.first_write).is_some();
+                    key.first_write.get_or_insert(new);
+                    (*is_known, *reads) = (true, 0);
+                }
+            }
+        }
+    }
+
+    /// Uses the recorded server's count of misses to tell whether the reads before these writes can have missed.
+    fn settle_doubtful_refills(&mut self) -> Result<()> {
+        let (certain, doubtful) = (
+            self.count(Evidence::Refilled),
+            self.count(Evidence::PerhapsRefilled),
+        );
+        let have_missed = match self.totals.and_then(|totals| totals.misses) {
+            Some(misses) => 2 * misses.saturating_sub(certain as u64) >= doubtful as u64,
+            None if certain >= CACHE_KEYS_MIN => true,
+            None if doubtful < CACHE_KEYS_MIN => false,
+            None => bail!(
+                "no verdict: the file does not show whether the keys that are read and then written had existed, as sessions \
+                 do, or were missing from a cache. Make a new one with `dovetail-bench record`"
+            ),
+        };
+
+        for key in &mut self.keys {
+            if key.evidence == Evidence::PerhapsRefilled {
+                key.evidence = if have_missed {
+                    Evidence::Refilled
+                } else {
+                    Evidence::Permanent
+                };
+            }
+        }
+        Ok(())
+    }
+
+    fn is_cache(&self) -> bool {
+        let reused = self
+            .keys
+            .iter()
+            .filter(|key| key.is_reused && key.evidence != Evidence::Permanent);
+        self.count(Evidence::Refilled).min(reused.count()) >= CACHE_KEYS_MIN
+    }
+
+    fn decide_by_family(&mut self) {
+        let mut families: HashMap<Family, Members> = HashMap::new();
+        for key in &self.keys {
+            let members = families.entry(key.family).or_default();
+            members.all += 1;
+            members.refilled += usize::from(key.evidence == Evidence::Refilled);
+            members.permanent += usize::from(key.evidence == Evidence::Permanent);
+        }
+
+        let refilled = self
+            .keys
+            .iter()
+            .filter(|key| key.evidence == Evidence::Refilled);
+        let refills = Vec::from_iter(refilled.filter_map(|key| key.first_write));
+        let ttls = Vec::from_iter(refills.iter().filter_map(|refill| refill.ttl_micros()));
+        let entries_have_ttls = 2 * ttls.len() > refills.len();
+        let ttl_max = 2 * ttls.into_iter().max().unwrap_or(0);
+        let by_ttl = |copy: Version| {
+            let outlives_entries = copy.ttl_micros().is_none_or(|ttl| ttl > ttl_max);
+            (entries_have_ttls && outlives_entries).then_some(Evidence::Permanent)
+        };
+
+        let has_all_keys = self.left_out == Some(0);
+        let mut examples = refills.iter().copied().cycle();
+        for key in &mut self.keys {
+            let of_family = families[&key.family].evidence();
+            key.evidence = match (key.evidence, key.copy) {
+                (Evidence::Permanent, _) => Evidence::Permanent,
+                (Evidence::NeverWritten, Some(copy)) => {
+                    by_ttl(copy).or(of_family).unwrap_or(Evidence::Refilled)
+                }
+                // It is only read, so it is missing, or it is a popular entry that was not copied.
+                (Evidence::NeverWritten, None)
+                    if has_all_keys || of_family == Some(Evidence::Permanent) =>
+                {
+                    Evidence::NeverWritten
+                }
+                (Evidence::NeverWritten, None) => {
+                    key.first_write = examples.next();
+                    Evidence::Refilled
+                }
+                (own, _) => of_family.unwrap_or(own),
+            };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_differ_only_in_their_ids_are_one_family() {
+        let family = |name: &str| Family::of(0, name.as_bytes());
+        for (one, same, other) in [
+            ("session:17", "session:9f3a", "page:17"),
+            ("user17", "user4", "page17"),
+            ("user:17:cart", "user:4:cart", "user:17:profile"),
+            (
+                ":1:sessions.cachek2x",
+                ":1:sessions.cache7ab",
+                ":1:views.page.k2x",
+            ),
+        ] {
+            assert_eq!(family(one), family(same), "{same}");
+            assert_ne!(family(one), family(other), "{other}");
+        }
+        assert_ne!(Family::of(1, b"a"), family("a"));
+    }
+}
