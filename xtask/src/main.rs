@@ -36,6 +36,7 @@ mod test;
 mod tidy;
 mod tiered;
 mod tool;
+mod verdicts;
 mod wheel;
 mod workspace;
 
@@ -114,6 +115,14 @@ enum Task {
     /// Compare the predictions of `advise` with what real cache libraries recompute (needs root on Debian 12). This builds
     /// nothing: it tests the programs in target/ci.
     AdvisedApplications,
+    /// Compare the verdicts of `dovetail-bench` with what five real applications do (needs root, and half an hour of an idle
+    /// machine). This builds nothing: it tests the programs in target/release.
+    #[command(disable_help_flag = true)]
+    Verdicts {
+        /// Options for tests/verdicts/compare.py, such as --help
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        options: Vec<String>,
+    },
     /// Test the image on Docker, and the Helm chart on Kubernetes. This compiles nothing: without options, it tests the
     /// programs in target/ci.
     #[command(disable_help_flag = true)]
@@ -213,6 +222,7 @@ fn run(task: Task) -> Result<()> {
         Task::Python { programs } => python::test(&workspace, programs),
         Task::FakeredisProjects => fakeredis_projects::test(&workspace),
         Task::AdvisedApplications => advised_applications::test(&workspace),
+        Task::Verdicts { options } => verdicts::test(&workspace, &options),
         Task::Containers { options } => containers::test(&workspace, &options),
         Task::SimulatorScenarios { programs } => simulator_scenarios::run(&workspace, programs),
         Task::ClientSuites { clients } => client_suites::run(&workspace, &clients),

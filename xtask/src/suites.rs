@@ -705,6 +705,16 @@ pub(crate) const SUITES: &[Suite] = &[
         one!(Xtask, "arm64"),
     )
     .long(),
+    // It measures times, so it comes after the suites that build.
+    suite(
+        "verdicts",
+        "do the verdicts and figures of the four comparisons hold for Django, BullMQ, Celery, Socket.IO and a rate limiter?",
+        &[
+            (Program::Cargo, "build --release --package dovetail-bench --package dovetail-server"),
+            (Program::XtaskAsDebianRoot, "verdicts"),
+        ],
+    )
+    .long(),
     // It needs two cores to saturate the server, so it comes last.
     suite(
         "stress",
