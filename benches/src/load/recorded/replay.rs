@@ -24,8 +24,10 @@ const MAX_BURST: usize = 256;
 const RESTORE_DEPTH: usize = 64;
 /// The longest sleep. After it, the replay checks its time limit.
 const MAX_SLEEP: Duration = Duration::from_millis(5);
-/// For so long after a request, a sample polls for the reply: its own wakeup would take as long as a fast server.
+/// For so long after some requests, a sample polls for the reply: its own wakeup would take as long as a fast server.
 const POLLING: Duration = Duration::from_micros(300);
+/// For the other replies it sleeps, as an application does. Waking a client can be a third of the server's CPU time.
+const POLLED_ONE_IN: u32 = 5;
 
 /// In a faithful replay, at most one in this many requests fails, and one in this many keys is missing or left over.
 const TOLERATED_ONE_IN: u64 = 100;
@@ -40,6 +42,8 @@ pub(crate) struct Replayed {
     pub(crate) writes: Latencies,
     /// All requests together, with the elapsed time.
     pub(crate) outcome: Outcome,
+    /// The latest quick read and write whose replies were polled for. They stand in for quick ones that include a wakeup.
+    polled: [Option<Duration>; 2],
     /// The requests that got an error.
     failed: u64,
     /// See [`OpenOutcome`].
@@ -59,6 +63,21 @@ impl Replayed {
         }
     }
 
+    /// The latency of a request without the time in which the replay woke up, if it `has_slept`.
+    fn without_wakeup(&mut self, action: Action, latency: Duration, has_slept: bool) -> Duration {
+        let polled = match action {
+            _ if latency >= POLLING => return latency,
+            Action::Read => &mut self.polled[0],
+            Action::Write => &mut self.polled[1],
+            _ => return latency,
+        };
+        if has_slept {
+            polled.unwrap_or(latency)
+        } else {
+            *polled.insert(latency)
+        }
+    }
+
     fn add(&mut self, action: Action, latency: Duration, counts: ReplyCounts) {
         match action {
             Action::Read => self.reads.record(latency, 1),
@@ -68,6 +87,11 @@ impl Replayed {
         self.failed += u64::from(counts.errors > 0);
         self.outcome.counts.add(counts);
     }
+}
+
+/// Whether the replay polls for the reply to this step. Multiples of the golden ratio follow no rhythm of the application.
+fn is_polled(step: usize) -> bool {
+    (step as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) < u64::MAX / u64::from(POLLED_ONE_IN)
 }
 
 /// The state of one connection.
@@ -185,7 +209,7 @@ impl Replay {
         let cpu_before = thread_cpu_ns();
         let begin = Instant::now();
 
-        let (mut last_event, mut last_request) = (begin, begin);
+        let (mut last_event, mut polls_until) = (begin, begin);
         // Until this time the server has held the replay back, which is no lag of the generator.
         let mut held_until = begin;
         while self.next < end || !self.in_flight.is_empty() {
@@ -207,8 +231,10 @@ impl Replay {
                     (sleep, held_until) = (MAX_SLEEP, now);
                     break;
                 }
+                if plan.clients == Clients::AsRecorded && is_polled(self.next) {
+                    polls_until = now + POLLING;
+                }
                 self.write_next(if is_open_loop { due } else { now });
-                last_request = now;
                 written.push(step.connection);
                 replayed.outcome.requests += u64::from(step.is_request());
                 replayed
@@ -222,8 +248,10 @@ impl Replay {
             for index in written.drain(..) {
                 self.connections.send_output(index);
             }
-            let expects_reply = !self.in_flight.is_empty() && now < last_request + POLLING;
-            if is_open_loop || (expects_reply && plan.clients == Clients::AsRecorded) {
+            if self.in_flight.is_empty() {
+                polls_until = now;
+            }
+            if is_open_loop || now < polls_until {
                 sleep = Duration::ZERO;
             } else if self.next == end && !self.in_flight.is_empty() {
                 sleep = MAX_SLEEP;
@@ -296,7 +324,8 @@ impl Replay {
                 Some(Arrival::Replies(connection, _))
                     if self.recording.subscribers.contains(&connection) => {}
                 Some(Arrival::Replies(connection, _)) => {
-                    self.sort_replies(connection, &input, replayed)?
+                    let has_slept = !timeout.is_zero() && self.plan.clients == Clients::AsRecorded;
+                    self.sort_replies(connection, &input, has_slept, replayed)?
                 }
                 Some(Arrival::End(connection)) => {
                     bail!("the server closed connection {connection}")
@@ -311,6 +340,7 @@ impl Replay {
         &mut self,
         connection: usize,
         input: &[u8],
+        has_slept: bool,
         replayed: &mut Replayed,
     ) -> Result<()> {
         let now = Instant::now();
@@ -338,10 +368,11 @@ impl Replay {
             if connection == CONTROL && self.control_error.is_none() {
                 self.control_error.clone_from(&counts.first_error);
             }
+            let latency = replayed.without_wakeup(step.action, now - start, has_slept);
             if matches!(step.action, Action::Read | Action::Write) {
-                self.log.note(now, now - start, 1);
+                self.log.note(now, latency, 1);
             }
-            replayed.add(step.action, now - start, counts);
+            replayed.add(step.action, latency, counts);
         }
         Ok(())
     }
