@@ -8,7 +8,7 @@
 //! Invariants: the child never returns to the code that called `fork`. It keeps only its pipes, the standard
 //! descriptors and the files of cold values open. It ends when its parent ends, unless the job asks to finish.
 
-use crate::disk::SystemDisk;
+use crate::disk::ChosenDisk;
 use crate::sys::cpus::{self, Part};
 use crate::sys::process::{self, Exit, Forked, PipeMode};
 use crate::sys::{Fd, clock, file, retry_interrupted, signal};
@@ -18,6 +18,7 @@ use dovetail_seam::host::{ChildEnd, ChildProgress, HostError, Job, Output, Progr
 use dovetail_seam::poller::{SystemError, Wake};
 use rustix::process::setpriority_process;
 use std::io;
+use std::mem::ManuallyDrop;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -50,6 +51,8 @@ const CHUNKS_MAX: usize = 8;
 pub struct Child {
     running: Option<RunningChild>,
     wake: Option<Arc<dyn Wake>>,
+    /// Each child opens this disk anew, because the threads of its parent's disk do not exist there.
+    disk: ChosenDisk,
     /// Set if children must not lower their priority, because a system call filter would kill them for it.
     keeps_priority: bool,
 }
@@ -88,10 +91,11 @@ impl Child {
     /// Starts without a child. `wake` wakes the event loop when a child has sent output. Call this before the
     /// process has much memory: it may fork.
     #[must_use]
-    pub fn with_waker(wake: Arc<dyn Wake>) -> Self {
+    pub fn new(wake: Arc<dyn Wake>, disk: ChosenDisk) -> Self {
         Self {
             running: None,
             wake: Some(wake),
+            disk,
             keeps_priority: !process::may_change_priority(),
         }
     }
@@ -149,7 +153,7 @@ impl Child {
                     // A refusal leaves the priority as it is.
                     let _ignored = setpriority_process(None, NICE);
                 }
-                run_child(parent, &progress, output, job)
+                run_child(parent, &progress, output, self.disk, job)
             }
         }
     }
@@ -319,8 +323,21 @@ pub(crate) fn become_child(parent: u32, kept: &[BorrowedFd<'_>]) {
     process::close_all_except(kept);
 }
 
+/// A child has no event loop to wake.
+struct NoEventLoop;
+
+impl Wake for NoEventLoop {
+    fn wake(&self) {}
+}
+
 /// Runs `job` in the child and exits. `progress` and `output` are the child's ends of the pipes.
-fn run_child(parent: u32, progress: &Fd, output: Option<Fd>, job: &mut Job<'_>) -> ! {
+fn run_child(
+    parent: u32,
+    progress: &Fd,
+    output: Option<Fd>,
+    disk: ChosenDisk,
+    job: &mut Job<'_>,
+) -> ! {
     let mut kept = vec![progress.as_fd()];
     kept.extend(output.as_ref().map(AsFd::as_fd));
     become_child(parent, &kept);
@@ -334,9 +351,12 @@ fn run_child(parent: u32, progress: &Fd, output: Option<Fd>, job: &mut Job<'_>) 
         memory_due: Micros::default(),
     };
 
-    let mut disk = SystemDisk::new();
     // A panic must not unwind into the code that has called `fork`.
-    let done = catch_unwind(AssertUnwindSafe(|| job(&mut disk, &mut reporter)));
+    let done = catch_unwind(AssertUnwindSafe(|| {
+        // The end of the process closes its files.
+        let disk = ManuallyDrop::new(disk.open(Arc::new(NoEventLoop)));
+        job(&mut *disk.borrow_mut(), &mut reporter)
+    }));
     let done =
         done.unwrap_or_else(|_| Err(SeamError::new(ErrorKind::Io, "the child process panicked")));
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the hit ratios of `wtinylfu` and `tinylfu` with Caffeine's, on three traces of the LIRS paper.
 
-    sudo apt install default-jdk-headless libcaffeine-java
+    mvn dependency:copy -Dartifact=com.github.ben-manes.caffeine:caffeine:3.3.1 -DoutputDirectory=.
     benches/caffeine/compare.py --bench target/release/dovetail-bench --traces DIRECTORY
 
 It fails if a policy is more than 3 points behind. docs/reproductions.md says where to get the traces.
@@ -57,7 +57,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--bench", type=pathlib.Path, required=True, help="the program dovetail-bench")
     parser.add_argument("--traces", type=pathlib.Path, required=True, help=f"the directory with {', '.join(SIZES)}")
-    parser.add_argument("--jar", default="/usr/share/java/caffeine.jar", help="Caffeine's library")
+    parser.add_argument("--jar", default="caffeine-3.3.1.jar", help="Caffeine's library")
     parser.add_argument("--runs", type=int, default=10, help="the runs of Caffeine, whose results vary")
     options = parser.parse_args()
 

@@ -118,8 +118,8 @@ pub(crate) enum Task {
     },
     /// Run Dovetail's server with the backends that a plugin crate has added to this program
     Serve {
-        /// Add a persistence backend that runs this one and records its fsyncs, for an emulated power failure
-        #[arg(long, hide = true, value_name = "BACKEND")]
+        /// Record the fsyncs of this disk, for an emulated power failure
+        #[arg(long, hide = true, value_name = "DISK")]
         journal_syncs: Option<String>,
         /// Server options. Directives such as --poller also accept the added backends
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]

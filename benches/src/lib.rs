@@ -20,6 +20,7 @@ mod record;
 mod report;
 mod round;
 mod server;
+mod sweep;
 mod trace;
 
 use std::io::Write as _;

@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 
-use crate::benchmarks::miss_ratio::sweep;
 use crate::benchmarks::{CATALOG, INTERNAL, MAIN};
 use crate::compare::suite::{self, BUILT_IN, Invocation};
 use crate::load::workload;
@@ -11,6 +10,7 @@ use crate::plugins;
 use crate::report::print_text;
 use crate::server::Programs;
 use crate::server::variants;
+use crate::sweep;
 
 /// Prints the benchmarks, suites, workloads, pollers and servers. `all` adds those for work on Dovetail itself.
 pub(crate) fn everything(programs: &Programs, all: bool) -> Result<()> {
@@ -89,12 +89,12 @@ fn describe(invocation: &Invocation) -> String {
         lines.push(format!("\n{}", variants::help()));
     }
 
-    let of_policies = sweep::available(benchmark);
-    if !of_policies.is_empty() {
-        let heading = "\nParameters of policies. Give several values to compare them; the name of the policy is optional.";
+    let of_backends = sweep::listed(benchmark);
+    if !of_backends.is_empty() {
+        let heading = "\nParameters of backends. Give several values to compare them; the name of the backend is optional.";
         lines.push(heading.to_owned());
     }
-    for (name, parameter) in of_policies {
+    for (name, parameter) in of_backends {
         let (help, min, max) = (parameter.help, parameter.min, parameter.max);
         let default = format!("{name}={}", parameter.default);
         lines.push(parameter_line(

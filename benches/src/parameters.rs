@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::benchmarks::miss_ratio::{CACHE, CacheSize};
 use crate::record::distinct;
 
+/// Separates the ends of a range.
+const RANGE: &str = "..";
+
 /// Parameters with their values, in the order in which they were given.
 pub(crate) type Parameters = Vec<(String, Vec<String>)>;
 
@@ -90,6 +93,12 @@ pub(crate) fn number(text: &str) -> Option<f64> {
     Some(digits.parse::<f64>().ok()? * factor)
 }
 
+/// The two ends of a range such as `100..4k`.
+pub(crate) fn range(text: &str) -> Option<[f64; 2]> {
+    let (least, most) = text.split_once(RANGE)?;
+    Some([number(least)?, number(most)?])
+}
+
 /// The seconds in a text such as `30s`, `10min`, `1.5h` or `2d`, if they are a whole number above 0.
 pub(crate) fn seconds(text: &str) -> Option<u32> {
     let mut units = [("s", 1.0), ("min", 60.0), ("h", 3600.0), ("d", 86_400.0)].into_iter();
@@ -146,6 +155,8 @@ pub(crate) enum Role {
 enum Values {
     /// The value must be a whole number between this minimum and this maximum.
     Integer(f64, f64),
+    /// Like `Integer`, but the value can also be a range of such numbers: `100..4k`.
+    IntegerOrRange(f64, f64),
     Number(f64, f64),
     /// Like `Number`, but the value can end in `%`.
     Percent(f64, f64),
@@ -210,6 +221,12 @@ impl Parameter {
         self
     }
 
+    /// Allows only whole numbers from `least` to `most`, and ranges of them. See [`range`].
+    pub(crate) const fn ranges_within(mut self, least: f64, most: f64) -> Self {
+        self.values = Values::IntegerOrRange(least, most);
+        self
+    }
+
     /// Allows only percentages from `least` to `most`, with or without `%`.
     pub(crate) const fn percent_within(mut self, least: f64, most: f64) -> Self {
         self.values = Values::Percent(least, most);
@@ -271,7 +288,10 @@ impl Parameter {
     fn normalized(&self, text: &str) -> Result<String> {
         let param = self.name;
         let (min, max, is_integer) = match self.values {
-            Values::Integer(min, max) => (min, max, true),
+            Values::IntegerOrRange(min, max) if text.contains(RANGE) => {
+                return self.normalized_range(text, min, max);
+            }
+            Values::Integer(min, max) | Values::IntegerOrRange(min, max) => (min, max, true),
             Values::Number(min, max) | Values::Percent(min, max) => (min, max, false),
             Values::CountOrPercent => {
                 let checked = match text.strip_suffix('%').and_then(number) {
@@ -303,6 +323,11 @@ impl Parameter {
             }
         };
 
+        ensure!(
+            range(text).is_none(),
+            "{param}={text} is a range, but this benchmark needs one number. To measure several, separate them with commas"
+        );
+
         let digits = match self.values {
             Values::Percent(..) => text.strip_suffix('%').unwrap_or(text),
             _ => text,
@@ -323,6 +348,24 @@ impl Parameter {
         };
         Ok(with_unit(value))
     }
+
+    fn normalized_range(&self, text: &str, min: f64, max: f64) -> Result<String> {
+        let param = self.name;
+        let allowed = |end| whole(end).filter(|end| (min..=max).contains(end));
+        let Some([Some(least), Some(most)]) = range(text).map(|ends| ends.map(allowed)) else {
+            let [min, max] = [min, max].map(with_unit);
+            bail!(
+                "{param}={text} is not a range such as 100..4k, of whole numbers from {min} to {max}"
+            );
+        };
+        ensure!(
+            least <= most,
+            "{param}={text} must begin with the smaller number"
+        );
+
+        let ends = distinct([least, most].map(with_unit));
+        Ok(ends.join(RANGE))
+    }
 }
 
 /// The parameters of one measurement, each with one validated value. A missing numeric parameter counts as 0.
@@ -340,6 +383,11 @@ impl Scenario {
     /// The value of the parameter `param`; empty if there is none.
     pub(crate) fn text_of(&self, param: &str) -> &str {
         self.given(param).unwrap_or_default()
+    }
+
+    /// The value of the parameter `param` for a sentence, in which a range reads `100 to 4k`.
+    pub(crate) fn in_words(&self, param: &str) -> String {
+        self.text_of(param).replace(RANGE, " to ")
     }
 
     /// Changes the value of the parameter `param`, if the scenario has it.
@@ -386,11 +434,12 @@ impl Scenario {
         Self(kept.cloned().collect())
     }
 
-    /// A name for a table, such as `get, clients 16`. Only numeric values and cache sizes are preceded by the name
+    /// A name for a table, such as `get, clients 16`. Only numbers, ranges and cache sizes are preceded by the name
     /// of their parameter.
     pub(crate) fn short_name(&self) -> String {
         let texts = self.0.iter().map(|(param, value)| match number(value) {
             Some(_) => format!("{param} {value}"),
+            None if range(value).is_some() => format!("{param} {value}"),
             None if param == CACHE && CacheSize::parse(value).is_ok() => format!("{param} {value}"),
             None => value.clone(),
         });
@@ -464,6 +513,27 @@ mod tests {
             assert!(checked(keys, wrong).is_err(), "{wrong}");
         }
         assert!(checked(keys.with_role(Role::Setting), "1,2").is_err());
+    }
+
+    #[test]
+    fn ranges_are_checked_and_have_one_spelling() {
+        let bytes = Parameter::integer("bytes", "", "").ranges_within(0.0, 1e6);
+        let values = owned(&["100..4000", "0.1k..4k", "7..7", "16"]);
+        assert_eq!(bytes.checked(&values).unwrap(), ["100..4k", "7", "16"]);
+
+        for wrong in [
+            "4k..100", "1..", "..1", "1..2M", "0.5..2", "1...4", "1..2..3",
+        ] {
+            let error = bytes.checked(&owned(&[wrong])).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("bytes={wrong} ")), "{error}");
+        }
+    }
+
+    #[test]
+    fn range_is_named_in_tables_and_sentences() {
+        let scenario = scenario("workload=../set bytes=100..4k");
+        assert_eq!(scenario.short_name(), "../set, bytes 100..4k");
+        assert_eq!(scenario.in_words("bytes"), "100 to 4k");
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 use anyhow::{Result, anyhow, ensure};
 use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::poller::{AUTO, PollerEntry, STANDARD, choose};
+use dovetail_seam::parameters::ParameterValues;
 use dovetail_seam::persistence::{Format, Fsync, PersistenceEntry, Settings};
 use dovetail_server::Backends;
 
@@ -64,6 +65,7 @@ pub(crate) fn needs_server() -> bool {
         backends.pollers().len()
             + backends.eviction_policies().len()
             + backends.persistence().len()
+            + backends.disks().len()
             + backends.ack_policies().len()
             + backends.links().len()
             + backends.cold_stores().len()
@@ -89,6 +91,7 @@ pub(crate) fn keeps_aof(backend: &PersistenceEntry) -> bool {
         waiting_bytes_max: 256 << 20,
         snapshot_sync_bytes: None,
         base_sync_bytes: None,
+        parameters: ParameterValues::defaults(backend.parameters),
     };
     let disk = Rc::new(RefCell::new(SystemDisk::new()));
     (backend.open)(disk, &settings).log().is_some()
@@ -104,8 +107,7 @@ pub(crate) fn default_poller() -> &'static str {
     poller(AUTO).map_or(STANDARD, |entry| entry.name)
 }
 
-/// Runs Dovetail's server with all backends until it is stopped. `journaled` names a persistence backend whose fsyncs
-/// can be recorded.
+/// Runs Dovetail's server with all backends until it is stopped. `journaled` names a disk whose fsyncs are recorded.
 pub(crate) fn serve(journaled: Option<&str>, mut options: Vec<OsString>) -> Result<ExitCode> {
     let all = broker::add_if_asked(*backends())?;
     let all = journaled.map_or(Ok(all), |name| sync_journal::add_to(all, name))?;

@@ -14,6 +14,7 @@ use crate::parameters::{Parameter, Parameters, Role, Scenario, values_of};
 use crate::record::journal::Output;
 use crate::record::{Row, Section};
 use crate::server::{Server, System, Target, Testbed};
+use crate::sweep::Sweep;
 
 /// A benchmark, such as `requests` or `memory`.
 #[derive(Debug)]
@@ -95,8 +96,9 @@ impl Round {
     }
 
     /// Replaces each system by one copy for each value of the parameter `param`. [`System::variant`] holds that
-    /// value.
-    pub(crate) fn split_systems_by(&mut self, param: &str) {
+    /// value. If it names a backend, the parameters of that backend are swept.
+    pub(crate) fn split_systems_by(&mut self, param: &str) -> Result<()> {
+        let sweep = Sweep::new(self.benchmark, &self.params);
         let mut all = Vec::new();
         for system in &self.systems {
             for value in values_of(&self.params, param) {
@@ -104,10 +106,11 @@ impl Round {
                 variant.name = format!("{} {value}", system.name);
                 variant.variant.clone_from(value);
                 variant.settings.push(format!("{param}={value}"));
-                all.push(variant);
+                all.extend(sweep.of_choice(&variant, param, value)?);
             }
         }
         self.systems = all;
+        Ok(())
     }
 
     /// The plan, or else all combinations of the parameters' values. Scenarios that need the same data are adjacent.

@@ -19,7 +19,7 @@ use anyhow::Result;
 use dovetail_backends::announcer::Announcer;
 use dovetail_backends::child::Child;
 use dovetail_backends::debug_children::DebugChildren;
-use dovetail_backends::disk::SystemDisk;
+use dovetail_backends::disk::ChosenDisk;
 use dovetail_backends::lazyfree::Lazyfree;
 use dovetail_backends::resolver::Resolver;
 use dovetail_backends::sys::eventfd::Waker;
@@ -28,9 +28,9 @@ use dovetail_backends::sys::{alloc, entropy, process as system};
 use dovetail_cluster::ClusterBus;
 use dovetail_config::{BackendName, Config, Facility, Permission};
 use dovetail_core::{Engine, EngineOptions, Reset, TestEngine};
-use dovetail_seam::disk::Disk as _;
 use dovetail_seam::host::{Host, ProcessInfo};
 use dovetail_seam::log_event::LogEvent;
+use dovetail_seam::persistence::SharedDisk;
 use dovetail_seam::replication::{LinkSettings, OpenLink};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -91,6 +91,7 @@ impl Assembly {
             config.declare_missing(Facility::MemoryCounter);
         }
         config.check()?;
+        backends.resolve_parameters(&mut config)?;
         // With tiering, `maxmemory` may be only a few values. The freed copies of such values would then add a third to it.
         if config.tiered.store != BackendName::NONE {
             alloc::purge_huge_blocks_at_once();
@@ -116,7 +117,8 @@ impl Assembly {
 
         let identity = identity(settings.config_file.as_ref(), settings.supervisor.word())?;
         let sockets = event_loop.sockets;
-        let disk = open_disk(sockets.waker());
+        let chosen_disk = choose_disk(&config, &backends)?;
+        let disk = chosen_disk.open(sockets.waker());
         let mut host = ServerHost {
             log,
             pollers: backends.pollers(),
@@ -129,7 +131,7 @@ impl Assembly {
             applied: config.clone(),
             oom_score: OomScore::default(),
             is_replica: false,
-            child: Child::with_waker(sockets.waker()),
+            child: Child::new(sockets.waker(), chosen_disk),
             debug_children: DebugChildren::new(sockets.waker()),
             lazyfree: Lazyfree::new(sockets.waker()),
             resolver: Resolver::new(sockets.waker()),
@@ -154,9 +156,10 @@ impl Assembly {
         let expected = config.limits.maxclients.min(EXPECTED_CONNECTIONS_MAX);
         event_loop.sockets = sockets.with_options(host.socket_options(&config));
         let resolver = Resolver::new(event_loop.sockets.waker());
-        let cluster = node.map(|node| node.start(&config, resolver, disk.new_handle()));
+        let cluster = node.map(|node| node.start(&config, resolver, disk.borrow().new_handle()));
         let parts = EngineParts {
             backends,
+            disk: chosen_disk,
             waker: event_loop.sockets.waker(),
             pages: Rc::clone(&host.pages),
             identity,
@@ -219,10 +222,20 @@ impl Assembly {
     }
 }
 
-fn open_disk(waker: Arc<Waker>) -> SystemDisk {
-    let disk = SystemDisk::new();
-    disk.waker().set(waker);
-    disk
+/// The disk that the directive `disk` names. Fails if it does not work in the server's directory.
+fn choose_disk(config: &Config, backends: &Backends) -> Result<ChosenDisk> {
+    let name = &config.persistence.disk;
+    let entry = backends.disks().iter().find(|entry| *name == entry.name);
+    let entry = *entry.expect("the configuration has only registered names");
+
+    let dir = Path::new(OsStr::from_bytes(config.process.dir.as_bytes()));
+    (entry.probe)(dir).map_err(|why| {
+        Error::invalid(format!(
+            "Can't use `disk {name}`: {why}. The default, `disk system`, works everywhere"
+        ))
+    })?;
+    let parameters = entry.tunable().values(config);
+    Ok(ChosenDisk { entry, parameters })
 }
 
 /// The unix millisecond in `DOVETAIL_TEST_CLOCK`. TEST.CLOCK would come too late for the keys that a server loads at startup.
@@ -243,6 +256,7 @@ fn frozen_start() -> Result<Option<u64>> {
 /// What each engine of this server is made from. TEST.RESET makes more than one.
 struct EngineParts {
     backends: Backends,
+    disk: ChosenDisk,
     waker: Arc<Waker>,
     pages: Rc<MappedPages>,
     identity: ProcessInfo,
@@ -254,14 +268,14 @@ impl EngineParts {
         &self,
         config: Config,
         host: Box<dyn Host>,
-        disk: SystemDisk,
+        disk: SharedDisk,
         cluster: Option<Box<ClusterBus>>,
     ) -> Result<EngineOptions> {
         let Self {
             backends, waker, ..
         } = self;
         let replication_link = self.open_link(&config)?;
-        let change_sink = cdc::open(&config.cdc, backends.change_sinks(), waker)?;
+        let change_sink = cdc::open(&config, backends.change_sinks(), waker)?;
         let descriptors = crate::process::descriptors_for_store(&config);
         let wake = Arc::<Waker>::clone(waker);
         let cold = cold::open(&config, backends.cold_stores(), wake, descriptors)?;
@@ -292,6 +306,7 @@ impl EngineParts {
         let settings = LinkSettings {
             dir: OsStr::from_bytes(config.process.dir.as_bytes()).into(),
             waker: Arc::<Waker>::clone(&self.waker),
+            parameters: entry.tunable().values(config),
         };
         let failed = |why| {
             Error::io(
@@ -325,7 +340,7 @@ impl EngineParts {
 
         Reset::With(Box::new(move |config, host| {
             empty_folder(&folder).map_err(|why| format!("{}: {why}", folder.display()))?;
-            let disk = open_disk(Arc::clone(&self.waker));
+            let disk = self.disk.open(Arc::<Waker>::clone(&self.waker));
             let options = self.options(config, host, disk, None);
             options.map_err(|why| message(&why))
         }))

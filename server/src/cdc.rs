@@ -4,7 +4,7 @@ use crate::backends::SinkEntry;
 use crate::replication_log::BrokerKind;
 use anyhow::{Context as _, Result};
 use dovetail_backends::sys::eventfd::Waker;
-use dovetail_config::Cdc;
+use dovetail_config::{Cdc, Config};
 use dovetail_seam::cdc::ChangeSink;
 use std::sync::Arc;
 
@@ -29,25 +29,25 @@ const BUILT_IN: &[(BrokerKind, Open)] = &[
 /// # Errors
 /// When the address is invalid, or this program was built without the client library for it.
 pub(crate) fn open(
-    config: &Cdc,
+    config: &Config,
     added: &[SinkEntry],
     waker: &Arc<Waker>,
 ) -> Result<Option<Box<dyn ChangeSink>>> {
-    if config.url.is_empty() {
+    if config.cdc.url.is_empty() {
         return Ok(None);
     }
-    let url = String::from_utf8_lossy(config.url.expose());
+    let url = String::from_utf8_lossy(config.cdc.url.expose());
     let waker = Arc::clone(waker);
 
     let scheme = url.split_once("://").map(|(scheme, _)| scheme);
     if let Some(entry) = added.iter().find(|entry| scheme == Some(entry.scheme)) {
-        return (entry.open)(config, waker)
+        return (entry.open)(&config.cdc, waker, entry.tunable().values(config))
             .map(Some)
             .context("Can't open the sink in cdc-url");
     }
 
     let open = BrokerKind::of(&url).choose("cdc-url", BUILT_IN)?;
-    open(&url, config, waker)
+    open(&url, &config.cdc, waker)
         .map(Some)
         .context("cdc-url is invalid")
 }

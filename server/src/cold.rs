@@ -58,6 +58,7 @@ pub(crate) fn open(
         folder,
         wake,
         descriptors,
+        parameters: entry.tunable().values(config),
     };
     let inner = (entry.open)(settings)
         .map_err(|why| why.wrap(format!("Can't open the store for cold values: {why}")))?;

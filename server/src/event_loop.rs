@@ -11,7 +11,7 @@ use dovetail_backends::poller::choose::Chosen;
 use dovetail_backends::poller::{ListenSocket, PollerEntry, Sockets, choose, run_machine};
 use dovetail_backends::sys::clock;
 use dovetail_base::{ListenerId, Now};
-use dovetail_config::Config;
+use dovetail_config::{BackendParameters, Config};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Machine;
@@ -28,6 +28,8 @@ pub(crate) struct EventLoop {
     /// The pollers that CONFIG SET can switch to.
     pollers: &'static [PollerEntry],
     ring: RingFeatures,
+    /// CONFIG SET cannot change the parameters of pollers.
+    parameters: BackendParameters,
     pub(crate) sockets: Sockets,
     pub(crate) host: ServerLoopHost,
 }
@@ -54,6 +56,7 @@ impl EventLoop {
                 has_try_sends: config.network.io_uring_try_sends,
                 is_deferred: config.network.io_uring_defer_taskrun,
             },
+            parameters: config.process.backend_parameters.clone(),
             sockets: Sockets::new()?.with_tls(Arc::<ServerTls>::clone(&tls)),
             host: ServerLoopHost {
                 heartbeat: Heartbeat::default(),
@@ -80,14 +83,15 @@ impl EventLoop {
     /// `expected` connections. Fails if the poller fails, or if the sockets are lost in a switch to another poller.
     pub(crate) fn run(mut self, machine: &mut dyn Machine, expected: usize) -> Result<()> {
         let options = OpenOptions {
-            expected,
             ring: self.ring,
+            ..OpenOptions::expecting(expected)
         };
         let ended = run_machine(
             self.pollers,
             &self.poller,
             self.sockets,
             options,
+            &self.parameters,
             machine,
             &mut self.host,
         );

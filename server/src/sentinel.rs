@@ -50,10 +50,11 @@ pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<(Loaded, Se
 
     let mut all_lines = Vec::new();
     let commands = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
-    let loaded = config_file::load_into(config, sources, catalog(), commands, &mut |lines| {
+    let mut loaded = config_file::load_into(config, sources, catalog(), commands, &mut |lines| {
         all_lines.clone_from(lines);
         blank_sentinel_lines(lines);
     })?;
+    backends.resolve_parameters(&mut loaded.config)?;
 
     // Parse these lines only now that `dir` is the working directory: the paths of scripts are relative to it.
     let sentinel_config = SentinelConfig::read(&all_lines, &mut is_executable)

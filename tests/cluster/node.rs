@@ -5,6 +5,7 @@ use dovetail_backends::poller::{ListenSocket, POLLERS, Sockets, choose, run_mach
 use dovetail_backends::sys::{clock, socket};
 use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_cluster::{BusOptions, ClusterBus, ClusterHost, ClusterRecord, NodeAddress, Settings};
+use dovetail_config::BackendParameters;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::{HostError, LoopHost};
 use dovetail_seam::log_event::LogEvent;
@@ -65,6 +66,7 @@ impl DovetailNode {
                 &epoll,
                 sockets,
                 OpenOptions::expecting(16),
+                &BackendParameters::default(),
                 &mut machine,
                 &mut host,
             )

@@ -1,6 +1,7 @@
 //! The suite for acknowledgement policies, which compares them with a simple model.
 
 use dovetail_base::ConnId;
+use dovetail_seam::parameters::ParameterValues;
 use dovetail_seam::replication::{AckPolicy, AckPolicyEntry};
 use dovetail_tests::setup::by_depth;
 use rand::rngs::SmallRng;
@@ -23,16 +24,16 @@ macro_rules! ack_policy {
         mod $module {
             use super::*;
             $crate::ack_policy!(@cases $entry, $required_copies =>
-                only_writes_that_enough_copies_have_are_released,
-                a_policy_that_delays_replies_releases_nothing_without_replicas,
-                a_new_connection_in_a_reused_slot_is_another_replica,
+                only_writes_that_enough_copies_have_are_released [1, 2],
+                a_policy_that_delays_replies_releases_nothing_without_replicas [1],
+                a_new_connection_in_a_reused_slot_is_another_replica [1],
             );
         }
     )* };
-    (@cases $entry:expr, $required_copies:expr => $($case:ident,)*) => { $(
+    (@cases $entry:expr, $required_copies:expr => $($case:ident $rules:tt,)*) => { $(
         #[test]
         fn $case() {
-            $crate::acks::$case($entry, $required_copies);
+            $crate::rules::ACK_POLICY.check(&$rules, || $crate::acks::$case($entry, $required_copies));
         }
     )* };
 }
@@ -51,7 +52,7 @@ fn each(
     case: impl Fn(Box<dyn AckPolicy>, usize),
 ) {
     for copies in 1..=COPIES_MAX {
-        let policy = (row.open)(copies);
+        let policy = (row.open)(copies, ParameterValues::defaults(row.parameters));
         assert_eq!(policy.name(), row.name);
         case(policy, required_copies(copies) as usize);
     }

@@ -15,19 +15,19 @@ macro_rules! compressor {
         mod $module {
             use super::*;
             $crate::compressor!(@cases $entry =>
-                values_of_all_lengths_and_kinds_come_back_exactly,
-                another_compressor_with_the_same_dictionary_restores_the_values,
-                a_dictionary_saves_what_all_values_have_in_common,
-                training_on_useless_samples_gives_a_dictionary_that_works,
-                a_compressor_works_while_it_trains_and_a_new_training_replaces_the_old,
-                damage_causes_no_panic,
+                values_of_all_lengths_and_kinds_come_back_exactly [1, 3],
+                another_compressor_with_the_same_dictionary_restores_the_values [2],
+                a_dictionary_saves_what_all_values_have_in_common [],
+                training_on_useless_samples_gives_a_dictionary_that_works [3],
+                a_compressor_works_while_it_trains_and_a_new_training_replaces_the_old [4],
+                damage_causes_no_panic [6],
             );
         }
     )* };
-    (@cases $entry:expr => $($case:ident,)*) => { $(
+    (@cases $entry:expr => $($case:ident $rules:tt,)*) => { $(
         #[test]
         fn $case() {
-            $crate::compressors::$case($entry);
+            $crate::rules::COMPRESSOR.check(&$rules, || $crate::compressors::$case($entry));
         }
     )* };
 }
@@ -64,7 +64,7 @@ fn await_dictionary(compressor: &mut dyn Compressor) -> Vec<u8> {
 }
 
 fn train(entry: CompressorEntry, samples: Samples) -> Vec<u8> {
-    let mut compressor = (entry.open)(&[]).unwrap();
+    let mut compressor = entry.start(&[]).unwrap();
     compressor.start_training(samples);
     await_dictionary(&mut *compressor)
 }
@@ -117,7 +117,7 @@ pub fn values_of_all_lengths_and_kinds_come_back_exactly(entry: CompressorEntry)
     }
 
     for dictionary in dictionaries(entry) {
-        let compressor = &mut *(entry.open)(&dictionary).unwrap();
+        let compressor = &mut *entry.start(&dictionary).unwrap();
         for value in &values {
             let compressed = compress(compressor, value);
             assert_restores(compressor, &compressed, value);
@@ -129,11 +129,11 @@ pub fn another_compressor_with_the_same_dictionary_restores_the_values(entry: Co
     let random = &mut SmallRng::seed_from_u64(2);
     let values = Vec::from_iter((1..50).map(|number| mixed(random, number * 40)));
     for dictionary in dictionaries(entry) {
-        let mut writer = (entry.open)(&dictionary).unwrap();
+        let mut writer = entry.start(&dictionary).unwrap();
         let compressed = Vec::from_iter(values.iter().map(|value| compress(&mut *writer, value)));
         drop(writer);
 
-        let reader = &mut *(entry.open)(&dictionary).unwrap();
+        let reader = &mut *entry.start(&dictionary).unwrap();
         for (compressed, value) in compressed.iter().zip(&values).rev() {
             assert_restores(reader, compressed, value);
             assert_restores(reader, compressed, value);
@@ -142,7 +142,7 @@ pub fn another_compressor_with_the_same_dictionary_restores_the_values(entry: Co
 }
 
 fn assert_suits_family(entry: CompressorEntry, dictionary: &[u8], family: u64) {
-    let compressor = &mut *(entry.open)(dictionary).unwrap();
+    let compressor = &mut *entry.start(dictionary).unwrap();
     let unseen = member_of(family, 1_000_000);
     let compressed = compress(compressor, &unseen);
     assert_restores(compressor, &compressed, &unseen);
@@ -163,7 +163,7 @@ pub fn training_on_useless_samples_gives_a_dictionary_that_works(entry: Compress
         samples_of((0..100).map(|_| random_bytes(random, 100))),
     ];
     for samples in useless {
-        let compressor = &mut *(entry.open)(&train(entry, samples)).unwrap();
+        let compressor = &mut *entry.start(&train(entry, samples)).unwrap();
         let value = mixed(random, 1000);
         let compressed = compress(compressor, &value);
         assert_restores(compressor, &compressed, &value);
@@ -173,7 +173,7 @@ pub fn training_on_useless_samples_gives_a_dictionary_that_works(entry: Compress
 pub fn a_compressor_works_while_it_trains_and_a_new_training_replaces_the_old(
     entry: CompressorEntry,
 ) {
-    let compressor = &mut *(entry.open)(&[]).unwrap();
+    let compressor = &mut *entry.start(&[]).unwrap();
     let value = member_of(1, 1);
     compressor.start_training(samples_of_family(1));
     let compressed = compress(compressor, &value);
@@ -199,7 +199,7 @@ pub fn damage_causes_no_panic(entry: CompressorEntry) {
     };
 
     let dictionary = train(entry, samples_of_family(0));
-    let compressor = &mut *(entry.open)(&dictionary).unwrap();
+    let compressor = &mut *entry.start(&dictionary).unwrap();
     for round in 0..by_depth(100, 2000) {
         let value = mixed(random, 400);
         let compressed = compress(compressor, &value);
@@ -210,7 +210,7 @@ pub fn damage_causes_no_panic(entry: CompressorEntry) {
         assert_restores(compressor, &compressed, &value);
 
         if round % 10 == 0
-            && let Ok(mut other) = (entry.open)(&damage(random, &dictionary))
+            && let Ok(mut other) = entry.start(&damage(random, &dictionary))
         {
             drop(other.decompress(&compressed, &mut restored));
         }
@@ -233,7 +233,7 @@ mod built_in {
     #[test]
     fn zstd_keeps_the_contract_or_names_its_cargo_feature() {
         let zstd = row("zstd");
-        if let Err(error) = (zstd.open)(&[]) {
+        if let Err(error) = zstd.start(&[]) {
             assert_eq!(error.kind(), ErrorKind::Unsupported);
             assert!(
                 error

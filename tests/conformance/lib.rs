@@ -6,6 +6,7 @@
 //! | `ReplicationLink` | [`replication_link!`] |
 //! | `AckPolicy` | [`ack_policy!`] |
 //! | `Persistence` | [`persistence!`](macro@persistence) |
+//! | `Disk` | [`disk!`](macro@disk) |
 //! | `ColdStore` | [`cold_store!`] |
 //! | `Compressor` | [`compressor!`] |
 //! | `FieldIndex` | [`index!`] |
@@ -23,6 +24,9 @@
 //!
 //! The name before the colon becomes a module with one test per case. Several entries are separated by `;`.
 //! The unit tests of this package run the same macros for the built-in backends.
+//!
+//! A case that fails quotes the rules of the contract that it checks. No case hangs: one that waits in vain fails, and says
+//! what it has waited for.
 
 #![forbid(unsafe_code)]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -42,6 +46,8 @@ pub mod cold;
 #[doc(hidden)]
 pub mod compressors;
 #[doc(hidden)]
+pub mod disk;
+#[doc(hidden)]
 pub mod eviction;
 #[doc(hidden)]
 pub mod indexes;
@@ -52,9 +58,10 @@ pub mod persistence;
 #[doc(hidden)]
 pub mod pollers;
 #[doc(hidden)]
+pub mod rules;
+#[doc(hidden)]
 pub mod value_types;
 
-#[cfg(test)]
-mod disk;
+mod wait;
 
 pub use value_types::Sample;

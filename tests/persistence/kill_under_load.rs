@@ -420,6 +420,22 @@ kill_tests!(
     no_write_is_lost_with_appendfsync_no_and_command_bases: "no" "no",
 );
 
+/// Little space is zeroed at a time, so that some kills meet a growing file.
+#[test]
+#[ignore = "needs io_uring and direct I/O"]
+fn no_write_is_lost_with_the_direct_disk() -> Result<(), ShortError> {
+    let mut test = KillTest::log("always", "yes")?
+        .option("disk", "direct")
+        .option("backend-parameters", "direct.ahead-kb=8");
+    test.background_commands = &[
+        "BGREWRITEAOF",
+        "CONFIG SET appendfsync everysec",
+        "CONFIG SET appendfsync always",
+        "CONFIG SET appendfsync always",
+    ];
+    Ok(test.run()?)
+}
+
 /// Automatic rewrites happen whenever the log has grown a little.
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]

@@ -26,9 +26,7 @@ const TEXTS: &[Text] = &[
     ("default-conf", || {
         config::render_default_conf(&Backends::default().default_config())
     }),
-    ("config", || {
-        config::render_markdown(&Backends::default().default_config())
-    }),
+    ("config", || Backends::default().config_reference()),
     ("commands", commands),
     ("log-events", log_event::render_markdown),
     ("command-names", command_names),

@@ -20,9 +20,9 @@ pub(crate) const NO_ZSTD: &str = "zstd needs a library that this program was bui
 
 /// The built-in compressors. Every build knows the name `zstd`, so that it can say how to get it.
 pub static COMPRESSORS: &[CompressorEntry] = &[
-    CompressorEntry::new("lz4", lz4::open),
+    CompressorEntry::new("lz4", |dictionary, _| lz4::open(dictionary)),
     #[cfg(feature = "zstd")]
-    CompressorEntry::new("zstd", zstd::open),
+    CompressorEntry::new("zstd", |dictionary, _| zstd::open(dictionary)),
     #[cfg(not(feature = "zstd"))]
-    CompressorEntry::new("zstd", |_| Err(SeamError::unsupported(NO_ZSTD))),
+    CompressorEntry::new("zstd", |_, _| Err(SeamError::unsupported(NO_ZSTD))),
 ];

@@ -1,5 +1,5 @@
-//! The file system of this machine, with background I/O threads (`bio` in Redis): for fsync, for unlink, and for other
-//! jobs.
+//! The disks. `system` is the file system of this machine, with background I/O threads (`bio` in Redis): for fsync, for
+//! unlink, and for other jobs. [`DIRECT`] is a [`Layer`] on it.
 //!
 //! Shape: most calls run at once, on the caller's thread. [`Disk::start_sync`], [`Disk::start_job`] and the
 //! closing of removed files can take long, so `worker::Worker` threads do them. A worker starts with its first
@@ -7,9 +7,13 @@
 //! may close a file while an fsync of it runs.
 //! Not here: what to do when a call fails; the caller decides.
 
+mod direct;
+mod layer;
 mod watch;
 mod worker;
 
+pub use direct::DIRECT;
+pub use layer::{Layer, Layered};
 pub(crate) use watch::DiskWatch;
 pub use watch::disk_call;
 pub use worker::DiskWaker;
@@ -18,17 +22,63 @@ use crate::persistence::JobSave;
 use crate::sys::{file, process, retry_interrupted, system_error};
 use dovetail_base::Micros;
 use dovetail_seam::disk::{
-    Access, Disk, DiskError, DiskJob, DiskResult, DiskSpace, FileId, FinishedSync, Open, Sync,
+    Access, Disk, DiskEntry, DiskError, DiskJob, DiskResult, DiskSettings, DiskSpace, FileId,
+    FinishedSync, Open, Sync,
 };
-use dovetail_seam::persistence::Save;
-use dovetail_seam::poller::SystemError;
+use dovetail_seam::parameters::ParameterValues;
+use dovetail_seam::persistence::{Save, SharedDisk};
+use dovetail_seam::poller::{SystemError, Wake};
 use dovetail_seam::save_file::{BackgroundSave, Packer};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use worker::{FinishedSyncs, Job, SyncRequest, Worker};
+
+/// The default disk.
+pub const SYSTEM: DiskEntry = DiskEntry::new("system", |settings| settings.system);
+
+/// All disks.
+pub static DISKS: &[DiskEntry] = &[SYSTEM, DIRECT];
+
+/// A disk with the values of its parameters.
+#[derive(Clone, Copy, Debug)]
+pub struct ChosenDisk {
+    /// The disk.
+    pub entry: DiskEntry,
+    /// The values of its parameters.
+    pub parameters: ParameterValues,
+}
+
+impl ChosenDisk {
+    /// The disk of `entry` with its default parameters.
+    #[must_use]
+    pub fn new(entry: DiskEntry) -> Self {
+        let parameters = ParameterValues::defaults(entry.parameters);
+        Self { entry, parameters }
+    }
+
+    /// Opens the disk on the file system of this machine. It calls `wake` when a sync or a job has ended.
+    #[must_use]
+    pub fn open(self, wake: Arc<dyn Wake>) -> SharedDisk {
+        let system = SystemDisk::new();
+        system.waker().set(Arc::clone(&wake));
+        (self.entry.open)(DiskSettings {
+            system: Rc::new(RefCell::new(system)),
+            wake,
+            parameters: self.parameters,
+        })
+    }
+}
+
+impl Default for ChosenDisk {
+    fn default() -> Self {
+        Self::new(SYSTEM)
+    }
+}
 
 /// An open file, shared with the background jobs that use it.
 #[derive(Debug)]

@@ -11,9 +11,10 @@
 
 use super::kit::{self, Capacity, Lists};
 use dovetail_seam::eviction::{
-    Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyEntry, PolicyMemory,
+    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyEntry, PolicyMemory,
     PolicySettings, Touch,
 };
+use dovetail_seam::parameters::Parameter;
 
 const WEIGHTED: Parameter = Parameter::integer(
     "weighted",

@@ -5,9 +5,9 @@
 
 use super::kit::{self, Queues};
 use dovetail_seam::eviction::{
-    Candidate, Candidates, EvictionPolicy, Parameter, Pick, PolicyEntry, PolicyMemory,
-    PolicySettings,
+    Candidate, Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, PolicySettings,
 };
+use dovetail_seam::parameters::Parameter;
 
 const CHANCES: Parameter =
     Parameter::integer("chances", 1, 1..=7, "the most hits that a key can save up");

@@ -11,9 +11,10 @@
 use super::kit::{self, Id, Lists, share_of};
 use dovetail_base::rng::Rng;
 use dovetail_seam::eviction::{
-    Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyEntry, PolicyMemory,
+    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyEntry, PolicyMemory,
     PolicySettings, Touch,
 };
+use dovetail_seam::parameters::Parameter;
 
 const CANDIDATES: Parameter = Parameter::integer(
     "candidates",

@@ -12,9 +12,10 @@
 
 use super::kit::{self, Capacity, Id, Lists, share_of};
 use dovetail_seam::eviction::{
-    Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyEntry, PolicyMemory,
+    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyEntry, PolicyMemory,
     PolicySettings, Touch,
 };
+use dovetail_seam::parameters::Parameter;
 
 const HIR_SHARE: Parameter = Parameter::real(
     "hir",

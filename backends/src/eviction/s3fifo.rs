@@ -8,9 +8,9 @@
 
 use super::kit::{self, Capacity, Ghosts, Queues, share_of};
 use dovetail_seam::eviction::{
-    Candidate, Candidates, EvictionPolicy, Parameter, Pick, PolicyEntry, PolicyMemory,
-    PolicySettings, Victim,
+    Candidate, Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, PolicySettings, Victim,
 };
+use dovetail_seam::parameters::Parameter;
 
 const SMALL_SHARE: Parameter = Parameter::real(
     "small",

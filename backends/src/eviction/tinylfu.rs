@@ -5,9 +5,10 @@
 
 use super::kit::{self, Lists, Sketch};
 use dovetail_seam::eviction::{
-    Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyEntry, PolicyMemory,
+    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyEntry, PolicyMemory,
     PolicySettings, Touch,
 };
+use dovetail_seam::parameters::Parameter;
 
 const PERIOD: Parameter = Parameter::integer(
     "period",

@@ -14,9 +14,9 @@
 
 use super::kit::{self, Ghosts, Queues, Sketch, share_of};
 use dovetail_seam::eviction::{
-    Candidate, Candidates, EvictionPolicy, Parameter, Pick, PolicyEntry, PolicyMemory,
-    PolicySettings, Victim,
+    Candidate, Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, PolicySettings, Victim,
 };
+use dovetail_seam::parameters::Parameter;
 
 const WINDOW_SHARE: Parameter = Parameter::real(
     "window",

@@ -122,6 +122,7 @@ mod tests {
         PollerEntry {
             name,
             probe,
+            parameters: &[],
             runs: [[|_, _, _, _, _| Ok(LoopEnd::Finished); 2]; 2],
         }
     }

@@ -4,7 +4,7 @@ use super::readiness::{Readiness, ReadySource};
 use crate::sys;
 use crate::sys::ready::{Interest, Ready};
 use dovetail_base::Micros;
-use dovetail_seam::poller::SystemError;
+use dovetail_seam::poller::{OpenOptions, SystemError};
 use std::os::fd::BorrowedFd;
 
 /// The poller over epoll.
@@ -21,7 +21,7 @@ impl ReadySource for Source {
     const NAME: &'static str = "epoll";
     const CALLS_PER_CHANGE: u64 = 1;
 
-    fn open(_expected: usize) -> Result<Self, SystemError> {
+    fn open(_options: OpenOptions) -> Result<Self, SystemError> {
         sys::epoll::Epoll::new(BATCH).map(Self)
     }
 

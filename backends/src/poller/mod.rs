@@ -22,9 +22,11 @@ pub use choose::{AUTO, Chosen, choose};
 pub use sockets::Sockets;
 
 use crate::sys::Fd;
+use dovetail_config::BackendParameters;
 use dovetail_seam::event_loop::{LoopEnd, run_event_loop};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{LoopCounters, Machine};
+use dovetail_seam::parameters::{self, Parameter, ParameterValues, Seam, Tunable};
 use dovetail_seam::poller::{OpenOptions, Switchable, SystemError};
 use threads::{SystemPoller, Threads};
 
@@ -66,6 +68,8 @@ pub struct PollerEntry {
     pub probe: fn() -> Result<(), SystemError>,
     /// The copies of the event loop for this poller: `runs[has_threads][encrypts]`.
     runs: [[Run; 2]; 2],
+    /// See [`Self::with_parameters`].
+    pub parameters: &'static [Parameter],
 }
 
 impl PollerEntry {
@@ -82,6 +86,27 @@ impl PollerEntry {
                     run_event_loop::<Threads<Encrypted<P>>>,
                 ],
             ],
+            parameters: &[],
+        }
+    }
+
+    /// Declares the numbers that tune the backend. Their values arrive in [`OpenOptions::parameters`].
+    ///
+    /// # Panics
+    /// If there are more than eight. In a constant, that is a compile error.
+    #[must_use]
+    pub const fn with_parameters(mut self, parameters: &'static [Parameter]) -> Self {
+        self.parameters = parameters::declared(parameters);
+        self
+    }
+
+    /// The backend with its parameters.
+    #[must_use]
+    pub const fn tunable(&self) -> Tunable {
+        Tunable {
+            seam: Seam::Poller,
+            name: self.name,
+            parameters: self.parameters,
         }
     }
 }
@@ -97,6 +122,7 @@ pub static POLLERS: &[PollerEntry] = &[
 /// Runs `machine` (the engine or Sentinel) until it finishes, and switches to another of `pollers` when it asks for that.
 ///
 /// `sockets` contains the waker with which threads and signals end a wait: [`Sockets::new`].
+/// Each poller gets its own `parameters` in `options`.
 /// If a poller cannot be opened, the loop continues on the previous one, or on the next fallback of `first`.
 ///
 /// # Errors
@@ -105,7 +131,8 @@ pub fn run_machine(
     pollers: &'static [PollerEntry],
     first: &Chosen,
     mut sockets: Sockets,
-    options: OpenOptions,
+    mut options: OpenOptions,
+    parameters: &BackendParameters,
     machine: &mut dyn Machine,
     host: &mut dyn LoopHost<ListenSocket>,
 ) -> Result<(), SystemError> {
@@ -116,6 +143,8 @@ pub fn run_machine(
         let encrypts = host.needs_encryption() || sockets.are_encrypted();
         // Each poller has four copies of the loop: with or without I/O threads, and TLS.
         let run = entry.runs[usize::from(sockets.options.io_threads > 1)][usize::from(encrypts)];
+
+        options.parameters = ParameterValues::configured(entry.name, entry.parameters, parameters);
 
         (sockets, counters) = match run(sockets, counters, options, machine, host)? {
             LoopEnd::Finished => return Ok(()),

@@ -4,7 +4,7 @@ use super::readiness::{Readiness, ReadySource};
 use crate::sys::NEEDS_LINUX;
 use crate::sys::ready::{Interest, Ready};
 use dovetail_base::Micros;
-use dovetail_seam::poller::SystemError;
+use dovetail_seam::poller::{OpenOptions, SystemError};
 use std::os::fd::BorrowedFd;
 
 /// The poller over `io_uring`.
@@ -19,7 +19,7 @@ pub enum Absent {}
 impl ReadySource for Absent {
     const NAME: &'static str = "io_uring";
 
-    fn open(_expected: usize) -> Result<Self, SystemError> {
+    fn open(_options: OpenOptions) -> Result<Self, SystemError> {
         Err(NEEDS_LINUX)
     }
 

@@ -5,7 +5,7 @@ use super::readiness::{Readiness, ReadySource};
 use crate::sys;
 use crate::sys::ready::{Interest, Ready};
 use dovetail_base::Micros;
-use dovetail_seam::poller::SystemError;
+use dovetail_seam::poller::{OpenOptions, SystemError};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// The poller over poll.
@@ -49,10 +49,10 @@ impl Source {
 impl ReadySource for Source {
     const NAME: &'static str = "poll";
 
-    fn open(expected: usize) -> Result<Self, SystemError> {
+    fn open(options: OpenOptions) -> Result<Self, SystemError> {
         Ok(Self {
-            entries: Vec::with_capacity(expected),
-            tokens: Vec::with_capacity(expected),
+            entries: Vec::with_capacity(options.expected),
+            tokens: Vec::with_capacity(options.expected),
             row_of_fd: Vec::new(),
         })
     }

@@ -44,11 +44,11 @@ pub trait ReadySource: Sized {
 
     /// How many system calls [`Self::change`] makes, for the statistics: none, unless the kernel keeps the list.
     const CALLS_PER_CHANGE: u64 = 0;
-    /// Opens a source with room for about `expected` descriptors.
+    /// Opens a source with room for about [`OpenOptions::expected`] descriptors.
     ///
     /// # Errors
     /// When the kernel does not support it.
-    fn open(expected: usize) -> Result<Self, SystemError>;
+    fn open(options: OpenOptions) -> Result<Self, SystemError>;
     /// Changes the events that `fd` is watched for from `was` to `wanted`; the two always differ. `Interest::NONE`
     /// means that the descriptor is not registered.
     ///
@@ -423,7 +423,7 @@ impl<S: ReadySource> Switchable for Readiness<S> {
         process::set_timer_slack(1);
         Ok(Self {
             sockets: Sockets::new()?,
-            source: S::open(options.expected)?,
+            source: S::open(options)?,
             is_waker_armed: false,
             is_waker_unread: false,
             ready: Vec::new(),

@@ -5,7 +5,7 @@ use super::readiness::{Readiness, ReadySource};
 use crate::sys::ready::{Interest, Ready};
 use crate::sys::select::{LIMIT, Set};
 use dovetail_base::Micros;
-use dovetail_seam::poller::SystemError;
+use dovetail_seam::poller::{OpenOptions, SystemError};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// The poller over select.
@@ -26,7 +26,7 @@ pub struct Source {
 impl ReadySource for Source {
     const NAME: &'static str = "select";
 
-    fn open(_expected: usize) -> Result<Self, SystemError> {
+    fn open(_options: OpenOptions) -> Result<Self, SystemError> {
         Ok(Self {
             read: Set::EMPTY,
             write: Set::EMPTY,

@@ -12,10 +12,10 @@ use dovetail_seam::replication::{ASYNCHRONOUS, AckPolicyEntry};
 pub static ACK_POLICIES: &[AckPolicyEntry] = &[
     ASYNCHRONOUS,
     // The primary is one of the `copies`, so it needs only `copies / 2` replicas for a majority.
-    AckPolicyEntry::new("quorum", |copies| {
+    AckPolicyEntry::new("quorum", |copies, _| {
         Box::new(AckCount::new("quorum", copies / 2))
     }),
-    AckPolicyEntry::new("all", |copies| {
+    AckPolicyEntry::new("all", |copies, _| {
         Box::new(AckCount::new("all", copies.saturating_sub(1)))
     }),
 ];

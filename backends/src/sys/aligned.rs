@@ -4,17 +4,18 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 
 /// The alignment of [`AlignedBytes`], and the unit of its length.
-pub(crate) const ALIGNMENT: usize = 4096;
+pub const ALIGNMENT: usize = 4096;
 
 #[repr(C, align(4096))]
 struct Block([u8; ALIGNMENT]);
 
 /// Bytes from the global allocator that begin and end at multiples of [`ALIGNMENT`].
-pub(crate) struct AlignedBytes(Box<[Block]>);
+pub struct AlignedBytes(Box<[Block]>);
 
 impl AlignedBytes {
     /// At least `len` zeros.
-    pub(crate) fn zeroed(len: usize) -> Self {
+    #[must_use]
+    pub fn zeroed(len: usize) -> Self {
         let blocks = Box::new_zeroed_slice(len.div_ceil(ALIGNMENT));
         // SAFETY: zeros are a valid value of a block.
         Self(unsafe { blocks.assume_init() })

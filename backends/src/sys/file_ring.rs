@@ -9,8 +9,10 @@ use std::os::fd::BorrowedFd;
 pub enum Transfer<'m> {
     /// Fills the memory from the file.
     Read(&'m mut [u8]),
-    /// Writes the memory to the file.
+    /// Writes the memory to the file. A thread of the kernel does that, because it may have to allocate blocks.
     Write(&'m [u8]),
+    /// Writes the memory over blocks that the file has already. With direct I/O, that usually needs no thread.
+    Overwrite(&'m [u8]),
 }
 
 /// A job that may be a read or a write.

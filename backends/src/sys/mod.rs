@@ -16,7 +16,7 @@
 //!
 //! `os` is whichever of the first two this build uses.
 
-pub(crate) mod aligned;
+pub mod aligned;
 pub mod alloc;
 pub mod clock;
 pub mod cpus;

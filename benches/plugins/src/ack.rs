@@ -6,8 +6,9 @@ use dovetail_bench::seam::replication::{AckPolicy, AckPolicyEntry};
 /// The value of `replication-mode`, and the name in `replication ack=first-replica`.
 const NAME: &str = "first-replica";
 
-pub(crate) const ENTRY: AckPolicyEntry =
-    AckPolicyEntry::new(NAME, |_copies| Box::new(FirstReplica::default()));
+pub(crate) const ENTRY: AckPolicyEntry = AckPolicyEntry::new(NAME, |_copies, _parameters| {
+    Box::new(FirstReplica::default())
+});
 
 /// Delays the reply to a write until any one replica has it. Holds the offset that each replica has acknowledged.
 #[derive(Debug, Default)]

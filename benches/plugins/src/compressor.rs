@@ -6,12 +6,13 @@ use dovetail_bench::seam::error::SeamError;
 use std::task::Poll;
 
 /// The name is the value of `value-compression`.
-pub(crate) const ENTRY: CompressorEntry = CompressorEntry::new("prefix", |dictionary| {
-    Ok(Box::new(Prefix {
-        prefix: dictionary.to_vec(),
-        training: Training::default(),
-    }))
-});
+pub(crate) const ENTRY: CompressorEntry =
+    CompressorEntry::new("prefix", |dictionary, _parameters| {
+        Ok(Box::new(Prefix {
+            prefix: dictionary.to_vec(),
+            training: Training::default(),
+        }))
+    });
 
 #[derive(Debug)]
 struct Prefix {

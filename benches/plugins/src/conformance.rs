@@ -2,13 +2,15 @@
 //!
 //! The index is left out, because it does only what the benchmark asks for. An index for a server gets a line with `index!`.
 
-use crate::{ack, cold, compressor, link, persistence, policy, poller};
+use crate::{ack, cold, compressor, disk, group_commit, link, persistence, policy, poller};
 use dovetail_bench::backends::poller::readiness::Readiness;
 
 dovetail_conformance::eviction_policy!(two_choices: policy::ENTRY);
 dovetail_conformance::ack_policy!(first_replica: ack::ENTRY => |_copies| 2);
 dovetail_conformance::replication_link!(to_file: link::ENTRY => |dir| std::fs::read(dir.join(link::FILE)));
 dovetail_conformance::persistence!(one_file: persistence::ENTRY => snapshots, log);
+dovetail_conformance::persistence!(grouped: group_commit::ENTRY => snapshots, log);
 dovetail_conformance::cold_store!(slots: cold::STORE => values, scans, files, no_child, no_checkpoints);
 dovetail_conformance::compressor!(prefix: compressor::ENTRY);
 dovetail_conformance::poller!(spinning: Readiness<poller::Spinning>);
+dovetail_conformance::disk!(remote: disk::ENTRY);

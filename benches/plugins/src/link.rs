@@ -16,7 +16,7 @@ pub(crate) const FILE: &str = "changes.aof";
 const DRAFT: &str = "changes.tmp";
 
 /// Starts a thread that writes the file. While the disk is slow or full, changes wait in the server's backlog.
-fn open(LinkSettings { dir, waker }: LinkSettings) -> io::Result<Box<dyn ReplicationLink>> {
+fn open(LinkSettings { dir, waker, .. }: LinkSettings) -> io::Result<Box<dyn ReplicationLink>> {
     let mut files = ToFile {
         dir,
         draft: None,

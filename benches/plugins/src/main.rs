@@ -2,6 +2,7 @@
 //!
 //!     cargo run --release -- pollers
 //!     cargo run --release -- persistence
+//!     cargo run --release -- persistence persistence=group-commit-always window=0,200,1000
 //!     cargo run --release -- eviction
 //!     cargo run --release -- replication
 //!     cargo run --release -- miss-ratio policy=lru,two-choices trace=web12
@@ -22,6 +23,8 @@ mod cold;
 mod compressor;
 #[cfg(test)]
 mod conformance;
+mod disk;
+mod group_commit;
 mod index;
 mod link;
 mod persistence;
@@ -38,6 +41,8 @@ fn main() -> Result<ExitCode, BackendError> {
         .with_eviction_policy(policy::ENTRY)?
         .with_poller(PollerEntry::of::<Readiness<poller::Spinning>>())?
         .with_persistence(persistence::ENTRY)?
+        .with_disk(disk::ENTRY)?
+        .with_persistence(group_commit::ENTRY)?
         .with_ack_policy(ack::ENTRY)?
         .with_link(link::ENTRY)?
         .with_cold_store(cold::STORE)?

@@ -4,8 +4,9 @@
 
 use dovetail_bench::backends::eviction::kit;
 use dovetail_bench::seam::eviction::{
-    Candidates, EvictionPolicy, Parameter, Pick, PolicyEntry, PolicyMemory, PolicySettings, Touch,
+    Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, PolicySettings, Touch,
 };
+use dovetail_bench::seam::parameters::Parameter;
 
 /// A benchmark can sweep this number: `miss-ratio policy=two-choices choices=1,2,8 trace=web12`.
 const CHOICES: Parameter = Parameter::integer(

@@ -4,7 +4,7 @@ use dovetail_bench::backends::poller::epoll;
 use dovetail_bench::backends::poller::readiness::ReadySource;
 use dovetail_bench::backends::sys::ready::{Interest, Ready};
 use dovetail_bench::base::Micros;
-use dovetail_bench::seam::poller::SystemError;
+use dovetail_bench::seam::poller::{OpenOptions, SystemError};
 use std::os::fd::BorrowedFd;
 
 /// A poller that calls epoll in a busy loop, so that the server never sleeps.
@@ -14,8 +14,8 @@ impl ReadySource for Spinning {
     const NAME: &'static str = "spinning";
     const CALLS_PER_CHANGE: u64 = epoll::Source::CALLS_PER_CHANGE;
 
-    fn open(expected: usize) -> Result<Self, SystemError> {
-        epoll::Source::open(expected).map(Self)
+    fn open(options: OpenOptions) -> Result<Self, SystemError> {
+        epoll::Source::open(options).map(Self)
     }
 
     fn change(

@@ -61,9 +61,11 @@ fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
             .filter_map(|line| line.split(',').next()),
     );
     assert_eq!(
-        names.join(" "),
+        // It is there only if the kernel allows it.
+        names.join(" ").replace(" direct-always", ""),
         "none rdb aof-no aof-everysec aof-always hybrid-no hybrid-everysec hybrid-always \
-         one-file-no one-file-everysec one-file-always"
+         one-file-no one-file-everysec one-file-always \
+         group-commit-no group-commit-everysec group-commit-always remote-always"
     );
     assert_eq!(
         values_of(&record, "time to restart, ms").len(),
@@ -89,6 +91,61 @@ fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
             assert!(lost[index] == 0.0 && kept[index] > 0.0, "{name}: {record}");
         } else if !name.ends_with("everysec") {
             assert!(lost[index] > 0.0 && kept[index] == 0.0, "{name}: {record}");
+        }
+    }
+}
+
+#[test]
+fn swept_window_reaches_the_backend_of_the_tutorial() {
+    let folder = TempDir::new().unwrap();
+    let params = "persistence=group-commit-always window=0,200k keys=100 clients=1 seconds=0.05 --export paper";
+    let (screen, record) = persistence(folder.path(), params);
+    assert!(
+        screen.contains("group-commit-always window=200000"),
+        "{screen}"
+    );
+
+    // The sample is shorter than the window, so each write waits for most of it. A busy machine only adds to that.
+    let latencies = values_of(&record, "p50 write latency, us");
+    assert!(latencies.len() == 2 && latencies[1] > 50_000.0, "{record}");
+
+    let exported = |name: &str| fs::read_to_string(folder.path().join("paper").join(name)).unwrap();
+    let conditions = exported("persistence-conditions.txt");
+    assert!(
+        conditions.contains("backend-parameters group-commit.window=200000"),
+        "{conditions}"
+    );
+    let table = exported("persistence-side-by-side.csv");
+    assert!(table.contains("\ngroup-commit-always window=0,"), "{table}");
+}
+
+#[test]
+fn swept_trip_reaches_the_disk_of_the_tutorial() {
+    let folder = TempDir::new().unwrap();
+    let params = "persistence=remote-always trip-us=20k keys=100 clients=1 seconds=0.05";
+    let (_, record) = persistence(folder.path(), params);
+    let latencies = values_of(&record, "p50 write latency, us");
+    assert!(matches!(latencies[..], [micros] if micros >= 20_000.0), "{record}");
+}
+
+#[test]
+fn tutorials_show_the_code_that_is_tested() {
+    let sources = [
+        include_str!("../src/group_commit.rs"),
+        include_str!("../src/disk.rs"),
+        include_str!("../src/main.rs"),
+        include_str!("../src/conformance.rs"),
+    ]
+    .concat();
+    for page in [
+        include_str!("../../../docs/writing-a-log.md"),
+        include_str!("../../../docs/writing-a-disk.md"),
+    ] {
+        let blocks = Vec::from_iter(page.split("```rust\n").skip(1));
+        assert!(!blocks.is_empty());
+        for block in blocks {
+            let (code, _) = block.split_once("```").unwrap();
+            assert!(sources.contains(code), "the crate lacks this code:\n{code}");
         }
     }
 }

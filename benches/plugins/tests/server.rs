@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
+use std::time::{Duration, Instant};
 
 use dovetail_testkit::{Address, Client, Value, until};
 use tempfile::TempDir;
@@ -131,6 +132,44 @@ impl Drop for Server {
         self.process.kill().ok();
         self.process.wait().ok();
     }
+}
+
+#[test]
+fn config_set_passes_a_parameter_to_the_running_log() {
+    let folder = folder("window");
+    let options = "--persistence-backend group-commit --appendfsync always";
+    let error = refusal(
+        &folder,
+        &format!("{options} --backend-parameters window=0.5"),
+    );
+    assert!(
+        error.contains("group-commit: 'window' must be an integer"),
+        "{error}"
+    );
+
+    let mut server = Server::start(&folder, options);
+    server.set("backend-parameters window=300000");
+    let stored = server.call("CONFIG GET backend-parameters");
+    assert_eq!(stored, "backend-parameters group-commit.window=300000");
+    let begin = Instant::now();
+    assert_eq!(server.call("INCR counter"), "1");
+    assert!(begin.elapsed() >= Duration::from_millis(250));
+
+    // The rewrite begins while the second increment waits for its window.
+    let mut writer = Client::connect(&Address::Unix(server.socket.clone())).unwrap();
+    let writing = std::thread::spawn(move || text_of(&writer.say("INCR counter").unwrap()));
+    wait_for("the write", || {
+        server
+            .info("cmdstat_incr")
+            .starts_with("calls=2,")
+            .then_some(())
+    });
+    server.call("BGREWRITEAOF");
+    assert_eq!(writing.join().unwrap(), "2");
+    server.await_info("aof_rewrites", "1");
+    server.await_info("aof_rewrite_in_progress", "0");
+    drop(server);
+    assert_eq!(Server::start(&folder, options).call("GET counter"), "2");
 }
 
 #[test]

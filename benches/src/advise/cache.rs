@@ -1,5 +1,6 @@
 //! What the advice needs to know about a cache apart from its traffic: its settings, and where its memory goes.
 
+use crate::sweep;
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_seam::eviction::{NO_EVICTION, Scope, maxmemory_policies};
 use dovetail_testkit::Value;
@@ -201,8 +202,8 @@ impl Cache {
                 None => defaults.push(name),
             }
         }
-        if get("maxmemory-policy-parameters")?.is_some_and(|text| !text.is_empty()) {
-            defaults.push("maxmemory-policy-parameters");
+        if get(sweep::DIRECTIVE)?.is_some_and(|text| !text.is_empty()) {
+            defaults.push(sweep::DIRECTIVE);
         }
 
         if !defaults.is_empty() {

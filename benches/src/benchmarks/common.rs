@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail};
 use super::replication::ack;
 use crate::load::{
     CHANNEL, Client, Endpoint, Generator, KeyStream, Limit, Outcome, ReplyCounts, Requests, SET,
-    SUBSCRIBERS, Source, Times, Traffic, WARM_UP, Workload, Ycsb,
+    SUBSCRIBERS, Source, Times, Traffic, ValueSizes, WARM_UP, Workload, Ycsb,
 };
 use crate::measure::Usage;
 use crate::parameters::{Parameter, Role, Scenario};
@@ -31,6 +31,14 @@ pub(super) const PIPELINE: Parameter = Parameter::integer(
 pub(super) const BYTES: Parameter = Parameter::integer("bytes", "16", "value size in bytes")
     .within(0.0, 5e8)
     .with_role(Role::Data);
+/// For benchmarks that read it with [`ValueSizes::of`].
+pub(super) const BYTES_OR_RANGE: Parameter = Parameter::integer(
+    "bytes",
+    "16",
+    "value size in bytes, or a range of sizes such as 100..4k",
+)
+.ranges_within(0.0, 5e8)
+.with_role(Role::Data);
 pub(super) const KEYS: Parameter =
     Parameter::integer("keys", "1M", "number of keys").with_role(Role::Data);
 pub(super) const SECONDS: Parameter =
@@ -52,26 +60,20 @@ pub(super) const CORES: Parameter = Parameter::text(
 const SATURATED: f64 = 0.95;
 const NOT_SATURATED: f64 = 0.90;
 
-/// Writes `keys` strings whose length is the parameter `bytes`. Returns the client that has written them.
+/// Writes `keys` strings whose lengths follow the parameter `bytes`. Returns the client that has written them.
 pub(super) fn fill_strings(
     trial: Trial<'_>,
     server: impl Into<Endpoint>,
     keys: u32,
 ) -> Result<Client> {
     let mut client = Client::connect(server)?;
-    client.repeat_command(keys, SET, trial.scenario.usize_of("bytes"))?;
+    client.repeat_command(keys, SET, ValueSizes::of(trial.scenario))?;
     Ok(client)
 }
 
 /// Makes SET requests that overwrite the keys of [`fill_strings`], `depth` in each batch.
 pub(super) fn sets(trial: Trial<'_>, keys: u32, depth: usize) -> Result<Requests> {
-    Requests::of_command(
-        SET,
-        trial.scenario.usize_of("bytes"),
-        depth,
-        keys,
-        trial.seed,
-    )
+    Requests::of_command(SET, ValueSizes::of(trial.scenario), depth, keys, trial.seed)
 }
 
 /// A generator of SETs, configured by the parameters `clients`, `pipeline` and `keys`.
@@ -89,7 +91,7 @@ pub(super) fn set_generator(trial: Trial<'_>, addr: SocketAddr) -> Result<Genera
 pub(super) fn workload(trial: Trial<'_>) -> Result<Workload> {
     Workload::parse(
         trial.scenario.text_of("workload"),
-        trial.scenario.usize_of("bytes"),
+        ValueSizes::of(trial.scenario),
     )
 }
 
@@ -117,7 +119,7 @@ pub(super) fn preload(
     let (command, times) = data;
     let mut client = Client::connect(server)?;
     let times = times.with_keys(scenario.u32_of("keys"));
-    client.repeat_command(times, command, scenario.usize_of("bytes"))
+    client.repeat_command(times, command, ValueSizes::of(scenario))
 }
 
 /// Connects the clients of a workload, and lets them warm up.

@@ -12,8 +12,8 @@ use dovetail_engine::{Engine, options};
 use dovetail_seam::machine::{Machine as _, Outbox};
 use dovetail_seam::poller::{Endpoint, Event, SocketInfo};
 
-use super::common::{self, BYTES, CLIENTS, KEYS, PIPELINE, WORKLOAD};
-use crate::load::{Request, Traffic};
+use super::common::{self, BYTES_OR_RANGE, CLIENTS, KEYS, PIPELINE, WORKLOAD};
+use crate::load::{Request, Traffic, ValueSizes};
 use crate::measure::Stats;
 use crate::parameters::{Parameter, Role};
 use crate::record::Row;
@@ -30,7 +30,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
             .with_role(Role::Data),
         PIPELINE.with_default("1,16,64"),
         CLIENTS.with_role(Role::Data),
-        BYTES,
+        BYTES_OR_RANGE,
         KEYS,
         Parameter::integer("passes", "20", "passes per round; the fastest counts"),
     ],
@@ -109,7 +109,7 @@ impl Bench {
             connections,
         };
         for (command, times) in common::workload(trial)?.preloads {
-            let request = Request::parse(&command, trial.scenario.usize_of("bytes"))?;
+            let request = Request::parse(&command, ValueSizes::of(trial.scenario))?;
             for number in 0..times.with_keys(trial.scenario.u32_of("keys")) {
                 let mut chunk = Vec::new();
                 request.write_numbered(number, &mut chunk);

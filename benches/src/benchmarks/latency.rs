@@ -5,7 +5,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, WORKLOAD};
+use super::common::{self, BYTES_OR_RANGE, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, WORKLOAD};
 use super::replay::{self, Plan, Replay};
 use super::requests::{CPU, DISTRIBUTION, Filled, NULL, PRELOAD, RDB, prepare};
 use crate::load::{Arrivals, Limit, OpenOutcome, Schedule, WARM_UP, workload};
@@ -36,7 +36,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         .within(0.001, 1e6),
         CLIENTS,
         PIPELINE,
-        BYTES,
+        BYTES_OR_RANGE,
         KEYS,
         DISTRIBUTION,
         PRELOAD,

@@ -9,12 +9,15 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use dovetail_testkit::proxy::Proxy;
 
-use super::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, WORKLOAD};
+use super::common::{
+    self, BYTES_OR_RANGE, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, WORKLOAD,
+};
 use super::replay::{self, Plan, Replay};
 use super::replication::ack::{self, ACK, REPLICAS};
 use super::replication::deployment::Deployment;
 use crate::load::{
-    Client, Endpoint, Limit, Outcome, ReplyCounts, Times, Traffic, Workload, Ycsb, workload,
+    Client, Endpoint, Limit, Outcome, ReplyCounts, SET, Times, Traffic, ValueSizes, Workload, Ycsb,
+    workload,
 };
 use crate::measure::{COUNTER, Usage};
 use crate::parameters::{Parameter, Role};
@@ -38,7 +41,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         .within(0.0, 1e5),
         Parameter::text("rtt", "", "round-trip time that a proxy adds, in ms").within(0.0, 1e3),
         PIPELINE,
-        BYTES,
+        BYTES_OR_RANGE,
         KEYS,
         DISTRIBUTION,
         PRELOAD,
@@ -90,7 +93,7 @@ pub(super) struct Filled {
 }
 
 fn round(round: &mut Round) -> Result<()> {
-    ack::split_systems(round);
+    ack::split_systems(round)?;
     round.plan = Some(workload::fitted(round.scenarios()));
     round.measure_prepared(&mut prepare, &mut |trial, filled, row| {
         if !filled.is_measurable(trial) {
@@ -150,7 +153,8 @@ impl Filled {
         let scenario = trial.scenario;
         if trial.system.kind.is_null() {
             // The null responder stores nothing, but takes the length of its replies from the last SET.
-            return common::fill_strings(trial, &self.server, 1).map(drop);
+            let mean = ValueSizes::of(scenario).mean();
+            return self.server.client()?.repeat_command(1, SET, mean);
         }
 
         let mut times = Times::Keys;

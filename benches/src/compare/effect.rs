@@ -15,6 +15,7 @@ use crate::parameters::{Parameters, Scenario, parse_parameters, values_of};
 use crate::record::Section;
 use crate::server::variants::{self, SERVER};
 use crate::server::{Kind, System};
+use crate::sweep::{self, Sweep};
 
 /// An option of the command line, which has an effect only if something is measured.
 struct Measuring {
@@ -304,6 +305,8 @@ impl Job {
             {
                 return Some(need.to_owned());
             }
+        } else if sweep::is_swept(benchmark, param) {
+            return Sweep::new(benchmark, &invocation.params).need_of(param, self.servers());
         } else if !values_of(&invocation.server_parameters(), param).is_empty()
             && !self
                 .servers()
@@ -400,7 +403,7 @@ mod tests {
 
     #[test]
     fn each_option_is_refused_with_recorded_results_or_writes_them() {
-        let always_effective = "suite json html export";
+        let always_effective = "suite json html export verbose";
         let needing_remote = "flushall cacert cert key";
         let command = CompareArgs::augment_args(clap::Command::new("compare"));
         for name in command.get_arguments().filter_map(clap::Arg::get_long) {
@@ -453,6 +456,8 @@ mod tests {
                 "clients=3",
                 "--name=strings",
             ),
+            ("requests kin=0.1", "kin=0.1", "maxmemory-policy=allkeys-2q"),
+            ("turnover kin=0.1", "kin=0.1", "policy=allkeys-2q"),
             ("memory --seed=2", "--seed", "--peer old=x"),
             ("requests bytes=9 workload=ping", "bytes=9", ",get"),
             ("requests keys=9 workload=hget", "keys=9", ",incr"),

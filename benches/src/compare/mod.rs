@@ -13,6 +13,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use crate::sweep::Sweep;
 use anyhow::{Context as _, Result, ensure};
 use dovetail_backends::sys::file::is_device_or_pipe;
 
@@ -328,6 +329,7 @@ impl Job {
             systems = servers.to_vec();
             systems.retain(|system| !system.kind.is_null() || setting("null") == "yes");
             systems = variants::combine(systems, &invocation.server_parameters())?;
+            systems = Sweep::new(invocation.benchmark, &invocation.params).of_servers(&systems)?;
         }
 
         let given = Pinning {

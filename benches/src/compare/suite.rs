@@ -6,12 +6,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 
 use crate::benchmarks;
-use crate::benchmarks::miss_ratio::sweep;
 use crate::notes::{self, LESSONS, Lesson, NOTES, Peers};
 use crate::parameters::{Parameter, Parameters, Role, parse_parameters, values_of};
 use crate::round::Benchmark;
 use crate::server::System;
 use crate::server::variants::{self, SERVER};
+use crate::sweep;
 
 /// The suite with the most important results of all benchmarks.
 pub(crate) const REPORT: &str = "report";
@@ -263,15 +263,11 @@ fn unknown_parameter(benchmark: &Benchmark, param: &str) -> String {
     let title = benchmark.title;
     let spec = spec.join(", ");
     let mut text = format!("'{param}' is not a parameter of '{title}'. Its parameters are {spec}.");
-    let of_policies = Vec::from_iter(
-        sweep::available(benchmark)
-            .into_iter()
-            .map(|(name, _)| name),
-    );
-    if !of_policies.is_empty() {
+    let of_backends = Vec::from_iter(sweep::listed(benchmark).into_iter().map(|(name, _)| name));
+    if !of_backends.is_empty() {
         text += &format!(
-            " The parameters of policies are {}.",
-            of_policies.join(", ")
+            " The parameters of backends are {}.",
+            of_backends.join(", ")
         );
     }
     if benchmark.has_servers {
@@ -362,6 +358,28 @@ mod tests {
             all.iter().map(Invocation::section_name).collect::<Vec<_>>(),
             ["strings", "recovery"]
         );
+    }
+
+    /// A benchmark that reads `bytes` as one number would take a range for 0.
+    #[test]
+    fn only_benchmarks_that_draw_sizes_accept_a_range() {
+        let drawing = [
+            "requests",
+            "latency",
+            "engine",
+            "persistence",
+            "snapshots",
+            "resync",
+        ];
+        for benchmark in benchmarks::all() {
+            let name = benchmark.name;
+            if drawing.contains(&name) {
+                asked(name, "bytes=100..4k").unwrap();
+            } else if declared(benchmark, "bytes").is_some() {
+                let error = asked(name, "bytes=100..4k").unwrap_err().to_string();
+                assert!(error.contains("needs one number"), "{name}: {error}");
+            }
+        }
     }
 
     #[test]

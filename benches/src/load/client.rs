@@ -13,6 +13,7 @@ use super::endpoint::Endpoint;
 use super::replies::{ReplyCounts, Scanner};
 use super::request::Request;
 use super::router::Router;
+use super::sizes::ValueSizes;
 
 /// When it fills a server, the client sends this many bytes of requests before it reads the replies. The replies
 /// must fit into the socket buffers meanwhile.
@@ -214,8 +215,13 @@ impl Client {
     }
 
     /// Sends a command with placeholders `times` times, with `__key__` counting up from 0.
-    pub(crate) fn repeat_command(&mut self, times: u32, command: &str, bytes: usize) -> Result<()> {
-        let request = Request::parse(command, bytes)?;
+    pub(crate) fn repeat_command(
+        &mut self,
+        times: u32,
+        command: &str,
+        sizes: impl Into<ValueSizes>,
+    ) -> Result<()> {
+        let request = Request::parse(command, sizes)?;
         self.send_each(times, |number, out| request.write_numbered(number, out))
     }
 

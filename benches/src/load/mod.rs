@@ -15,6 +15,7 @@ mod replies;
 mod request;
 mod router;
 mod schedule;
+mod sizes;
 #[cfg(test)]
 mod test_server;
 mod worker;
@@ -33,6 +34,7 @@ pub(crate) use self::paced::{Pace, Samples};
 pub(crate) use self::replies::ReplyCounts;
 pub(crate) use self::request::{MixOrder, Request, Requests, value};
 pub(crate) use self::schedule::{Arrivals, OpenOutcome, Schedule};
+pub(crate) use self::sizes::ValueSizes;
 pub(crate) use self::worker::{Worker, wait_until};
 pub(crate) use self::workload::{CHANNEL, SUBSCRIBERS, Times, Traffic, Workload};
 pub(crate) use self::writers::{Acknowledged, Writers, Written, writer_key};

@@ -1,5 +1,8 @@
 //! Requests that are encoded before the load starts. Sending a batch copies it and fills in the key
-//! numbers.
+//! numbers, and the values if their sizes vary.
+
+use std::io::Write as _;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rand::rngs::SmallRng;
@@ -7,6 +10,7 @@ use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng as _};
 
 use super::keys::{DIGITS, Distribution, KeyStream, gcd, write_digits};
+use super::sizes::ValueSizes;
 
 /// A number in a request that is filled in anew each time the request is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,12 +25,27 @@ pub(crate) enum Placeholder {
     Below(u32),
 }
 
+/// A part of a request that depends on the size of a value, and is inserted each time the request is sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Insertion {
+    /// The length of an argument that has `other_bytes`, and `values` values of one size, which is drawn here.
+    Length {
+        sizes: ValueSizes,
+        values: usize,
+        other_bytes: usize,
+    },
+    /// A prefix of this longest value, with the size that was drawn last.
+    Value(Arc<str>),
+}
+
 /// One or several encoded requests, and the numbers to fill in when they are sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Request {
     bytes: Vec<u8>,
     /// The offset in `bytes` of each number to fill in, and its meaning.
     digits: Vec<(usize, Placeholder)>,
+    /// The offset in `bytes` of each insertion. There is none if all values have one size.
+    insertions: Vec<(usize, Insertion)>,
 }
 
 impl Request {
@@ -42,24 +61,39 @@ impl Request {
     ///
     /// `__key__` becomes the number of a key, `__rand:N__` a number below N, `__last__` the
     /// number before it, and `__next__` a number that counts up (all with [`DIGITS`] digits). `__data__` becomes a
-    /// value of `value_bytes` bytes. `__rand__` means `__key__`, as in redis-benchmark.
-    pub(crate) fn parse(text: &str, value_bytes: usize) -> Result<Self> {
+    /// value with one of the `sizes`. `__rand__` means `__key__`, as in redis-benchmark.
+    pub(crate) fn parse(text: &str, sizes: impl Into<ValueSizes>) -> Result<Self> {
+        let sizes = sizes.into();
         let args = split_args(text)?;
         ensure!(!args.is_empty(), "an empty command");
-        let data = value(value_bytes);
+        let data = Self::of_value(sizes);
         let mut request = Self::default();
         request.add_text(&format!("*{}\r\n", args.len()));
         for template in args {
             let arg = Self::of_arg(&template.replace("__rand__", "__key__"), &data)?;
-            request.add_text(&format!("${}\r\n", arg.bytes.len()));
+            request.add_text("$");
+            request.add_length_of(&arg, sizes);
+            request.add_text("\r\n");
             request.append(&arg);
             request.add_text("\r\n");
         }
         Ok(request)
     }
 
+    /// What `__data__` stands for.
+    fn of_value(sizes: ValueSizes) -> Self {
+        let longest = value(sizes.most);
+        let mut data = Self::default();
+        if sizes.is_fixed() {
+            data.bytes = longest.into_bytes();
+        } else {
+            data.insertions.push((0, Insertion::Value(longest.into())));
+        }
+        data
+    }
+
     /// The bytes of one argument: `template` with zeros for its placeholders, and `data` for `__data__`.
-    fn of_arg(template: &str, data: &str) -> Result<Self> {
+    fn of_arg(template: &str, data: &Self) -> Result<Self> {
         let mut arg = Self::default();
         let mut rest = template;
         while let Some((before, after)) = rest.split_once("__") {
@@ -71,7 +105,7 @@ impl Request {
 
             let placeholder = match (name, name.strip_prefix("rand:")) {
                 ("data", _) => {
-                    arg.add_text(data);
+                    arg.append(data);
                     continue;
                 }
                 ("key", _) => Placeholder::Key,
@@ -102,7 +136,23 @@ impl Request {
         self.bytes.extend_from_slice(text.as_bytes());
     }
 
+    fn add_length_of(&mut self, arg: &Self, sizes: ValueSizes) {
+        if arg.insertions.is_empty() {
+            return self.add_text(&arg.bytes.len().to_string());
+        }
+        let length = Insertion::Length {
+            sizes,
+            values: arg.insertions.len(),
+            other_bytes: arg.bytes.len(),
+        };
+        self.insertions.push((self.bytes.len(), length));
+    }
+
     fn append(&mut self, other: &Self) {
+        for (at, insertion) in &other.insertions {
+            self.insertions
+                .push((self.bytes.len() + at, insertion.clone()));
+        }
         for &(at, placeholder) in &other.digits {
             self.digits.push((self.bytes.len() + at, placeholder));
         }
@@ -120,29 +170,78 @@ impl Request {
         }
     }
 
-    /// Appends the request for a load, with numbers drawn from `keys`.
+    /// Like [`Self::write`], for a request with insertions. The sizes are drawn from `rng`.
+    fn write_with_insertions(
+        &self,
+        out: &mut Vec<u8>,
+        mut number_for: impl FnMut(Placeholder) -> u32,
+        rng: &mut SmallRng,
+    ) {
+        let mut digits = self.digits.iter().peekable();
+        let mut copied = 0;
+        let mut copy_until = |end: usize, out: &mut Vec<u8>| {
+            let base = out.len();
+            out.extend_from_slice(&self.bytes[copied..end]);
+            while let Some(&(at, placeholder)) = digits.next_if(|(at, _)| *at < end) {
+                let place = &mut out[base + at - copied..][..DIGITS];
+                write_digits(place, number_for(placeholder));
+            }
+            copied = end;
+        };
+
+        let mut size = 0;
+        for (at, insertion) in &self.insertions {
+            copy_until(*at, out);
+            match insertion {
+                Insertion::Length {
+                    sizes,
+                    values,
+                    other_bytes,
+                } => {
+                    size = sizes.draw(rng);
+                    write!(out, "{}", other_bytes + values * size)
+                        .expect("a vector takes all bytes");
+                }
+                Insertion::Value(longest) => out.extend_from_slice(&longest.as_bytes()[..size]),
+            }
+        }
+        copy_until(self.bytes.len(), out);
+    }
+
+    /// Appends the request for a load, with numbers drawn from `keys`, and sizes from `size_rng`.
     #[inline]
-    fn write_with(&self, keys: &mut KeyStream, out: &mut Vec<u8>) {
-        self.write(out, |placeholder| match placeholder {
+    fn write_with(&self, keys: &mut KeyStream, size_rng: &mut SmallRng, out: &mut Vec<u8>) {
+        let number_for = |placeholder| match placeholder {
             Placeholder::Key => keys.draw_key(),
             Placeholder::Last => keys.last_number(),
             Placeholder::Next => keys.count_up(),
             Placeholder::Below(count) => keys.below(count),
-        });
+        };
+        if self.insertions.is_empty() {
+            self.write(out, number_for);
+        } else {
+            self.write_with_insertions(out, number_for, size_rng);
+        }
     }
 
     /// Appends the request for filling a server before a load. `number` is the number of the key; the other
-    /// placeholders are derived from it.
+    /// placeholders and the sizes are derived from it.
     pub(crate) fn write_numbered(&self, number: u32, out: &mut Vec<u8>) {
         let mut state = u64::from(number);
-        self.write(out, |placeholder| {
+        let number_for = |placeholder| {
             let Placeholder::Below(count) = placeholder else {
                 return number;
             };
             let mixed = state.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             state = mixed.rotate_left(29);
             u32::try_from((state >> 33) % u64::from(count)).unwrap_or(0)
-        });
+        };
+        if self.insertions.is_empty() {
+            self.write(out, number_for);
+        } else {
+            let mut size_rng = SmallRng::seed_from_u64(number.into());
+            self.write_with_insertions(out, number_for, &mut size_rng);
+        }
     }
 
     pub(crate) fn command_name(&self) -> &[u8] {
@@ -190,6 +289,8 @@ pub(crate) struct Requests {
     depth: u64,
     next: usize,
     keys: KeyStream,
+    /// It is apart from `keys`, so that a range of sizes does not change which keys are drawn.
+    size_rng: SmallRng,
 }
 
 impl Requests {
@@ -219,18 +320,19 @@ impl Requests {
             depth: depth as u64,
             next,
             keys,
+            size_rng: SmallRng::from_rng(&mut rng),
         }
     }
 
     /// One command with placeholders, `depth` times in each batch. All keys have the same probability.
     pub(crate) fn of_command(
         command: &str,
-        value_bytes: usize,
+        sizes: impl Into<ValueSizes>,
         depth: usize,
         keys: u32,
         seed: u64,
     ) -> Result<Self> {
-        let mix = [(Request::parse(command, value_bytes)?, 1)];
+        let mix = [(Request::parse(command, sizes)?, 1)];
         let keys = KeyStream::new(Distribution::Uniform, keys, seed);
         Ok(Self::new(&mix, MixOrder::AsGiven, depth, keys, seed))
     }
@@ -247,7 +349,7 @@ impl Requests {
         if self.next >= self.batches.len() {
             self.next = 0;
         }
-        self.batches[self.next].write_with(&mut self.keys, out);
+        self.batches[self.next].write_with(&mut self.keys, &mut self.size_rng, out);
         self.depth
     }
 }
@@ -312,14 +414,15 @@ mod tests {
         batch.append(&ping());
         batch.append(&get());
         let mut keys = KeyStream::new(Distribution::Uniform, 1, 1);
+        let mut size_rng = SmallRng::seed_from_u64(1);
         let mut out = b"before".to_vec();
-        batch.write_with(&mut keys, &mut out);
+        batch.write_with(&mut keys, &mut size_rng, &mut out);
         let one = "*2\r\n$3\r\nGET\r\n$16\r\nkey:000000000000\r\n";
         let text = format!("before{one}*1\r\n$4\r\nPING\r\n{one}");
         assert_eq!(String::from_utf8(out).unwrap(), text);
         let mut keys = KeyStream::new(Distribution::Uniform, u32::MAX, 1);
         let mut out = Vec::new();
-        batch.write_with(&mut keys, &mut out);
+        batch.write_with(&mut keys, &mut size_rng, &mut out);
         assert_eq!(out.len(), batch.bytes.len());
         assert_ne!(out, batch.bytes);
     }
@@ -379,6 +482,76 @@ mod tests {
         assert_eq!(value(16).len(), 16);
         assert_ne!(value(16)[..8], value(16)[8..]);
         assert!(value(0).is_empty());
+    }
+
+    fn sizes(range: &str) -> ValueSizes {
+        ValueSizes::of(&crate::parameters::scenario(&format!("bytes={range}")))
+    }
+
+    /// The arguments of each request. Fails unless all have their announced lengths.
+    fn decoded(bytes: &[u8]) -> Vec<Vec<String>> {
+        let mut lines = str::from_utf8(bytes).unwrap().split_terminator("\r\n");
+        let mut requests = Vec::new();
+        while let Some(head) = lines.next() {
+            let count = head.strip_prefix('*').unwrap().parse().unwrap();
+            let args = (0..count).map(|_: usize| {
+                let (length, arg) = (lines.next().unwrap(), lines.next().unwrap());
+                assert_eq!(length, format!("${}", arg.len()));
+                arg.to_owned()
+            });
+            requests.push(args.collect());
+        }
+        requests
+    }
+
+    /// 4,000 SETs.
+    fn sets(range: &str, seed: u64) -> Vec<Vec<String>> {
+        let command = "SET key:__key__ __data__";
+        let mut sets = Requests::of_command(command, sizes(range), 4, 1000, seed).unwrap();
+        let mut out = Vec::new();
+        for _ in 0..1000 {
+            sets.write_batch(&mut out);
+        }
+        decoded(&out)
+    }
+
+    #[test]
+    fn all_sizes_of_a_range_are_equally_frequent() {
+        let request = Request::parse("SET key:__key__ __data__", sizes("8..11")).unwrap();
+        let mut preload = Vec::new();
+        (0..4000).for_each(|number| request.write_numbered(number, &mut preload));
+
+        for sets in [sets("8..11", 1), decoded(&preload)] {
+            let mut counts = [0; 4];
+            sets.iter().for_each(|set| counts[set[2].len() - 8] += 1);
+            let is_near_share = |count| (900..1100).contains(count);
+            assert!(counts.iter().all(is_near_share), "{counts:?}");
+        }
+    }
+
+    #[test]
+    fn sizes_follow_from_the_seed_and_change_no_key() {
+        let column = |index: usize, range, seed| {
+            Vec::from_iter(sets(range, seed).iter().map(|set| set[index].clone()))
+        };
+        assert!(column(2, "0..200", 1) == column(2, "0..200", 1));
+        assert!(column(2, "0..200", 1) != column(2, "0..200", 2));
+        assert!(column(1, "0..200", 1) == column(1, "16", 1));
+    }
+
+    #[test]
+    fn values_of_varying_size_can_stand_anywhere_in_an_argument() {
+        let text = "ECHO __key____data____key__:__data__ __data__ __key__";
+        let request = Request::parse(text, sizes("0..1k")).unwrap();
+        let mut out = Vec::new();
+        request.write_numbered(7, &mut out);
+
+        let args = &decoded(&out)[0];
+        let key = "000000000007";
+        let data = value((args[1].len() - 2 * DIGITS - 1) / 2);
+        assert_eq!(args[1], format!("{key}{data}{key}:{data}"));
+        assert_ne!(args[2].len(), data.len());
+        assert_eq!(args[3], key);
     }
 
     #[test]

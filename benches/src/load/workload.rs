@@ -10,6 +10,7 @@ use super::documents::{flat, nested};
 use super::keys::Distribution;
 use super::recorded::Recording;
 use super::request::{MixOrder, Request};
+use super::sizes::ValueSizes;
 use super::ycsb::{self, CoreWorkload};
 use crate::null::can_answer;
 use crate::parameters::Scenario;
@@ -252,7 +253,8 @@ pub(crate) struct Workload {
 
 impl Workload {
     /// The workload for a name, a mix such as `get:80+set:20`, the path of a recording, or a command with arguments.
-    pub(crate) fn parse(text: &str, value_bytes: usize) -> Result<Self> {
+    pub(crate) fn parse(text: &str, sizes: impl Into<ValueSizes>) -> Result<Self> {
+        let sizes = sizes.into();
         let named = MIXES.iter().find(|(name, ..)| *name == text);
         let unnamed = ("", text, MixOrder::Shuffled);
         let &(_, shares, order) = named.unwrap_or(&unnamed);
@@ -271,10 +273,10 @@ impl Workload {
         } else if is_recording(text) {
             workload.traffic = Traffic::Recorded(Recording::shared(text)?);
         } else if text.contains(' ') || text.bytes().all(|byte| byte.is_ascii_uppercase()) {
-            workload.mix.push((Request::parse(text, value_bytes)?, 1));
+            workload.mix.push((Request::parse(text, sizes)?, 1));
         } else {
             for share in shares.split('+') {
-                workload.add_share(share, value_bytes)?;
+                workload.add_share(share, sizes)?;
             }
         }
         Ok(workload)
@@ -302,7 +304,7 @@ impl Workload {
         !matches!(self.traffic, Traffic::Mix) || self.mix.iter().any(|share| is_get(&share.0))
     }
 
-    fn add_share(&mut self, share: &str, value_bytes: usize) -> Result<()> {
+    fn add_share(&mut self, share: &str, sizes: ValueSizes) -> Result<()> {
         let (name, weight) = share.split_once(':').unwrap_or((share, "1"));
         let Some((_, command, preloads)) = COMMANDS.iter().find(|row| row.0 == name) else {
             let known = names().join(", ");
@@ -313,7 +315,7 @@ impl Workload {
         let Ok(weight @ 1..=1000) = weight.parse() else {
             bail!("'{weight}': the weight of {name} must be between 1 and 1000");
         };
-        let request = Request::parse(command, value_bytes)?;
+        let request = Request::parse(command, sizes)?;
         self.mix.push((request, weight));
         let preloads = preloads.iter().map(|row| (row.0.to_owned(), row.1));
         add_new(&mut self.preloads, preloads);

@@ -12,6 +12,7 @@ use anyhow::{Context as _, Result};
 use dovetail_backends::poller::{ListenSocket, Sockets, choose, run_machine};
 use dovetail_backends::sys;
 use dovetail_base::{ConnId, ListenerId, Micros, Now};
+use dovetail_config::BackendParameters;
 use dovetail_resp::{HeaderError, ReplyBuf, split_header};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{Action, Machine, Outbox};
@@ -54,6 +55,7 @@ pub(crate) fn serve(poller: &str, port: u16) -> Result<()> {
         &poller,
         Sockets::new()?,
         OpenOptions::expecting(EXPECTED),
+        &BackendParameters::default(),
         &mut machine,
         &mut host,
     )?;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_config::{Config, Source, find};
 use serde::{Deserialize, Serialize};
 
 use super::peers;
@@ -125,6 +126,12 @@ impl System {
             "user",
             "token",
         ];
+        let mut directives = self.all_directives();
+        directives.retain(|name, _| !PRIVATE.iter().any(|ending| name.ends_with(ending)));
+        directives
+    }
+
+    fn all_directives(&self) -> BTreeMap<String, String> {
         let args = match self.remote {
             Some(_) => self.options.clone(),
             None => self.command_on(0),
@@ -134,12 +141,22 @@ impl System {
         for words in args.chunk_by(|_, next| !next.starts_with("--")) {
             if let Some(name) = words[0].strip_prefix("--")
                 && words.len() > 1
-                && !PRIVATE.iter().any(|ending| name.ends_with(ending))
             {
                 directives.insert(name.to_owned(), words[1..].join(" "));
             }
         }
         directives
+    }
+
+    /// The configuration of a Dovetail server with these options. The server itself reports those that are invalid.
+    pub(crate) fn config(&self) -> Config {
+        let mut config = plugins::backends().default_config();
+        for (name, value) in self.all_directives() {
+            if let Some((_, row)) = find(name.as_bytes()) {
+                let _reported = row.set(&mut config, &[value.as_bytes()], Source::FirstLine);
+            }
+        }
+        config
     }
 
     /// The command that starts the system on `port`. If the command contains `{port}`, only that is replaced. Otherwise

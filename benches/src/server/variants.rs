@@ -1,6 +1,7 @@
 //! Variants of a server: the values of a directive, each of which is measured as a system of its own.
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use dovetail_backends::disk::SYSTEM;
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_config::{BackendName, Source, Visibility, all, find};
 
@@ -32,8 +33,8 @@ const MAX_SHARDS: u16 = 64;
 pub(crate) fn help() -> String {
     let params = PARAMETERS.join(", ");
     format!(
-        "To compare configurations, give several values for {params}, or any directive of Dovetail. \
-         Other servers get the directives that they have."
+        "To compare configurations, give several values for {params}, any directive of Dovetail, or a \
+         parameter of a backend in use. Other servers get the directives that they have."
     )
 }
 
@@ -377,6 +378,15 @@ fn persistence_modes() -> Vec<Value> {
                 persistence_options(kind),
                 vec!["--persistence-backend", added.name],
             ];
+            known.push(Value::dovetail_only(&name, &options.concat()));
+        }
+    }
+
+    // Disks differ most when each write is synced. The parameter `disk` combines them with the other kinds.
+    for disk in plugins::backends().disks() {
+        if disk.name != SYSTEM.name && (disk.probe)(&std::env::temp_dir()).is_ok() {
+            let options = [aof_options("hybrid-always"), vec!["--disk", disk.name]];
+            let name = format!("{}-always", disk.name);
             known.push(Value::dovetail_only(&name, &options.concat()));
         }
     }

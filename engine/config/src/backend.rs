@@ -13,6 +13,8 @@ pub enum Selector {
     Poller,
     /// `persistence-backend`.
     Persistence,
+    /// `disk`.
+    Disk,
     /// `maxmemory-policy`.
     MaxmemoryPolicy,
     /// `tiered-policy`.

@@ -1,4 +1,4 @@
-//! The values of `maxmemory-policy-db` and `maxmemory-policy-parameters`.
+//! The value of `maxmemory-policy-db`, and the syntax of a directive whose lines add up.
 //!
 //! Only the syntax is checked here. The engine checks the names, because it knows the policies.
 
@@ -7,13 +7,9 @@ use super::error::ConfigError;
 use super::setting::{EMPTY, Kind, Setting, Source};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 const NOT_PAIRS: ConfigError = ConfigError::Syntax(
     "argument must be pairs of a database number and a policy, such as '0 noeviction 1 allkeys-lru'",
-);
-const NOT_PARAMETERS: ConfigError = ConfigError::Syntax(
-    "each argument must be name=number or policy.name=number, such as 'kin=0.1' or '2q.kin=0.1'",
 );
 
 /// The name of the eviction policy of each database that has its own, by the number of the database.
@@ -62,83 +58,8 @@ impl Memory {
     }
 }
 
-/// The value of one parameter of an eviction policy, such as `2q.kin=0.1`.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ParameterSetting {
-    /// The name of the policy, without `allkeys-` or `volatile-`. `None` stands for the policies in use.
-    pub policy: Option<String>,
-    /// The name of the parameter.
-    pub name: String,
-    /// A finite number.
-    pub value: f64,
-}
-
-// The value is never NaN.
-impl Eq for ParameterSetting {}
-
-impl ParameterSetting {
-    fn parse(word: &str) -> Option<Self> {
-        let (name, value) = word.split_once('=')?;
-        let value = value.parse().ok().filter(|it: &f64| it.is_finite())?;
-        let (policy, name) = match name.split_once('.') {
-            Some((policy, name)) => (Some(policy.to_ascii_lowercase()), name),
-            None => (None, name),
-        };
-        (!name.is_empty()).then(|| Self {
-            policy,
-            name: name.to_owned(),
-            value,
-        })
-    }
-}
-
-impl fmt::Display for ParameterSetting {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(policy) = &self.policy {
-            write!(f, "{policy}.")?;
-        }
-        write!(f, "{}={}", self.name, self.value)
-    }
-}
-
-/// The parameters of eviction policies that differ from their defaults.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PolicyParameters(pub Vec<ParameterSetting>);
-
-impl PolicyParameters {
-    /// Adds `setting` at the end, and removes an earlier value of the same parameter.
-    pub fn insert(&mut self, setting: ParameterSetting) {
-        self.0
-            .retain(|old| old.policy != setting.policy || old.name != setting.name);
-        self.0.push(setting);
-    }
-}
-
-impl Setting for PolicyParameters {
-    fn parse(&self, _: &Kind, argv: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
-        let words = words(argv);
-        let mut parameters = inherited(self, &words, source);
-        for word in &words {
-            parameters.insert(ParameterSetting::parse(word).ok_or(NOT_PARAMETERS)?);
-        }
-        Ok(parameters)
-    }
-
-    fn render(&self, _: &Kind) -> Vec<u8> {
-        joined(self.0.iter().map(ToString::to_string))
-    }
-
-    fn file_text(&self, kind: &Kind) -> Vec<u8> {
-        or_empty_quotes(self.render(kind))
-    }
-
-    fn replacing_lines(&self, kind: &Kind) -> Vec<Vec<u8>> {
-        after_clearing(self.render(kind))
-    }
-}
-
 /// The words in the arguments, which any amount of white space separates.
-fn words<'a>(argv: &[&'a [u8]]) -> Vec<Cow<'a, str>> {
+pub(super) fn words<'a>(argv: &[&'a [u8]]) -> Vec<Cow<'a, str>> {
     let parts = argv
         .iter()
         .flat_map(|arg| arg.split(u8::is_ascii_whitespace));
@@ -147,7 +68,11 @@ fn words<'a>(argv: &[&'a [u8]]) -> Vec<Cow<'a, str>> {
 }
 
 /// The value to which `words` are added. The lines of a file add up, and an empty one clears the earlier ones.
-fn inherited<T: Clone + Default>(present: &T, words: &[Cow<'_, str>], source: Source) -> T {
+pub(super) fn inherited<T: Clone + Default>(
+    present: &T,
+    words: &[Cow<'_, str>],
+    source: Source,
+) -> T {
     if source == Source::LaterLine && !words.is_empty() {
         present.clone()
     } else {
@@ -155,11 +80,11 @@ fn inherited<T: Clone + Default>(present: &T, words: &[Cow<'_, str>], source: So
     }
 }
 
-fn joined(words: impl Iterator<Item = String>) -> Vec<u8> {
+pub(super) fn joined(words: impl Iterator<Item = String>) -> Vec<u8> {
     words.collect::<Vec<_>>().join(" ").into_bytes()
 }
 
-fn or_empty_quotes(text: Vec<u8>) -> Vec<u8> {
+pub(super) fn or_empty_quotes(text: Vec<u8>) -> Vec<u8> {
     if text.is_empty() {
         EMPTY.to_vec()
     } else {
@@ -168,7 +93,7 @@ fn or_empty_quotes(text: Vec<u8>) -> Vec<u8> {
 }
 
 /// A line that clears the earlier lines of the directive, and then `line` unless it is empty.
-fn after_clearing(line: Vec<u8>) -> Vec<Vec<u8>> {
+pub(super) fn after_clearing(line: Vec<u8>) -> Vec<Vec<u8>> {
     let lines = [EMPTY.to_vec(), line].into_iter();
     lines.filter(|line| !line.is_empty()).collect()
 }

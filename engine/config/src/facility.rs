@@ -48,6 +48,7 @@ impl Facility {
                 "syslog-enabled",
                 "oom-score-adj",
                 "hide-user-data-from-log",
+                "disk",
             ],
             Self::Network => &[
                 "port",

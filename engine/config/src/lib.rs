@@ -31,6 +31,7 @@ mod members;
 mod memory_limit;
 mod modules;
 mod number;
+mod parameters;
 mod rewrite;
 mod setting;
 mod suggest;
@@ -72,7 +73,7 @@ pub use directives::{all, find};
 pub use document::{render_default_conf, render_help, render_ignored, render_markdown};
 pub use error::{BusPortError, ConfigError, SetError, UnknownBackend, Unsupported};
 pub use events::EventClasses;
-pub use eviction::{DatabasePolicies, ParameterSetting, PolicyParameters};
+pub use eviction::DatabasePolicies;
 pub use facility::Facility;
 pub use get_set::{Changes, matching};
 pub use history::{HistoryLimits, HistoryRetention};
@@ -85,6 +86,7 @@ pub use load::{ConfigSource, FATAL_HEADLINE, LoadError};
 pub use members::{MemberAddress, MemberList};
 pub use memory_limit::MemoryLimit;
 pub use number::{memory_text, parse_memory};
+pub use parameters::{BackendParameters, ParameterSetting};
 pub use rewrite::rewrite_users;
 pub use setting::{
     CommandMemory, Kind, MemoryOrPercent, OrAuto, Secret, Setting, Source, SourceAddress, Text,

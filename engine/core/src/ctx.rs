@@ -35,6 +35,7 @@ use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
 use dovetail_seam::host::ProcessInfo;
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::outbound::OutboundConnections;
+use dovetail_seam::parameters::Tunable;
 use std::rc::Rc;
 
 /// The context that the handler of a server command receives.
@@ -55,6 +56,8 @@ pub struct Subsystems<'a> {
     pub(crate) migrations: &'a mut SlotMigrations,
     pub(crate) stats: &'a mut Stats,
     pub(crate) identity: &'a ProcessInfo,
+    /// The backends that `backend-parameters` can name.
+    pub(crate) tunables: &'a Vec<Tunable>,
     /// The actions that the dispatcher performs after the handler has returned.
     pub(crate) effects: &'a mut Effects,
     pub(crate) persistence: &'a mut PersistenceState,
@@ -152,6 +155,7 @@ pub(crate) fn nested<'b>(
             migrations: server.migrations,
             stats: server.stats,
             identity: server.identity,
+            tunables: server.tunables,
             effects: server.effects,
             persistence: server.persistence,
             replication: server.replication,

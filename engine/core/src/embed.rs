@@ -8,17 +8,18 @@ use dovetail_config::{Config, Facility, Selector, UnknownBackend};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_memory::HeapPages;
 use dovetail_resp::{ReplyBuf, Value, ValueReader};
-use dovetail_seam::compression::compressor_names;
+use dovetail_seam::compression::{CompressorEntry, compressor_names};
 use dovetail_seam::disk::NullDisk;
-use dovetail_seam::eviction::{maxmemory_policies, tiered_policies};
+use dovetail_seam::eviction::{PolicyEntry, maxmemory_policies, tiered_policies};
 use dovetail_seam::host::{
     AllocatorHost, ConfigHost, ForkHost, HostError, LogHost, NetworkHost, ProcessHost, ProcessInfo,
 };
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::{Action, Machine, Outbox};
-use dovetail_seam::persistence::backend_names;
+use dovetail_seam::parameters::Tunable;
+use dovetail_seam::persistence::{PersistenceEntry, backend_names};
 use dovetail_seam::poller::{Endpoint, Event, SocketInfo, SystemError};
-use dovetail_seam::replication::replication_modes;
+use dovetail_seam::replication::{AckPolicyEntry, replication_modes};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -67,6 +68,7 @@ impl EngineOptions {
             ack_policies: &[],
             replication_link: None,
             change_sink: None,
+            outside_backends: Vec::new(),
             cluster: None,
             clock_ns: || 0,
             debugs_scripts: false,
@@ -81,6 +83,17 @@ impl EngineOptions {
         config.register_backends(Selector::TieredPolicy, tiered_policies(self.policies))?;
         config.register_backends(Selector::Compressor, compressor_names(self.compressors))?;
         config.register_backends(Selector::AckPolicy, replication_modes(self.ack_policies))
+    }
+
+    /// The backends of all seams that have parameters.
+    pub(crate) fn tunables(&self) -> Vec<Tunable> {
+        let mut all = self.outside_backends.clone();
+        all.extend(self.persistence.iter().map(PersistenceEntry::tunable));
+        all.extend(self.policies.iter().map(PolicyEntry::tunable));
+        all.extend(self.ack_policies.iter().map(AckPolicyEntry::tunable));
+        all.extend(self.compressors.iter().map(CompressorEntry::tunable));
+        all.retain(|backend| !backend.parameters.is_empty());
+        all
     }
 
     /// Makes the configuration refuse the values that an engine with these options cannot carry out.

@@ -31,6 +31,7 @@ mod memory;
 mod migrate;
 mod modules;
 mod outbound;
+pub mod parameters;
 mod persistence;
 mod prefix_table;
 mod process;
@@ -97,6 +98,7 @@ use dovetail_seam::eviction::PolicyEntry;
 use dovetail_seam::host::{Host, ProcessInfo};
 use dovetail_seam::index::IndexType;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
+use dovetail_seam::parameters::Tunable;
 use dovetail_seam::persistence::{PersistenceEntry, SharedDisk};
 use dovetail_seam::poller::{Event, SystemError};
 use dovetail_seam::replication::{AckPolicyEntry, OpenLink};
@@ -149,6 +151,9 @@ pub struct EngineOptions {
     pub replication_link: Option<OpenLink>,
     /// Where change data capture publishes the changed keys. `None` turns it off. A sink needs the Cargo feature `cdc`.
     pub change_sink: Option<Box<dyn ChangeSink>>,
+    /// The backends that the program around the engine opens itself, such as pollers, so that `backend-parameters` can
+    /// name them.
+    pub outside_backends: Vec<Tunable>,
     /// The bus, if this server is a node of a cluster.
     pub cluster: Option<Box<ClusterBus>>,
     /// The clock that measures how long commands take.
@@ -224,8 +229,9 @@ impl Engine {
         options
             .register_backends()
             .map_err(StartError::UnknownBackend)?;
-        dovetail_dataset::keyspace::resolve_policy_config(&mut options.config, options.policies)
-            .map_err(StartError::Eviction)?;
+        let tunables = options.tunables();
+        admin::config::resolve_backends(&mut options.config, &tunables, options.policies)
+            .map_err(StartError::Unsupported)?;
 
         let http_clients = HttpClients::new(options.http_endpoints);
         let change_sink = options.change_sink.take();

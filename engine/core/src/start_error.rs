@@ -3,7 +3,6 @@
 use dovetail_acl::AclError;
 use dovetail_command::table::RenameError;
 use dovetail_config::{UnknownBackend, Unsupported};
-use dovetail_dataset::keyspace::PolicyConfigError;
 use dovetail_dataset::value::module::ModuleTypesError;
 use std::fmt;
 
@@ -15,8 +14,6 @@ pub enum StartError {
     UnknownBackend(UnknownBackend),
     /// A directive needs something that the options lack, or contradicts another one.
     Unsupported(Unsupported),
-    /// A directive for eviction names a database, a policy or a parameter that does not exist.
-    Eviction(PolicyConfigError),
     /// A `rename-command` directive is invalid.
     RenameCommand(RenameError),
     /// A `user` directive is invalid.
@@ -36,7 +33,6 @@ impl fmt::Display for StartError {
         match self {
             Self::UnknownBackend(error) => error.fmt(out),
             Self::Unsupported(error) => error.fmt(out),
-            Self::Eviction(error) => error.fmt(out),
             Self::RenameCommand(error) => error.fmt(out),
             Self::Acl(error) => error.fmt(out),
             Self::AclFile(error) => {

@@ -28,6 +28,7 @@ pub use checkpoint::{CheckpointEnd, Checkpoints, FileLayout, ImportedFile, Start
 
 use super::error::SeamError;
 use super::poller::Wake;
+use crate::parameters::{self, Parameter, ParameterValues, Seam, Tunable};
 use dovetail_base::Micros;
 use dovetail_config::Compression;
 use std::fmt;
@@ -263,6 +264,8 @@ pub struct ColdSettings {
     pub wake: Arc<dyn Wake>,
     /// The descriptors that the store may use. Clients need the rest.
     pub descriptors: usize,
+    /// The values of the parameters that the store's entry declares.
+    pub parameters: ParameterValues,
 }
 
 impl fmt::Debug for ColdSettings {
@@ -280,6 +283,8 @@ pub struct ColdStoreEntry {
     pub name: &'static str,
     /// Opens the store. It touches no values before [`ColdStore::start`].
     pub open: fn(ColdSettings) -> ColdResult<Box<dyn ColdStore>>,
+    /// See [`Self::with_parameters`].
+    pub parameters: &'static [Parameter],
 }
 
 impl ColdStoreEntry {
@@ -289,6 +294,30 @@ impl ColdStoreEntry {
         name: &'static str,
         open: fn(ColdSettings) -> ColdResult<Box<dyn ColdStore>>,
     ) -> Self {
-        Self { name, open }
+        Self {
+            name,
+            open,
+            parameters: &[],
+        }
+    }
+
+    /// Declares the numbers that tune the backend. Their values arrive in [`ColdSettings::parameters`].
+    ///
+    /// # Panics
+    /// If there are more than eight. In a constant, that is a compile error.
+    #[must_use]
+    pub const fn with_parameters(mut self, parameters: &'static [Parameter]) -> Self {
+        self.parameters = parameters::declared(parameters);
+        self
+    }
+
+    /// The backend with its parameters.
+    #[must_use]
+    pub const fn tunable(&self) -> Tunable {
+        Tunable {
+            seam: Seam::ColdStore,
+            name: self.name,
+            parameters: self.parameters,
+        }
     }
 }

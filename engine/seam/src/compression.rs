@@ -20,7 +20,8 @@
 //! 7. *No policy.* A compressor does not log, and compresses each value that it gets, even if the result is longer.
 
 use super::error::SeamError;
-use dovetail_config::BackendName;
+use crate::parameters::{self, Parameter, ParameterValues, Seam, Tunable};
+use dovetail_config::{BackendName, Config};
 use std::fmt;
 use std::task::Poll;
 
@@ -85,7 +86,7 @@ impl Samples {
 /// use dovetail_seam::error::SeamError;
 ///
 /// fn round_trip(entry: CompressorEntry, dictionary: &[u8], value: &[u8]) -> Result<Vec<u8>, SeamError> {
-///     let mut compressor = (entry.open)(dictionary)?;
+///     let mut compressor = entry.start(dictionary)?;
 ///     let mut compressed = Vec::new();
 ///     compressor.compress(value, &mut compressed)?;
 ///
@@ -123,7 +124,8 @@ pub trait Compressor: fmt::Debug {
 }
 
 /// Opens a compressor with a dictionary. Fails if the dictionary is damaged, or if the build lacks the algorithm.
-pub type OpenCompressor = fn(dictionary: &[u8]) -> Result<Box<dyn Compressor>, SeamError>;
+pub type OpenCompressor =
+    fn(dictionary: &[u8], ParameterValues) -> Result<Box<dyn Compressor>, SeamError>;
 
 /// A row in the table of compressors.
 #[derive(Clone, Copy, Debug)]
@@ -133,13 +135,58 @@ pub struct CompressorEntry {
     pub name: &'static str,
     /// Opens a compressor. It runs on the event loop, and should take less than a millisecond.
     pub open: OpenCompressor,
+    /// See [`Self::with_parameters`].
+    pub parameters: &'static [Parameter],
+    /// See [`Self::configured`].
+    values: ParameterValues,
 }
 
 impl CompressorEntry {
     /// The algorithm that `value-compression NAME` selects.
     #[must_use]
     pub const fn new(name: &'static str, open: OpenCompressor) -> Self {
-        Self { name, open }
+        Self {
+            name,
+            open,
+            parameters: &[],
+            values: ParameterValues::NONE,
+        }
+    }
+
+    /// Declares the numbers that tune the backend. [`Self::open`] gets their values. They must not affect
+    /// `decompress`, because they can differ after a restart.
+    ///
+    /// # Panics
+    /// If there are more than eight. In a constant, that is a compile error.
+    #[must_use]
+    pub const fn with_parameters(mut self, parameters: &'static [Parameter]) -> Self {
+        self.parameters = parameters::declared(parameters);
+        self
+    }
+
+    /// The backend with its parameters.
+    #[must_use]
+    pub const fn tunable(&self) -> Tunable {
+        Tunable {
+            seam: Seam::Compressor,
+            name: self.name,
+            parameters: self.parameters,
+        }
+    }
+
+    /// A copy whose [`Self::start`] passes the values in `config` instead of the defaults.
+    #[must_use]
+    pub fn configured(mut self, config: &Config) -> Self {
+        self.values = self.tunable().values(config);
+        self
+    }
+
+    /// Opens a compressor with a dictionary, and with the values of its parameters.
+    ///
+    /// # Errors
+    /// Those of [`Self::open`].
+    pub fn start(&self, dictionary: &[u8]) -> Result<Box<dyn Compressor>, SeamError> {
+        (self.open)(dictionary, self.values)
     }
 }
 

@@ -6,7 +6,8 @@
 //!
 //! Guarantees (the conformance suite tests them for every backend):
 //! 1. *Order.* A file contains its bytes in the order in which they were written.
-//! 2. *Visibility.* Every later call sees what was written, also after the process was killed.
+//! 2. *Visibility.* Every later call sees what was written, also after the process was killed. A caller can waive the
+//!    second half with [`Disk::defer_writes`].
 //! 3. *Durability.* Bytes survive a power failure if they were written before the start of a sync that has
 //!    succeeded. A new, renamed or removed file name survives if its directory was synced afterwards. Of
 //!    everything else, any part may be lost.
@@ -15,12 +16,14 @@
 //! 5. *No policy.* A disk does not retry or log. It reports a short write as such.
 
 use super::error::{ErrorKind, SeamError};
-use super::persistence::Save;
-use super::poller::SystemError;
+use super::parameters::{self, Parameter, ParameterValues, Seam, Tunable};
+use super::persistence::{Save, SharedDisk};
+use super::poller::{SystemError, Wake};
 use super::save_file::{BackgroundSave, Packer};
 use dovetail_base::Micros;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Identifies an open file. A disk never uses a number twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -205,7 +208,16 @@ pub trait Disk: fmt::Debug {
     fn write_back(&mut self, file: FileId) -> DiskResult<()> {
         self.sync(file, Sync::Data)
     }
-    /// Starts a sync on a background thread. Each file has one running sync at a time: requests that come
+    /// Says whether the caller relies on later writes to `file` only after their sync, as under `appendfsync always`. If so,
+    /// the disk may defer them until that sync. All handles still read them, but a killed process may lose them, and no
+    /// other handle may change or sync the file. The default defers nothing.
+    ///
+    /// # Errors
+    /// As for [`Self::sync`], if the permission ends and the deferred bytes cannot be written.
+    fn defer_writes(&mut self, _file: FileId, _is_allowed: bool) -> DiskResult<()> {
+        Ok(())
+    }
+    /// Starts a sync in the background. Each file has one running sync at a time: requests that come
     /// meanwhile are combined into one further sync.
     fn start_sync(&mut self, file: FileId, what: Sync);
     /// Takes the result of the next finished [`Self::start_sync`], in the order of completion. The disk wakes the
@@ -316,6 +328,82 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Other errors of the system.
     fn file_names(&mut self, path: &Path) -> DiskResult<Vec<String>>;
+}
+
+/// Everything that a disk gets when it is opened.
+#[derive(Debug)]
+pub struct DiskSettings {
+    /// The file system of this machine, for the calls that the disk leaves as they are. It wakes the event loop by itself.
+    pub system: SharedDisk,
+    /// Wakes the event loop.
+    pub wake: Arc<dyn Wake>,
+    /// The values of the parameters that the disk has declared with [`DiskEntry::with_parameters`].
+    pub parameters: ParameterValues,
+}
+
+/// An entry in the table of disks.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct DiskEntry {
+    /// The value of the directive `disk` that selects it.
+    pub name: &'static str,
+    /// Makes an instance, without touching any file. Each child that is forked for a save makes one too.
+    pub open: fn(DiskSettings) -> SharedDisk,
+    /// See [`Self::with_probe`].
+    pub probe: fn(dir: &Path) -> DiskResult<()>,
+    /// See [`Self::with_own_syncs`].
+    pub has_own_syncs: bool,
+    /// The numbers that tune the disk.
+    pub parameters: &'static [Parameter],
+}
+
+impl DiskEntry {
+    /// The disk that `disk NAME` selects.
+    #[must_use]
+    pub const fn new(name: &'static str, open: fn(DiskSettings) -> SharedDisk) -> Self {
+        Self {
+            name,
+            open,
+            probe: |_| Ok(()),
+            has_own_syncs: false,
+            parameters: &[],
+        }
+    }
+
+    /// Sets the function that checks whether the disk works in the server's directory. If not, the server does not start.
+    #[must_use]
+    pub const fn with_probe(mut self, probe: fn(dir: &Path) -> DiskResult<()>) -> Self {
+        self.probe = probe;
+        self
+    }
+
+    /// Declares that the disk makes bytes durable without [`DiskSettings::system`]. An emulated power failure cannot
+    /// observe that, so it trusts the syncs that the disk reports.
+    #[must_use]
+    pub const fn with_own_syncs(mut self) -> Self {
+        self.has_own_syncs = true;
+        self
+    }
+
+    /// Declares the numbers that tune the disk.
+    ///
+    /// # Panics
+    /// If there are more than eight. In a constant, that is a compile error.
+    #[must_use]
+    pub const fn with_parameters(mut self, parameters: &'static [Parameter]) -> Self {
+        self.parameters = parameters::declared(parameters);
+        self
+    }
+
+    /// The disk with its parameters.
+    #[must_use]
+    pub const fn tunable(&self) -> Tunable {
+        Tunable {
+            seam: Seam::Disk,
+            name: self.name,
+            parameters: self.parameters,
+        }
+    }
 }
 
 /// A disk on which every call fails, for an engine without persistence.

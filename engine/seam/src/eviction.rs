@@ -1,8 +1,6 @@
 //! The seam for eviction policies (`maxmemory-policy`): which key to evict when memory is full. Start with [`EvictionPolicy`].
 
-mod parameters;
-
-pub use self::parameters::{PARAMETERS_MAX, Parameter, ParameterError, ParameterValues};
+use crate::parameters::{self, Parameter, ParameterValues, Seam, Tunable};
 use dovetail_config::BackendName;
 pub use dovetail_memory::{Locator, RadixQueue};
 
@@ -368,18 +366,24 @@ impl PolicyEntry {
         self
     }
 
-    /// Declares the numbers that tune the policy. Their values arrive in [`PolicySettings::parameters`].
+    /// Declares the numbers that tune the backend. Their values arrive in [`PolicySettings::parameters`].
     ///
     /// # Panics
-    /// If there are more than [`PARAMETERS_MAX`]. In a constant, that is a compile error.
+    /// If there are more than eight. In a constant, that is a compile error.
     #[must_use]
     pub const fn with_parameters(mut self, parameters: &'static [Parameter]) -> Self {
-        assert!(
-            parameters.len() <= PARAMETERS_MAX,
-            "a policy can have at most eight parameters"
-        );
-        self.parameters = parameters;
+        self.parameters = parameters::declared(parameters);
         self
+    }
+
+    /// The backend with its parameters.
+    #[must_use]
+    pub const fn tunable(&self) -> Tunable {
+        Tunable {
+            seam: Seam::EvictionPolicy,
+            name: self.name,
+            parameters: self.parameters,
+        }
     }
 
     /// Whether the engine must store a mark (sixteen bits for the policy) with each key.

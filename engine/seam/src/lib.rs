@@ -27,7 +27,7 @@
 //! [`error::ErrorKind`], so that no caller needs to read a message.
 //!
 //! Beside the traits stands what each machine needs with them: the [`event_loop`] with [`busy_poll`], its [`outbound`]
-//! connections, and the events of its log ([`log_event`]).
+//! connections, and the events of its log ([`log_event`]). A backend can declare [`parameters`] that tune it.
 
 #![forbid(unsafe_code)]
 
@@ -45,6 +45,7 @@ pub mod index;
 pub mod log_event;
 pub mod machine;
 pub mod outbound;
+pub mod parameters;
 pub mod persistence;
 pub mod poller;
 pub mod replication;

@@ -20,6 +20,7 @@ pub use log::{AofEnd, AofFailure, AofStart, AppendLog, Progress};
 pub use settings::{Fsync, Settings};
 
 use crate::disk::Disk;
+use crate::parameters::{self, Parameter, Seam, Tunable};
 use dovetail_base::Now;
 use dovetail_config::BackendName;
 use std::cell::RefCell;
@@ -147,6 +148,8 @@ pub struct PersistenceEntry {
     pub open: fn(SharedDisk, &Settings) -> Box<dyn Persistence>,
     /// Whether its base files have [`Format::Checkpoint`].
     pub writes_checkpoints: bool,
+    /// See [`Self::with_parameters`].
+    pub parameters: &'static [Parameter],
 }
 
 impl PersistenceEntry {
@@ -160,6 +163,28 @@ impl PersistenceEntry {
             name,
             open,
             writes_checkpoints: false,
+            parameters: &[],
+        }
+    }
+
+    /// Declares the numbers that tune the backend. Their values arrive in [`Settings::parameters`], and after a change through
+    /// [`Persistence::apply`].
+    ///
+    /// # Panics
+    /// If there are more than eight. In a constant, that is a compile error.
+    #[must_use]
+    pub const fn with_parameters(mut self, parameters: &'static [Parameter]) -> Self {
+        self.parameters = parameters::declared(parameters);
+        self
+    }
+
+    /// The backend with its parameters.
+    #[must_use]
+    pub const fn tunable(&self) -> Tunable {
+        Tunable {
+            seam: Seam::Persistence,
+            name: self.name,
+            parameters: self.parameters,
         }
     }
 

@@ -6,9 +6,12 @@ mod ack;
 mod feed;
 mod session;
 
-pub use ack::{ASYNCHRONOUS, AckPolicy, AckPolicyEntry, Asynchronous, replication_modes};
+pub use ack::{
+    ASYNCHRONOUS, AckPolicy, AckPolicyEntry, Asynchronous, OpenAckPolicy, replication_modes,
+};
 pub use feed::{Feed, Piece, Position};
 
+use crate::parameters::{self, Parameter, ParameterValues, Seam, Tunable};
 use crate::poller::Wake;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_resp::ReplyBuf;
@@ -108,6 +111,8 @@ pub struct LinkEntry {
     pub open: fn(LinkSettings) -> io::Result<Box<dyn ReplicationLink>>,
     /// See [`Self::confirming_primary`].
     pub confirms_primary: bool,
+    /// See [`Self::with_parameters`].
+    pub parameters: &'static [Parameter],
 }
 
 impl LinkEntry {
@@ -121,6 +126,27 @@ impl LinkEntry {
             name,
             open,
             confirms_primary: false,
+            parameters: &[],
+        }
+    }
+
+    /// Declares the numbers that tune the backend. Their values arrive in [`LinkSettings::parameters`].
+    ///
+    /// # Panics
+    /// If there are more than eight. In a constant, that is a compile error.
+    #[must_use]
+    pub const fn with_parameters(mut self, parameters: &'static [Parameter]) -> Self {
+        self.parameters = parameters::declared(parameters);
+        self
+    }
+
+    /// The backend with its parameters.
+    #[must_use]
+    pub const fn tunable(&self) -> Tunable {
+        Tunable {
+            seam: Seam::Link,
+            name: self.name,
+            parameters: self.parameters,
         }
     }
 
@@ -151,6 +177,8 @@ pub struct LinkSettings {
     pub dir: PathBuf,
     /// Wakes the event loop, from any thread.
     pub waker: Arc<dyn Wake>,
+    /// The values of the parameters that the link's entry declares.
+    pub parameters: ParameterValues,
 }
 
 /// A link as an engine takes it.

@@ -18,7 +18,7 @@ const HARMLESS: &str = "
     maxmemory* lfu-* expiry-cycle expire-jitter active* lazyfree-* hash-* list-* set-max-* zset-* hll-* stream-* array-*
     bf-* bf.* cf-* ts-* search-* value-compression* sanitize-dump-payload
     tiering tiered-store tiered-compression tiered-max-disk tiered-min-value-size tiered-page-size tiered-policy
-    appendonly appendfsync persistence-backend snapshot-method aof-* auto-aof-* rdb-format rdbcompression rdbchecksum
+    appendonly appendfsync persistence-backend backend-parameters snapshot-method aof-* auto-aof-* rdb-format rdbcompression rdbchecksum
     cluster-enabled cluster-databases cluster-node-timeout cluster-require-full-coverage cluster-allow-*
 ";
 
@@ -57,8 +57,8 @@ mod tests {
     /// The harmless directives whose values are not numbers, switches or keywords. None is a path or an address, except that
     /// of `include`, whose file is filtered too, and that of `loadmodule`, which is never opened.
     const FREE_FORM: &str = "
-        client-output-buffer-limit requirepass rename-command user redis-version aof-rewrite-cpulist
-        latency-tracking-info-percentiles notify-keyspace-events maxmemory-policy-db maxmemory-policy-parameters hash-seed
+        client-output-buffer-limit requirepass rename-command user redis-version aof-rewrite-cpulist backend-parameters
+        latency-tracking-info-percentiles notify-keyspace-events maxmemory-policy-db hash-seed
         bf-error-rate bf.bloom-tightening-ratio ts-ignore-max-val-diff ts-compaction-policy masterauth tls-key-file-pass
         tls-client-key-file-pass include loadmodule search-* list-max-ziplist-entries
     ";

@@ -1,6 +1,7 @@
 //! Cases for checkpoints. A copy of the folder stands for a crash; `tests/simulation/value_log` has power failures.
 
 use super::fixture::{Fixture, Folder, KB, MB, Model, nonce};
+use crate::wait::Wait;
 use dovetail_seam::cold::{
     CheckpointEnd, Checkpoints, ColdResult, ColdStore, ColdStoreEntry, Handle, Scanner, StartFrom,
 };
@@ -10,6 +11,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::task::Poll;
+
+/// No index of these cases has this many parts, even with one value in each.
+const INDEX_PARTS_MAX: u64 = 100_000;
 
 /// The index of a checkpoint, and the values that it must give.
 #[derive(Debug)]
@@ -28,7 +32,9 @@ impl Fixture {
         let model = self.model.clone();
         let mut index = Vec::new();
         self.checkpoints().begin();
+        let mut wait = Wait::until("the index is complete").in_steps(INDEX_PARTS_MAX);
         loop {
+            wait.step();
             meanwhile(self);
             let before = index.len();
             let has_more = self.checkpoints().write_index(&mut index);

@@ -2,6 +2,7 @@
 
 use super::fixture::{Fixture, Folder, KB, MB, nonce};
 use super::values::fill_to_limit;
+use crate::wait::Wait;
 use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
 use dovetail_seam::cold::{
@@ -85,6 +86,7 @@ pub fn the_files_stay_near_the_limit(backend: ColdStoreEntry) {
     fill_to_limit(&mut fixture, LIMIT);
     for round in 0..by_depth(400, 1500) {
         while fixture.store.refusal() == Some(Refusal::Full) {
+            assert!(!fixture.model.is_empty(), "an empty store is full");
             let handle = fixture.any();
             fixture.remove(handle);
         }
@@ -112,7 +114,10 @@ pub fn short_values_stay_near_the_limit_too(backend: ColdStoreEntry) {
     const LIMIT: u64 = 8 * MB as u64;
     let mut fixture = Fixture::new(backend);
     fixture.store.set_limit(LIMIT);
+    // Ten times the limit leaves room for a store that compresses.
+    let mut wait = Wait::until("the store is full").in_steps(10 * LIMIT / 1000);
     while fixture.store.refusal() != Some(Refusal::Full) {
+        wait.step();
         let value = fixture.noise(1000);
         let offered = fixture.offer_until_ready(value);
         assert!(!matches!(offered, Err(Refusal::Failed(_))), "{offered:?}");
@@ -158,7 +163,9 @@ pub fn a_damaged_value_gives_an_error(backend: ColdStoreEntry) {
     assert_error(&error, ErrorKind::Damaged, &fixture.folder);
     fixture.store.start_read(damaged);
     let mut results = Vec::new();
+    let mut wait = Wait::until("the read ends");
     while results.is_empty() {
+        wait.step();
         fixture.sleep("the read ends");
         let store = &mut fixture.store;
         store.take_reads(&mut |handle, read| {
@@ -168,7 +175,9 @@ pub fn a_damaged_value_gives_an_error(backend: ColdStoreEntry) {
     assert_eq!(results, [(damaged, Some(ErrorKind::Damaged))]);
     fixture.store.begin_scan();
     let mut scanned = Ok(Scanned::More);
+    let mut wait = Wait::until("the scan meets the damaged value");
     while scanned == Ok(Scanned::More) {
+        wait.step();
         let store = &mut fixture.store;
         scanned = store.scan(Scanner::Blocking, &mut |shown, _| {
             assert_ne!(shown, damaged)

@@ -1,11 +1,13 @@
 //! A store under test, with a model of its values and an event loop that runs only when the store asks for it.
 
+use crate::wait::{TIMEOUT, Wait};
 use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
 use dovetail_seam::cold::{
     ColdResult, ColdSettings, ColdStore, ColdStoreEntry, Handle, Refusal, Scanned, Scanner,
     StartFrom,
 };
+use dovetail_seam::parameters::ParameterValues;
 use dovetail_seam::poller::Wake;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,14 +15,12 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, LazyLock, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 
 pub(super) const KB: usize = 1 << 10;
 pub(super) const MB: usize = 1 << 20;
 
-/// The longest wait for a store.
-const TIMEOUT: Duration = Duration::from_secs(120);
 /// The real time after which the clock of the fixture jumps to the time at which the store is due.
 const MAX_SLEEP: Duration = Duration::from_millis(2);
 /// A store may keep this many bytes unwritten until more values come.
@@ -104,6 +104,7 @@ impl Folder {
             folder,
             wake,
             descriptors: 500,
+            parameters: ParameterValues::defaults(backend.parameters),
         })
     }
 
@@ -215,7 +216,7 @@ impl Fixture {
         if due == Micros::NEVER {
             assert!(
                 self.wake_flag.wait(TIMEOUT),
-                "no wake and no due time: {what}"
+                "gave up waiting until {what}: the store has no due time, and does not wake the event loop"
             );
         } else if due > self.now && !self.wake_flag.wait(MAX_SLEEP) {
             self.now = due;
@@ -224,9 +225,9 @@ impl Fixture {
 
     /// Runs the event loop until `is_done` returns true.
     pub(super) fn until(&mut self, what: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
-        let deadline = Instant::now() + TIMEOUT;
+        let mut wait = Wait::until(what);
         while !is_done(self) {
-            assert!(Instant::now() < deadline, "timeout: {what}");
+            wait.step();
             let due = self.tick();
             if is_done(self) {
                 return;
@@ -334,9 +335,9 @@ impl Fixture {
 
     /// Ends all reads. Like the engine, it asks for results only after a wake or at the due time.
     pub(super) fn finish_reads(&mut self) {
-        let deadline = Instant::now() + TIMEOUT;
+        let mut wait = Wait::until("the reads end");
         while !self.reading.is_empty() {
-            assert!(Instant::now() < deadline, "timeout: the reads end");
+            wait.step();
             self.sleep("the reads end");
             self.take_reads();
         }
@@ -389,9 +390,9 @@ impl Fixture {
 
     /// Runs a scan to its last value. Only a scan in slices gets turns.
     pub(super) fn finish_scan(&mut self, scan: &mut Scan, by: Scanner) {
-        let deadline = Instant::now() + TIMEOUT;
+        let mut wait = Wait::until("the scan ends");
         loop {
-            assert!(Instant::now() < deadline, "timeout: the scan ends");
+            wait.step();
             match self.scan(scan, by) {
                 Scanned::More => {}
                 Scanned::Waiting if by == Scanner::Slices => self.sleep("the scan goes on"),

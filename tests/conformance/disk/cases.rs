@@ -1,8 +1,8 @@
 //! The rules of the `Disk` trait, one case each.
 
-use super::{Fixture, TestFolder, WakeCounter};
-use dovetail_seam::disk::{Disk, FileId, Open, Sync};
-use std::sync::atomic::Ordering;
+use super::{Fixture, TestFolder};
+use crate::wait::Wait;
+use dovetail_seam::disk::{FileId, Open, Sync};
 use std::sync::{Arc, Mutex};
 
 pub(super) fn written_bytes_are_read_in_order<P: TestFolder>(fixture: &mut Fixture<P>) {
@@ -265,7 +265,9 @@ pub(super) fn sync_requests_during_a_sync_are_merged_into_one<P: TestFolder>(
         fixture.disk().start_sync(file, Sync::Data);
     }
     let mut ends = Vec::new();
+    let mut wait = Wait::until("a sync covers the last write").in_steps(REQUESTS);
     while ends.last() != Some(&REQUESTS) {
+        wait.step();
         ends.push(fixture.synced().len);
     }
     assert!(
@@ -312,23 +314,45 @@ pub(super) fn a_sync_of_a_closed_file_id_is_reported_as_failed<P: TestFolder>(
 }
 
 pub(super) fn every_finished_sync_wakes_the_loop<P: TestFolder>(fixture: &mut Fixture<P>) {
-    let rings = Arc::new(WakeCounter::default());
-    fixture.folder_on_disk.set_wake(Arc::clone(&rings) as _);
     let file = fixture.create("a", b"abc");
-    for count in 1..4 {
+    for _ in 0..3 {
         fixture.disk().start_sync(file, Sync::Data);
-        let acked = || rings.0.load(Ordering::SeqCst);
-        fixture.until("the bell has rung", |_| acked() == count);
-        assert!(
-            fixture.disk().take_finished_sync().is_some(),
-            "a ring follows its end"
-        );
+        fixture.synced_after_wake();
     }
 }
 
+pub(super) fn deferred_writes_are_visible_at_once_and_survive_after_their_sync<P: TestFolder>(
+    fixture: &mut Fixture<P>,
+) {
+    let file = fixture.create("a", b"before");
+    let mut expected = b"before".to_vec();
+    fixture.disk().defer_writes(file, true).unwrap();
+
+    for piece in [&b"text"[..], &[0; 1500], b"zero at the end\0"] {
+        fixture.write(file, piece);
+        expected.extend(piece);
+        assert_eq!(fixture.contents("a"), expected);
+
+        fixture.disk().start_sync(file, Sync::Data);
+        let end = fixture.synced_after_wake();
+        assert_eq!((end.len, end.result), (expected.len() as u64, Ok(())));
+    }
+    fixture.folder_on_disk.reopen();
+    assert_eq!(fixture.contents("a"), expected);
+}
+
+pub(super) fn deferred_writes_survive_once_deferring_ends<P: TestFolder>(fixture: &mut Fixture<P>) {
+    let file = fixture.create("a", b"");
+    fixture.disk().defer_writes(file, true).unwrap();
+    fixture.write(file, b"deferred");
+    fixture.disk().defer_writes(file, false).unwrap();
+
+    fixture.folder_on_disk.reopen();
+    assert_eq!(fixture.contents("a"), b"deferred");
+}
+
 pub(super) fn jobs_run_in_order_and_wake_the_loop<P: TestFolder>(fixture: &mut Fixture<P>) {
-    let rings = Arc::new(WakeCounter::default());
-    fixture.folder_on_disk.set_wake(Arc::clone(&rings) as _);
+    let rings = fixture.folder_on_disk.wakes();
     let done = Arc::new(Mutex::new(Vec::new()));
     for number in 0..5 {
         let done = Arc::clone(&done);
@@ -338,9 +362,7 @@ pub(super) fn jobs_run_in_order_and_wake_the_loop<P: TestFolder>(fixture: &mut F
     }
     fixture.disk().finish_jobs();
     assert_eq!(*done.lock().unwrap(), [0, 1, 2, 3, 4]);
-    fixture.until("each job has woken the loop", |_| {
-        rings.0.load(Ordering::SeqCst) == 5
-    });
+    fixture.until("each job has woken the loop", |_| rings.count() == 5);
 }
 
 pub(super) fn a_job_uses_the_same_files<P: TestFolder>(fixture: &mut Fixture<P>) {

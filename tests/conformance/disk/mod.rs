@@ -1,38 +1,63 @@
-//! Checks that the real and the simulated disk keep the contract of the `Disk` trait.
+//! Checks that a disk keeps the contract of the `Disk` trait.
 
+#[cfg(test)]
+mod built_in;
 mod cases;
+#[cfg(test)]
 mod space;
 
-use dovetail_backends::disk::SystemDisk;
-use dovetail_seam::disk::{Disk, FileId, FinishedSync, Open};
+use crate::wait::Wait;
+use dovetail_backends::disk::ChosenDisk;
+use dovetail_backends::sys::eventfd::Waker;
+use dovetail_seam::disk::{Disk, DiskEntry, FileId, FinishedSync, Open};
 use dovetail_seam::poller::Wake;
-use dovetail_tests::sim::SimDisk;
+use std::fs::File;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// The longest time for a background job of a real disk.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// Counts how often it was woken. Like the waker of a server, it also has an eventfd that the kernel can signal.
+#[derive(Debug)]
+struct WakeCounter {
+    count: AtomicU64,
+    waker: Waker,
+}
 
-/// Counts how often it was woken.
-#[derive(Debug, Default)]
-struct WakeCounter(AtomicU64);
+impl WakeCounter {
+    fn new() -> Arc<Self> {
+        let (count, waker) = (AtomicU64::new(0), Waker::new().unwrap());
+        Arc::new(Self { count, waker })
+    }
+
+    fn count(&self) -> u64 {
+        self.count.load(Ordering::SeqCst)
+    }
+
+    /// Whether it was woken in either way since the last call.
+    fn take(&self) -> bool {
+        let mut eventfd = File::from(self.waker.as_fd().try_clone_to_owned().unwrap());
+        eventfd.read(&mut [0; size_of::<u64>()]).is_ok()
+    }
+}
 
 impl Wake for WakeCounter {
     fn wake(&self) {
-        self.0.fetch_add(1, Ordering::SeqCst);
+        self.count.fetch_add(1, Ordering::SeqCst);
+        self.waker.nudge();
+    }
+
+    fn eventfd(&self) -> Option<i32> {
+        self.waker.eventfd()
     }
 }
 
 /// A disk under test and an empty folder on it.
 trait TestFolder {
-    type Backend: Disk;
-    fn new(name: &str) -> Self;
-    fn disk(&mut self) -> &mut Self::Backend;
+    fn disk(&mut self) -> &mut dyn Disk;
     fn folder(&self) -> &Path;
-    fn set_wake(&mut self, wake: Arc<dyn Wake>);
+    fn wakes(&self) -> Arc<WakeCounter>;
     /// Lets background jobs continue for a moment.
     fn advance_background(&mut self);
     /// Opens the same files with a new disk, as after a restart of the process.
@@ -40,31 +65,42 @@ trait TestFolder {
 }
 
 /// A real folder.
-struct SystemFolder {
-    disk: SystemDisk,
+struct RealFolder {
+    entry: DiskEntry,
+    disk: Box<dyn Disk + Send>,
+    wakes: Arc<WakeCounter>,
     folder: TempDir,
 }
 
-impl TestFolder for SystemFolder {
-    type Backend = SystemDisk;
-
-    fn new(_name: &str) -> Self {
+impl RealFolder {
+    fn new(entry: DiskEntry) -> Self {
+        let (folder, wakes) = (tempfile::tempdir().unwrap(), WakeCounter::new());
+        (entry.probe)(folder.path()).unwrap();
         Self {
-            disk: SystemDisk::new(),
-            folder: tempfile::tempdir().unwrap(),
+            entry,
+            disk: Self::open(entry, &wakes),
+            wakes,
+            folder,
         }
     }
 
-    fn disk(&mut self) -> &mut SystemDisk {
-        &mut self.disk
+    fn open(entry: DiskEntry, wakes: &Arc<WakeCounter>) -> Box<dyn Disk + Send> {
+        let disk = ChosenDisk::new(entry).open(Arc::<WakeCounter>::clone(wakes));
+        disk.borrow().new_handle()
+    }
+}
+
+impl TestFolder for RealFolder {
+    fn disk(&mut self) -> &mut dyn Disk {
+        &mut *self.disk
     }
 
     fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    fn set_wake(&mut self, wake: Arc<dyn Wake>) {
-        self.disk.waker().set(wake);
+    fn wakes(&self) -> Arc<WakeCounter> {
+        Arc::clone(&self.wakes)
     }
 
     fn advance_background(&mut self) {
@@ -72,43 +108,7 @@ impl TestFolder for SystemFolder {
     }
 
     fn reopen(&mut self) {
-        self.disk = SystemDisk::new();
-    }
-}
-
-/// A folder on the simulated disk. Most writes accept only a part of the bytes.
-struct SimulatedFolder(SimDisk);
-
-impl TestFolder for SimulatedFolder {
-    type Backend = SimDisk;
-
-    fn new(name: &str) -> Self {
-        let seed = name.bytes().fold(7, |sum: u64, byte| {
-            sum.wrapping_mul(31).wrapping_add(u64::from(byte))
-        });
-        let disk = SimDisk::new(seed);
-        disk.set_short_writes(180);
-        Self(disk)
-    }
-
-    fn disk(&mut self) -> &mut SimDisk {
-        &mut self.0
-    }
-
-    fn folder(&self) -> &Path {
-        Path::new(SimDisk::HOME)
-    }
-
-    fn set_wake(&mut self, wake: Arc<dyn Wake>) {
-        self.0.set_wake(wake);
-    }
-
-    fn advance_background(&mut self) {
-        self.0.tick();
-    }
-
-    fn reopen(&mut self) {
-        self.0.crash_process();
+        self.disk = Self::open(self.entry, &self.wakes);
     }
 }
 
@@ -118,13 +118,7 @@ struct Fixture<P: TestFolder> {
 }
 
 impl<P: TestFolder> Fixture<P> {
-    fn new(name: &str) -> Self {
-        Self {
-            folder_on_disk: P::new(name),
-        }
-    }
-
-    fn disk(&mut self) -> &mut P::Backend {
+    fn disk(&mut self) -> &mut dyn Disk {
         self.folder_on_disk.disk()
     }
 
@@ -156,7 +150,9 @@ impl<P: TestFolder> Fixture<P> {
     fn read(&mut self, file: FileId) -> Vec<u8> {
         let mut all = Vec::new();
         let mut piece = [0; 7];
+        let mut wait = Wait::until("a read reaches the end of the file");
         loop {
+            wait.step();
             let got = self
                 .disk()
                 .read(file, all.len() as u64, &mut piece)
@@ -184,9 +180,9 @@ impl<P: TestFolder> Fixture<P> {
 
     /// Waits until `done` returns true.
     fn until(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {
-        let end = Instant::now() + TIMEOUT;
+        let mut wait = Wait::until(what);
         while !done(self) {
-            assert!(Instant::now() < end, "it takes too long until {what}");
+            wait.step();
             self.folder_on_disk.advance_background();
         }
     }
@@ -200,56 +196,97 @@ impl<P: TestFolder> Fixture<P> {
         });
         found.unwrap()
     }
+
+    /// Like [`Self::synced`], but asks the disk only when it has woken the event loop.
+    fn synced_after_wake(&mut self) -> FinishedSync {
+        let wakes = self.folder_on_disk.wakes();
+        let mut found = None;
+        self.until("the end of a sync has woken the event loop", |fixture| {
+            if wakes.take() {
+                found = fixture.disk().take_finished_sync();
+            }
+            found.is_some()
+        });
+        found.unwrap()
+    }
 }
 
-/// Makes one module per disk with one test per case.
-macro_rules! conforms {
-    ($($module:ident: $folder_on_disk:ty;)*) => { $(
+/// Calls the macro at this path with `$arguments`, followed by each case and the rules that it checks.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! with_disk_cases {
+    ($($callback:ident)::+!($($arguments:tt)*)) => {
+        $($callback)::+! { $($arguments)*
+            written_bytes_are_read_in_order [1],
+            a_file_opened_for_writing_can_be_read [2],
+            every_open_mode_works_as_documented [],
+            a_file_opened_for_reading_cannot_be_written [],
+            appending_continues_at_the_end_of_the_file [1],
+            writing_continues_at_the_new_end_after_truncate [1],
+            two_appending_handles_do_not_overwrite_each_other [1],
+            reading_stops_at_the_end [],
+            an_empty_write_writes_nothing [],
+            the_next_process_finds_what_was_written [2],
+            calls_with_closed_files_fail [],
+            file_ids_are_never_reused [],
+            renaming_replaces_an_existing_file [2],
+            an_open_file_stays_valid_after_a_rename [2],
+            removing_a_file_keeps_open_handles_valid [2],
+            removing_a_missing_file_fails [],
+            background_removals_free_the_name_at_once [2],
+            folders_cannot_be_opened_as_files [],
+            creating_an_existing_folder_is_harmless [],
+            only_files_are_listed [],
+            syncing_succeeds [3],
+            a_background_sync_reports_the_length_at_its_start [3],
+            sync_requests_during_a_sync_are_merged_into_one [3],
+            a_sync_of_a_closed_file_is_still_reported [3],
+            syncs_of_several_files_all_end [3],
+            a_sync_of_a_closed_file_id_is_reported_as_failed [],
+            every_finished_sync_wakes_the_loop [],
+            jobs_run_in_order_and_wake_the_loop [],
+            a_job_uses_the_same_files [2],
+            errors_name_the_file_and_the_call [],
+            deferred_writes_are_visible_at_once_and_survive_after_their_sync [2, 3],
+            deferred_writes_survive_once_deferring_ends [2],
+        }
+    };
+}
+
+/// Makes a function of each case, which runs it in a real folder.
+macro_rules! on_entry {
+    ($($case:ident $rules:tt,)*) => { $(
+        pub fn $case(entry: DiskEntry) {
+            crate::rules::DISK.check(&$rules, move || {
+                let folder_on_disk = RealFolder::new(entry);
+                cases::$case(&mut Fixture { folder_on_disk });
+            });
+        }
+    )* };
+}
+
+with_disk_cases!(on_entry!());
+
+/// Tests the `Disk` of a `DiskEntry`, with its default parameters: `disk!(mine: MINE);`.
+///
+/// The cases cannot cut the power, so they do not notice a sync that makes nothing durable. `dovetail-bench persistence` does.
+#[macro_export]
+macro_rules! disk {
+    (@cases $attributes:tt $entry:expr => $($case:ident $rules:tt,)*) => {
+        $($crate::disk!(@case $attributes $entry => $case);)*
+    };
+    (@case [$(#[$attribute:meta])*] $entry:expr => $case:ident) => {
+        #[test]
+        $(#[$attribute])*
+        fn $case() {
+            $crate::disk::$case($entry);
+        }
+    };
+    ($($(#[$attribute:meta])* $module:ident: $entry:expr);* $(;)?) => { $(
         mod $module {
             use super::*;
-            conforms!(@cases $folder_on_disk:
-                written_bytes_are_read_in_order,
-                a_file_opened_for_writing_can_be_read,
-                every_open_mode_works_as_documented,
-                a_file_opened_for_reading_cannot_be_written,
-                appending_continues_at_the_end_of_the_file,
-                writing_continues_at_the_new_end_after_truncate,
-                two_appending_handles_do_not_overwrite_each_other,
-                reading_stops_at_the_end,
-                an_empty_write_writes_nothing,
-                the_next_process_finds_what_was_written,
-                calls_with_closed_files_fail,
-                file_ids_are_never_reused,
-                renaming_replaces_an_existing_file,
-                an_open_file_stays_valid_after_a_rename,
-                removing_a_file_keeps_open_handles_valid,
-                removing_a_missing_file_fails,
-                background_removals_free_the_name_at_once,
-                folders_cannot_be_opened_as_files,
-                creating_an_existing_folder_is_harmless,
-                only_files_are_listed,
-                syncing_succeeds,
-                a_background_sync_reports_the_length_at_its_start,
-                sync_requests_during_a_sync_are_merged_into_one,
-                a_sync_of_a_closed_file_is_still_reported,
-                syncs_of_several_files_all_end,
-                a_sync_of_a_closed_file_id_is_reported_as_failed,
-                every_finished_sync_wakes_the_loop,
-                jobs_run_in_order_and_wake_the_loop,
-                a_job_uses_the_same_files,
-                errors_name_the_file_and_the_call,
-            );
+            use $crate::disk as suite;
+            $crate::with_disk_cases!(suite!(@cases [$(#[$attribute])*] $entry =>));
         }
     )* };
-    (@cases $folder_on_disk:ty: $($case:ident,)*) => { $(
-        #[test]
-        fn $case() {
-            cases::$case(&mut Fixture::<$folder_on_disk>::new(stringify!($case)));
-        }
-    )* };
-}
-
-conforms! {
-    system: SystemFolder;
-    simulated: SimulatedFolder;
 }

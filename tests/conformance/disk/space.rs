@@ -1,5 +1,6 @@
 //! Full disks: `/dev/full`, and a small file system in memory.
 
+use crate::wait::Wait;
 use dovetail_backends::disk::SystemDisk;
 use dovetail_seam::disk::{Disk, Open, Sync};
 use std::path::Path;
@@ -55,7 +56,9 @@ fn with_root_a_full_file_system_accepts_what_fits_and_recovers() {
         .unwrap();
     let bytes = vec![7; 2 * SMALL_BYTES];
     let mut taken = 0;
+    let mut wait = Wait::until("a write fails");
     let error = loop {
+        wait.step();
         match disk.write(file, &bytes[taken..]) {
             Ok(more) => taken += more,
             Err(error) => break error,
@@ -67,7 +70,9 @@ fn with_root_a_full_file_system_accepts_what_fits_and_recovers() {
     disk.truncate(file, 0).unwrap();
     assert_eq!(disk.write(file, b"again"), Ok(5));
     disk.start_sync(file, Sync::Data);
+    let mut wait = Wait::until("the sync ends");
     let end = loop {
+        wait.step();
         if let Some(end) = disk.take_finished_sync() {
             break end;
         }

@@ -22,10 +22,10 @@ mod built_in {
 
     #[cfg(feature = "slow-tests")]
     crate::eviction_policy!(@cases POLICIES =>
-        memory_stays_limited_while_keys_come_and_go,
-        memory_stays_limited_while_the_same_keys_return,
-        memory_is_released_even_if_no_key_is_added,
-        ghosts_of_tiny_keys_do_not_displace_large_values,
+        memory_stays_limited_while_keys_come_and_go [4],
+        memory_stays_limited_while_the_same_keys_return [4],
+        memory_is_released_even_if_no_key_is_added [4],
+        ghosts_of_tiny_keys_do_not_displace_large_values [4],
     );
 
     /// The limits are much lower than those of the suite: a word per key, or a linked entry for a policy that hears of
@@ -96,13 +96,16 @@ mod std_collections;
 mod textbook;
 
 use dovetail_seam::eviction::PolicyEntry;
+use std::panic::resume_unwind;
 use std::thread;
 
 /// Runs a case with each policy. It runs in a thread with the name of the policy, so a panic shows that name.
 pub fn each(rows: &[PolicyEntry], case: fn(PolicyEntry)) {
     for &row in rows {
         let thread = thread::Builder::new().name(row.name.to_owned());
-        thread.spawn(move || case(row)).unwrap().join().unwrap();
+        if let Err(panic) = thread.spawn(move || case(row)).unwrap().join() {
+            resume_unwind(panic);
+        }
     }
 }
 
@@ -111,37 +114,39 @@ pub fn each(rows: &[PolicyEntry], case: fn(PolicyEntry)) {
 macro_rules! eviction_policy {
     ($($module:ident: $entry:expr);* $(;)?) => {
         $($crate::eviction_policy!(@table $module: &[$entry] =>
-            memory_per_key_and_per_remembered_key_is_limited,
-            memory_stays_limited_while_keys_come_and_go,
-            memory_stays_limited_while_the_same_keys_return,
-            memory_is_released_even_if_no_key_is_added,
-            ghosts_of_tiny_keys_do_not_displace_large_values,
+            memory_per_key_and_per_remembered_key_is_limited [4],
+            memory_stays_limited_while_keys_come_and_go [4],
+            memory_stays_limited_while_the_same_keys_return [4],
+            memory_is_released_even_if_no_key_is_added [4],
+            ghosts_of_tiny_keys_do_not_displace_large_values [4],
         );)*
     };
-    (@table $module:ident: $entrys:expr => $($more:ident,)*) => {
+    (@table $module:ident: $entrys:expr => $($more:ident $rules:tt,)*) => {
         mod $module {
             use super::*;
             $crate::eviction_policy!(@cases $entrys =>
-                no_victim_is_named_exactly_when_all_keys_are_gone,
-                a_named_victim_that_stays_must_be_added_again,
-                steps_per_eviction_are_limited_if_all_keys_are_hot,
-                steps_per_eviction_are_limited_if_hot_keys_stay_hot,
-                the_step_limit_does_not_change_the_victims,
-                deleted_and_changed_keys_do_no_harm,
-                keys_with_the_same_hash_are_all_evicted,
-                adding_a_key_twice_equals_adding_it_once,
-                hits_of_keys_that_have_not_entered_are_ignored,
-                victims_are_found_whatever_the_capacity,
-                a_refused_key_may_enter_later,
-                an_empty_database_costs_next_to_nothing,
-                $($more,)*
+                no_victim_is_named_exactly_when_all_keys_are_gone [1],
+                a_named_victim_that_stays_must_be_added_again [1],
+                steps_per_eviction_are_limited_if_all_keys_are_hot [2],
+                steps_per_eviction_are_limited_if_hot_keys_stay_hot [2],
+                the_step_limit_does_not_change_the_victims [2],
+                deleted_and_changed_keys_do_no_harm [3],
+                keys_with_the_same_hash_are_all_evicted [3],
+                adding_a_key_twice_equals_adding_it_once [],
+                hits_of_keys_that_have_not_entered_are_ignored [],
+                victims_are_found_whatever_the_capacity [1],
+                a_refused_key_may_enter_later [6],
+                an_empty_database_costs_next_to_nothing [4],
+                $($more $rules,)*
             );
         }
     };
-    (@cases $entrys:expr => $($case:ident,)*) => { $(
+    (@cases $entrys:expr => $($case:ident $rules:tt,)*) => { $(
         #[test]
         fn $case() {
-            $crate::eviction::each($entrys, $crate::eviction::cases::$case);
+            $crate::rules::EVICTION_POLICY.check(&$rules, || {
+                $crate::eviction::each($entrys, $crate::eviction::cases::$case);
+            });
         }
     )* };
 }

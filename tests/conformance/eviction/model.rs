@@ -468,7 +468,7 @@ impl PolicyFixture {
             return true;
         }
         while self.row.picks_ahead() && self.cache.len() >= capacity {
-            gone.extend(self.evict());
+            gone.push(self.evict().expect("a full cache has a key to evict"));
         }
         if self.row.admits && self.cache.len() >= capacity {
             gone.extend((!self.offer(id)).then_some(id));
@@ -476,7 +476,7 @@ impl PolicyFixture {
             self.insert(id);
         }
         while self.cache.len() > capacity {
-            gone.extend(self.evict());
+            gone.push(self.evict().expect("a full cache has a key to evict"));
         }
         false
     }

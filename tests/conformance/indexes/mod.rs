@@ -14,29 +14,29 @@ macro_rules! index {
         mod $module {
             use super::*;
             $crate::index!(@cases $entry =>
-                each_change_is_visible_to_the_next_call,
-                searches_find_what_the_model_finds,
-                a_search_finds_all_that_has_not_changed_since_it_began,
-                few_steps_do_a_small_part_of_a_search_or_of_freeing,
-                the_seed_changes_no_result,
-                numbers_come_in_order,
-                values_and_conditions_of_other_kinds_are_ignored,
+                each_change_is_visible_to_the_next_call [1],
+                searches_find_what_the_model_finds [2],
+                a_search_finds_all_that_has_not_changed_since_it_began [3],
+                few_steps_do_a_small_part_of_a_search_or_of_freeing [4],
+                the_seed_changes_no_result [5],
+                numbers_come_in_order [],
+                values_and_conditions_of_other_kinds_are_ignored [6],
             );
             $($crate::index!(@$group $entry);)?
         }
     )* };
     (@terms $entry:expr) => { $crate::index!(@cases $entry =>
-        patterns_select_their_terms_in_order,
-        occurrences_are_those_of_the_document,
+        patterns_select_their_terms_in_order [],
+        occurrences_are_those_of_the_document [],
     ); };
     (@vectors $entry:expr) => { $crate::index!(@cases $entry =>
-        the_nearest_documents_come_first,
-        a_lossy_index_gives_lower_bounds_and_leaves_out_nothing_that_may_be_near,
+        the_nearest_documents_come_first [2, 8],
+        a_lossy_index_gives_lower_bounds_and_leaves_out_nothing_that_may_be_near [8],
     ); };
-    (@cases $entry:expr => $($case:ident,)*) => { $(
+    (@cases $entry:expr => $($case:ident $rules:tt,)*) => { $(
         #[test]
         fn $case() {
-            $crate::indexes::cases::$case($entry);
+            $crate::rules::FIELD_INDEX.check(&$rules, || $crate::indexes::cases::$case($entry));
         }
     )* };
 }

@@ -25,7 +25,7 @@ enum Health {
 fn rig() -> (Rig, Rc<Cell<Health>>) {
     let health = Rc::new(Cell::new(Health::Good));
     let shared = Rc::clone(&health);
-    let open = move |LinkSettings { dir, waker }| {
+    let open = move |LinkSettings { dir, waker, .. }| {
         let health = Rc::clone(&shared);
         let mut copy = Vec::new();
         let store = move |piece: &Piece| {

@@ -6,7 +6,9 @@ mod example;
 #[cfg(test)]
 mod feed;
 
+use crate::wait::Wait;
 use dovetail_base::Micros;
+use dovetail_seam::parameters::ParameterValues;
 use dovetail_seam::poller::Wake;
 use dovetail_seam::replication::{LinkEntry, LinkSettings, OpenLink};
 use dovetail_tests::process::TempDir;
@@ -34,19 +36,21 @@ macro_rules! replication_link {
         mod $module {
             use super::*;
             $crate::replication_link!(@cases $entry, $read_back =>
-                every_change_is_stored_once_and_in_order,
-                an_idle_link_stays_connected,
-                a_closed_connection_is_resumed_without_a_snapshot,
-                a_gap_is_filled_by_a_snapshot,
-                the_link_pauses_while_its_server_is_a_replica,
-                the_link_goes_on_after_a_restart,
+                every_change_is_stored_once_and_in_order [3, 4],
+                an_idle_link_stays_connected [1],
+                a_closed_connection_is_resumed_without_a_snapshot [2, 3],
+                a_gap_is_filled_by_a_snapshot [3],
+                the_link_pauses_while_its_server_is_a_replica [2],
+                the_link_goes_on_after_a_restart [2, 3],
             );
         }
     )* };
-    (@cases $entry:expr, $read_back:expr => $($case:ident,)*) => { $(
+    (@cases $entry:expr, $read_back:expr => $($case:ident $rules:tt,)*) => { $(
         #[test]
         fn $case() {
-            $crate::links::$case($crate::links::Rig::of_entry($entry, $read_back));
+            $crate::rules::REPLICATION_LINK.check(&$rules, || {
+                $crate::links::$case($crate::links::Rig::of_entry($entry, $read_back));
+            });
         }
     )* };
 }
@@ -82,6 +86,7 @@ impl Rig {
         let settings = LinkSettings {
             dir: dir.path().to_owned(),
             waker: Arc::new(NoWaker),
+            parameters: ParameterValues::NONE,
         };
         let program = ServerProgram::new(1, &CONFIG).with_link(move || open(settings.clone()));
         let mut cluster = Cluster::new(1);
@@ -181,7 +186,9 @@ fn digest_of(aof: &[u8]) -> String {
     let mut cluster = Cluster::new(2);
     let copy = cluster.add("copy", Box::new(program));
 
+    let mut wait = Wait::until("the stored data are loaded");
     loop {
+        wait.step();
         match cluster.ask(copy, &["DBSIZE"]) {
             Some(reply) if reply.text().starts_with("LOADING") => cluster.run_for(LOOK),
             Some(_) => return cluster.ask(copy, &["DEBUG", "DIGEST"]).unwrap().text(),

@@ -1,11 +1,17 @@
 //! The persistence backends of Dovetail: the suite for all backends, and the cases that know their files.
 
 use super::fixture::Fixture;
-use super::{SimulatedFolder, SystemFolder, example};
+use super::{SimulatedFolder, SystemFolder, TestFolder, contract, example};
+use dovetail_backends::disk::{ChosenDisk, DIRECT};
 use dovetail_backends::persistence::PERSISTENCE_MODES;
-use dovetail_seam::persistence::PersistenceEntry;
+use dovetail_backends::sys::eventfd::Waker;
+use dovetail_seam::disk::Open;
+use dovetail_seam::persistence::{Fsync, PersistenceEntry, SharedDisk};
+use std::path::Path;
+use std::sync::Arc;
+use tempfile::TempDir;
 
-fn row(name: &str) -> PersistenceEntry {
+pub(super) fn row(name: &str) -> PersistenceEntry {
     *PERSISTENCE_MODES
         .iter()
         .find(|row| row.name == name)
@@ -24,6 +30,58 @@ crate::persistence! {
 fn no_backend_is_left_out() {
     let names = PERSISTENCE_MODES.iter().map(|row| row.name);
     assert!(names.eq(["rdb", "aof", "hybrid", "checkpoint"]));
+}
+
+/// A real folder, with the disk `direct` of the latest process.
+struct DirectFolder(TempDir, SharedDisk);
+
+fn direct_disk() -> SharedDisk {
+    ChosenDisk::new(DIRECT).open(Arc::new(Waker::new().unwrap()))
+}
+
+impl TestFolder for DirectFolder {
+    const HAS_THREADS: bool = true;
+
+    fn new(_name: &str) -> Self {
+        Self(tempfile::tempdir().unwrap(), direct_disk())
+    }
+
+    fn folder(&self) -> &Path {
+        self.0.path()
+    }
+
+    fn disk(&mut self) -> SharedDisk {
+        self.1 = direct_disk();
+        self.1.clone()
+    }
+
+    fn advance_background(&self) {
+        std::thread::yield_now();
+    }
+
+    fn contents(&self, path: &Path) -> Vec<u8> {
+        let mut disk = self.1.borrow().new_handle();
+        let file = disk.open(path, Open::Read).unwrap();
+        let mut bytes = vec![0; disk.len(file).unwrap().try_into().unwrap()];
+        disk.read(file, 0, &mut bytes).unwrap();
+        bytes
+    }
+}
+
+#[test]
+#[ignore = "needs io_uring and direct I/O"]
+fn a_log_keeps_its_contract_on_the_direct_disk() {
+    let cases = [
+        contract::appended_records_are_read_back_in_order,
+        contract::all_records_survive_a_restart,
+        contract::always_releases_replies_only_after_the_sync,
+        contract::closing_makes_everything_durable,
+    ];
+    for case in cases {
+        let mut fixture = Fixture::<DirectFolder>::new(row("hybrid"), "");
+        fixture.apply(|settings| settings.fsync = Fsync::Always);
+        case(&mut fixture);
+    }
 }
 
 /// The backends that keep a log.
@@ -46,6 +104,7 @@ macro_rules! conforms {
                 layout::each_backend_offers_its_abilities,
             );
             conforms!(@cases logs(), $test_folder:
+                layout::records_that_need_no_sync_are_released_at_once,
                 layout::a_truncated_file_stays_truncated,
                 layout::the_longest_sync_that_replies_waited_for_is_reported_once,
                 layout::a_new_base_replaces_the_older_files,

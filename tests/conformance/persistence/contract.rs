@@ -60,11 +60,17 @@ pub(super) fn appended_records_are_read_back_in_order<P: TestFolder>(fixture: &m
         fixture.restart();
         for count in 1..40 {
             fixture.append(count % 4);
-            if fsync != Fsync::Always {
-                assert_eq!(fixture.reached().0, fixture.number, "it has been written");
+            // Some batches follow before the earlier ones are released.
+            if count % 3 == 0 {
+                fixture.until_released();
             }
         }
-        assert_eq!(fixture.look().number, fixture.number, "without any end");
+        fixture.until_released();
+        assert_eq!(
+            fixture.look().number,
+            fixture.number,
+            "released records must be in the files, also before `close`"
+        );
     }
 }
 
@@ -72,35 +78,43 @@ pub(super) fn all_records_survive_a_restart<P: TestFolder>(fixture: &mut Fixture
     for round in 0..5 {
         fixture.apply(|settings| settings.checksums = round % 2 == 1);
         fixture.restart();
-        assert_eq!(fixture.number, round * 5);
+        assert_eq!(fixture.number, round * 5, "released records are lost");
         fixture.append(3);
         if round % 2 == 0 {
             fixture.save(SaveKind::Base);
         }
         fixture.append(2);
+        fixture.until_released();
     }
 }
 
 pub(super) fn everysec_syncs_once_a_second<P: TestFolder>(fixture: &mut Fixture<P>) {
     fixture.start(Integrity::Whole).unwrap();
     fixture.append(2);
-    // The first sync begins at once.
-    fixture.until("it is durable", |now| now.durable_offset == now.released);
-    assert_eq!(
-        fixture.advance().next_deadline,
-        None,
-        "there is nothing to do"
-    );
+    let end = fixture.end();
+    fixture.until("the first records are durable", |now| {
+        now.durable_offset == end
+    });
+    let idle = fixture.advance();
+    assert_eq!(idle.next_deadline, None, "an idle log has no deadline");
+
     fixture.append(1);
     let progress = fixture.advance();
-    assert!(!progress.delays_reads && progress.failure.is_none());
-    let due = progress.next_deadline.unwrap();
+    assert!(
+        !progress.delays_reads && progress.failure.is_none(),
+        "{progress:?}"
+    );
+    let due = progress.next_deadline.expect("the next sync is announced");
     let wait = due.minus(fixture.now.monotonic);
-    assert!(wait <= Micros::from_secs(1), "{wait:?}");
-    assert!(fixture.reached().1 < 3, "not yet");
-    fixture.now.monotonic = due;
-    let end = fixture.released;
-    fixture.until("it is durable", |now| now.durable_offset == end);
+    assert!(
+        wait <= Micros::from_secs(1),
+        "the next sync is {wait:?} away"
+    );
+    assert!(fixture.reached().1 < 3, "the second sync comes too early");
+
+    fixture.advance_time_to(due);
+    let end = fixture.end();
+    fixture.until("the sync that is due ends", |now| now.durable_offset == end);
 }
 
 pub(super) fn always_releases_replies_only_after_the_sync<P: TestFolder>(fixture: &mut Fixture<P>) {
@@ -108,17 +122,16 @@ pub(super) fn always_releases_replies_only_after_the_sync<P: TestFolder>(fixture
     fixture.start(Integrity::Whole).unwrap();
     for _ in 0..20 {
         fixture.append(2);
-        let progress = fixture.advance();
-        assert!(progress.delays_reads);
-        assert_eq!(progress.released, progress.durable_offset);
-        let number = fixture.number;
-        let mut reached = 0;
-        while reached < number {
-            fixture.test_folder.advance_background();
-            reached = fixture.reached().0;
-        }
+        fixture.until_released_with(|progress| {
+            assert!(progress.delays_reads, "`delays_reads` is not set");
+            assert!(
+                progress.released <= progress.durable_offset,
+                "records are released before they are durable: {progress:?}"
+            );
+        });
     }
-    assert_eq!(fixture.advance().pending_syncs, 0);
+    let idle = fixture.advance();
+    assert_eq!(idle.pending_syncs, 0, "a sync runs without new records");
 }
 
 pub(super) fn fsync_no_requests_no_syncs<P: TestFolder>(fixture: &mut Fixture<P>) {
@@ -127,9 +140,13 @@ pub(super) fn fsync_no_requests_no_syncs<P: TestFolder>(fixture: &mut Fixture<P>
     for _ in 0..20 {
         fixture.append(1);
         fixture.advance_time(500);
+        fixture.until_released();
         let progress = fixture.advance();
-        assert_eq!((progress.pending_syncs, progress.next_deadline), (0, None));
-        assert_eq!(fixture.reached(), (fixture.number, 0));
+        assert!(
+            progress.pending_syncs == 0 && progress.next_deadline.is_none(),
+            "a sync runs or is announced: {progress:?}"
+        );
+        assert_eq!(fixture.reached().1, 0, "records have been synced");
         fixture.test_folder.advance_background();
     }
 }

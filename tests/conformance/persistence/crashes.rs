@@ -8,6 +8,9 @@ use dovetail_seam::persistence::{Format, Fsync, PersistError, PersistenceEntry, 
 use dovetail_tests::setup::{by_depth, cases_by_depth};
 use dovetail_tests::sim::{Call, SimDisk, TornWrite};
 
+/// The most disk calls of one process. The built-in backends make a few hundred.
+const CALLS_MAX: u64 = 10_000;
+
 /// The kind of crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Crash {
@@ -171,7 +174,7 @@ impl CrashTest {
         let what = &self.what;
         assert!(
             found >= least_expected,
-            "{found} of {least_expected} that were promised: {what}"
+            "only {found} of the {least_expected} promised records survive a crash ({crash:?}): {what}"
         );
         assert!(found <= most, "{found} of {most} there ever were: {what}");
         self.kept = found;
@@ -232,6 +235,10 @@ pub(super) fn crash_at_each_call(entry: PersistenceEntry, before: InitialState) 
     let mut last = 0;
     let mut is_over = false;
     while !is_over {
+        assert!(
+            last < CALLS_MAX,
+            "a few records and saves take more than {CALLS_MAX} disk calls"
+        );
         last += by_depth(11, 1);
         is_over = true;
         // In a quick run, the calls take turns with the six seeds.

@@ -33,6 +33,14 @@ fn started(name: &str, case: impl Fn(&mut Fixture<SimulatedFolder>, Fsync)) {
     });
 }
 
+/// Under `appendfsync always`, a change is written when the previous fsync and the pause after it have ended.
+fn until_written(fixture: &mut Fixture<SimulatedFolder>) {
+    fixture.sim().finish();
+    fixture.advance();
+    fixture.advance_time(10);
+    fixture.until("all is written", |progress| progress.buffered == 0);
+}
+
 fn write_error(progress: &Progress) -> Option<i32> {
     match &progress.failure {
         Some(AofFailure::Write(error)) => Some(error.cause.errno),
@@ -141,6 +149,7 @@ fn a_partial_write_that_cannot_be_truncated_is_not_repeated() {
         assert_eq!(fixture.look().cut, None);
         fixture.sim().set_capacity(None);
         fixture.append(1);
+        fixture.until_released();
         assert_eq!(fixture.look().number, 8);
     });
 }
@@ -234,6 +243,7 @@ fn records_after_a_failed_sync_are_released_only_with_a_new_base() {
         assert_eq!((progress.failure, progress.needs_base), (None, false));
         assert_eq!(fixture.reached().0, number);
         fixture.append(1);
+        fixture.until_released();
         fixture.sim().crash_process();
         assert_eq!(fixture.restart(), number + 1);
     });
@@ -315,6 +325,7 @@ fn the_event_loop_does_not_wait_for_a_rewrite() {
         let mut result = fixture.backend.finish_save(fixture.now, save);
         let mut ticks = 0;
         while result.is_pending() {
+            assert!(ticks < 1000, "the save does not end");
             fixture.append(1);
             fixture.sim().tick();
             ticks += 1;
@@ -479,6 +490,7 @@ fn a_save_that_cannot_be_prepared_changes_nothing() {
             assert_eq!(fixture.log_names(), names);
             assert_eq!(fixture.manifest(), manifest);
             fixture.append(1);
+            fixture.until_released();
             assert_eq!(fixture.look().number, fixture.number);
             assert_eq!(fixture.advance().failure, None);
         }
@@ -524,12 +536,14 @@ fn a_base_that_cannot_be_installed_leaves_the_old_files() {
         for (call, nth) in calls {
             let save = fixture.begin_save(SaveKind::Base).unwrap();
             fixture.append(1);
+            fixture.until_released();
             fixture.write_save(&save, fixture.number - 1).unwrap();
             let manifest = fixture.manifest();
             fixture.sim().fail_nth(call, nth, libc::EIO);
             let refused = fixture.finish_save(save);
             assert!(refused.is_err(), "{call:?} {nth}");
             fixture.append(1);
+            fixture.until_released();
             assert_eq!(fixture.manifest(), manifest);
             assert_eq!(fixture.look().number, fixture.number);
             let home = fixture.home();
@@ -545,10 +559,12 @@ fn a_base_that_cannot_be_installed_leaves_the_old_files() {
         fixture.sim().fail_nth(Call::SyncFolder, 3, libc::EIO);
         assert!(fixture.finish_save(save).is_err());
         fixture.append(1);
+        until_written(fixture);
         assert!(fixture.advance().needs_base);
         assert_eq!(fixture.look().number, fixture.number);
         fixture.save(SaveKind::Base);
         fixture.append(1);
+        fixture.until_released();
         assert!(!fixture.advance().needs_base);
         assert_eq!(fixture.look().number, fixture.number);
         assert_eq!(fixture.manifest().lines().count(), 2);
@@ -591,6 +607,7 @@ fn installing_the_first_base_of_a_log_is_repeated_after_a_failure() {
         fixture.append(1);
         let save = fixture.begin_save(SaveKind::Base).unwrap();
         fixture.append(1);
+        until_written(fixture);
         fixture.write_save(&save, 11).unwrap();
         fixture.sim().fail_nth(call, nth, libc::EIO);
         let finished = fixture.finish_save(save);
@@ -606,6 +623,7 @@ fn installing_the_first_base_of_a_log_is_repeated_after_a_failure() {
         fixture.append(1);
         fixture.save(SaveKind::Base);
         fixture.append(1);
+        fixture.until_released();
         assert!(!fixture.advance().needs_base);
         assert_eq!(fixture.look().number, 14);
         was_hit

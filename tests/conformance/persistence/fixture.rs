@@ -1,11 +1,13 @@
 //! A persistence backend on a disk, its dataset, and the steps that several cases need.
 
 use super::{SimulatedFolder, TestFolder};
+use crate::wait::Wait;
 use dovetail_aof::names::BaseFormat;
 use dovetail_aof::{AofItem, Reader, write};
 use dovetail_base::{Micros, Now};
 use dovetail_dataset::rdb::{Compression, WriteChecksum, WriteOptions, Writer, empty_snapshot};
 use dovetail_seam::disk::{Disk, DiskResult, Open, Sync};
+use dovetail_seam::parameters::ParameterValues;
 use dovetail_seam::persistence::{
     AofEnd, AofStart, AppendLog, FileRole, Format, Fsync, PersistResult, Persistence,
     PersistenceEntry, Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
@@ -13,10 +15,9 @@ use dovetail_seam::persistence::{
 use dovetail_tests::sim::SimDisk;
 use std::path::{Path, PathBuf};
 use std::task::Poll;
-use std::time::{Duration, Instant};
 
-/// The longest time for a background job of a real disk.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// The longest wait on the simulated disk, whose jobs take a few steps each.
+const SIMULATED_STEPS_MAX: u64 = 100_000;
 pub(super) const LOG: &str = "appendonly.aof";
 pub(super) const FOLDER: &str = "appendonlydir";
 pub(super) const SNAPSHOT: &str = "dump.rdb";
@@ -88,6 +89,7 @@ impl<P: TestFolder> Fixture<P> {
             checksums: false,
             keeps_replaced_files: false,
             waiting_bytes_max: 256 << 20,
+            parameters: ParameterValues::defaults(entry.parameters),
             snapshot_sync_bytes: Some(1 << 20),
             base_sync_bytes: None,
         };
@@ -194,13 +196,19 @@ impl<P: TestFolder> Fixture<P> {
 
     /// Advances the clock.
     pub(super) fn advance_time(&mut self, millis: u64) {
-        self.now.monotonic = self.now.monotonic.plus(Micros::from_millis(millis));
-        self.now.unix_us += millis * 1000;
+        self.advance_time_to(self.now.monotonic.plus(Micros::from_millis(millis)));
+    }
+
+    /// Advances the clock, unless it is past `time` already.
+    pub(super) fn advance_time_to(&mut self, time: Micros) {
+        let ahead = time.minus(self.now.monotonic);
+        self.now.monotonic = self.now.monotonic.plus(ahead);
+        self.now.unix_us += ahead.0;
     }
 
     /// Appends a batch of `count` records.
     pub(super) fn append(&mut self, count: u64) {
-        let mut end = *self.ends.last().unwrap();
+        let mut end = self.end();
         let mut records = Vec::new();
         for _ in 0..count {
             self.number += 1;
@@ -228,16 +236,19 @@ impl<P: TestFolder> Fixture<P> {
         let now = self.now;
         let progress = self.log().advance(now);
 
-        let end = *self.ends.last().unwrap();
+        let end = self.end();
         assert!(
             progress.released >= self.released,
-            "released never decreases"
+            "`released` has decreased, against rule 2 of `AppendLog`"
         );
         assert!(
             progress.durable_offset >= self.durable,
-            "durable never decreases"
+            "`durable_offset` has decreased, against rule 2 of `AppendLog`"
         );
-        assert!(progress.released <= end && progress.durable_offset <= end);
+        assert!(
+            progress.released <= end && progress.durable_offset <= end,
+            "an offset has passed the last record at {end}, against rule 2 of `AppendLog`: {progress:?}"
+        );
         self.released = progress.released;
         self.durable = progress.durable_offset;
         progress
@@ -254,18 +265,64 @@ impl<P: TestFolder> Fixture<P> {
         (self.number_at(self.released), self.number_at(self.durable))
     }
 
-    /// Waits until `done` returns true for the progress.
+    /// The offset after the last record.
+    pub(super) fn end(&self) -> u64 {
+        *self.ends.last().unwrap()
+    }
+
+    /// The bound of a loop that waits for the backend or its disk.
+    pub(super) fn wait_until<'a>(&self, what: &'a str) -> Wait<'a> {
+        if P::HAS_THREADS {
+            Wait::until(what)
+        } else {
+            Wait::until(what).in_steps(SIMULATED_STEPS_MAX)
+        }
+    }
+
+    /// Waits until `done` returns true for the progress. The clock stands still, so this is for what must begin at once.
     pub(super) fn until(&mut self, what: &str, mut done: impl FnMut(&Progress) -> bool) {
-        let end = Instant::now() + TIMEOUT;
-        while !done(&self.advance()) {
-            assert!(Instant::now() < end, "it takes too long until {what}");
+        let mut wait = self.wait_until(what);
+        loop {
+            let progress = self.advance();
+            if done(&progress) {
+                return;
+            }
+            wait.step_showing(|| format!("It must not wait for the clock: {progress:?}"));
             self.test_folder.advance_background();
         }
     }
 
+    /// Waits until all records are released. As in an idle event loop, the clock jumps to each deadline of the log. `inspect`
+    /// gets each progress.
+    pub(super) fn until_released_with(&mut self, mut inspect: impl FnMut(&Progress)) {
+        let end = self.end();
+        let mut wait = self.wait_until("the last record is released");
+        loop {
+            let progress = self.advance();
+            inspect(&progress);
+            if progress.released == end {
+                return;
+            }
+            wait.step_showing(|| {
+                format!(
+                    "It ends at {end}, and the clock advances only to `next_deadline`: {progress:?}"
+                )
+            });
+
+            self.test_folder.advance_background();
+            if let Some(deadline) = progress.next_deadline.filter(|&due| due != Micros::NEVER) {
+                self.advance_time_to(deadline);
+            }
+        }
+    }
+
+    pub(super) fn until_released(&mut self) {
+        self.until_released_with(|_| {});
+    }
+
     /// Lets a second pass and waits until everything is synced.
     pub(super) fn settle(&mut self) {
-        let end = *self.ends.last().unwrap();
+        let end = self.end();
         self.advance_time(1001);
         self.until("everything is durable", |now| now.durable_offset == end);
     }
@@ -294,11 +351,11 @@ impl<P: TestFolder> Fixture<P> {
     /// Ends a save, and waits until the backend has taken over its file.
     pub(super) fn finish_save(&mut self, save: Save) -> PersistResult<()> {
         let mut taken_over = self.backend.finish_save(self.now, save);
-        let end = Instant::now() + TIMEOUT;
+        let mut wait = self.wait_until("`poll_save` has a result");
         loop {
             match taken_over {
                 Poll::Ready(result) => return result,
-                Poll::Pending => assert!(Instant::now() < end, "the save does not end"),
+                Poll::Pending => wait.step(),
             }
             self.test_folder.advance_background();
             taken_over = self.backend.poll_save();
@@ -342,10 +399,9 @@ impl<P: TestFolder> Fixture<P> {
     pub(super) fn until_names<N: AsRef<str>>(&mut self, expected: &[N]) {
         let mut expected: Vec<&str> = expected.iter().map(AsRef::as_ref).collect();
         expected.sort_unstable();
-        let end = Instant::now() + TIMEOUT;
+        let mut wait = self.wait_until("the log has the expected files");
         while self.log_names() != expected {
-            let names = self.log_names();
-            assert!(Instant::now() < end, "{names:?} instead of {expected:?}");
+            wait.step_showing(|| format!("{:?} instead of {expected:?}", self.log_names()));
             self.test_folder.advance_background();
         }
     }

@@ -83,7 +83,9 @@ pub(super) fn unfinished_snapshots_of_dead_processes_are_removed<P: TestFolder>(
         "its name is used again"
     );
     let is_removed = |name: &String| *name == dead || name == old;
+    let mut wait = fixture.wait_until("the unfinished snapshots are removed");
     while fixture.names(&folder).iter().any(is_removed) {
+        wait.step();
         fixture.test_folder.advance_background();
     }
     let names = fixture.names(&folder);
@@ -96,6 +98,20 @@ pub(super) fn unfinished_snapshots_of_dead_processes_are_removed<P: TestFolder>(
     }
     for name in others {
         assert!(names.iter().any(|found| found == name), "{names:?}");
+    }
+}
+
+/// The contract allows a delay here, but these backends have none.
+pub(super) fn records_that_need_no_sync_are_released_at_once<P: TestFolder>(
+    fixture: &mut Fixture<P>,
+) {
+    for fsync in [Fsync::EverySec, Fsync::No] {
+        fixture.apply(|settings| settings.fsync = fsync);
+        fixture.restart();
+        for count in 1..40 {
+            fixture.append(count % 4);
+            assert_eq!(fixture.reached().0, fixture.number);
+        }
     }
 }
 

@@ -16,10 +16,13 @@ mod example;
 #[cfg(test)]
 mod faults;
 #[cfg(test)]
+mod group_commit;
+#[cfg(test)]
 mod layout;
 #[cfg(test)]
 mod storing;
 
+use crate::rules::{APPEND_LOG, PERSISTENCE};
 use dovetail_backends::disk::SystemDisk;
 use dovetail_seam::persistence::{PersistenceEntry, SharedDisk};
 use dovetail_tests::sim::SimDisk;
@@ -103,36 +106,43 @@ impl TestFolder for SimulatedFolder {
     }
 }
 
-/// Makes a function of each case of `contract`, which runs it on both disks.
+/// Makes a function of each case of `contract`, which runs it on both disks. The simulated one comes first, because a wait
+/// in vain takes no real time there.
 macro_rules! on_both_disks {
-    ($($case:ident,)*) => { $(
+    ($($case:ident: $contract:ident $rules:tt,)*) => { $(
         pub fn $case(row: PersistenceEntry) {
-            contract::$case(&mut Fixture::<SystemFolder>::new(row, stringify!($case)));
-            contract::$case(&mut Fixture::<SimulatedFolder>::new(row, stringify!($case)));
+            $contract.check(&$rules, move || {
+                contract::$case(&mut Fixture::<SimulatedFolder>::new(row, stringify!($case)));
+                contract::$case(&mut Fixture::<SystemFolder>::new(row, stringify!($case)));
+            });
         }
     )* };
 }
 
 on_both_disks! {
-    a_snapshot_is_found_again,
-    a_snapshot_follows_a_changed_name,
-    an_aborted_snapshot_changes_no_file,
-    appended_records_are_read_back_in_order,
-    all_records_survive_a_restart,
-    everysec_syncs_once_a_second,
-    always_releases_replies_only_after_the_sync,
-    fsync_no_requests_no_syncs,
-    closing_makes_everything_durable,
+    a_snapshot_is_found_again: PERSISTENCE [1, 3],
+    a_snapshot_follows_a_changed_name: PERSISTENCE [3],
+    an_aborted_snapshot_changes_no_file: PERSISTENCE [2],
+    appended_records_are_read_back_in_order: APPEND_LOG [1, 2],
+    all_records_survive_a_restart: APPEND_LOG [2, 4],
+    everysec_syncs_once_a_second: APPEND_LOG [3],
+    always_releases_replies_only_after_the_sync: APPEND_LOG [3],
+    fsync_no_requests_no_syncs: APPEND_LOG [3],
+    closing_makes_everything_durable: APPEND_LOG [2, 3],
 }
 
 pub fn a_crash_at_any_disk_call_loses_no_durable_write(row: PersistenceEntry) {
-    crashes::crash_at_each_call(row, crashes::InitialState::Nothing);
+    APPEND_LOG.check(&[2, 5], move || {
+        crashes::crash_at_each_call(row, crashes::InitialState::Nothing);
+    });
 }
 
 /// Tests the `Persistence` of a `PersistenceEntry`: `persistence!(one_file: ONE_FILE => snapshots, log);`.
 ///
 /// An entry names the groups of cases that apply: `snapshots` for all backends, and `log` for those that keep an AOF. The
 /// cases read the stored files as the engine does: an RDB snapshot, commands, or one after the other.
+///
+/// While a case waits for a reply, its clock jumps to each `Progress::next_deadline`. So a log may delay its sync.
 #[macro_export]
 macro_rules! persistence {
     ($($module:ident: $entry:expr => $($group:ident),+);* $(;)?) => { $(

@@ -353,7 +353,9 @@ pub(super) fn unfinished_files_are_removed<P: TestFolder>(fixture: &mut Fixture<
         "{text}"
     );
     let folder = fixture.home();
+    let mut wait = fixture.wait_until("the folder is empty");
     while !fixture.names(&folder).is_empty() {
+        wait.step();
         fixture.test_folder.advance_background();
     }
     fixture.append(1);
@@ -382,10 +384,8 @@ pub(super) fn a_log_switched_on_at_runtime_counts_once_its_base_is_complete<P: T
         assert!(progress.needs_base && progress.failure.is_none());
         let save = fixture.begin_save(SaveKind::Base).unwrap();
         fixture.append(2);
-        let end = fixture.number;
-        while fixture.reached().0 < end {
-            fixture.test_folder.advance_background();
-        }
+        let end = fixture.end();
+        fixture.until("the records are released", |now| now.released == end);
         assert_eq!(
             fixture.reached(),
             (22, 20),

@@ -1,14 +1,14 @@
 //! Drives one poller step by step and checks the contract after every event.
 
 use crate::pollers::environment::{Environment, Peer, ReadResult};
+use crate::wait::Wait;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{Close, Endpoint, Event, Poller, Reading, SocketInfo, SystemError};
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
-/// The longest time that a test waits for anything.
-const DEADLINE: Duration = Duration::from_secs(120);
+/// No iteration has this many events, because the shares of the connections end it.
+const EVENTS_MAX: u64 = 1_000_000;
 
 /// The events of one connection so far.
 #[derive(Debug, Default)]
@@ -124,7 +124,9 @@ impl<S: Environment> Fixture<S> {
     pub(crate) fn tick(&mut self, each: &mut dyn FnMut(&mut S::P, ConnId, Arrived<'_>)) {
         self.poller.wait(Some(Micros::from_millis(1))).unwrap();
         let mut received = Vec::new();
+        let mut wait = Wait::until("`next` ends the iteration").in_steps(EVENTS_MAX);
         while let Some(event) = self.poller.next() {
+            wait.step();
             let conn = note(&mut self.connections, &mut self.order, event, &mut received);
             match conn {
                 RecordedEvent::Received(conn) => {
@@ -158,13 +160,9 @@ impl<S: Environment> Fixture<S> {
 
     /// Repeats `step` until it returns true. `step` runs the iterations itself.
     pub(crate) fn repeat_until(&mut self, what: &str, mut step: impl FnMut(&mut Self) -> bool) {
-        let began = Instant::now();
+        let mut wait = Wait::until(what);
         while !step(self) {
-            assert!(
-                began.elapsed() < DEADLINE,
-                "timed out while waiting until {what}: {}",
-                self.summary()
-            );
+            wait.step_showing(|| self.summary());
         }
     }
 

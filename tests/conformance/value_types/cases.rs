@@ -3,6 +3,7 @@
 use super::Sample;
 use super::fixture::{Fixture, KEY, restore};
 use super::items::Saved;
+use crate::wait::Wait;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::rdb::dump::{PartialDump, dump, serialized_length};
 use dovetail_dataset::rdb::{Compression, Target};
@@ -15,6 +16,8 @@ use dovetail_memory::{Body, Heap, HeapBlock, Mover};
 use dovetail_tests::generate::{Command, words};
 use dovetail_tests::value::shown;
 
+/// No sample has this many parts of the size that the engine asks for.
+const PARTS_MAX: u64 = 100_000;
 /// No part of a value may have more bytes than this. The long values of several members have more.
 const PART_BYTES_MAX: usize = 512 << 10;
 
@@ -51,7 +54,9 @@ pub fn saving_in_parts_equals_saving_at_once(sample: &Sample) {
     assert_eq!(is_long, sample.is_long);
     let mut partial = PartialDump::new(Compression::Off, Target::DEFAULT);
     let mut steps = 1;
+    let mut wait = Wait::until("the last part is saved").in_steps(PARTS_MAX);
     while !partial.advance(entry) {
+        wait.step();
         steps += 1;
     }
     assert_eq!(steps > 1, sample.is_long, "{steps} steps");
@@ -110,7 +115,9 @@ pub fn its_commands_rebuild_the_value(sample: &Sample) {
     let mut other = Fixture::empty(sample, 2);
     let mut commands = Commands::default();
     let mut from = Some(PartStart::BEGINNING);
+    let mut wait = Wait::until("the last command is written").in_steps(PARTS_MAX);
     while let Some(start) = from {
+        wait.step();
         from = commands_from(fixture.entry(KEY).unwrap(), start, &mut commands);
     }
     for command in &commands.0 {
@@ -223,7 +230,9 @@ pub fn defragmenting_changes_nothing_and_pauses(sample: &Sample) {
 
     let mut mover = Mover::new(&SparseHeap);
     let mut is_finished = false;
+    let mut wait = Wait::until("the value is defragmented");
     while !is_finished {
+        wait.step();
         is_finished = mover.run(&mut 1, |mover| value.defragment(mover));
         let moved = mover.take_moved();
         assert!(

@@ -1,8 +1,12 @@
 //! Takes a module value apart into its items, and makes payloads of DUMP from items.
 
+use crate::wait::Wait;
 use dovetail_base::crc64::checksum;
 use dovetail_dataset::rdb::{VERSION, value_types};
 use dovetail_seam::value_type::{ItemWriter, ModuleId, ModuleItem, ModuleValue, Position};
+
+/// No sample has this many parts, even with one item in each.
+const SMALL_PARTS_MAX: u64 = 10_000_000;
 
 /// The items that a value has saved.
 #[derive(Default)]
@@ -25,7 +29,9 @@ impl Saved {
             ..Self::default()
         };
         let mut from = Some(Position::START);
+        let mut wait = Wait::until("the last part is saved").in_steps(SMALL_PARTS_MAX);
         while let Some(position) = from {
+            wait.step();
             from = value.save(position, &mut saved);
             assert!(
                 from != Some(position) && from != Some(Position::START),

@@ -65,26 +65,26 @@ macro_rules! value_type {
         mod $module {
             use super::*;
             $crate::value_type!(@cases [$(#[$needs])?] $sample =>
-                cases::a_restored_value_equals_the_dumped_one,
-                cases::saving_in_parts_equals_saving_at_once,
-                cases::its_commands_rebuild_the_value,
-                cases::a_copy_is_independent,
-                cases::each_change_changes_the_digest_and_no_read_does,
-                cases::the_reported_memory_is_plausible,
-                cases::draining_ends,
-                cases::defragmenting_changes_nothing_and_pauses,
-                damage::a_damaged_payload_is_refused_or_gives_a_usable_value,
+                cases::a_restored_value_equals_the_dumped_one [1],
+                cases::saving_in_parts_equals_saving_at_once [2],
+                cases::its_commands_rebuild_the_value [1],
+                cases::a_copy_is_independent [1, 4],
+                cases::each_change_changes_the_digest_and_no_read_does [],
+                cases::the_reported_memory_is_plausible [],
+                cases::draining_ends [5],
+                cases::defragmenting_changes_nothing_and_pauses [6],
+                damage::a_damaged_payload_is_refused_or_gives_a_usable_value [3],
             );
         }
     )* };
-    (@cases $needs:tt $sample:expr => $($group:ident::$case:ident,)*) => {
-        $($crate::value_type!(@case $needs $sample => $group::$case);)*
+    (@cases $needs:tt $sample:expr => $($group:ident::$case:ident $rules:tt,)*) => {
+        $($crate::value_type!(@case $needs $sample => $group::$case $rules);)*
     };
-    (@case [$(#[$needs:meta])?] $sample:expr => $group:ident::$case:ident) => {
+    (@case [$(#[$needs:meta])?] $sample:expr => $group:ident::$case:ident $rules:tt) => {
         #[test]
         $(#[$needs])?
         fn $case() {
-            $crate::value_types::$group::$case(&$sample);
+            $crate::rules::VALUE_TYPE.check(&$rules, || $crate::value_types::$group::$case(&$sample));
         }
     };
 }

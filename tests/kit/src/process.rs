@@ -139,6 +139,8 @@ const POLLER: &str = "DOVETAIL_POLLER";
 pub const TIERED: &str = "DOVETAIL_TIERED";
 /// The variable with the compressor with which all servers compress all their strings.
 const COMPRESSED: &str = "DOVETAIL_COMPRESSED";
+/// The variable that names the disk of all servers.
+const DISK: &str = "DOVETAIL_DISK";
 
 /// Whether this program is Dovetail, and not a redis-server.
 #[must_use]
@@ -189,7 +191,8 @@ pub struct Launch {
 impl Launch {
     /// A server on 127.0.0.1 that saves nothing and allows DEBUG. If `DOVETAIL_IO_THREADS` is set, so many threads of
     /// Dovetail serve the clients, all the time. `DOVETAIL_POLLER` names its poller, and `DOVETAIL_TIERED` the store to
-    /// which it spills all values. `DOVETAIL_COMPRESSED` names the compressor for all its strings.
+    /// which it spills all values. `DOVETAIL_COMPRESSED` names the compressor for all its strings. `DOVETAIL_DISK` names its
+    /// disk, and makes `appendfsync always` the default, under which disks differ most.
     #[must_use]
     pub fn new(program: &Path) -> Self {
         let mut launch = Self::bare(program)
@@ -207,6 +210,9 @@ impl Launch {
             launch = launch
                 .option("io-threads", &threads)
                 .option("io-threads-always-active", "yes");
+        }
+        if let Ok(disk) = env::var(DISK) {
+            launch = launch.option("disk", &disk).option("appendfsync", "always");
         }
         if let Ok(compressor) = env::var(COMPRESSED) {
             launch = launch

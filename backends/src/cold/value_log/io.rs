@@ -78,7 +78,7 @@ pub struct Completion {
 ///
 /// let parent = tempfile::tempdir()?;
 /// let folder = parent.path().join("tiered");
-/// let settings = ColdSettings { folder, wake: Arc::new(Waker::new()?), descriptors: 100 };
+/// let settings = ColdSettings { folder, wake: Arc::new(Waker::new()?), descriptors: 100, parameters: Default::default() };
 /// let mut io = SystemIo::new(settings, ReadsBy::Threads)?;
 /// assert!(io.open()?.is_empty());
 /// io.start(Request { token: 7, file: FileId(0), operation: Operation::Create });

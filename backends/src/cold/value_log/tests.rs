@@ -10,6 +10,7 @@ use dovetail_seam::cold::{
     CheckpointEnd, Checkpoints, Handle, Refusal, Scanned, Scanner, StartFrom,
 };
 use dovetail_seam::error::ErrorKind;
+use dovetail_seam::parameters::ParameterValues;
 use dovetail_seam::poller::SystemError;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -353,6 +354,7 @@ fn ended_read_makes_the_eventfd_of_the_loop_readable() {
         folder: folder.clone(),
         wake: waker.clone(),
         descriptors: 100,
+        parameters: ParameterValues::NONE,
     };
     let mut store = open(settings).unwrap();
     store.start(1, StartFrom::Empty).unwrap();

@@ -27,6 +27,9 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::task::Poll;
 
+/// Under `appendfsync always`, up to this many bytes of changes gather for the next fsync before they are written.
+const GATHERED_BYTES_MAX: usize = 256 << 10;
+
 /// Whether the manifest lists the current incremental file, so that a restart would load it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Listing {
@@ -219,7 +222,7 @@ impl OpenAof {
         }
         progress.needs_base = self.syncs.failure().is_some() || self.listing != Listing::Listed;
 
-        let deadlines = progress.next_deadline.into_iter().chain(self.next_sync());
+        let deadlines = self.next_write().into_iter().chain(self.next_sync());
         // Set no deadline while writes wait for a job: the end of that job wakes the event loop.
         let waits_for_job = self.writer.has_job() || !self.rotations.is_empty();
         progress.next_deadline = if waits_for_job { None } else { deadlines.min() };
@@ -350,7 +353,11 @@ impl OpenAof {
         self.writer.poll_job(now);
         while !self.writer.has_job() {
             self.poll_sync();
-            if self.writer.is_due(now) && !self.is_disk_busy() {
+            if let Err(error) = self.writer.defer_writes(self.fsync() == Fsync::Always) {
+                self.syncs
+                    .on_blocking_sync(Err(error), self.writer.written());
+            }
+            if self.is_write_due() && !self.is_disk_busy() {
                 self.writer.write_now(now);
             }
             if self.next_sync().is_some_and(|start| start <= now) {
@@ -359,7 +366,7 @@ impl OpenAof {
                 self.syncs.start(now, &self.files, file, offset);
             }
 
-            if !self.writer.is_due(now) {
+            if !self.is_write_due() {
                 return;
             }
             self.writer.start_job(now);
@@ -370,6 +377,23 @@ impl OpenAof {
     fn poll_sync(&mut self) {
         let path = &self.writer.increment().path;
         self.syncs.poll(self.now.monotonic, &self.files, path);
+    }
+
+    /// The time of the next write. Under `appendfsync always` it is that of the next fsync, because no reply gains from an
+    /// earlier one. `None` if there is nothing to write, or until the running fsync ends.
+    fn next_write(&self) -> Option<Micros> {
+        let due = self.writer.write_at()?;
+        let gathers = self.fsync() == Fsync::Always
+            && self.rotations.is_empty()
+            && self.writer.waiting_bytes() < GATHERED_BYTES_MAX;
+        if !gathers {
+            return Some(due);
+        }
+        Some(due.max(self.syncs.end_of_pause()?))
+    }
+
+    fn is_write_due(&self) -> bool {
+        self.next_write().is_some_and(|at| at <= self.now.monotonic)
     }
 
     /// The time of the next fsync. `None` while a switch to a new incremental file is pending, because that switch
@@ -598,7 +622,7 @@ impl OpenAof {
         let waits_for_syncs = self.settings.fsync == Fsync::Always
             && (self.fsync() == Fsync::Always || self.syncs.failure().is_some());
         let reached = match self.listing {
-            _ if waits_for_syncs => self.syncs.durable(),
+            _ if waits_for_syncs || self.writer.may_defer() => self.syncs.durable(),
             Listing::AfterFailedSync(stored_end) => stored_end,
             Listing::Listed | Listing::NewAof => self.writer.written(),
         };

@@ -84,6 +84,11 @@ impl Syncs {
         std::mem::take(&mut self.slowest)
     }
 
+    /// The earliest start of the next fsync under `appendfsync always`. `None` while one runs.
+    pub(super) fn end_of_pause(&self) -> Option<Micros> {
+        (!self.is_running()).then_some(self.next_always)
+    }
+
     /// When to sync the changes before the offset `written`. `None` while an fsync runs, or if none is needed.
     pub(super) fn next_start(&self, fsync: Fsync, written: u64) -> Option<Micros> {
         if written <= self.synced || self.is_file_lost || self.is_running() {

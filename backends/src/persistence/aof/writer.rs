@@ -81,6 +81,8 @@ impl Batch {
 pub(super) struct Writer {
     files: Files,
     increment: Increment,
+    /// Whether the disk may defer writes to the file until their sync.
+    may_defer: bool,
     /// The time in the last timestamp annotation (`aof-timestamp-enabled`) of this file, in unix seconds.
     second: Option<u64>,
     batch: Batch,
@@ -114,6 +116,7 @@ impl Writer {
             jobs: Jobs::new(files.new_handle()),
             files,
             increment,
+            may_defer: false,
             second: None,
             batch: Batch::default(),
             write_at: None,
@@ -137,6 +140,20 @@ impl Writer {
         self.written
     }
 
+    /// Whether a killed process could lose changes that are written but not synced.
+    pub(super) const fn may_defer(&self) -> bool {
+        self.may_defer
+    }
+
+    /// Allows or forbids the disk to defer writes until their sync. An error is like that of a sync. No job may be running.
+    pub(super) fn defer_writes(&mut self, is_allowed: bool) -> DiskResult<()> {
+        if std::mem::replace(&mut self.may_defer, is_allowed) == is_allowed {
+            return Ok(());
+        }
+        let file = self.increment.file;
+        self.files.disk().defer_writes(file, is_allowed)
+    }
+
     /// The error of the last write, if it has failed.
     pub(super) const fn failure(&self) -> Option<&DiskError> {
         self.failure.as_ref()
@@ -152,11 +169,10 @@ impl Writer {
         self.jobs.is_running()
     }
 
-    /// Returns a `Progress` with only the fields about writing: failure, deadline, and buffered bytes.
+    /// Returns a `Progress` with only the fields about writing: failure and buffered bytes.
     pub(super) fn progress(&self) -> Progress {
         Progress {
             failure: self.failure.clone().map(AofFailure::Write),
-            next_deadline: self.write_at,
             buffered: self.waiting_bytes() + self.job_bytes,
             buffer_memory: self.batch.bytes.capacity() + self.job_memory,
             delayed_fsyncs: self.long_delays,
@@ -205,9 +221,9 @@ impl Writer {
         self.write_at = self.batch.since.and(Some(Micros(0)));
     }
 
-    /// Whether it is time to write the batch.
-    pub(super) fn is_due(&self, now: Micros) -> bool {
-        self.write_at.is_some_and(|at| at <= now)
+    /// The earliest time to write the batch. `None` if it has no change.
+    pub(super) const fn write_at(&self) -> Option<Micros> {
+        self.write_at
     }
 
     /// Writes the batch, and waits for the disk. No job may be running.
@@ -296,6 +312,7 @@ impl Writer {
             "changes with the checksums of one file would go to another"
         );
         self.second = None;
+        self.may_defer = false;
         std::mem::replace(&mut self.increment, next)
     }
 

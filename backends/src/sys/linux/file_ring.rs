@@ -98,6 +98,11 @@ fn entry_for(job: &mut impl Transferable) -> Option<(squeue::Entry, u32)> {
                 len,
             )
         }
+        Transfer::Overwrite(bytes) => {
+            let len = u32::try_from(bytes.len()).ok()?;
+            let write = opcode::Write::new(fd, bytes.as_ptr(), len);
+            (write.offset(offset).build(), len)
+        }
     })
 }
 
@@ -124,13 +129,21 @@ impl<J> FileRing<J> {
         )
     }
 
-    /// A job that has ended, and whether all its bytes were transferred. It makes no system call.
-    pub fn pop(&mut self) -> Option<(J, bool)> {
+    /// A job that has ended, with an error unless all its bytes were transferred. It makes no system call.
+    pub fn pop(&mut self) -> Option<(J, Result<(), SystemError>)> {
         let completion = self.ring.completion().next()?;
         let slot = usize::try_from(completion.user_data()).ok()?;
         let (job, len) = self.slots[slot].take()?;
         self.free_slots.push(slot);
-        Some((job, u32::try_from(completion.result()) == Ok(len)))
+
+        let result = match u32::try_from(completion.result()) {
+            Ok(transferred) if transferred == len => Ok(()),
+            Ok(_) => Err(SystemError::described(
+                "io_uring has transferred too few bytes",
+            )),
+            Err(_) => Err(SystemError::new("io_uring", -completion.result())),
+        };
+        Some((job, result))
     }
 }
 

@@ -45,8 +45,8 @@ impl<J> FileRing<J> {
         match self.0 {}
     }
 
-    /// A job that has ended, and whether all its bytes were transferred.
-    pub fn pop(&mut self) -> Option<(J, bool)> {
+    /// A job that has ended, with an error unless all its bytes were transferred.
+    pub fn pop(&mut self) -> Option<(J, Result<(), SystemError>)> {
         match self.0 {}
     }
 }

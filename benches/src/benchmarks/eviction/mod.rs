@@ -19,7 +19,6 @@ use self::load::{Answered, CacheLoad};
 use super::common::{CORES, PIPELINE, megabytes, put_errors, values_beside};
 use super::miss_ratio::loaded::selection;
 use super::miss_ratio::replay::{Policy, Settings};
-use super::miss_ratio::sweep::{self, Variant};
 use super::miss_ratio::{
     COLUMNS, FORMAT, HEADER, HIT_RATIO, SKEW, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, WARM_UP,
     warm_up_of,
@@ -33,6 +32,7 @@ use crate::record::row::ALL_MISSED;
 use crate::record::{Row, distinct};
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, System};
+use crate::sweep::{self, Variant};
 use crate::trace::Trace;
 
 pub(crate) const NAME: &str = "eviction";
@@ -173,7 +173,7 @@ fn round(round: &mut Round) -> Result<()> {
         [] if !applications.values().any(Application::is_cache) => owned(&SCOPES),
         given => policies(given),
     };
-    let variants = sweep::variants_of(round.benchmark, &round.params, &policies)?;
+    let variants = sweep::variants_of(round, &policies)?;
     let live = values_of(&round.params, "live").iter();
     round.systems.extend(live.map(|text| running_server(text)));
     let contenders = contenders(&round.systems, &variants)?;
@@ -291,15 +291,11 @@ fn contenders(servers: &[System], variants: &[Variant]) -> Result<Vec<Contender>
             variants
         };
         for variant in own {
-            let mut system = match variant.values {
-                Some(_) => {
-                    server.with_options(["--maxmemory-policy-parameters", &variant.directive()])
-                }
-                None => server.clone(),
-            };
+            let mut system = variant.applied_to(server);
             system.name = format!("{} {}", server.name, variant.name());
-            system.settings.push(format!("policy={}", variant.policy));
-            system.settings.extend_from_slice(&variant.settings);
+            // The screen names a row by its settings, and takes the first for the policy.
+            let policy = vec![format!("policy={}", variant.policy)];
+            system.settings = [policy, variant.labels(), system.settings].concat();
             all.push(Contender {
                 system,
                 server: server.name.clone(),
@@ -666,8 +662,6 @@ mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
 
-    use dovetail_seam::eviction::ParameterValues;
-
     use super::*;
     use crate::server::Testbed;
 
@@ -694,11 +688,9 @@ mod tests {
 
     #[test]
     fn only_dovetail_runs_each_variant_of_a_policy() {
-        let variants = ["kin=0.1", "kin=0.2"].map(|setting| Variant {
-            settings: vec![setting.to_owned()],
-            values: Some(ParameterValues::default()),
-            ..Variant::plain("allkeys-2q")
-        });
+        let params = vec![("kin".to_owned(), owned(&["0.1", "0.2"]))];
+        let sweep = sweep::Sweep::new(&BENCHMARK, &params);
+        let variants = sweep.of_policies(&owned(&["allkeys-2q"]), &[]).unwrap();
         let servers = [
             System::new("dovetail", Kind::Dovetail(String::new()), []),
             System::new("redis", Kind::Peer, []),
@@ -713,7 +705,7 @@ mod tests {
                 "redis allkeys-2q"
             ]
         );
-        let options = r#"["--maxmemory-policy-parameters", "2q.kin=0.2"]"#;
+        let options = r#"["--backend-parameters", "2q.kin=0.2"]"#;
         assert!(format!("{:?}", all[1].system).contains(options));
         assert!(contenders(&servers[1..], &variants).is_err());
     }

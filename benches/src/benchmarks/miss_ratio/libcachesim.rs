@@ -4,7 +4,8 @@
 
 use anyhow::{Context as _, Result};
 use dovetail_backends::eviction::POLICIES;
-use dovetail_seam::eviction::{Parameter, Scope};
+use dovetail_seam::eviction::Scope;
+use dovetail_seam::parameters::Parameter;
 
 use super::reference::BELADY;
 use super::replay::{Policy, Settings};

@@ -20,7 +20,6 @@ mod sampling;
 mod served;
 mod shard;
 mod size;
-pub(crate) mod sweep;
 mod workers;
 
 use std::sync::LazyLock;
@@ -35,13 +34,13 @@ use self::replay::{Outcome, Policy, Settings};
 pub(crate) use self::results::SKIPPED;
 use self::shard::Shard;
 pub(crate) use self::size::{CACHE, CacheSize};
-use self::sweep::Variant;
 use self::workers::{Plan, Setup};
 use crate::parameters::{Parameter, Role, Scenario, owned, seconds, values_of};
 use crate::plugins;
 use crate::record::{Row, distinct};
 use crate::round::{Benchmark, Round};
 use crate::server::{Kind, System};
+use crate::sweep::{self, Variant};
 use crate::trace::{Format, Trace};
 
 /// The parameters that choose traces.
@@ -216,7 +215,7 @@ fn system_of(variant: &Variant) -> System {
         Kind::Dovetail(name.clone())
     };
     let mut system = System::new(&name, kind, []);
-    system.settings.clone_from(&variant.settings);
+    system.settings = variant.labels();
     system
 }
 
@@ -273,7 +272,7 @@ pub(super) fn warm_up_of(scenario: &Scenario, trace: &Trace) -> Result<u64> {
 fn round(round: &mut Round) -> Result<()> {
     // A typing error should show before a large trace is read.
     let policies = policies_of(round);
-    let mut variants = sweep::variants_of(round.benchmark, &round.params, &policies)?;
+    let mut variants = sweep::variants_of(round, &policies)?;
     let baselines = baselines_of(round);
     variants.extend(baselines.iter().map(|name| Variant::plain(name)));
     let variants = distinct(variants);

@@ -1,7 +1,8 @@
 //! Replays one trace through one policy at one cache size: reads, writes, deletes and expiry.
 
 use anyhow::{Context as _, Result, bail};
-use dovetail_seam::eviction::{NO_EVICTION, ParameterValues, PolicyEntry, Scope, Touch};
+use dovetail_seam::eviction::{NO_EVICTION, PolicyEntry, Scope, Touch};
+use dovetail_seam::parameters::ParameterValues;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -523,9 +524,10 @@ impl Run {
 mod tests {
     use dovetail_backends::eviction::POLICIES;
     use dovetail_seam::eviction::{
-        Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyMemory, Victim,
+        Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyMemory, Victim,
         maxmemory_policies,
     };
+    use dovetail_seam::parameters::Parameter;
 
     use super::*;
     use crate::trace::synthetic::{SHAPES, Synthetic};

@@ -13,12 +13,12 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::results::{Entry, Loaded, Replay, TraceResults};
 use super::size::{CACHE, CacheSize};
-use super::sweep::Variant;
 use super::{is_long, is_worth_repeating, replay_of, row_of, warm_up_of};
 use crate::parameters::Scenario;
 use crate::record::add_new;
 use crate::report::print_text;
 use crate::round::order;
+use crate::sweep::Variant;
 use crate::trace::{Source, Trace, TraceSelection};
 
 /// What a sweep does with each trace.

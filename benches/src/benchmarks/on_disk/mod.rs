@@ -70,7 +70,7 @@ fn round(round: &mut Round) -> Result<()> {
     let (kvrocks, mut others): (Vec<_>, Vec<_>) = systems.into_iter().partition(System::is_kvrocks);
     others.retain(System::has_tiering);
     round.systems = others;
-    round.split_systems_by("persistence");
+    round.split_systems_by("persistence")?;
     round.systems.extend(kvrocks);
     round.measure_each(measure)
 }

@@ -12,7 +12,7 @@ pub(crate) mod sync_journal;
 use anyhow::Result;
 
 use self::power_failure::PowerFailure;
-use super::common::{BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS};
+use super::common::{BYTES_OR_RANGE, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS};
 use super::replay;
 use crate::load::Client;
 use crate::parameters::{Parameter, values_of};
@@ -44,7 +44,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         .within(1.0, 1e6),
         replay::SAMPLE,
         KEYS.with_default("100k"),
-        BYTES.with_default("100"),
+        BYTES_OR_RANGE.with_default("100"),
         CLIENTS,
         PIPELINE,
         SECONDS.with_default("0.2"),

@@ -8,13 +8,16 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_backends::disk::SYSTEM;
+use dovetail_seam::disk::DiskEntry;
 use dovetail_testkit::process::TempDir;
 
 use super::period::SAVE_TIME;
 use super::sync_journal::{self, FileStates};
 use super::{begin_period, is_persistent};
 use crate::benchmarks::common::megabytes;
-use crate::load::{Client, ReplyCounts, Request, SET, Worker, key_name};
+use crate::load::{Client, ReplyCounts, Request, SET, ValueSizes, Worker, key_name};
+use crate::plugins;
 use crate::record::Row;
 use crate::round::Trial;
 use crate::server::System;
@@ -25,6 +28,12 @@ pub(crate) const KEPT: &str = "max kept";
 const UNSYNCED: &str = "unsynced MB";
 /// The note of a row whose loss is unknown.
 pub(crate) const UNSEEN_WRITES: &str = "writes files without the trait Disk, so the emulated power failure cannot tell what it would lose";
+/// The note of a row whose disk [syncs by itself](DiskEntry::with_own_syncs).
+pub(crate) const TRUSTED_SYNCS: &str =
+    "makes its own system calls, so the emulation trusts the syncs that it reports";
+/// The note of a row that can lose everything.
+pub(crate) const UNSYNCED_SAVE: &str =
+    "does not sync its saves, so a power failure soon after one destroys older data too";
 
 /// Linux writes a dirty page back by itself after about this many seconds (`vm.dirty_expire_centisecs`).
 const WRITEBACK_S: f64 = 30.0;
@@ -53,7 +62,7 @@ impl Loss {
     /// Judges all rounds of a row. `None` if it has had no power failure, or one that has missed some of its files.
     pub(crate) fn of(row: &Row) -> Option<Self> {
         let worst = |label| row.metric(label)?.values.iter().copied().reduce(f64::max);
-        if !is_persistent(&row.settings) {
+        if !is_persistent(&row.settings) || row.has_note(UNSYNCED_SAVE) {
             return Some(Self::Everything);
         }
         if row.has_note(UNSEEN_WRITES) {
@@ -108,15 +117,15 @@ impl PowerFailure {
         let program = std::env::current_exe()?.to_string_lossy().into_owned();
         system.name += " (power failure)";
         system.command = vec![program, "serve".to_owned()];
-        let mut journaled = system.with_options(["--persistence-backend", sync_journal::BACKEND]);
-        let journal = format!("--journal-syncs={}", backend_of(&system));
-        journaled.command.push(journal);
+        let mut journaled = system.clone();
+        let disk = disk_of(&system).name;
+        journaled.command.push(format!("--journal-syncs={disk}"));
         let server = trial.testbed.start_empty(&journaled)?;
 
         server.client()?.call(&["SET", SAVED_KEY, "1"])?;
         begin_period(trial, &server)?;
         let saved = FileStates::of(server.directory())?;
-        let request = Request::parse(SET, scenario.usize_of("bytes"))?;
+        let request = Request::parse(SET, ValueSizes::of(scenario))?;
         let writer = write_at_rate(server.addr, request, scenario.u32_of("rate"))?;
 
         let uptime = scenario.duration_of("uptime") + part_of_second(trial.seed);
@@ -146,19 +155,28 @@ impl PowerFailure {
             row.note(UNSEEN_WRITES);
             return Ok(());
         }
+        if disk_of(&self.system).has_own_syncs {
+            row.note(TRUSTED_SYNCS);
+        }
 
         let testbed = trial.testbed;
         let server = testbed.start_in(&self.system, directory, testbed.pinning.server);
-        let server = server.context("restarting after the power failure")?;
+        let has_saved_key = match &server {
+            Ok(server) => server.client()?.call_for_number(&["EXISTS", SAVED_KEY])? == 1,
+            Err(_) => false,
+        };
+        if damage.has_cut_save && !has_saved_key {
+            row.note(UNSYNCED_SAVE);
+            return Ok(());
+        }
 
-        let mut client = server.client()?;
-        let has_saved_key = client.call_for_number(&["EXISTS", SAVED_KEY])? == 1;
+        let server = server.context("restarting after the power failure")?;
         ensure!(
             has_saved_key || !is_persistent(&self.system.settings),
             "the power failure has taken a key that was saved"
         );
 
-        let kept = count_kept(&mut client, acknowledged.len())?;
+        let kept = count_kept(&mut server.client()?, acknowledged.len())?;
         let oldest = acknowledged.get(kept);
         let age = oldest.map_or(Duration::ZERO, |&at| failure.saturating_duration_since(at));
         let lost = (acknowledged.len() - kept) as f64;
@@ -172,17 +190,14 @@ impl PowerFailure {
     }
 }
 
-/// The persistence backend that the options of `system` select.
-fn backend_of(system: &System) -> String {
+/// The disk that the options of `system` select.
+fn disk_of(system: &System) -> DiskEntry {
     let directives = system.directives();
-    let value_of = |name: &str| directives.get(name).map(String::as_str);
-    let name = match value_of("persistence-backend") {
-        Some(name) if name != "auto" => name,
-        _ if value_of("appendonly") != Some("yes") => "rdb",
-        _ if value_of("aof-use-rdb-preamble") == Some("no") => "aof",
-        _ => "hybrid",
-    };
-    name.to_owned()
+    let name = directives.get("disk").map_or(SYSTEM.name, String::as_str);
+    let mut disks = plugins::backends().disks().iter().copied();
+    disks
+        .find(|disk| disk.name.eq_ignore_ascii_case(name))
+        .unwrap_or(SYSTEM)
 }
 
 /// A time below one second. Consecutive seeds spread evenly over the second (multiples of the golden ratio), so that

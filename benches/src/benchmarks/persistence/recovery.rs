@@ -59,7 +59,7 @@ struct Filled {
 }
 
 fn round(round: &mut Round) -> Result<()> {
-    round.split_systems_by("persistence");
+    round.split_systems_by("persistence")?;
     let mut prepare = |trial: Trial<'_>, earlier: Option<Filled>| {
         let usable = earlier.filter(|filled| !filled.is_rewritten);
         usable.map_or_else(|| fill(trial), Ok)

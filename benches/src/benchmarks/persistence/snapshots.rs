@@ -10,8 +10,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 
 use super::{REWRITE, save_command, turn_off_save_rules};
-use crate::benchmarks::common::{BYTES, CORES, KEYS, RATE, fill_strings, megabytes, sets};
-use crate::load::{Client, Fields, KEY_BYTES, OpenLoop, Pace, ReplyCounts, Requests, Worker};
+use crate::benchmarks::common::{BYTES_OR_RANGE, CORES, KEYS, RATE, fill_strings, megabytes, sets};
+use crate::load::{
+    Client, Fields, KEY_BYTES, OpenLoop, Pace, ReplyCounts, Requests, ValueSizes, Worker,
+};
 use crate::measure::{Percentiles, Process, Usage};
 use crate::parameters::{Parameter, Scenario};
 use crate::record::Row;
@@ -29,7 +31,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
             .within(1.0, 1e13)
             .instead_of("keys"),
         KEYS,
-        BYTES.with_default("100"),
+        BYTES_OR_RANGE.with_default("100"),
         RATE.within(0.0, 1e9),
         Parameter::text(
             "seconds",
@@ -82,7 +84,8 @@ fn keys_of(scenario: &Scenario) -> Result<u32> {
     let keys = match scenario.given("size") {
         None => scenario.u32_of("keys"),
         Some(_) => {
-            let keys = scenario.number_of("size") / (KEY_BYTES + scenario.usize_of("bytes")) as f64;
+            let keys =
+                scenario.number_of("size") / (KEY_BYTES + ValueSizes::of(scenario).mean()) as f64;
             let keys = keys.floor().to_string().parse();
             keys.context("the size has too many keys: use larger values")?
         }

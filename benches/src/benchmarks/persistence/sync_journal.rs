@@ -1,48 +1,62 @@
 //! Records which bytes of a server's files a completed fsync has covered, so that the others can be discarded.
 //!
 //! A killed process loses nothing that it has written, because the page cache survives. A power failure can take all
-//! that was not synced. To emulate one, the persistence backend gets a [`Disk`] that passes on every call, and appends
-//! `INODE LENGTH` to a journal before it reports a successful sync. Changes of file names are not rolled back.
-//! Snapshots are written through another disk, and are synced before they get their names, so they stay whole.
+//! that was not synced. To emulate one, the server's disk gets a [`Layer`] that appends `FILE LENGTH` to a journal before it
+//! reports a successful sync. Changes of file names are not rolled back.
+//!
+//! The layer lies below the disk, so it sees which syncs really reach the kernel. Only for a disk that
+//! [syncs by itself](DiskEntry::with_own_syncs) does it lie above, and trust what that reports.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::SystemTime;
 
 use anyhow::{Context as _, Result};
-use dovetail_base::Micros;
-use dovetail_seam::disk::{Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, Open, Sync};
-use dovetail_seam::persistence::PersistenceEntry;
+use dovetail_backends::disk::{Layer, Layered};
+use dovetail_seam::disk::{
+    Access, Disk, DiskEntry, DiskError, DiskResult, DiskSettings, FileId, FinishedSync, Open, Sync,
+};
+use dovetail_seam::persistence::SharedDisk;
 use dovetail_seam::poller::SystemError;
 use dovetail_server::Backends;
-
-/// The value of `persistence-backend` that selects the backend with the journal.
-pub(super) const BACKEND: &str = "journaled";
 
 /// The name of the journal in the server's directory.
 const JOURNAL: &str = "syncs.journal";
 /// The file to which the test kit sends a server's messages.
 const SERVER_LOG: &str = "stdout.log";
 
-/// Adds [`BACKEND`], which is the backend `name` on a disk with a journal.
+/// Gives the disk `name` a journal in the working directory, which a server changes to its `dir`.
 pub(crate) fn add_to(backends: Backends, name: &str) -> Result<Backends> {
-    static WRAPPED: OnceLock<&PersistenceEntry> = OnceLock::new();
-    let found = backends.persistence().iter().find(|row| row.name == name);
-    let found = found.with_context(|| format!("unknown persistence backend '{name}'"))?;
-    WRAPPED.get_or_init(|| found);
+    static WRAPPED: OnceLock<DiskEntry> = OnceLock::new();
+    let found = backends.disks().iter().find(|disk| disk.name == name);
+    let mut entry = *found.with_context(|| format!("unknown disk '{name}'"))?;
+    WRAPPED.get_or_init(|| entry);
 
-    let mut entry = PersistenceEntry::new(BACKEND, |disk, settings| {
-        let disk = JournaledDisk::new(disk.borrow().new_handle(), &settings.dir);
-        (WRAPPED.wait().open)(Rc::new(RefCell::new(disk)), settings)
-    });
-    entry.writes_checkpoints = found.writes_checkpoints;
-    Ok(backends.with_persistence(entry)?)
+    entry.open = |settings| open_journaled(WRAPPED.wait(), settings, Path::new(JOURNAL));
+    Ok(backends.replace_disk(entry))
+}
+
+fn open_journaled(entry: &DiskEntry, settings: DiskSettings, journal: &Path) -> SharedDisk {
+    let journal = Journal {
+        path: journal.to_owned(),
+        files: BTreeMap::new(),
+    };
+    if entry.has_own_syncs {
+        return Layered::shared(journal, &(entry.open)(settings));
+    }
+    let system = Layered::shared(journal, &settings.system);
+    (entry.open)(DiskSettings { system, ..settings })
+}
+
+/// A word that identifies a file across renames. The inode alone would not, because a later file can get the same one.
+fn identity(file: &Metadata) -> String {
+    let age = |born: SystemTime| born.duration_since(SystemTime::UNIX_EPOCH).ok();
+    let born = file.created().ok().and_then(age).unwrap_or_default();
+    format!("{}@{}", file.ino(), born.as_nanos())
 }
 
 /// What an emulated power failure has done to the files of a dead server.
@@ -51,6 +65,8 @@ pub(super) struct Damage {
     pub(super) discarded_bytes: u64,
     /// Whether some file was written around the journal, so that nobody knows how much of it would have survived.
     pub(super) has_unseen_writes: bool,
+    /// Whether it has cut into what a file had before the writes: the save itself was not synced.
+    pub(super) has_cut_save: bool,
 }
 
 /// The length and the time of the last change of some files, by their paths.
@@ -79,24 +95,25 @@ impl FileStates {
 /// before the writes that can be lost.
 pub(super) fn discard_unsynced(directory: &Path, saved: &FileStates) -> Result<Damage> {
     let journal = match fs::read_to_string(directory.join(JOURNAL)) {
-        // The backend has written only snapshots.
+        // The backend has written nothing through its disk.
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         journal => journal.context("reading the journal of fsyncs")?,
     };
     // The server may have died in the middle of the last line. It has not learned of that sync then.
     let complete = journal.rsplit_once('\n').unwrap_or_default().0;
-    let mut synced = BTreeMap::<u64, u64>::new();
+    let mut synced = BTreeMap::<&str, u64>::new();
     for line in complete.lines() {
-        let (inode, len) = line.split_once(' ').unwrap_or_default();
-        synced.insert(inode.parse()?, len.parse()?);
+        let (file, len) = line.split_once(' ').unwrap_or_default();
+        synced.insert(file, len.parse()?);
     }
 
     let mut damage = Damage::default();
     for (path, state @ (len, _)) in FileStates::of(directory)?.0 {
-        match synced.get(&fs::metadata(&path)?.ino()) {
+        match synced.get(identity(&fs::metadata(&path)?).as_str()) {
             Some(&synced) if synced < len => {
                 File::options().write(true).open(&path)?.set_len(synced)?;
                 damage.discarded_bytes += len - synced;
+                damage.has_cut_save |= saved.0.get(&path).is_some_and(|&(len, _)| synced < len);
             }
             Some(_) => {}
             None => damage.has_unseen_writes |= saved.0.get(&path) != Some(&state),
@@ -106,39 +123,20 @@ pub(super) fn discard_unsynced(directory: &Path, saved: &FileStates) -> Result<D
 }
 
 #[derive(Debug)]
-struct JournaledDisk {
-    disk: Box<dyn Disk + Send>,
-    directory: PathBuf,
-    /// The inode of each file that this handle has opened. It stays after `close`, because a sync may end later.
-    inodes: BTreeMap<FileId, u64>,
+struct Journal {
+    path: PathBuf,
+    /// The identity of each file that this handle has opened. It stays after `close`, because a sync may end later.
+    files: BTreeMap<FileId, String>,
 }
 
-impl JournaledDisk {
-    fn new(disk: Box<dyn Disk + Send>, directory: &Path) -> Self {
-        Self {
-            disk,
-            directory: directory.to_owned(),
-            inodes: BTreeMap::new(),
-        }
-    }
-
+impl Journal {
     /// Records that the first `len` bytes of `file` survive a power failure.
     fn record(&self, file: FileId, len: u64) -> DiskResult<()> {
-        let line = format!("{} {len}\n", self.inodes[&file]);
-        let path = self.directory.join(JOURNAL);
-        let journal = File::options().create(true).append(true).open(&path);
+        let line = format!("{} {len}\n", self.files[&file]);
+        let journal = File::options().create(true).append(true).open(&self.path);
         let written = journal.and_then(|mut journal| journal.write_all(line.as_bytes()));
-        written.map_err(|error| disk_error("write", &path, &error))
+        written.map_err(|error| disk_error("write", &self.path, &error))
     }
-}
-
-/// Keeps the file at `path` open for good. Otherwise a later snapshot could get its inode, and be cut to its length.
-/// Returns whether the inode is new.
-fn reserve_inode(path: &Path, inode: u64) -> DiskResult<bool> {
-    static RESERVED: Mutex<BTreeMap<u64, File>> = Mutex::new(BTreeMap::new());
-    let file = File::open(path).map_err(|error| disk_error("open", path, &error))?;
-    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
-    Ok(reserved.insert(inode, file).is_none())
 }
 
 fn disk_error(op: &'static str, path: &Path, error: &io::Error) -> DiskError {
@@ -149,123 +147,74 @@ fn disk_error(op: &'static str, path: &Path, error: &io::Error) -> DiskError {
     }
 }
 
-impl Disk for JournaledDisk {
-    fn open(&mut self, path: &Path, how: Open) -> DiskResult<FileId> {
-        let file = self.disk.open(path, how)?;
+impl Layer for Journal {
+    fn for_new_handle(&self) -> Self {
+        Self {
+            path: self.path.clone(),
+            files: BTreeMap::new(),
+        }
+    }
+
+    fn open(
+        &mut self,
+        below: &mut dyn Disk,
+        path: &Path,
+        how: Open,
+        access: Access<'_>,
+    ) -> DiskResult<FileId> {
+        let file = below.open_with(path, how, access)?;
         let metadata = fs::metadata(path).map_err(|error| disk_error("stat", path, &error))?;
-        self.inodes.insert(file, metadata.ino());
-        // A file that exists before it is first opened here is a finished snapshot, to which a backend may append.
-        let is_new = reserve_inode(path, metadata.ino())?;
-        if is_new || matches!(how, Open::Create | Open::CreateNew) {
-            self.record(file, metadata.len())?;
+        self.files.insert(file, identity(&metadata));
+        if matches!(how, Open::Create | Open::CreateNew) {
+            self.record(file, 0)?;
         }
         Ok(file)
     }
 
-    fn sync(&mut self, file: FileId, what: Sync) -> DiskResult<()> {
-        let len = self.disk.len(file)?;
-        self.disk.sync(file, what)?;
+    fn sync(&mut self, below: &mut dyn Disk, file: FileId, what: Sync) -> DiskResult<()> {
+        let len = below.len(file)?;
+        below.sync(file, what)?;
         self.record(file, len)
     }
 
-    fn take_finished_sync(&mut self) -> Option<FinishedSync> {
-        let mut sync = self.disk.take_finished_sync()?;
+    fn take_finished_sync(&mut self, below: &mut dyn Disk) -> Option<FinishedSync> {
+        let mut sync = below.take_finished_sync()?;
         if sync.result.is_ok() {
             let recorded = self.record(sync.file, sync.len);
             sync.result = recorded.map_err(|error| error.cause);
         }
         Some(sync)
     }
-
-    fn new_handle(&self) -> Box<dyn Disk + Send> {
-        Box::new(Self::new(self.disk.new_handle(), &self.directory))
-    }
-
-    fn close(&mut self, file: FileId) {
-        self.disk.close(file);
-    }
-
-    fn len(&mut self, file: FileId) -> DiskResult<u64> {
-        self.disk.len(file)
-    }
-
-    fn write(&mut self, file: FileId, bytes: &[u8]) -> DiskResult<usize> {
-        self.disk.write(file, bytes)
-    }
-
-    fn read(&mut self, file: FileId, at: u64, into: &mut [u8]) -> DiskResult<usize> {
-        self.disk.read(file, at, into)
-    }
-
-    fn truncate(&mut self, file: FileId, len: u64) -> DiskResult<()> {
-        self.disk.truncate(file, len)
-    }
-
-    fn write_back(&mut self, file: FileId) -> DiskResult<()> {
-        self.disk.write_back(file)
-    }
-
-    fn start_sync(&mut self, file: FileId, what: Sync) {
-        self.disk.start_sync(file, what);
-    }
-
-    fn start_job(&mut self, job: DiskJob) {
-        self.disk.start_job(job);
-    }
-
-    fn finish_jobs_within(&mut self, timeout: Micros) {
-        self.disk.finish_jobs_within(timeout);
-    }
-
-    fn finish_jobs(&mut self) {
-        self.disk.finish_jobs();
-    }
-
-    fn rename(&mut self, from: &Path, to: &Path) -> DiskResult<()> {
-        self.disk.rename(from, to)
-    }
-
-    fn remove(&mut self, path: &Path) -> DiskResult<()> {
-        self.disk.remove(path)
-    }
-
-    fn is_being_written(&mut self, path: &Path) -> bool {
-        self.disk.is_being_written(path)
-    }
-
-    fn is_running(&mut self, pid: u32) -> bool {
-        self.disk.is_running(pid)
-    }
-
-    fn start_removal(&mut self, path: &Path) {
-        self.disk.start_removal(path);
-    }
-
-    fn sync_folder(&mut self, path: &Path) -> DiskResult<()> {
-        self.disk.sync_folder(path)
-    }
-
-    fn make_folder(&mut self, path: &Path) -> DiskResult<()> {
-        self.disk.make_folder(path)
-    }
-
-    fn file_names(&mut self, path: &Path) -> DiskResult<Vec<String>> {
-        self.disk.file_names(path)
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use dovetail_backends::disk::SystemDisk;
+    use std::cell::RefCell;
+    use std::rc::Rc;
+    use std::sync::Arc;
+
+    use dovetail_backends::disk::{SYSTEM, SystemDisk};
+    use dovetail_backends::sys::eventfd::Waker;
+    use dovetail_seam::parameters::ParameterValues;
     use dovetail_testkit::process::TempDir;
 
     use super::*;
+
+    fn journaled(entry: &DiskEntry, directory: &TempDir) -> Box<dyn Disk + Send> {
+        let settings = DiskSettings {
+            system: Rc::new(RefCell::new(SystemDisk::new())),
+            wake: Arc::new(Waker::new().unwrap()),
+            parameters: ParameterValues::default(),
+        };
+        let disk = open_journaled(entry, settings, &directory.path().join(JOURNAL));
+        disk.borrow().new_handle()
+    }
 
     #[test]
     fn only_bytes_written_before_a_completed_sync_survive() {
         let directory = TempDir::new().unwrap();
         let path = |name: &str| directory.path().join(name);
-        let mut disk = JournaledDisk::new(SystemDisk::new().new_handle(), directory.path());
+        let mut disk = journaled(&SYSTEM, &directory);
         disk.make_folder(&path("aof")).unwrap();
         fs::write(path("foreign"), "kept").unwrap();
         let saved = FileStates::of(directory.path()).unwrap();
@@ -296,5 +245,35 @@ mod tests {
         fs::write(path("foreign"), "never synced").unwrap();
         let damage = discard_unsynced(directory.path(), &saved).unwrap();
         assert!(damage.has_unseen_writes);
+    }
+
+    #[derive(Debug)]
+    struct SkipsSyncs;
+
+    impl Layer for SkipsSyncs {
+        fn for_new_handle(&self) -> Self {
+            Self
+        }
+
+        fn sync(&mut self, _: &mut dyn Disk, _: FileId, _: Sync) -> DiskResult<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_reported_sync_counts_only_if_the_disk_declares_its_own() {
+        let entry = DiskEntry::new("", |settings| Layered::shared(SkipsSyncs, &settings.system));
+        for (entry, is_lost) in [(entry, true), (entry.with_own_syncs(), false)] {
+            let directory = TempDir::new().unwrap();
+            let mut disk = journaled(&entry, &directory);
+            let file = disk.open(&directory.path().join("save"), Open::Create);
+            let file = file.unwrap();
+            disk.write(file, b"keys").unwrap();
+            disk.sync(file, Sync::All).unwrap();
+
+            let saved = FileStates::of(directory.path()).unwrap();
+            let damage = discard_unsynced(directory.path(), &saved).unwrap();
+            assert_eq!(damage.has_cut_save, is_lost);
+        }
     }
 }

@@ -39,10 +39,11 @@ pub(crate) fn names(backends: &Backends) -> impl Iterator<Item = &'static str> {
 }
 
 /// Gives each system a copy for each value of `ack`, if the parameter has any.
-pub(crate) fn split_systems(round: &mut Round) {
+pub(crate) fn split_systems(round: &mut Round) -> Result<()> {
     if !values_of(&round.params, ACK.name).is_empty() {
-        round.split_systems_by(ACK.name);
+        round.split_systems_by(ACK.name)?;
     }
+    Ok(())
 }
 
 /// The value of `ack` for this system.

@@ -58,7 +58,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     has_servers: true,
     rounds: 5,
     measure: |round| {
-        ack::split_systems(round);
+        ack::split_systems(round)?;
         measure_in_steps(round, start, measure)
     },
 };

@@ -29,7 +29,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     has_servers: true,
     rounds: 5,
     measure: |round| {
-        ack::split_systems(round);
+        ack::split_systems(round)?;
         measure_in_steps(round, start, fail_over)
     },
 };

@@ -49,7 +49,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     has_servers: true,
     rounds: 5,
     measure: |round| {
-        round.split_systems_by("release");
+        round.split_systems_by("release")?;
         round.measure_on_new_servers(measure)
     },
 };

@@ -95,7 +95,7 @@ fn without_login(url: &str) -> Result<String> {
 
 fn round(round: &mut Round) -> Result<()> {
     let recording = replay::recording(round)?;
-    ack::split_systems(round);
+    ack::split_systems(round)?;
     if let Some(recording) = &recording {
         replay::ensure_writes(recording, "replication")?;
         round.systems.retain(|system| !ack::waits(system));

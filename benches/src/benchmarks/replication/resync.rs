@@ -10,8 +10,8 @@ use dovetail_testkit::proxy::{Direction, Proxy, ProxyConditions};
 
 use super::group::{Group, SYNC_TIMEOUT, addr_of, offset};
 use super::{PARALLEL, measure_in_steps};
-use crate::benchmarks::common::{self, BYTES, CORES, KEYS, megabytes};
-use crate::load::{Client, OpenLoop, Request, Requests, SET, wait_until};
+use crate::benchmarks::common::{self, BYTES_OR_RANGE, CORES, KEYS, megabytes};
+use crate::load::{Client, OpenLoop, Request, Requests, SET, ValueSizes, wait_until};
 use crate::parameters::{Parameter, Scenario};
 use crate::record::Row;
 use crate::record::row::Span;
@@ -25,7 +25,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         reconnects. A proxy counts the bytes that the primary sends until the replica has caught up.",
     params: &[
         KEYS,
-        BYTES,
+        BYTES_OR_RANGE,
         Parameter::integer(
             "missed",
             "500k,20M",
@@ -180,11 +180,19 @@ fn outage(prepared: (Group, Requests), row: &mut Row) -> Result<()> {
 
 /// Overwrites keys until the replication stream has grown by the parameter `missed`.
 fn write_missed(scenario: &Scenario, primary: &mut Client) -> Result<()> {
-    let set = Request::parse(SET, scenario.usize_of("bytes"))?;
-    let mut one = Vec::new();
-    set.write_numbered(0, &mut one);
-    let count = u32::try_from(scenario.usize_of("missed").div_ceil(one.len()))?;
+    let set = Request::parse(SET, ValueSizes::of(scenario))?;
     let keys = scenario.u32_of("keys");
+
+    // The sizes of the values may vary, so each SET is measured.
+    let mut missing = scenario.usize_of("missed");
+    let mut count = 0;
+    let mut one = Vec::new();
+    while missing > 0 {
+        one.clear();
+        set.write_numbered(count % keys, &mut one);
+        missing = missing.saturating_sub(one.len());
+        count += 1;
+    }
     primary.send_each(count, |number, out| set.write_numbered(number % keys, out))
 }
 

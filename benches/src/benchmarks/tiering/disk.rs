@@ -206,8 +206,8 @@ fn repeat_in_ring(
             ensure!(ring.push(read).is_ok(), "io_uring does not take a read");
         }
         ensure!(ring.wait(), "io_uring has failed");
-        while let Some((read, is_complete)) = ring.pop() {
-            ensure!(is_complete, "the disk baseline cannot read its file");
+        while let Some((read, result)) = ring.pop() {
+            result.context("the disk baseline cannot read its file")?;
             latencies.record(read.begin.elapsed(), 1);
             ready.push(read);
         }

@@ -168,7 +168,7 @@ pub(super) fn file(section: &Section) -> Result<String> {
 
 fn conditions(scenario: &Scenario, rounds: u32) -> String {
     let [clients, pipeline, bytes, seconds] =
-        ["clients", "pipeline", "bytes", "seconds"].map(|param| scenario.text_of(param));
+        ["clients", "pipeline", "bytes", "seconds"].map(|param| scenario.in_words(param));
     format!(
         "One core per server, {clients} connections, pipeline depth {pipeline}, values of {bytes} bytes. Medians of {rounds} \
          rounds of {seconds} s, which vary widely near saturation. Dotted: the server no longer keeps up, and its queue grows."

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a policy is safe for a key only if it cannot evict it. That it has not done so in a short run proves nothing.
 
+use crate::sweep;
 use dovetail_seam::eviction::{NO_EVICTION, Scope};
 
 use super::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars};
@@ -264,12 +265,12 @@ impl<'a> Choice<'a> {
         let mut lines = vec![format!("maxmemory-policy {}", policy_of(self.row))];
         let is_parameter = |word: &&str| {
             let name = word.split('=').next().unwrap_or_default();
-            !crate::server::variants::is_known(name)
+            sweep::is_of_policy(policy_of(self.row), name)
         };
         let parameters = Vec::from_iter(self.row.system.split(' ').skip(1).filter(is_parameter));
         lines.extend(
             (!parameters.is_empty())
-                .then(|| format!("maxmemory-policy-parameters {}", parameters.join(" "))),
+                .then(|| format!("{} {}", sweep::DIRECTIVE, parameters.join(" "))),
         );
         lines
     }

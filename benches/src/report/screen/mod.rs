@@ -18,6 +18,7 @@ use super::{INVALID, Table, thousands};
 use crate::benchmarks;
 use crate::record::{Row, Section};
 use crate::server::Kind;
+use crate::sweep;
 
 pub(super) struct Screen {
     advice: Advice,
@@ -150,7 +151,13 @@ fn directives_of(section: &Section, row: &Row, names: &[&str]) -> Vec<String> {
         .settings
         .iter()
         .filter_map(|setting| setting.split('=').next());
-    let names = crate::record::distinct(names.iter().copied().chain(varied));
+    let names = crate::record::distinct(
+        names
+            .iter()
+            .copied()
+            .chain(varied)
+            .chain([sweep::DIRECTIVE]),
+    );
     let lines = names
         .into_iter()
         .filter_map(|name| section.settings.line(&original.system, name));

@@ -6,7 +6,9 @@ use crate::benchmarks::persistence::NAME;
 use crate::benchmarks::persistence::period::{
     CPU, NO_DATASET, P50, RESTART, REWRITE_INTERVAL, SAVE_MB, SCALED_SAVE, WRITTEN,
 };
-use crate::benchmarks::persistence::power_failure::{Loss, UNSEEN_WRITES};
+use crate::benchmarks::persistence::power_failure::{
+    Loss, TRUSTED_SYNCS, UNSEEN_WRITES, UNSYNCED_SAVE,
+};
 use crate::benchmarks::replay::{self, SAMPLE};
 use crate::record::{Row, Section};
 use crate::report::Table;
@@ -227,6 +229,7 @@ fn directives(section: &Section, row: &Row) -> Vec<String> {
         "appendfsync",
         "aof-use-rdb-preamble",
         "persistence-backend",
+        "disk",
     ];
     let mut lines = directives_of(section, row, &names);
     if lines.iter().any(|line| line == "appendonly yes") {
@@ -251,7 +254,7 @@ fn loss_text(row: &Row) -> String {
 }
 
 fn caption(section: &Section, row: &Row) -> String {
-    let [rate, bytes, keys] = ["rate", "bytes", "keys"].map(|param| row.scenario.text_of(param));
+    let [rate, bytes, keys] = ["rate", "bytes", "keys"].map(|param| row.scenario.in_words(param));
     match replay::caption(section) {
         Some(replayed) => replayed.to_owned(),
         None => format!(
@@ -294,6 +297,9 @@ fn explanation(rows: &[Row]) -> Vec<String> {
     if has("aof") || has("hybrid") {
         backends.push("The log is forced to the disk before each reply (always), once a second (everysec) or never (no).".to_owned());
     }
+    if has("direct") {
+        backends.push("direct is hybrid with a log that bypasses the page cache.".to_owned());
+    }
 
     let mut columns =
         "\"Can lose\" is for an emulated power failure, and the latency is a median.".to_owned();
@@ -303,8 +309,10 @@ fn explanation(rows: &[Row]) -> Vec<String> {
     columns += &scaling(rows);
 
     let mut paragraphs = vec![backends.join(" "), columns];
-    let unseen = rows.iter().filter(|row| row.has_note(UNSEEN_WRITES));
-    paragraphs.extend(unseen.map(|row| format!("{} {UNSEEN_WRITES}.", row.system)));
+    for note in [TRUSTED_SYNCS, UNSEEN_WRITES, UNSYNCED_SAVE] {
+        let noted = rows.iter().filter(|row| row.has_note(note));
+        paragraphs.extend(noted.map(|row| format!("{} {note}.", row.system)));
+    }
     paragraphs
 }
 
@@ -389,6 +397,24 @@ mod tests {
                 expected
             );
         }
+    }
+
+    #[test]
+    fn recommended_directives_include_the_swept_parameters() {
+        let mut section = Section::default();
+        for (window, p50) in [(0, 100.0), (200, 50.0)] {
+            let name = format!("mine window={window}");
+            let directive = (
+                "backend-parameters".to_owned(),
+                format!("mine.window={window}"),
+            );
+            section.settings.add(name.clone(), [directive].into());
+            section
+                .rows
+                .push(backend(&name, Loss::Nothing, p50, 0.0, 50.0));
+        }
+        let directives = advice(&section, &section.rows).directives;
+        assert_eq!(directives[0], "backend-parameters mine.window=200");
     }
 
     #[test]

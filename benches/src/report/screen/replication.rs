@@ -3,7 +3,9 @@
 //! Invariant: a mode counts as safe only if its shard is linearizable. A few failures without a loss prove nothing.
 
 use super::ranking::{Intervals, TOO_FEW_ROUNDS, bars, cost_ratio, is_ahead};
-use super::{Advice, Screen, figure, listed, name_cell, rounded, with_short_names, with_unit};
+use super::{
+    Advice, Screen, directives_of, figure, listed, name_cell, rounded, with_short_names, with_unit,
+};
 use crate::benchmarks::replay::{self, WORKLOAD};
 use crate::benchmarks::replication::ack;
 use crate::benchmarks::replication::modes::{
@@ -63,7 +65,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         safe: best(candidates.clone().filter(|row| is_safe(row)), "quorum"),
         fast: best(candidates.filter(|row| !is_safe(row)), "async"),
     };
-    let advice = advice(&rows, choice);
+    let advice = advice(section, &rows, choice);
 
     let mut columns = match scenario.given(WORKLOAD.name) {
         Some(_) => RECORDED_COLUMNS.to_vec(),
@@ -157,7 +159,7 @@ fn contrast(row: &Row, other: &Row, label: &str) -> String {
     )
 }
 
-fn advice(rows: &[Row], choice: Choice<'_>) -> Advice {
+fn advice(section: &Section, rows: &[Row], choice: Choice<'_>) -> Advice {
     // The invalid mode might have been the right one.
     if rows.iter().any(|row| row.invalid.is_some()) {
         return Advice::without_verdict(
@@ -173,7 +175,7 @@ fn advice(rows: &[Row], choice: Choice<'_>) -> Advice {
 
     let mut advice = Advice::default();
     let text = format!("Use {} if no acknowledged write may be lost.", safe.system);
-    advice.recommend(&safe.system, text, directives(safe));
+    advice.recommend(&safe.system, text, directives(section, safe));
     if let Some(quorum) = rows.iter().find(|row| has_ack(row, "quorum"))
         && let Some(label) = gain(safe, quorum)
     {
@@ -206,7 +208,7 @@ fn advice(rows: &[Row], choice: Choice<'_>) -> Advice {
                 "Use {name} if speed matters more: {}, but {risk}.",
                 contrast(fast, safe, label)
             );
-            advice.recommend(name, text, directives(fast));
+            advice.recommend(name, text, directives(section, fast));
         }
         _ => advice
             .conclusion
@@ -215,11 +217,14 @@ fn advice(rows: &[Row], choice: Choice<'_>) -> Advice {
     advice
 }
 
-fn directives(row: &Row) -> Vec<String> {
+fn directives(section: &Section, row: &Row) -> Vec<String> {
     let mode = row.settings.iter().find_map(|one| one.strip_prefix("ack="));
-    mode.map_or(Vec::new(), |mode| {
-        ack::directives(mode, row.scenario.usize_of("replicas"))
-    })
+    let selecting = mode.map(|mode| ack::directives(mode, row.scenario.usize_of("replicas")));
+    [
+        selecting.unwrap_or_default(),
+        directives_of(section, row, &[]),
+    ]
+    .concat()
 }
 
 fn caption(section: &Section, scenario: &Scenario) -> String {

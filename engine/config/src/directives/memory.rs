@@ -4,7 +4,7 @@ use super::{COUNT, int, memory};
 use crate::backend::{BackendName, Selector};
 use crate::choice::{ExpiryCycle, choice};
 use crate::directive::group;
-use crate::eviction::{DatabasePolicies, PolicyParameters};
+use crate::eviction::DatabasePolicies;
 use crate::memory_limit::MemoryLimit;
 use crate::setting::{Kind, Secret};
 
@@ -32,12 +32,6 @@ group! {
         /// allows eviction. Multiple lines in a file are combined.
         maxmemory_policy_db: DatabasePolicies = DatabasePolicies::default(),
         "maxmemory-policy-db", Kind::List { shape: "pairs of database number and policy" }, Mutable, Live;
-
-        /// Tuning parameters for eviction policies, for example `2q.kin=0.1 2q.kout=0.5`. An unqualified name
-        /// such as `kin` applies to the policies currently in use, and is stored with their names as
-        /// prefixes. The parameters also apply to `tiered-policy`. Multiple lines in a file are combined.
-        maxmemory_policy_parameters: PolicyParameters = PolicyParameters::default(),
-        "maxmemory-policy-parameters", Kind::List { shape: "name=value or policy.name=value, for each parameter" }, Mutable, Live;
 
         /// Number of random keys to sample when choosing a key to evict.
         maxmemory_samples: u32 = 5,

@@ -129,6 +129,13 @@ group! {
         backend: BackendName = BackendName::AUTO.into(),
         "persistence-backend", Kind::Backend(Selector::Persistence), Mutable(Storage, PersistenceBackend), Live;
 
+        /// How files reach the disk. `system` uses the page cache and `fdatasync`, as Redis does. `direct` needs
+        /// Linux with `io_uring`, and changes only the AOF under `appendfsync always`: it zeroes space ahead and
+        /// overwrites it with direct I/O, which takes less CPU time and writes far fewer bytes. After a crash, only
+        /// a server with `disk direct` can load that AOF, until it has started once.
+        disk: BackendName = "system".into(),
+        "disk", Kind::Backend(Selector::Disk), StartOnly, Live;
+
         /// Base name for the files that make up the AOF.
         appendfilename: Text = Text::from("appendonly.aof"),
         "appendfilename", bare_name(check_appendfilename), StartOnly, Live;

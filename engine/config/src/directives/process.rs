@@ -5,6 +5,7 @@ use crate::choice::{OomScoreAdj, Supervision, choice};
 use crate::directive::group;
 use crate::error::ConfigError;
 use crate::lists::{ClaimedVersion, OomScores, ShutdownOptions};
+use crate::parameters::BackendParameters;
 use crate::setting::{Kind, Text};
 
 const WRONG_TITLE: ConfigError =
@@ -165,6 +166,13 @@ group! {
         /// Whether to force vector set commands to run on the main thread.
         vset_force_single_threaded_execution: bool = false,
         "vset-force-single-threaded-execution", Kind::Bool, Mutable, Ignored("vector set commands always run on the main thread");
+
+        /// Tuning parameters for backends, such as eviction policies, for example `2q.kin=0.1 2q.kout=0.5`. An
+        /// unqualified name such as `kin` applies to the backends currently in use, and is stored with their
+        /// names as prefixes. CONFIG SET can change the parameters of eviction policies and persistence backends;
+        /// all others need a restart. Multiple lines in a file are combined.
+        backend_parameters: BackendParameters = BackendParameters::default(),
+        "backend-parameters", Kind::List { shape: "name=value or backend.name=value, for each parameter" }, Mutable, Live;
     }
 }
 

@@ -1,11 +1,11 @@
-//! The syntax of `maxmemory-policy-db` and `maxmemory-policy-parameters`.
+//! The syntax of `maxmemory-policy-db` and `backend-parameters`.
 
 use super::files::load;
 use super::rewriting::rewritten;
 use super::*;
 
 const BY_DB: &str = "maxmemory-policy-db";
-const PARAMETERS: &str = "maxmemory-policy-parameters";
+const PARAMETERS: &str = "backend-parameters";
 
 #[test]
 fn lines_add_up_until_an_empty_one_and_config_set_replaces_all() {
@@ -21,6 +21,7 @@ fn lines_add_up_until_an_empty_one_and_config_set_replaces_all() {
             ["\"kin=0.1  2Q.kout=1\"", "kin=2.5e-1"],
             "2q.kout=1 kin=0.25",
         ),
+        (PARAMETERS, ["a.b.c=1 a.c=2", "A.b.c=3"], "a.c=2 a.b.c=3"),
     ] {
         let text = lines.map(|line| format!("{name} {line}")).join("\n");
         assert_eq!(value_of(&load(&text).unwrap(), name), expected);
@@ -63,9 +64,6 @@ fn config_rewrite_keeps_both_directives() {
         new.starts_with("maxmemory-policy-db 3 volatile-ttl\n"),
         "{new}"
     );
-    assert!(
-        new.ends_with("maxmemory-policy-parameters 2q.kin=0.1\n"),
-        "{new}"
-    );
+    assert!(new.ends_with("backend-parameters 2q.kin=0.1\n"), "{new}");
     assert!(!rewritten(old, &[(BY_DB, "")]).contains("noeviction"));
 }

@@ -2,18 +2,24 @@
 
 use super::row;
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help};
-use crate::{acl, cluster, compression, expire, persistence, process, replication, stats, tiering};
+use crate::{
+    acl, cluster, compression, expire, parameters, persistence, process, replication, stats,
+    tiering,
+};
 use dovetail_base::glob::{CaseFold, is_pattern, matches_within};
 use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_command::ctx::HostError;
 use dovetail_command::rows::{ADMIN, ALL_NODES};
 use dovetail_command::{CmdError, Group, Outcome};
 use dovetail_config::{
-    Apply, Changes, Config, Directive, Effect, Kind, Mutability, SetError, Visibility, matching,
+    Apply, Changes, Config, ConfigError, Directive, Effect, Kind, Mutability, SetError,
+    Unsupported, Visibility, matching,
 };
-use dovetail_dataset::keyspace::{KeyspaceStats, resolve_policy_config};
+use dovetail_dataset::keyspace::{KeyspaceStats, check_database_policies};
 use dovetail_resp::Args;
+use dovetail_seam::eviction::PolicyEntry;
 use dovetail_seam::log_event;
+use dovetail_seam::parameters::Tunable;
 use std::borrow::Borrow;
 
 const PER_LINE: &str = "O(N) where N is the length of the file";
@@ -283,6 +289,19 @@ pub(crate) fn follow_config(ctx: &mut ServerCtx<'_>) {
     stats::follow_config(ctx);
 }
 
+/// For the start and CONFIG SET: checks the directives that have names of backends within their values.
+pub(crate) fn resolve_backends(
+    config: &mut Config,
+    tunables: &[Tunable],
+    policies: &'static [PolicyEntry],
+) -> Result<(), Unsupported> {
+    check_database_policies(config, policies).map_err(|reason| Unsupported {
+        directive: "maxmemory-policy-db",
+        reason: ConfigError::Other(reason),
+    })?;
+    parameters::resolve(config, tunables, policies)
+}
+
 /// CONFIG SET parameter value [parameter value ...]: applies the new values before the reply. If
 /// one of them fails, all values are reverted.
 fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
@@ -312,9 +331,18 @@ fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         changes.revert(ctx.config);
         return Err(refused(SetError::refused(name, why)));
     }
-    if let Err(error) = resolve_policy_config(ctx.config, ctx.keyspace.available_policies()) {
+    let (tunables, policies) = (ctx.server.tunables, ctx.keyspace.available_policies());
+    if let Err(Unsupported {
+        directive: name,
+        reason,
+    }) = resolve_backends(ctx.config, tunables, policies)
+    {
         changes.revert(ctx.config);
-        return Err(refused(SetError::refused(error.directive, error.reason)));
+        return Err(refused(SetError::Failed { name, reason }));
+    }
+    if let Err(why) = parameters::check_changes(changes.before(), ctx.config, tunables) {
+        changes.revert(ctx.config);
+        return Err(refused(SetError::refused(parameters::DIRECTIVE, why)));
     }
 
     // Setting the name of a certificate file again asks the server to read the file again.

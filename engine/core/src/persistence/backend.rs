@@ -4,7 +4,7 @@
 //! file. The *marker*, a file in `dir`, names the backend whose AOF is complete. A restart loads that AOF, whatever the
 //! configuration says, and then switches to the configured backend. Without such a switch there is no marker.
 
-use super::state::{PersistenceState, folder, settings};
+use super::state::{PersistenceState, folder};
 use super::store::{Store, name_of};
 use super::text_file::{NO_SUCH_FILE, read_text, remove_file, replace_text};
 use dovetail_base::Now;
@@ -148,11 +148,15 @@ pub(super) fn selected(
     backends: &'static [PersistenceEntry],
     config: &Config,
 ) -> Option<&'static PersistenceEntry> {
-    let this = &config.persistence;
-    match this.backend.as_str() {
-        BackendName::AUTO if this.appendonly => built_in_aof(backends, config),
-        BackendName::AUTO => find(backends, SNAPSHOTS_ONLY),
-        name => Some(find(backends, name).expect("the directive takes only registered names")),
+    find(backends, selected_name(config))
+}
+
+/// The name of the backend that `config` selects.
+pub(crate) fn selected_name(config: &Config) -> &str {
+    match config.persistence.backend.as_str() {
+        BackendName::AUTO if config.persistence.appendonly => built_in_aof_name(config),
+        BackendName::AUTO => SNAPSHOTS_ONLY,
+        name => name,
     }
 }
 
@@ -161,12 +165,15 @@ pub(super) fn built_in_aof(
     backends: &'static [PersistenceEntry],
     config: &Config,
 ) -> Option<&'static PersistenceEntry> {
-    let name = if config.persistence.aof_use_rdb_preamble {
+    find(backends, built_in_aof_name(config))
+}
+
+const fn built_in_aof_name(config: &Config) -> &'static str {
+    if config.persistence.aof_use_rdb_preamble {
         LOG_ON_SNAPSHOT
     } else {
         LOG
-    };
-    find(backends, name)
+    }
 }
 
 /// The format of the AOF's base file.
@@ -221,7 +228,7 @@ pub(super) fn follow_backend(
     let entry = selected(backends, config);
     let backend = name_of(entry);
     // The backend is opened only to ask it, so the process ID does not matter: pass 0.
-    let keeps_aof = Store::open(entry, disk, &settings(config, 0)).keeps_aof();
+    let keeps_aof = Store::open(entry, disk, config, 0).keeps_aof();
     let check = |directive: &'static str, implied: bool| {
         if !is_given(directive) {
             return Ok(());
@@ -255,11 +262,10 @@ impl PersistenceState {
     /// Applies new settings, except those that select another backend: see [`Self::switch`].
     pub(crate) fn apply(&mut self, config: &Config) {
         self.backend.selection.follow_preamble(config);
-        let settings = settings(config, self.pid);
-        let backends = self.backends;
-        self.store.apply(backends, &settings);
+        let (backends, pid) = (self.backends, self.pid);
+        self.store.apply(backends, config, pid);
         if let Some(old) = self.old_backend() {
-            old.apply(backends, &settings);
+            old.apply(backends, config, pid);
         }
         self.update_restriction(config);
     }
@@ -340,7 +346,7 @@ impl PersistenceState {
             ));
         };
 
-        self.store = Store::open(Some(entry), &self.disk, &settings(config, self.pid));
+        self.store = Store::open(Some(entry), &self.disk, config, self.pid);
         // The built-in AOF backends share their files, and turn into each other by their settings.
         self.apply(config);
         if !self.needs_switch(config) {
@@ -515,7 +521,7 @@ impl PersistenceState {
             "the new log would take over the base file of the old one"
         );
         let entry = selected(self.backends, config);
-        let mut next = Store::open(entry, &self.disk, &settings(config, self.pid));
+        let mut next = Store::open(entry, &self.disk, config, self.pid);
         next.begin(now, offset, AofStart::Live)?;
         Ok(next)
     }

@@ -42,6 +42,7 @@ pub(crate) use aof::{
     apply_config, flush_aof, next_aof_flush, restart_aof, run_scheduled_aof_switch,
 };
 pub(crate) use aof_position::STORED_OFFSET_LIMIT;
+pub(crate) use backend::selected_name;
 pub(crate) use backup::continue_backup;
 pub(crate) use begin_save::ReplicaSnapshot;
 pub(crate) use bgsave::{

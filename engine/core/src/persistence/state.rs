@@ -270,11 +270,7 @@ impl PersistenceState {
         let is_given = |directive: &str| wants_aof && directive == "appendonly";
         backend::follow_backend(backends, &disk, config, &is_given).map_err(|(_, why)| why)?;
 
-        let store = Store::open(
-            backend::selected(backends, config),
-            &disk,
-            &settings(config, pid),
-        );
+        let store = Store::open(backend::selected(backends, config), &disk, config, pid);
         Ok(Self {
             backends,
             disk,
@@ -445,7 +441,7 @@ impl PersistenceState {
     /// The backend that owns the files of the AOF while `appendonly` is off.
     fn open_built_in_aof(&self, config: &Config) -> Store {
         let entry = backend::built_in_aof(self.backends, config);
-        Store::open(entry, &self.disk, &settings(config, self.pid))
+        Store::open(entry, &self.disk, config, self.pid)
     }
 
     /// The snapshot file, as the only file to load.
@@ -752,8 +748,8 @@ pub(crate) fn snapshot_file(path: PathBuf, len: u64) -> StoredFile {
     }
 }
 
-/// The settings that the backend needs.
-pub(super) fn settings(config: &Config, pid: u32) -> Settings {
+/// The settings that the backend of `entry` needs.
+pub(super) fn settings(entry: &PersistenceEntry, config: &Config, pid: u32) -> Settings {
     let directives = &config.persistence;
     let sync_bytes = |is_incremental: bool| is_incremental.then_some(SYNC_BYTES);
     Settings {
@@ -775,6 +771,7 @@ pub(super) fn settings(config: &Config, pid: u32) -> Settings {
         snapshot_sync_bytes: sync_bytes(directives.rdb_save_incremental_fsync),
         base_sync_bytes: sync_bytes(directives.aof_rewrite_incremental_fsync),
         waiting_bytes_max: config.fit_buffer(AOF_BUFFER_BYTES),
+        parameters: entry.tunable().values(config),
     }
 }
 

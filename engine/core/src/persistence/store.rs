@@ -1,11 +1,13 @@
 //! An open persistence backend with its entry, and what the engine does if there is no backend or it lacks an ability.
 
-use super::backend::entry_after;
+use super::backend::{base_format, entry_after};
+use super::state::settings;
 use dovetail_base::Now;
+use dovetail_config::Config;
 use dovetail_dataset::rdb;
 use dovetail_seam::persistence::{
     AofStart, AppendLog, Backlog, History, HotBackup, PersistError, PersistResult, Persistence,
-    PersistenceEntry, Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
+    PersistenceEntry, Progress, Save, SaveKind, SharedDisk, StoredFile, StoredFiles,
 };
 use std::cell::RefCell;
 use std::task::Poll;
@@ -32,10 +34,11 @@ impl Store {
     pub(super) fn open(
         entry: Option<&'static PersistenceEntry>,
         disk: &SharedDisk,
-        settings: &Settings,
+        config: &Config,
+        pid: u32,
     ) -> Self {
         Self(entry.map(|entry| {
-            let mut backend = (entry.open)(disk.clone(), settings);
+            let mut backend = (entry.open)(disk.clone(), &settings(entry, config, pid));
             OpenBackend {
                 entry,
                 keeps_aof: backend.log().is_some(),
@@ -87,11 +90,18 @@ impl Store {
         Some(work(backend.log()?.history()?))
     }
 
-    /// Applies `settings`, which may turn the backend into another one of `backends`.
-    pub(super) fn apply(&mut self, backends: &'static [PersistenceEntry], settings: &Settings) {
+    /// Applies `config`, which may turn the backend into another one of `backends`.
+    pub(super) fn apply(
+        &mut self,
+        backends: &'static [PersistenceEntry],
+        config: &Config,
+        pid: u32,
+    ) {
         if let Some(open) = &mut self.0 {
-            open.backend.get_mut().apply(settings);
-            open.entry = entry_after(backends, open.entry, settings.base_format);
+            open.entry = entry_after(backends, open.entry, base_format(config));
+            open.backend
+                .get_mut()
+                .apply(&settings(open.entry, config, pid));
         }
     }
 

@@ -24,6 +24,7 @@ use super::stream::backlog::Backlog;
 use super::stream::backlog_sizer::{BacklogSizer, bytes_for_log};
 use super::stream::history::{Ancestors, History, ReplicationId};
 use super::trust::{ReplicationRestriction, RestartCheck};
+use dovetail_seam::parameters::ParameterValues;
 
 use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_command::propagation::ChangeBatch;
@@ -240,7 +241,7 @@ impl Replication {
             link: None,
             slot_changes: None,
             ack_policies,
-            ack_policy: (ASYNCHRONOUS.open)(1),
+            ack_policy: (ASYNCHRONOUS.open)(1, ParameterValues::NONE),
             policy_waits: false,
             copies: 1,
             restriction: ReplicationRestriction::None,
@@ -265,7 +266,8 @@ impl Replication {
             );
             let row = self.ack_policies.iter().find(|row| row.name == name);
             // The directive takes only registered names, and `async`.
-            self.ack_policy = (row.unwrap_or(&ASYNCHRONOUS).open)(self.copies);
+            let row = row.unwrap_or(&ASYNCHRONOUS);
+            self.ack_policy = (row.open)(self.copies, row.tunable().values(config));
             self.policy_waits = self.ack_policy.needs_acks();
             self.needs_majority = self.policy_waits && self.min_acks() >= self.copies / 2;
             self.replicas.counts_only_voters = self.needs_majority;

@@ -49,6 +49,7 @@ use dovetail_seam::host::{Host, ProcessInfo};
 use dovetail_seam::log_event::LogLevel;
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::outbound::OutboundConnections;
+use dovetail_seam::parameters::Tunable;
 use std::rc::Rc;
 
 /// The connection id under which the server acts without a client.
@@ -72,6 +73,8 @@ pub(crate) struct ServerState {
     pub(crate) acl: Acl,
     pub(crate) scripts: Scripts,
     pub(crate) config: Config,
+    /// The backends that `backend-parameters` can name.
+    tunables: Vec<Tunable>,
     pub(crate) cluster: Option<Box<ClusterBus>>,
     pub(crate) migrations: SlotMigrations,
     pub(crate) commands: CommandTable,
@@ -124,6 +127,7 @@ impl ServerState {
             Some(tables) => tables,
             None => Tables::new(&options).map_err(StartError::RenameCommand)?,
         };
+        let tunables = options.tunables();
         let mut config = options.config;
         let mut host = options.host;
         let seed = options.seed;
@@ -166,6 +170,7 @@ impl ServerState {
             blocked: Blocked::new(rng.bits()),
             scripts: Scripts::new(rng.bits()).with_debugger(options.debugs_scripts),
             config,
+            tunables,
             cluster: options.cluster,
             migrations: SlotMigrations::default(),
             commands,
@@ -289,6 +294,7 @@ impl ServerState {
                     migrations: &mut self.migrations,
                     stats: &mut self.stats,
                     identity: &self.identity,
+                    tunables: &self.tunables,
                     effects: &mut self.effects,
                     persistence: &mut self.persistence,
                     replication: &mut self.replication,

@@ -32,7 +32,7 @@ impl AckPolicy for OneReplica {
     }
 }
 
-pub(super) static ONE_REPLICA: &[AckPolicyEntry] = &[AckPolicyEntry::new("quorum", |_| {
+pub(super) static ONE_REPLICA: &[AckPolicyEntry] = &[AckPolicyEntry::new("quorum", |_, _| {
     Box::new(OneReplica::default())
 })];
 

@@ -6,13 +6,13 @@ use dovetail_base::DbIndex;
 use dovetail_config::{CommandMemory, MemoryOrPercent};
 use dovetail_dataset::keyspace::Evicted;
 use dovetail_seam::eviction::{
-    Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyEntry, PolicyMemory,
-    Touch, Victim,
+    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyEntry, PolicyMemory, Touch, Victim,
 };
 use dovetail_seam::host::{
     AllocatorHost, ConfigHost, ForkHost, LogHost, NetworkHost, ProcessHost, ProcessStats,
 };
 use dovetail_seam::log_event::LogEvent;
+use dovetail_seam::parameters::Parameter;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -119,7 +119,7 @@ impl EvictionPolicy for Queue {
     }
 }
 
-/// Only lets `maxmemory-policy-parameters` have a valid value.
+/// Only lets `backend-parameters` have a valid value.
 const MARK: Parameter = Parameter::integer("mark", 1, 1..=9, "");
 
 const ROW: PolicyEntry = PolicyEntry::new("random", |_| Box::new(EvictRandom));

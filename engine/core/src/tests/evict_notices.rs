@@ -5,9 +5,10 @@ use super::evict_by_database::evict;
 use super::*;
 use dovetail_base::rng::Rng;
 use dovetail_seam::eviction::{
-    Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyEntry, PolicyMemory,
+    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyEntry, PolicyMemory,
     PolicySettings, Touch, Victim,
 };
+use dovetail_seam::parameters::Parameter;
 use dovetail_test_depth::by_depth;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -237,9 +238,7 @@ fn the_capacity_precedes_the_first_key_and_follows_the_memory() {
 fn set_parameters(rig: &mut Rig, conn: usize, value: &str) -> String {
     rig.run(
         conn,
-        &[&format!(
-            "CONFIG SET maxmemory-policy-parameters \"{value}\""
-        )],
+        &[&format!("CONFIG SET backend-parameters \"{value}\"")],
     )
 }
 
@@ -255,7 +254,7 @@ fn a_parameter_takes_effect_at_once_and_stays_with_its_policy() {
 
     assert_eq!(set_parameters(&mut rig, conn, "share=0.25"), OK);
     assert_eq!(opened(), [Notice::Opened { share: 0.25 }]);
-    let stored = rig.run(conn, &["CONFIG GET maxmemory-policy-parameters"]);
+    let stored = rig.run(conn, &["CONFIG GET backend-parameters"]);
     assert!(stored.ends_with("\r\nahead.share=0.25\r\n"), "{stored}");
 
     assert_eq!(rig.run(conn, &["CONFIG SET maxmemory-policy-db \"\""]), OK);
@@ -283,15 +282,15 @@ fn a_parameter_that_cannot_take_effect_is_refused() {
         ),
         (
             "ahead.kin=1",
-            "ahead: unknown parameter 'kin': the policy has share",
+            "ahead: unknown parameter 'kin': the backend has share",
         ),
         (
             "2q.kin=1",
-            "unknown policy '2q': the policies with parameters are ahead",
+            "'2q' is not among the backends with parameters: ahead",
         ),
         (
             "share=1",
-            "called: unknown parameter 'share': the policy has none. For a policy that is not in use, write POLICY.share=1",
+            "no backend in use has parameters. For a backend that is not in use, write BACKEND.share=1",
         ),
     ] {
         let reply = set_parameters(&mut rig, conn, value);
@@ -300,6 +299,6 @@ fn a_parameter_that_cannot_take_effect_is_refused() {
             "{reply}"
         );
     }
-    let kept = rig.run(conn, &["CONFIG GET maxmemory-policy-parameters"]);
+    let kept = rig.run(conn, &["CONFIG GET backend-parameters"]);
     assert!(kept.ends_with("\r\nahead.share=1\r\n"), "{kept}");
 }

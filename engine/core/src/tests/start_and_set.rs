@@ -18,7 +18,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("bind-source-addr", "127.0.0.2"),
     ("client-output-buffer-limit", "normal 1mb 512kb 5"),
     ("maxmemory-policy-db", "0 allkeys-lfu 1 volatile-random"),
-    ("maxmemory-policy-parameters", "sieve.mark=2"),
+    ("backend-parameters", "sieve.mark=2"),
     ("oom-score-adj-values", "1 2 3"),
     ("locale-collate", "C"),
     ("redis-version", "7.4.2"),

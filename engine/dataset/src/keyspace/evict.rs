@@ -8,13 +8,11 @@ use super::access::refreshed_clock;
 use super::capacity::{MemoryUse, count_among};
 use super::common::Common;
 use super::evictor::NEW_KEYS_AT_ONCE;
-use super::policy_config::{
-    Choice, PerDatabase, configured_policies, parameters_of, running_policy,
-};
+use super::policy_config::{Choice, PerDatabase, configured_policies, running_policy};
 use super::{Db, Entry};
 use crate::value::Value;
 use dovetail_base::DbIndex;
-use dovetail_config::{BackendName, Memory};
+use dovetail_config::{BackendName, Config};
 use dovetail_memory::{Among, Store};
 use dovetail_seam::eviction::{
     EvictionPolicy, Pick, PolicyEntry, PolicySettings, Scope, Touch, Victim,
@@ -202,21 +200,22 @@ impl Eviction {
         }
     }
 
-    /// Puts the policies and their settings from `memory` into force in all of `dbs`. `tiered` is `tiered-policy` if
+    /// Puts the policies and their settings from `config` into force in all of `dbs`. `tiered` is `tiered-policy` if
     /// there is a store for cold values.
     pub(super) fn configure<'a>(
         &mut self,
-        memory: &Memory,
+        config: &Config,
         tiered: Option<&BackendName>,
         dbs: impl Iterator<Item = &'a mut Db>,
     ) {
+        let memory = &config.memory;
         self.configured = configured_policies(memory, self.policies);
         let running = self.configured.map(|evicting| {
             let Choice { scope, entry } = running_policy(*evicting, tiered, self.policies)?;
             let mut settings = PolicySettings::new(entry, self.seed);
             settings.samples = memory.maxmemory_samples;
             settings.decay_minutes = memory.lfu_decay_time_minutes;
-            settings.parameters = parameters_of(entry, &memory.maxmemory_policy_parameters);
+            settings.parameters = entry.tunable().values(config);
 
             // Without `maxmemory` no policy runs, except for LFU, which still counts accesses.
             let is_wanted = memory.maxmemory.bytes > 0 || entry.touch == Touch::Frequency;

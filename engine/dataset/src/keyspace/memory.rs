@@ -36,12 +36,12 @@ impl Keyspace {
     }
 
     /// Applies the policies and the limits of tiering in `config`. Without `maxmemory` nothing is evicted, but the LFU
-    /// counters are maintained, because OBJECT FREQ shows them. Call
-    /// [`resolve_policy_config`](super::resolve_policy_config) first.
+    /// counters are maintained, because OBJECT FREQ shows them. The caller has checked
+    /// `maxmemory-policy-db` and `backend-parameters`.
     pub fn configure(&mut self, config: &Config) {
         let tiered = self.tier.as_ref().map(|_| &config.tiered.policy);
         let dbs = self.dbs.iter_mut().chain(&mut self.async_load);
-        self.eviction.configure(&config.memory, tiered, dbs);
+        self.eviction.configure(config, tiered, dbs);
         if let Some(tier) = &self.tier {
             tier.configure(self.limits(&config.encodings), config);
             // A value that was too long for the store may fit now.

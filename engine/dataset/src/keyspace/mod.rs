@@ -66,7 +66,7 @@ pub use key::{Key, KeyHasher};
 pub use load::{Duplicate, Expired, LoadCounts};
 pub use name_table::{Joined, NameTable};
 pub use past::ReadTime;
-pub use policy_config::{PolicyConfigError, resolve_policy_config};
+pub use policy_config::{check_database_policies, policies_in_use};
 pub use usage::UsageReader;
 pub use watch::Watched;
 

@@ -1,12 +1,9 @@
 //! Turns the directives for eviction into a policy for each database, and checks them against the registered policies.
 
 use dovetail_base::DbIndex;
-use dovetail_config::{BackendName, Config, Memory, ParameterSetting, PolicyParameters};
-use dovetail_seam::eviction::{
-    NO_EVICTION, ParameterValues, PolicyEntry, Scope, maxmemory_policies,
-};
+use dovetail_config::{BackendName, Config, Memory};
+use dovetail_seam::eviction::{PolicyEntry, Scope, maxmemory_policies};
 use std::collections::BTreeMap;
-use std::fmt;
 
 /// The policy that chooses the values to spill if the eviction policy cannot.
 const SPILLING_DEFAULT: &str = "wtinylfu";
@@ -104,60 +101,11 @@ pub(super) fn running_policy(
     })
 }
 
-/// The values of the parameters of `entry`, from settings that [`resolve_policy_config`] has accepted.
-pub(super) fn parameters_of(entry: &PolicyEntry, settings: &PolicyParameters) -> ParameterValues {
-    let mut values = ParameterValues::defaults(entry.parameters);
-    for setting in &settings.0 {
-        if setting.policy.as_deref() == Some(entry.name) {
-            let accepted = values.set(&setting.name, setting.value);
-            debug_assert!(accepted.is_ok(), "{setting} was never checked");
-        }
-    }
-    values
-}
-
-/// A directive for eviction whose value cannot take effect.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PolicyConfigError {
-    /// The name of the directive.
-    pub directive: &'static str,
-    /// The message for the operator. It names the invalid value and the accepted ones, so that they can correct it.
-    pub reason: String,
-}
-
-impl fmt::Display for PolicyConfigError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}: {}", self.directive, self.reason)
-    }
-}
-
-impl std::error::Error for PolicyConfigError {}
-
-/// Checks `maxmemory-policy-db` and `maxmemory-policy-parameters` against the registered `policies`.
-///
-/// A parameter without the name of a policy gets the names of the policies in use that have it. So it stays with them,
-/// and a later change of policy cannot make the configuration invalid.
+/// Checks `maxmemory-policy-db` against the registered `policies`.
 ///
 /// # Errors
-/// If a database, a policy or a parameter does not exist, or a value is out of range. `config` is unchanged then.
-pub fn resolve_policy_config(
-    config: &mut Config,
-    policies: &'static [PolicyEntry],
-) -> Result<(), PolicyConfigError> {
-    check_databases(config, policies).map_err(|reason| PolicyConfigError {
-        directive: "maxmemory-policy-db",
-        reason,
-    })?;
-
-    let qualified = qualified_parameters(config, policies).map_err(|reason| PolicyConfigError {
-        directive: "maxmemory-policy-parameters",
-        reason,
-    })?;
-    config.memory.maxmemory_policy_parameters = qualified;
-    Ok(())
-}
-
-fn check_databases(config: &Config, policies: &[PolicyEntry]) -> Result<(), String> {
+/// If a database or a policy does not exist. The message names the invalid value and the accepted ones.
+pub fn check_database_policies(config: &Config, policies: &[PolicyEntry]) -> Result<(), String> {
     let count = config.databases();
     for (db, name) in &config.memory.maxmemory_policy_db.0 {
         if *db >= count {
@@ -182,45 +130,12 @@ fn check_databases(config: &Config, policies: &[PolicyEntry]) -> Result<(), Stri
     Ok(())
 }
 
-/// The parameters in `config`, each with the name of its policy.
-fn qualified_parameters(
+/// The policies that run in some database when `maxmemory` is set, each once.
+#[must_use]
+pub fn policies_in_use(
     config: &Config,
     policies: &'static [PolicyEntry],
-) -> Result<PolicyParameters, String> {
-    let mut qualified = PolicyParameters::default();
-    for setting in &config.memory.maxmemory_policy_parameters.0 {
-        let owners = match &setting.policy {
-            Some(name) => vec![named_policy(policies, name)?],
-            None => owners_of(setting, policies_in_use(config, policies))?,
-        };
-        for entry in owners {
-            check_parameter(entry, setting)?;
-            qualified.insert(ParameterSetting {
-                policy: Some(entry.name.to_owned()),
-                ..setting.clone()
-            });
-        }
-    }
-    Ok(qualified)
-}
-
-fn named_policy(
-    policies: &'static [PolicyEntry],
-    name: &str,
-) -> Result<&'static PolicyEntry, String> {
-    find_entry(policies, name).ok_or_else(|| {
-        let tunable = policies.iter().filter(|it| !it.parameters.is_empty());
-        let names: Vec<_> = tunable.map(|entry| entry.name).collect();
-        if names.is_empty() {
-            return format!("unknown policy '{name}': no policy has parameters");
-        }
-        let names = names.join(", ");
-        format!("unknown policy '{name}': the policies with parameters are {names}")
-    })
-}
-
-/// The policies that run in some database when `maxmemory` is set, each once.
-fn policies_in_use(config: &Config, policies: &'static [PolicyEntry]) -> Vec<&'static PolicyEntry> {
+) -> Vec<&'static PolicyEntry> {
     let tiered = (config.tiered.store != BackendName::NONE).then_some(&config.tiered.policy);
     let mut in_use: Vec<_> = configured_policies(&config.memory, policies)
         .values()
@@ -230,32 +145,4 @@ fn policies_in_use(config: &Config, policies: &'static [PolicyEntry]) -> Vec<&'s
     in_use.sort_by_key(|entry| entry.name);
     in_use.dedup_by_key(|entry| entry.name);
     in_use
-}
-
-/// The policies among `in_use` that have the parameter of `setting`. It is an error if there are none.
-fn owners_of(
-    setting: &ParameterSetting,
-    mut in_use: Vec<&'static PolicyEntry>,
-) -> Result<Vec<&'static PolicyEntry>, String> {
-    let declares = |entry: &&PolicyEntry| entry.parameters.iter().any(|it| it.name == setting.name);
-    if in_use.iter().any(declares) {
-        in_use.retain(declares);
-        return Ok(in_use);
-    }
-
-    let refusals = in_use.iter().map(|entry| check_parameter(entry, setting));
-    let mut reasons: Vec<_> = refusals.filter_map(Result::err).collect();
-    if reasons.is_empty() {
-        reasons.push(format!("{NO_EVICTION} has no parameters"));
-    }
-    let reasons = reasons.join("; ");
-    Err(format!(
-        "{reasons}. For a policy that is not in use, write POLICY.{setting}"
-    ))
-}
-
-fn check_parameter(entry: &PolicyEntry, setting: &ParameterSetting) -> Result<(), String> {
-    let mut values = ParameterValues::defaults(entry.parameters);
-    let accepted = values.set(&setting.name, setting.value);
-    accepted.map_err(|error| format!("{}: {error}", entry.name))
 }

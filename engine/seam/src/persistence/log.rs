@@ -18,9 +18,10 @@ use std::fmt;
 /// 2. *Durability.* What lies before [`Progress::released`] survives when the process is killed, and what lies before
 ///    [`Progress::durable_offset`] survives a power failure. Both start at the offset of `begin`. They never decrease, and never
 ///    pass the last record.
-/// 3. *Syncs.* With [`Fsync::Always`], only durable records are released, and [`Progress::delays_reads`] is set. With
-///    `EverySec`, the first records are synced at once and later ones a second after the last sync, which
-///    [`Progress::next_deadline`] announces. With `No`, the log is synced only for a rewrite and by `close`.
+/// 3. *Syncs.* With [`Fsync::Always`], only durable records are released, and [`Progress::delays_reads`] is set. The sync
+///    may wait for more records (group commit). With `EverySec`, the first records are synced at once and later ones a second
+///    after the last sync. With `No`, the log is synced only for a rewrite and by `close`. [`Progress::next_deadline`]
+///    announces each sync that waits for the clock.
 /// 4. *Rewrites.* The file of a [`SaveKind::Base`] has all changes from before its `begin_save`. Records keep coming while the
 ///    engine writes it. `finish_save` replaces the older files by that base file and these later records. They begin with a
 ///    `SELECT` where they need one, so `begin_save` may start a new file.

@@ -1,6 +1,7 @@
 //! The directives that a persistence backend follows.
 
 use super::Format;
+use crate::parameters::ParameterValues;
 use std::path::PathBuf;
 
 /// The configuration of persistence.
@@ -35,6 +36,8 @@ pub struct Settings {
     /// If more bytes of changes than this wait for the disk, appending waits too. Clients that do not read their replies
     /// could otherwise fill the memory.
     pub waiting_bytes_max: u64,
+    /// The values of the parameters that the backend's entry declares.
+    pub parameters: ParameterValues,
 }
 
 /// When the AOF is synced, so that it survives a power failure (`appendfsync`).

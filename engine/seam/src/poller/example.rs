@@ -4,7 +4,7 @@ use dovetail_backends::poller::readiness::{Readiness, ReadySource};
 use dovetail_backends::sys::poll;
 use dovetail_backends::sys::ready::{Interest, Ready};
 use dovetail_base::Micros;
-use dovetail_seam::poller::SystemError;
+use dovetail_seam::poller::{OpenOptions, SystemError};
 use std::collections::BTreeMap;
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 
@@ -17,7 +17,7 @@ pub(crate) struct Watched(BTreeMap<u64, (RawFd, Interest)>);
 impl ReadySource for Watched {
     const NAME: &'static str = "simple-poll";
 
-    fn open(_expected: usize) -> Result<Self, SystemError> {
+    fn open(_options: OpenOptions) -> Result<Self, SystemError> {
         Ok(Self(BTreeMap::new()))
     }
 

@@ -1,6 +1,7 @@
 //! Replacing a poller while clients are connected (`CONFIG SET poller`).
 
 use super::{Poller, SystemError};
+use crate::parameters::ParameterValues;
 
 /// A poller that can take over the sockets of another one, and hand them on.
 ///
@@ -49,6 +50,8 @@ pub struct OpenOptions {
     pub expected: usize,
     /// The features that `io_uring` may use, if the kernel has them.
     pub ring: RingFeatures,
+    /// The values of the parameters that the poller's entry declares.
+    pub parameters: ParameterValues,
 }
 
 impl OpenOptions {
@@ -58,6 +61,7 @@ impl OpenOptions {
         Self {
             expected,
             ring: RingFeatures::ALL,
+            parameters: ParameterValues::NONE,
         }
     }
 }

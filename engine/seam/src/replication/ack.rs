@@ -1,5 +1,6 @@
 //! The seam that decides how many replicas must acknowledge a write before the client gets its reply.
 
+use crate::parameters::{self, Parameter, ParameterValues, Seam, Tunable};
 use dovetail_base::ConnId;
 use std::fmt;
 
@@ -69,21 +70,50 @@ pub trait AckPolicy: fmt::Debug {
     fn released_offset(&self) -> u64;
 }
 
+/// Makes a policy for a dataset with this many copies, including the copy of the primary.
+pub type OpenAckPolicy = fn(copies: u32, ParameterValues) -> Box<dyn AckPolicy>;
+
 /// An entry in the table of policies.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct AckPolicyEntry {
     /// The value of the directive `replication-mode`.
     pub name: &'static str,
-    /// Makes a policy for a dataset with this many copies, including the copy of the primary.
-    pub open: fn(copies: u32) -> Box<dyn AckPolicy>,
+    /// Makes a policy.
+    pub open: OpenAckPolicy,
+    /// See [`Self::with_parameters`].
+    pub parameters: &'static [Parameter],
 }
 
 impl AckPolicyEntry {
     /// The policy that `replication-mode NAME` selects.
     #[must_use]
-    pub const fn new(name: &'static str, open: fn(copies: u32) -> Box<dyn AckPolicy>) -> Self {
-        Self { name, open }
+    pub const fn new(name: &'static str, open: OpenAckPolicy) -> Self {
+        Self {
+            name,
+            open,
+            parameters: &[],
+        }
+    }
+
+    /// Declares the numbers that tune the backend. [`Self::open`] gets their values.
+    ///
+    /// # Panics
+    /// If there are more than eight. In a constant, that is a compile error.
+    #[must_use]
+    pub const fn with_parameters(mut self, parameters: &'static [Parameter]) -> Self {
+        self.parameters = parameters::declared(parameters);
+        self
+    }
+
+    /// The backend with its parameters.
+    #[must_use]
+    pub const fn tunable(&self) -> Tunable {
+        Tunable {
+            seam: Seam::AckPolicy,
+            name: self.name,
+            parameters: self.parameters,
+        }
     }
 }
 
@@ -92,7 +122,8 @@ impl AckPolicyEntry {
 pub struct Asynchronous;
 
 /// The entry of [`Asynchronous`].
-pub const ASYNCHRONOUS: AckPolicyEntry = AckPolicyEntry::new("async", |_| Box::new(Asynchronous));
+pub const ASYNCHRONOUS: AckPolicyEntry =
+    AckPolicyEntry::new("async", |_, _| Box::new(Asynchronous));
 
 /// The values of `replication-mode` that select one of `policies`. [`ASYNCHRONOUS`] is always available.
 #[must_use]

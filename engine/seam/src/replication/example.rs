@@ -9,7 +9,7 @@ use std::task::Poll;
 
 pub(crate) const MIRROR: LinkEntry = LinkEntry::new("mirror", open);
 
-fn open(LinkSettings { dir, waker }: LinkSettings) -> io::Result<Box<dyn ReplicationLink>> {
+fn open(LinkSettings { dir, waker, .. }: LinkSettings) -> io::Result<Box<dyn ReplicationLink>> {
     let (mirror, draft) = (dir.join("mirror.aof"), dir.join("mirror.tmp"));
     let (mut mirror_len, mut draft_len) = (0, 0);
 

@@ -30,9 +30,11 @@ use dovetail_seam::persistence::{
     Settings, SharedDisk, StoredFile, StoredFiles,
 };
 use dovetail_server::Backends;
+use std::cell::RefCell;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 /// A path that never exists, by convention.
 const NO_DIRECTORY: &str = "/nonexistent/dovetail-check";
@@ -108,7 +110,8 @@ pub(crate) fn begin_replay(
     }
 
     // The engine differs from that of a server only in the two parts that would change files.
-    let of_server = Backends::default().engine_options(config, host, SystemDisk::new());
+    let disk = Rc::new(RefCell::new(SystemDisk::new()));
+    let of_server = Backends::default().engine_options(config, host, disk);
     let options = EngineOptions {
         cold,
         persistence: &[READ_ONLY],

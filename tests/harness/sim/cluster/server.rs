@@ -36,9 +36,9 @@ const CHILD_STEPS_MAX: u64 = 400;
 /// The built-in policies, and `one-replica`. With four copies or more, that is no majority: replies wait for a replica, but
 /// failovers and slot migrations are those of `async`. So a test can demand that they lose nothing.
 static POLICIES: LazyLock<Vec<AckPolicyEntry>> = LazyLock::new(|| {
-    let one_replica = AckPolicyEntry::new("one-replica", |_| {
+    let one_replica = AckPolicyEntry::new("one-replica", |_, parameters| {
         let all = ACK_POLICIES.iter().find(|row| row.name == "all");
-        (all.expect("it is built in").open)(2)
+        (all.expect("it is built in").open)(2, parameters)
     });
     [ACK_POLICIES, &[one_replica]].concat()
 });

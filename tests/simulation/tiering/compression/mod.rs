@@ -11,9 +11,11 @@ use std::task::Poll;
 
 /// Two backends whose outputs are incompatible, so that a value which reaches the wrong one is noticed.
 pub(super) const COMPRESSORS: &[CompressorEntry] = &[
-    CompressorEntry::new("lz4", |dictionary| Simulated::open(dictionary, 0)),
-    CompressorEntry::new("inverted", |dictionary| Simulated::open(dictionary, 0xff)),
-    CompressorEntry::new("unbuilt", |_| {
+    CompressorEntry::new("lz4", |dictionary, _| Simulated::open(dictionary, 0)),
+    CompressorEntry::new("inverted", |dictionary, _| {
+        Simulated::open(dictionary, 0xff)
+    }),
+    CompressorEntry::new("unbuilt", |_, _| {
         Err(SeamError::unsupported("it was not built"))
     }),
 ];

@@ -69,7 +69,8 @@ impl BlockIo for ChildReader {
 
     fn poll(&mut self) -> Option<Completion> {
         let refused = self.refused.pop().map(|job| (job, false));
-        let (Job { mut request, .. }, is_complete) = refused.or_else(|| self.ring.pop())?;
+        let ended = || self.ring.pop().map(|(job, result)| (job, result.is_ok()));
+        let (Job { mut request, .. }, is_complete) = refused.or_else(ended)?;
         if let Operation::Read(offset, _) = request.operation {
             let read = (request.token, request.file, offset);
             // A read that was given up has ended already.

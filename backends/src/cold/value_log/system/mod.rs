@@ -199,8 +199,8 @@ impl BlockIo for SystemIo {
     }
 
     fn poll(&mut self) -> Option<Completion> {
-        while let Some((job, is_complete)) = self.ring.as_mut().and_then(FileRing::pop) {
-            if is_complete {
+        while let Some((job, result)) = self.ring.as_mut().and_then(FileRing::pop) {
+            if result.is_ok() {
                 let request = job.request;
                 let result = Ok(());
                 return Some(Completion { request, result });

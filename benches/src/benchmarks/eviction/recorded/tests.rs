@@ -1,3 +1,5 @@
+//! Tests of the model that `eviction` derives from a recording.
+
 use super::*;
 
 /// A file from `record` that has left out so many keys. The `commands` are ten seconds apart unless a comma joins them.

@@ -242,7 +242,7 @@ impl Compression {
         drop(list);
 
         let number = self.free_number();
-        let compressor = (backend.open)(&[])?;
+        let compressor = backend.start(&[])?;
         self.dictionaries.add(number, backend, &[], compressor);
         Ok(Current {
             number,

@@ -70,7 +70,7 @@ impl Keyspace {
         let state = &mut *compression.state.borrow_mut();
         let backend = state.backends.iter().find(|backend| backend.name == name);
         let backend = backend.ok_or_else(|| SeamError::unsupported("this program lacks it"))?;
-        let compressor = (backend.open)(bytes)?;
+        let compressor = backend.start(bytes)?;
         compression
             .dictionaries
             .add(number, *backend, bytes, compressor);

@@ -304,7 +304,7 @@ impl Compression {
         held_out: &Samples,
         rules: Rules,
     ) -> Result<Trial, SeamError> {
-        let mut challenger = (current.backend.open)(dictionary)?;
+        let mut challenger = current.backend.start(dictionary)?;
         let new_ratio = ratio_on(held_out, &mut *challenger)?;
         let mut incumbent = self.dictionaries.get(current.number);
         let old_ratio = ratio_on(held_out, &mut *incumbent.compressor)?;

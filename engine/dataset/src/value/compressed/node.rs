@@ -43,7 +43,7 @@ impl Eq for NodeCodec {}
 impl NodeCodec {
     /// The backend for `list-compress-depth` while `value-compression` is off. Unlike the others, every engine has it.
     pub(crate) fn lzf() -> Self {
-        static LZF: CompressorEntry = CompressorEntry::new("lzf", |_| Ok(Box::new(Lzf)));
+        static LZF: CompressorEntry = CompressorEntry::new("lzf", |_, _| Ok(Box::new(Lzf)));
         Self(&LZF)
     }
 
@@ -71,7 +71,7 @@ impl NodeCodec {
         OPENED.with_borrow_mut(|opened| {
             let known = opened.iter().position(|(codec, _)| *codec == self);
             if known.is_none() {
-                opened.push((self, (self.0.open)(&[])?));
+                opened.push((self, self.0.start(&[])?));
             }
             let at = known.unwrap_or(opened.len() - 1);
             work(&mut *opened[at].1)

@@ -1,15 +1,32 @@
-//! The numbers that tune an eviction policy, which a server configures and a benchmark sweeps.
+//! The numbers that tune a backend, which a server configures and a benchmark sweeps.
+//!
+//! The entry of a backend declares them with `with_parameters`, and its `open` gets their [`ParameterValues`]. The directive
+//! `backend-parameters` sets them.
 
+use dovetail_config::{BackendParameters, Config};
 use std::fmt;
 use std::ops::RangeInclusive;
 
-/// The most parameters that one policy can declare.
+/// The most parameters that one backend can declare.
 pub const PARAMETERS_MAX: usize = 8;
 
-/// A number that tunes a policy.
+/// Returns `parameters`, for the `with_parameters` of an entry.
+///
+/// # Panics
+/// If there are more than [`PARAMETERS_MAX`]. In a constant, that is a compile error.
+#[must_use]
+pub const fn declared(parameters: &'static [Parameter]) -> &'static [Parameter] {
+    assert!(
+        parameters.len() <= PARAMETERS_MAX,
+        "a backend can have at most eight parameters"
+    );
+    parameters
+}
+
+/// A number that tunes a backend.
 ///
 /// ```
-/// use dovetail_seam::eviction::{Parameter, ParameterValues};
+/// use dovetail_seam::parameters::{Parameter, ParameterValues};
 ///
 /// const KIN: Parameter = Parameter::real("kin", 0.25, 0.0..=1.0, "the share of the cache for new keys");
 ///
@@ -18,12 +35,12 @@ pub const PARAMETERS_MAX: usize = 8;
 /// values.set("kin", 0.1)?;
 /// assert_eq!(values.get(KIN), 0.1);
 /// assert_eq!(values.set("kin", 2.0).unwrap_err().to_string(), "'kin' must be a number from 0 to 1");
-/// # Ok::<(), dovetail_seam::eviction::ParameterError>(())
+/// # Ok::<(), dovetail_seam::parameters::ParameterError>(())
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Parameter {
-    /// The name in directives and on the command line of a benchmark.
+    /// The name in directives and on the command line of a benchmark: letters, digits, `-` and `_`.
     pub name: &'static str,
     /// The value unless another one is set.
     pub default: f64,
@@ -36,6 +53,9 @@ pub struct Parameter {
     /// What the parameter means, in a few words.
     pub help: &'static str,
 }
+
+// No number is NaN, because the default is within the range.
+impl Eq for Parameter {}
 
 impl Parameter {
     /// A parameter that takes any number in `range`.
@@ -81,13 +101,23 @@ impl Parameter {
         parameter
     }
 
+    /// The valid values in words, such as "an integer from 1 to 8".
+    fn range_text(&self) -> String {
+        let kind = if self.is_integer {
+            "an integer"
+        } else {
+            "a number"
+        };
+        format!("{kind} from {} to {}", self.min, self.max)
+    }
+
     fn accepts(&self, value: f64) -> bool {
         let is_in_range = (self.min..=self.max).contains(&value);
         is_in_range && (!self.is_integer || value.fract() == 0.0)
     }
 }
 
-/// A value for each parameter of one policy. The default has no parameters.
+/// A value for each parameter of one backend. The default has no parameters.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ParameterValues {
     declared: &'static [Parameter],
@@ -95,7 +125,16 @@ pub struct ParameterValues {
     values: [f64; PARAMETERS_MAX],
 }
 
+// A parameter does not accept NaN.
+impl Eq for ParameterValues {}
+
 impl ParameterValues {
+    /// The values for a backend without parameters. [`Self::get`] returns the default of any parameter.
+    pub const NONE: Self = Self {
+        declared: &[],
+        values: [0.0; PARAMETERS_MAX],
+    };
+
     /// The default of each parameter.
     ///
     /// # Panics
@@ -109,7 +148,29 @@ impl ParameterValues {
         Self { declared, values }
     }
 
-    /// The value of a parameter. If the policy's entry does not declare it, nothing can set it, and this is its default.
+    /// The values that `settings` give the parameters of the backend `name`. The engine has checked the settings, and has
+    /// added the name of a backend to each.
+    #[must_use]
+    pub fn configured(
+        name: &str,
+        declared: &'static [Parameter],
+        settings: &BackendParameters,
+    ) -> Self {
+        let mut values = Self::defaults(declared);
+        for setting in &settings.0 {
+            let backend = setting.backend.as_deref();
+            // A backend of another seam can have the same name, but then its parameters have other names.
+            if backend.is_some_and(|backend| backend.eq_ignore_ascii_case(name))
+                && values.index_of(&setting.name).is_some()
+            {
+                let accepted = values.set(&setting.name, setting.value);
+                debug_assert!(accepted.is_ok(), "{setting} was never checked");
+            }
+        }
+        values
+    }
+
+    /// The value of a parameter. If the backend's entry does not declare it, nothing can set it, and this is its default.
     #[must_use]
     pub fn get(&self, parameter: Parameter) -> f64 {
         match self.index_of(parameter.name) {
@@ -155,14 +216,87 @@ impl ParameterValues {
     }
 }
 
+/// The seams whose backends can have parameters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Seam {
+    /// [`Poller`](crate::poller::Poller).
+    Poller,
+    /// [`Persistence`](crate::persistence::Persistence).
+    Persistence,
+    /// [`Disk`](crate::disk::Disk).
+    Disk,
+    /// [`EvictionPolicy`](crate::eviction::EvictionPolicy).
+    EvictionPolicy,
+    /// [`AckPolicy`](crate::replication::AckPolicy).
+    AckPolicy,
+    /// [`ReplicationLink`](crate::replication::ReplicationLink).
+    Link,
+    /// [`ChangeSink`](crate::cdc::ChangeSink).
+    ChangeSink,
+    /// [`ColdStore`](crate::cold::ColdStore).
+    ColdStore,
+    /// [`Compressor`](crate::compression::Compressor).
+    Compressor,
+}
+
+/// A backend of any seam, with the parameters that it has declared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tunable {
+    /// The trait that it implements.
+    pub seam: Seam,
+    /// The name under which it is registered.
+    pub name: &'static str,
+    /// Its parameters. There may be none.
+    pub parameters: &'static [Parameter],
+}
+
+impl Tunable {
+    /// The parameter called `name`, if the backend has it.
+    #[must_use]
+    pub fn parameter(&self, name: &str) -> Option<&'static Parameter> {
+        let mut parameters = self.parameters.iter();
+        parameters.find(|parameter| parameter.name == name)
+    }
+
+    /// The values that `backend-parameters` gives the backend. See [`ParameterValues::configured`].
+    #[must_use]
+    pub fn values(&self, config: &Config) -> ParameterValues {
+        let settings = &config.process.backend_parameters;
+        ParameterValues::configured(self.name, self.parameters, settings)
+    }
+}
+
+/// The section of `docs/config.md` that lists the parameters of `backends`.
+#[must_use]
+pub fn render_markdown(backends: &[Tunable]) -> String {
+    let mut out = "\n## Parameters of backends\n\n\
+        The directive `backend-parameters` sets these [parameters](backends.md#parameters).\n\n\
+        | parameter | default | range | what it does |\n\
+        | --- | --- | --- | --- |\n"
+        .to_owned();
+    for backend in backends {
+        for parameter in backend.parameters {
+            let Parameter {
+                name,
+                default,
+                help,
+                ..
+            } = parameter;
+            let (backend, range) = (backend.name, parameter.range_text());
+            out += &format!("| `{backend}.{name}` | {default} | {range} | {help} |\n");
+        }
+    }
+    out
+}
+
 /// Why a parameter could not be set.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ParameterError {
-    /// The policy has no parameter of this name.
+    /// The backend has no parameter of this name.
     Unknown {
         /// The name that was given.
         name: String,
-        /// The parameters that the policy has.
+        /// The parameters that the backend has.
         declared: &'static [Parameter],
     },
     /// The value is outside of this parameter's range, or is not a whole number and must be.
@@ -173,21 +307,15 @@ impl fmt::Display for ParameterError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown { name, declared: [] } => {
-                write!(f, "unknown parameter '{name}': the policy has none")
+                write!(f, "unknown parameter '{name}': the backend has none")
             }
             Self::Unknown { name, declared } => {
                 let names: Vec<_> = declared.iter().map(|parameter| parameter.name).collect();
                 let names = names.join(", ");
-                write!(f, "unknown parameter '{name}': the policy has {names}")
+                write!(f, "unknown parameter '{name}': the backend has {names}")
             }
             Self::InvalidValue(parameter) => {
-                let Parameter { name, min, max, .. } = parameter;
-                let kind = if parameter.is_integer {
-                    "an integer"
-                } else {
-                    "a number"
-                };
-                write!(f, "'{name}' must be {kind} from {min} to {max}")
+                write!(f, "'{}' must be {}", parameter.name, parameter.range_text())
             }
         }
     }
@@ -220,7 +348,7 @@ mod tests {
             (
                 "kin",
                 1.0,
-                "unknown parameter 'kin': the policy has segments, share",
+                "unknown parameter 'kin': the backend has segments, share",
             ),
         ];
         for (name, value, message) in cases {
