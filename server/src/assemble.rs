@@ -229,11 +229,7 @@ fn choose_disk(config: &Config, backends: &Backends) -> Result<ChosenDisk> {
     let entry = *entry.expect("the configuration has only registered names");
 
     let dir = Path::new(OsStr::from_bytes(config.process.dir.as_bytes()));
-    (entry.probe)(dir).map_err(|why| {
-        Error::invalid(format!(
-            "Can't use `disk {name}`: {why}. The default, `disk system`, works everywhere"
-        ))
-    })?;
+    (entry.probe)(dir).map_err(|why| Error::invalid(format!("Can't use `disk {name}`: {why}")))?;
     let parameters = entry.tunable().values(config);
     Ok(ChosenDisk { entry, parameters })
 }

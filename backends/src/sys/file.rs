@@ -232,6 +232,29 @@ pub(crate) fn remove_folder(path: &Path) -> Result<(), SystemError> {
     converted("rmdir", fs::remove_dir(path))
 }
 
+/// Reads an extended attribute of 8 bytes. `None` if the file has no such attribute, or cannot be reached.
+#[must_use]
+pub fn number_attribute(path: &Path, name: &str) -> Option<u64> {
+    let mut bytes = [0; 8];
+    let len = rustix::fs::getxattr(path, name, &mut bytes[..]).ok()?;
+    (len == bytes.len()).then(|| u64::from_le_bytes(bytes))
+}
+
+/// Gives a file an extended attribute with `number`, unless it has that attribute already. Returns its value.
+///
+/// # Errors
+/// When the file system has no extended attributes, or no space.
+pub fn ensure_number_attribute(file: &File, name: &str, number: u64) -> std::io::Result<u64> {
+    let mut bytes = number.to_le_bytes();
+    match rustix::fs::fsetxattr(file, name, &bytes, rustix::fs::XattrFlags::CREATE) {
+        Err(rustix::io::Errno::EXIST) => {
+            rustix::fs::fgetxattr(file, name, &mut bytes[..])?;
+        }
+        created => created?,
+    }
+    Ok(u64::from_le_bytes(bytes))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

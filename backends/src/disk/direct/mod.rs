@@ -66,11 +66,23 @@ fn probe(dir: &Path) -> DiskResult<()> {
     let tried = FileRing::<writer::Write>::open(writer::RING_ENTRIES).and_then(|_| {
         File::create(&path).map_err(|error| os_error("open", &error))?;
         let grown = Space::grow(&open_direct(&path)?, 0, None, ALIGNMENT);
-        grown.map_err(|error| os_error("pwrite", &error))
+        grown.map_err(|error| match error.raw_os_error() {
+            Some(libc::EOPNOTSUPP) => {
+                SystemError::unsupported("the file system has no extended attributes")
+            }
+            _ => os_error("pwrite", &error),
+        })
     });
     // The file is missing if the ring has failed.
     drop(fs::remove_file(&path));
-    tried.map(drop).map_err(|cause| error_at(dir, cause))
+
+    match tried {
+        // After a crash on a full disk, no other disk could load the AOF.
+        Err(cause) if ![libc::ENOSPC, libc::EDQUOT].contains(&cause.errno) => {
+            Err(error_at(dir, cause))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The end of a file, where it differs from what the file system says.
@@ -142,7 +154,7 @@ impl Direct {
         let mut tail = lock(&shared);
         if tail.state != State::Written {
             *tail = Tail::default();
-            match layout::find_end(below, file)? {
+            match layout::find_end(below, file, path)? {
                 Some(len) if how == Open::Read => {
                     (tail.state, tail.start) = (State::Untrimmed, len)
                 }

@@ -1,8 +1,10 @@
 //! Crashes of the disk `direct`. The conformance suite checks the rest of its contract.
 
+use super::layout::KEY_ATTRIBUTE;
 use super::*;
 use crate::disk::ChosenDisk;
 use crate::sys::eventfd::Waker;
+use crate::sys::file::{ensure_number_attribute, number_attribute};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use std::time::{Duration, Instant};
@@ -87,6 +89,8 @@ impl Log {
     fn check_recovery(&self, image: &[u8], confirmed: usize) {
         let path = self.folder.path().join("crashed");
         fs::write(&path, image).unwrap();
+        let key = number_attribute(&self.path(), KEY_ATTRIBUTE).unwrap();
+        ensure_number_attribute(&File::open(&path).unwrap(), KEY_ATTRIBUTE, key).unwrap();
 
         let mut disk = new_disk();
         let recovered = contents(&mut *disk, &path);
@@ -163,6 +167,20 @@ fn a_crash_while_the_file_grows_does_not_take_the_old_footer_for_data() {
     let mut image = log.image();
     image[..full.len()].copy_from_slice(&full);
     log.check_recovery(&image, AHEAD - 1);
+}
+
+#[test]
+#[ignore = "needs io_uring and direct I/O"]
+fn data_that_look_like_a_footer_stay_data() {
+    let mut other = Log::new();
+    other.write_durably(b"x");
+    let image = other.image();
+
+    let mut log = Log::new();
+    log.write_durably(b"a\0b");
+    log.write(&image[log.written.len()..]);
+    log.disk.close(log.file);
+    assert!(contents(&mut *new_disk(), &log.path()) == log.written);
 }
 
 #[test]

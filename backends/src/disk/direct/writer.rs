@@ -239,7 +239,7 @@ impl Writer {
         if data.contains(&0) {
             write(
                 space.footer_at,
-                &Footer::of_write(start, data).to_bytes(),
+                &Footer::of_write(start, data).to_bytes(space.key),
                 &[],
             );
         }
