@@ -125,7 +125,10 @@ fn swept_trip_reaches_the_disk_of_the_tutorial() {
     let params = "persistence=remote-always trip-us=20k keys=100 clients=1 seconds=0.05";
     let (_, record) = persistence(folder.path(), params);
     let latencies = values_of(&record, "p50 write latency, us");
-    assert!(matches!(latencies[..], [micros] if micros >= 20_000.0), "{record}");
+    assert!(
+        matches!(latencies[..], [micros] if micros >= 20_000.0),
+        "{record}"
+    );
 }
 
 #[test]

@@ -82,6 +82,9 @@ pub(crate) struct Generator {
     continued: Vec<usize>,
     last_reply: Instant,
     pub(crate) log: ReplyLog,
+    /// Whether an open loop lets other threads run while it waits for replies. The kernel may need this core to complete a write to
+    /// the disk, and would otherwise wait for the end of our time slice.
+    pub(crate) yields: bool,
 }
 
 impl Generator {
@@ -100,6 +103,7 @@ impl Generator {
             continued: Vec::new(),
             last_reply: Instant::now(),
             log: ReplyLog::default(),
+            yields: false,
         })
     }
 
@@ -194,6 +198,8 @@ impl Generator {
             }
             if self.receive_replies(&mut run.outcome, Micros(0))? || has_sent {
                 run.busy += iteration.elapsed();
+            } else if self.yields && !self.is_idle() {
+                std::thread::yield_now();
             }
         }
 

@@ -144,6 +144,15 @@ impl Server {
         }
     }
 
+    /// The total length of the files in a folder of the server.
+    pub(crate) fn bytes_in(&self, folder: &str) -> u64 {
+        let entries = fs::read_dir(self.child.dir().join(folder));
+        let files = entries.into_iter().flatten().flatten();
+        files
+            .filter_map(|file| Some(file.metadata().ok()?.len()))
+            .sum()
+    }
+
     /// Kills the server, and waits until it has ended. Returns the directory with its files.
     pub(crate) fn crash(self) -> TempDir {
         self.child.into_dir()

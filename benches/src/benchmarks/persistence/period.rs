@@ -65,6 +65,23 @@ impl Cost {
         Ok((result, cost))
     }
 
+    /// Like [`Self::of`], for requests whose cost will be scaled. A disk may zero space ahead of the AOF, in steps that are larger
+    /// than a sample. So the space counts when the AOF uses it, and not when it is zeroed.
+    fn of_sample<T>(server: &Server, work: impl FnOnce() -> Result<T>) -> Result<(T, Self)> {
+        let mut client = server.client()?;
+        let mut unused_mb = || {
+            let used = client.info("persistence")?.integer("aof_current_size");
+            let all = server.bytes_in("appendonlydir");
+            anyhow::Ok(megabytes(all.saturating_sub(used.unwrap_or(all))))
+        };
+
+        settle_files(server)?;
+        let unused_before = unused_mb()?;
+        let (result, mut cost) = Self::of(server, work)?;
+        cost.written_mb = (cost.written_mb + unused_before - unused_mb()?).max(0.0);
+        Ok((result, cost))
+    }
+
     fn times(self, factor: f64) -> Self {
         Self {
             cpu_s: self.cpu_s * factor,
@@ -116,6 +133,7 @@ fn measure_sets(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> 
     let keys = scenario.u32_of("keys");
     let mut client = fill_strings(trial, server, keys)?;
     let mut generator = common::set_generator(trial, server.addr)?;
+    generator.yields = true;
     measure_closed_loop(trial, server, &mut generator, row)?;
     if trial.is_first {
         generator.log.start();
@@ -126,8 +144,7 @@ fn measure_sets(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> 
     }
     let save = measure_save(trial, server, 1.0, row)?;
 
-    settle_files(server)?;
-    let (run, sample) = Cost::of(server, || run_at_rate(trial, &mut generator))?;
+    let (run, sample) = Cost::of_sample(server, || run_at_rate(trial, &mut generator))?;
     let outcome = &run.outcome;
     row.total("rounds behind the rate", run.is_saturated().then_some(1.0));
     common::put_replies(row, &outcome.counts);
@@ -208,8 +225,7 @@ fn measure_replay(
     let plan = replay::sample(trial, recording);
     let mut replay = Replay::prepare(recording, server.addr, plan)?;
 
-    settle_files(server)?;
-    let (replayed, sample) = Cost::of(server, || {
+    let (replayed, sample) = Cost::of_sample(server, || {
         let replayed = replay.run()?;
         // The last request comes before the end of the sample, and perhaps before its fsync.
         let length = plan.length().unwrap_or_default();

@@ -224,7 +224,7 @@ fn write_until_failure(
 
     let mut events = vec![(failed_at, "the primary fails")];
     if let Some(promoted) = deployment.promote()? {
-        events.push((Instant::now(), "a replica is promoted"));
+        events.push((Instant::now(), "promotion"));
         let lost = lost_writes(&written, &mut promoted.client()?)?;
         if trial.is_first {
             log = keep_writing(trial, promoted, log, length / 2)?;

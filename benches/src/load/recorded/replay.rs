@@ -28,6 +28,8 @@ const MAX_SLEEP: Duration = Duration::from_millis(5);
 const POLLING: Duration = Duration::from_micros(300);
 /// For the other replies it sleeps, as an application does. Waking a client can be a third of the server's CPU time.
 const POLLED_ONE_IN: u32 = 5;
+/// A reply that takes longer than this is late for another reason than the wakeup, even on a virtual machine.
+const WAKEUP_MAX: Duration = Duration::from_millis(1);
 
 /// In a faithful replay, at most one in this many requests fails, and one in this many keys is missing or left over.
 const TOLERATED_ONE_IN: u64 = 100;
@@ -42,7 +44,7 @@ pub(crate) struct Replayed {
     pub(crate) writes: Latencies,
     /// All requests together, with the elapsed time.
     pub(crate) outcome: Outcome,
-    /// The latest quick read and write whose replies were polled for. They stand in for quick ones that include a wakeup.
+    /// The latest read and write whose replies were polled for, if they came in time. They stand in for those that include a wakeup.
     polled: [Option<Duration>; 2],
     /// The requests that got an error.
     failed: u64,
@@ -63,18 +65,25 @@ impl Replayed {
         }
     }
 
-    /// The latency of a request without the time in which the replay woke up, if it `has_slept`.
-    fn without_wakeup(&mut self, action: Action, latency: Duration, has_slept: bool) -> Duration {
+    /// The latency of the step `index` without the time in which the replay woke up, if it `has_slept`.
+    fn without_wakeup(
+        &mut self,
+        index: usize,
+        action: Action,
+        latency: Duration,
+        has_slept: bool,
+    ) -> Duration {
         let polled = match action {
-            _ if latency >= POLLING => return latency,
             Action::Read => &mut self.polled[0],
             Action::Write => &mut self.polled[1],
             _ => return latency,
         };
-        if has_slept {
-            polled.unwrap_or(latency)
-        } else {
-            *polled.insert(latency)
+        if is_polled(index) {
+            *polled = (!has_slept).then_some(latency);
+        }
+        match *polled {
+            Some(stand_in) if has_slept && latency < WAKEUP_MAX => stand_in,
+            _ => latency,
         }
     }
 
@@ -368,7 +377,7 @@ impl Replay {
             if connection == CONTROL && self.control_error.is_none() {
                 self.control_error.clone_from(&counts.first_error);
             }
-            let latency = replayed.without_wakeup(step.action, now - start, has_slept);
+            let latency = replayed.without_wakeup(index, step.action, now - start, has_slept);
             if matches!(step.action, Action::Read | Action::Write) {
                 self.log.note(now, latency, 1);
             }

@@ -21,7 +21,8 @@ use crate::server::Kind;
 const RIVALS_MAX: usize = 2;
 
 const ABOUT_SCOPES: &str = "When memory is full, an allkeys policy may evict any key, a volatile one only keys with a TTL, \
-    and noeviction none: it refuses writes instead.";
+    and noeviction none: it refuses writes instead. The rest of a name says which key goes first. With lru, it is the one that \
+    was unused the longest. sieve, s3fifo and wtinylfu also favour keys that were read more than once.";
 
 /// `None` for several scenarios or other servers, which need the full tables.
 pub(super) fn screen(section: &Section) -> Option<Screen> {
@@ -171,7 +172,7 @@ fn advice_for_cache(rows: &[Row]) -> Advice {
     match Choice::among(&volatile).filter(|_| !may_have_ttls) {
         Some(safe) => {
             let text = format!(
-                "To keep the {kind} keys, use {} It cannot evict them, because they have no TTL.",
+                "To keep the {kind} keys, use {} Those keys have no TTL, so it cannot evict them.",
                 safe.text()
             );
             advice.recommend(&safe.row.system, text, safe.directives());

@@ -120,16 +120,24 @@ impl Screen {
     }
 }
 
-/// The rows of a section. A variant of Dovetail is named by its settings, without the name of the compared `parameter`:
-/// `io_uring io-uring-multishot=no`.
+/// The rows of a section. A variant of Dovetail is named by its value of the compared `parameter`, and then by the settings
+/// that not all variants share: `io_uring io-uring-multishot=no`.
 fn with_short_names(section: &Section, parameter: &str) -> Vec<Row> {
     let prefix = format!("{parameter}=");
+    let is_variant = |row: &Row| matches!(row.kind, Kind::Dovetail(_));
+    let tells_apart = |setting: &str| {
+        let mut variants = section.rows.iter().filter(|row| is_variant(row));
+        !setting.starts_with(&prefix)
+            && variants.any(|row| !row.settings.iter().any(|own| own == setting))
+    };
+
     let mut rows = section.rows.clone();
-    for row in &mut rows {
-        if matches!(row.kind, Kind::Dovetail(_)) && !row.settings.is_empty() {
-            let settings = row.settings.iter();
-            let values = settings.map(|one| one.strip_prefix(&prefix).unwrap_or(one));
-            row.system = Vec::from_iter(values).join(" ");
+    for row in rows.iter_mut().filter(|row| is_variant(row)) {
+        let settings = row.settings.iter().map(String::as_str);
+        let compared = settings.clone().filter_map(|one| one.strip_prefix(&prefix));
+        let words = Vec::from_iter(compared.chain(settings.filter(|one| tells_apart(one))));
+        if !words.is_empty() {
+            row.system = words.join(" ");
         }
     }
     rows

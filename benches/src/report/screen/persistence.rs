@@ -29,7 +29,7 @@ static COSTS: [Cost; 4] = [
     Cost { heading: "write latency", label: P50, unit: "us", factor: |_| 1.0, negligible: 15.0 },
     Cost { heading: "CPU time", label: CPU, unit: "% of a core", factor: |period| 100.0 / period, negligible: 0.5 },
     Cost { heading: "disk writes", label: WRITTEN, unit: "MB/min", factor: |period| 60.0 / period, negligible: 1.0 },
-    Cost { heading: "restart", label: RESTART, unit: "s", factor: |_| 1e-3, negligible: 0.02 },
+    Cost { heading: "restart", label: RESTART, unit: "s", factor: |_| 1e-3, negligible: 0.5 },
 ];
 
 /// Accepting a larger loss must divide some cost by at least this factor.
@@ -219,6 +219,15 @@ fn advice(section: &Section, rows: &[Row]) -> Advice {
             ),
         );
     }
+    if advice
+        .conclusion
+        .iter()
+        .any(|text| text.contains("direct-"))
+    {
+        let caveat =
+            "The disk direct is experimental. Without it, the figures are those of hybrid.";
+        advice.conclusion.push(caveat.to_owned());
+    }
     advice
 }
 
@@ -295,14 +304,14 @@ fn explanation(rows: &[Row]) -> Vec<String> {
         backends.push("hybrid appends each write to a log that begins with a snapshot.".to_owned());
     }
     if has("aof") || has("hybrid") {
-        backends.push("The log is forced to the disk before each reply (always), once a second (everysec) or never (no).".to_owned());
+        backends.push("The log is forced to the disk before each reply (always), once a second (everysec) or when Linux chooses, after about 30 s (no). A rewrite replaces the log by a shorter one.".to_owned());
     }
     if has("direct") {
-        backends.push("direct is hybrid with a log that bypasses the page cache.".to_owned());
+        backends.push("direct is hybrid with a disk that bypasses the page cache.".to_owned());
     }
 
     let mut columns =
-        "\"Can lose\" is for an emulated power failure, and the latency is a median.".to_owned();
+        "\"Can lose\" is the worst case, checked with an emulated power failure. The latency is a median.".to_owned();
     if rows.iter().any(|row| row.metric(RESTART).is_some()) {
         columns += " The restart loads a log that is halfway to its next rewrite.";
     }
@@ -383,7 +392,7 @@ mod tests {
             (minute, 100.0, 0.0, 5.0, &format!("{safe} If you can lose 60 s, use other: its disk writes are 5.0 MB/min instead of 50 MB/min.")),
             (minute, 10.0, 0.0, 500.0, safe),
             (second, 90.0, 0.0, 50.0, safe),
-            (second, 50.0, 0.9, 50.0, safe),
+            (second, 60.0, 0.9, 50.0, safe),
             (Loss::Nothing, 90.0, 0.3, 50.0, safe),
             (Loss::Nothing, 80.0, 0.0, 50.0, "Use other. It loses no write in a power failure."),
         ];

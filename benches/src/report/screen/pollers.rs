@@ -195,8 +195,14 @@ fn win(best: &str, runner_up: &str, ratios: &[Ratio]) -> String {
         0 => "none".to_owned(),
         some => some.to_string(),
     });
+    let wins = ratios
+        .iter()
+        .filter(|ratio| ratio.verdict() == Verdict::Ahead);
+    let best_ratio = wins.map(|ratio| ratio.estimate).fold(1.0, f64::min);
+    let percent = rounded(100.0 * (1.0 - best_ratio));
     format!(
-        "Use {best}. It beat the runner-up, {runner_up}, under {won} of {} loads, and lost under {lost}.",
+        "Use {best}. It beat the runner-up, {runner_up}, under {won} of {} loads, by up to {percent} %, and lost under {lost}. \
+         Any other difference between the two may be noise.",
         ratios.len()
     )
 }
@@ -452,7 +458,7 @@ mod tests {
             (&[("busy", "ring", 0.9, 0.3, 1.0)], "Use epoll: no other poller was certainly better", "could not tell it from ring"),
             (&[("busy", "ring", 0.99, 0.0, 1.0), ("busy", "select", 1.5, 0.0, 2.9)], "Use epoll, although ring", "select"),
             (&[("busy", "poll", 0.9, 0.0, 3.0), idle, ("idle", "poll", 9.0, 0.0, 3.0)], "Use epoll.", "all 901 connections"),
-            (&[("busy", "poll", 1.5, 0.0, 3.0), idle, ("idle", "poll", 1.0, 0.0, 3.0)], "Use epoll.", "1 of 2 loads, and lost under none"),
+            (&[("busy", "poll", 1.5, 0.0, 3.0), idle, ("idle", "poll", 1.0, 0.0, 3.0)], "Use epoll.", "%, and lost under none"),
             (&[("busy", "ring", 0.8, 0.05, 3.0), idle, ("idle", "ring", 1.25, 0.05, 3.0)], "Use ", "depending on your load"),
         ];
         for (others, start, part) in cases {

@@ -3,9 +3,7 @@
 //! Invariant: a mode counts as safe only if its shard is linearizable. A few failures without a loss prove nothing.
 
 use super::ranking::{Intervals, TOO_FEW_ROUNDS, bars, cost_ratio, is_ahead};
-use super::{
-    Advice, Screen, directives_of, figure, listed, name_cell, rounded, with_short_names, with_unit,
-};
+use super::{Advice, Screen, directives_of, figure, listed, name_cell, rounded, with_short_names};
 use crate::benchmarks::replay::{self, WORKLOAD};
 use crate::benchmarks::replication::ack;
 use crate::benchmarks::replication::modes::{
@@ -23,6 +21,9 @@ const READ: (&str, &str) = ("read (ms)", READ_LATENCY);
 const BUILT_IN_COLUMNS: [(&str, &str); 3] = [WRITE, READ, ("replica lag (ms)", LAG)];
 /// The lag comes from the benchmark's own writes, so a recording has none.
 const RECORDED_COLUMNS: [(&str, &str); 3] = [WRITE, READ, ("average request (ms)", MEAN_LATENCY)];
+
+/// The factor by which the average request must be faster, if that is not certain by itself.
+const NOTABLE_GAIN: f64 = 1.15;
 
 /// When each mode acknowledges a write.
 const MODES: [(&str, &str); 6] = [
@@ -83,7 +84,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     };
     Some(Screen {
         caption: caption(section, scenario),
-        course: "the benchmark's own writes around the failure. The promoted server has no replicas to wait for",
+        course: "the benchmark's own writes around the failure. It promotes a replica at once, without an election, and that server has no replicas to wait for",
         table: table(&rows, &columns),
         explanation: explanation(&rows),
         intervals: Intervals::of(&rows, &advice, &columns),
@@ -115,11 +116,13 @@ fn mean_loss(row: &Row) -> Option<f64> {
     Some(losses.iter().sum::<f64>() / losses.len() as f64)
 }
 
-/// The figure in which `row` is faster than `other`. For a recording, only the mix of its reads and writes counts.
+/// The figure in which `row` is certainly faster than `other`. For a recording, the mix of its reads and writes must gain too.
 fn gain(row: &Row, other: &Row) -> Option<&'static str> {
-    let labels: &[_] = match row.metric(MEAN_LATENCY) {
-        Some(_) => &[MEAN_LATENCY],
-        None => &[LATENCY, READ_LATENCY],
+    // A single stall can spoil the mean of a round, so the medians may supply the certainty.
+    let labels: &[_] = match cost_ratio(other, row, MEAN_LATENCY) {
+        Some(_) if is_ahead(row, other, MEAN_LATENCY) => return Some(MEAN_LATENCY),
+        Some(mix) if mix.estimate < NOTABLE_GAIN => return None,
+        _ => &[LATENCY, READ_LATENCY],
     };
     let loses = labels.iter().any(|label| is_ahead(other, row, label));
     labels
@@ -248,7 +251,8 @@ fn loss(row: &Row) -> String {
         Some(writes) if row.scenario.given(WORKLOAD.name).is_some() => {
             format!("{} ms of writes", rounded(milliseconds(writes)))
         }
-        writes => with_unit(writes, "writes"),
+        Some(..1.5) => "about 1 write".to_owned(),
+        Some(writes) => format!("about {writes:.0} writes"),
     }
 }
 
@@ -337,7 +341,7 @@ mod tests {
     fn conclusion_and_reason_follow_the_figures() {
         #[rustfmt::skip]
         let cases = [
-            (("all", [1.8, 2.0, 1.0, 0.0]), "Use quorum", "a write takes 0.10 ms instead of 2.0, but a failure of the primary loses 2.0 writes"),
+            (("all", [1.8, 2.0, 1.0, 0.0]), "Use quorum", "a write takes 0.10 ms instead of 2.0, but a failure of the primary loses about 2 writes"),
             ((LEASE, [2.0, 2.0, 1.0, 0.0]), "Use quorum", "# For async instead: replication-mode async"),
             ((LEASE, [2.0, 0.1, 1.0, 0.0]), "Use lease", "replication-mode quorum replication-copies 3 quorum-lease-ms 500"),
             ((LEASE, [2.0, 0.1, 1.0, 0.0]), "Use lease", "a read takes 0.10 ms instead of 2.0. It needs clocks"),
@@ -360,6 +364,18 @@ mod tests {
             }
             assert!(text_of(screen, &rows).starts_with(advice));
         }
+    }
+
+    #[test]
+    fn one_stall_does_not_hide_the_gain_of_a_lease() {
+        let mut rows = rows(&[QUORUM, (LEASE, [2.0, 0.1, 1.0, 0.0])]);
+        for lease in [1.3, 1.3, 1.3, 1.3, 1.3, 1.3, 1.3, 2.1] {
+            rows[0].lower_is_better(MEAN_LATENCY, 2.0);
+            rows[1].lower_is_better(MEAN_LATENCY, lease);
+        }
+        let text = text_of(screen, &rows);
+        assert!(text.starts_with("Use lease"), "{text}");
+        assert!(text.contains("a read takes 0.10 ms"), "{text}");
     }
 
     #[test]
