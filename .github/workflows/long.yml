@@ -68,5 +68,4 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install
-      - run: cargo x package static --profile release
-      - run: cargo x containers --existing docker --programs target/release --base docker.io/library/debian:12-slim
+      - run: cargo x containers --existing docker

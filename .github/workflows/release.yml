@@ -91,6 +91,24 @@ jobs:
             target/inventories
           if-no-files-found: error
 
+  image:
+    if: inputs.platform != 'macos-aarch64'
+    needs: plan
+    runs-on: ${{ needs.plan.outputs.runner }}
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: docker build --build-arg PROFILE=dist --tag dovetail .
+      - run: docker run --rm dovetail --version
+      - run: docker save --output image.tar dovetail
+      - uses: actions/upload-artifact@v4
+        with:
+          name: image
+          path: image.tar
+          if-no-files-found: error
+
   wheel:
     needs: plan
     runs-on: ${{ needs.plan.outputs.runner }}
@@ -116,10 +134,10 @@ jobs:
             target/inventories
           if-no-files-found: error
 
-  # macOS skips `programs`. Without `!cancelled()` in their conditions, all later jobs would be skipped too.
+  # macOS skips `programs` and `image`. Without `!cancelled()` in their conditions, all later jobs would be skipped too.
   assemble:
-    if: ${{ !cancelled() && needs.wheel.result == 'success' && (needs.programs.result == 'success' || needs.programs.result == 'skipped') }}
-    needs: [programs, wheel]
+    if: ${{ !cancelled() && needs.wheel.result == 'success' && (inputs.platform == 'macos-aarch64' || (needs.programs.result == 'success' && needs.image.result == 'success')) }}
+    needs: [programs, image, wheel]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
@@ -134,8 +152,6 @@ jobs:
       - run: rustup toolchain install
       # Syft, which writes the SBOMs, comes from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
-      - if: needs.programs.result == 'success'
-        run: cargo x package image
       - run: |
           mkdir -p target/release-artifacts
           mv target/wheels/*.whl target/release-artifacts
@@ -206,7 +222,7 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with:
-          name: release
+          name: image
       # The tag VERSION-PLATFORM has one platform, and the tag VERSION lists all that have been published so far.
       - name: Push the image to GitHub's registry, under the name of the repository
         id: push
@@ -217,7 +233,7 @@ jobs:
           image=ghcr.io/${GITHUB_REPOSITORY,,}
           version=${GITHUB_REF_NAME#v}
           skopeo login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$TOKEN"
-          skopeo copy --all dir:release-artifacts/image "docker://$image:$version-$PLATFORM"
+          skopeo copy docker-archive:image.tar "docker://$image:$version-$PLATFORM"
 
           # Another platform may publish meanwhile, so this repeats until the tags have not changed.
           listed=''

@@ -28,6 +28,8 @@ pub(crate) struct Loaded {
     pub(crate) config: Config,
     /// Absolute path of the configuration file.
     pub(crate) file: Option<PathBuf>,
+    /// That file and the included ones, as they were named.
+    pub(crate) files_read: Vec<PathBuf>,
     /// The directives that a test server has left out of its files.
     pub(crate) dropped: Vec<&'static str>,
 }
@@ -128,9 +130,11 @@ pub(crate) fn load_into(
     }
     // Make `dir` absolute: relative names in later changes refer to it.
     config.process.dir = working_directory().context("cannot find the working directory")?;
+    let paths = source.read.iter().map(|(path, _)| OsStr::from_bytes(path));
     Ok(Loaded {
         config,
         file,
+        files_read: paths.map(PathBuf::from).collect(),
         dropped: source.dropped.unwrap_or_default(),
     })
 }

@@ -17,6 +17,8 @@ pub(crate) enum Invocation {
     Sentinel(Sources),
     /// Run a health check against the server that these arguments would start.
     Check(Question, Box<Self>),
+    /// Print the files of the server that these arguments would start.
+    ListFiles(Box<Self>),
 }
 
 /// The kind of health check: `--check-ready` or `--check-alive`.
@@ -69,6 +71,12 @@ fn parse_args(program: &OsStr, mut args: Vec<OsString>) -> Result<Invocation> {
         args.remove(0);
         let server = parse_args(program, args)?;
         return Ok(Invocation::Check(question, Box::new(server)));
+    }
+
+    if args.first().is_some_and(|arg| arg == "--list-files") {
+        args.remove(0);
+        let server = parse_args(program, args)?;
+        return Ok(Invocation::ListFiles(Box::new(server)));
     }
 
     if matches!(args.as_slice(), [only] if only == "-v" || only == "--version") {

@@ -6,6 +6,7 @@
 //! | `command_line` | the definition of the command lines: options and their help |
 //! | `invocation` | parses the arguments of the server into the task that they ask for |
 //! | `container` | recognizes a container, and finds its server |
+//! | `files` | lists the files that a configuration names |
 //! | `health` | asks a running server how it is |
 //! | `config_file` | reads the configuration from files, standard input and options; rewrites the file |
 //! | `backends` | the registry of backends, in which directives find them by name |
@@ -49,6 +50,7 @@ mod container;
 mod daemon;
 mod error;
 mod event_loop;
+mod files;
 mod health;
 mod host;
 mod in_process;

@@ -6,6 +6,7 @@ use crate::command_line::server::{help, help_on};
 use crate::config_file::{self, Loaded, reason};
 use crate::daemon::Launcher;
 use crate::error::message;
+use crate::files;
 use crate::health;
 use crate::host::StopSource;
 use crate::invocation::{self, Invocation, Sources};
@@ -60,6 +61,7 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
         Invocation::Check(question, server) => {
             health::check(question, *server, &backends).map(|()| ExitCode::SUCCESS)
         }
+        Invocation::ListFiles(server) => print(&files::list(&server, &backends)?),
         Invocation::Server(mut sources) => {
             let test = TestProcess::prepare(&mut sources, Kind::Server)?;
             let loaded = config_file::load(&sources, &backends)?;
@@ -165,6 +167,7 @@ fn prepare(loaded: Loaded, test: Option<Arc<Launch>>) -> Result<(Settings, Launc
         config,
         file,
         dropped,
+        ..
     } = loaded;
     let mut log = Log::open(&config).map_err(|error| {
         let name = &config.logging.logfile;

@@ -1,9 +1,13 @@
 """The ways in which people start the image."""
 
+import os
+from pathlib import Path
+
 import pytest
+import redis
 
 from compose import Project, Service
-from support import CommandFailed, wait_for
+from support import PEER_IMAGE, CommandFailed, wait_for
 
 # The health check has to find the port among arguments that the server hides because of the password.
 OPTIONS = "--port 7000 --requirepass sesame"
@@ -18,6 +22,9 @@ STARTS: dict[str, Service] = {
     "logfile": {"command": f"{OPTIONS} --logfile /dev/stdout"},
     "init": {"init": True, "command": OPTIONS},
     "read-only": {"read_only": True, "command": OPTIONS},
+    "terminal": {"tty": True, "command": f"{OPTIONS} --logfile /dev/stdout"},
+    "pipe": {"command": ["bash", "-c", "exec redis-server <(cat /etc/my.conf)"], "volumes": ["./my.conf:/etc/my.conf:ro"]},
+    "relative-file": {"command": ["sh", "-c", "cd /etc && exec redis-server my.conf --dir /data"], "volumes": ["./my.conf:/etc/my.conf:ro"]},
     "user": {"user": "1234", "read_only": True, "cap_drop": ["ALL"], "command": OPTIONS},
 }
 
@@ -38,15 +45,134 @@ def test_defaults_user_and_health_check_hold(project: Project, start: str) -> No
     container.execute("dovetail-check", "/data/dump.rdb")
 
 
-def test_host_folder_goes_to_the_server_but_not_what_its_links_name(project: Project) -> None:
+@pytest.mark.parametrize("start", ["valkey-server", "--save 60 1", ["sh", "-c", "valkey-server"]], ids=str)
+def test_extra_flags_of_valkey_apply(project: Project, start: str | list[str]) -> None:
+    container = project.start(command=start, environment={"VALKEY_EXTRA_FLAGS": "--port 7000  --requirepass s*"})
+    client = container.client(port=7000, password="s*")
+    container.wait_until_healthy()
+
+    assert "NOAUTH" in container.execute("valkey-cli", "-p", "7000", "ping")
+    assert client.config_get("requirepass") == {"requirepass": "s*"}
+
+
+def owner_and_mode(path: Path) -> tuple[int, int, int]:
+    status = path.lstat()
+    return status.st_uid, status.st_gid, status.st_mode
+
+
+def test_shared_folder_keeps_the_files_of_another_service(project: Project) -> None:
+    options = "--dbfilename cache.db --appendonly yes --appenddirname log"
+    volumes = ["./shared:/data"]
+    peer = project.start(image=PEER_IMAGE, command=["sh", "-c", f"redis-server {options}"], volumes=volumes).client()
+    peer.set("visits", 1)
+    peer.save()
+
+    folder = project.folder / "shared"
+    others = [folder / "history", folder / "history/orders", folder / "other.rdb"]
+    others[0].mkdir()
+    for path in others:
+        path.touch()
+        os.chown(path, 1234, 1234)
+    before = [owner_and_mode(path) for path in others]
+
+    client = project.start(command=options, volumes=volumes).client()
+    assert client.incr("visits") == 2
+    client.save()
+    assert [owner_and_mode(path) for path in others] == before
+    assert folder.stat().st_uid == 0
+
+
+def test_host_folder_goes_to_the_server(project: Project) -> None:
+    project.start(volumes=["./redis:/data"]).client().save()
+    assert (project.folder / "redis").stat().st_uid == 999
+
+
+def test_files_outside_the_data_folder_keep_their_owner(project: Project) -> None:
     folder = project.folder / "redis"
     folder.mkdir()
-    (folder / "link").symlink_to("/etc/passwd")
+    (folder / "nodes.conf").symlink_to("/etc/passwd")
+
+    container = project.start(command="--appenddirname certs --dir /etc/ssl --save ''", volumes=["./redis:/data"])
+    container.client()
+    assert container.execute("stat", "--format=%U", "/etc/ssl", "/etc/ssl/certs").split() == ["root", "root"]
 
     container = project.start(volumes=["./redis:/data"])
     container.client().save()
-    assert (folder / "dump.rdb").stat().st_uid == 999
     assert container.execute("stat", "--format=%U", "/etc/passwd") == "root"
+
+
+def test_subfolders_open_and_readable_files_keep_their_owner(project: Project) -> None:
+    folder = project.folder / "redis"
+    for name in ["db", "logs", "run"]:
+        (folder / name).mkdir(parents=True)
+    (folder / "redis.conf").write_text("include /data/secret.conf\ndir db\nlogfile /data/logs/log\nunixsocket /data/run/socket\n")
+    (folder / "secret.conf").write_text("requirepass sesame\n")
+    (folder / "secret.conf").chmod(0o600)
+    folder.chmod(0o750)
+
+    project.start(command="/data/redis.conf", volumes=["./redis:/data"]).client(password="sesame").save()
+    assert (folder / "redis.conf").stat().st_uid == 0
+
+
+def test_volume_of_root_is_taken_over_with_few_capabilities(project: Project) -> None:
+    service: Service = {"command": "--appendonly yes", "volumes": ["./redis:/data"]}
+    project.start(**service, environment={"SKIP_DROP_PRIVS": "1"}).client().set("visits", 1)
+    assert project.start(**service, cap_drop=["ALL"], cap_add=["CHOWN", "SETUID", "SETGID"]).client().incr("visits") == 2
+
+
+def test_user_may_be_named_valkey(project: Project) -> None:
+    container = project.start(user="valkey")
+    assert container.user_of(container.client()) == 999
+
+
+@pytest.mark.parametrize("mount", ["ro", "rw"])
+def test_private_configuration_is_read_and_left_as_it_is(project: Project, mount: str) -> None:
+    file = project.folder / "my.conf"
+    file.write_text("port 7000\nrequirepass sesame\n")
+    file.chmod(0o600)
+    os.chown(file, 1234, 1234)
+    before = owner_and_mode(file)
+
+    container = project.start(command="redis-server /etc/my.conf", volumes=[f"./my.conf:/etc/my.conf:{mount}"], read_only=True)
+    client = container.client(port=7000, password="sesame")
+    container.wait_until_healthy()
+    assert container.user_of(client) == 999
+    assert owner_and_mode(file) == before
+    with pytest.raises(redis.ResponseError, match="Permission denied"):
+        client.config_rewrite()
+
+
+def test_configuration_in_the_data_folder_can_be_rewritten(project: Project) -> None:
+    file = project.folder / "redis/redis.conf"
+    file.parent.mkdir()
+    file.write_text("maxclients 100\n")
+    file.chmod(0o600)
+
+    client = project.start(command="redis-server redis.conf", volumes=["./redis:/data"]).client()
+    client.config_set("maxclients", 200)
+    client.config_rewrite()
+    assert "maxclients 200" in file.read_text()
+
+
+def test_health_check_can_use_nc(project: Project) -> None:
+    project.start(healthcheck={"test": "nc -z localhost 6379"}).wait_until_healthy()
+
+
+@pytest.mark.parametrize("name", ["redis", "valkey"])
+def test_start_script_can_repair_the_aof(project: Project, name: str) -> None:
+    volumes = ["./redis:/data"]
+    client = project.start(command="--appendonly yes", volumes=volumes).client()
+    client.set("visits", 1)
+    client.save()
+    project.compose("stop")
+    (log,) = (project.folder / "redis/appendonlydir").glob("*.incr.aof")
+    log.write_bytes(log.read_bytes() + b"*3\r\n$3\r\nSET\r\n")
+
+    script = (
+        f"{name}-check-rdb dump.rdb && echo y | {name}-check-aof --fix appendonlydir/appendonly.aof.manifest"
+        f" && exec {name}-server --appendonly yes --aof-load-truncated no"
+    )
+    assert project.start(command=["sh", "-c", script], volumes=volumes).client().incr("visits") == 2
 
 
 def test_new_volume_as_working_directory_goes_to_the_server(project: Project) -> None:
@@ -69,12 +195,13 @@ def test_unwritable_folder_stops_only_a_server_that_is_to_save(project: Project,
     project.start(**UNWRITABLE[cause], command=["--save", ""]).wait_until_healthy()
 
 
-def test_server_stays_root_only_on_request(project: Project) -> None:
-    assert project.start(cap_drop=["ALL"]).wait_for_exit() == 1
-    assert "--user 999:999" in project.logs()
-
-    container = project.start(cap_drop=["ALL"], environment={"SKIP_DROP_PRIVS": "1"})
-    assert container.user_of(container.client()) == 0
+@pytest.mark.parametrize("cause", [{"cap_drop": ["ALL"]}, {"environment": {"SKIP_DROP_PRIVS": "1"}}], ids=["no-capabilities", "request"])
+def test_server_stays_root_as_in_the_image_of_redis(project: Project, cause: Service) -> None:
+    container = project.start(**cause)
+    client = container.client()
+    container.wait_until_healthy()
+    assert container.user_of(client) == 0
+    client.save()
 
 
 def test_replica_without_data_is_alive_but_not_ready(project: Project) -> None:

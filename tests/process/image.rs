@@ -242,7 +242,34 @@ fn the_log_warns_of_a_server_that_anyone_can_use(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+fn only_the_files_of_the_configuration_are_listed(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let folder = TempDir::new()?;
+    let dir = fs::canonicalize(folder.path())?;
+    let file = dir.join("my.conf");
+    let directives = format!("dir {}\ndbfilename 'my data.db'\n", dir.display());
+    fs::write(&file, directives)?;
+
+    let list = |options: &[&str]| -> Result<String> {
+        let mut command = Command::new(&setup.program);
+        let output = command.arg("--list-files").arg(&file).args(options);
+        let text = String::from_utf8(output.output()?.stdout)?;
+        Ok(text.replace(&format!("{}/", dir.display()), ""))
+    };
+    let text = list(&["--tls-key-file", "other.key"])?;
+    ensure!(text.starts_with("write my data.db\n"), "{text}");
+    ensure!(text.ends_with("read my.conf\n"), "{text}");
+    ensure!(!text.contains("history") && !text.contains("tiered"));
+
+    let text = list(&["--appendonly yes", "--history-retention 1d 1gb"])?;
+    ensure!(text.contains("write history\n"), "{text}");
+    Ok(())
+}
+
 one_poller!(
+    only_the_files_of_the_configuration_are_listed,
     limits_set_no_maxmemory_and_add_nothing_to_the_file,
     the_log_warns_of_a_server_that_anyone_can_use,
     secrets_leave_the_command_line_of_a_container,

@@ -10,6 +10,7 @@ mod advised_applications;
 mod arm64;
 mod audit;
 mod book;
+mod chart;
 mod client_suites;
 mod compressed;
 mod containers;
@@ -92,7 +93,7 @@ enum Task {
         #[arg(long, conflicts_with_all = ["programs", "kafka", "guides"])]
         clients: bool,
     },
-    /// Build the static programs, the Debian package or the image, in target/release-artifacts.
+    /// Build the static programs or the Debian package, in target/release-artifacts.
     Package(package::PackageArgs),
     /// The steps of a release that build nothing. See docs/releasing.md.
     #[command(subcommand)]
@@ -123,11 +124,10 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         options: Vec<String>,
     },
-    /// Test the image on Docker, and the Helm chart on Kubernetes. This compiles nothing: without options, it tests the
-    /// programs in target/ci.
+    /// Test the image on Docker, and the Helm chart on Kubernetes. Without `--image`, Docker first builds the Dockerfile.
     #[command(disable_help_flag = true)]
     Containers {
-        /// The options of tests/containers/run.py, such as `--programs FOLDER -k FILTER`.
+        /// The options of tests/containers/run.py, such as `--keep -k FILTER`.
         #[arg(allow_hyphen_values = true)]
         options: Vec<String>,
     },

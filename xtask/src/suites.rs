@@ -689,7 +689,7 @@ pub(crate) const SUITES: &[Suite] = &[
     suite(
         "package",
         "can it be installed where there is no Rust, and does it start there?",
-        one!(Xtask, "package static deb image --check --local-base --profile release"),
+        one!(Xtask, "package static deb --check --profile release"),
     )
     .long(),
     suite(
@@ -697,7 +697,6 @@ pub(crate) const SUITES: &[Suite] = &[
         "does the image replace Redis's on Docker, and does the Helm chart work on Kubernetes?",
         one!(XtaskAsDebianRoot, "containers"),
     )
-    .needs(&["build"])
     .long(),
     suite(
         "arm64",

@@ -53,6 +53,7 @@ dovetail-server [FILE] [--DIRECTIVE VALUE...]... [-]
        dovetail-server FILE --sentinel
        dovetail-server --test-server [FILE] [--sentinel] [--DIRECTIVE VALUE...]...
        dovetail-server --check-ready | --check-alive [FILE] [--DIRECTIVE VALUE...]...
+       dovetail-server --list-files [FILE] [--DIRECTIVE VALUE...]...
        dovetail-server --version | --help [DIRECTIVE]";
 
 const MORE: &str = "\
@@ -166,6 +167,10 @@ fn command_with(config: &Config, left_out: &[LeftOut]) -> Command {
         .arg(flag(
             "check-alive",
             "Like --check-ready, but also succeed if the server is still loading its data",
+        ))
+        .arg(flag(
+            "list-files",
+            "Print the files and folders that the configuration names, each behind the word `read` or `write`, and exit",
         ))
         .arg(flag("version", "Print the version and exit").short('v'))
         .arg(flag("help", "Print this help, or that of the directive that follows, and exit").short('h'))

@@ -30,7 +30,7 @@ fn name(target: Target) -> String {
     format!("dovetail-{VERSION}-linux-{}", target.processor())
 }
 
-pub(super) fn path(workspace: &Workspace, target: Target) -> Result<PathBuf> {
+fn path(workspace: &Workspace, target: Target) -> Result<PathBuf> {
     Ok(artifacts(workspace)?.join(format!("{}.tar.gz", name(target))))
 }
 
@@ -65,7 +65,7 @@ pub(super) fn build(workspace: &Workspace, build: &Build) -> Result<()> {
 }
 
 /// Replaces `folder` by the contents of the archive, and verifies their checksums.
-pub(super) fn unpack(workspace: &Workspace, target: Target, folder: &Path) -> Result<()> {
+fn unpack(workspace: &Workspace, target: Target, folder: &Path) -> Result<()> {
     start_afresh(folder)?;
     let mut tar = program("tar", "--extract --strip-components=1 --file");
     output_of(tar.arg(path(workspace, target)?).current_dir(folder))?;

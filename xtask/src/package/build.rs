@@ -41,7 +41,7 @@ impl Target {
         }
     }
 
-    /// The name of the processor for Debian and container images.
+    /// The name of the processor for Debian.
     pub(super) fn architecture(self) -> &'static str {
         match self {
             Self::Amd64 => "amd64",

@@ -1,13 +1,11 @@
 //! `cargo x package`: builds the files of a release, in `target/release-artifacts`.
 //!
 //! Shape: each kind of artifact has a module that builds and checks it. A [`Build`] compiles the programs, also for
-//! another processor. The image compiles nothing: it is assembled from the archives of the static programs.
+//! another processor. The Dockerfile runs `cargo x package static` in its build stage.
 
 mod archive;
 mod build;
-mod chart;
 mod debian;
-mod image;
 mod linked;
 pub(crate) mod notices;
 pub(crate) mod sbom;
@@ -45,17 +43,13 @@ pub(crate) struct PackageArgs {
     /// What to build.
     #[arg(default_values = ["static", "deb"])]
     kinds: Vec<Kind>,
-    /// The system that `static` and `deb` are for; by default this one. Cross-compiling needs Debian.
+    /// The system to build for; by default this one. Cross-compiling needs Debian.
     #[arg(long)]
     target: Option<Target>,
-    /// The cargo profile for `static` and `deb`: `dist` is what is shipped.
+    /// The cargo profile: `dist` is what is shipped.
     #[arg(long, default_value = "dist")]
     profile: String,
-    /// Make the base of `image` with debootstrap, instead of pulling it from a registry. This needs root, and builds the
-    /// image only for this processor.
-    #[arg(long, conflicts_with = "target")]
-    local_base: bool,
-    /// Also test the results. For `deb` (about 500 MB) and `image`, this needs root.
+    /// Also test the results. For `deb`, this needs root and about 500 MB.
     #[arg(long)]
     check: bool,
 }
@@ -66,22 +60,19 @@ enum Kind {
     Static,
     /// The Debian package.
     Deb,
-    /// One container image for all processors whose archive has been built.
-    Image,
 }
 
 pub(crate) fn run(workspace: &Workspace, args: &PackageArgs) -> Result<()> {
     let wants = |kind| args.kinds.contains(&kind);
     let build = Build::new(args.target, &args.profile)?;
     if args.check {
-        let needs_root = wants(Kind::Deb) || wants(Kind::Image);
         ensure!(
             build.is_native(),
             "--check cannot run the programs of another processor"
         );
         ensure!(
-            !needs_root || is_root()?,
-            "checking the Debian package or the image needs root"
+            !wants(Kind::Deb) || is_root()?,
+            "checking the Debian package needs root"
         );
     }
 
@@ -95,13 +86,6 @@ pub(crate) fn run(workspace: &Workspace, args: &PackageArgs) -> Result<()> {
         let package = debian::build(workspace, &build)?;
         if args.check {
             debian::check(workspace, &package)?;
-        }
-    }
-    if wants(Kind::Image) {
-        image::build(workspace, args.local_base)?;
-        if args.check {
-            image::check()?;
-            chart::check(workspace)?;
         }
     }
     Ok(())

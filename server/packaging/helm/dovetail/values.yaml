@@ -1,4 +1,4 @@
-# Your copy of the image that `cargo x package static image` builds: no public registry has it.
+# Your copy of the image that `docker build` builds: no public registry has it.
 # `tag` is the version of the chart's application by default.
 image:
   repository: dovetail

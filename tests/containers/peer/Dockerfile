@@ -1,5 +1,5 @@
 # A stand-in for Redis's official image, which leaves a volume as that image does.
-ARG BASE
+ARG BASE=debian:12-slim
 FROM $BASE
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends redis-tools \

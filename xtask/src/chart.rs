@@ -42,7 +42,7 @@ const REFUSED: &[&str] = &[
 ];
 
 /// Renders the chart with and without its options.
-pub(super) fn check(workspace: &Workspace) -> Result<()> {
+pub(crate) fn check(workspace: &Workspace) -> Result<()> {
     let folder = workspace.target.join("tools/helm");
     let helm = folder.join("layer/helm/helm");
     if !helm.is_file() {
