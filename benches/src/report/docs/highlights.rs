@@ -1,4 +1,4 @@
-//! The few results of the published run that the README shows.
+//! The few results of the published run that open the page of results.
 
 use anyhow::{Context as _, Result};
 

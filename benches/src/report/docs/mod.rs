@@ -27,8 +27,7 @@ use crate::measure::Machine;
 use crate::record::{Record, distinct};
 
 /// The documents that have markers for generated tables.
-const DOCUMENTS: [&str; 6] = [
-    "README.md",
+const DOCUMENTS: [&str; 5] = [
     "docs/notes.md",
     "docs/results.md",
     "docs/benchmarks/replication.md",
