@@ -41,7 +41,9 @@ def build_and_test(options: argparse.Namespace, for_pytest: list[str], enter: li
         build(enter, PEER_IMAGE, HERE / "peer", bases)
     if not options.image:
         build(enter, IMAGE, ROOT, bases)
-    return subprocess.call([*enter, sys.executable, "-B", "-m", "pytest", f"--image={options.image or IMAGE}", *for_pytest], cwd=HERE)
+    return subprocess.call(
+        [*enter, sys.executable, "-B", "-m", "pytest", f"--image={options.image or IMAGE}", *for_pytest], cwd=HERE
+    )
 
 
 def main() -> int:

@@ -24,7 +24,10 @@ STARTS: dict[str, Service] = {
     "read-only": {"read_only": True, "command": OPTIONS},
     "terminal": {"tty": True, "command": f"{OPTIONS} --logfile /dev/stdout"},
     "pipe": {"command": ["bash", "-c", "exec redis-server <(cat /etc/my.conf)"], "volumes": ["./my.conf:/etc/my.conf:ro"]},
-    "relative-file": {"command": ["sh", "-c", "cd /etc && exec redis-server my.conf --dir /data"], "volumes": ["./my.conf:/etc/my.conf:ro"]},
+    "relative-file": {
+        "command": ["sh", "-c", "cd /etc && exec redis-server my.conf --dir /data"],
+        "volumes": ["./my.conf:/etc/my.conf:ro"],
+    },
     "user": {"user": "1234", "read_only": True, "cap_drop": ["ALL"], "command": OPTIONS},
 }
 
@@ -195,7 +198,9 @@ def test_unwritable_folder_stops_only_a_server_that_is_to_save(project: Project,
     project.start(**UNWRITABLE[cause], command=["--save", ""]).wait_until_healthy()
 
 
-@pytest.mark.parametrize("cause", [{"cap_drop": ["ALL"]}, {"environment": {"SKIP_DROP_PRIVS": "1"}}], ids=["no-capabilities", "request"])
+@pytest.mark.parametrize(
+    "cause", [{"cap_drop": ["ALL"]}, {"environment": {"SKIP_DROP_PRIVS": "1"}}], ids=["no-capabilities", "request"]
+)
 def test_server_stays_root_as_in_the_image_of_redis(project: Project, cause: Service) -> None:
     container = project.start(**cause)
     client = container.client()
