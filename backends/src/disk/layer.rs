@@ -105,6 +105,11 @@ pub trait Layer: fmt::Debug + Send + 'static {
         below.defer_writes(file, is_allowed)
     }
 
+    /// See [`Disk::buffer_memory`].
+    fn buffer_memory(&self, below: &dyn Disk) -> usize {
+        below.buffer_memory()
+    }
+
     /// See [`Disk::start_sync`].
     fn start_sync(&mut self, below: &mut dyn Disk, file: FileId, what: Sync) {
         below.start_sync(file, what);
@@ -166,6 +171,10 @@ impl<L: Layer> Disk for Layered<L> {
 
     fn defer_writes(&mut self, file: FileId, is_allowed: bool) -> DiskResult<()> {
         self.layer.defer_writes(&mut *self.below, file, is_allowed)
+    }
+
+    fn buffer_memory(&self) -> usize {
+        self.layer.buffer_memory(&*self.below)
     }
 
     fn start_sync(&mut self, file: FileId, what: Sync) {

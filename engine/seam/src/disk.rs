@@ -217,6 +217,11 @@ pub trait Disk: fmt::Debug {
     fn defer_writes(&mut self, _file: FileId, _is_allowed: bool) -> DiskResult<()> {
         Ok(())
     }
+
+    /// The bytes of memory that this handle holds for deferred writes. They do not count towards `maxmemory`.
+    fn buffer_memory(&self) -> usize {
+        0
+    }
     /// Starts a sync in the background. Each file has one running sync at a time: requests that come
     /// meanwhile are combined into one further sync.
     fn start_sync(&mut self, file: FileId, what: Sync);

@@ -353,6 +353,11 @@ impl Layer for Direct {
         self.trim(below, file)
     }
 
+    fn buffer_memory(&self, below: &dyn Disk) -> usize {
+        let writers = self.files.values().filter_map(|open| open.writer.as_ref());
+        below.buffer_memory() + writers.map(Writer::memory).sum::<usize>()
+    }
+
     fn start_sync(&mut self, below: &mut dyn Disk, file: FileId, what: Sync) {
         let earlier = self.finished_syncs.len();
         if let Some(open) = self.files.get_mut(&file)

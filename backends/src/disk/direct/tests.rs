@@ -185,6 +185,17 @@ fn data_that_look_like_a_footer_stay_data() {
 
 #[test]
 #[ignore = "needs io_uring and direct I/O"]
+fn buffers_are_reported_until_the_file_is_trimmed() {
+    let mut log = Log::new();
+    log.write(&[b'x'; AHEAD]);
+    assert!(log.disk.buffer_memory() >= AHEAD);
+
+    log.disk.sync(log.file, Sync::All).unwrap();
+    assert_eq!(log.disk.buffer_memory(), 0);
+}
+
+#[test]
+#[ignore = "needs io_uring and direct I/O"]
 fn other_handles_read_deferred_bytes_but_cannot_change_the_file() {
     let mut log = Log::new();
     let mut other = log.disk.new_handle();

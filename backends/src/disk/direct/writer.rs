@@ -45,6 +45,8 @@ enum Step {
         /// The deferred bytes that become durable.
         len: usize,
         unfinished: usize,
+        /// The size of the buffers of the unfinished writes.
+        memory: usize,
         result: Result<(), SystemError>,
     },
 }
@@ -92,6 +94,17 @@ impl Writer {
             syncs: VecDeque::new(),
             spare_buffers: Vec::new(),
         })
+    }
+
+    /// The bytes of the tail, of the buffers, and of the zeros on their way to the device.
+    pub(super) fn memory(&self) -> usize {
+        let in_step = match self.step {
+            Step::Idle => 0,
+            Step::Growing(_) => self.ahead,
+            Step::Writing { memory, .. } => memory,
+        };
+        let spare = self.spare_buffers.iter().map(|buffer| buffer.len());
+        lock(&self.tail).bytes.capacity() + in_step + spare.sum::<usize>()
     }
 
     /// Asks for all bytes so far to become durable.
@@ -170,10 +183,12 @@ impl Writer {
             Step::Writing {
                 len,
                 unfinished,
+                memory,
                 result,
             } => {
                 while *unfinished > 0 {
                     let (write, written) = self.ring.pop()?;
+                    *memory -= write.buffer.len();
                     self.spare_buffers.push(write.buffer);
                     *result = result.and(written);
                     *unfinished -= 1;
@@ -220,9 +235,10 @@ impl Writer {
 
         let len = tail.bytes.len().min(space.room(start)).min(WRITE_BYTES_MAX);
         let data = &tail.bytes.make_contiguous()[..len];
-        let mut unfinished = 0;
+        let (mut unfinished, mut memory) = (0, 0);
         let mut write = |at: u64, first: &[u8], second: &[u8]| {
             let (buffer, len) = fill(self.spare_buffers.pop(), first, second, space.sector);
+            memory += buffer.len();
             let file = Arc::clone(&self.file);
             let pushed = self.ring.push(Write {
                 file,
@@ -246,6 +262,7 @@ impl Writer {
         Step::Writing {
             len,
             unfinished,
+            memory,
             result: Ok(()),
         }
     }

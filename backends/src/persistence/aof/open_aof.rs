@@ -101,6 +101,8 @@ pub(super) struct OpenAof {
     now: Now,
     /// The disk handle through which the current incremental file is open.
     files: Files,
+    /// The memory that this handle has reported last. Asking it during a job would wait for that job.
+    disk_memory: usize,
     writer: Writer,
     syncs: Syncs,
     listing: Listing,
@@ -177,6 +179,7 @@ impl OpenAof {
             is_removal_due: false,
             backlog_bytes: None,
             is_trim_due: false,
+            disk_memory: 0,
             syncs: Syncs::new(offset),
             writer: Writer::new(opened.files.clone(), opened.increment, offset),
             files: opened.files,
@@ -207,6 +210,9 @@ impl OpenAof {
     /// Continues writes, syncs and jobs, and reports how far the AOF has come.
     pub(super) fn advance(&mut self, now: Now) -> Progress {
         self.work(now);
+        if !self.is_rotating && !self.writer.has_job() {
+            self.disk_memory = self.files.disk().buffer_memory();
+        }
         let is_always = self.settings.fsync == Fsync::Always;
         let slowest_sync = self.syncs.take_slowest();
 
@@ -238,7 +244,7 @@ impl OpenAof {
             .rotations
             .iter()
             .map(|rotation| rotation.records.capacity());
-        progress.buffer_memory += waiting.sum::<usize>();
+        progress.buffer_memory += waiting.sum::<usize>() + self.disk_memory;
         progress.pending_syncs = u32::from(self.syncs.is_running());
         progress.slowest_sync = if is_always { slowest_sync } else { Micros(0) };
         progress
