@@ -55,7 +55,7 @@ impl Layer for Remote {
             let (trip, sender) = (self.trip, self.sender.clone());
             below.start_job(Box::new(move || {
                 thread::sleep(trip);
-                // Nobody waits for the result if the handle was dropped.
+                // Sending fails only if the handle was dropped, and then it needs no result.
                 let _ignored = sender.send(sync);
             }));
         }

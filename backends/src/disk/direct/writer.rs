@@ -227,7 +227,7 @@ impl Writer {
             let (sender, receiver) = mpsc::channel();
             self.jobs.start_job(Box::new(move || {
                 let grown = Space::grow(&file, start, old_footer, ahead);
-                // Nobody waits for the result if the disk was dropped.
+                // Sending fails only if the writer was dropped, and then it needs no result.
                 drop(sender.send(grown.map_err(|error| os_error("pwrite", &error))));
             }));
             return Step::Growing(receiver);
