@@ -47,6 +47,18 @@ fn await_entry(folder: &Path, part: &str) -> Result<PathBuf> {
     })
 }
 
+/// Waits until the process `pid` has a file open whose path contains `part`, or did before its removal. Returns its mode.
+fn await_mode_of_open_file(pid: u32, part: &str) -> Result<u32> {
+    let has_part = |link: &PathBuf| {
+        fs::read_link(link).is_ok_and(|target| target.to_string_lossy().contains(part))
+    };
+    until(part, || {
+        let entries = fs::read_dir(format!("/proc/{pid}/fd"))?.flatten();
+        let mut links = entries.map(|entry| entry.path()).filter(has_part);
+        Ok(links.find_map(|link| mode_of(&link).ok()))
+    })
+}
+
 /// A directory with an AOF that only the mode of its folder protects.
 fn with_private_aof() -> Result<TempDir> {
     const SET: &[u8] = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
@@ -65,15 +77,21 @@ fn the_files_of_a_full_resync_are_private_on_both_sides(setup: &Setup) -> Result
     // A server puts no transfer file on a tmpfs, which the temporary directory may be.
     let on_disk = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")))?;
     let (primary, replica) = (start_in_dir(&launch, on_disk)?, launch.start()?);
-    // The snapshot is written from its first key on, but takes longer than this test may wait.
     let mut client = primary.client()?;
     client.expect("DEBUG POPULATE 80 key 300000", "+OK\r\n")?;
+
+    // The primary needs a file only for a receiver that does not keep up, and keeps it open for that one.
+    let mut stalled = primary.client()?;
+    stalled.expect("REPLCONF capa eof", "+OK\r\n")?;
+    stalled.send_raw(b"SYNC\r\n")?;
+    let mode = await_mode_of_open_file(primary.pid(), "temp-")?;
+    ensure!(mode == 0o600, "the primary's file has {mode:o}");
+
+    // The snapshot is sent from its first key on, but takes longer than this test may wait.
     client.expect("CONFIG SET rdb-key-save-delay 1000000", "+OK\r\n")?;
     // An empty replica would load the snapshot without a file.
     replica.client()?.expect("SET old data", "+OK\r\n")?;
     replicate_from(&replica, primary.port())?;
-
-    ensure_mode(&await_entry(primary.dir(), "temp-")?, 0o600)?;
     ensure_mode(&await_entry(replica.dir(), "temp-")?, 0o600)
 }
 

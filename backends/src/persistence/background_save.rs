@@ -4,11 +4,13 @@
 //! the writer with the result.
 
 use super::jobs::Jobs;
+use bytes::Bytes;
 use dovetail_seam::disk::{Disk, DiskResult};
 use dovetail_seam::persistence::Save;
 use dovetail_seam::save_file::{BackgroundSave, Packer, Part, RawData, SaveFile};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::{mem, ptr};
 
 /// The file of a save, with the state that a background job needs to write to it.
 #[derive(Debug)]
@@ -18,18 +20,16 @@ struct FileWriter {
     /// The open temporary file. `None` before the first write and after the last one.
     file: Option<SaveFile>,
     packer: Box<dyn Packer>,
+    /// The result of [`Self::pack`], until it is taken.
+    packed: Vec<Bytes>,
     is_cancelled: Arc<AtomicBool>,
 }
 
 impl FileWriter {
-    /// Compresses `raw` and appends it to the file, which the first call creates. The last part, or an
-    /// error, completes or removes the file.
+    /// Compresses `raw` and appends it to the file. The last part, or an error, completes or removes the file.
     fn write(&mut self, raw: RawData, part: Part) -> DiskResult<()> {
+        let mut file = self.take_file()?;
         let disk = &mut *self.disk;
-        let mut file = match self.file.take() {
-            Some(file) => file,
-            None => SaveFile::create(disk, &self.save)?,
-        };
 
         // Tell the packer which strings in these pieces it may compress.
         self.packer.announce(&raw.long_texts);
@@ -46,14 +46,71 @@ impl FileWriter {
             written = file.write(disk, self.packer.pack(&piece));
         }
 
-        // `Part::Some` means that more data follow, so the file stays open.
+        if part == Part::Last {
+            written = written.and_then(|()| file.write(disk, self.packer.end()));
+        }
+        self.keep_or_complete(file, written, part)
+    }
+
+    /// Compresses `raw` into `self.packed`.
+    fn pack(&mut self, raw: RawData, part: Part) {
+        self.packer.announce(&raw.long_texts);
+        let mut pieces = raw.pieces;
+        while let Some(piece) = pieces.pop() {
+            let packed = self.packer.pack(&piece);
+            // The packer passes very long pieces through, and a copy of one could take hundreds of megabytes.
+            let bytes = if ptr::eq(packed, piece.as_slice()) {
+                piece.into_boxed_slice()
+            } else {
+                packed.into()
+            };
+            self.packed.push(bytes.into());
+        }
+
+        if part == Part::Last {
+            self.packed.push(Bytes::copy_from_slice(self.packer.end()));
+        }
+    }
+
+    fn write_packed(&mut self, packed: &[Bytes], part: Part) -> DiskResult<()> {
+        let mut file = self.take_file()?;
+        let written = packed
+            .iter()
+            .try_for_each(|bytes| file.write(&mut *self.disk, bytes));
+        self.keep_or_complete(file, written, part)
+    }
+
+    /// Takes the open file. The first call creates it.
+    fn take_file(&mut self) -> DiskResult<SaveFile> {
+        match self.file.take() {
+            Some(file) => Ok(file),
+            None => SaveFile::create(&mut *self.disk, &self.save),
+        }
+    }
+
+    /// Keeps `file` open if more data follow. Otherwise completes it, or removes it if `written` is an error.
+    fn keep_or_complete(
+        &mut self,
+        file: SaveFile,
+        written: DiskResult<()>,
+        part: Part,
+    ) -> DiskResult<()> {
         if written.is_ok() && part == Part::Some {
             self.file = Some(file);
             return Ok(());
         }
-        let written = written.and_then(|()| file.write(disk, self.packer.end()));
-        file.complete(disk, &self.save, written).map(drop)
+        file.complete(&mut *self.disk, &self.save, written)
+            .map(drop)
     }
+
+    /// The bytes of memory between two jobs.
+    fn memory(&self) -> usize {
+        self.packer.memory_for(&RawData::default()) + total_len(&self.packed)
+    }
+}
+
+fn total_len(packed: &[Bytes]) -> usize {
+    packed.iter().map(Bytes::len).sum()
 }
 
 /// A save whose file is written by jobs of a disk: an implementation of [`Disk::write_in_background`].
@@ -72,27 +129,39 @@ impl JobSave {
     #[must_use]
     pub fn new(disk: &dyn Disk, save: &Save, packer: Box<dyn Packer>) -> Self {
         let is_cancelled = Arc::new(AtomicBool::new(false));
-        let memory = packer.memory_for(&RawData::default());
         let writer = FileWriter {
             disk: disk.new_handle(),
             save: save.clone(),
             file: None,
             packer,
+            packed: Vec::new(),
             is_cancelled: Arc::clone(&is_cancelled),
         };
         Self {
             jobs: Jobs::new(disk.new_handle()),
+            memory: writer.memory(),
             writer: Some(Box::new(writer)),
             is_cancelled,
-            memory,
         }
+    }
+
+    fn idle_writer(&mut self) -> &mut FileWriter {
+        self.writer.as_mut().expect("the last job has ended")
+    }
+
+    fn start(&mut self, job: impl FnOnce(&mut FileWriter) -> DiskResult<()> + Send + 'static) {
+        let mut writer = self.writer.take().expect("the last job has ended");
+        self.jobs.start(move || {
+            let result = job(&mut writer);
+            (writer, result)
+        });
     }
 }
 
 impl BackgroundSave for JobSave {
     fn is_ready(&mut self) -> DiskResult<bool> {
         if let Some((writer, result)) = self.jobs.take_result() {
-            self.memory = writer.packer.memory_for(&RawData::default());
+            self.memory = writer.memory();
             self.writer = Some(writer);
             result?;
         }
@@ -100,12 +169,28 @@ impl BackgroundSave for JobSave {
     }
 
     fn write(&mut self, raw: RawData, part: Part) {
-        let mut writer = self.writer.take().expect("the last data were written");
-        self.memory = raw.memory() + writer.packer.memory_for(&raw);
-        self.jobs.start(move || {
-            let result = writer.write(raw, part);
-            (writer, result)
+        self.memory = raw.memory() + self.idle_writer().packer.memory_for(&raw);
+        self.start(move |writer| writer.write(raw, part));
+    }
+
+    fn pack(&mut self, raw: RawData, part: Part) {
+        // Each piece is replaced with a copy of the packer's output, and both exist for a moment.
+        self.memory = raw.memory() + 2 * self.idle_writer().packer.memory_for(&raw);
+        self.start(move |writer| {
+            writer.pack(raw, part);
+            Ok(())
         });
+    }
+
+    fn take_packed(&mut self) -> Vec<Bytes> {
+        let packed = mem::take(&mut self.idle_writer().packed);
+        self.memory = self.idle_writer().memory();
+        packed
+    }
+
+    fn write_packed(&mut self, packed: Vec<Bytes>, part: Part) {
+        self.memory = self.idle_writer().memory() + total_len(&packed);
+        self.start(move |writer| writer.write_packed(&packed, part));
     }
 
     fn memory(&self) -> usize {

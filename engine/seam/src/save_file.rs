@@ -5,6 +5,7 @@
 
 use super::disk::{Access, Disk, DiskError, DiskResult, FileId, Open, Sync};
 use super::persistence::Save;
+use bytes::Bytes;
 use std::collections::VecDeque;
 use std::fmt;
 
@@ -271,7 +272,8 @@ pub enum Part {
     Last,
 }
 
-/// Writes the file of a [`Save`] in the background, so that the event loop never waits for the disk.
+/// Writes the file of a [`Save`] in the background, so that the event loop never waits for the disk. The first write creates
+/// the file. A snapshot for replicas is only packed as long as they keep up, so its file has the remainder, or never exists.
 ///
 /// ```
 /// use dovetail_seam::disk::DiskResult;
@@ -295,6 +297,12 @@ pub trait BackgroundSave: fmt::Debug {
     fn is_ready(&mut self) -> DiskResult<bool>;
     /// Compresses and writes `raw`. Call it only when [`Self::is_ready`].
     fn write(&mut self, raw: RawData, part: Part);
+    /// Compresses `raw` like [`Self::write`], but keeps the result for [`Self::take_packed`] and does not touch the disk.
+    fn pack(&mut self, raw: RawData, part: Part);
+    /// Takes the result of the last [`Self::pack`], if it is still there. Call it only when [`Self::is_ready`].
+    fn take_packed(&mut self) -> Vec<Bytes>;
+    /// Like [`Self::write`], for bytes from [`Self::take_packed`].
+    fn write_packed(&mut self, packed: Vec<Bytes>, part: Part);
     /// Bytes of memory of the data that are being written, and of the packer. It may be too high, but not too low.
     fn memory(&self) -> usize;
     /// Stops writing, and waits until the background thread no longer uses the file. The caller must remove the

@@ -1,5 +1,5 @@
-//! A snapshot for replicas goes through a temporary file, with or without tiering. No writer waits for a receiver, and the file
-//! never harms the server's own files.
+//! A snapshot for replicas continues in a temporary file if they fall behind, with or without tiering. No writer waits for a
+//! receiver, and the file never harms the server's own files.
 
 use super::behaviour::{Rig, value};
 use super::node::{Disks, Node};
@@ -12,8 +12,9 @@ const MB: u64 = 1 << 20;
 const VALUE_BYTES: u64 = MB / 4;
 /// These exceed a receiver's window and the buffers of a snapshot together.
 const MANY_KEYS: u64 = 56;
-/// These exceed only the window.
-const FEW_KEYS: u64 = 12;
+/// These exceed only the window, which never gets into the file.
+const FEW_KEYS: u64 = 16;
+const WINDOW_BYTES: u64 = 2 * MB + VALUE_BYTES;
 /// A transfer file leaves this much free, beyond the room for the next save.
 const HEADROOM_BYTES: u64 = 128 * MB;
 const MARK_BYTES: usize = 40;
@@ -52,12 +53,39 @@ impl Primary {
         assert_eq!(self.node.ask(self.client, command), Value::ok());
     }
 
+    /// Connects a receiver that stalls after `capacity` bytes.
+    fn stalling_receiver(&mut self, capacity: u64) -> ConnId {
+        let conn = self.node.connect();
+        assert_eq!(self.node.ask(conn, "REPLCONF capa eof"), Value::ok());
+        self.node.stop_reading(conn, capacity as usize);
+        self.node.send(conn, &["SYNC"]);
+        self.node.tick();
+        conn
+    }
+
     /// Connects a receiver that reads nothing, and waits until its snapshot is written.
     fn stalled_receiver(&mut self) -> ConnId {
-        let conn = ask_for_snapshot(&mut self.node, "");
-        self.node.stop_reading(conn, 0);
+        let conn = self.stalling_receiver(0);
         await_end_of_save(&mut self.node);
         conn
+    }
+
+    /// Connects a receiver that reads nothing, and waits until the first write to its file has begun, which takes `steps`.
+    fn receiver_with_slow_write(&mut self, steps: u64) -> ConnId {
+        let conn = self.stalling_receiver(0);
+        // By then the buffers are filled, and the snapshot only waits.
+        let later = self.node.now.plus(Micros(500_000));
+        self.node.until("time passes", |node| node.now >= later);
+        self.files.set_job_steps(steps..=steps);
+        self.node
+            .until("a write begins", |node| node.disks.files.is_busy());
+        assert!(self.has_logged("continues through a temporary file"));
+        conn
+    }
+
+    fn has_logged(&mut self, part: &str) -> bool {
+        let lines = self.node.process.take_lines();
+        lines.iter().any(|(_, line)| line.contains(part))
     }
 
     fn await_close(&mut self, conn: ConnId) {
@@ -118,6 +146,38 @@ fn keys_in(snapshot: &[u8]) -> u64 {
 }
 
 #[test]
+fn a_receiver_that_keeps_up_needs_no_disk() {
+    let mut primary = Primary::with_keys(MANY_KEYS);
+    primary.files.fail_often(Call::Open, 256, libc::EIO);
+    let conn = ask_for_snapshot(&mut primary.node, "");
+    assert_eq!(keys_in(&receive(&mut primary.node, conn)), MANY_KEYS);
+    assert_eq!(primary.files.stats().faults, 0);
+}
+
+#[test]
+fn the_file_continues_where_the_receiver_has_stalled() {
+    let mut primary = Primary::with_keys(FEW_KEYS);
+    // This value is too long to be compressed or copied, so it is sent in many pieces.
+    primary.expect_ok(&format!("DEBUG POPULATE 1 long {}", 5 * MB));
+    let conn = ask_for_snapshot(&mut primary.node, "");
+    let whole_bytes = receive(&mut primary.node, conn).len() as u64;
+    primary.node.close(conn);
+
+    for capacity in (0..whole_bytes - WINDOW_BYTES).step_by(700_000) {
+        primary.files.set_job_steps(0..=3);
+        let written_before = primary.files.stats().bytes;
+        let conn = primary.stalling_receiver(capacity);
+        await_end_of_save(&mut primary.node);
+
+        let written = primary.files.stats().bytes - written_before;
+        assert!((1..whole_bytes - capacity).contains(&written), "{capacity}");
+        // Loading verifies the checksum.
+        assert_eq!(keys_in(&receive(&mut primary.node, conn)), FEW_KEYS + 1);
+        primary.node.close(conn);
+    }
+}
+
+#[test]
 fn a_stalled_receiver_holds_up_neither_writers_nor_another_receiver() {
     let mut primary = Primary::with_keys(MANY_KEYS);
     primary.expect_ok("CONFIG SET repl-diskless-sync-delay 100 repl-diskless-sync-max-replicas 2");
@@ -130,9 +190,10 @@ fn a_stalled_receiver_holds_up_neither_writers_nor_another_receiver() {
     node.ask_all(primary.client, &deletions);
     let snapshot = receive(node, fast);
     assert_eq!(keys_in(&snapshot), MANY_KEYS);
-    assert_eq!(primary.files.used(), snapshot.len() as u64);
+    assert!(primary.files.used() >= snapshot.len() as u64 - WINDOW_BYTES);
 
     assert!(receive(node, slow) == snapshot);
+    assert!(primary.has_logged("because writes would have to wait"));
     assert_eq!(primary.files.used(), 0);
 }
 
@@ -153,7 +214,7 @@ fn the_file_goes_when_its_receiver_times_out() {
     let mut primary = Primary::with_keys(FEW_KEYS);
     primary.expect_ok("CONFIG SET repl-timeout 2");
     let conn = primary.stalled_receiver();
-    assert!(primary.files.used() > FEW_KEYS * VALUE_BYTES);
+    assert!(primary.files.used() > FEW_KEYS * VALUE_BYTES - WINDOW_BYTES);
     primary.await_close(conn);
     primary.expect_recovery();
 }
@@ -163,7 +224,8 @@ fn the_file_goes_when_the_next_save_needs_its_room() {
     let mut primary = Primary::with_keys(FEW_KEYS);
     primary.expect_ok("CONFIG SET repl-timeout 1000000");
     let conn = primary.stalled_receiver();
-    primary.files.set_capacity(Some(primary.files.used() + MB));
+    let capacity = FEW_KEYS * VALUE_BYTES + MB;
+    primary.files.set_capacity(Some(capacity));
     primary.await_close(conn);
     primary.expect_recovery();
     primary.expect_ok("SAVE");
@@ -209,11 +271,7 @@ fn the_history_counts_the_file_as_free_space() {
             .node
             .until("a second passes", |node| node.now >= end);
     }
-    let lines = primary.node.process.take_lines();
-    assert!(
-        !lines.iter().any(|(_, line)| line.contains("paused")),
-        "{lines:?}"
-    );
+    assert!(!primary.has_logged("paused"));
     assert_eq!(keys_in(&receive(&mut primary.node, conn)), KEYS);
 }
 
@@ -222,8 +280,7 @@ fn a_dropped_receiver_causes_no_save_on_a_disk_without_room() {
     let mut primary = Primary::with_keys(MANY_KEYS);
     primary.expect_ok("SAVE");
     primary.files.set_capacity(Some(primary.files.used() + MB));
-    let conn = ask_for_snapshot(&mut primary.node, "");
-    primary.node.stop_reading(conn, 0);
+    let conn = primary.stalling_receiver(0);
     let renewals = Vec::from_iter((0..MANY_KEYS).map(|key| format!("EXPIRE key:{key} 3600")));
     primary.node.ask_all(primary.client, &renewals);
     assert_eq!(primary.node.take_bytes(conn), None);
@@ -237,9 +294,15 @@ fn a_dropped_receiver_causes_no_save_on_a_disk_without_room() {
 fn a_failed_file_refuses_no_write_and_the_next_attempt_does_without() {
     for call in [Call::Open, Call::Write, Call::Read] {
         let mut primary = Primary::with_keys(FEW_KEYS);
+        primary.expect_ok("CONFIG SET repl-timeout 1000000");
         primary.files.fail_often(call, 256, libc::EIO);
-        let conn = ask_for_snapshot(&mut primary.node, "");
+        let conn = primary.stalled_receiver();
+        primary.node.resume_reading(conn);
         primary.await_close(conn);
+
+        let conn = primary.stalling_receiver(0);
+        assert!(primary.has_logged("cannot go through a file"));
+        assert_eq!(keys_in(&receive(&mut primary.node, conn)), FEW_KEYS);
         primary.expect_recovery();
     }
 }
@@ -247,11 +310,7 @@ fn a_failed_file_refuses_no_write_and_the_next_attempt_does_without() {
 #[test]
 fn a_receiver_that_leaves_does_not_make_the_server_wait_for_the_disk() {
     let mut primary = Primary::with_keys(FEW_KEYS);
-    primary.files.set_job_steps(1000..=1000);
-    let conn = ask_for_snapshot(&mut primary.node, "");
-    primary
-        .node
-        .until("a write begins", |node| node.disks.files.is_busy());
+    let conn = primary.receiver_with_slow_write(1000);
     primary.node.close(conn);
     primary.node.tick();
     assert!(primary.files.is_busy());
@@ -265,12 +324,9 @@ fn a_receiver_that_leaves_does_not_make_the_server_wait_for_the_disk() {
 fn a_stalled_disk_holds_up_neither_a_flush_nor_the_next_attempt() {
     let mut primary = Primary::with_keys(FEW_KEYS);
     // The trailing space gives an empty argument.
-    primary.expect_ok("CONFIG SET repl-diskless-sync-delay 1 save ");
-    primary.files.set_job_steps(1_000_000..=1_000_000);
-    let conn = ask_for_snapshot(&mut primary.node, "");
-    primary
-        .node
-        .until("a write begins", |node| node.disks.files.is_busy());
+    primary.expect_ok("CONFIG SET save ");
+    let conn = primary.receiver_with_slow_write(1_000_000);
+    primary.expect_ok("CONFIG SET repl-diskless-sync-delay 1");
     primary.expect_ok("FLUSHALL");
     primary.await_close(conn);
 
@@ -282,9 +338,9 @@ fn a_stalled_disk_holds_up_neither_a_flush_nor_the_next_attempt() {
 
 #[test]
 fn the_next_start_removes_the_file_of_a_killed_server() {
-    let mut primary = Primary::with_keys(FEW_KEYS);
+    let mut primary = Primary::with_keys(MANY_KEYS);
     primary.expect_ok("CONFIG SET rdb-key-save-delay 100000");
-    ask_for_snapshot(&mut primary.node, "");
+    primary.stalling_receiver(0);
     primary
         .node
         .until("the file grows", |node| node.disks.files.used() > 0);

@@ -44,7 +44,7 @@ group! {
         "replica-read-only" | "slave-read-only", Kind::Bool, Mutable, Live;
 
         /// Whether the primary sends a snapshot to replicas while it is being made (diskless replication), instead of saving
-        /// `dbfilename` first. A snapshot in slices or with tiering still passes through a temporary file in `dir` if there
+        /// `dbfilename` first. A snapshot in slices or with tiering may still pass through a temporary file in `dir` if there
         /// is room, so that writers do not wait for a slow replica.
         repl_diskless_sync: bool = true,
         "repl-diskless-sync", Kind::Bool, Mutable, Live;

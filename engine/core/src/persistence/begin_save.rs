@@ -3,7 +3,7 @@
 //! A child needs memory for copy-on-write: each page that changes while it runs is copied.
 
 use super::caches::Caches;
-use super::forkless::Slices;
+use super::forkless::{Route, Slices};
 use super::save::SaveContext;
 use super::state::{PersistenceState, RunningSave, SavedBy};
 use super::transfer_file::TransferFile;
@@ -53,7 +53,7 @@ pub(crate) struct ReplicaSnapshot {
 enum Destination<'s> {
     /// Into a file that the backend then installs.
     Backend(&'s Save),
-    /// Into a file from which replicas read.
+    /// Into a file from which replicas read. Slices use it only once the replicas fall behind.
     TransferFile(&'s Save),
     /// Straight to replicas, at the pace of the slowest.
     Replicas,
@@ -333,7 +333,35 @@ impl PersistenceState {
         if let Some(running) = &mut self.running {
             running.transfer_file = Some(file);
         }
-        Ok(format!("{writer}, through a temporary file"))
+        match self.slices_mut() {
+            Some(slices) => {
+                slices.route = Route::Memory;
+                Ok(writer)
+            }
+            None => Ok(format!("{writer}, through a temporary file")),
+        }
+    }
+
+    /// Whether the running snapshot for replicas goes through a transfer file, or can continue in one.
+    pub(crate) fn has_transfer_file(&self) -> bool {
+        let running = self.running.as_ref();
+        running.is_some_and(|running| running.transfer_file.is_some())
+    }
+
+    /// Continues the snapshot in its transfer file, which begins with the first byte that replicas have not taken. `reason` is for
+    /// the log. Does nothing if there is no such file, or if it is in use already.
+    pub(crate) fn divert_to_file(&mut self, host: &mut dyn Host, reason: &str) {
+        if self.has_transfer_file()
+            && let Some(slices) = self.slices_mut()
+            && slices.route == Route::Memory
+        {
+            slices.route = Route::Diverted;
+            slices.feed_disk();
+            let line = format!(
+                "The snapshot for replicas continues through a temporary file, because {reason}"
+            );
+            host.log(log_event::SAVE_STARTED, &line);
+        }
     }
 
     /// Starts to write a file or a snapshot for replicas, in a child or in slices as `snapshot-method` says. Returns who

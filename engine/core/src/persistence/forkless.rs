@@ -5,6 +5,7 @@
 //! value is encoded in parts into a separate buffer, which is appended to the output when the value is complete.
 //! A value with cold pages may be larger than memory, so it is the other way round: a frozen copy of it goes straight to the output,
 //! and the records that are captured meanwhile wait in a separate buffer.
+//! A snapshot for replicas can begin in memory and continue in a file ([`Route`]).
 //! A checkpoint is such a snapshot, in which `CheckpointWriter` takes the records whose values are in the store.
 //! Invariants: 1. while many bytes wait for the disk or the replicas, only records that a command is about to change
 //! are captured. 2. the file has its final name only when it is complete. 3. writers wait while the buffers, without
@@ -439,6 +440,16 @@ fn stalled_disk() -> SeamError {
     SeamError::new(ErrorKind::Io, why)
 }
 
+impl Stage {
+    /// Whether the disk thread has been given the last data.
+    const fn part(self) -> Part {
+        match self {
+            Self::HandedOver => Part::Last,
+            Self::Capturing | Self::Captured | Self::Abandoned => Part::Some,
+        }
+    }
+}
+
 /// The slices that a snapshot has had between the turns of clients.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct EarlySlices {
@@ -467,15 +478,63 @@ impl EarlySlices {
     }
 }
 
+/// Where the finished bytes of a snapshot go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    /// Replicas take them from memory, with [`Slices::take_piece`].
+    Memory,
+    /// The replicas have fallen behind. The next job begins the file with the bytes that they have not taken.
+    Diverted,
+    /// Into the file.
+    File,
+}
+
+/// Finished bytes that are being handed to the replicas, piece by piece.
+#[derive(Default)]
+struct Sending {
+    parts: VecDeque<Bytes>,
+    len: usize,
+    /// The length at first. A part has all of its memory until its last piece is sent.
+    memory: usize,
+}
+
+impl Sending {
+    fn new(parts: Vec<Bytes>) -> Self {
+        let len = parts.iter().map(Bytes::len).sum();
+        Self {
+            parts: parts.into_iter().filter(|part| !part.is_empty()).collect(),
+            len,
+            memory: len,
+        }
+    }
+
+    const fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    fn take_piece(&mut self) -> Option<Bytes> {
+        let first = self.parts.front_mut()?;
+        let piece = first.split_to(first.len().min(PIECE_BYTES));
+        if first.is_empty() {
+            self.parts.pop_front();
+        }
+        self.len -= piece.len();
+        Some(piece)
+    }
+
+    fn take_all(&mut self) -> Vec<Bytes> {
+        self.len = 0;
+        self.parts.drain(..).collect()
+    }
+}
+
 /// A snapshot that is written in slices.
 pub(super) struct Slices {
     encoder: Rc<Encoder>,
-    /// The file that is written in the background. `None` if the snapshot is streamed to replicas.
+    /// Packs the data and writes the file, in the background. `None` if a snapshot for replicas cannot have a file.
     file: Option<Box<dyn BackgroundSave>>,
-    /// The encoded data that are being handed to the replicas, piece by piece.
-    sending: Bytes,
-    /// The length that `sending` had at first. It has that memory until its last part is sent.
-    sending_memory: usize,
+    pub(super) route: Route,
+    sending: Sending,
     /// The memory of the capture in the keyspace, as of the last slice.
     capture_memory: usize,
     /// The data of modules as they were when the snapshot began. Some are written after the keys.
@@ -561,9 +620,13 @@ impl Slices {
         }
         Self {
             encoder,
+            route: if file.is_some() {
+                Route::File
+            } else {
+                Route::Memory
+            },
             file,
-            sending: Bytes::new(),
-            sending_memory: 0,
+            sending: Sending::default(),
             capture_memory: 0,
             module_blocks: Rc::clone(&options.module_blocks),
             module_caches: options.module_caches.clone(),
@@ -584,7 +647,7 @@ impl Slices {
 
     /// The bytes that wait for the disk or the replicas.
     fn waiting_bytes(&self) -> usize {
-        self.sending.len() + self.encoder.0.borrow_mut().pieces().len()
+        self.sending.len + self.encoder.0.borrow_mut().pieces().len()
     }
 
     /// While this many bytes wait, only records that are about to change are captured.
@@ -594,7 +657,7 @@ impl Slices {
 
     /// The bytes of all records that are captured, and not yet written or sent.
     fn buffered_bytes(&self) -> usize {
-        self.writing_bytes + self.sending.len() + self.encoder.0.borrow_mut().buffered_bytes()
+        self.writing_bytes + self.sending.len + self.encoder.0.borrow_mut().buffered_bytes()
     }
 
     /// Whether writers must wait, because the buffers have no room for the records that they would change.
@@ -632,7 +695,7 @@ impl Slices {
     /// towards `maxmemory`, so keys would be evicted for it.
     pub(super) fn memory(&self) -> usize {
         let of_file = self.file.as_ref().map_or(0, |file| file.memory());
-        of_file + self.sending_memory + self.capture_memory + self.encoder.0.borrow_mut().memory()
+        of_file + self.sending.memory + self.capture_memory + self.encoder.0.borrow_mut().memory()
     }
 
     /// When the next slice is due. `None` while too many bytes wait for the disk or the replicas, whose progress
@@ -763,15 +826,17 @@ impl Slices {
 
     /// The next piece for replicas, if there is one.
     pub(super) fn take_piece(&mut self) -> Option<Bytes> {
-        debug_assert!(self.file.is_none(), "the file would lack this piece");
+        debug_assert_eq!(self.route, Route::Memory, "the file would lack this piece");
         if self.sending.is_empty() {
-            let piece = self.encoder.0.borrow_mut().pieces().pop();
-            let piece = piece.unwrap_or_default().into_boxed_slice();
-            self.sending_memory = piece.len();
-            self.sending = piece.into();
+            if self.file.is_some() {
+                self.feed_disk();
+            } else {
+                let piece = self.encoder.0.borrow_mut().pieces().pop();
+                let piece = piece.map(|piece| piece.into_boxed_slice().into());
+                self.sending = Sending::new(Vec::from_iter(piece));
+            }
         }
-        let piece = self.sending.split_to(self.sending.len().min(PIECE_BYTES));
-        (!piece.is_empty()).then_some(piece)
+        self.sending.take_piece()
     }
 
     /// Continues the write to disk. Returns the progress and, once the snapshot has ended, its result, in the same
@@ -803,7 +868,7 @@ impl Slices {
             return (progress, is_over.then_some(ChildEnd::Done));
         }
 
-        let is_idle = self.feed_disk();
+        let is_idle = self.feed_disk() && self.sending.is_empty();
         let end = match (self.write_error.take(), self.stage) {
             (Some(error), _) => Some(ChildEnd::Failed(error.into())),
             (None, Stage::Abandoned) if is_idle => Some(ChildEnd::Failed(stalled_disk())),
@@ -813,14 +878,13 @@ impl Slices {
         (progress, end)
     }
 
-    /// Gives the disk the next batch once it has written the last one. Returns true if it is idle and got nothing.
+    /// Gives the disk thread the next batch once it has finished the last one. Returns true if it is idle and got nothing.
     pub(super) fn feed_disk(&mut self) -> bool {
-        let waiting = self.waiting_bytes();
         let Some(file) = self.file.as_mut().filter(|_| self.write_error.is_none()) else {
             return false;
         };
         match file.is_ready() {
-            Ok(true) => self.writing_bytes = 0,
+            Ok(true) => {}
             Ok(false) => return false,
             Err(error) => {
                 self.write_error = Some(error);
@@ -828,6 +892,21 @@ impl Slices {
             }
         }
 
+        match self.route {
+            Route::Memory if !self.sending.is_empty() => return false,
+            Route::Memory => self.sending = Sending::new(file.take_packed()),
+            Route::Diverted => {
+                let unsent = [self.sending.take_all(), file.take_packed()].concat();
+                self.writing_bytes = unsent.iter().map(Bytes::len).sum();
+                self.route = Route::File;
+                file.write_packed(unsent, self.stage.part());
+                return false;
+            }
+            Route::File => self.sending.memory = 0,
+        }
+        self.writing_bytes = 0;
+
+        let waiting = self.encoder.0.borrow_mut().pieces().len();
         match self.stage {
             Stage::Abandoned | Stage::HandedOver => return true,
             Stage::Capturing if waiting < PIECE_BYTES => return true,
@@ -839,9 +918,11 @@ impl Slices {
         self.stalled_since = None;
         if self.stage == Stage::Captured && self.writing_bytes == waiting {
             self.stage = Stage::HandedOver;
-            file.write(raw, Part::Last);
+        }
+        if self.route == Route::Memory {
+            file.pack(raw, self.stage.part());
         } else {
-            file.write(raw, Part::Some);
+            file.write(raw, self.stage.part());
         }
         false
     }

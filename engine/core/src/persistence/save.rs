@@ -291,9 +291,10 @@ impl PersistenceState {
             self.release_obsolete_checkpoint(context.keyspace);
         }
         let now = context.now.monotonic;
+        let has_used_file = running.transfer_file().is_some();
         Some(FinishedSave {
             save: running.save,
-            transfer_file: running.transfer_file,
+            transfer_file: running.transfer_file.filter(|_| has_used_file),
             failure,
             taken_over_in: now.minus(running.written_at.unwrap_or(now)),
         })

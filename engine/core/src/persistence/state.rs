@@ -12,7 +12,7 @@ use super::backup::PendingBackup;
 use super::checkpoint::CheckpointState;
 use super::copies::Copies;
 use super::erasure::ErasureState;
-use super::forkless::Slices;
+use super::forkless::{Route, Slices};
 use super::history::HistoryState;
 use super::load::LoadState;
 use super::replay_cost::ReplayCost;
@@ -128,7 +128,7 @@ pub(crate) struct RunningSave {
     /// The file that is written for the backend. `None` for a snapshot that only replicas get.
     pub(super) save: Option<Save>,
     pub(super) by: SavedBy,
-    /// The file through which such a snapshot goes, if any.
+    /// The file through which such a snapshot may go, if any.
     pub(super) transfer_file: Option<TransferFile>,
     /// When the save began.
     pub(super) since: Micros,
@@ -159,7 +159,10 @@ impl RunningSave {
 
     /// The file from which replicas read this snapshot as it grows. `None` if they take it from memory.
     pub(crate) fn transfer_file(&self) -> Option<&Save> {
-        self.transfer_file.as_ref().map(TransferFile::save)
+        let is_in_memory =
+            matches!(&self.by, SavedBy::Slices(slices) if slices.route == Route::Memory);
+        let file = self.transfer_file.as_ref().filter(|_| !is_in_memory);
+        file.map(TransferFile::save)
     }
 
     /// Whether only replicas get the snapshot, and the backend does not store it.

@@ -1,7 +1,9 @@
 //! The temporary file between a snapshot and its receivers, so that writers wait only for the disk and never for the network.
 //!
-//! Shape: each receiver opens the file as soon as it exists, and reads it as it grows. Its name goes when the snapshot ends, so
-//! the system frees it when the last receiver closes it. After a crash, the next start removes it like any unfinished snapshot.
+//! Shape: a snapshot in slices creates it only when its receivers fall behind, so it has the bytes that they have not taken. A child
+//! process writes all of the snapshot to it. Each receiver opens the file as soon as it exists, and reads it as it grows. Its name goes
+//! when the snapshot ends, so the system frees it when the last receiver closes it. After a crash, the next start removes it like
+//! any unfinished snapshot.
 //! Invariants: 1. it leaves room for the AOF and the next save ([`check_transfer_room`]). 2. the backend does not know of it, and its failure
 //! is not that of a save.
 //! Not here: reading it (`replication::primary::transfer`).

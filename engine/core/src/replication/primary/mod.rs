@@ -16,6 +16,7 @@ mod held_writes;
 pub(super) mod memory_limit;
 pub(super) mod missing_modules;
 pub(super) mod overruns;
+mod pace;
 pub(super) mod replicas;
 pub(super) mod restart;
 pub(super) mod resync;

@@ -37,7 +37,7 @@ pub(crate) enum Stage {
     WaitingForSnapshot(SyncCommand),
     /// The replica waits until it can read what the background save with this number writes.
     WaitingForFile(u64),
-    /// The background save with this number streams the snapshot to the replica, without a file.
+    /// The background save with this number streams the snapshot to the replica. It may continue in a file.
     ReceivingSnapshot(u64),
     /// The snapshot is being sent from a file.
     ReceivingFile(FileTransfer),

@@ -348,6 +348,11 @@ fn prefer_voters(server: &mut ServerState, waiting: &mut Vec<Replica>) {
 
     let is_outsider = |row: &Replica| row.ballot.is_none() && !row.conn.is_link();
     waiting.retain(|row| !is_outsider(row));
+    if server.persistence.has_transfer_file() {
+        let reason = "a member of the shard waits for the next one";
+        return server.persistence.divert_to_file(&mut *server.host, reason);
+    }
+
     let is_in_the_way =
         |row: &Replica| is_outsider(row) && matches!(row.stage, Stage::ReceivingSnapshot(_));
     for id in server.replication.replicas.conns(&is_in_the_way) {

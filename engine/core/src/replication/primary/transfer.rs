@@ -1,11 +1,13 @@
 //! Sends the snapshot of a full resync to its receivers: replicas, links and backup tools.
 //!
-//! Shape: each receiver reads a file at its own pace. That is the server's own snapshot file, or a transfer file that may still
-//! be growing (`persistence::transfer_file`). Without a file, the snapshot is *streamed* at the pace of the slowest receiver.
+//! Shape: a diskless snapshot is *streamed* from memory, at the pace of the slowest receiver. If that is too slow, it continues in a
+//! transfer file (`persistence::transfer_file`), which each receiver reads at its own pace while it grows. The server's own snapshot
+//! file is read in the same way.
 //! Invariant: writers do not wait for a receiver. The exception is a server that has no usable disk and cannot leave the waiting to a
 //! child process; `held_writes` bounds their wait there.
 
 use super::held_writes::HeldWrites;
+use super::pace::Pace;
 use super::replicas::{FileTransfer, Replica, Stage};
 use super::resync::replica_name;
 use super::send::drop_replica;
@@ -54,6 +56,7 @@ pub(super) struct Transfers {
     eof_mark: Option<ReplicationId>,
     /// How long writes have waited because a streamed snapshot keeps its buffers or the store for cold values full.
     held_writes: HeldWrites,
+    pace: Pace,
     /// The last setback, and when it is forgotten.
     setback: Option<(Setback, Micros)>,
     next_room_check: Micros,
@@ -97,6 +100,7 @@ impl Transfers {
     pub(super) fn begin_diskless(&mut self, server: &mut ServerState) {
         self.eof_mark = Some(ReplicationId::draw(&mut server.rng));
         self.held_writes = HeldWrites::default();
+        self.pace = Pace::default();
     }
 
     pub(super) const fn is_diskless_running(&self) -> bool {
@@ -107,29 +111,36 @@ impl Transfers {
         self.eof_mark = None;
     }
 
-    /// Begins to send the diskless snapshot to the replicas that wait for it, unless its `file` cannot be opened yet.
+    /// Begins to send the diskless snapshot to the replicas that wait for it. If it has a `file`, all receivers read that from now
+    /// on, unless it cannot be opened yet.
     fn admit_receivers(&self, server: &mut ServerState, file: Option<&Save>) -> DiskResult<()> {
         let Some(mark) = self.eof_mark else {
             return Ok(());
         };
 
         let writer = server.persistence.saves_begun();
-        for id in replicas_in(server, Stage::WaitingForFile(writer)) {
-            let stage = match file {
-                None => Stage::ReceivingSnapshot(writer),
-                Some(file) => {
-                    // The writer renames the file when it is complete.
-                    let opened =
-                        open(server, &file.temporary).or_else(|_| open(server, &file.target))?;
-                    Stage::ReceivingFile(FileTransfer {
-                        writer: Some(writer),
-                        eof_mark: Some(mark),
-                        ..opened
-                    })
-                }
+        let waiting = replicas_in(server, Stage::WaitingForFile(writer));
+        let Some(file) = file else {
+            for id in waiting {
+                server.append_output(id, format!("$EOF:{mark}\r\n").as_bytes());
+                set_stage(server, id, Stage::ReceivingSnapshot(writer));
+            }
+            return Ok(());
+        };
+
+        let streaming = replicas_in(server, Stage::ReceivingSnapshot(writer));
+        for &id in waiting.iter().chain(&streaming) {
+            // The writer renames the file when it is complete.
+            let opened = open(server, &file.temporary).or_else(|_| open(server, &file.target))?;
+            let transfer = FileTransfer {
+                writer: Some(writer),
+                eof_mark: Some(mark),
+                ..opened
             };
-            server.append_output(id, format!("$EOF:{mark}\r\n").as_bytes());
-            set_stage(server, id, stage);
+            if waiting.contains(&id) {
+                server.append_output(id, format!("$EOF:{mark}\r\n").as_bytes());
+            }
+            set_stage(server, id, Stage::ReceivingFile(transfer));
         }
         Ok(())
     }
@@ -144,7 +155,9 @@ impl Transfers {
             let file = running.transfer_file().cloned();
             // The writer may not have created the file yet. A lasting error is reported when the snapshot ends.
             drop(self.admit_receivers(server, file.as_ref()));
-            has_sent = self.stream(server);
+            if file.is_none() {
+                has_sent = self.stream(server);
+            }
         }
 
         let reads_file = |row: &Replica| matches!(row.stage, Stage::ReceivingFile(_));
@@ -216,36 +229,56 @@ impl Transfers {
             return false;
         }
 
-        let mut has_sent = false;
-        while receivers
-            .iter()
-            .all(|id| server.has_output_room(*id, window_bytes(server)))
-        {
+        let have_room = |server: &ServerState| {
+            let mut all = receivers.iter();
+            all.all(|id| server.has_output_room(*id, window_bytes(server)))
+        };
+        let mut sent_bytes = 0;
+        while have_room(server) {
             let Some(piece) = server.persistence.take_replica_snapshot(&mut *server.host) else {
                 // The child may have finished: check now instead of waiting for the next cron cycle.
                 if let Some(ended) = check_save(server) {
                     self.end_diskless(server, &ended);
-                    return has_sent;
+                    return sent_bytes > 0;
                 }
                 break;
             };
 
-            has_sent = true;
+            sent_bytes += piece.len() as u64;
             for id in &receivers {
                 server.splice_output(*id, piece.clone());
             }
         }
 
-        self.give_up_if_writes_wait(server, &receivers);
-        has_sent
+        if server.persistence.has_transfer_file() {
+            self.divert_if_receivers_lag(server, sent_bytes, !have_room(server));
+        } else {
+            self.give_up_if_writes_wait(server, &receivers);
+        }
+        sent_bytes > 0
+    }
+
+    /// Continues a streamed snapshot in its transfer file if it waits for receivers that hold up writers, or are slower than a disk.
+    fn divert_if_receivers_lag(&mut self, server: &mut ServerState, sent_bytes: u64, waits: bool) {
+        self.pace.update(server.now.monotonic, sent_bytes, waits);
+        if !waits {
+            return;
+        }
+
+        let reason = if server.persistence.is_save_full() || fills_cold_store(server) {
+            "writes would have to wait for a receiver"
+        } else if self.pace.is_too_slow() {
+            "a receiver is slow"
+        } else {
+            return;
+        };
+        server.persistence.divert_to_file(&mut *server.host, reason);
     }
 
     /// Drops the receivers of a streamed snapshot if writes wait for it. It runs at the pace of the slowest
     /// replica, so that could take any time.
     fn give_up_if_writes_wait(&mut self, server: &mut ServerState, receivers: &[ConnId]) {
-        let tier = server.keyspace.tier();
-        let fills_store = tier.is_some_and(|tier| tier.waits_for_snapshot())
-            && (server.fetching.has_writers() || server.ctx().excess_memory() > 0);
+        let fills_store = fills_cold_store(server);
         let are_held = fills_store || server.persistence.is_save_full();
         self.held_writes.update(server.now.monotonic, are_held);
         if !self.held_writes.have_waited_too_long() {
@@ -314,6 +347,13 @@ impl Transfers {
             server.host.log(log_event::REPLICA_SNAPSHOT_SENT, &line);
         }
     }
+}
+
+/// Whether writes wait because the cold values that the running snapshot keeps have filled the store.
+fn fills_cold_store(server: &mut ServerState) -> bool {
+    let tier = server.keyspace.tier();
+    tier.is_some_and(|tier| tier.waits_for_snapshot())
+        && (server.fetching.has_writers() || server.ctx().excess_memory() > 0)
 }
 
 /// A replica gets more of a snapshot only while its connection has fewer unsent bytes than this.
