@@ -178,6 +178,24 @@ fn the_file_continues_where_the_receiver_has_stalled() {
 }
 
 #[test]
+fn a_receiver_that_stalls_in_a_huge_value_takes_no_memory_from_the_keys() {
+    let mut primary = Primary::with_keys(0);
+    primary.expect_ok(&format!("DEBUG POPULATE 1 huge {}", 24 * MB));
+    let client = primary.client;
+    let counted = |node: &mut Node| {
+        node.metric(client, "used_memory") - node.metric(client, "mem_not_counted_for_evict")
+    };
+    let before = counted(&mut primary.node);
+
+    primary.stalling_receiver(8 * MB);
+    primary.node.until("the save ends", |node| {
+        assert!(counted(node) < before + 2 * WINDOW_BYTES);
+        node.metric(client, "rdb_bgsave_in_progress") == 0
+    });
+    assert!(counted(&mut primary.node) < before + 2 * WINDOW_BYTES);
+}
+
+#[test]
 fn a_stalled_receiver_holds_up_neither_writers_nor_another_receiver() {
     let mut primary = Primary::with_keys(MANY_KEYS);
     primary.expect_ok("CONFIG SET repl-diskless-sync-delay 100 repl-diskless-sync-max-replicas 2");

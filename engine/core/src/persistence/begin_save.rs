@@ -343,7 +343,7 @@ impl PersistenceState {
     }
 
     /// Whether the running snapshot for replicas goes through a transfer file, or can continue in one.
-    pub(crate) fn has_transfer_file(&self) -> bool {
+    pub(crate) fn may_use_transfer_file(&self) -> bool {
         let running = self.running.as_ref();
         running.is_some_and(|running| running.transfer_file.is_some())
     }
@@ -351,7 +351,7 @@ impl PersistenceState {
     /// Continues the snapshot in its transfer file, which begins with the first byte that replicas have not taken. `reason` is for
     /// the log. Does nothing if there is no such file, or if it is in use already.
     pub(crate) fn divert_to_file(&mut self, host: &mut dyn Host, reason: &str) {
-        if self.has_transfer_file()
+        if self.may_use_transfer_file()
             && let Some(slices) = self.slices_mut()
             && slices.route == Route::Memory
         {

@@ -426,7 +426,7 @@ enum Stage {
     Capturing,
     /// All records are encoded.
     Captured,
-    /// All data have been passed to the disk.
+    /// All data have been passed to the disk thread.
     HandedOver,
     /// The snapshot has failed because the disk stalls. It ends when the running write returns.
     Abandoned,
@@ -441,7 +441,7 @@ fn stalled_disk() -> SeamError {
 }
 
 impl Stage {
-    /// Whether the disk thread has been given the last data.
+    /// The kind of the latest batch for the disk thread.
     const fn part(self) -> Part {
         match self {
             Self::HandedOver => Part::Last,
@@ -483,7 +483,7 @@ impl EarlySlices {
 pub(super) enum Route {
     /// Replicas take them from memory, with [`Slices::take_piece`].
     Memory,
-    /// The replicas have fallen behind. The next job begins the file with the bytes that they have not taken.
+    /// The next job begins the file, with the bytes that the replicas have not taken.
     Diverted,
     /// Into the file.
     File,
@@ -493,18 +493,18 @@ pub(super) enum Route {
 #[derive(Default)]
 struct Sending {
     parts: VecDeque<Bytes>,
+    /// The bytes that have not been taken.
     len: usize,
-    /// The length at first. A part has all of its memory until its last piece is sent.
-    memory: usize,
+    /// The bytes that have been taken from the first part, which still has their memory.
+    taken: usize,
 }
 
 impl Sending {
     fn new(parts: Vec<Bytes>) -> Self {
-        let len = parts.iter().map(Bytes::len).sum();
         Self {
+            len: parts.iter().map(Bytes::len).sum(),
             parts: parts.into_iter().filter(|part| !part.is_empty()).collect(),
-            len,
-            memory: len,
+            taken: 0,
         }
     }
 
@@ -512,17 +512,34 @@ impl Sending {
         self.len == 0
     }
 
+    const fn memory(&self) -> usize {
+        self.len + self.taken
+    }
+
     fn take_piece(&mut self) -> Option<Bytes> {
-        let first = self.parts.front_mut()?;
-        let piece = first.split_to(first.len().min(PIECE_BYTES));
-        if first.is_empty() {
-            self.parts.pop_front();
-        }
+        let first = self.parts.front()?;
+        let end = first.len().min(self.taken + PIECE_BYTES);
+        let piece = if first.len() <= PIECE_BYTES {
+            first.clone()
+        } else {
+            // In a replica's output, a slice would keep all of a huge value in memory, where it would count towards `maxmemory`.
+            Bytes::copy_from_slice(&first[self.taken..end])
+        };
+
         self.len -= piece.len();
+        self.taken = end;
+        if end == first.len() {
+            self.parts.pop_front();
+            self.taken = 0;
+        }
         Some(piece)
     }
 
-    fn take_all(&mut self) -> Vec<Bytes> {
+    /// Takes the remaining bytes. The memory of those that were taken before stays in use for as long as these live.
+    fn take_rest(&mut self) -> Vec<Bytes> {
+        if let Some(first) = self.parts.front_mut() {
+            *first = first.slice(self.taken..);
+        }
         self.len = 0;
         self.parts.drain(..).collect()
     }
@@ -544,7 +561,7 @@ pub(super) struct Slices {
     stage: Stage,
     /// Set while the next cold values are being read. The store wakes the event loop when they are there.
     waits_for_store: bool,
-    /// The bytes of the write that the disk is busy with.
+    /// The bytes of the batch that the disk thread is busy with.
     writing_bytes: usize,
     /// The size of the next write. The disk gets at most one after each slice, so it grows with the time between them.
     batch_bytes: usize,
@@ -695,7 +712,7 @@ impl Slices {
     /// towards `maxmemory`, so keys would be evicted for it.
     pub(super) fn memory(&self) -> usize {
         let of_file = self.file.as_ref().map_or(0, |file| file.memory());
-        of_file + self.sending.memory + self.capture_memory + self.encoder.0.borrow_mut().memory()
+        of_file + self.sending.memory() + self.capture_memory + self.encoder.0.borrow_mut().memory()
     }
 
     /// When the next slice is due. `None` while too many bytes wait for the disk or the replicas, whose progress
@@ -896,13 +913,13 @@ impl Slices {
             Route::Memory if !self.sending.is_empty() => return false,
             Route::Memory => self.sending = Sending::new(file.take_packed()),
             Route::Diverted => {
-                let unsent = [self.sending.take_all(), file.take_packed()].concat();
+                let unsent = [self.sending.take_rest(), file.take_packed()].concat();
                 self.writing_bytes = unsent.iter().map(Bytes::len).sum();
                 self.route = Route::File;
                 file.write_packed(unsent, self.stage.part());
                 return false;
             }
-            Route::File => self.sending.memory = 0,
+            Route::File => self.sending = Sending::default(),
         }
         self.writing_bytes = 0;
 

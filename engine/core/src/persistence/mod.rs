@@ -5,7 +5,7 @@
 //!   keys have no unsynced change (`command::unsynced`, decision 0052, which also lists the limits of this guarantee).
 //! - A snapshot is written by a child process, or in time slices by the event loop. Before a record changes,
 //!   `dovetail_memory::capture` passes the old version to a snapshot in slices. Writers wait while its buffers are full,
-//!   so for replicas it goes through a file (`transfer_file`).
+//!   so for slow replicas it continues in a file (`transfer_file`).
 //! - While switching between two persistence backends that both have an AOF, the server writes both AOFs until the new
 //!   one is complete. A separate file records which AOF is complete.
 //! - Closing the AOF cancels an unfinished hot backup.

@@ -6,6 +6,8 @@ use dovetail_base::Micros;
 const BYTES_PER_MICROSECOND: u64 = 100;
 /// A receiver may pause for this long, for example to sync its own file.
 const LAG_MAX: Micros = Micros::from_secs(1);
+/// Updates are rarely this far apart, unless a slow command has blocked the event loop. That is not the receivers' fault.
+const WAIT_MAX: Micros = Micros::from_millis(250);
 
 /// How much longer the snapshot has lately waited for its receivers than it would have waited for a disk.
 #[derive(Debug, Default)]
@@ -17,7 +19,7 @@ pub(super) struct Pace {
 impl Pace {
     /// Notes that the receivers have taken `sent_bytes`, and whether the snapshot waits for them from `now` on.
     pub(super) fn update(&mut self, now: Micros, sent_bytes: u64, is_waiting: bool) {
-        let waited = now.minus(self.waiting_since.unwrap_or(now));
+        let waited = now.minus(self.waiting_since.unwrap_or(now)).min(WAIT_MAX);
         let disk_time = Micros(sent_bytes / BYTES_PER_MICROSECOND);
         self.lag = self.lag.plus(waited).minus(disk_time);
         self.waiting_since = is_waiting.then_some(now);
@@ -55,7 +57,12 @@ mod tests {
     }
 
     #[test]
-    fn receivers_are_not_blamed_for_a_slow_snapshot() {
+    fn receivers_are_not_blamed_for_a_slow_snapshot_or_command() {
         assert_eq!(millis_until_too_slow(|_| 1000, false), None);
+
+        let mut pace = Pace::default();
+        pace.update(Micros(0), 0, true);
+        pace.update(Micros::from_secs(5), 0, true);
+        assert!(!pace.is_too_slow());
     }
 }

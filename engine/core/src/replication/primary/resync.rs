@@ -340,7 +340,8 @@ fn announce_snapshot(server: &mut ServerState, row: &Replica) {
 }
 
 /// Gives the next snapshot to the voters among the `waiting` replicas, if there are any. Without a file, a snapshot runs at the pace of
-/// its slowest reader, so a backup tool could otherwise keep a linearizable shard from getting its majority back.
+/// its slowest reader, so a backup tool could otherwise keep a linearizable shard from getting its majority back. The running
+/// snapshot of such a reader continues in its file, or else the reader is dropped.
 fn prefer_voters(server: &mut ServerState, waiting: &mut Vec<Replica>) {
     if waiting.iter().all(|row| row.ballot.is_none()) {
         return;
@@ -348,14 +349,15 @@ fn prefer_voters(server: &mut ServerState, waiting: &mut Vec<Replica>) {
 
     let is_outsider = |row: &Replica| row.ballot.is_none() && !row.conn.is_link();
     waiting.retain(|row| !is_outsider(row));
-    if server.persistence.has_transfer_file() {
-        let reason = "a member of the shard waits for the next one";
-        return server.persistence.divert_to_file(&mut *server.host, reason);
-    }
-
     let is_in_the_way =
         |row: &Replica| is_outsider(row) && matches!(row.stage, Stage::ReceivingSnapshot(_));
     for id in server.replication.replicas.conns(&is_in_the_way) {
+        if server.persistence.may_use_transfer_file() {
+            let reason = "a member of the shard waits for the next one";
+            server.persistence.divert_to_file(&mut *server.host, reason);
+            continue;
+        }
+
         let line = format!(
             "Disconnecting replica {}: it has no vote, and a member of the shard waits for a snapshot",
             replica_name(server, id)

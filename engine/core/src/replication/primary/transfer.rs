@@ -250,7 +250,7 @@ impl Transfers {
             }
         }
 
-        if server.persistence.has_transfer_file() {
+        if server.persistence.may_use_transfer_file() {
             self.divert_if_receivers_lag(server, sent_bytes, !have_room(server));
         } else {
             self.give_up_if_writes_wait(server, &receivers);
