@@ -17,13 +17,13 @@ FROM $BASE
 
 # The user comes first, or redis-tools would create it with another number. Debian 12 has the tools of Redis 7.0, under the
 # BSD licence. Its checkers do not know newer files, and would "repair" them. The certificates are for message brokers,
-# and nc is for health checks.
+# nc is for health checks, and setfacl is for the entry script.
 RUN groupadd --system --gid 999 redis \
     && useradd --system --uid 999 --gid 999 --home-dir /data --shell /usr/sbin/nologin redis \
     && groupadd --system --non-unique --gid 999 valkey \
     && useradd --system --non-unique --uid 999 --gid 999 --home-dir /data --shell /usr/sbin/nologin valkey \
     && apt-get update \
-    && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends ca-certificates netcat-openbsd redis-tools \
+    && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends acl ca-certificates netcat-openbsd redis-tools \
     && apt-get clean \
     && rm -r /var/lib/apt/lists/* /usr/bin/redis-check-aof /usr/bin/redis-check-rdb
 

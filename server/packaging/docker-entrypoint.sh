@@ -66,7 +66,7 @@ has_only_own_files() {
 	done < <(find "$1" -mindepth 1 -maxdepth 1 -print0)
 }
 
-# Lets the server enter (x) or write to (w) a folder. If that has other files too, its owner stays.
+# Lets the server enter (x) or write to (w) a folder. If that has other files too, its owner and its group keep their rights.
 open_folder() {
 	local folder=$1 right=$2
 	[ -d "$folder" ] && is_in_data_folder "$folder" || return 0
@@ -76,8 +76,10 @@ open_folder() {
 	if has_only_own_files "$folder"; then
 		chown redis:redis "$folder"
 	elif [[ $folder/ == /data/* ]]; then
-		echo "$folder also has files that are not the server's. They stay as they are, and group 999 gets access to the folder." >&2
-		chmod "g+rx$right" "$folder" && chgrp redis "$folder"
+		echo "$folder also has files that are not the server's. They stay as they are, and user 999 gets access to the folder." >&2
+		local rights=rx
+		[ "$right" = x ] || rights=rwx
+		setfacl --modify "user:redis:$rights" "$folder"
 	fi
 }
 

@@ -9,16 +9,20 @@ use anyhow::{Result, bail};
 use dovetail_config::Config;
 use std::path::PathBuf;
 
-/// The directives that name a file or folder to which a server may write.
-const WRITTEN: [&str; 8] = [
-    "dbfilename",
-    "appendfilename",
-    "appenddirname",
-    "cluster-config-file",
-    "quorum-config-file",
-    "logfile",
-    "pidfile",
-    "unixsocket",
+/// The directives that name a file to which a server or a sentinel may write.
+const PROCESS_FILES: [&str; 3] = ["logfile", "pidfile", "unixsocket"];
+
+/// These count even while persistence is off, because clients can save, or turn the AOF on.
+const DATA_FILES: [&str; 3] = ["dbfilename", "appendfilename", "appenddirname"];
+
+/// Directives that name a path, each with the directive that turns its use on. As long as that has its default, the path
+/// may belong to another program. That includes a folder `backups` which the operator has not chosen.
+const OPTIONAL_FILES: [(&str, &str); 5] = [
+    ("cluster-config-file", "cluster-enabled"),
+    ("quorum-config-file", "replication-mode"),
+    ("history-dir", "history-retention"),
+    ("tiered-dir", "tiered-store"),
+    ("hotbackup-dir", "hotbackup-dir"),
 ];
 
 const CERTIFICATES: [&str; 5] = [
@@ -38,14 +42,16 @@ pub(crate) fn list(server: &Invocation, backends: &Backends) -> Result<String> {
     };
     let value = |directive| value_of(&loaded.config, directive);
 
-    // While a feature is off, its paths may belong to another program.
-    let mut written = WRITTEN.to_vec();
-    if value("history-retention") != "off" {
-        written.push("history-dir");
+    let mut written = Vec::new();
+    if matches!(server, Invocation::Server(_)) {
+        let defaults = Config::default();
+        let is_on = |switch| value(switch) != value_of(&defaults, switch);
+        let optional = OPTIONAL_FILES.iter().filter(|(_, switch)| is_on(switch));
+        written.extend(DATA_FILES);
+        written.extend(optional.map(|(path, _)| path));
     }
-    if value("tiered-store") != "none" {
-        written.push("tiered-dir");
-    }
+    written.extend(PROCESS_FILES);
+
     let mut read = vec!["aclfile"];
     if value("tls-port") != "0" || value("tls-replication") == "yes" {
         read.extend(CERTIFICATES);

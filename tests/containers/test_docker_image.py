@@ -71,18 +71,20 @@ def test_shared_folder_keeps_the_files_of_another_service(project: Project) -> N
     peer.save()
 
     folder = project.folder / "shared"
-    others = [folder / "history", folder / "history/orders", folder / "other.rdb"]
+    others = [folder / "history", folder / "history/orders", folder / "other.rdb", folder / "nodes.conf"]
     others[0].mkdir()
     for path in others:
         path.touch()
         os.chown(path, 1234, 1234)
     before = [owner_and_mode(path) for path in others]
+    os.chown(folder, 0, 1234)
+    folder.chmod(0o770)
 
     client = project.start(command=options, volumes=volumes).client()
     assert client.incr("visits") == 2
     client.save()
     assert [owner_and_mode(path) for path in others] == before
-    assert folder.stat().st_uid == 0
+    assert (folder.stat().st_uid, folder.stat().st_gid) == (0, 1234)
 
 
 def test_host_folder_goes_to_the_server(project: Project) -> None:
@@ -93,13 +95,13 @@ def test_host_folder_goes_to_the_server(project: Project) -> None:
 def test_files_outside_the_data_folder_keep_their_owner(project: Project) -> None:
     folder = project.folder / "redis"
     folder.mkdir()
-    (folder / "nodes.conf").symlink_to("/etc/passwd")
+    (folder / "pid").symlink_to("/etc/passwd")
 
     container = project.start(command="--appenddirname certs --dir /etc/ssl --save ''", volumes=["./redis:/data"])
     container.client()
     assert container.execute("stat", "--format=%U", "/etc/ssl", "/etc/ssl/certs").split() == ["root", "root"]
 
-    container = project.start(volumes=["./redis:/data"])
+    container = project.start(command="--pidfile pid", volumes=["./redis:/data"])
     container.client().save()
     assert container.execute("stat", "--format=%U", "/etc/passwd") == "root"
 

@@ -261,10 +261,16 @@ fn only_the_files_of_the_configuration_are_listed(setup: &Setup) -> Result<()> {
     let text = list(&["--tls-key-file", "other.key"])?;
     ensure!(text.starts_with("write my data.db\n"), "{text}");
     ensure!(text.ends_with("read my.conf\n"), "{text}");
-    ensure!(!text.contains("history") && !text.contains("tiered"));
+    for unused in ["history", "tiered", "nodes.conf", "quorum.conf", "backups"] {
+        ensure!(!text.contains(unused), "{text}");
+    }
 
     let text = list(&["--appendonly yes", "--history-retention 1d 1gb"])?;
     ensure!(text.contains("write history\n"), "{text}");
+    let text = list(&["--cluster-enabled yes", "--hotbackup-dir copies"])?;
+    ensure!(text.contains("write nodes.conf\nwrite copies\n"), "{text}");
+    let text = list(&["--sentinel"])?;
+    ensure!(text == "read my.conf\n", "{text}");
     Ok(())
 }
 

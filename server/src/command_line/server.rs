@@ -170,7 +170,7 @@ fn command_with(config: &Config, left_out: &[LeftOut]) -> Command {
         ))
         .arg(flag(
             "list-files",
-            "Print the files and folders that the configuration names, each behind the word `read` or `write`, and exit",
+            "Print the files and folders that the configuration names, each after the word `read` or `write`, and exit",
         ))
         .arg(flag("version", "Print the version and exit").short('v'))
         .arg(flag("help", "Print this help, or that of the directive that follows, and exit").short('h'))
