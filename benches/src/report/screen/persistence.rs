@@ -224,8 +224,7 @@ fn advice(section: &Section, rows: &[Row]) -> Advice {
         .iter()
         .any(|text| text.contains("direct-"))
     {
-        let caveat =
-            "The disk direct is experimental. Without it, the figures are those of hybrid.";
+        let caveat = "direct-always is experimental. The supported alternative is hybrid-always.";
         advice.conclusion.push(caveat.to_owned());
     }
     advice
