@@ -57,7 +57,8 @@ impl Primary {
     fn stalling_receiver(&mut self, capacity: u64) -> ConnId {
         let conn = self.node.connect();
         assert_eq!(self.node.ask(conn, "REPLCONF capa eof"), Value::ok());
-        self.node.stop_reading(conn, capacity as usize);
+        self.node
+            .stop_reading(conn, usize::try_from(capacity).expect("it is small"));
         self.node.send(conn, &["SYNC"]);
         self.node.tick();
         conn

@@ -13,6 +13,7 @@
 //! Not here: when a slice runs, and for how long (`bgsave`); replicas that stop reading (`replication::primary::transfer`).
 
 use super::caches::Caches;
+use super::sending::Sending;
 use super::write_dataset::{SnapshotOptions, unreadable_value, write_head};
 use crate::replication::SavedBacklog;
 use crate::server_state::Budget;
@@ -37,8 +38,7 @@ use std::fmt;
 use std::rc::Rc;
 use std::task::Poll;
 
-/// The minimum size of a write to the disk, except at the end. Also the maximum size of a piece for replicas, so
-/// that a slow replica does not exceed `client-output-buffer-limit` at once.
+/// The minimum size of a write to the disk, except at the end.
 const PIECE_BYTES: usize = 256 << 10;
 /// On a quiet server, the disk gets about this many bytes at a time. Writers that wait for room go on after each such write.
 const QUIET_BATCH_BYTES: usize = 1 << 20;
@@ -489,62 +489,6 @@ pub(super) enum Route {
     File,
 }
 
-/// Finished bytes that are being handed to the replicas, piece by piece.
-#[derive(Default)]
-struct Sending {
-    parts: VecDeque<Bytes>,
-    /// The bytes that have not been taken.
-    len: usize,
-    /// The bytes that have been taken from the first part, which still has their memory.
-    taken: usize,
-}
-
-impl Sending {
-    fn new(parts: Vec<Bytes>) -> Self {
-        Self {
-            len: parts.iter().map(Bytes::len).sum(),
-            parts: parts.into_iter().filter(|part| !part.is_empty()).collect(),
-            taken: 0,
-        }
-    }
-
-    const fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
-    const fn memory(&self) -> usize {
-        self.len + self.taken
-    }
-
-    fn take_piece(&mut self) -> Option<Bytes> {
-        let first = self.parts.front()?;
-        let end = first.len().min(self.taken + PIECE_BYTES);
-        let piece = if first.len() <= PIECE_BYTES {
-            first.clone()
-        } else {
-            // In a replica's output, a slice would keep all of a huge value in memory, where it would count towards `maxmemory`.
-            Bytes::copy_from_slice(&first[self.taken..end])
-        };
-
-        self.len -= piece.len();
-        self.taken = end;
-        if end == first.len() {
-            self.parts.pop_front();
-            self.taken = 0;
-        }
-        Some(piece)
-    }
-
-    /// Takes the remaining bytes. The memory of those that were taken before stays in use for as long as these live.
-    fn take_rest(&mut self) -> Vec<Bytes> {
-        if let Some(first) = self.parts.front_mut() {
-            *first = first.slice(self.taken..);
-        }
-        self.len = 0;
-        self.parts.drain(..).collect()
-    }
-}
-
 /// A snapshot that is written in slices.
 pub(super) struct Slices {
     encoder: Rc<Encoder>,
@@ -664,7 +608,7 @@ impl Slices {
 
     /// The bytes that wait for the disk or the replicas.
     fn waiting_bytes(&self) -> usize {
-        self.sending.len + self.encoder.0.borrow_mut().pieces().len()
+        self.sending.len() + self.encoder.0.borrow_mut().pieces().len()
     }
 
     /// While this many bytes wait, only records that are about to change are captured.
@@ -674,7 +618,7 @@ impl Slices {
 
     /// The bytes of all records that are captured, and not yet written or sent.
     fn buffered_bytes(&self) -> usize {
-        self.writing_bytes + self.sending.len + self.encoder.0.borrow_mut().buffered_bytes()
+        self.writing_bytes + self.sending.len() + self.encoder.0.borrow_mut().buffered_bytes()
     }
 
     /// Whether writers must wait, because the buffers have no room for the records that they would change.

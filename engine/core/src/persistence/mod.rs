@@ -31,6 +31,7 @@ mod replay_cost;
 mod save;
 mod schedule;
 mod seed;
+mod sending;
 mod set_aside;
 mod state;
 mod store;
