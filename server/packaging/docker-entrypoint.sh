@@ -55,7 +55,7 @@ is_in_data_folder() {
 	[[ $path == /data/* || ($PWD != / && $path == "$PWD"/*) ]]
 }
 
-# Whether a folder has only the server's files, their companions such as nodes.conf.journal, and the folders that lead to them.
+# Whether a folder has only the server's files, their temporary copies, and the folders that lead to them.
 has_only_own_files() {
 	local entry path
 	while read -r -d '' entry; do
@@ -66,7 +66,16 @@ has_only_own_files() {
 	done < <(find "$1" -mindepth 1 -maxdepth 1 -print0)
 }
 
-# Lets the server enter (x) or write to (w) a folder. If that has other files too, its owner and its group keep their rights.
+# Adds an ACL entry for the server. That widens the mask, so the other entries are first reduced to their effective rights.
+grant() {
+	local folder=$1 rights=$2
+	{
+		getfacl --access --absolute-names "$folder" | sed --quiet --regexp-extended 's/[-rwx]{3}\s+#effective://p'
+		echo "user:redis:$rights"
+	} | setfacl --modify-file=- "$folder"
+}
+
+# Lets the server enter (x) or write to (w) a folder. If that has other files too, the rights of all other users stay as they are.
 open_folder() {
 	local folder=$1 right=$2
 	[ -d "$folder" ] && is_in_data_folder "$folder" || return 0
@@ -76,10 +85,13 @@ open_folder() {
 	if has_only_own_files "$folder"; then
 		chown redis:redis "$folder"
 	elif [[ $folder/ == /data/* ]]; then
-		echo "$folder also has files that are not the server's. They stay as they are, and user 999 gets access to the folder." >&2
 		local rights=rx
 		[ "$right" = x ] || rights=rwx
-		setfacl --modify "user:redis:$rights" "$folder"
+		if grant "$folder" $rights; then
+			echo "$folder also has files that are not the server's. They stay as they are, and user 999 gets access to the folder." >&2
+		else
+			echo "$folder also has files that are not the server's. Give user 999 access to it, or use --user." >&2
+		fi
 	fi
 }
 
@@ -97,6 +109,10 @@ give_own_files() {
 		fi
 	done
 	for path in "${provided[@]}"; do
+		# A sentinel replaces its file, so that a crash cannot damage it.
+		if $is_sentinel && [ "$path" -ef "$config_file" ]; then
+			open_folder "$(dirname "$path")" w
+		fi
 		open_folder "$(dirname "$path")" x
 		if [ -f "$path" ] && is_in_data_folder "$path" && ! can -r "$path"; then
 			chown redis:redis "$path"
@@ -115,10 +131,8 @@ fix_permissions() {
 	done
 
 	# A sentinel must write its file. The owner stays, so that whoever has made the file can write it again.
-	if [[ $program == *-sentinel || " $* " == *' --sentinel '* ]]; then
-		if [ -f "$config_file" ] && [ ! -L "$config_file" ] && ! can -w "$config_file"; then
-			chgrp redis "$config_file" && chmod g+rw "$config_file"
-		fi
+	if $is_sentinel && [ -f "$config_file" ] && [ ! -L "$config_file" ] && ! can -w "$config_file"; then
+		chgrp redis "$config_file" && chmod g+rw "$config_file"
 	fi
 }
 
@@ -131,6 +145,9 @@ copy_config_file() {
 	echo "The server reads a copy of $config_file, so CONFIG REWRITE will fail." >&2
 	config_file=$folder/redis.conf
 }
+
+is_sentinel=false
+[[ $program != *-sentinel && " $* " != *' --sentinel '* ]] || is_sentinel=true
 
 # The place of the configuration file among the arguments, if they have one.
 file_index=1

@@ -15,14 +15,15 @@ const PROCESS_FILES: [&str; 3] = ["logfile", "pidfile", "unixsocket"];
 /// These count even while persistence is off, because clients can save, or turn the AOF on.
 const DATA_FILES: [&str; 3] = ["dbfilename", "appendfilename", "appenddirname"];
 
-/// Directives that name a path, each with the directive that turns its use on. As long as that has its default, the path
-/// may belong to another program. That includes a folder `backups` which the operator has not chosen.
-const OPTIONAL_FILES: [(&str, &str); 5] = [
-    ("cluster-config-file", "cluster-enabled"),
-    ("quorum-config-file", "replication-mode"),
-    ("history-dir", "history-retention"),
-    ("tiered-dir", "tiered-store"),
-    ("hotbackup-dir", "hotbackup-dir"),
+/// The paths of features: the directive that turns one on, the directive with the path, and a suffix. While the switch has
+/// its default, the path may belong to another program.
+const OPTIONAL_FILES: [(&str, &str, &str); 6] = [
+    ("cluster-enabled", "cluster-config-file", ""),
+    ("cluster-enabled", "cluster-config-file", ".journal"),
+    ("replication-mode", "quorum-config-file", ""),
+    ("replication-mode", "quorum-config-file", ".synced"),
+    ("history-retention", "history-dir", ""),
+    ("tiered-store", "tiered-dir", ""),
 ];
 
 const CERTIFICATES: [&str; 5] = [
@@ -44,23 +45,25 @@ pub(crate) fn list(server: &Invocation, backends: &Backends) -> Result<String> {
 
     let mut written = Vec::new();
     if matches!(server, Invocation::Server(_)) {
+        written.extend(DATA_FILES.map(value));
         let defaults = Config::default();
-        let is_on = |switch| value(switch) != value_of(&defaults, switch);
-        let optional = OPTIONAL_FILES.iter().filter(|(_, switch)| is_on(switch));
-        written.extend(DATA_FILES);
-        written.extend(optional.map(|(path, _)| path));
+        for (switch, path, suffix) in OPTIONAL_FILES {
+            if value(switch) != value_of(&defaults, switch) {
+                written.push(value(path) + suffix);
+            }
+        }
     }
-    written.extend(PROCESS_FILES);
+    written.extend(PROCESS_FILES.map(value));
 
-    let mut read = vec!["aclfile"];
+    let mut read = vec![value("aclfile")];
     if value("tls-port") != "0" || value("tls-replication") == "yes" {
-        read.extend(CERTIFICATES);
+        read.extend(CERTIFICATES.map(value));
     }
 
     let dir = PathBuf::from(value("dir"));
-    let paths_of = |directives: Vec<&'static str>| {
-        let names = directives.into_iter().map(value);
-        Vec::from_iter(names.filter(|name| !name.is_empty()).map(PathBuf::from))
+    let paths_of = |names: Vec<String>| {
+        let names = names.into_iter().filter(|name| !name.is_empty());
+        Vec::from_iter(names.map(PathBuf::from))
     };
     let lines = |access: &str, paths: &[PathBuf]| -> String {
         let line = |path| format!("{access} {}\n", dir.join(path).display());

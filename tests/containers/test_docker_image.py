@@ -87,6 +87,20 @@ def test_shared_folder_keeps_the_files_of_another_service(project: Project) -> N
     assert (folder.stat().st_uid, folder.stat().st_gid) == (0, 1234)
 
 
+def test_shared_folder_gives_nobody_else_new_rights(project: Project) -> None:
+    folder = project.folder / "shared"
+    folder.mkdir()
+    (folder / "other.db").touch()
+    os.chown(folder, 0, 1234)
+    folder.chmod(0o770)
+    project.start(volumes=["./shared:/data"]).client().save()
+
+    folder.chmod(0o750)
+    container = project.start(volumes=["./shared:/data"])
+    container.client().save()
+    assert "group::r-x" in container.execute("getfacl", "/data").split()
+
+
 def test_host_folder_goes_to_the_server(project: Project) -> None:
     project.start(volumes=["./redis:/data"]).client().save()
     assert (project.folder / "redis").stat().st_uid == 999
@@ -232,6 +246,14 @@ def test_sentinel_is_healthy_and_saves_to_a_file_of_root(project: Project, file:
     assert container.user_of(container.client(port=26379)) == 999
     container.wait_until_healthy()
     assert "sentinel myid" in container.execute("cat", file)
+
+
+def test_sentinel_can_replace_its_file_in_a_host_folder(project: Project) -> None:
+    folder = project.folder / "sentinel"
+    folder.mkdir()
+    (folder / "sentinel.conf").write_text("sentinel monitor main 127.0.0.1 6379 1\n")
+    project.start(command="redis-sentinel sentinel.conf", volumes=["./sentinel:/data"]).client(port=26379)
+    assert folder.stat().st_uid == 999
 
 
 def test_sentinel_with_a_read_only_file_does_not_start(project: Project) -> None:

@@ -267,8 +267,11 @@ fn only_the_files_of_the_configuration_are_listed(setup: &Setup) -> Result<()> {
 
     let text = list(&["--appendonly yes", "--history-retention 1d 1gb"])?;
     ensure!(text.contains("write history\n"), "{text}");
-    let text = list(&["--cluster-enabled yes", "--hotbackup-dir copies"])?;
-    ensure!(text.contains("write nodes.conf\nwrite copies\n"), "{text}");
+    let text = list(&["--cluster-enabled yes"])?;
+    ensure!(
+        text.contains("write nodes.conf\nwrite nodes.conf.journal\n"),
+        "{text}"
+    );
     let text = list(&["--sentinel"])?;
     ensure!(text == "read my.conf\n", "{text}");
     Ok(())

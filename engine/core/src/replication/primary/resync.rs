@@ -339,7 +339,7 @@ fn announce_snapshot(server: &mut ServerState, row: &Replica) {
     }
 }
 
-/// Gives the next snapshot to the voters among the `waiting` replicas, if there are any. Without a file, a snapshot runs at the pace of
+/// Gives the next snapshot to the voters among the `waiting` replicas, if there are any. Sent from memory, a snapshot runs at the pace of
 /// its slowest reader, so a backup tool could otherwise keep a linearizable shard from getting its majority back. The running
 /// snapshot of such a reader continues in its file, or else the reader is dropped.
 fn prefer_voters(server: &mut ServerState, waiting: &mut Vec<Replica>) {
