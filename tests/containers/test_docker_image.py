@@ -96,7 +96,8 @@ def test_shared_folder_gives_nobody_else_new_rights(project: Project) -> None:
     project.start(volumes=["./shared:/data"]).client().save()
 
     folder.chmod(0o750)
-    container = project.start(volumes=["./shared:/data"])
+    # With another command, Compose replaces the container.
+    container = project.start(command="--appendonly yes", volumes=["./shared:/data"])
     container.client().save()
     assert "group::r-x" in container.execute("getfacl", "/data").split()
 
