@@ -23,7 +23,8 @@ fn line_of(client: &mut Client, user: &str) -> Result<Option<String>> {
 }
 
 fn users_in_the_configuration_survive_a_rewrite(setup: &Setup) -> Result<()> {
-    let file = "# users\nuser bob on >pw ~a* +get (+set ~b)\nuser eve on nopass +@all\n# end\n";
+    let file =
+        "# users\nuser bob on >open-sesame ~a* +get (+set ~b)\nuser eve on nopass +@all\n# end\n";
     let server = setup.launch().config(file).start()?;
     let mut client = server.client()?;
     client.expect("ACL SETUSER bob ~c\"d", "+OK\r\n")?;
@@ -34,7 +35,10 @@ fn users_in_the_configuration_survive_a_rewrite(setup: &Setup) -> Result<()> {
     drop(client);
     let text = fs::read_to_string(server.dir().join("server.conf"))?;
     ensure!(text.starts_with("# users\nuser bob "), "{text}");
-    ensure!(!text.contains("eve") && !text.contains("pw"), "{text}");
+    // Shorter words could occur in the random name of the directory.
+    for absent in ["user eve", "open-sesame"] {
+        ensure!(!text.contains(absent), "{text}");
+    }
     let launch = setup.launch().reuse("server.conf");
     let mut again = launch.spawn_in(server.into_dir(), free_port()?)?;
     again.wait_ready()?;
@@ -44,7 +48,7 @@ fn users_in_the_configuration_survive_a_rewrite(setup: &Setup) -> Result<()> {
         "bob has other rules"
     );
     ensure!(line_of(&mut client, "new")?.is_some(), "a user is missing");
-    client.expect("AUTH bob pw", "+OK\r\n")?;
+    client.expect("AUTH bob open-sesame", "+OK\r\n")?;
     client.expect("GET abc", "$-1\r\n")
 }
 
