@@ -45,11 +45,18 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: apt-get update && apt-get install --yes iproute2 npm procps python3-pip python3-venv valgrind
+      - run: apt-get update && apt-get install --yes e2fsprogs iproute2 npm procps python3-pip python3-venv valgrind
       - run: rustup toolchain install
       - name: Install a nightly compiler, for AddressSanitizer and Miri
         run: rustup toolchain install nightly --profile minimal --component miri,rust-src
       - uses: mamba-org/setup-micromamba@v2
+      # A cgroup that has processes cannot pass a controller on, so the container's processes move one level down.
+      - name: Allow memory cgroups in the container
+        if: matrix.suite == 'small-machine'
+        run: |
+          mkdir /sys/fs/cgroup/job
+          while read -r pid; do echo "$pid" >/sys/fs/cgroup/job/cgroup.procs || true; done </sys/fs/cgroup/cgroup.procs
+          echo +memory >/sys/fs/cgroup/cgroup.subtree_control
       - run: cargo x test --long --only "$SUITE"
         env:
           SUITE: ${{ matrix.suite }}

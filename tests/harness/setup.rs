@@ -106,6 +106,22 @@ pub fn subject() -> Result<PathBuf> {
     Ok(path)
 }
 
+/// The program named by `DOVETAIL_SERVER`, or else the release build, for suites that measure the server.
+///
+/// # Errors
+/// When it does not exist.
+pub fn release_subject() -> Result<PathBuf> {
+    if env::var_os("DOVETAIL_SERVER").is_some() {
+        return subject();
+    }
+
+    let release = profile_folder()?.with_file_name("release/dovetail-server");
+    if !release.is_file() {
+        bail!("run `cargo build --release` first");
+    }
+    Ok(release)
+}
+
 /// The folder with the programs that cargo has built, such as `target/debug`. Test programs are in its `deps`.
 fn profile_folder() -> Result<PathBuf> {
     let program = env::current_exe()?;

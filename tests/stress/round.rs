@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::replicas::await_same_offset;
-use dovetail_tests::setup::subject;
+use dovetail_tests::setup::{release_subject, subject};
 use dovetail_tests::{Server, until};
 
 use crate::job::{Job, RunningJob};
@@ -20,7 +20,6 @@ use crate::load::Load;
 use crate::plan::Round;
 use crate::servers::{
     self, Info, MACHINE_MEMORY, MAXMEMORY, Poller, Servers, executor_time, has_aof, peak_memory,
-    release_program,
 };
 use crate::trouble::{DISK_RATE, LINK_RATE, Pace, Trouble};
 use crate::verdict::{Check, Outcome};
@@ -82,7 +81,7 @@ impl Stop {
 
 /// How long a job takes on this machine, without load and trouble.
 pub(crate) fn quiet_time(job: Job) -> Result<Duration> {
-    let servers = Servers::start(&release_program()?, job, Trouble::None, Poller::Auto)?;
+    let servers = Servers::start(&release_subject()?, job, Trouble::None, Poller::Auto)?;
     thread::sleep(HEAD_START);
 
     let start = Instant::now();
@@ -94,7 +93,7 @@ pub(crate) fn quiet_time(job: Job) -> Result<Duration> {
 pub(crate) fn run(round: Round, timing: Timing) -> Result<Outcome> {
     let (program, job_budget) = match timing {
         Timing::Checked { quiet_time } => (
-            release_program()?,
+            release_subject()?,
             quiet_time * JOB_SLOWDOWN + JOB_SLACK + transfer_time(round),
         ),
         Timing::Ignored => (subject()?, LONGEST_STRESS),

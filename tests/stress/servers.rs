@@ -1,9 +1,9 @@
 //! The servers of a round, with their settings, and what the kernel knows about them.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
-use std::{env, fs};
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::durable::{await_field, await_no_child, children, start_in_dir};
@@ -14,7 +14,6 @@ use dovetail_tests::proxy::Proxy;
 use dovetail_tests::replicas::{
     await_cluster, await_replication, await_same_offset, replicate_from,
 };
-use dovetail_tests::setup::subject;
 use dovetail_tests::{Client, Launch, Server, Value};
 
 use crate::job::Job;
@@ -195,19 +194,6 @@ fn start_and_lift_limit(launch: &Launch) -> Result<Server> {
         .context("running prlimit, of util-linux")?;
     ensure!(status.success(), "prlimit: {status}");
     Ok(server)
-}
-
-/// The program in `DOVETAIL_SERVER`, or else the release build.
-pub(crate) fn release_program() -> Result<PathBuf> {
-    let subject = subject()?;
-    if env::var_os("DOVETAIL_SERVER").is_some() {
-        return Ok(subject);
-    }
-
-    let target = subject.ancestors().nth(2).context("no target folder")?;
-    let release = target.join("release/dovetail-server");
-    ensure!(release.is_file(), "run `cargo build --release` first");
-    Ok(release)
 }
 
 /// A cache that follows the sizing guide, and has the default settings otherwise.

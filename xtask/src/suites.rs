@@ -9,6 +9,8 @@ pub(crate) enum Program {
     Cargo,
     /// The same cargo, for tests that mount file systems. Without the right to do that, the suite is not run.
     CargoAsRoot,
+    /// The same cargo, for tests that also create memory cgroups and loop devices. Without those, the suite is not run.
+    CargoWithCgroups,
     /// This program.
     Xtask,
     /// This program, for suites that need Debian's packages. Without root on Debian 12, the suite is not run.
@@ -154,7 +156,10 @@ macro_rules! deep_libraries {
 /// Selects the targets with `test = false` that every run has.
 macro_rules! unselected {
     () => {
-        "--test differential --test operations --test clients --test sentinel --test cluster --test fuzz --test replication-log --test stress"
+        concat!(
+            "--test differential --test operations --test clients --test sentinel --test cluster --test fuzz",
+            " --test replication-log --test stress --test small-machine"
+        )
     };
 }
 
@@ -229,6 +234,10 @@ const SPILLED: &str = "do clients notice nothing when each value is in a cold st
 
 /// The question of the suites that run random scripts of operations.
 const OPERATIONS: &str = "do restarts, crashes, syncs and swaps of the program end as on Redis?";
+
+/// The question of the suites that limit the memory and the disk of both servers.
+const SMALL_MACHINE: &str =
+    "is a container or a disk that is large enough for Redis large enough for Dovetail?";
 
 /// The suites that must pass before a suite can compare the built server with a real Redis.
 const SERVERS: &[&str] = &["build", "setup"];
@@ -470,6 +479,12 @@ pub(crate) const SUITES: &[Suite] = &[
         "does a saturated server keep its clients and its keys, and recover?",
         one!(Cargo, test_optimized!(), "--test stress -- --ignored"),
     ),
+    suite(
+        "short-small-machine",
+        SMALL_MACHINE,
+        one!(CargoWithCgroups, test_optimized!(), "--test small-machine -- --ignored"),
+    )
+    .needs(SERVERS),
     suite("spilled", SPILLED, targets!("commands", "types", "search"))
         .tiered("log")
         .needs(SERVERS)
@@ -703,6 +718,16 @@ pub(crate) const SUITES: &[Suite] = &[
         "does the packaged server work on arm64, with pages of 16 and 64 KiB?",
         one!(Xtask, "arm64"),
     )
+    .long(),
+    suite(
+        "small-machine",
+        SMALL_MACHINE,
+        &[
+            (Program::CargoWithCgroups, "build --release"),
+            (Program::CargoWithCgroups, "test --test small-machine"),
+        ],
+    )
+    .needs(&["setup"])
     .long(),
     // It measures times, so it comes after the suites that build.
     suite(

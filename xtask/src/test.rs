@@ -240,7 +240,7 @@ impl<'a> Runner<'a> {
 
     fn command(&self, (program, words): &Line) -> Result<Command> {
         let mut command = match program {
-            Program::Cargo | Program::CargoAsRoot => cargo(),
+            Program::Cargo | Program::CargoAsRoot | Program::CargoWithCgroups => cargo(),
             Program::Xtask | Program::XtaskAsDebianRoot => Command::new(&self.program),
             Program::Sanitizer => self.nightly("-Zsanitizer=address"),
             Program::LeakySanitizer => {
@@ -321,11 +321,31 @@ fn may_mount() -> bool {
     output_of(&mut program("unshare", "--mount mount -t tmpfs tmpfs /dev")).is_ok()
 }
 
+/// What this machine lacks to give a server a memory limit and a small disk.
+fn missing_for_cgroups() -> Option<&'static str> {
+    let is_writable = |file: &str| File::options().write(true).open(file).is_ok();
+    let controllers = fs::read_to_string("/sys/fs/cgroup/cgroup.subtree_control");
+    let has_version_1 = is_writable("/sys/fs/cgroup/memory/cgroup.procs");
+    let has_version_2 = is_writable("/sys/fs/cgroup/cgroup.procs")
+        && controllers.is_ok_and(|names| names.contains("memory"));
+
+    if !may_mount() {
+        Some("no right to mount")
+    } else if !has_version_1 && !has_version_2 {
+        Some("no writable memory cgroup")
+    } else if !is_writable("/dev/loop-control") || !is_installed("mkfs.ext4") {
+        Some("no loop devices, or no mkfs.ext4")
+    } else {
+        None
+    }
+}
+
 /// What a program needs and this machine does not have.
 fn missing(program: Program) -> Option<String> {
     let component = match program {
         Program::Cargo | Program::Xtask => return None,
         Program::CargoAsRoot => return (!may_mount()).then(|| "no right to mount".to_string()),
+        Program::CargoWithCgroups => return missing_for_cgroups().map(str::to_string),
         Program::XtaskAsDebianRoot => return client_suites::missing().map(str::to_string),
         Program::Sanitizer | Program::LeakySanitizer => "rust-std",
         Program::Miri => "miri",

@@ -1,0 +1,382 @@
+//! One program in one cell on one machine: it is filled, does the operation, and must then still be of use.
+
+use std::fs;
+use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use dovetail_tests::proxy::{Direction, ProxyConditions};
+
+use crate::MB;
+use crate::cell::{Cell, Disk, Operation, Topology, Writes};
+use crate::group::{self, BACKLOG_BYTES, Group, Info, PRIMARY, RECEIVER, run, run_all};
+use crate::machine::{Machine, Size};
+use crate::shape::{Filling, Fingerprint, command_with};
+
+const SNAPSHOT_FILE: &str = "dump.rdb";
+
+/// The peak is the largest sample, so it can be too low. Only the kernel decides whether the memory was enough.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(3);
+
+/// The writer sends one pipeline in each interval.
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
+const STEADY_PIPELINE: usize = 50;
+
+/// A slow link crawls for four seconds, which is longer than a primary lets its writers wait for a receiver.
+const CRAWL_BYTES_PER_SECOND: u64 = MB / 4;
+const CRAWL_BYTES: u64 = MB;
+
+/// All that a trial needs, apart from the size of the machine.
+#[derive(Clone, Copy)]
+pub(crate) struct Trial<'a> {
+    pub(crate) program: &'a Path,
+    pub(crate) cell: Cell,
+    pub(crate) filling: &'a Filling,
+    /// The longest time for one step.
+    pub(crate) patience: Duration,
+}
+
+pub(crate) struct Outcome {
+    pub(crate) peak_memory: u64,
+    pub(crate) ran_out_of_memory: bool,
+    pub(crate) result: Result<Finished>,
+}
+
+pub(crate) struct Finished {
+    /// Whether the operation has left a snapshot in the subject's folder, from which a restart would load.
+    pub(crate) left_snapshot: bool,
+}
+
+/// What a server takes when nothing happens.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AtRest {
+    pub(crate) memory: u64,
+    pub(crate) snapshot_bytes: u64,
+}
+
+impl Trial<'_> {
+    /// Runs the cell with a subject of this `size`. An error is one of the suite, and not of the server.
+    pub(crate) fn run(self, size: Size) -> Result<Outcome> {
+        let (servers, subject) = group::layout(self.cell);
+        let size_at = |position| {
+            if position == subject {
+                size
+            } else {
+                Size::ROOMY
+            }
+        };
+        let machines = (0..servers).map(size_at).map(Machine::new);
+        let machines = machines.collect::<Result<Vec<_>>>()?;
+        let machine = &machines[subject];
+        let mut scene = self.scene(&machines)?;
+
+        let mut peak_memory = 0;
+        let sample = || {
+            peak_memory = peak_memory.max(machine.used_memory()?);
+            Ok(())
+        };
+        let mut result = with_repeated(SAMPLE_INTERVAL, sample, || scene.play(&machine.dir()));
+
+        let ran_out_of_memory = machine.has_run_out_of_memory()?;
+        if ran_out_of_memory {
+            let effect = result
+                .err()
+                .unwrap_or_else(|| anyhow!("it hit a child process"));
+            result = Err(effect.context("killed for lack of memory"));
+        }
+        let with_log = |error| anyhow!("{error:#}; its log ends with:\n{}", scene.group.log());
+        Ok(Outcome {
+            peak_memory,
+            ran_out_of_memory,
+            result: result.map_err(with_log),
+        })
+    }
+
+    /// Fills a single server on a roomy machine, and measures it.
+    pub(crate) fn at_rest(self) -> Result<AtRest> {
+        let machines = [Machine::new(Size::ROOMY)?];
+        let scene = self.scene(&machines)?;
+        scene.group.await_primary()?;
+        scene.fill()?;
+
+        let mut client = scene.group.client(PRIMARY)?;
+        run(&mut client, "MEMORY PURGE")?;
+        let memory = machines[0].used_memory()?;
+
+        run(&mut client, "SAVE")?;
+        Ok(AtRest {
+            memory,
+            snapshot_bytes: fs::metadata(machines[0].dir().join(SNAPSHOT_FILE))?.len(),
+        })
+    }
+
+    fn scene<'a>(&'a self, machines: &'a [Machine]) -> Result<Scene<'a>> {
+        Ok(Scene {
+            cell: self.cell,
+            filling: self.filling,
+            group: Group::spawn(self.program, self.cell, machines, self.patience)?,
+            small_writes: 0,
+        })
+    }
+}
+
+/// A trial whose servers run.
+struct Scene<'a> {
+    cell: Cell,
+    filling: &'a Filling,
+    group: Group<'a>,
+    /// The number of small writes that the primary has acknowledged.
+    small_writes: usize,
+}
+
+impl Scene<'_> {
+    fn play(&mut self, subject_dir: &Path) -> Result<Finished> {
+        self.group.await_primary()?;
+        self.fill().context("in the filling")?;
+        let filled = self.fingerprint(PRIMARY)?;
+
+        self.operate().context("in the operation")?;
+        self.group
+            .await_idle(&mut self.group.client(self.group.subject)?)?;
+        let left_snapshot = subject_dir.join(SNAPSHOT_FILE).exists();
+
+        self.check_data(&filled).context("after the operation")?;
+        self.check_service().context("after the operation")?;
+        Ok(Finished { left_snapshot })
+    }
+
+    fn fill(&self) -> Result<()> {
+        let mut client = self.group.client(PRIMARY)?;
+        let replicas = i64::try_from(self.group.len() - 1)?;
+        for batch in &self.filling.batches {
+            run_all(&mut client, batch, self.filling.requests_per_batch)?;
+            if replicas > 0 {
+                // Otherwise, the primary's memory would depend on how far the replicas happen to lag.
+                self.group.wait("the replicas have the batch", || {
+                    let acknowledged = run(&mut client, &format!("WAIT {replicas} 100"))?;
+                    Ok(acknowledged.integer() == Some(replicas))
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn operate(&mut self) -> Result<()> {
+        match self.cell.operation {
+            Operation::Fill => Ok(()),
+            Operation::Refill => self.refill(),
+            Operation::Save => self.while_writing(save),
+            Operation::Rewrite => self.rewrite(),
+            Operation::Serve | Operation::Follow => {
+                self.let_receiver_fall_behind()?;
+                self.resync()
+            }
+            Operation::PrimaryCrash => self.crash_primary(),
+            Operation::Load => {
+                run(&mut self.group.client(PRIMARY)?, "SAVE")?;
+                self.restart()
+            }
+            Operation::Replay => self.restart(),
+        }
+    }
+
+    fn refill(&self) -> Result<()> {
+        run(&mut self.group.client(PRIMARY)?, "FLUSHALL")?;
+        self.fill()
+    }
+
+    fn rewrite(&mut self) -> Result<()> {
+        if self.cell.disk == Disk::Small {
+            // The disk is fullest with a snapshot, and with an AOF that has doubled.
+            self.refill()?;
+            save(&self.group)?;
+        }
+
+        let command = if self.cell.starts_with_aof() {
+            "BGREWRITEAOF"
+        } else {
+            "CONFIG SET appendonly yes"
+        };
+        self.while_writing(|group| run_job(group, command, "aof_last_bgrewrite_status"))
+    }
+
+    fn restart(&mut self) -> Result<()> {
+        self.group.restart(PRIMARY)?;
+        self.group.await_primary()
+    }
+
+    /// Freezes the receiver, and writes more than the backlog holds.
+    fn let_receiver_fall_behind(&self) -> Result<()> {
+        const VALUE_BYTES: u64 = 16 << 10;
+
+        let mut client = self.group.client(PRIMARY)?;
+        self.group.server(RECEIVER).signal("STOP")?;
+        run(&mut client, "CLIENT KILL TYPE replica")?;
+        self.group.await_primary_with(self.group.len() - 2)?;
+
+        let write = command_with("SET missed", &"x".repeat(usize::try_from(VALUE_BYTES)?));
+        for _ in 0..3 * BACKLOG_BYTES / VALUE_BYTES {
+            run_all(&mut client, &write, 1)?;
+        }
+        run(&mut client, "DEL missed").map(drop)
+    }
+
+    fn crash_primary(&mut self) -> Result<()> {
+        let mut client = self.group.client(PRIMARY)?;
+        run(&mut client, "SAVE")?;
+        run(&mut client, "SET lost yes")?;
+        self.group.await_replicas()?;
+
+        // The replica must not come back before its link is slow.
+        self.group.server(RECEIVER).signal("STOP")?;
+        self.group.restart(PRIMARY)?;
+        self.group.await_primary_with(0)?;
+        self.resync()
+    }
+
+    /// Lets the frozen receiver go on, and waits for the end of its full resync.
+    fn resync(&mut self) -> Result<()> {
+        let mut primary = self.group.client(PRIMARY)?;
+        let earlier_syncs = Info::of(&mut primary)?.number("sync_full")?;
+
+        self.while_writing(|group| {
+            let Some(link) = &group.link else {
+                group.server(RECEIVER).signal("CONT")?;
+                return group.await_replicas();
+            };
+
+            let crawl = ProxyConditions {
+                bytes_per_second: Some(CRAWL_BYTES_PER_SECOND),
+                ..ProxyConditions::default()
+            };
+            let carried = || link.carried_by_all(Direction::FromServer);
+            let end_of_crawl = carried() + CRAWL_BYTES;
+            link.set(Direction::FromServer, crawl);
+            group.server(RECEIVER).signal("CONT")?;
+            group.wait(
+                "the transfer is under way",
+                || Ok(carried() >= end_of_crawl),
+            )?;
+
+            link.set(Direction::FromServer, ProxyConditions::default());
+            group.await_replicas()
+        })?;
+
+        let syncs = Info::of(&mut primary)?.number("sync_full")?;
+        ensure!(syncs > earlier_syncs, "the replica needed no full resync");
+        Ok(())
+    }
+
+    /// Runs `work` while a client sends small writes to the primary. They may wait, but must not fail.
+    fn while_writing(&mut self, work: impl FnOnce(&Group<'_>) -> Result<()>) -> Result<()> {
+        let (shape, written) = (self.cell.shape, &mut self.small_writes);
+        let pipeline = match self.cell.writes {
+            Writes::Light => 1,
+            Writes::Steady => STEADY_PIPELINE,
+        };
+
+        let mut client = self.group.client(PRIMARY)?;
+        let write = || {
+            let requests = (*written..)
+                .take(pipeline)
+                .map(|nth| shape.small_write(nth));
+            run_all(&mut client, &Vec::from_iter(requests).concat(), pipeline)?;
+            *written += pipeline;
+            Ok(())
+        };
+        with_repeated(WRITE_INTERVAL, write, || work(&self.group))
+    }
+
+    fn fingerprint(&self, position: usize) -> Result<Fingerprint> {
+        let mut client = self.group.client(position)?;
+        self.cell.shape.fingerprint(&mut client, self.small_writes)
+    }
+
+    /// All servers must have the data of the filling, and the small writes.
+    fn check_data(&self, filled: &Fingerprint) -> Result<()> {
+        self.group.await_replicas()?;
+        for position in 0..self.group.len() {
+            let Fingerprint { len, samples } = self.fingerprint(position)?;
+            let expected = filled.len;
+            ensure!(
+                len == expected,
+                "server {position} has the length {len}, not {expected}"
+            );
+            ensure!(
+                samples == filled.samples,
+                "server {position} has other elements"
+            );
+        }
+        Ok(())
+    }
+
+    /// The subject must still be able to save, and to take writes. A plain replica is promoted for that.
+    fn check_service(&self) -> Result<()> {
+        let mut primary = PRIMARY;
+        if self.cell.subject_is_replica() && self.cell.topology == Topology::Plain {
+            primary = RECEIVER;
+            run(&mut self.group.client(primary)?, "REPLICAOF NO ONE")?;
+        }
+
+        // A save after the filling is a cell of its own. A second save shows more only if it needs room beside the first.
+        let is_covered = matches!(
+            (self.cell.operation, self.cell.disk),
+            (Operation::Fill | Operation::Save, Disk::Roomy)
+        );
+        if self.cell.has_usable_disk() && !is_covered {
+            save(&self.group)?;
+        }
+        run(&mut self.group.client(primary)?, "SET last yes").map(drop)
+    }
+}
+
+fn save(group: &Group<'_>) -> Result<()> {
+    run_job(group, "BGSAVE", "rdb_last_bgsave_status")
+}
+
+/// Starts a background job on the subject with `command`, and waits until the field `status` reports its success.
+fn run_job(group: &Group<'_>, command: &str, status: &str) -> Result<()> {
+    let mut client = group.client(group.subject)?;
+    // After a full resync, the server can begin a job of its own at any moment.
+    group.wait("the job has begun", || {
+        group.await_idle(&mut client)?;
+        let reply = client.say(command)?;
+        let is_busy = ["already in progress", "process is active"]
+            .iter()
+            .any(|words| reply.to_string().contains(words));
+        ensure!(is_busy || !reply.is_error(), "{command}: {reply}");
+        Ok(!is_busy)
+    })?;
+
+    let info = group
+        .await_idle(&mut client)
+        .with_context(|| command.to_owned())?;
+    ensure!(info.text(status)? == "ok", "{command} has failed");
+    Ok(())
+}
+
+/// Runs `work`, while another thread calls `step` after each `interval`. Fails if either does.
+fn with_repeated<T>(
+    interval: Duration,
+    mut step: impl FnMut() -> Result<()> + Send,
+    work: impl FnOnce() -> Result<T>,
+) -> Result<T> {
+    thread::scope(|scope| {
+        let (is_working, end) = mpsc::channel::<()>();
+        let repeater = scope.spawn(move || -> Result<()> {
+            loop {
+                step()?;
+                if end.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
+                    return Ok(());
+                }
+            }
+        });
+
+        let result = work();
+        drop(is_working);
+        let repeated = repeater.join().expect("a thread has panicked");
+        result.and_then(|value| repeated.map(|()| value))
+    })
+}
