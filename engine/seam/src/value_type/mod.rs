@@ -231,7 +231,7 @@ pub trait ModuleValue: ValueType + Any + MovableBox {
     /// and returns the position of its next part. Returns `None` after the last item.
     fn save(&self, from: Position, out: &mut dyn ItemWriter) -> Option<Position>;
 
-    /// A copy of the value, for COPY.
+    /// A copy of the value, for COPY. The engine stores it as it is, and does not ask whether it could be [`Self::packed`].
     fn duplicate(&self) -> Box<dyn ModuleValue>;
 
     /// A copy that is saved exactly as this value is. A snapshot writes it instead of a value that has cold pages.

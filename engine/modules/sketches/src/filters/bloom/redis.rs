@@ -445,7 +445,7 @@ impl ModuleValue for RedisBloom {
     }
 
     fn duplicate(&self) -> Box<dyn ModuleValue> {
-        self.clone().into_value()
+        Box::new(self.clone())
     }
 
     fn commands(&self, key: &[u8], from: Position, out: &mut dyn FnMut(&[&[u8]])) -> Rebuilt {

@@ -422,7 +422,7 @@ impl ModuleValue for Cuckoo {
     }
 
     fn duplicate(&self) -> Box<dyn ModuleValue> {
-        self.clone().into_value()
+        Box::new(self.clone())
     }
 
     fn commands(&self, key: &[u8], from: Position, out: &mut dyn FnMut(&[&[u8]])) -> Rebuilt {
