@@ -8,12 +8,14 @@
 //! | [`record`] | decodes commands and annotations from chunks of a file |
 //! | [`unit`](mod@unit) | separates the optional commands of a transaction from its data |
 //! | [`checksum`] | writes and verifies checksum lines after batches of commands |
+//! | [`base`] | tells whether a base file is empty |
 //! | [`history`] | makes and recognizes the names in a history directory |
 //!
 //! Source: the documented formats of Redis 7.0 to 8.0 and Valkey 9; `docs/formats/aof.md`.
 
 #![forbid(unsafe_code)]
 
+pub mod base;
 pub mod checksum;
 pub mod history;
 pub mod manifest;

@@ -469,7 +469,8 @@ fn an_import_of_a_third_of_the_size_does_not_pause_a_new_history() {
 fn the_data_from_before_the_history_outlast_a_runaway_writer() {
     let mut diary = Diary::new(1);
     diary.set_retention("off");
-    diary.ask(&format!("SET precious {}", "x".repeat(1000)));
+    // With one short key, the base is hardly larger than an empty one.
+    diary.ask("SET precious x");
     diary.idle(1);
     purge(&diary.disk);
 

@@ -5,6 +5,7 @@
 
 use super::priority::{self, File, GENERATIONS, Generation, Keep, Limits, Plan, Volume, total};
 use super::{Archive, Cursor, Summary, Update};
+use dovetail_aof::base::{EMPTY_BYTES_MAX, is_empty};
 use dovetail_aof::history::{Base, ColdFile, Segment};
 use dovetail_seam::disk::DiskResult;
 use dovetail_seam::error::{ErrorKind, SeamError};
@@ -52,6 +53,7 @@ impl Archive {
                 time: base.time,
                 end: self.end_of(update, index),
                 files,
+                is_base_empty: update.is_empty(base),
                 pinned_bytes: pin.map(|_| total(pinned.map(|segment| segment.len))),
                 log_bytes: total(rest.map(|segment| segment.len)),
             }
@@ -367,6 +369,12 @@ impl Archive {
 }
 
 impl Update {
+    /// Whether `base` has no data. One that cannot be read may have some, so it keeps its priority.
+    fn is_empty(&self, base: &Base) -> bool {
+        let contents = || self.files.read_start(&self.path_of(base), EMPTY_BYTES_MAX);
+        base.len <= EMPTY_BYTES_MAX as u64 && contents().is_ok_and(|bytes| is_empty(&bytes))
+    }
+
     /// The first unix second that the operator wants to be restorable.
     const fn oldest_wanted(&self) -> u64 {
         self.unix_secs.saturating_sub(self.request.limits.age_secs)

@@ -16,8 +16,6 @@ use std::collections::BTreeSet;
 pub(super) const GENERATIONS: u64 = 4;
 /// At most this many bases without a log stay between the oldest and the newest one.
 const SPARE_BASES_MAX: usize = 32;
-/// A base of this size has little more than a header, like the first one of a new server.
-const EMPTY_BASE_BYTES: u64 = 512;
 /// Archiving leaves this much free for a burst of writes, but no more than a share of the disk.
 const HEADROOM_BYTES: u64 = 1 << 30;
 const HEADROOM_SHARE: u64 = 10;
@@ -30,6 +28,8 @@ pub(super) struct Generation {
     pub(super) end: u64,
     /// The base file and its cold files.
     pub(super) files: Vec<File>,
+    /// Whether the base has no data, like the first one of a new server.
+    pub(super) is_base_empty: bool,
     /// The length of the pinned log, if this is the pinned base.
     pub(super) pinned_bytes: Option<u64>,
     /// The length of the rest of the log.
@@ -228,7 +228,7 @@ impl Ranking {
         let pinned = pinned.flat_map(|&index| [(index, Keep::Base), (index, Keep::PinnedLog)]);
 
         // An empty base has no data to restore, so it does not count as the oldest.
-        let has_data = |index: &usize| generations[*index].base_bytes() > EMPTY_BASE_BYTES;
+        let has_data = |index: &usize| !generations[*index].is_base_empty;
         let oldest = bases.iter().copied().find(has_data);
 
         // Two logs come before the spare bases. Otherwise those would fill the size, and each new base would end all recent seconds.
@@ -324,10 +324,6 @@ impl<'a> Selection<'a> {
 }
 
 impl Generation {
-    fn base_bytes(&self) -> u64 {
-        total(self.files.iter().map(|file| file.len))
-    }
-
     fn log_bytes_at(&self, level: Keep) -> u64 {
         let pinned = self.pinned_bytes.unwrap_or(0);
         match level {

@@ -15,6 +15,7 @@ fn history(sizes: &[(u64, u64)]) -> Vec<Generation> {
             len: base * MB,
             frees_space: true,
         }],
+        is_base_empty: base == 0,
         pinned_bytes: None,
         log_bytes: log * MB,
     };
