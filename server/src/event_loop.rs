@@ -51,7 +51,6 @@ impl EventLoop {
             poller,
             pollers,
             ring: RingFeatures {
-                is_incremental: config.network.io_uring_incremental_buffers,
                 is_multishot: config.network.io_uring_multishot,
                 has_try_sends: config.network.io_uring_try_sends,
                 is_deferred: config.network.io_uring_defer_taskrun,

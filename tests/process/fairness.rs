@@ -39,7 +39,6 @@ fn each_feature_of_io_uring_can_be_turned_off() -> Result<()> {
     for (directive, counter) in [
         ("io-uring-multishot", Some("poller_sqes")),
         ("io-uring-try-sends", Some("poller_syscalls")),
-        ("io-uring-incremental-buffers", None),
         ("io-uring-defer-taskrun", None),
     ] {
         let launch = setup.launch();

@@ -51,11 +51,6 @@ group! {
         io_uring_try_sends: bool = true,
         "io-uring-try-sends", Kind::Bool, StartOnly, Live;
 
-        /// Lets several messages share one receive buffer of the `io_uring` poller (Linux 6.12). With `no`, each
-        /// message takes a buffer of its own. Turn it off only to measure what it is worth.
-        io_uring_incremental_buffers: bool = true,
-        "io-uring-incremental-buffers", Kind::Bool, StartOnly, Live;
-
         /// Lets the kernel complete requests of the `io_uring` poller only while the server waits (Linux 6.1). With
         /// `no`, it does so at the end of any system call. Turn it off only to measure what it is worth.
         io_uring_defer_taskrun: bool = true,

@@ -69,8 +69,6 @@ impl OpenOptions {
 /// The optional features of `io_uring`, with the version of Linux that has added each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RingFeatures {
-    /// Incremental buffers: several messages share one (6.12).
-    pub is_incremental: bool,
     /// Multishot receive: one request serves many messages (6.0).
     pub is_multishot: bool,
     /// Try-sends: non-blocking sends that complete only if they could not send everything.
@@ -82,7 +80,6 @@ pub struct RingFeatures {
 impl RingFeatures {
     /// All features.
     pub const ALL: Self = Self {
-        is_incremental: true,
         is_multishot: true,
         has_try_sends: true,
         is_deferred: true,
@@ -90,7 +87,6 @@ impl RingFeatures {
 
     /// No optional feature.
     pub const MINIMUM: Self = Self {
-        is_incremental: false,
         is_multishot: false,
         has_try_sends: false,
         is_deferred: false,
@@ -100,7 +96,6 @@ impl RingFeatures {
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
         Self {
-            is_incremental: self.is_incremental && other.is_incremental,
             is_multishot: self.is_multishot && other.is_multishot,
             has_try_sends: self.has_try_sends && other.has_try_sends,
             is_deferred: self.is_deferred && other.is_deferred,

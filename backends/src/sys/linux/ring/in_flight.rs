@@ -184,11 +184,9 @@ impl InFlight {
                 // SAFETY: the kernel has just created the descriptor, and returns it only once.
                 Outcome::Accepted(unsafe { Fd::from_raw_fd(result) })
             }
-            Some(buffer) if result > 0 || (result == 0 && !self.pool.is_incremental) => {
-                // At the end of a stream (result 0), the kernel consumes the buffer in plain mode, but not in
-                // incremental mode.
-                let is_used_up = !self.pool.is_incremental || !cqueue::buffer_more(entry.flags());
-                let lease = self.pool.lease(buffer, result.cast_unsigned(), is_used_up);
+            // The end of a stream (result 0) can take a buffer too.
+            Some(buffer) if result >= 0 => {
+                let lease = self.pool.lease(buffer, result.cast_unsigned());
                 if result == 0 {
                     self.pool.give_back(lease);
                     Outcome::Result(0)

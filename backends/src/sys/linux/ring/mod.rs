@@ -136,17 +136,11 @@ impl Ring {
             return Err(SystemError::new("io_uring_setup", libc::ENOSYS));
         }
 
-        let pool = match Self::open_pool(&ring, wanted.is_incremental) {
-            Err(_) if wanted.is_incremental => Self::open_pool(&ring, false)?,
-            opened => opened?,
-        };
-        let is_incremental = pool.is_incremental;
-
+        let pool = Self::open_pool(&ring)?;
         let mut this = Self {
             ring: ManuallyDrop::new(ring),
             in_flight: ManuallyDrop::new(InFlight::new(pool)),
             features: RingFeatures {
-                is_incremental,
                 is_deferred,
                 ..wanted
             },
@@ -160,15 +154,13 @@ impl Ring {
         Ok(this)
     }
 
-    fn open_pool(ring: &IoUring, is_incremental: bool) -> Result<Pool, SystemError> {
-        const INCREMENTAL: u16 = 2;
-        let pool = Pool::new(is_incremental)?;
+    fn open_pool(ring: &IoUring) -> Result<Pool, SystemError> {
+        let pool = Pool::new()?;
         let at = pool.address();
         let submitter = ring.submitter();
-        let flags = if is_incremental { INCREMENTAL } else { 0 };
         // SAFETY: the pool starts with a ring of that many entries and outlives the ring that
         // it is registered with: `Ring` drops it last.
-        let done = unsafe { submitter.register_buf_ring_with_flags(at, pool.count, GROUP, flags) };
+        let done = unsafe { submitter.register_buf_ring_with_flags(at, pool::BUFFERS, GROUP, 0) };
         done.map_err(|error| system_error("io_uring_register", &error))?;
         Ok(pool)
     }
