@@ -192,6 +192,23 @@ fn the_default_forks_for_a_huge_busy_collection_if_that_is_safe() {
 }
 
 #[test]
+fn the_default_forks_for_a_busy_collection_that_fills_the_machine() {
+    let mut rig = Rig::new();
+    let job = "x".repeat(50_000);
+    for _ in 0..400 {
+        rig.send(WRITER, &format!("RPUSH jobs {job}"));
+    }
+    rig.pass(SECOND_US);
+
+    // The list has 20 MB. Beside much other data, copy-on-write is the greater risk.
+    for (used, available, forks) in [(24, 20, true), (200, 100, false), (400, 20, false)] {
+        rig.server.process.set_used_memory(used * MB);
+        rig.server.process.set_available_memory(available * MB);
+        assert_eq!(rig.saves_with_fork(), forks, "{used} of {available} MB");
+    }
+}
+
+#[test]
 fn reads_leave_the_access_clock_alone_while_a_child_saves() {
     let mut rig = Rig::new();
     rig.ask("SET key value");
@@ -224,13 +241,20 @@ fn writers_wait_for_room_in_the_buffers_and_the_snapshot_is_complete() {
 }
 
 #[test]
-fn one_oversized_value_holds_back_no_writer() {
+fn a_script_that_changes_an_undeclared_huge_value_holds_back_no_writer() {
     let mut rig = Rig::new();
     rig.ask("CONFIG SET snapshot-method slices rdb-key-save-delay 1000000");
     rig.ask(&format!("DEBUG POPULATE 1 key {}", 2 * BUFFER_LIMIT));
     rig.begin_save();
-    assert_eq!(rig.ask("DEL key:0"), ":1\r\n");
+    assert_eq!(
+        rig.ask("EVAL return(redis.call('DEL','key:0')) 0"),
+        ":1\r\n"
+    );
     assert_eq!(rig.ask("SET other value"), "+OK\r\n");
+
+    rig.finish_save();
+    let len = Rig::on(rig.disk).ask("STRLEN key:0");
+    assert_eq!(len, format!(":{}\r\n", 2 * BUFFER_LIMIT));
 }
 
 #[test]

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use dovetail_seam::disk::{Disk, DiskResult};
 use dovetail_seam::persistence::Save;
 use dovetail_seam::save_file::{BackgroundSave, Packer, Part, RawData, SaveFile};
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::{mem, ptr};
 
 /// The file of a save, with the state that a background job needs to write to it.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ struct FileWriter {
     /// The open temporary file. `None` before the first write and after the last one.
     file: Option<SaveFile>,
     packer: Box<dyn Packer>,
-    /// The result of [`Self::pack`], until it is taken.
+    /// The result of [`BackgroundSave::pack`], until it is taken.
     packed: Vec<Bytes>,
     is_cancelled: Arc<AtomicBool>,
 }
@@ -50,26 +50,6 @@ impl FileWriter {
             written = written.and_then(|()| file.write(disk, self.packer.end()));
         }
         self.keep_or_complete(file, written, part)
-    }
-
-    /// Compresses `raw` into `self.packed`.
-    fn pack(&mut self, raw: RawData, part: Part) {
-        self.packer.announce(&raw.long_texts);
-        let mut pieces = raw.pieces;
-        while let Some(piece) = pieces.pop() {
-            let packed = self.packer.pack(&piece);
-            // The packer passes very long pieces through, and a copy of one could take hundreds of megabytes.
-            let bytes = if ptr::eq(packed, piece.as_slice()) {
-                piece.into_boxed_slice()
-            } else {
-                packed.into()
-            };
-            self.packed.push(bytes.into());
-        }
-
-        if part == Part::Last {
-            self.packed.push(Bytes::copy_from_slice(self.packer.end()));
-        }
     }
 
     fn write_packed(&mut self, packed: &[Bytes], part: Part) -> DiskResult<()> {
@@ -177,7 +157,7 @@ impl BackgroundSave for JobSave {
         // Each piece is replaced with a copy of the packer's output, and both exist for a moment.
         self.memory = raw.memory() + 2 * self.idle_writer().packer.memory_for(&raw);
         self.start(move |writer| {
-            writer.pack(raw, part);
+            writer.packed = raw.pack_with(&mut *writer.packer, part);
             Ok(())
         });
     }

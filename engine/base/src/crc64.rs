@@ -19,11 +19,6 @@ impl Crc64 {
         self.0.update(bytes);
     }
 
-    /// Adds the bytes of `next`, which come after all bytes so far.
-    pub fn append(&mut self, next: &Self) {
-        self.0.combine(&next.0);
-    }
-
     /// The checksum of all bytes so far.
     #[must_use]
     pub fn value(&self) -> u64 {
@@ -59,20 +54,6 @@ mod tests {
     fn the_checksum_of_the_standard_test_string_is_correct() {
         assert_eq!(checksum(b"123456789"), 0xe9c6_d914_c4b8_d9ca);
         assert_eq!(checksum(b""), 0);
-    }
-
-    #[test]
-    fn two_checksums_are_combined_to_that_of_all_bytes() {
-        let bytes: Vec<u8> = (0..5000_u32).map(|n| n.to_le_bytes()[0]).collect();
-        for middle in [0, 1, 64, 1000, 5000] {
-            let [mut first, mut second] = [Crc64::new(), Crc64::new()];
-            first.update(&bytes[..middle]);
-            second.update(&bytes[middle..]);
-            first.append(&second);
-            assert_eq!(first.value(), checksum(&bytes), "{middle}");
-            first.update(&bytes);
-            assert_eq!(first.value(), checksum(&bytes.repeat(2)), "{middle}");
-        }
     }
 
     #[test]

@@ -6,7 +6,8 @@
 //! its home buckets that was captured. Splitting a segment copies the bits, because a record never changes its home
 //! bucket. Some records are *deferred* when their home bucket is captured: long ones, which are then captured in parts, and
 //! the large neighbours of a change. A locator finds such a record again, even if it has moved. Before it changes, the rest of it
-//! is captured.
+//! is captured. For a *huge* record that would take too much memory, so a writer that can wait makes it *awaited* instead: it is
+//! then captured before all other records.
 //! Invariants: 1. each record that existed at the start is captured exactly once, unchanged; 2. no later record is
 //! captured; 3. all segments before the position of the capture are captured, except for deferred records; 4. at most one
 //! record is captured in part.
@@ -67,6 +68,10 @@ pub trait Capture<T> {
     fn is_large(&self, _entry: EntryRef<'_, T>) -> bool {
         false
     }
+    /// Whether the record is so long that a change should wait until it has been passed in parts.
+    fn is_huge(&self, _entry: EntryRef<'_, T>) -> bool {
+        false
+    }
     /// Receives a record as it was when the capture began. Only its access clock and eviction mark may be newer, and
     /// it may have become cold or got its body back.
     fn receive(&self, entry: EntryRef<'_, T>);
@@ -85,6 +90,20 @@ struct Deferred {
     waiting: BTreeSet<Locator>,
     /// The long record that is partly captured, if any.
     begun: Option<Locator>,
+    /// The huge ones among `waiting` that somebody wants to change, in the order of the requests.
+    awaited: Vec<Locator>,
+}
+
+impl Deferred {
+    /// The record that must come before all others: the one that is partly captured, or else the first awaited one.
+    fn urgent(&self) -> Option<Locator> {
+        self.begun.or_else(|| self.awaited.first().copied())
+    }
+
+    fn remove(&mut self, locator: Locator) {
+        self.waiting.remove(&locator);
+        self.awaited.retain(|awaited| *awaited != locator);
+    }
 }
 
 /// A capture in progress.
@@ -103,10 +122,12 @@ impl<T> Capturing<T> {
         segment.captured(self.number) >> home & 1 == 1
     }
 
-    /// The deferred record to continue with: the one that is partly captured, or else the first that waits.
+    /// The deferred record to continue with: an urgent one, or else the first that waits.
     fn next_deferred(&self) -> Option<Locator> {
         let deferred = self.deferred.borrow();
-        deferred.begun.or_else(|| deferred.waiting.first().copied())
+        deferred
+            .urgent()
+            .or_else(|| deferred.waiting.first().copied())
     }
 
     fn is_waiting(&self, locator: Locator) -> bool {
@@ -128,7 +149,7 @@ impl<T> Capturing<T> {
         let deferred = &mut *self.deferred.borrow_mut();
         deferred.begun = (!is_complete).then_some(locator);
         if is_complete {
-            deferred.waiting.remove(&locator);
+            deferred.remove(locator);
         }
     }
 
@@ -136,7 +157,7 @@ impl<T> Capturing<T> {
     fn capture_rest(&self, locator: Locator, entry: EntryRef<'_, T>) {
         if self.deferred.borrow().begun != Some(locator) {
             self.to.receive(entry);
-            self.deferred.borrow_mut().waiting.remove(&locator);
+            self.deferred.borrow_mut().remove(locator);
         }
         while self.is_waiting(locator) {
             self.capture_part(locator, entry);
@@ -169,6 +190,26 @@ impl<T> Capturing<T> {
     /// with about five values.
     fn is_left_to_scan(&self, entry: EntryRef<'_, T>) -> bool {
         self.to.is_large(entry) || self.to.is_long(entry)
+    }
+
+    /// Makes the huge record at `probe` awaited. Returns false if it has been captured already.
+    #[cold]
+    fn await_record(&self, table: &Table<T>, probe: Probe) -> bool {
+        if let Some(segment) = table.directory().segment(probe)
+            && !self.has_captured(segment, probe.home())
+        {
+            self.capture_home(table, segment, probe.home(), |_, entry| {
+                self.is_left_to_scan(entry)
+            });
+        }
+
+        let locator = probe.locator();
+        let deferred = &mut *self.deferred.borrow_mut();
+        let is_waiting = deferred.waiting.contains(&locator);
+        if is_waiting && !deferred.awaited.contains(&locator) {
+            deferred.awaited.push(locator);
+        }
+        is_waiting
     }
 
     #[cold]
@@ -255,6 +296,42 @@ impl<T> Captures<T> {
     pub(crate) fn has_begun_record(&self) -> bool {
         let capturing = self.running.as_ref();
         capturing.is_some_and(|capturing| capturing.deferred.borrow().begun.is_some())
+    }
+
+    /// See [`Store::await_capture`](crate::Store::await_capture). `entry` is at `probe`.
+    pub(crate) fn await_if_huge(
+        &self,
+        table: &Table<T>,
+        probe: Probe,
+        entry: EntryRef<'_, T>,
+    ) -> bool {
+        let capturing = self.running.as_ref();
+        capturing.is_some_and(|it| it.to.is_huge(entry) && it.await_record(table, probe))
+    }
+
+    /// The number of awaited records.
+    pub(crate) fn awaited(&self) -> usize {
+        let capturing = self.running.as_ref();
+        capturing.map_or(0, |capturing| capturing.deferred.borrow().awaited.len())
+    }
+
+    /// See [`Store::capture_urgent`](crate::Store::capture_urgent).
+    pub(crate) fn capture_urgent(
+        &self,
+        table: &Table<T>,
+        goes_on: &mut dyn FnMut() -> bool,
+    ) -> bool {
+        let Some(capturing) = &self.running else {
+            return false;
+        };
+        let next = || capturing.deferred.borrow().urgent();
+        while let Some(locator) = next() {
+            if !goes_on() {
+                return true;
+            }
+            capturing.capture_step(locator, deferred_record(table, locator));
+        }
+        false
     }
 
     /// About the bytes that the locators of deferred records take. The nodes of their tree are at least half full.

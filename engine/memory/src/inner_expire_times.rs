@@ -113,7 +113,13 @@ impl InnerExpireTimes {
 
     /// Adds the entry at `pos` to the current queue with expire time `at`, and marks the entry as belonging to that
     /// queue.
-    fn add_item<T>(&mut self, table: &mut Table<T>, segment: &Segment, pos: SlotPos, at: u64) {
+    pub(crate) fn add_item<T>(
+        &mut self,
+        table: &mut Table<T>,
+        segment: &Segment,
+        pos: SlotPos,
+        at: u64,
+    ) {
         let id = segment.slot(pos).id();
         let tag = self.marked_tag(table.record(id).tag());
         table.record_mut(id).set_tag(tag);

@@ -19,7 +19,8 @@ use super::error::{ErrorKind, SeamError};
 use super::parameters::{self, Parameter, ParameterValues, Seam, Tunable};
 use super::persistence::{Save, SharedDisk};
 use super::poller::{SystemError, Wake};
-use super::save_file::{BackgroundSave, Packer};
+use super::save_file::{BackgroundSave, Packer, Part, RawData};
+use bytes::Bytes;
 use dovetail_base::Micros;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -233,7 +234,7 @@ pub trait Disk: fmt::Debug {
     /// its own syncs.
     fn new_handle(&self) -> Box<dyn Disk + Send>;
     /// Runs a job on a background thread and then wakes the event loop. Jobs run one after the other, in the
-    /// order in which they were started.
+    /// order in which they were started. A job that hangs should not hold up those of other handles.
     fn start_job(&mut self, job: DiskJob);
     /// Waits until all started jobs have ended.
     fn finish_jobs(&mut self);
@@ -424,6 +425,47 @@ impl NullDisk {
     }
 }
 
+/// Packs a snapshot for replicas, which needs no disk. It has no thread either, so the caller does the work.
+#[derive(Debug)]
+struct NullSave {
+    packer: Box<dyn Packer>,
+    packed: Vec<Bytes>,
+    path: PathBuf,
+    has_failed: bool,
+}
+
+impl BackgroundSave for NullSave {
+    fn is_ready(&mut self) -> DiskResult<bool> {
+        if self.has_failed {
+            return NullDisk::unsupported(&self.path);
+        }
+        Ok(true)
+    }
+
+    fn write(&mut self, _raw: RawData, _part: Part) {
+        self.has_failed = true;
+    }
+
+    fn pack(&mut self, raw: RawData, part: Part) {
+        self.packed = raw.pack_with(&mut *self.packer, part);
+    }
+
+    fn take_packed(&mut self) -> Vec<Bytes> {
+        std::mem::take(&mut self.packed)
+    }
+
+    fn write_packed(&mut self, _packed: Vec<Bytes>, _part: Part) {
+        self.has_failed = true;
+    }
+
+    fn memory(&self) -> usize {
+        let packed_bytes: usize = self.packed.iter().map(Bytes::len).sum();
+        packed_bytes + self.packer.memory_for(&RawData::default())
+    }
+
+    fn cancel(&mut self) {}
+}
+
 impl Disk for NullDisk {
     fn open(&mut self, path: &Path, _how: Open) -> DiskResult<FileId> {
         Self::unsupported(path)
@@ -466,6 +508,19 @@ impl Disk for NullDisk {
     }
 
     fn finish_jobs(&mut self) {}
+
+    fn write_in_background(
+        &self,
+        save: &Save,
+        packer: Box<dyn Packer>,
+    ) -> DiskResult<Box<dyn BackgroundSave>> {
+        Ok(Box::new(NullSave {
+            packer,
+            packed: Vec::new(),
+            path: save.temporary.clone(),
+            has_failed: false,
+        }))
+    }
 
     fn rename(&mut self, from: &Path, _to: &Path) -> DiskResult<()> {
         Self::unsupported(from)

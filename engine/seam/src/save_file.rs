@@ -120,20 +120,13 @@ impl Pieces {
         if !self.pieces.back().is_some_and(has_room) {
             self.push(Vec::with_capacity(PIECE_BYTES.max(bytes.len())));
         }
-        self.append_to_last(bytes);
-    }
-
-    /// Appends `bytes` to the last piece, even if it must grow.
-    pub fn append_to_last(&mut self, bytes: &[u8]) {
-        match self.pieces.back_mut() {
-            Some(piece) => piece.extend_from_slice(bytes),
-            None => self.pieces.push_back(bytes.to_vec()),
+        if let Some(piece) = self.pieces.back_mut() {
+            piece.extend_from_slice(bytes);
+            self.len += bytes.len();
         }
-        self.len += bytes.len();
     }
 
-    /// Makes room for `len` more bytes in the last piece. Without it, a long string that is appended in parts would be copied
-    /// whenever the piece grows.
+    /// Makes room for `len` more bytes in the last piece, so that a string that is appended in parts stays in one piece.
     pub fn reserve_in_last(&mut self, len: usize) {
         if let Some(piece) = self.pieces.back_mut() {
             piece.reserve_exact(len);
@@ -221,6 +214,19 @@ impl RawData {
     #[must_use]
     pub fn memory(&self) -> usize {
         self.pieces.memory() + self.long_texts.capacity() * size_of::<LongText>()
+    }
+
+    /// Returns the finished bytes that `packer` makes of these data, as for [`BackgroundSave::pack`].
+    pub fn pack_with(mut self, packer: &mut dyn Packer, part: Part) -> Vec<Bytes> {
+        packer.announce(&self.long_texts);
+        let mut packed = Vec::new();
+        while let Some(piece) = self.pieces.pop() {
+            packed.push(Bytes::copy_from_slice(packer.pack(&piece)));
+        }
+        if part == Part::Last {
+            packed.push(Bytes::copy_from_slice(packer.end()));
+        }
+        packed
     }
 }
 

@@ -32,6 +32,7 @@ mod evicting;
 mod external;
 mod fetching;
 mod history;
+mod huge_values;
 mod life;
 mod no_room;
 mod node;

@@ -56,20 +56,29 @@ fn a_full_resync_that_holds_back_writes_is_given_up_and_repeated_with_a_file() {
     let mut rig = half_full(
         "maxmemory-policy allkeys-lru\nsnapshot-method slices\nrdb-key-save-delay 10000000",
     );
-    // A snapshot fits, but a transfer file would not leave enough room.
+    // A snapshot fits, but a transfer file would not leave room for another.
     rig.node.disks.files.set_capacity(Some(10 * DISK_BYTES));
     let slow = ask_for_full_resync(&mut rig);
     expect_no_harm(&mut rig, "a full resync");
     assert_eq!(rig.node.take_bytes(slow), None);
 
+    // Only the retry takes the room of the next save.
     rig.ask("CONFIG SET rdb-key-save-delay 0");
-    for is_diskless in [false, true] {
+    for has_file in [true, false] {
+        rig.node.process.take_lines();
         let conn = ask_for_full_resync(&mut rig);
         rig.pass(Micros::from_secs(1));
         let sent = rig.node.take_bytes(conn).expect("the replica is connected");
         assert!(sent.len() > KEYS * 4_000);
-        assert_eq!(sent.windows(5).any(|it| it == b"$EOF:"), is_diskless);
+
+        let lines = rig.node.process.take_lines();
+        let mut lines = lines.iter().map(|(_, line)| line);
+        assert_eq!(
+            lines.all(|it| !it.contains("cannot go through a file")),
+            has_file
+        );
     }
+    assert_eq!(rig.metric("rdb_saves"), 0);
 }
 
 #[test]

@@ -153,12 +153,13 @@ fn a_receiver_that_keeps_up_needs_no_disk() {
     let conn = ask_for_snapshot(&mut primary.node, "");
     assert_eq!(keys_in(&receive(&mut primary.node, conn)), MANY_KEYS);
     assert_eq!(primary.files.stats().faults, 0);
+    assert!(primary.has_logged("Synchronization with replica"));
 }
 
 #[test]
 fn the_file_continues_where_the_receiver_has_stalled() {
     let mut primary = Primary::with_keys(FEW_KEYS);
-    // This value is too long to be compressed or copied, so it is sent in many pieces.
+    // This value is too long to be compressed, and it is sent in many pieces.
     primary.expect_ok(&format!("DEBUG POPULATE 1 long {}", 5 * MB));
     let conn = ask_for_snapshot(&mut primary.node, "");
     let whole_bytes = receive(&mut primary.node, conn).len() as u64;
@@ -294,19 +295,63 @@ fn the_history_counts_the_file_as_free_space() {
     assert_eq!(keys_in(&receive(&mut primary.node, conn)), KEYS);
 }
 
-#[test]
-fn a_dropped_receiver_causes_no_save_on_a_disk_without_room() {
+/// A primary with `free_bytes` on its disk, whose first snapshot for a receiver has held up writers and was given up.
+fn after_held_writes(free_bytes: u64) -> Primary {
     let mut primary = Primary::with_keys(MANY_KEYS);
-    primary.expect_ok("SAVE");
-    primary.files.set_capacity(Some(primary.files.used() + MB));
+    primary.files.set_capacity(Some(free_bytes));
     let conn = primary.stalling_receiver(0);
     let renewals = Vec::from_iter((0..MANY_KEYS).map(|key| format!("EXPIRE key:{key} 3600")));
     primary.node.ask_all(primary.client, &renewals);
     assert_eq!(primary.node.take_bytes(conn), None);
 
+    // A copy of the data does not fit into the memory.
+    primary.node.process.set_available_memory(MB);
+    primary.expect_ok("CONFIG SET snapshot-method auto repl-timeout 1000000");
+    primary
+}
+
+#[test]
+fn the_retry_uses_a_file_if_the_data_fit_once_and_forks_otherwise() {
+    for (free_bytes, forks) in [(MANY_KEYS * VALUE_BYTES * 3 / 2, 0), (MB, 1)] {
+        let mut primary = after_held_writes(free_bytes);
+        let conn = primary.stalling_receiver(0);
+        let deletions = Vec::from_iter((0..MANY_KEYS).map(|key| format!("DEL key:{key}")));
+        primary.node.ask_all(primary.client, &deletions);
+
+        assert_eq!(keys_in(&receive(&mut primary.node, conn)), MANY_KEYS);
+        assert_eq!(primary.node.metric(primary.client, "total_forks"), forks);
+        primary
+            .node
+            .until("no file is left, not even dump.rdb", |node| {
+                node.disks.files.used() == 0
+            });
+    }
+}
+
+#[test]
+fn the_file_of_a_retry_gives_its_room_to_a_save() {
+    let mut primary = after_held_writes(MANY_KEYS * VALUE_BYTES * 3 / 2);
+    let conn = primary.stalled_receiver();
+    primary.expect_ok("CONFIG SET rdb-key-save-delay 10000");
+    primary.node.ask(primary.client, "BGSAVE");
+    primary.await_close(conn);
+    await_end_of_save(&mut primary.node);
+    primary.expect_ok("SET key:0 new");
+
     let conn = ask_for_snapshot(&mut primary.node, "");
     assert_eq!(keys_in(&receive(&mut primary.node, conn)), MANY_KEYS);
-    primary.expect_ok("SET key:0 new");
+    assert_eq!(primary.node.metric(primary.client, "total_forks"), 1);
+}
+
+#[test]
+fn a_stalled_disk_ends_the_transfer_even_without_writers() {
+    let mut primary = Primary::with_keys(FEW_KEYS);
+    primary.expect_ok("CONFIG SET repl-timeout 1000000");
+    let conn = primary.receiver_with_slow_write(1_000_000);
+    primary.node.resume_reading(conn);
+    let since = primary.node.now;
+    primary.await_close(conn);
+    assert!(primary.node.now.minus(since) < Micros::from_secs(12));
 }
 
 #[test]
@@ -345,6 +390,8 @@ fn a_stalled_disk_holds_up_neither_a_flush_nor_the_next_attempt() {
     // The trailing space gives an empty argument.
     primary.expect_ok("CONFIG SET save ");
     let conn = primary.receiver_with_slow_write(1_000_000);
+    primary.files.hang_running_jobs();
+    primary.files.set_job_steps(0..=0);
     primary.expect_ok("CONFIG SET repl-diskless-sync-delay 1");
     primary.expect_ok("FLUSHALL");
     primary.await_close(conn);
@@ -353,6 +400,7 @@ fn a_stalled_disk_holds_up_neither_a_flush_nor_the_next_attempt() {
     let conn = ask_for_snapshot(&mut primary.node, "");
     assert_eq!(keys_in(&receive(&mut primary.node, conn)), 1);
     assert!(primary.files.is_busy());
+    assert!(primary.has_logged("the disk has not finished a write"));
 }
 
 #[test]

@@ -36,6 +36,7 @@ mod whole_replies;
 pub(crate) use checks::redirect::{AfterDemotion, after_demotion, redirection};
 pub(crate) use checks::rules::is_allowed_by_rules;
 pub(crate) use checks::slots::{ScriptSlots, judge_slots};
+pub(crate) use checks::snapshot::unit_awaits_snapshot;
 pub(crate) use checks::{Refusal, ScriptLimits, Source, check_maxmemory};
 pub(crate) use effects::Effects;
 pub(crate) use propagate::{

@@ -51,7 +51,7 @@ impl Dispatcher<'_> {
         conn.session_mut().note_command(command);
 
         // Most requests need none of these checks. The others take one of two slower paths.
-        if flags.intersects(SessionFlags::MODES) || has_special_mode(&self.ctx, command) {
+        if flags.intersects(SessionFlags::MODES) || has_special_mode(&self.ctx, command, args) {
             return self.handle_with_all_checks(flags, command, args);
         }
         // A client with ACL rules or tracking always needs its checks. The cluster checks are

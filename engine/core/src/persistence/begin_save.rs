@@ -3,10 +3,10 @@
 //! A child needs memory for copy-on-write: each page that changes while it runs is copied.
 
 use super::caches::Caches;
-use super::forkless::{Route, Slices};
+use super::forkless::{Route, Slices, buffer_limit};
 use super::save::SaveContext;
 use super::state::{PersistenceState, RunningSave, SavedBy};
-use super::transfer_file::TransferFile;
+use super::transfer_file::{Attempt, TransferFile, check_room_for_transfer, transfer_save};
 use super::write_dataset::{SnapshotOptions, send_snapshot, write_file};
 use crate::replication::SnapshotParts;
 use crate::server_state::Budget;
@@ -21,7 +21,6 @@ use dovetail_seam::error::SeamError;
 use dovetail_seam::host::{ChildProgress, Host, Output, ProgressReporter};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{self, Save, SaveKind};
-use dovetail_seam::save_file::Pieces;
 use std::rc::Rc;
 
 /// The CPU limit, in percent, that equals one core. Up to this limit, a forked child would slow the server down.
@@ -44,8 +43,9 @@ pub(crate) struct ReplicaSnapshot {
     pub(crate) parts: SnapshotParts,
     pub(crate) skips_compression: bool,
     pub(crate) skips_checksum: bool,
-    /// Its estimated size, if it may go through a transfer file.
-    pub(crate) file_bytes: Option<u64>,
+    /// Its estimated size in bytes.
+    pub(crate) bytes: u64,
+    pub(crate) attempt: Attempt,
 }
 
 /// Where a background save goes.
@@ -55,84 +55,97 @@ enum Destination<'s> {
     Backend(&'s Save),
     /// Into a file from which replicas read. Slices use it only once the replicas fall behind.
     TransferFile(&'s Save),
-    /// Straight to replicas, at the pace of the slowest.
-    Replicas,
+    /// Straight to replicas, at the pace of the slowest. The job that packs it never creates this file.
+    Replicas(&'s Save),
 }
 
 impl<'s> Destination<'s> {
     const fn file(self) -> Option<&'s Save> {
         match self {
             Self::Backend(save) | Self::TransferFile(save) => Some(save),
-            Self::Replicas => None,
+            Self::Replicas(_) => None,
         }
     }
 }
 
-impl SaveContext<'_> {
-    /// The reason why `snapshot-method auto` does not fork, if there is one. It depends on sizes and never on measured times, so
-    /// that an operator can predict it.
-    fn obstacle_to_fork(&mut self) -> Option<String> {
-        self.danger_of_fork()
-            .or_else(|| self.cost_for_replicas())
-            .or_else(|| self.pause_of_fork())
+/// Gives the reason why `snapshot-method auto` does not fork, if there is one.
+type Obstacle = fn(&mut SaveContext<'_>) -> Option<String>;
+
+/// The table of decision 0016. It depends on sizes and never on measured times, so that an operator can predict it.
+fn obstacle_to_fork(context: &mut SaveContext<'_>) -> Option<String> {
+    // A copy of the data would otherwise take the room for the writes during a full resync.
+    let limit = context.config.limits.output_limit(ClientClass::Replica);
+    let has_replicas = !context.replication.replicas().is_empty();
+    let kept_bytes = if has_replicas { limit.hard_bytes } else { 0 };
+
+    election_forbids_fork(context)
+        .or_else(|| lack_of_memory(context, kept_bytes))
+        .or_else(|| pause_of_fork(context))
+}
+
+/// Why a fork could do lasting harm, if it could.
+fn danger_of_fork(context: &mut SaveContext<'_>) -> Option<String> {
+    election_forbids_fork(context).or_else(|| lack_of_memory(context, 0))
+}
+
+/// A fork stops all threads, including the one that tells the other members that this server is only busy.
+fn election_forbids_fork(context: &mut SaveContext<'_>) -> Option<String> {
+    let has_election = context.replication.has_election();
+    has_election
+        .then(|| "the other members could take the pause of a fork for a failure".to_owned())
+}
+
+/// Why copy-on-write could take too much memory, if it could. `kept_bytes` must stay free for replicas.
+fn lack_of_memory(context: &mut SaveContext<'_>, kept_bytes: u64) -> Option<String> {
+    let stats = context.host.process_stats();
+    let needed = stats.used_memory;
+
+    // Spilling and fetching change the pages of hot values even if clients only read.
+    let limit = context.config.memory.maxmemory.bytes;
+    if context.keyspace.tier().is_some() && limit > 0 && needed > limit / 2 {
+        return Some("with tiering, its copy of the memory could exceed maxmemory".to_owned());
     }
 
-    /// Why a fork would leave replicas less memory than their output limit, if it would.
-    fn cost_for_replicas(&mut self) -> Option<String> {
-        let stats = self.host.process_stats();
-        let limit = self.config.limits.output_limit(ClientClass::Replica);
-        let needed = (stats.rss + stats.used_memory).saturating_add(limit.hard_bytes);
-        let is_tight = stats.available_memory > 0 && needed > stats.available_memory;
-        (is_tight && !self.replication.replicas().is_empty())
-            .then(|| "replicas may need the memory that a child process would take".to_owned())
+    let available = stats.available_memory;
+    if available == 0 {
+        return None;
+    }
+    let free = available.saturating_sub(stats.rss + available / RESERVE_SHARE);
+
+    // The writers of a huge value would wait for all of it in each snapshot. If the value is that large, do what Redis does.
+    let edited = context.keyspace.largest_edited_bytes();
+    let is_huge = edited > buffer_limit(usize::try_from(needed).unwrap_or(usize::MAX));
+    if is_huge && edited as u64 > free / 2 {
+        return None;
     }
 
-    /// Why a fork could do lasting harm, if it could.
-    fn danger_of_fork(&mut self) -> Option<String> {
-        // A fork stops all threads, including the one that tells the other members that this server is only busy.
-        if self.replication.has_election() {
-            return Some(
-                "the other members could take the pause of a fork for a failure".to_owned(),
-            );
-        }
-
-        let stats = self.host.process_stats();
-        let needed = stats.used_memory;
-        let available = stats.available_memory;
-        let free = available.saturating_sub(stats.rss + available / RESERVE_SHARE);
-        if available > 0 && needed > free {
-            return Some(format!(
-                "if clients change all data meanwhile, a child process needs {} MB more, and {} MB are free",
-                needed >> 20,
-                free >> 20
-            ));
-        }
-
-        // Spilling and fetching change the pages of hot values even if clients only read.
-        let limit = self.config.memory.maxmemory.bytes;
-        if self.keyspace.tier().is_some() && limit > 0 && needed > limit / 2 {
-            return Some("with tiering, its copy of the memory could exceed maxmemory".to_owned());
-        }
-        None
+    if needed > free {
+        return Some(format!(
+            "if clients change all data meanwhile, a child process needs {} MB more, and {} MB are free",
+            needed >> 20,
+            free >> 20
+        ));
     }
+    ((stats.rss + needed).saturating_add(kept_bytes) > available)
+        .then(|| "replicas may need the memory that a child process would take".to_owned())
+}
 
-    /// Why a fork would pause clients for longer than slices, if it would.
-    fn pause_of_fork(&mut self) -> Option<String> {
-        let stats = self.host.process_stats();
-        let needed = stats.used_memory;
+/// Why a fork would pause clients for longer than slices, if it would.
+fn pause_of_fork(context: &mut SaveContext<'_>) -> Option<String> {
+    let stats = context.host.process_stats();
+    let needed = stats.used_memory;
 
-        // Slices encode a value in one step if it changes before its turn.
-        let largest = self.keyspace.largest_edited_bytes() as u64;
-        if largest > needed / ENCODING_COST_FACTOR {
-            return None;
-        }
-        let has_one_core = (1..=ONE_CORE_PERCENT).contains(&stats.cpu_percent);
-        if has_one_core && needed > FORKED_BYTES_MAX_ON_ONE_CORE {
-            return Some("there is no second CPU for a child process".to_owned());
-        }
-        (needed > FORKED_BYTES_MAX)
-            .then(|| format!("forking {} MB would pause all clients", needed >> 20))
+    // With slices, a write to a value waits until that is encoded.
+    let largest = context.keyspace.largest_edited_bytes() as u64;
+    if largest > needed / ENCODING_COST_FACTOR {
+        return None;
     }
+    let has_one_core = (1..=ONE_CORE_PERCENT).contains(&stats.cpu_percent);
+    if has_one_core && needed > FORKED_BYTES_MAX_ON_ONE_CORE {
+        return Some("there is no second CPU for a child process".to_owned());
+    }
+    (needed > FORKED_BYTES_MAX)
+        .then(|| format!("forking {} MB would pause all clients", needed >> 20))
 }
 
 impl PersistenceState {
@@ -214,7 +227,12 @@ impl PersistenceState {
         }
         let options = self.choose_options(&mut save, context);
 
-        let begun = self.begin_background(Destination::Backend(&save), context, &options);
+        let begun = self.begin_background(
+            Destination::Backend(&save),
+            obstacle_to_fork,
+            context,
+            &options,
+        );
         if begun.is_err() {
             self.store.abort_save(context.now, save);
         }
@@ -290,56 +308,56 @@ impl PersistenceState {
             options.encoding.checksum = WriteChecksum::Off;
         }
 
-        self.begin_for_replicas(wanted.file_bytes, context, &options)
+        self.begin_for_replicas(wanted, context, &options)
             .map_err(|error| error.to_string())
     }
 
     /// Starts a snapshot for replicas in such a way that no writer waits for them, if there is such a way.
     fn begin_for_replicas(
         &mut self,
-        file_bytes: Option<u64>,
+        wanted: ReplicaSnapshot,
         context: &mut SaveContext<'_>,
         options: &SnapshotOptions,
     ) -> Result<String, SeamError> {
+        let save = transfer_save(self, context.config, context.now);
+        let streamed = Destination::Replicas(&save);
+
         // A child can wait for replicas without harm, unless it keeps replaced values in the cold store meanwhile.
         if options.cold.is_none() {
             let method = context.config.persistence.snapshot_method;
             if method == SnapshotMethod::Fork {
-                return self.begin_in_child(Destination::Replicas, context, options);
+                return self.begin_in_child(streamed, context, options);
             }
             if method == SnapshotMethod::Auto
-                && context.obstacle_to_fork().is_none()
-                && let Ok(writer) = self.begin_in_child(Destination::Replicas, context, options)
+                && obstacle_to_fork(context).is_none()
+                && let Ok(writer) = self.begin_in_child(streamed, context, options)
             {
                 return Ok(writer);
             }
         }
 
-        let created = match file_bytes {
-            Some(bytes) => TransferFile::new(self, context.config, context.now, bytes),
-            None => Err("the last one has just failed".to_owned()),
-        };
-        let file = match created {
-            Ok(file) => file,
-            Err(why) => {
-                let line = format!("The snapshot for replicas cannot go through a file: {why}");
-                context.log(log_event::SAVE_STARTED, &line);
-                return self.begin_background(Destination::Replicas, context, options);
-            }
-        };
+        if let Err(why) = check_room_for_transfer(self, context, wanted.attempt, wanted.bytes) {
+            let line = format!("The snapshot for replicas cannot go through a file: {why}");
+            context.log(log_event::SAVE_STARTED, &line);
+            // One pause is better than writers that wait for the network. Once they have had to, so is the risk for the memory.
+            let obstacle: Obstacle = if wanted.attempt.follows_held_writes() {
+                election_forbids_fork
+            } else {
+                danger_of_fork
+            };
+            return self.begin_background(streamed, obstacle, context, options);
+        }
 
-        let writer =
-            self.begin_background(Destination::TransferFile(file.save()), context, options)?;
+        let file = TransferFile::new(self, save);
+        let to = Destination::TransferFile(file.save());
+        let writer = self.begin_background(to, obstacle_to_fork, context, options)?;
         if let Some(running) = &mut self.running {
             running.transfer_file = Some(file);
         }
-        match self.slices_mut() {
-            Some(slices) => {
-                slices.route = Route::Memory;
-                Ok(writer)
-            }
-            None => Ok(format!("{writer}, through a temporary file")),
+        if self.saves_in_slices() {
+            return Ok(writer);
         }
+        Ok(format!("{writer}, through a temporary file"))
     }
 
     /// Whether the running snapshot for replicas goes through a transfer file, or can continue in one.
@@ -369,6 +387,7 @@ impl PersistenceState {
     fn begin_background(
         &mut self,
         to: Destination<'_>,
+        obstacle: Obstacle,
         context: &mut SaveContext<'_>,
         options: &SnapshotOptions,
     ) -> Result<String, SeamError> {
@@ -387,12 +406,7 @@ impl PersistenceState {
             return self.begin_in_child(to, context, options);
         }
 
-        let obstacle = match to {
-            // One pause is better than writers that wait for the network.
-            Destination::Replicas => context.danger_of_fork(),
-            Destination::Backend(_) | Destination::TransferFile(_) => context.obstacle_to_fork(),
-        };
-        let reason = match obstacle {
+        let reason = match obstacle(context) {
             Some(obstacle) => obstacle,
             None => match self.begin_in_child(to, context, options) {
                 Ok(writer) => return Ok(writer),
@@ -429,21 +443,29 @@ impl PersistenceState {
         context: &mut SaveContext<'_>,
         options: &SnapshotOptions,
     ) -> Result<String, SeamError> {
-        let save = to.file();
-        let purpose = save.map_or(SaveKind::Snapshot, |save| save.purpose);
-        let (writer, file) = match save {
-            Some(save) => {
-                let (writer, packer) = Writer::in_two_steps(options.encoding);
-                let disk = self.disk.borrow();
-                let file = disk.write_in_background(save, Box::new(packer));
-                (writer, Some(file?))
-            }
-            None => (Writer::new(Pieces::default(), options.encoding), None),
+        let (save, route) = match to {
+            Destination::Backend(save) => (save, Route::File),
+            Destination::TransferFile(save) | Destination::Replicas(save) => (save, Route::Memory),
         };
+        let (writer, packer) = Writer::in_two_steps(options.encoding);
+        let file = self
+            .disk
+            .borrow()
+            .write_in_background(save, Box::new(packer))?;
+
         let keyspace = &mut *context.keyspace;
         let functions = context.functions;
         let used = usize::try_from(context.host.used_memory()).unwrap_or(usize::MAX);
-        let slices = Slices::begin(purpose, keyspace, functions, options, writer, file, used);
+        let mut slices = Slices::begin(
+            save.purpose,
+            keyspace,
+            functions,
+            options,
+            writer,
+            file,
+            used,
+        );
+        slices.route = route;
         Ok(self.track(SavedBy::Slices(Box::new(slices)), to, context, options))
     }
 
@@ -469,7 +491,7 @@ impl PersistenceState {
         self.running = Some(RunningSave {
             save: match to {
                 Destination::Backend(save) => Some(save.clone()),
-                Destination::TransferFile(_) | Destination::Replicas => None,
+                Destination::TransferFile(_) | Destination::Replicas(_) => None,
             },
             by,
             transfer_file: None,
@@ -497,6 +519,13 @@ impl PersistenceState {
             SavedBy::Slices(slices) => slices.next_slice(),
             SavedBy::Child(_) => None,
         }
+    }
+
+    /// Whether the event loop is writing a save in slices.
+    #[inline]
+    #[must_use]
+    pub(crate) fn saves_in_slices(&self) -> bool {
+        self.running.as_ref().is_some_and(RunningSave::is_in_slices)
     }
 
     /// Whether writes must wait, because the buffers of a save in slices are full.

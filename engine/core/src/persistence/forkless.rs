@@ -3,13 +3,14 @@
 //! Shape: [`Slices`] captures the dataset as it is when it begins ([`Keyspace::begin_capture`]), and encodes the
 //! records in the order of their capture. The bytes go to a file, which a disk thread writes, or to replicas. A long
 //! value is encoded in parts into a separate buffer, which is appended to the output when the value is complete.
-//! A value with cold pages may be larger than memory, so it is the other way round: a frozen copy of it goes straight to the output,
-//! and the records that are captured meanwhile wait in a separate buffer.
+//! For a *huge* value, which is larger than the limit of the buffers, it is the other way round: it goes straight to the output, and the
+//! records that are captured meanwhile wait in a separate buffer. Its own writers wait until it is complete (`dispatch::checks::snapshot`).
+//! A value with cold pages is written in the same way, but from a frozen copy.
 //! A snapshot for replicas can begin in memory and continue in a file ([`Route`]).
 //! A checkpoint is such a snapshot, in which `CheckpointWriter` takes the records whose values are in the store.
 //! Invariants: 1. while many bytes wait for the disk or the replicas, only records that a command is about to change
 //! are captured. 2. the file has its final name only when it is complete. 3. writers wait while the buffers, without
-//! their largest value, exceed their limit. Nothing waits for a stalled disk except those writers, and the cancelling of a save.
+//! their largest value, exceed their limit. Nothing waits for a stalled disk except writers, and the cancelling of a save.
 //! Not here: when a slice runs, and for how long (`bgsave`); replicas that stop reading (`replication::primary::transfer`).
 
 use super::caches::Caches;
@@ -24,6 +25,7 @@ use dovetail_dataset::keyspace::cold::{
 };
 use dovetail_dataset::keyspace::{DatasetCapture, Entry, Keyspace, UsageReader};
 use dovetail_dataset::rdb::{BlockPosition, ModuleBlock, Usage, Writer};
+use dovetail_dataset::value::object_in_memory;
 use dovetail_dataset::value::write_position::PartStart;
 use dovetail_lua::Functions;
 use dovetail_seam::cold::{CheckpointEnd, ColdError, Scanned, Scanner};
@@ -47,8 +49,13 @@ const BATCHES_IN_BUFFERS: usize = 4;
 /// The limit of the buffers is the used memory divided by this, and at least [`BUFFER_LIMIT_MIN`].
 const BUFFER_SHARE: usize = 16;
 const BUFFER_LIMIT_MIN: usize = 8 << 20;
-/// A snapshot fails when its buffers have been full for this long, and the disk has finished no write.
+/// A snapshot fails when writers or replicas have waited this long for one write to the disk.
 const STALL_MAX: Micros = Micros::from_secs(10);
+
+/// The limit of the buffers, in bytes, for a snapshot that begins with `used_memory` bytes in use. A value with more is huge.
+pub(super) fn buffer_limit(used_memory: usize) -> usize {
+    (used_memory / BUFFER_SHARE).max(BUFFER_LIMIT_MIN)
+}
 
 /// A value with cold pages that has been captured.
 struct Frozen {
@@ -57,8 +64,18 @@ struct Frozen {
     value: FrozenValue,
 }
 
-/// The state while a [`Frozen`] value is partly encoded.
+/// A value that goes straight to the output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Streamed {
+    /// The first [`Frozen`] one.
+    Frozen,
+    /// The huge one that the capture passes in parts.
+    Huge,
+}
+
+/// The state while such a value is partly encoded.
 struct Streaming {
+    value: Streamed,
     next_part: PartStart,
     /// The records that are captured meanwhile, and the database of the last one.
     others: Writer<Pieces>,
@@ -80,10 +97,11 @@ struct Encoded {
     long: Option<(Writer<Pieces>, PartStart)>,
     /// The same for the directory of a paged value in a checkpoint.
     directory: Option<(Writer<Pieces>, PagedKeyWriter)>,
-    /// The first one is being encoded if `streaming` is set.
     frozen: VecDeque<Frozen>,
     /// The bytes of memory of the values in `frozen`.
     frozen_memory: usize,
+    /// The number of buffered bytes above which writers wait. A value with more memory than this is huge.
+    buffer_limit: usize,
     /// The buffers may exceed their limit by this many bytes, which are those of their largest value. Otherwise all writers
     /// would wait until such a value is written.
     exempt_bytes: usize,
@@ -202,57 +220,79 @@ impl Encoded {
         both.is_some_and(|(checkpoint, writer)| checkpoint.write_index(writer) == Ok(true))
     }
 
-    /// Encodes the next part of the first frozen value. Returns [`Scanned::End`] if there is none.
-    /// A frozen value is a captured value with pages in the cold store. It waits in a queue, and
-    /// is written in parts as its pages are read.
-    fn write_frozen(&mut self) -> Scanned {
-        let (Some(first), Some(tier)) = (self.frozen.front(), self.tier.clone()) else {
-            return Scanned::End;
+    fn streamed(&self) -> Option<Streamed> {
+        self.streaming.as_ref().map(|streaming| streaming.value)
+    }
+
+    /// Lets a value of the database `db` go straight to the output. Other records wait in a second writer meanwhile.
+    fn begin_streaming(&mut self, db: DbIndex, value: Streamed) {
+        debug_assert_eq!(self.streamed(), None, "two values would be mixed");
+        self.streaming = self.writer_in(db).map(|writer| Streaming {
+            value,
+            next_part: PartStart::BEGINNING,
+            others: writer.beside(),
+            db: None,
+        });
+    }
+
+    /// Encodes the next part of the streamed value in `entry`. Returns whether it was the last one.
+    fn stream_part(&mut self, entry: Entry<'_>, usage: Option<Usage>) -> bool {
+        let (Some(writer), Some(mut streaming)) = (&mut self.writer, self.streaming.take()) else {
+            debug_assert!(false, "{AFTER_THE_END}");
+            return true;
         };
 
-        // While this value is written in parts, other keys go to a second writer, appended after
-        // it.
-        if self.streaming.is_none()
-            && let Some(writer) = self.writer_in(first.db)
-        {
-            writer.read_pages_from(&tier);
-            self.streaming = Some(Streaming {
-                next_part: PartStart::BEGINNING,
-                others: writer.beside(),
-                db: None,
-            });
+        self.steps += 1;
+        let bytes_before = writer.sink().len();
+        let next = writer.key_part_in_place(entry, usage, streaming.next_part);
+        // The other records cannot leave before this value ends, which may take minutes. So writers get some room for each part.
+        self.exempt_bytes += (writer.sink().len() - bytes_before) / BUFFER_SHARE;
+
+        if let Some(next) = next {
+            streaming.next_part = next;
+            self.streaming = Some(streaming);
+            return false;
+        }
+        writer.append(streaming.others);
+        self.db = streaming.db.or(self.db);
+        self.keys += 1;
+        true
+    }
+
+    /// Whether a frozen value is the next thing to encode. It must wait for the end of a huge one.
+    fn is_frozen_next(&self) -> bool {
+        !self.frozen.is_empty() && self.streamed() != Some(Streamed::Huge)
+    }
+
+    /// Encodes the next part of the first frozen value, once its pages are read. Returns [`Scanned::End`] if there is none.
+    fn write_frozen(&mut self) -> Scanned {
+        let Some(mut first) = self.frozen.pop_front() else {
+            return Scanned::End;
+        };
+        if self.streaming.is_none() {
+            self.begin_streaming(first.db, Streamed::Frozen);
+            if let Some(writer) = &mut self.writer {
+                writer.read_pages_from(first.value.tier());
+            }
         }
 
-        let (Some(first), Some(writer), Some(streaming)) = (
-            self.frozen.front_mut(),
-            &mut self.writer,
-            &mut self.streaming,
-        ) else {
-            return Scanned::End;
-        };
-        if !first.value.read_ahead(writer.pages_read()) {
+        let pages_read = self.writer.as_ref().map_or(0, Writer::pages_read);
+        if !first.value.read_ahead(pages_read) {
+            self.frozen.push_front(first);
             return Scanned::Waiting;
         }
 
-        self.steps += 1;
         let entry = first.value.entry();
-        let bytes_before = writer.sink().len();
-        let next = writer.key_part_in_place(entry, first.usage, streaming.next_part);
-        // The other records cannot leave before this value ends, which may take minutes. So writers get some room for each part.
-        self.exempt_bytes += (writer.sink().len() - bytes_before) / BUFFER_SHARE;
-        if let Err(error) = writer.take_unreadable() {
+        let is_complete = self.stream_part(entry, first.usage);
+        if let Some(Err(error)) = self.writer.as_mut().map(Writer::take_unreadable) {
             self.failure = Some(self.key_names.add_to(error, first.db, entry.key()));
             return Scanned::Waiting;
         }
 
-        if let Some(next) = next {
-            streaming.next_part = next;
-        } else if let Some(streaming) = self.streaming.take() {
-            writer.append(streaming.others);
-            self.db = streaming.db.or(self.db);
+        if is_complete {
             self.frozen_memory -= first.value.memory();
-            self.frozen.pop_front();
-            self.keys += 1;
+        } else {
+            self.frozen.push_front(first);
         }
         Scanned::More
     }
@@ -321,13 +361,26 @@ impl Encoded {
         true
     }
 
+    fn is_huge(&self, entry: Entry<'_>) -> bool {
+        object_in_memory(entry).is_some_and(|value| {
+            value.estimated_memory() > self.buffer_limit && !value.has_cold_pages()
+        })
+    }
+
     /// Encodes the next part of a long value. Returns whether it was the last one.
     fn part(&mut self, db: DbIndex, entry: Entry<'_>) -> bool {
+        if self.streamed() == Some(Streamed::Huge) {
+            return self.stream_part(entry, self.usage.of(db, entry));
+        }
         if self.directory.is_some() || (self.long.is_none() && self.has_long_directory(entry)) {
             return self.directory_part(db, entry);
         }
         if self.long.is_none() && self.take_for_checkpoint(db, entry) {
             return true;
+        }
+        if self.long.is_none() && self.is_huge(entry) {
+            self.begin_streaming(db, Streamed::Huge);
+            return self.stream_part(entry, self.usage.of(db, entry));
         }
 
         let (mut long, from) = match (self.long.take(), &self.writer) {
@@ -410,12 +463,19 @@ impl DatasetCapture for Encoder {
 
     fn receive_part(&self, db: DbIndex, entry: Entry<'_>) -> bool {
         let mut encoded = self.0.borrow_mut();
-        let begun_bytes = encoded.long_bytes();
+        let begun_bytes = match encoded.streamed() {
+            Some(Streamed::Huge) => encoded.pieces().len(),
+            Some(Streamed::Frozen) | None => encoded.long_bytes(),
+        };
         encoded.measure(begun_bytes, |encoded| encoded.part(db, entry))
     }
 
     fn receives_pages_in_parts(&self, entry: Entry<'_>) -> bool {
         self.0.borrow().has_long_directory(entry)
+    }
+
+    fn is_huge(&self, entry: Entry<'_>) -> bool {
+        self.0.borrow().is_huge(entry)
     }
 }
 
@@ -436,7 +496,7 @@ enum Stage {
 fn stalled_disk() -> SeamError {
     let secs = STALL_MAX.as_secs();
     let why =
-        format!("the disk has taken no data for {secs} seconds, and writes had to wait for it");
+        format!("the disk has taken no data for {secs} seconds, and clients had to wait for it");
     SeamError::new(ErrorKind::Io, why)
 }
 
@@ -492,8 +552,8 @@ pub(super) enum Route {
 /// A snapshot that is written in slices.
 pub(super) struct Slices {
     encoder: Rc<Encoder>,
-    /// Packs the data and writes the file, in the background. `None` if a snapshot for replicas cannot have a file.
-    file: Option<Box<dyn BackgroundSave>>,
+    /// Packs the data and writes the file, in the background.
+    file: Box<dyn BackgroundSave>,
     pub(super) route: Route,
     sending: Sending,
     /// The memory of the capture in the keyspace, as of the last slice.
@@ -509,9 +569,7 @@ pub(super) struct Slices {
     writing_bytes: usize,
     /// The size of the next write. The disk gets at most one after each slice, so it grows with the time between them.
     batch_bytes: usize,
-    /// The number of buffered bytes above which writers wait.
-    buffer_limit: usize,
-    /// Since when the buffers are full without any progress of the disk.
+    /// Since when somebody waits for the running write to the disk.
     stalled_since: Option<Micros>,
     /// The peak number of bytes that waited for the disk or the replicas.
     peak_bytes: usize,
@@ -534,15 +592,15 @@ impl fmt::Debug for Slices {
 }
 
 impl Slices {
-    /// Begins a snapshot of the current dataset. With a `file`, which must be new, the file's packer does the
-    /// compression and the checksum, not `writer`. Without one, [`Self::take_piece`] returns the data for replicas.
+    /// Begins a snapshot of the current dataset. `file` must be new. Its packer does the compression and the
+    /// checksum, not `writer`.
     pub(super) fn begin(
         purpose: SaveKind,
         keyspace: &mut Keyspace,
         functions: &Functions,
         options: &SnapshotOptions,
         mut writer: Writer<Pieces>,
-        file: Option<Box<dyn BackgroundSave>>,
+        file: Box<dyn BackgroundSave>,
         used_memory: usize,
     ) -> Self {
         let Ok(()) = write_head(&mut writer, purpose, functions, options);
@@ -563,6 +621,7 @@ impl Slices {
             directory: None,
             frozen: VecDeque::new(),
             frozen_memory: 0,
+            buffer_limit: buffer_limit(used_memory),
             exempt_bytes: 0,
             streaming: None,
             cold: options.cold.clone(),
@@ -581,11 +640,7 @@ impl Slices {
         }
         Self {
             encoder,
-            route: if file.is_some() {
-                Route::File
-            } else {
-                Route::Memory
-            },
+            route: Route::File,
             file,
             sending: Sending::default(),
             capture_memory: 0,
@@ -596,7 +651,6 @@ impl Slices {
             waits_for_store: false,
             writing_bytes: 0,
             batch_bytes: QUIET_BATCH_BYTES,
-            buffer_limit: (used_memory / BUFFER_SHARE).max(BUFFER_LIMIT_MIN),
             stalled_since: None,
             peak_bytes: 0,
             key_delay_us: u64::try_from(options.key_delay_us).unwrap_or(0),
@@ -621,19 +675,28 @@ impl Slices {
         self.writing_bytes + self.sending.len() + self.encoder.0.borrow_mut().buffered_bytes()
     }
 
+    fn buffer_limit(&self) -> usize {
+        self.encoder.0.borrow().buffer_limit
+    }
+
     /// Whether writers must wait, because the buffers have no room for the records that they would change.
     pub(super) fn is_full(&self) -> bool {
-        let limit = self.buffer_limit + self.encoder.0.borrow().exempt_bytes;
+        let limit = self.buffer_limit() + self.encoder.0.borrow().exempt_bytes;
         self.stage == Stage::Capturing && self.buffered_bytes() > limit
     }
 
-    /// Gives the snapshot up and frees its buffers if the disk has held writers for [`STALL_MAX`]. Returns the error then.
+    /// Gives the snapshot up and frees its buffers if the disk has held up writers for [`STALL_MAX`], or the replicas
+    /// that read its file. Returns the error then.
     pub(super) fn abandon_if_stalled(
         &mut self,
         now: Micros,
         keyspace: &mut Keyspace,
+        is_for_replicas: bool,
     ) -> Option<SeamError> {
-        if self.file.is_none() || !self.is_full() {
+        let is_writing = self.route == Route::File
+            && (self.writing_bytes > 0 || self.stage == Stage::HandedOver);
+        let is_awaited = is_for_replicas || self.is_full() || keyspace.is_capture_awaited();
+        if !is_writing || !is_awaited {
             self.stalled_since = None;
             return None;
         }
@@ -655,8 +718,10 @@ impl Slices {
     /// The bytes of memory in all buffers, whether they are filled or not. Memory that this sum omits would count
     /// towards `maxmemory`, so keys would be evicted for it.
     pub(super) fn memory(&self) -> usize {
-        let of_file = self.file.as_ref().map_or(0, |file| file.memory());
-        of_file + self.sending.memory() + self.capture_memory + self.encoder.0.borrow_mut().memory()
+        self.file.memory()
+            + self.sending.memory()
+            + self.capture_memory
+            + self.encoder.0.borrow_mut().memory()
     }
 
     /// When the next slice is due. `None` while too many bytes wait for the disk or the replicas, whose progress
@@ -677,7 +742,7 @@ impl Slices {
         goes_on: &mut dyn FnMut() -> bool,
     ) {
         self.batch_bytes =
-            budget.batch_bytes(QUIET_BATCH_BYTES, self.buffer_limit / BATCHES_IN_BUFFERS);
+            budget.batch_bytes(QUIET_BATCH_BYTES, self.buffer_limit() / BATCHES_IN_BUFFERS);
         self.waits_for_store = false;
         if self.next_slice().is_some_and(|due| due <= now)
             && self.encoder.0.borrow().failure.is_none()
@@ -703,6 +768,7 @@ impl Slices {
             }
         }
 
+        keyspace.release_captured();
         self.capture_memory = keyspace.iter().map(|db| db.store().capture_memory()).sum();
         let buffered_bytes = self.buffered_bytes();
         self.peak_bytes = self.peak_bytes.max(buffered_bytes);
@@ -713,7 +779,7 @@ impl Slices {
 
     /// Encodes records while `goes_on` returns true: frozen values as soon as there are some, and cold values last.
     fn write_keys(&self, keyspace: &mut Keyspace, goes_on: &mut dyn FnMut() -> bool) -> Scanned {
-        let has_frozen = || !self.encoder.0.borrow().frozen.is_empty();
+        let has_frozen = || self.encoder.0.borrow().is_frozen_next();
         loop {
             while has_frozen() {
                 let scanned = self.encoder.0.borrow_mut().write_frozen();
@@ -767,17 +833,7 @@ impl Slices {
         }
         let Ok(()) = writer.module_blocks(&self.module_blocks, BlockPosition::AfterKeys);
 
-        // For a file, its packer adds the checksum.
-        encoded.rest = match self.file {
-            Some(_) => writer.into_raw(),
-            None => {
-                let Ok((pieces, _)) = writer.finish();
-                RawData {
-                    pieces,
-                    ..RawData::default()
-                }
-            }
-        };
+        encoded.rest = writer.into_raw();
     }
 
     /// How many records, or parts of long ones, have been encoded so far.
@@ -789,13 +845,7 @@ impl Slices {
     pub(super) fn take_piece(&mut self) -> Option<Bytes> {
         debug_assert_eq!(self.route, Route::Memory, "the file would lack this piece");
         if self.sending.is_empty() {
-            if self.file.is_some() {
-                self.feed_disk();
-            } else {
-                let piece = self.encoder.0.borrow_mut().pieces().pop();
-                let piece = piece.map(|piece| piece.into_boxed_slice().into());
-                self.sending = Sending::new(Vec::from_iter(piece));
-            }
+            self.feed_disk();
         }
         self.sending.take_piece()
     }
@@ -803,7 +853,6 @@ impl Slices {
     /// Continues the write to disk. Returns the progress and, once the snapshot has ended, its result, in the same
     /// types as for a save by a child process.
     pub(super) fn poll(&mut self) -> (ChildProgress, Option<ChildEnd>) {
-        let waiting = self.waiting_bytes();
         let keys = self.encoder.0.borrow().keys;
         let progress = ChildProgress {
             keys,
@@ -817,17 +866,10 @@ impl Slices {
             Ok(is_durable) => is_durable,
             Err(why) => {
                 // The caller removes the file, so no job may still write it.
-                if let Some(file) = &mut self.file {
-                    file.cancel();
-                }
+                self.file.cancel();
                 return (progress, Some(ChildEnd::Failed(why)));
             }
         };
-
-        if self.file.is_none() {
-            let is_over = self.stage == Stage::Captured && waiting == 0;
-            return (progress, is_over.then_some(ChildEnd::Done));
-        }
 
         let is_idle = self.feed_disk() && self.sending.is_empty();
         let end = match (self.write_error.take(), self.stage) {
@@ -841,9 +883,10 @@ impl Slices {
 
     /// Gives the disk thread the next batch once it has finished the last one. Returns true if it is idle and got nothing.
     pub(super) fn feed_disk(&mut self) -> bool {
-        let Some(file) = self.file.as_mut().filter(|_| self.write_error.is_none()) else {
+        if self.write_error.is_some() {
             return false;
-        };
+        }
+        let file = &mut self.file;
         match file.is_ready() {
             Ok(true) => {}
             Ok(false) => return false,
@@ -926,9 +969,9 @@ impl Slices {
     }
 
     /// Ends the snapshot before it is complete. Returns the writer of its file, which may still be busy.
-    pub(super) fn cancel(&mut self, keyspace: &mut Keyspace) -> Option<Box<dyn BackgroundSave>> {
+    pub(super) fn cancel(self, keyspace: &mut Keyspace) -> Box<dyn BackgroundSave> {
         keyspace.end_capture();
-        self.file.take()
+        self.file
     }
 }
 

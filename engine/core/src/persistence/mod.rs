@@ -65,4 +65,4 @@ pub(crate) use seed::{ReceivedSeed, Seed, obstacle_to_seeding, seed_format, writ
 pub(crate) use set_aside::{begin_set_aside, continue_set_aside};
 pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave, folder};
 pub(crate) use text_file::{append_text, read_text, remove_file, replace_text, with_file};
-pub(crate) use transfer_file::{REMOVAL_TIME, check_transfer_room, has_room_to_save};
+pub(crate) use transfer_file::{Attempt, REMOVAL_TIME, check_transfer_room};

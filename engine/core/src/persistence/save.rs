@@ -302,11 +302,13 @@ impl PersistenceState {
 
     /// Fails a save in slices whose disk has stalled. It counts as running until the disk answers, because its file is in use.
     fn abandon_stalled_save(&mut self, context: &mut SaveContext<'_>) {
+        let now = context.now.monotonic;
         if let Some(running) = &mut self.running
+            && let is_for_replicas = running.is_for_replicas()
             && let SavedBy::Slices(slices) = &mut running.by
-            && let Some(why) = slices.abandon_if_stalled(context.now.monotonic, context.keyspace)
+            && let Some(why) = slices.abandon_if_stalled(now, context.keyspace, is_for_replicas)
         {
-            if running.is_for_replicas() {
+            if is_for_replicas {
                 let line = format!("The snapshot for replicas is given up: {why}");
                 context.log(log_event::REPLICA_SNAPSHOT_FAILED, &line);
                 return self.cancel_save(context);
@@ -513,15 +515,14 @@ impl PersistenceState {
             context.keyspace.set_forked(false);
             match running.by {
                 SavedBy::Child(_) => context.host.kill_child(),
-                SavedBy::Slices(mut slices) => {
-                    match (slices.cancel(context.keyspace), running.transfer_file) {
-                        (Some(writer), Some(file)) => {
-                            self.cancelled_files
-                                .add(writer, file, context.now.monotonic)
-                        }
+                SavedBy::Slices(slices) => {
+                    let mut writer = slices.cancel(context.keyspace);
+                    match running.transfer_file {
+                        Some(file) => self
+                            .cancelled_files
+                            .add(writer, file, context.now.monotonic),
                         // The next save uses the same name, so the last write must have ended.
-                        (Some(mut writer), None) => writer.cancel(),
-                        (None, _) => {}
+                        None => writer.cancel(),
                     }
                 }
             }

@@ -4,10 +4,11 @@
 //! process writes all of the snapshot to it. Each receiver opens the file as soon as it exists, and reads it as it grows. Its name goes
 //! when the snapshot ends, so the system frees it when the last receiver closes it. After a crash, the next start removes it like
 //! any unfinished snapshot.
-//! Invariants: 1. it leaves room for the AOF and the next save ([`check_transfer_room`]). 2. the backend does not know of it, and its failure
+//! Invariants: 1. it leaves room for the AOF and for saves ([`Attempt::reserve`]). 2. the backend does not know of it, and its failure
 //! is not that of a save.
 //! Not here: reading it (`replication::primary::transfer`).
 
+use super::save::SaveContext;
 use super::state::{PersistenceState, SYNC_BYTES, folder};
 use dovetail_base::{Micros, Now};
 use dovetail_config::Config;
@@ -29,41 +30,91 @@ pub(super) struct TransferFile {
     save: Save,
 }
 
-impl TransferFile {
-    /// Names the file for a snapshot of about `snapshot_bytes`. Its writer creates it, because that can wait for the disk.
-    ///
-    /// # Errors
-    /// Why the disk is not usable for it.
-    pub(super) fn new(
-        persistence: &PersistenceState,
-        config: &Config,
-        now: Now,
-        snapshot_bytes: u64,
-    ) -> Result<Self, String> {
-        if persistence.cancelled_files.has_stalled(now.monotonic) {
-            return Err("the disk has not finished a write to the last one".to_owned());
+/// How the last diskless snapshot has failed to reach its receivers, which decides the way of the next one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    /// Nothing has failed. A transfer file must leave room for the next save.
+    #[default]
+    First,
+    /// The last one may have failed because of its file, so this one has none.
+    WithoutFile,
+    /// The last one was streamed, and has held up writers. This one has a file if that fits at all, and else a child process.
+    WithSmallReserve,
+    /// That file has failed too, which leaves the child process.
+    Forked,
+}
+
+impl Attempt {
+    /// The attempt that follows when this one has failed, perhaps because of its file.
+    pub(crate) const fn after_failure(self) -> Self {
+        match self {
+            Self::First | Self::WithoutFile => Self::WithoutFile,
+            Self::WithSmallReserve | Self::Forked => Self::Forked,
         }
-        // This file, and that of the next save.
-        check_transfer_room(persistence, config, 2 * snapshot_bytes)?;
+    }
 
-        let snapshot = config.persistence.dbfilename.to_text();
-        let (stem, pid) = (unfinished_stem(&snapshot), persistence.pid);
-        // The time keeps receivers from opening the leftover of an earlier snapshot.
-        let time = now.unix_us;
-        let path =
-            |stage: &str| folder(config).join(format!("temp-{stem}.{stage}-{time}.{pid}.rdb"));
-        let save = Save {
-            purpose: SaveKind::Snapshot,
-            format: Format::Rdb,
-            temporary: path("sync"),
-            target: path("synced"),
-            // Otherwise the system would write gigabytes at once, while the AOF waits for its sync.
-            sync_bytes: Some(SYNC_BYTES),
-            is_private: true,
-        };
+    pub(super) const fn follows_held_writes(self) -> bool {
+        matches!(self, Self::WithSmallReserve | Self::Forked)
+    }
 
+    /// The bytes that a transfer file must leave free, if it keeps `save_bytes` for a save.
+    pub(crate) fn reserve(self, persistence: &PersistenceState, save_bytes: u64) -> u64 {
+        if self == Self::WithSmallReserve && !persistence.keeps_aof() {
+            return save_bytes;
+        }
+        save_bytes + HEADROOM_BYTES
+    }
+}
+
+/// Names the file of a snapshot for replicas. Its writer creates it when it is needed, because that can wait for the disk.
+pub(super) fn transfer_save(persistence: &PersistenceState, config: &Config, now: Now) -> Save {
+    let snapshot = config.persistence.dbfilename.to_text();
+    let (stem, pid) = (unfinished_stem(&snapshot), persistence.pid);
+    // The time keeps receivers from opening the leftover of an earlier snapshot.
+    let time = now.unix_us;
+    let path = |stage: &str| folder(config).join(format!("temp-{stem}.{stage}-{time}.{pid}.rdb"));
+    Save {
+        purpose: SaveKind::Snapshot,
+        format: Format::Rdb,
+        temporary: path("sync"),
+        target: path("synced"),
+        // Otherwise the system would write gigabytes at once, while the AOF waits for its sync.
+        sync_bytes: Some(SYNC_BYTES),
+        is_private: true,
+    }
+}
+
+/// Checks that a snapshot of about `snapshot_bytes` may have a transfer file.
+///
+/// # Errors
+/// Why the disk is not usable for it.
+pub(super) fn check_room_for_transfer(
+    persistence: &PersistenceState,
+    context: &SaveContext<'_>,
+    attempt: Attempt,
+    snapshot_bytes: u64,
+) -> Result<(), String> {
+    let save_bytes = match attempt {
+        Attempt::First => snapshot_bytes,
+        Attempt::WithSmallReserve => 0,
+        Attempt::WithoutFile | Attempt::Forked => {
+            return Err("the last one has just failed".to_owned());
+        }
+    };
+    if persistence
+        .cancelled_files
+        .has_stalled(context.now.monotonic)
+    {
+        return Err("the disk has not finished a write to the last one".to_owned());
+    }
+    let needed_bytes = snapshot_bytes + attempt.reserve(persistence, save_bytes);
+    check_transfer_room(persistence, context.config, needed_bytes)
+}
+
+impl TransferFile {
+    pub(super) fn new(persistence: &PersistenceState, save: Save) -> Self {
         let disk = SharedDisk::clone(&persistence.disk);
-        Ok(Self { disk, save })
+        Self { disk, save }
     }
 
     pub(super) const fn save(&self) -> &Save {
@@ -125,43 +176,27 @@ impl CancelledFiles {
     }
 }
 
-/// Checks that the disk has room for `snapshot_bytes` more, and for the growth of the AOF.
+/// Checks that `dir` is on a real disk with `needed_bytes` free.
 ///
 /// # Errors
 /// Why no transfer file may be on this disk.
 pub(crate) fn check_transfer_room(
     persistence: &PersistenceState,
     config: &Config,
-    snapshot_bytes: u64,
+    needed_bytes: u64,
 ) -> Result<(), String> {
-    let DiskSpace {
-        free_bytes,
-        is_in_memory,
-        ..
-    } = writable_space(persistence, config)?;
-    if is_in_memory {
+    let space = writable_space(persistence, config)?;
+    if space.is_in_memory {
         return Err("dir is on a file system in memory".to_owned());
     }
-
-    let needed_bytes = snapshot_bytes + HEADROOM_BYTES;
-    if free_bytes < needed_bytes {
+    if space.free_bytes < needed_bytes {
         return Err(format!(
             "dir needs {} MB to leave room for the next save, and {} MB are free",
             needed_bytes >> 20,
-            free_bytes >> 20
+            space.free_bytes >> 20
         ));
     }
     Ok(())
-}
-
-/// Whether an ordinary save of about `snapshot_bytes` is likely to succeed. It needs less room than a transfer file, but its
-/// failure would stop all writes.
-pub(crate) fn has_room_to_save(
-    persistence: &PersistenceState,
-    config: &Config,
-    snapshot_bytes: u64,
-) -> bool {
-    writable_space(persistence, config).is_ok_and(|space| space.free_bytes >= snapshot_bytes)
 }
 
 /// The space in `dir`, or why none of it can be used.

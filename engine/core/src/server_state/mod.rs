@@ -373,8 +373,8 @@ impl ServerState {
         self.scripts.busy.is_some()
     }
 
-    /// Whether changes from the primary or from a slot migration must wait: for a slow script, a pause, room in the buffers of a
-    /// snapshot, or a long computation. If they have waited for an iteration, they run before the next computation begins.
+    /// Whether changes from the primary or from a slot migration must wait: for a slow script, a pause, a snapshot in slices,
+    /// or a long computation. If they have waited for an iteration, they run before the next computation begins.
     #[inline]
     pub(crate) fn must_stream_wait(&self) -> bool {
         let awaits_computation = match self.keyspace.input_locks().holder(Lane::Strings) {
@@ -385,6 +385,7 @@ impl ServerState {
         self.is_unit_suspended()
             || self.is_stream_paused()
             || self.persistence.is_save_full()
+            || self.keyspace.is_capture_awaited()
             || awaits_computation
     }
 

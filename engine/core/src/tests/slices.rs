@@ -155,3 +155,41 @@ fn changes_of_the_primary_that_arrive_together_wait_for_room_in_the_buffers() {
     (0..10).for_each(|_| rig.end_iteration());
     assert_eq!(rig.run(client, &["DBSIZE"]), ":0\r\n");
 }
+
+#[test]
+fn changes_of_the_primary_wait_for_a_huge_value_and_keep_their_order() {
+    let append: &[&[u8]] = &[b"APPEND", b"huge", b"x"];
+    for held in [
+        wire(append),
+        [wire(&[b"MULTI"]), wire(append), wire(&[b"EXEC"])].concat(),
+    ] {
+        let (mut rig, client) = rig_with(&[]);
+        let set = "CONFIG SET snapshot-method slices rdbcompression no repl-diskless-sync-delay 0";
+        assert_eq!(rig.run(client, &[set]), "+OK\r\n");
+        let primary = follow_primary(&mut rig, client);
+        rig.send(primary, &wire(&[b"SETRANGE", b"huge", b"19999999", b"x"]));
+        rig.end_iteration();
+        let replica = attach_stalled_replica(&mut rig);
+
+        let before = wire(&[b"SET", b"step", b"before"]);
+        let after = wire(&[b"SET", b"step", b"after"]);
+        let offset = |rig: &Rig| rig.engine.server.replication.position().unwrap().offset;
+        let start = offset(&rig);
+        rig.send(primary, &[&before[..], &held, &after].concat());
+        rig.end_iteration();
+        let state = ["STRLEN huge", "GET step"];
+        assert_eq!(rig.run(client, &state), ":20000000\r\n$6\r\nbefore\r\n");
+        assert_eq!(offset(&rig) - start, before.len() as u64);
+        assert!(rig.transient() < 10_000_000);
+
+        // The receiver is too slow, and is dropped.
+        for _ in 0..50 {
+            rig.advance_ms(100);
+            rig.end_iteration();
+        }
+        assert!(rig.is_closed(replica));
+        assert_eq!(rig.run(client, &state), ":20000001\r\n$5\r\nafter\r\n");
+        let sent = before.len() + held.len() + after.len();
+        assert_eq!(offset(&rig) - start, sent as u64);
+    }
+}

@@ -2,14 +2,15 @@
 //!
 //! Shape: each database passes its records to a `DatasetCapture` in steps; a record that is about to change is
 //! passed at once (`dovetail_memory::Capture`). The contents of a flushed database are kept until they are captured.
+//! A huge value would take too much memory that way, so its writers wait for the capture ([`Keyspace::await_capture`]).
 //! After SWAPDB, databases are captured under the numbers that they had when the capture began.
 //! Invariant: across all databases, at most one value is partly captured at a time.
 
-use super::Entry;
 use super::common::Common;
+use super::{Db, Entry, Key, Keyspace};
 use crate::value::{Value, object_in_memory};
 use dovetail_base::DbIndex;
-use dovetail_memory::Capture;
+use dovetail_memory::{Capture, Store};
 use std::rc::Rc;
 
 /// From this size on, remembering a record costs much less time and memory than copying it.
@@ -58,15 +59,99 @@ pub trait DatasetCapture {
     fn receives_pages_in_parts(&self, _entry: Entry<'_>) -> bool {
         false
     }
+    /// Whether the value in `entry` is so large that its writers should wait until `receive_part` has had all of it.
+    fn is_huge(&self, _entry: Entry<'_>) -> bool {
+        false
+    }
+}
+
+impl Keyspace {
+    /// Starts a point-in-time copy (a capture) of the dataset as it is now. `to` receives the records.
+    pub fn begin_capture(&mut self, to: &Rc<dyn DatasetCapture>) {
+        self.end_capture();
+        for (index, db) in (0..).map(DbIndex).zip(&mut self.dbs) {
+            db.store_mut().begin_capture(Rc::new(DbCapture {
+                db: index,
+                to: Rc::clone(to),
+                common: Rc::clone(&self.common),
+                at_ms: self.common.clock.get(),
+            }));
+        }
+    }
+
+    /// Passes more records to the running capture while `goes_on` returns true. Returns whether records remain.
+    pub fn capture_some(&mut self, goes_on: &mut dyn FnMut() -> bool) -> bool {
+        // First finish the long value that is partly captured, and then those for which writers wait.
+        let begun = self.stores().find(|store| store.is_capturing_record());
+        if begun.is_some_and(|store| store.capture_urgent(goes_on))
+            || (self.is_capture_awaited() && self.stores().any(|it| it.capture_urgent(goes_on)))
+        {
+            return true;
+        }
+
+        // The contents of flushed databases come first, because their memory can be freed once they are captured.
+        self.stores().any(|store| {
+            store.capture_some(goes_on);
+            store.is_capturing()
+        })
+    }
+
+    /// Ends the capture, whether it is complete or not.
+    pub fn end_capture(&mut self) {
+        self.stores().for_each(Store::end_capture);
+        self.release_captured();
+    }
+
+    /// Whether a change of `key` should wait, because its value is huge and the running capture still needs it. The capture
+    /// takes that value next. [`Self::take_released_inputs`] tells when to ask again.
+    #[must_use]
+    #[inline]
+    pub fn await_capture(&self, db: DbIndex, key: &Key<'_>) -> bool {
+        let must_wait = self.peek_db(db).store().await_capture(key.hash, key.bytes);
+        if must_wait {
+            self.count_awaited();
+        }
+        must_wait
+    }
+
+    /// Whether [`Self::await_capture`] has asked for a value that was not captured at the last [`Self::release_captured`].
+    #[must_use]
+    #[inline]
+    pub fn is_capture_awaited(&self) -> bool {
+        self.common.awaited_values.get() > 0
+    }
+
+    /// Lets the writers of the awaited values that have been captured go on. Call it after each slice of a capture.
+    pub fn release_captured(&self) {
+        if self.is_capture_awaited() {
+            self.count_awaited();
+        }
+    }
+
+    #[cold]
+    fn count_awaited(&self) {
+        let stores = self.flushed.iter().chain(self.dbs.iter().map(Db::store));
+        let awaited = stores.map(Store::awaited_records).sum();
+        if self.common.awaited_values.replace(awaited) > awaited {
+            self.common.input_locks.release_keys();
+        }
+    }
+
+    /// All stores: those of flushed databases, and those of the live ones.
+    fn stores(&mut self) -> impl Iterator<Item = &mut Store<Value>> {
+        self.flushed
+            .stores()
+            .chain(self.dbs.iter_mut().map(Db::store_mut))
+    }
 }
 
 /// Passes the records of one database to the [`DatasetCapture`] that takes a point-in-time copy of the dataset.
-pub(super) struct DbCapture {
-    pub(super) db: DbIndex,
-    pub(super) to: Rc<dyn DatasetCapture>,
-    pub(super) common: Rc<Common>,
+struct DbCapture {
+    db: DbIndex,
+    to: Rc<dyn DatasetCapture>,
+    common: Rc<Common>,
     /// When the capture began, in unix milliseconds. Data that expires after this time is still captured.
-    pub(super) at_ms: u64,
+    at_ms: u64,
 }
 
 impl DbCapture {
@@ -85,9 +170,13 @@ impl Capture<Value> for DbCapture {
         match object_in_memory(entry) {
             // Most receivers copy a value that has cold pages, and write it later.
             Some(value) if value.has_cold_pages() => self.to.receives_pages_in_parts(entry),
-            Some(value) => value.is_long(),
+            Some(value) => value.is_long() || self.is_huge(entry),
             None => false,
         }
+    }
+
+    fn is_huge(&self, entry: Entry<'_>) -> bool {
+        self.to.is_huge(entry)
     }
 
     fn is_large(&self, entry: Entry<'_>) -> bool {

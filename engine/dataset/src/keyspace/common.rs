@@ -51,6 +51,8 @@ pub(super) struct Common {
     deletion_count: Cell<u64>,
     /// The largest value that clients were seen to change in place.
     pub(super) largest_edited: Cell<Option<EditedValue>>,
+    /// How many huge values the running capture must take before their writers can go on.
+    pub(super) awaited_values: Cell<usize>,
     /// Whether lookups update the access clock. CLIENT NO-TOUCH turns it off.
     pub(super) touching: Cell<bool>,
     /// Whether a forked child shares the memory, so that updating an access clock would copy its page.

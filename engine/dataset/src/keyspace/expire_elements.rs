@@ -147,6 +147,16 @@ impl Keyspace {
         }
     }
 
+    /// Whether `key` stores fields or members whose time is over, even if expiry by removal still shows them to readers.
+    #[must_use]
+    pub fn has_due_elements(&self, index: DbIndex, key: &Key<'_>) -> bool {
+        let found = self.dbs[index.index()].store().find(key.hash, key.bytes);
+        let expiring = found.filter(|entry| is_expiring_tag(entry.tag()));
+        expiring
+            .and_then(earliest)
+            .is_some_and(|at| at <= self.due_ms)
+    }
+
     /// Before a command runs, removes the expired elements of `key` that could affect it. `argv` is the request.
     ///
     /// If very many have expired, pages are cold, or the server keeps expired keys (as a replica does), it removes less.

@@ -48,6 +48,7 @@ impl Db {
 
             // Opening a record for a change makes a snapshot copy it, so look first.
             if self.producers(&key).is_some_and(|all| all.has_work(now_ms))
+                && !self.store.await_capture(key.hash, key.bytes)
                 && let Some(mut entry) = self.stored_mut(&name)
                 && let Some(Value::Stream(stream)) = entry.object_mut()
             {

@@ -122,6 +122,11 @@ impl InputLocks {
         self.lane(lane).next.set(next);
     }
 
+    /// Makes the executor wake the writers that wait for keys.
+    pub(super) fn release_keys(&self) {
+        self.has_released_keys.set(true);
+    }
+
     /// Notes a change of `key` in `db`; with `None`, of any key.
     pub(super) fn note_change(&self, db: DbIndex, key: Option<&[u8]>) {
         for lane in &self.lanes {
@@ -198,7 +203,7 @@ impl InputLock {
     /// Lets clients change the inputs again, because the command has read them.
     pub fn release_inputs(&self) {
         if self.state().guarded.take().is_some() {
-            self.common.input_locks.has_released_keys.set(true);
+            self.common.input_locks.release_keys();
         }
     }
 
@@ -252,7 +257,7 @@ impl Keyspace {
         })
     }
 
-    /// Whether a lock has released its keys since the last call. The caller then wakes the writers that wait for keys.
+    /// Whether a lock or a capture has released keys since the last call. The caller then wakes the writers that wait for keys.
     #[inline]
     pub fn take_released_inputs(&mut self) -> bool {
         let has_released = self.input_locks().has_released_keys.take();

@@ -48,7 +48,6 @@ mod waiters;
 mod watch;
 
 pub use capture::DatasetCapture;
-use capture::DbCapture;
 pub use changes::{Change, EventClasses, KeyEvent, KeyFilter, KeyName};
 pub use check::Waiter;
 use cold::Tier;
@@ -75,7 +74,7 @@ use crate::value::{ElementHasher, Value};
 use dovetail_base::hash_slot::{SLOTS, slot_of};
 use dovetail_base::map::Set;
 use dovetail_base::{ConnId, DbIndex, Micros, Now};
-use dovetail_memory::{ChangeHook, PageSource, Store};
+use dovetail_memory::{ChangeHook, PageSource};
 use std::rc::Rc;
 
 /// Keyspace counters for INFO.
@@ -658,43 +657,6 @@ impl Keyspace {
         self.common.count_changes(modules.blocks.len() as u64);
         modules.blocks = Rc::default();
         modules.stored.clear();
-    }
-
-    /// Starts a point-in-time copy (a capture) of the dataset as it is now. `to` receives the records.
-    pub fn begin_capture(&mut self, to: &Rc<dyn DatasetCapture>) {
-        self.end_capture();
-        for (index, db) in (0..).map(DbIndex).zip(&mut self.dbs) {
-            db.store.begin_capture(Rc::new(DbCapture {
-                db: index,
-                to: Rc::clone(to),
-                common: Rc::clone(&self.common),
-                at_ms: self.common.clock.get(),
-            }));
-        }
-    }
-
-    /// Passes more records to the running capture while `goes_on` returns true. Returns whether records remain.
-    pub fn capture_some(&mut self, goes_on: &mut dyn FnMut() -> bool) -> bool {
-        let mut has_more = |store: &mut Store<Value>| {
-            store.capture_some(goes_on);
-            store.is_capturing()
-        };
-        // First finish the store in which a long value is partly captured. Then begin with the contents of flushed
-        // databases: their memory can be freed once they are captured.
-        let begun = self.stores().find(|store| store.is_capturing_record());
-        begun.is_some_and(&mut has_more) || self.stores().any(has_more)
-    }
-
-    /// Ends the capture, whether it is complete or not.
-    pub fn end_capture(&mut self) {
-        self.stores().for_each(Store::end_capture);
-    }
-
-    /// All stores: those of flushed databases, and those of the live ones.
-    fn stores(&mut self) -> impl Iterator<Item = &mut Store<Value>> {
-        self.flushed
-            .stores()
-            .chain(self.dbs.iter_mut().map(Db::store_mut))
     }
 
     /// Sets the hash slots whose keys are hidden from commands that list or count keys; `None` hides none. Slot `s`

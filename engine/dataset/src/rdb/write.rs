@@ -76,7 +76,7 @@ pub trait Sink {
             .try_for_each(|chunk| self.chunk(chunk))
     }
 
-    /// Tells the sink that a string of `len` bytes will follow in several calls of `long_text`.
+    /// Tells the sink that the next `len` bytes are a string that a [`FilePacker`] needs in one piece.
     fn expect_long_text(&mut self, _len: usize) {}
 }
 
@@ -221,6 +221,8 @@ pub(super) struct State<O: ?Sized> {
     pending_ids: Vec<Vec<StreamId>>,
     /// Set if the server handles clients between the parts of a long value. Each part must then be quick to write.
     serves_clients: bool,
+    /// Set if the output is taken away between the parts of a long value.
+    is_streamed: bool,
     output: O,
 }
 
@@ -245,6 +247,7 @@ impl<O> State<O> {
             hidden_until: 0,
             pending_ids: Vec::new(),
             serves_clients: false,
+            is_streamed: false,
             output,
         }
     }

@@ -5,6 +5,7 @@ use crate::entry_ref::EntryRef;
 use crate::expire_time_queues::Search;
 use crate::expire_times::Drawn;
 use crate::groups::Groups;
+use crate::hash::Probe;
 use crate::inner_expire_times::Earliest;
 use crate::radix_queue::Locator;
 
@@ -39,6 +40,8 @@ pub enum DueInside<'a, T> {
     Nothing,
     /// The work budget `steps` ran out before an expired element was found.
     OutOfSteps,
+    /// The next entry is huge, and stays in the queue until the running capture has it; see [`Store::await_capture`].
+    Awaited,
 }
 
 impl<T> Store<T> {
@@ -156,7 +159,16 @@ impl<T> Store<T> {
         match index.next_due(&mut self.table, now_ms, steps, earliest) {
             Search::Found((segment, pos)) => {
                 // SAFETY: the directory named this segment, and nothing has changed since.
-                self.before_change_at(unsafe { segment.as_ref() }, pos);
+                let found = unsafe { segment.as_ref() };
+                let probe = Probe::of_locator(found.locator(pos));
+                let entry = self.table.entry_ref(found, pos);
+                if self.captures.await_if_huge(&self.table, probe, entry) {
+                    let at = earliest(entry).unwrap_or(now_ms);
+                    index.add_item(&mut self.table, found, pos, at);
+                    return DueInside::Awaited;
+                }
+
+                self.before_change_at(found, pos);
                 // SAFETY: as above; a capture only reads records.
                 DueInside::Found(unsafe { EntryMut::new(self, segment, pos) })
             }

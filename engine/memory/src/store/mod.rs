@@ -319,6 +319,30 @@ impl<T> Store<T> {
         self.captures.before_change(&self.table, Probe::new(hash));
     }
 
+    /// Whether a change of `key`, whose hash is `hash`, should wait: its record is huge, and the running capture does not have
+    /// all of it yet. The record is *awaited* then, and the capture takes it before the others.
+    #[inline]
+    pub fn await_capture(&self, hash: u64, key: &[u8]) -> bool {
+        if !self.is_capturing() || self.objects() == 0 {
+            return false;
+        }
+        let (table, probe) = (&self.table, Probe::new(hash));
+        self.find(hash, key)
+            .is_some_and(|entry| self.captures.await_if_huge(table, probe, entry))
+    }
+
+    /// The number of records that [`Self::await_capture`] has asked for, and that are not captured yet.
+    #[must_use]
+    pub fn awaited_records(&self) -> usize {
+        self.captures.awaited()
+    }
+
+    /// Like [`Self::capture_some`], but passes only the record that is partly captured, and the awaited ones. Returns whether
+    /// some of them remain.
+    pub fn capture_urgent(&self, goes_on: &mut dyn FnMut() -> bool) -> bool {
+        self.captures.capture_urgent(&self.table, goes_on)
+    }
+
     /// Whether a running capture still has records to pass to its receiver.
     #[inline]
     pub fn is_capturing(&self) -> bool {

@@ -68,7 +68,7 @@ pub(crate) enum Awaited {
     Slice,
     /// The input lock of this lane.
     Lock(Lane),
-    /// A key that the request would change, and that another client's input lock guards.
+    /// A key that the request would change, and that another client's input lock guards or a snapshot still needs.
     Keys,
     /// The store for cold values: it must read values for the request, or write others to make room.
     Store,

@@ -13,6 +13,7 @@
 //! | role of the server, number of replicas | yes | at EXEC | first write | | |
 //! | stale data | yes | at EXEC | as at the start of the script | | |
 //! | pause, input locks | yes | at EXEC | | | |
+//! | a snapshot needs a huge value | yes | at EXEC | | yes | |
 //! | a replica leaves its primary | yes | at EXEC | | | |
 //! | memory | yes | when queued, at EXEC | as at the start of the script, until the first write | | |
 //!
@@ -30,6 +31,7 @@
 pub(crate) mod redirect;
 pub(crate) mod rules;
 pub(crate) mod slots;
+pub(crate) mod snapshot;
 mod tested;
 
 pub(crate) use tested::admit_tested_client;
@@ -38,6 +40,7 @@ use crate::ctx::{Caller as _, ServerCtx};
 use redirect::check_redirect;
 use rules::check_rules;
 use slots::{ScriptSlots, check_slots};
+use snapshot::request_awaits_snapshot;
 
 use super::request_info::{
     ACCESSES_KEYS, RequestFlags, USES_DATA, commands_of_exec, each_key, effective_flags,
@@ -151,7 +154,7 @@ pub(crate) fn admit(
 
 /// Whether the state of the server may forbid or postpone the command, so that it needs [`admit_client`].
 #[inline]
-pub(crate) fn has_special_mode(ctx: &ServerCtx<'_>, command: CommandId) -> bool {
+pub(crate) fn has_special_mode(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
     let may_write = || {
         let writes = Flags::WRITE.union(Flags::SKIP_MONITOR).union(Flags::ADMIN);
         ctx.commands.row(command).flags.intersects(writes)
@@ -162,7 +165,12 @@ pub(crate) fn has_special_mode(ctx: &ServerCtx<'_>, command: CommandId) -> bool 
         || !ctx.server.clients.monitors().is_empty()
         || ctx.server.is_unit_suspended()
         || ctx.server.persistence.restriction() != PersistenceRestriction::None
-        || ctx.server.persistence.is_save_full()
+        || (ctx.server.persistence.saves_in_slices() && may_wait_for_save(ctx, command, args))
+}
+
+#[inline(never)]
+fn may_wait_for_save(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
+    ctx.server.persistence.is_save_full() || request_awaits_snapshot(ctx, command, args)
 }
 
 /// Evicts keys if `maxmemory` is set. Returns the OOM error if that does not free enough memory.
@@ -252,7 +260,10 @@ pub(crate) fn admit_client(
         if must_wait || uses_paused_slot(ctx, request, command, args) {
             return Err(Refusal::Postponed(Awaited::EndOfPause));
         }
-        if changes_guarded_key(ctx, command, args) {
+        if changes_guarded_key(ctx, command, args)
+            || (ctx.server.persistence.saves_in_slices()
+                && request_awaits_snapshot(ctx, command, args))
+        {
             return Err(Refusal::Postponed(Awaited::Keys));
         }
     }

@@ -11,7 +11,7 @@ use super::formats::{FormatNotices, choose_target};
 use super::overruns::overrun_name;
 use super::replicas::{FullResync, Replica, SnapshotParts, Stage, SyncCommand};
 use super::send::drop_replica;
-use super::transfer::{Setback, Transfers, begin_sending_file};
+use super::transfer::{Transfers, begin_sending_file};
 use crate::client::Clients;
 use crate::dispatch::flush_propagation;
 use crate::memory::snapshot_bytes;
@@ -153,10 +153,7 @@ impl Snapshots {
         let needs_other_listpacks =
             target.listpacks != file.listpacks && server.keyspace.depends_on_listpack_form;
         let wants_diskless = server.config.replication.repl_diskless_sync;
-        let setback = self.transfers.take_setback(server.now.monotonic);
-        let prefers_diskless = (wants_diskless && setback != Some(Setback::WritesWaited))
-            || !is_complete
-            || needs_other_listpacks;
+        let prefers_diskless = wants_diskless || !is_complete || needs_other_listpacks;
         let is_diskless = prefers_diskless && waiting.iter().all(|row| row.supports_eof);
 
         let done = if is_diskless {
@@ -165,7 +162,8 @@ impl Snapshots {
                 parts,
                 skips_compression: waiting.iter().all(|row| row.skips_compression),
                 skips_checksum: waiting.iter().all(|row| row.skips_checksum),
-                file_bytes: (setback != Some(Setback::Failed)).then(|| snapshot_bytes(server)),
+                bytes: snapshot_bytes(server),
+                attempt: self.transfers.next_attempt(server.now.monotonic),
             };
             self.start_diskless_snapshot(server, wanted)
         } else {
@@ -226,10 +224,7 @@ impl Snapshots {
 
         let (persistence, mut context) = save_context(&mut ctx);
         let started = persistence.start_replica_snapshot(&mut context, wanted);
-        let how = started.inspect_err(|_| {
-            self.transfers
-                .note_setback(Setback::Failed, ctx.now.monotonic)
-        })?;
+        let how = started.inspect_err(|_| self.transfers.note_failure(ctx.now.monotonic))?;
         report_fork(&mut ctx);
         drop(ctx);
 

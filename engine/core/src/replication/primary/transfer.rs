@@ -13,9 +13,7 @@ use super::resync::replica_name;
 use super::send::drop_replica;
 use crate::client::Clients;
 use crate::memory::snapshot_bytes;
-use crate::persistence::{
-    FinishedSave, REMOVAL_TIME, check_save, check_transfer_room, has_room_to_save,
-};
+use crate::persistence::{Attempt, FinishedSave, REMOVAL_TIME, check_save, check_transfer_room};
 use crate::replication::Replication;
 use crate::replication::stream::history::ReplicationId;
 use crate::server_state::{ServerState, TimeSlice};
@@ -37,17 +35,8 @@ pub(in crate::replication) const PIECE_STEPS: u64 = 1024;
 const PIECE_BYTES: u64 = 256 << 10;
 /// The free space is checked this often while there is a transfer file.
 const ROOM_CHECK_PERIOD: Micros = Micros::from_millis(20);
-/// A [`Setback`] concerns the receivers that try again, and not tomorrow's backup.
-const SETBACK_TIME: Micros = Micros::from_secs(60);
-
-/// Why the last diskless snapshot has not reached its receivers. The next one takes another way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Setback {
-    /// It may have failed because of its transfer file, so the next one is streamed.
-    Failed,
-    /// It was streamed and has held up writers, so the next one is an ordinary save if the receivers can read that.
-    WritesWaited,
-}
+/// A failure concerns the receivers that try again within this time, and not tomorrow's backup.
+const RETRY_TIME: Micros = Micros::from_secs(60);
 
 /// What the transfers share. The position of each is in the [`Stage`] of its receiver.
 #[derive(Debug, Default)]
@@ -57,8 +46,10 @@ pub(super) struct Transfers {
     /// How long writes have waited because a streamed snapshot keeps its buffers or the store for cold values full.
     held_writes: HeldWrites,
     pace: Pace,
-    /// The last setback, and when it is forgotten.
-    setback: Option<(Setback, Micros)>,
+    /// The way of the latest diskless snapshot.
+    attempt: Attempt,
+    /// The way of the next one after a failure, and when that is forgotten.
+    retry: Option<(Attempt, Micros)>,
     next_room_check: Micros,
     /// Until this time, a save is using the room that was kept for it.
     reserve_used_until: Micros,
@@ -88,13 +79,20 @@ impl Replication {
 }
 
 impl Transfers {
-    pub(super) fn take_setback(&mut self, now: Micros) -> Option<Setback> {
-        let (setback, until) = self.setback.take()?;
-        (now < until).then_some(setback)
+    /// Returns the way of the diskless snapshot that is about to begin.
+    pub(super) fn next_attempt(&mut self, now: Micros) -> Attempt {
+        let retry = self.retry.take().filter(|(_, until)| now < *until);
+        self.attempt = retry.map_or(Attempt::First, |(attempt, _)| attempt);
+        self.attempt
     }
 
-    pub(super) fn note_setback(&mut self, setback: Setback, now: Micros) {
-        self.setback = Some((setback, now.plus(SETBACK_TIME)));
+    /// Notes that the latest diskless snapshot has failed, perhaps because of its transfer file.
+    pub(super) fn note_failure(&mut self, now: Micros) {
+        self.retry_with(self.attempt.after_failure(), now);
+    }
+
+    fn retry_with(&mut self, attempt: Attempt, now: Micros) {
+        self.retry = Some((attempt, now.plus(RETRY_TIME)));
     }
 
     pub(super) fn begin_diskless(&mut self, server: &mut ServerState) {
@@ -179,7 +177,7 @@ impl Transfers {
     }
 
     fn drop_reader(&mut self, server: &mut ServerState, id: ConnId, error: &SeamError) {
-        self.note_setback(Setback::Failed, server.now.monotonic);
+        self.note_failure(server.now.monotonic);
         let line = format!("Read error sending DB to replica: {error}");
         drop_replica(&mut *server.host, &mut server.clients, id, &line);
     }
@@ -188,7 +186,8 @@ impl Transfers {
     fn give_up_if_disk_fills(&mut self, server: &mut ServerState, readers: &[ConnId]) {
         let now = server.now.monotonic;
         let running = server.persistence.running_save();
-        if running.is_some_and(|save| !save.is_for_replicas()) {
+        let is_saving = running.is_some_and(|save| !save.is_for_replicas());
+        if is_saving {
             self.reserve_used_until = now.plus(REMOVAL_TIME);
         }
         if now < self.next_room_check {
@@ -196,24 +195,33 @@ impl Transfers {
         }
         self.next_room_check = now.plus(ROOM_CHECK_PERIOD);
 
+        // With a small reserve no room was kept for a save, so the file goes if one needs it.
+        let is_reserve_small = self.attempt == Attempt::WithSmallReserve;
+        let needs_room_to_save = if is_reserve_small {
+            is_saving
+        } else {
+            now >= self.reserve_used_until
+        };
+
         let estimate = snapshot_bytes(server);
         for &id in readers {
             let Some(transfer) = file_transfer(server, id).filter(|it| it.eof_mark.is_some())
             else {
                 continue;
             };
-            let reserve = if now < self.reserve_used_until {
-                0
-            } else {
+            let save_bytes = if needs_room_to_save {
                 estimate.max(transfer.len)
+            } else {
+                0
             };
+            let reserve = self.attempt.reserve(&server.persistence, save_bytes);
             let Err(why) = check_transfer_room(&server.persistence, &server.config, reserve) else {
                 continue;
             };
 
-            // Values that are compressed in memory can exceed the estimate, which would admit the same file again.
-            if transfer.len > estimate {
-                self.note_setback(Setback::Failed, now);
+            // The same file would be admitted again. Values that are compressed in memory can exceed the estimate.
+            if is_reserve_small || transfer.len > estimate {
+                self.note_failure(now);
             }
             let replica = replica_name(server, id);
             let line = format!("Disconnecting replica {replica} to free its snapshot: {why}");
@@ -250,21 +258,18 @@ impl Transfers {
             }
         }
 
-        if server.persistence.may_use_transfer_file() {
-            self.divert_if_receivers_lag(server, sent_bytes, !have_room(server));
-        } else {
+        let waits = !have_room(server);
+        self.pace.update(server.now.monotonic, sent_bytes, waits);
+        if !server.persistence.may_use_transfer_file() {
             self.give_up_if_writes_wait(server, &receivers);
+        } else if waits {
+            self.divert_if_receivers_lag(server);
         }
         sent_bytes > 0
     }
 
-    /// Continues a streamed snapshot in its transfer file if it waits for receivers that hold up writers, or are slower than a disk.
-    fn divert_if_receivers_lag(&mut self, server: &mut ServerState, sent_bytes: u64, waits: bool) {
-        self.pace.update(server.now.monotonic, sent_bytes, waits);
-        if !waits {
-            return;
-        }
-
+    /// Continues a streamed snapshot in its transfer file if the receivers that it waits for hold up writers, or are slower than a disk.
+    fn divert_if_receivers_lag(&self, server: &mut ServerState) {
         let reason = if server.persistence.is_save_full() || fills_cold_store(server) {
             "writes would have to wait for a receiver"
         } else if self.pace.is_too_slow() {
@@ -279,20 +284,21 @@ impl Transfers {
     /// replica, so that could take any time.
     fn give_up_if_writes_wait(&mut self, server: &mut ServerState, receivers: &[ConnId]) {
         let fills_store = fills_cold_store(server);
-        let are_held = fills_store || server.persistence.is_save_full();
+        // The writers of a huge value would wait for a disk too, so only receivers that are slower than one are to blame.
+        let delays_huge_value = server.keyspace.is_capture_awaited() && self.pace.is_too_slow();
+        let are_held = fills_store || delays_huge_value || server.persistence.is_save_full();
         self.held_writes.update(server.now.monotonic, are_held);
         if !self.held_writes.have_waited_too_long() {
             return;
         }
 
         self.held_writes = HeldWrites::default();
-        let estimate = snapshot_bytes(server);
-        if has_room_to_save(&server.persistence, &server.config, estimate) {
-            self.note_setback(Setback::WritesWaited, server.now.monotonic);
-        }
+        self.retry_with(Attempt::WithSmallReserve, server.now.monotonic);
 
         let cause = if fills_store {
             "the cold values that its snapshot keeps have filled the store"
+        } else if delays_huge_value {
+            "it reads a huge value too slowly"
         } else {
             "the buffers of its snapshot are full"
         };
@@ -320,7 +326,7 @@ impl Transfers {
         let receivers = server.replication.replicas.conns(&is_receiver);
         if let Some(why) = failure {
             if ended.transfer_file().is_some() {
-                self.note_setback(Setback::Failed, server.now.monotonic);
+                self.note_failure(server.now.monotonic);
             }
             let line = format!("Background transfer error: {why}");
             server.host.log(log_event::REPLICA_SNAPSHOT_FAILED, &line);
@@ -446,12 +452,6 @@ fn send_file_slice(
 
     if transfer.at >= transfer.len && transfer.writer.is_none() {
         disk.borrow_mut().close(transfer.file);
-        let replica = replica_name(server, id);
-        let line = format!("Synchronization with replica {replica} succeeded");
-        let fields = [("replica", LogValue::Text(&replica))];
-        server
-            .host
-            .log_with(log_event::REPLICA_SYNCED, &line, &fields);
         finish(server, id, transfer.eof_mark);
     }
     Ok(has_sent && transfer.at < transfer.len)
@@ -459,6 +459,13 @@ fn send_file_slice(
 
 /// Ends the transfer to the replica `id`, which has been sent the whole snapshot.
 fn finish(server: &mut ServerState, id: ConnId, eof_mark: Option<ReplicationId>) {
+    let replica = replica_name(server, id);
+    let line = format!("Synchronization with replica {replica} succeeded");
+    let fields = [("replica", LogValue::Text(&replica))];
+    server
+        .host
+        .log_with(log_event::REPLICA_SYNCED, &line, &fields);
+
     match eof_mark {
         // The replica looks for the mark at the end of what it has read, so changes must wait until it has answered.
         Some(mark) => {

@@ -13,7 +13,9 @@ use super::primary_state::{Primary, PrimaryConn};
 use super::received_stream::Stream;
 use crate::client::{Awaited, STEPS_PER_SLICE, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
-use crate::dispatch::{Dispatcher, ReplayError, Source, find_command, replay_change, shown};
+use crate::dispatch::{
+    Dispatcher, ReplayError, Source, find_command, replay_change, shown, unit_awaits_snapshot,
+};
 use crate::memory::reason_to_stop_replica;
 use crate::replication::quorum::{read_marker, repair};
 use crate::server_state::{ServerState, TimeSlice};
@@ -193,6 +195,8 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
         error.start
     } else if let Some((start, _)) = &stream.postponed {
         *start
+    } else if let Some((start, _)) = &stream.held {
+        *start
     } else {
         stream.reader.cut_at()
     };
@@ -263,7 +267,7 @@ fn stop_following(server: &mut ServerState, error: StreamError) {
 }
 
 /// Executes all complete commands that were received. With a `follower`, it stops at one that must wait for a computation,
-/// for room or for cold values.
+/// for a snapshot or for cold values.
 ///
 /// # Errors
 /// Why the connection must be closed.
@@ -288,10 +292,13 @@ fn apply_commands(
         dispatcher.ctx.server.clients.cancel_wait(PRIMARY);
         note_change(&mut dispatcher.ctx, &stream.reader);
     }
+    if let Some((start, queue)) = stream.held.take() {
+        apply_or_hold(dispatcher, stream, start, queue, may_wait)?;
+    }
 
     let server = &dispatcher.ctx.server;
     let is_described = server.replication.wants_description() && server.persistence.keeps_aof();
-    loop {
+    while stream.held.is_none() {
         if is_described {
             note_executed(&mut dispatcher.ctx, stream.reader.cut_at());
         }
@@ -324,13 +331,9 @@ fn apply_commands(
         } else if name.eq_ignore_ascii_case(b"multi") {
             stream.queue = Some((start, Vec::new()));
         } else if name.eq_ignore_ascii_case(b"exec")
-            && let Some((start, mut queue)) = stream.queue.take()
+            && let Some((start, queue)) = stream.queue.take()
         {
-            queue.retain(|args| !repair::skips(&mut dispatcher.ctx, &args.args()));
-            apply_transaction(dispatcher, start, &queue)?;
-            if queue.iter().any(|args| may_change_data(&args.args())) {
-                note_change(&mut dispatcher.ctx, &stream.reader);
-            }
+            apply_or_hold(dispatcher, stream, start, queue, may_wait)?;
         } else if let Some((_, queue)) = &mut stream.queue {
             queue.push(OwnedArgs::copy_of(&args));
         } else if name.eq_ignore_ascii_case(b"ping") && args.try_get(1).is_some_and(Marker::is_one)
@@ -340,6 +343,8 @@ fn apply_commands(
             read_marker(&mut dispatcher.ctx, &text, stream.reader.cut_at());
         } else if let Some(commands) = repair::take_restatement(&mut dispatcher.ctx, &args) {
             apply_transaction(dispatcher, start, &commands)?;
+        } else if may_wait && awaits_snapshot(&dispatcher.ctx, [args].into_iter()) {
+            stream.held = Some((start, vec![OwnedArgs::copy_of(&args)]));
         } else if !repair::skips(&mut dispatcher.ctx, &args) {
             let must_run_again = apply_lone_change(dispatcher, start, &args, may_wait)?;
             if must_run_again {
@@ -351,6 +356,35 @@ fn apply_commands(
             }
         }
     }
+    Ok(())
+}
+
+/// Whether `changes`, which run together, must wait until a snapshot in slices has written a huge value.
+#[inline]
+fn awaits_snapshot<'a>(ctx: &ServerCtx<'_>, changes: impl Iterator<Item = Args<'a>>) -> bool {
+    let known = changes.filter_map(|args| Some((find_command(ctx, &args).ok()?, args)));
+    ctx.server.persistence.saves_in_slices() && unit_awaits_snapshot(ctx, known)
+}
+
+/// Executes the changes in `queue` together, or leaves them in `stream.held`. They begin at offset `start`.
+fn apply_or_hold(
+    dispatcher: &mut Dispatcher<'_>,
+    stream: &mut Stream,
+    start: u64,
+    mut queue: Vec<OwnedArgs>,
+    may_wait: bool,
+) -> Result<(), StreamError> {
+    if may_wait && awaits_snapshot(&dispatcher.ctx, queue.iter().map(OwnedArgs::args)) {
+        stream.held = Some((start, queue));
+        return Ok(());
+    }
+
+    queue.retain(|args| !repair::skips(&mut dispatcher.ctx, &args.args()));
+    apply_transaction(dispatcher, start, &queue)?;
+    if queue.iter().any(|args| may_change_data(&args.args())) {
+        note_change(&mut dispatcher.ctx, &stream.reader);
+    }
+    Ok(())
 }
 
 fn may_change_data(args: &Args<'_>) -> bool {

@@ -14,6 +14,8 @@ pub(crate) struct Stream {
     pub(in crate::replication) queue: Option<(u64, Vec<OwnedArgs>)>,
     /// The primary's command that waits for a long computation, such as a large BITOP: its offset and its arguments.
     pub(in crate::replication) postponed: Option<(u64, OwnedArgs)>,
+    /// The command or transaction that waits until a snapshot has written the huge values that it changes, and its offset.
+    pub(in crate::replication) held: Option<(u64, Vec<OwnedArgs>)>,
     /// The offset of the primary's last GETACK, until it is answered.
     pub(in crate::replication) ack_requested_at: Option<u64>,
     /// Reading from the connection is paused, because too many bytes are waiting.
@@ -34,6 +36,7 @@ impl Stream {
             reader,
             queue: None,
             postponed: None,
+            held: None,
             ack_requested_at: None,
             is_paused: false,
             has_stopped: false,
@@ -73,10 +76,10 @@ impl Stream {
         self.reader.retained().len()
     }
 
-    /// Whether there is work to do: bytes have arrived since the last [`Self::pass_on`], or a change is postponed.
+    /// Whether there is work to do: bytes have arrived since the last [`Self::pass_on`], or a change is postponed or held.
     #[must_use]
     pub(crate) const fn has_news(&self) -> bool {
-        self.has_news || self.postponed.is_some()
+        self.has_news || self.postponed.is_some() || self.held.is_some()
     }
 
     /// Whether complete changes may have been received that are not executed yet.

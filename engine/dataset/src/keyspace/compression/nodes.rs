@@ -2,7 +2,7 @@
 //!
 //! Clients can change or rename a value between two steps. A node that the sweep misses for that reason stays readable.
 
-use crate::keyspace::{Entry, Keyspace};
+use crate::keyspace::{Entry, Key, Keyspace};
 use crate::value::stream::StreamId;
 use crate::value::{Value, list, object_in_memory};
 use dovetail_base::DbIndex;
@@ -55,6 +55,11 @@ impl Conversion {
         let db = &mut keyspace.dbs[self.db.index()];
         if db.stored(&self.key)?.is_cold() {
             return None;
+        }
+
+        let key = Key::new(&self.key, &db.hasher);
+        if db.store().await_capture(key.hash, key.bytes) {
+            return Some(self);
         }
 
         let mut entry = db.stored_mut(&self.key)?;

@@ -1,7 +1,8 @@
 //! A snapshot in two steps is the same as in one, wherever its pieces begin and end.
 
 use super::random::tight;
-use super::{Content, file_of, new_store, put, write_store};
+use super::{Content, file_of, limits, new_store, put, write_store};
+use crate::rdb::dump::{FooterCheck, dump, restore};
 use crate::rdb::{Compression, FilePacker, WriteChecksum, WriteOptions, Writer};
 use crate::value::Value;
 use dovetail_memory::Store;
@@ -80,4 +81,20 @@ fn two_steps_write_the_same_file_as_one() {
             );
         }
     }
+}
+
+#[test]
+fn a_very_long_string_is_compressed_in_blocks() {
+    let repeating = (0..=250_u8).cycle().take((5 << 20) + 3);
+    let content = Content::String(repeating.collect());
+    let mut store = new_store();
+    put(&mut store, b"k", &content, &tight());
+    let entry = store.sample(0).unwrap();
+
+    let payload = dump(entry, Compression::On);
+    assert!(payload.len() < 1 << 20, "{} bytes", payload.len());
+    let mut copy = new_store();
+    let restored = restore(&payload, limits(), FooterCheck::STRICT).unwrap();
+    restored.put(|tag, body| copy.insert_new(1, b"k", tag, body, None));
+    assert!(dump(copy.sample(0).unwrap(), Compression::Off) == dump(entry, Compression::Off));
 }

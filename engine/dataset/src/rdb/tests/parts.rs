@@ -128,23 +128,6 @@ fn a_file_is_the_same_if_long_values_are_written_in_parts() {
     }
 }
 
-/// Replicas get the checksum from the writer itself.
-#[test]
-fn the_checksum_includes_long_values() {
-    let store = store();
-    let expected = file_in_format(&store, Compression::Off, Format::Redis7);
-    let options = WriteOptions {
-        compression: Compression::Off,
-        checksum: WriteChecksum::On,
-    };
-    let mut writer = Writer::new(Pieces::default(), options);
-    writer.begin().unwrap();
-    write_store(&mut writer, &store, &mut write_key);
-    let (mut pieces, _) = writer.finish().unwrap();
-    let file: Vec<u8> = std::iter::from_fn(|| pieces.pop()).flatten().collect();
-    assert!(file == expected);
-}
-
 /// Elements that expire while a value is written stay in it: the first part has said how many there are.
 #[test]
 fn a_payload_in_parts_is_the_same_although_time_passes() {

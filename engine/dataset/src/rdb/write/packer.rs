@@ -4,7 +4,7 @@
 //! Shape: [`Writer::in_two_steps`] returns a writer and a [`FilePacker`]. The writer leaves long strings
 //! uncompressed and records their positions. The packer copies the writer's output, compresses these strings, and
 //! adds the end mark and the checksum. The result has the same bytes as the output of a normal writer, except that
-//! a piece with a string of several megabytes stays uncompressed.
+//! a string of several megabytes stays uncompressed.
 
 use super::encoder::push_length;
 use super::pages::ColdPages;
@@ -17,21 +17,12 @@ use std::convert::Infallible;
 
 /// An output buffer that is reused keeps at most this many bytes of capacity.
 const KEPT_BYTES_MAX: usize = 1 << 20;
-/// A longer piece is written as it is. A string can only be compressed as a whole, which takes up to two more copies of it.
-const PACKED_BYTES_MAX: usize = 4 << 20;
 
 impl Sink for Pieces {
     type Error = Infallible;
 
     fn chunk(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         self.append(bytes);
-        Ok(())
-    }
-
-    fn long_text(&mut self, text: &[u8]) -> Result<(), Infallible> {
-        // A piece that doubled would have room for the start of the next string, and so grow without end.
-        self.reserve_in_last(text.len());
-        self.append_to_last(text);
         Ok(())
     }
 
@@ -134,16 +125,6 @@ impl FilePacker {
         self.at = end;
     }
 
-    /// Accounts for a piece that goes to the file unchanged.
-    fn pass(&mut self, piece: &[u8]) {
-        if let Some(crc) = &mut self.state.crc {
-            crc.update(piece);
-        }
-        self.at += piece.len() as u64;
-        let passed = self.long_texts.partition_point(|text| text.at < self.at);
-        self.long_texts.drain(..passed);
-    }
-
     fn clear(&mut self) {
         self.state.output.clear();
         self.state.output.shrink_to(KEPT_BYTES_MAX);
@@ -157,11 +138,6 @@ impl Packer for FilePacker {
 
     fn pack<'a>(&'a mut self, piece: &'a [u8]) -> &'a [u8] {
         self.clear();
-        if piece.len() > PACKED_BYTES_MAX {
-            self.pass(piece);
-            return piece;
-        }
-
         // The spare room is for the headers of strings that compression has hardly shortened.
         self.state.output.reserve_exact(piece.len() + CHUNK_BYTES);
         self.add(piece);
@@ -179,10 +155,7 @@ impl Packer for FilePacker {
         let growth = |capacity: usize, len: usize| (2 * len).saturating_sub(capacity);
         let state = &self.state;
         let notes = &self.long_texts;
-        let piece = match raw.pieces.longest() {
-            longest @ ..=PACKED_BYTES_MAX => longest,
-            passed => (raw.pieces.len() - passed).min(PACKED_BYTES_MAX),
-        };
+        let piece = raw.pieces.longest();
         let end = self.at + raw.pieces.len() as u64;
         let texts = notes.iter().chain(&raw.long_texts);
         let texts = texts.take_while(|text| text.at < end);

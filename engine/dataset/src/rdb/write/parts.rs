@@ -1,8 +1,8 @@
 //! Writes long values in parts, so that the server can handle clients between them. The bytes are the same as when a
 //! value is written at once.
 
-use super::encoder::{PACK_END, PLAIN_BYTES_MAX, file_length, push_compressed};
-use super::{Encoder, LongTexts, WriteOptions, Writer, module};
+use super::encoder::{PACK_END, file_length, push_compressed};
+use super::{CHUNK_BYTES, Encoder, LongTexts, WriteOptions, Writer, module};
 use crate::rdb::Format;
 use crate::rdb::read::Usage;
 use crate::rdb::values::{NODE_LISTPACK, NODE_PLAIN};
@@ -11,8 +11,6 @@ use crate::value::list::StoredNode;
 use crate::value::module::with_value;
 use crate::value::write_position::PartStart;
 use crate::value::{TAG_MODULE, Value};
-use dovetail_base::crc64::Crc64;
-use dovetail_base::lzf::Compressor;
 use dovetail_memory::listpack::FILE_EXTRA_BYTES;
 use dovetail_memory::{Body, EntryRef};
 use dovetail_seam::save_file::{LongText, Pieces};
@@ -225,15 +223,17 @@ impl Encoder<'_> {
 
     /// Writes the length of a string whose `len` bytes follow in parts.
     pub(super) fn begin_long_text(&mut self, len: usize) {
-        let at = self.written();
-        if let LongTexts::Noted(notes) = &mut self.long_texts
-            && len > PLAIN_BYTES_MAX
-        {
-            notes.push(LongText { at, len });
+        if self.is_streamed {
+            // A packer could not compress it, because it would get the first parts before the last one is written.
+            self.length(len as u64);
+            return;
         }
-        self.length(len as u64);
-        self.flush();
-        self.output.expect_long_text(len);
+        self.begin_noted_text(len);
+        // Each part bypasses the buffer, however short the string is.
+        if len <= CHUNK_BYTES {
+            self.flush();
+            self.output.expect_long_text(len);
+        }
     }
 
     /// Writes the length of a collection in front of its first part.
@@ -287,18 +287,16 @@ impl Encoder<'_> {
 }
 
 /// These methods let a second writer encode a long key in parts while this one goes on with other keys. The long key
-/// is appended when it is complete.
+/// is appended when it is complete. They are for a writer from [`Writer::in_two_steps`].
 impl Writer<Pieces> {
     /// Creates a second writer for one long key. [`Self::append`] adds its output when the key is complete.
     #[must_use]
     pub fn beside(&self) -> Self {
+        debug_assert!(self.0.crc.is_none(), "only a packer can add the checksum");
         let mut other = Self::new(Pieces::default(), WriteOptions::PLAIN);
-        other.0.crc = self.0.crc.as_ref().map(|_| Crc64::new());
-        other.0.long_texts = match &self.0.long_texts {
-            LongTexts::Plain => LongTexts::Plain,
-            LongTexts::Compressed(_) => LongTexts::Compressed(Compressor::new()),
-            LongTexts::Noted(_) => LongTexts::Noted(Vec::new()),
-        };
+        if matches!(self.0.long_texts, LongTexts::Noted(_)) {
+            other.0.long_texts = LongTexts::Noted(Vec::new());
+        }
         other.0.format = self.0.format;
         other.0.listpacks = self.0.listpacks;
         other.0.expired = self.0.expired;
@@ -320,16 +318,17 @@ impl Writer<Pieces> {
         self.encoder().body_part(entry, from)
     }
 
-    /// Like [`Self::key_part`], for the writer of the whole snapshot. No other key may be written until the last part.
+    /// Like [`Self::key_part`], for the writer of the whole snapshot. No other key may be written until the last part,
+    /// but the output may be taken at any time.
     pub fn key_part_in_place(
         &mut self,
         entry: EntryRef<'_, Value>,
         usage: Option<Usage>,
         from: PartStart,
     ) -> Option<PartStart> {
-        let served = std::mem::replace(&mut self.0.serves_clients, true);
+        (self.0.serves_clients, self.0.is_streamed) = (true, true);
         let next = self.key_part(entry, usage, from);
-        self.0.serves_clients = served;
+        (self.0.serves_clients, self.0.is_streamed) = (false, false);
         next
     }
 
@@ -346,9 +345,6 @@ impl Writer<Pieces> {
                 at: own.flushed + text.at,
                 ..*text
             }));
-        }
-        if let (Some(crc), Some(more)) = (&mut own.crc, &other.crc) {
-            crc.append(more);
         }
         own.flushed += other.flushed;
         own.output.sink.append_all(other.output.sink);

@@ -33,6 +33,9 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+/// The step at which a job starts that never ends by itself.
+const HANGING: u64 = u64::MAX;
+
 /// The size that a disk without a capacity reports.
 const UNLIMITED_BYTES: u64 = 1 << 40;
 
@@ -239,17 +242,25 @@ impl SimDisk {
         }
     }
 
+    /// Makes the running jobs hang until somebody waits for them. Later jobs overtake them, as on the thread of another handle.
+    pub fn hang_running_jobs(&self) {
+        for (starts_at, _) in &mut self.state().jobs {
+            *starts_at = HANGING;
+        }
+    }
+
     /// Runs jobs in the order in which they were started.
     fn run_jobs(&self, when: When) {
         loop {
             let mut state = self.state();
             let step = state.step;
-            let next = state.jobs.front().map(|(starts_at, _)| *starts_at);
-            if !next.is_some_and(|starts_at| when == When::Now || starts_at <= step) {
+            let mut starts = state.jobs.iter().map(|(at, _)| *at).enumerate();
+            let next = starts.find(|&(_, at)| when == When::Now || at != HANGING);
+            let Some((index, _)) = next.filter(|&(_, at)| when == When::Now || at <= step) else {
                 return;
-            }
+            };
 
-            let job = state.jobs.pop_front();
+            let job = state.jobs.remove(index);
             // The job uses the disk itself.
             drop(state);
             if let Some((_, job)) = job {
