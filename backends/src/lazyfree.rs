@@ -1,5 +1,6 @@
 //! Lazy free: a thread that frees large values and flushed databases, so that the event loop does not spend time on them.
 
+use crate::sys::alloc::{self, Account};
 use crate::sys::cpus::spawn_background;
 use crate::sys::eventfd::Waker;
 use dovetail_seam::poller::Wake as _;
@@ -8,6 +9,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Sender, channel};
 
 type Garbage = Box<dyn Send>;
+
+/// The thread purges the allocator each time it has freed this many bytes,
+const PURGED_BYTES_MIN: usize = 8 << 20;
+/// or the used memory divided by this, if that is more.
+const PURGED_SHARE: usize = 16;
 
 /// The queue of the thread that frees large values. The thread starts with the first value and never ends.
 #[derive(Debug)]
@@ -56,8 +62,16 @@ impl Lazyfree {
         let pending = Arc::clone(&self.pending);
         let waker = Arc::clone(&self.waker);
         let work = move || {
+            let mut unpurged_bytes = 0;
             for garbage in queue {
-                drop(garbage);
+                // The allocator keeps freed pages for ten seconds, and new keys rarely fit into them. A refill would need the
+                // memory of both the old and the new data.
+                unpurged_bytes += alloc::drop_and_count(garbage);
+                if unpurged_bytes >= PURGED_BYTES_MIN.max(Account::PROCESS.used() / PURGED_SHARE) {
+                    alloc::purge();
+                    unpurged_bytes = 0;
+                }
+
                 // Release: once the event loop sees the lower count, it must also see the memory as freed.
                 pending.fetch_sub(1, Ordering::Release);
                 waker.wake();

@@ -4,6 +4,8 @@ pub use super::defrag::movable_heap;
 
 use super::{Figures, mallctl};
 use dovetail_seam::host::{AllocatorRequest, AllocatorValue, HostError};
+use std::alloc::{GlobalAlloc as _, Layout};
+use std::time::Duration;
 use tikv_jemalloc_ctl::{epoch, opt, raw, stats, stats_print};
 use tikv_jemallocator::Jemalloc;
 
@@ -11,6 +13,86 @@ pub(super) const ALLOCATOR: Jemalloc = Jemalloc;
 
 /// Up to this size, the size classes of jemalloc do not depend on the page size for which it was built.
 const SMALL_MAX: usize = 14 * 1024;
+/// Blocks from this size on have their own arena (`oversize_threshold`). Smaller blocks never reuse their pages, which stay
+/// resident for ten seconds after they are freed.
+const HUGE_BYTES: usize = 8 << 20;
+/// Blocks from this size on go back to the kernel when they are freed, as in glibc. Smaller ones stay, because page faults would
+/// slow down a client that overwrites such a value again and again.
+const RETURNED_BYTES_MIN: usize = 32 << 20;
+/// Huge blocks are moved and returned in pieces of this size, which is a multiple of every page size.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// Frees a block.
+///
+/// # Safety
+/// As for [`GlobalAlloc::dealloc`](std::alloc::GlobalAlloc::dealloc) of [`ALLOCATOR`].
+#[inline]
+pub(super) unsafe fn free(at: *mut u8, layout: Layout) {
+    if layout.size() >= RETURNED_BYTES_MIN {
+        // SAFETY: the caller has given up the block.
+        unsafe { return_pieces(at, layout.size()) };
+    }
+    // SAFETY: the caller's promise.
+    unsafe { ALLOCATOR.dealloc(at, layout) }
+}
+
+/// Changes the size of a block.
+///
+/// # Safety
+/// As for [`GlobalAlloc::realloc`](std::alloc::GlobalAlloc::realloc) of [`ALLOCATOR`].
+#[inline]
+pub(super) unsafe fn resize(at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+    if (HUGE_BYTES..size).contains(&layout.size()) {
+        // SAFETY: the caller's promise.
+        return unsafe { grow_huge_block(at, layout, size) };
+    }
+    // SAFETY: the caller's promise.
+    unsafe { ALLOCATOR.realloc(at, layout, size) }
+}
+
+/// Grows a block without having it in memory twice: if it must move, each piece goes back to the kernel once it is copied.
+/// With jemalloc's own `realloc`, a growing bitmap would take the sum of all its earlier sizes.
+///
+/// # Safety
+/// As for [`resize`]. `size` is larger than that of `layout`.
+#[cold]
+unsafe fn grow_huge_block(at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+    // SAFETY: the block is one of jemalloc. The call never moves it, so it keeps its alignment.
+    if unsafe { xallocx(at.cast(), size, 0, 0) } >= size {
+        return at;
+    }
+
+    // SAFETY: the caller has promised that this size is valid for the alignment.
+    let grown = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
+    // SAFETY: the size is not zero.
+    let moved = unsafe { ALLOCATOR.alloc(grown) };
+    if moved.is_null() {
+        return moved;
+    }
+
+    for offset in (0..layout.size()).step_by(PIECE_BYTES) {
+        let (from, to) = (at.wrapping_add(offset), moved.wrapping_add(offset));
+        let len = PIECE_BYTES.min(layout.size() - offset);
+        // SAFETY: the piece lies within both blocks, which do not overlap.
+        unsafe { std::ptr::copy_nonoverlapping(from, to, len) };
+        // SAFETY: this piece of the old block is not read again.
+        unsafe { return_pieces(from, len) };
+    }
+    // SAFETY: the caller's promise.
+    unsafe { ALLOCATOR.dealloc(at, layout) };
+    moved
+}
+
+/// Gives the whole pieces among the `len` bytes at `at` back to the kernel.
+///
+/// # Safety
+/// The bytes belong to a block of the caller, who no longer needs their contents.
+#[cold]
+unsafe fn return_pieces(at: *mut u8, len: usize) {
+    let whole = len - len % PIECE_BYTES;
+    // SAFETY: the caller's promise. A huge block begins with a page. If not, the kernel refuses, and the pages stay.
+    unsafe { libc::madvise(at.cast(), whole, libc::MADV_DONTNEED) };
+}
 
 /// The usable size of a block: the size class of its size, rounded up to its alignment. That is faster than to ask jemalloc.
 ///
@@ -53,19 +135,20 @@ pub fn figures() -> Figures {
     }
     // SAFETY: the name is terminated and the figure is a `size_t`.
     let muzzy_pages = unsafe { raw::read::<usize>(b"stats.arenas.4096.pmuzzy\0") };
-    // SAFETY: as above. The allocator's pages can be larger than those of the kernel.
-    let page = unsafe { raw::read::<usize>(b"arenas.page\0") };
     Figures {
         allocated: stats::allocated::read().unwrap_or(0),
         active: stats::active::read().unwrap_or(0),
         resident: stats::resident::read().unwrap_or(0),
-        muzzy: muzzy_pages.unwrap_or(0) * page.unwrap_or(0),
+        muzzy: muzzy_pages.unwrap_or(0) * page_bytes(),
     }
 }
 
 unsafe extern "C" {
     #[link_name = "_rjem_nallocx"]
     fn nallocx(size: usize, flags: libc::c_int) -> usize;
+
+    #[link_name = "_rjem_xallocx"]
+    fn xallocx(at: *mut libc::c_void, size: usize, extra: usize, flags: libc::c_int) -> usize;
 
     #[link_name = "_rjem_mallctl"]
     pub(super) fn mallctl(
@@ -79,6 +162,39 @@ unsafe extern "C" {
 
 /// Returns unused memory to the kernel.
 pub fn purge() {
+    const ATTEMPTS: u32 = 100;
+    const PAUSE: Duration = Duration::from_millis(1);
+    /// Other threads may free this much meanwhile.
+    const TOLERATED_BYTES: usize = 4 << 20;
+
+    // jemalloc silently skips an arena in which its background thread is returning a few pages just now. That is likely
+    // after much was freed, which wakes the thread.
+    for _ in 0..ATTEMPTS {
+        try_to_purge();
+        if dirty_bytes() <= TOLERATED_BYTES {
+            return;
+        }
+        std::thread::sleep(PAUSE);
+    }
+}
+
+/// The bytes in unused pages that are still resident; 0 if the allocator keeps no statistics.
+fn dirty_bytes() -> usize {
+    if epoch::advance().is_err() {
+        return 0;
+    }
+    // SAFETY: the name is terminated and the figure is a `size_t`.
+    let pages = unsafe { raw::read::<usize>(b"stats.arenas.4096.pdirty\0") };
+    pages.unwrap_or(0) * page_bytes()
+}
+
+/// The size of the allocator's pages, which can be larger than those of the kernel.
+fn page_bytes() -> usize {
+    // SAFETY: the name is terminated and the figure is a `size_t`.
+    unsafe { raw::read::<usize>(b"arenas.page\0") }.unwrap_or(0)
+}
+
+fn try_to_purge() {
     let none = std::ptr::null_mut();
     let name = c"arena.4096.purge";
     // SAFETY: the name is terminated; this control has no input and no output. A failure does no harm.
@@ -87,10 +203,7 @@ pub fn purge() {
 
 /// From now on, returns blocks of 8 MB or more to the kernel when they are freed, instead of keeping them for some seconds.
 pub fn purge_huge_blocks_at_once() {
-    /// The default of jemalloc's `oversize_threshold`.
-    const HUGE_BYTES: usize = 8 << 20;
-
-    // Such blocks have their own arena. It follows the ordinary ones, and is created for its first block.
+    // The arena of such blocks follows the ordinary ones, and is created for its first block.
     drop(std::hint::black_box(Vec::<u8>::with_capacity(HUGE_BYTES)));
     if let Ok(arena) = opt::narenas::read() {
         // The arena is missing if the operator has turned it off, or the program uses another allocator.
@@ -128,7 +241,31 @@ pub fn control(name: &str, request: AllocatorRequest) -> Result<AllocatorValue, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::alloc::{GlobalAlloc, Layout};
+
+    #[test]
+    fn a_huge_block_keeps_its_contents_whether_it_grows_in_place_or_moves() {
+        let layout = |size| Layout::from_size_align(size, 1).unwrap();
+        let mut size = HUGE_BYTES + 5;
+        let contents = b"0123456".repeat(size.div_ceil(7));
+        // SAFETY: the size is not zero.
+        let mut at = unsafe { ALLOCATOR.alloc(layout(size)) };
+        // SAFETY: both have at least that many bytes.
+        unsafe { std::ptr::copy_nonoverlapping(contents.as_ptr(), at, size) };
+
+        for grown in [HUGE_BYTES + 6, 2 * HUGE_BYTES, 9 * HUGE_BYTES] {
+            // SAFETY: the block has this layout.
+            at = unsafe { resize(at, layout(size), grown) };
+            size = grown;
+            // SAFETY: these bytes were written above.
+            let kept = unsafe { std::slice::from_raw_parts(at, HUGE_BYTES + 5) };
+            assert!(contents.starts_with(kept), "{size}");
+            // SAFETY: the block has just been allocated.
+            let usable = unsafe { tikv_jemallocator::usable_size(at) };
+            assert_eq!(usable, class_bytes(size));
+        }
+        // SAFETY: the block has this layout.
+        unsafe { free(at, layout(size)) };
+    }
 
     #[test]
     fn size_classes_are_those_of_the_allocator() {

@@ -3,7 +3,7 @@
 use super::{Account, Figures};
 use crate::sys::native::malloc_usable_size;
 use dovetail_seam::host::{AllocatorRequest, AllocatorValue, Heap, HostError};
-use std::alloc::System;
+use std::alloc::{GlobalAlloc, Layout, System};
 
 pub(super) const ALLOCATOR: System = System;
 
@@ -36,6 +36,26 @@ pub fn figures() -> Figures {
         resident: used,
         muzzy: 0,
     }
+}
+
+/// Frees a block.
+///
+/// # Safety
+/// As for [`GlobalAlloc::dealloc`] of [`ALLOCATOR`].
+#[inline]
+pub(super) unsafe fn free(at: *mut u8, layout: Layout) {
+    // SAFETY: the caller's promise.
+    unsafe { ALLOCATOR.dealloc(at, layout) }
+}
+
+/// Changes the size of a block. The C library remaps a huge one, and does not copy it.
+///
+/// # Safety
+/// As for [`GlobalAlloc::realloc`] of [`ALLOCATOR`].
+#[inline]
+pub(super) unsafe fn resize(at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+    // SAFETY: the caller's promise.
+    unsafe { ALLOCATOR.realloc(at, layout, size) }
 }
 
 /// Does nothing: the C library decides by itself when it unmaps huge blocks.
@@ -80,7 +100,6 @@ pub fn control(_name: &str, _request: AllocatorRequest) -> Result<AllocatorValue
 mod tests {
     use super::*;
     use crate::sys::alloc::Counting;
-    use std::alloc::{GlobalAlloc, Layout};
 
     #[test]
     fn each_block_counts_with_its_usable_size_until_it_is_freed() {

@@ -170,20 +170,31 @@ fn slots() -> &'static [Slot] {
     &TABLE[..SLOTS_USED.load(Ordering::Relaxed).min(SLOTS)]
 }
 
-/// Whether [`Counting`] is the global allocator of the program. Only an allocation can show that.
-#[must_use]
-pub fn is_counting() -> bool {
-    let net = || match CURRENT.get() {
+/// The value of the counter in which this thread's allocations are counted.
+fn own_net() -> Option<isize> {
+    match CURRENT.get() {
         Counter::Slot(slot) => Some(slot.net.load(Ordering::Relaxed)),
         Counter::Shared => Some(SHARED_NET.load(Ordering::Relaxed)),
         Counter::Unassigned => None,
-    };
+    }
+}
 
+/// Drops `value`, and returns how many bytes that has freed.
+pub(crate) fn drop_and_count<T>(value: T) -> usize {
+    let before = own_net().unwrap_or(0);
+    drop(value);
+    let freed = before.wrapping_sub(own_net().unwrap_or(0));
+    usize::try_from(freed).unwrap_or(0)
+}
+
+/// Whether [`Counting`] is the global allocator of the program. Only an allocation can show that.
+#[must_use]
+pub fn is_counting() -> bool {
     // The compiler may neither remove the allocation, nor move it across the two readings.
-    let before = net();
+    let before = own_net();
     let size = std::hint::black_box(1000);
     let _probe = std::hint::black_box(vec![0_u8; size]);
-    net() != before
+    own_net() != before
 }
 
 /// Lets the `malloc` of the C library keep up to 32 MiB of freed memory in each arena, for a C library that allocates in bursts.
@@ -267,7 +278,7 @@ impl Drop for AccountGuard {
     }
 }
 
-// SAFETY: all calls go to the allocator unchanged; counting does not allocate and cannot panic.
+// SAFETY: all calls go to the allocator; counting does not allocate and cannot panic.
 unsafe impl GlobalAlloc for Counting {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -290,7 +301,7 @@ unsafe impl GlobalAlloc for Counting {
         // SAFETY: the caller's promise.
         subtract(unsafe { usable_bytes(at, layout.size(), layout.align()) });
         // SAFETY: the caller's promise.
-        unsafe { ALLOCATOR.dealloc(at, layout) }
+        unsafe { heap::free(at, layout) }
     }
 
     #[inline]
@@ -298,7 +309,7 @@ unsafe impl GlobalAlloc for Counting {
         // SAFETY: the caller's promise.
         let before = unsafe { usable_bytes(at, layout.size(), layout.align()) };
         // SAFETY: the caller's promise.
-        let moved = unsafe { ALLOCATOR.realloc(at, layout, size) };
+        let moved = unsafe { heap::resize(at, layout, size) };
         if !moved.is_null() {
             // SAFETY: it has just been allocated with the new size and the old alignment.
             add(unsafe { usable_bytes(moved, size, layout.align()) });

@@ -228,7 +228,7 @@ fn finish(ctx: &mut ServerCtx<'_>, is_lazy: bool) -> Outcome {
         return Err(ctx.server.wait(Wait::Event(BlockedOn::Flush, None)).into());
     }
 
-    free_all_now(ctx.keyspace);
+    free_all_now(ctx.keyspace, ctx.host);
     ctx.reply.ok();
     Ok(())
 }

@@ -11,6 +11,8 @@ use dovetail_seam::host::Host;
 const BATCH_PIECES: u32 = 512;
 /// Bytes of empty pages that are returned to the system at a time.
 const RETURNED_BYTES: usize = 128 << 10;
+/// If [`free_all_now`] frees fewer bytes than this, the allocator keeps them.
+const PURGED_BYTES_MIN: u64 = 8 << 20;
 
 /// Frees some deleted values, and returns some empty pages to the system.
 #[inline]
@@ -60,12 +62,19 @@ pub(crate) fn is_worth_waiting_for(keyspace: &Keyspace, host: &dyn Host) -> bool
 }
 
 /// Frees all deleted values and flushed databases, while all clients wait. They do not count as freed lazily.
-pub(crate) fn free_all_now(keyspace: &mut Keyspace) {
+pub(crate) fn free_all_now(keyspace: &mut Keyspace, host: &mut dyn Host) {
     let lazily_freed = keyspace.stats.lazily_freed;
+    let used_bytes = host.used_memory();
 
     // Dropping a whole database is several times as fast as removing its records one by one.
     keyspace.offload_discarded(0, &mut drop);
     while keyspace.free_some(u32::MAX) {}
 
     keyspace.stats.lazily_freed = lazily_freed;
+
+    // A refill may follow at once, and rarely fits into the pages that the allocator has kept.
+    if used_bytes.saturating_sub(host.used_memory()) >= PURGED_BYTES_MIN {
+        keyspace.return_pages(usize::MAX);
+        host.purge_memory();
+    }
 }

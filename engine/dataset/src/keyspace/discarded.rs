@@ -13,6 +13,8 @@ use crate::value::Value;
 
 /// A deleted value with more allocations than this is freed by a background thread, not by the event loop.
 pub const FREED_ON_LOOP_PIECES_MAX: usize = 4096;
+/// So is one with more bytes than this, because that thread also returns the memory to the system.
+const FREED_ON_LOOP_BYTES_MAX: usize = 16 << 20;
 /// A queue is full if its values have more bytes than this.
 const BYTES_MAX: usize = 8 << 20;
 
@@ -51,7 +53,7 @@ impl Discarded {
         self.for_event_loop.free_some(budget) + self.for_thread.free_some(budget)
     }
 
-    /// Hands the values with more than `allocations` allocations to `take`. Returns their number.
+    /// Hands the huge values, and those with more than `allocations` allocations, to `take`. Returns their number.
     pub(super) fn offload(&mut self, allocations: usize, take: &mut dyn FnMut(Box<Value>)) -> u64 {
         let mut given = self.for_thread.offload(allocations, take);
         if allocations < FREED_ON_LOOP_PIECES_MAX {
@@ -61,7 +63,9 @@ impl Discarded {
     }
 
     fn queue_of(&mut self, value: &Value) -> &mut Queue {
-        if value.free_effort() > FREED_ON_LOOP_PIECES_MAX {
+        if value.free_effort() > FREED_ON_LOOP_PIECES_MAX
+            || value.estimated_memory() > FREED_ON_LOOP_BYTES_MAX
+        {
             &mut self.for_thread
         } else {
             &mut self.for_event_loop
@@ -119,7 +123,9 @@ impl Queue {
     }
 
     fn offload(&mut self, allocations: usize, take: &mut dyn FnMut(Box<Value>)) -> u64 {
-        let is_large = |waiting: &mut Waiting| waiting.value.free_effort() > allocations;
+        let is_large = |waiting: &mut Waiting| {
+            waiting.value.free_effort() > allocations || waiting.bytes > FREED_ON_LOOP_BYTES_MAX
+        };
         let mut given = 0;
         for Waiting { value, bytes } in self.values.extract_if(.., is_large) {
             self.bytes -= bytes;

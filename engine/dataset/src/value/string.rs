@@ -363,7 +363,7 @@ fn edit_large<R>(
     let len = text.len() + more;
     let mut owned = match std::mem::take(&mut text.bytes).try_into_mut() {
         Ok(owned) if owned.capacity() >= len => owned,
-        Ok(owned) => copy_with_room(&owned, len),
+        Ok(owned) => grow_with_room(owned, len),
         // A reply shares the bytes. The next one may share the copy, and would keep its free space in memory too.
         Err(shared) => {
             let mut copy = BytesMut::with_capacity(len);
@@ -386,14 +386,25 @@ fn edit_large<R>(
 /// Copies `bytes` to a buffer for an edited string of `len` bytes, with free space for the next edits.
 fn copy_with_room(bytes: &[u8], len: usize) -> BytesMut {
     debug_assert!(bytes.len() <= len, "an edit never shortens a string");
-    let extra = if len <= DOUBLING_BYTES_MAX {
-        len
-    } else {
-        len / 8
-    };
-    let mut copy = BytesMut::with_capacity(len + extra);
+    let mut copy = BytesMut::with_capacity(capacity_for_edits(len));
     copy.extend_from_slice(bytes);
     copy
+}
+
+/// Like [`copy_with_room`], but lets the allocator grow the buffer, which needs no second copy of a huge string.
+fn grow_with_room(bytes: BytesMut, len: usize) -> BytesMut {
+    // `BytesMut::reserve` would double the capacity.
+    let mut buffer = Vec::from(bytes);
+    buffer.reserve_exact(capacity_for_edits(len) - buffer.len());
+    Bytes::from(buffer).into()
+}
+
+const fn capacity_for_edits(len: usize) -> usize {
+    if len <= DOUBLING_BYTES_MAX {
+        2 * len
+    } else {
+        len + len / 8
+    }
 }
 
 /// The capacity of the long string in `entry`. `None` if the string is in the record, or if a reply that is

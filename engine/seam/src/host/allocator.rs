@@ -93,7 +93,8 @@ pub trait AllocatorHost {
         false
     }
     /// Frees a value on the background thread, or at once if there is no such thread. The thread frees values in the order
-    /// of the calls, and wakes the event loop after each one: FLUSHALL waits for that.
+    /// of the calls, and wakes the event loop after each one: FLUSHALL waits for that. If it has freed much, it should
+    /// first return that memory to the system.
     fn lazy_free(&mut self, garbage: Box<dyn Send>) {
         drop(garbage);
     }

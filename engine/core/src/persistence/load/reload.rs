@@ -90,7 +90,7 @@ impl Loader {
 
         flush_all(server);
         // All clients wait anyway, and the old dataset should not be in memory beside the new one.
-        free_all_now(&mut server.keyspace);
+        free_all_now(&mut server.keyspace, &mut *server.host);
         let is_recording = server.propagation.is_recording();
         server.set_recording(false);
 
