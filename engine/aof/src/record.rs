@@ -16,6 +16,7 @@ use bytes::Bytes;
 use dovetail_base::number::parse_i64;
 use dovetail_resp::{Args, LARGE_ARG_BYTES, Span, split_header};
 use std::fmt;
+use std::ops::Range;
 
 /// The default limit for the bytes of an argument.
 pub const ARG_BYTES_MAX: u64 = 512 * 1024 * 1024;
@@ -29,6 +30,8 @@ const ANNOTATION_BYTES_MAX: usize = 1024;
 const ROOM_BYTES: usize = 256 * 1024;
 /// Initial size of the buffer. It returns to this size after a very large record.
 const BUFFER_BYTES: usize = 4 * ROOM_BYTES;
+/// An argument of this length is not copied out of the buffer: it takes the buffer with it.
+const HUGE_ARG_BYTES: usize = 8 * BUFFER_BYTES;
 
 const _: () = assert!(
     CHECKSUM_BYTES_MIN < ANNOTATION_BYTES_MAX && ANNOTATION_BYTES_MAX <= ROOM_BYTES,
@@ -215,6 +218,10 @@ pub struct Reader {
     /// The arguments of the current record.
     spans: Vec<Span>,
     large: Vec<Bytes>,
+    /// A huge argument that is still missing from `large`: its index there, and its position in the record.
+    huge: Option<(usize, Range<usize>)>,
+    /// The current record, if it has taken the buffer with it.
+    detached: Option<Bytes>,
     /// Bytes of the longest argument of the current record.
     longest: usize,
     arg_bytes_max: u64,
@@ -246,6 +253,8 @@ impl Reader {
             stage: Stage::Record,
             spans: Vec::new(),
             large: Vec::new(),
+            huge: None,
+            detached: None,
             longest: 0,
             arg_bytes_max: ARG_BYTES_MAX,
             file_len: 0,
@@ -361,7 +370,9 @@ impl Reader {
         );
 
         let dropped = self.first_needed();
-        self.buf.copy_within(dropped..self.filled, 0);
+        if dropped > 0 {
+            self.buf.copy_within(dropped..self.filled, 0);
+        }
         self.base += dropped as u64;
         self.filled -= dropped;
         self.at -= dropped;
@@ -374,8 +385,13 @@ impl Reader {
         }
         if self.buf.len() - self.filled < ROOM_BYTES {
             // The buffer grows with the data that has arrived, not with a stated length.
-            let len = (2 * self.filled).max(BUFFER_BYTES);
-            self.buf.resize(len, 0);
+            let more = match self.retained_from {
+                // Each call may move all retained bytes, so the calls must become rarer.
+                Some(_) => self.filled,
+                // The zeros take memory, unlike the spare capacity.
+                None => self.filled.min(BUFFER_BYTES),
+            };
+            self.buf.resize((self.filled + more).max(BUFFER_BYTES), 0);
         }
     }
 
@@ -445,6 +461,7 @@ impl Reader {
         if self.stage == Stage::Record {
             self.spans.clear();
             self.large.clear();
+            self.detached = None;
             self.longest = 0;
         }
 
@@ -472,7 +489,14 @@ impl Reader {
             self.unwrap_optional(from);
         }
 
-        let bytes = &self.buf[from..self.at];
+        if self.huge.is_some() {
+            self.add_huge_arg(from);
+        }
+
+        let bytes = match &self.detached {
+            Some(record) => record,
+            None => &self.buf[from..self.at],
+        };
         Ok(Some(match found {
             Found::Command => AofItem::Command {
                 args: Args::new(bytes, &self.spans, &self.large),
@@ -483,6 +507,32 @@ impl Reader {
             Found::Verified(len) => AofItem::Verified(len),
             Found::Annotation => AofItem::Annotation(annotation_text(bytes)),
         }))
+    }
+
+    /// Puts the huge argument into `large`. Its record is complete, and begins at position `from` of the buffer.
+    #[cold]
+    fn add_huge_arg(&mut self, from: usize) {
+        let Some((index, arg)) = self.huge.take() else {
+            return;
+        };
+        // A stored value would keep all other bytes of the buffer in memory.
+        if self.at - arg.len() > BUFFER_BYTES {
+            self.large[index] = Bytes::copy_from_slice(&self.buf[from..][arg]);
+            return;
+        }
+
+        let unparsed = self.buf[self.at..self.filled].to_vec();
+        let mut parsed = std::mem::replace(&mut self.buf, unparsed);
+        parsed.truncate(self.at);
+        parsed.shrink_to_fit();
+        self.base = self.offset();
+        self.filled = self.buf.len();
+        self.start = 0;
+        self.at = 0;
+
+        let record = Bytes::from(parsed).slice(from..);
+        self.large[index] = record.slice(arg);
+        self.detached = Some(record);
     }
 
     /// Shows `visit` the next complete commands without taking them, until it returns false or they would have more
@@ -722,9 +772,15 @@ impl Reader {
         let from = self.at - self.start;
         let is_large = len >= LARGE_ARG_BYTES || u32::try_from(from + len + 2).is_err();
         self.spans.push(if is_large {
-            self.large
-                .push(Bytes::copy_from_slice(&self.buf[self.at..end]));
-            Span::large(self.large.len() - 1)
+            let index = self.large.len();
+            if len >= HUGE_ARG_BYTES && self.huge.is_none() && self.retained_from.is_none() {
+                self.huge = Some((index, from..from + len));
+                self.large.push(Bytes::new());
+            } else {
+                self.large
+                    .push(Bytes::copy_from_slice(&self.buf[self.at..end]));
+            }
+            Span::large(index)
         } else {
             Span::inline(from, len)
         });

@@ -702,3 +702,25 @@ fn every_change_to_the_manifest_of_a_backup_is_detected() {
     manifest.remove_checksums();
     assert_eq!(manifest.to_bytes(), plain);
 }
+
+#[test]
+fn huge_arguments_are_read_like_others() {
+    let huge = vec![b'x'; 8 << 20];
+    let commands: [&[&[u8]]; 4] = [
+        &[b"SET", b"before", b"1"],
+        &[b"SET", b"key", &huge, b"PXAT", b"5"],
+        &[b"MSET", b"a", &huge, b"b", &huge],
+        &[b"SET", b"after", b"1"],
+    ];
+    let mut log = Vec::new();
+    for args in commands {
+        write::command(&mut log, args.iter().copied());
+    }
+
+    let read = read_in(&log, &[]);
+    let expected =
+        commands.map(|args| Read::Command(args.iter().map(|arg| arg.to_vec()).collect()));
+    assert!(read.items == expected);
+    assert_eq!(read.end, Ok(Tail::Complete));
+    assert_eq!(read.reader.offset(), log.len() as u64);
+}

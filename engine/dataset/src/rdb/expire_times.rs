@@ -82,7 +82,7 @@ impl ElementReader {
         }
 
         with_copied_string(input, out, |input, field| {
-            let value = input.string()?;
+            let value = input.value()?;
             if !is_valkey {
                 return Ok(loader.add(field, value, expire_time, limits)?);
             }

@@ -77,6 +77,8 @@ const BUFFER_BYTES: usize = 64 << 10;
 const BUFFER_BYTES_MIN: usize = 16;
 /// The size of the first allocation for a long string.
 const ROOM_BYTES: usize = 1 << 20;
+/// A check leaves values that are longer than this to the checksum, because the old dataset is still in memory.
+const CHECKED_BYTES_MAX: u64 = 1 << 20;
 
 const _: () = assert!(
     BUFFER_BYTES <= ROOM_BYTES,
@@ -87,6 +89,15 @@ const _: () = assert!(
 enum Prefix {
     Length(u64),
     Encoding(u8),
+}
+
+/// What the contents of a string mean for the validity of a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Contents {
+    /// They are parsed or compared.
+    Needed,
+    /// Any bytes are valid.
+    Arbitrary,
 }
 
 /// The field of [`Buffered`] that holds the string which was just read.
@@ -122,6 +133,10 @@ pub(super) struct Buffered<S: ?Sized> {
     pub(super) expansion_left: Option<u64>,
     /// The form of the listpacks so far, if one of them has shown it.
     pub(super) listpack_form: Option<Form>,
+    /// Set if the data are only being validated. Long values, and the elements of a large collection, are then not kept.
+    pub(super) is_check: bool,
+    /// The offset after the last string that a check has skipped.
+    skipped_until: u64,
     pub(super) source: S,
 }
 
@@ -152,6 +167,8 @@ impl<S> Buffered<S> {
             element_offset: 0,
             expansion_left: None,
             listpack_form: None,
+            is_check: false,
+            skipped_until: 0,
             source,
         }
     }
@@ -292,15 +309,22 @@ impl Input<'_> {
     /// Reads a string in any of its encodings.
     #[inline]
     pub(super) fn string(&mut self) -> StepResult<&[u8]> {
-        let location = self.locate_string()?;
+        let location = self.locate_string(Contents::Needed)?;
         Ok(self.bytes(location))
     }
 
-    /// Like [`Self::string`], but gives away the scratch buffer if that holds a long string. The caller can then keep
+    /// Like [`Self::string`], for a value in which any bytes are valid. A check gets an empty string in place of a long one.
+    #[inline]
+    pub(super) fn value(&mut self) -> StepResult<&[u8]> {
+        let location = self.locate_string(Contents::Arbitrary)?;
+        Ok(self.bytes(location))
+    }
+
+    /// Like [`Self::value`], but gives away the scratch buffer if that holds a long string. The caller can then keep
     /// the string without a copy.
     #[inline]
-    pub(super) fn string_to_keep(&mut self) -> StepResult<Cow<'_, [u8]>> {
-        Ok(match self.locate_string()? {
+    pub(super) fn value_to_keep(&mut self) -> StepResult<Cow<'_, [u8]>> {
+        Ok(match self.locate_string(Contents::Arbitrary)? {
             Location::Scratch if self.scratch.len() > INLINE_BYTES_MAX => {
                 Cow::Owned(std::mem::take(&mut self.scratch))
             }
@@ -311,7 +335,7 @@ impl Input<'_> {
     /// Reads a string that holds a listpack. Checks and removes its total length and its end mark, and converts it to
     /// the current form.
     pub(super) fn listpack(&mut self) -> StepResult<&[u8]> {
-        let location = self.locate_string()?;
+        let location = self.locate_string(Contents::Needed)?;
         let form = Form::of(foreign::strip(self.bytes(location.clone()))?);
         self.listpack_form = form.or(self.listpack_form);
         if form == Some(Form::Old) {
@@ -322,7 +346,7 @@ impl Input<'_> {
     }
 
     #[inline]
-    fn locate_string(&mut self) -> StepResult<Location> {
+    fn locate_string(&mut self, contents: Contents) -> StepResult<Location> {
         let start = self.offset();
         let location = match self.prefix()? {
             Prefix::Length(len) => match usize::try_from(len) {
@@ -331,23 +355,24 @@ impl Input<'_> {
                     self.at += len;
                     Location::Buffer(self.at - len..self.at)
                 }
+                _ if self.may_skip(len, contents) => self.skip(len)?,
                 _ => {
                     self.scratch = self.read_long(len)?;
                     Location::Scratch
                 }
             },
-            Prefix::Encoding(form) => self.encoded_string(form)?,
+            Prefix::Encoding(form) => self.encoded_string(form, contents)?,
         };
         self.element_offset = start;
         Ok(location)
     }
 
-    fn encoded_string(&mut self, form: u8) -> StepResult<Location> {
+    fn encoded_string(&mut self, form: u8, contents: Contents) -> StepResult<Location> {
         let number = match form {
             0 => i64::from(i8::from_le_bytes(self.array()?)),
             1 => i64::from(i16::from_le_bytes(self.array()?)),
             2 => i64::from(i32::from_le_bytes(self.array()?)),
-            3 => return self.compressed_string(),
+            3 => return self.compressed_string(contents),
             _ => return Err(RdbErrorKind::StringEncoding(form)),
         };
         self.digits = Digits::of(number);
@@ -355,9 +380,13 @@ impl Input<'_> {
     }
 
     /// Reads an LZF-compressed string, and expands it into the scratch buffer.
-    fn compressed_string(&mut self) -> StepResult<Location> {
+    fn compressed_string(&mut self, contents: Contents) -> StepResult<Location> {
         let packed_len = self.length()?;
         let len = self.length()?;
+        if self.may_skip(len, contents) && len <= lzf::longest_expansion(packed_len) {
+            return self.skip(packed_len);
+        }
+
         // Charge the growth to the limit for decompression. An impossible length is not charged: it
         // fails below as damage.
         if len <= lzf::longest_expansion(packed_len)
@@ -383,6 +412,30 @@ impl Input<'_> {
 
         self.scratch = text.ok_or(RdbErrorKind::Compression)?;
         Ok(Location::Scratch)
+    }
+
+    fn may_skip(&self, len: u64, contents: Contents) -> bool {
+        self.is_check && contents == Contents::Arbitrary && len > CHECKED_BYTES_MAX
+    }
+
+    /// Passes over `len` bytes, and returns the location of an empty string.
+    #[cold]
+    fn skip(&mut self, mut len: u64) -> StepResult<Location> {
+        while len > 0 {
+            self.element_offset = self.offset();
+            self.ensure_buffered(1)?;
+            let buffered = self.end - self.at;
+            let skipped = usize::try_from(len).map_or(buffered, |len| len.min(buffered));
+            self.at += skipped;
+            len -= skipped as u64;
+        }
+        self.skipped_until = self.offset();
+        Ok(Location::Buffer(0..0))
+    }
+
+    /// Whether this is a check that leaves the value which began at the offset `start` to the checksum.
+    pub(super) fn is_too_large_to_check(&self, start: u64) -> bool {
+        self.is_check && (self.offset() - start > CHECKED_BYTES_MAX || self.skipped_until > start)
     }
 
     /// Reads `len` bytes into a new block. Beyond [`ROOM_BYTES`], that grows only as the bytes arrive.

@@ -75,7 +75,7 @@ impl PushReader {
     /// Creates a reader that has no input yet. `None` if the system cannot allocate the coroutine's stack.
     #[must_use]
     pub fn new(options: ReadOptions) -> Option<Self> {
-        Self::with(Decoder::new(options))
+        Self::paging_to(None, options)
     }
 
     /// Like [`Self::new`]. The reader moves the pages of large collections to `tier` while it reads them.
@@ -83,21 +83,22 @@ impl PushReader {
     pub fn paging_to(tier: Option<&Rc<Tier>>, options: ReadOptions) -> Option<Self> {
         let mut decoder = Decoder::new(options);
         decoder.context.tier = tier.cloned();
-        Self::with(decoder)
+        let is_check = false;
+        Self::with(decoder, is_check)
     }
 
-    /// Creates a reader that only validates the snapshot: it does not keep large collections, so it needs little
-    /// memory. It misses most duplicate members of such a collection.
+    /// Creates a reader that only validates the snapshot: it does not keep large values, so it needs little memory.
+    /// It misses most duplicate members of a large collection, and does not decode a long string or a large module value.
     #[must_use]
     pub fn for_check(options: ReadOptions) -> Option<Self> {
-        let mut decoder = Decoder::new(options);
-        decoder.context.is_check = true;
-        Self::with(decoder)
+        let is_check = true;
+        Self::with(Decoder::new(options), is_check)
     }
 
-    fn with(decoder: Decoder) -> Option<Self> {
+    fn with(decoder: Decoder, is_check: bool) -> Option<Self> {
         let stack = DefaultStack::new(STACK_BYTES).ok()?;
-        let routine = Coroutine::with_stack(stack, |yielder, _| read(yielder, decoder));
+        let routine =
+            Coroutine::with_stack(stack, move |yielder, _| read(yielder, decoder, is_check));
         Some(Self {
             routine,
             pieces: VecDeque::new(),
@@ -190,13 +191,18 @@ impl Drop for PushReader {
 }
 
 /// The body of the coroutine. Yields all events but [`Event::End`], which it returns.
-fn read(yielder: &Yielder<Given, Option<Found>>, mut decoder: Decoder) -> Result<Found, RdbError> {
+fn read(
+    yielder: &Yielder<Given, Option<Found>>,
+    mut decoder: Decoder,
+    is_check: bool,
+) -> Result<Found, RdbError> {
     let source = ChunkSource {
         yielder,
         piece: Bytes::new(),
         is_finished: false,
     };
     let mut input = Buffered::new(source, decoder.new_checksum());
+    input.is_check = is_check;
 
     loop {
         let step = decoder.advance(&mut input)?;
@@ -220,6 +226,7 @@ mod tests {
     use super::super::Compression;
     use super::super::tests::{Content, file_of, limits, new_store, options, put};
     use super::*;
+    use dovetail_memory::NewBody;
 
     fn sample() -> Vec<u8> {
         let mut store = new_store();
@@ -302,6 +309,33 @@ mod tests {
         for cut in [1, 100, bytes.len() / 2, bytes.len() - 1] {
             let (_, read) = read_in_pieces(&bytes[..cut], cut);
             assert_eq!(check(&bytes[..cut]), read, "{cut}");
+        }
+    }
+
+    #[test]
+    fn a_check_skips_a_long_string_but_notices_its_truncation() {
+        let mut store = new_store();
+        let long = Content::String(vec![b'x'; 2 << 20]);
+        put(&mut store, b"long", &long, &limits());
+
+        for compression in [Compression::Off, Compression::On] {
+            let bytes = Bytes::from(file_of(&store, compression));
+            for len in [bytes.len(), bytes.len() / 2] {
+                let mut reader = PushReader::for_check(options()).unwrap();
+                reader.push(bytes.slice(..len));
+                reader.finish();
+                let is_valid = loop {
+                    match reader.next() {
+                        Ok(Some(Event::Keys(batch))) => {
+                            assert!(matches!(batch.take(0).body, NewBody::Bytes([])));
+                        }
+                        Ok(Some(Event::End(checksum))) => break checksum == ChecksumStatus::Valid,
+                        Ok(_) => {}
+                        Err(_) => break false,
+                    }
+                };
+                assert_eq!(is_valid, len == bytes.len());
+            }
         }
     }
 

@@ -137,6 +137,8 @@ impl LoadedKey<'_> {
 pub struct Batch {
     bytes: Vec<u8>,
     keys: Vec<BatchKey>,
+    /// What the keys take in the file. Unlike `bytes`, it includes the values that have their own allocations.
+    file_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -219,7 +221,12 @@ impl Batch {
         }
     }
 
+    fn has_enough_bytes(&self) -> bool {
+        self.bytes.len() >= BATCH_BYTES || self.file_bytes >= BATCH_BYTES as u64
+    }
+
     fn clear(&mut self) {
+        self.file_bytes = 0;
         self.keys.clear();
         self.bytes.clear();
         self.bytes.shrink_to(ROOM_BYTES);

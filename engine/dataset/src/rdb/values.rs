@@ -79,9 +79,6 @@ pub(super) struct DecodeContext {
     pub(super) seen: DuplicateFinder,
     pub(super) dialect: Dialect,
     pub(super) templates: Templates,
-    /// Set if the data is only being validated. The elements of a large collection are then discarded once they are
-    /// decoded.
-    pub(super) is_check: bool,
     /// Takes the pages of a collection that would not fit into memory.
     pub(super) tier: Option<Rc<Tier>>,
 }
@@ -93,7 +90,6 @@ impl DecodeContext {
             seen: DuplicateFinder::default(),
             dialect,
             templates: Templates::default(),
-            is_check: false,
             tier: None,
         }
     }
@@ -133,8 +129,8 @@ enum Parts {
     Groups(Box<GroupsReader>),
     /// A hash or a set whose elements may have TTLs.
     Expiring(ElementReader),
-    /// A module value, with the items that have been read.
-    Module(ModuleId, Vec<ModuleItem>),
+    /// A module value, with the items that have been read, and the offset at which they begin.
+    Module(ModuleId, Vec<ModuleItem>, u64),
 }
 
 impl Parts {
@@ -164,7 +160,7 @@ impl Parts {
 
 #[inline]
 pub(super) fn read_string(input: &mut Input<'_>, out: &mut Vec<u8>) -> StepResult<BuiltValue> {
-    Ok(match input.string_to_keep()? {
+    Ok(match input.value_to_keep()? {
         Cow::Owned(long) => string_from_bytes(long.into()),
         Cow::Borrowed(text) => string_from_slice(text, out),
     })
@@ -185,7 +181,7 @@ pub(super) fn begin_value(
         return read_string(input, out).map(Progress::Done);
     }
     if kind == value_types::MODULE {
-        let parts = Parts::Module(ModuleId(input.length()?), Vec::new());
+        let parts = Parts::Module(ModuleId(input.length()?), Vec::new(), input.offset());
         return Ok(Progress::Parts(PartialValue::new(parts, kind, 0)));
     }
 
@@ -299,11 +295,21 @@ impl PartialValue {
             return Ok(built.map_or(Progress::Parts(self), Progress::Done));
         }
 
-        if let Parts::Module(id, items) = &mut self.parts {
+        if let Parts::Module(id, items, start) = &mut self.parts {
             self.is_started = true;
-            if !read_items(input, items)? {
+            let is_complete = read_items(input, items)?;
+            // A module can judge only a whole value, and a check has no memory for a large one.
+            let is_skipped = input.is_too_large_to_check(*start);
+            if is_skipped {
+                items.clear();
+            }
+            if !is_complete {
                 return Ok(Progress::Parts(self));
             }
+            if is_skipped {
+                return Ok(Progress::Done(string_from_slice(&[], out)));
+            }
+
             let built = context.limits.modules.load(*id, std::mem::take(items), out);
             let built = built.map_err(|why| RdbErrorKind::ModuleValue(id.name(), why))?;
             return Ok(Progress::Done(built));
@@ -352,15 +358,21 @@ impl PartialValue {
         }
 
         if self.left > 0 {
-            // When the snapshot is only being checked, discard the elements read so far. Keep a stream: its counters
-            // must be compared with all its entries.
-            if context.is_check && !matches!(self.parts, Parts::Stream(_)) {
-                let next = self.left.min(STEP_ELEMENTS);
-                self.parts = Parts::new(self.kind, next, 0, &context.limits)?;
+            if input.is_check {
+                self.forget_elements(&context.limits)?;
             }
             return Ok(Progress::Parts(self));
         }
         self.finish(input, context, out)
+    }
+
+    /// Discards the elements that were read so far, because the snapshot is only being checked.
+    fn forget_elements(&mut self, limits: &Limits) -> StepResult<()> {
+        match &mut self.parts {
+            Parts::Stream(stream) => stream.forget_full_nodes(),
+            parts => *parts = Parts::new(self.kind, self.left.min(STEP_ELEMENTS), 0, limits)?,
+        }
+        Ok(())
     }
 
     /// Reads one element, or one node of a list or a stream.
@@ -375,7 +387,7 @@ impl PartialValue {
             Parts::List(list) => add_to_list(list, self.kind, input, &context.limits)?,
             Parts::Set(set) => set.add(input.string()?, &context.limits.set)?,
             Parts::Hash(hash) => with_copied_string(input, out, |input, field| {
-                Ok(hash.add(field, input.string()?, &context.limits.hash)?)
+                Ok(hash.add(field, input.value()?, &context.limits.hash)?)
             })?,
             Parts::Zset(zset) => with_copied_string(input, out, |input, member| {
                 let score = read_score(self.kind, input)?;
@@ -447,11 +459,11 @@ fn add_to_list(
     match kind {
         value_types::LIST_ZIPLISTS => add_ziplist(list, input.string()?, limits)?,
         value_types::LIST_LISTPACKS => match input.length()? {
-            NODE_PLAIN => list.add(input.string()?, limits.list),
+            NODE_PLAIN => list.add(input.value()?, limits.list),
             NODE_LISTPACK => list.add_pack(input.listpack()?, limits.list)?,
             container => return Err(RdbErrorKind::Container(container)),
         },
-        _ => list.add(input.string()?, limits.list),
+        _ => list.add(input.value()?, limits.list),
     }
     Ok(())
 }

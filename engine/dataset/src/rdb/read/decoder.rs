@@ -1,8 +1,8 @@
 //! Decodes the opcodes and keys of a snapshot, for both `Reader` and `PushReader`.
 
 use super::{
-    BATCH_BYTES, BatchBody, BatchKey, ChecksumStatus, Event, EventData, EventKind, ReadOptions,
-    Usage, VerifyChecksum,
+    BatchBody, BatchKey, ChecksumStatus, Event, EventData, EventKind, ReadOptions, Usage,
+    VerifyChecksum,
 };
 use crate::rdb::compressed::{self, COMPRESSED_MAGIC};
 use crate::rdb::error::{RdbError, RdbErrorKind, StepResult};
@@ -135,7 +135,7 @@ impl Decoder {
                 continue;
             }
 
-            if batch.len() >= self.batch_max || batch.bytes.len() >= BATCH_BYTES {
+            if batch.len() >= self.batch_max || batch.has_enough_bytes() {
                 return Ok(EventKind::Keys);
             }
             let opcode = input.peek()?;
@@ -277,6 +277,7 @@ impl Decoder {
             BuiltBody::InBuffer => BatchBody::Bytes(key.name.end..batch.bytes.len()),
             BuiltBody::Object(value) => BatchBody::Object(Some(value)),
         };
+        batch.file_bytes += end - key.start;
         batch.keys.push(BatchKey {
             key: key.name,
             tag: built.tag,

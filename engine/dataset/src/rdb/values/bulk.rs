@@ -52,7 +52,7 @@ impl Bulk {
                 Ok(())
             }
             Self::Hash(hash) => with_copied_string(input, out, |input, field| {
-                hash.push(limits.hash.hasher.hash_one(field), field, input.string()?);
+                hash.push(limits.hash.hasher.hash_one(field), field, input.value()?);
                 Ok(())
             }),
             Self::Zset(zset) => with_copied_string(input, out, |input, member| {

@@ -1,6 +1,7 @@
 //! Converts streams to and from their RDB encoding, where each node is a listpack.
 
 use super::groups::{Group, is_release};
+use super::measured::MeasuredMap;
 use super::node::listpack::{NodeReader, write_listpack};
 use super::pending::Delivery;
 use super::{ENTRIES_MAX, Stream, StreamId};
@@ -91,6 +92,12 @@ impl Stream {
             self.tail = node;
         }
         Ok(())
+    }
+
+    /// Frees all nodes but the last one, while a snapshot is only being checked. The length and the last id stay, because
+    /// the rest of the stream must match them. The result must not be stored.
+    pub(crate) fn forget_full_nodes(&mut self) {
+        self.full = MeasuredMap::default();
     }
 
     /// Sets the counters, after the last node. Fails if they contradict the entries.
