@@ -4,6 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{await_field, await_no_child, field, start_in_dir, stop};
 use dovetail_tests::process::{Launch, TempDir};
+use dovetail_tests::programs::write_script;
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, ensure_same_data, quick_replication, replicate_from,
 };
@@ -22,8 +23,14 @@ one_poller! {
     a_current_snapshot_is_linked_and_not_saved_again,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     only_the_largest_and_the_newest_copy_stay,
+    a_replica_that_cannot_set_its_data_aside_says_so_and_follows,
+    a_copy_is_removed_when_a_save_needs_its_space,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-    a_replica_that_cannot_set_its_data_aside_keeps_them_and_retries,
+    a_copy_is_removed_when_a_full_resync_needs_its_space,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_copy_is_removed_when_the_aof_needs_its_space,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_replica_that_flushes_first_does_without_a_disk_that_fails,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replica_that_may_not_run_info_sets_its_data_aside_by_the_number_of_keys,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
@@ -49,6 +56,7 @@ one_poller! {
 }
 
 const OK: &str = "+OK\r\n";
+const REMOVED: &str = "Removed the data that were set aside";
 const OLD_VALUE: &str = "$1\r\nv\r\n";
 
 fn without_disk(setup: &Setup) -> Launch {
@@ -242,24 +250,153 @@ fn only_the_largest_and_the_newest_copy_stay(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
-fn a_replica_that_cannot_set_its_data_aside_keeps_them_and_retries(setup: &Setup) -> Result<()> {
+fn a_replica_that_cannot_set_its_data_aside_says_so_and_follows(setup: &Setup) -> Result<()> {
     let launch = without_disk(setup);
     let primary = launch.start()?;
-    let replica = start_replica_with_keys(&with_aof(setup), &primary)?;
+    let mut replica = start_replica_with_keys(&with_aof(setup), &primary)?;
     let obstacle = replica.dir().join("set-aside");
-    fs::write(&obstacle, "a file has the name of the directory")?;
+    fs::write(obstacle, "a file has the name of the directory")?;
 
     let primary = restart_empty(&launch, primary)?;
-    await_alert(&replica, "set-aside-failed", true)?;
-    let mut client = replica.client()?;
-    client.expect("GET k", OLD_VALUE)?;
-    client.expect("HELLO READY", "+diverged\r\n")?;
+    replica.wait_log("so it follows its primary without a copy")?;
+    ensure_same_data(&[&primary, &replica])
+}
 
-    fs::remove_file(obstacle)?;
+/// A file system of 10 MB that only one server sees.
+struct SmallDisk {
+    setup: Setup,
+    mount_point: TempDir,
+}
+
+impl SmallDisk {
+    /// `None` if the system allows no mount namespaces.
+    fn new(setup: &Setup) -> Result<Option<Self>> {
+        let mount_point = TempDir::new()?;
+        let dir = mount_point.path().display();
+        let mounted = format!(
+            "exec unshare -rm sh -c 'mount -t tmpfs -o size=10m none \"$0\" && exec \"$@\"' '{dir}'"
+        );
+        let trial = Command::new("sh")
+            .args(["-c", &format!("{mounted} true")])
+            .output()?;
+        if !trial.status.success() {
+            return Ok(None);
+        }
+
+        let program = mount_point.path().join("server.sh");
+        write_script(
+            &program,
+            &format!("{mounted} '{}' \"$@\"", setup.program.display()),
+        )?;
+        let poller = setup.poller;
+        let setup = Setup { program, poller };
+        Ok(Some(Self { setup, mount_point }))
+    }
+
+    fn launch(&self, persistence: fn(&Setup) -> Launch) -> Launch {
+        persistence(&self.setup)
+            .option("dir", &self.mount_point.path().to_string_lossy())
+            .option("rdbcompression", "no")
+    }
+}
+
+fn set_megabytes(server: &Server, key: &str, megabytes: usize) -> Result<()> {
+    let value = "x".repeat(megabytes << 20);
+    let reply = server.client()?.call(&["SET", key, &value])?;
+    ensure!(reply.text() == "OK", "{reply:?}");
+    Ok(())
+}
+
+/// Starts a primary, and a replica that has set 4 MB aside. Both are empty.
+fn start_with_copy(setup: &Setup, launch_replica: &Launch) -> Result<(Server, Server)> {
+    let launch = without_disk(setup).option("rdbcompression", "no");
+    let primary = launch.start()?;
+    let mut replica = start_replica_with_keys(launch_replica, &primary)?;
+    set_megabytes(&primary, "lost", 4)?;
     await_same_offset(&[&primary, &replica])?;
-    await_alert(&replica, "set-aside-failed", false)?;
-    let copy = start_on_copy(&with_aof(setup), &replica)?;
-    copy.client()?.expect("GET k", OLD_VALUE)
+
+    let primary = restart_empty(&launch, primary)?;
+    replica.wait_log("The data of this replica are set aside")?;
+    await_same_offset(&[&primary, &replica])?;
+    await_field(&mut replica.client()?, "full_sync_unsaved", "0")?;
+    ensure!(!replica.log().contains(REMOVED), "{}", replica.log());
+    Ok((primary, replica))
+}
+
+fn a_copy_is_removed_when_a_save_needs_its_space(setup: &Setup) -> Result<()> {
+    let Some(disk) = SmallDisk::new(setup)? else {
+        return Ok(());
+    };
+    let (primary, mut replica) = start_with_copy(setup, &disk.launch(with_save_points))?;
+    set_megabytes(&primary, "new", 4)?;
+    await_same_offset(&[&primary, &replica])?;
+
+    // The second snapshot is written while the first one exists.
+    let mut client = replica.client()?;
+    client.expect("SAVE", OK)?;
+    client.expect("SAVE", OK)?;
+    replica.wait_log("because a save needs their disk space")?;
+    await_alert(&replica, "data-set-aside", false)
+}
+
+fn a_copy_is_removed_when_a_full_resync_needs_its_space(setup: &Setup) -> Result<()> {
+    for is_length_unknown in ["yes", "no"] {
+        let Some(disk) = SmallDisk::new(setup)? else {
+            return Ok(());
+        };
+        let (primary, mut replica) = start_with_copy(setup, &disk.launch(with_save_points))?;
+        // An empty replica would need no file.
+        primary.client()?.expect("SET k v", OK)?;
+        await_same_offset(&[&primary, &replica])?;
+
+        let other = without_disk(setup)
+            .option("rdbcompression", "no")
+            .option("repl-diskless-sync", is_length_unknown)
+            .start()?;
+        set_megabytes(&other, "new", 7)?;
+        replicate_from(&replica, other.port())?;
+        replica.wait_log("because a full resync needs their disk space")?;
+        await_replication(&replica)?;
+        ensure!(field(&mut other.client()?, "sync_full")? == "1");
+    }
+    Ok(())
+}
+
+fn a_copy_is_removed_when_the_aof_needs_its_space(setup: &Setup) -> Result<()> {
+    let Some(disk) = SmallDisk::new(setup)? else {
+        return Ok(());
+    };
+    let (primary, mut replica) = start_with_copy(setup, &disk.launch(with_aof))?;
+    set_megabytes(&primary, "first", 5)?;
+    replica.wait_log("because the AOF needs their disk space")?;
+
+    set_megabytes(&primary, "second", 3)?;
+    await_same_offset(&[&primary, &replica])?;
+    ensure!(!replica.log().contains("Error writing to the AOF"));
+    Ok(())
+}
+
+fn a_replica_that_flushes_first_does_without_a_disk_that_fails(setup: &Setup) -> Result<()> {
+    let Some(disk) = SmallDisk::new(setup)? else {
+        return Ok(());
+    };
+    // Without INFO, the replica wants a file to count the keys of the snapshot.
+    let launch = without_disk(setup)
+        .option("rdbcompression", "no")
+        .config("user copier on >secret +ping +replconf +psync\n");
+    let primary = launch.start()?;
+    let restricted = (disk.launch(with_save_points))
+        .option("repl-diskless-load", "flushdb")
+        .option("masteruser", "copier")
+        .option("masterauth", "secret");
+    let replica = start_replica_with_keys(&restricted, &primary)?;
+
+    replica.signal("STOP")?;
+    let primary = restart_empty(&launch, primary)?;
+    set_megabytes(&primary, "new", 11)?;
+    replica.signal("CONT")?;
+    await_same_offset(&[&primary, &replica])?;
+    replica.client()?.expect("DBSIZE", ":1\r\n")
 }
 
 fn a_replica_that_may_not_run_info_sets_its_data_aside_by_the_number_of_keys(

@@ -213,8 +213,8 @@ choices! {
         OnEmptyDb = "on-empty-db",
         /// Always; the replica serves its old data until the snapshot is complete.
         SwapDb = "swapdb",
-        /// Only when the replica has no data, like `on-empty-db`. Valkey deletes the old data first; this
-        /// server keeps it until the whole snapshot has arrived.
+        /// Always; the replica deletes its old data first. If replies wait for replicas, or with a replication log, it is
+        /// like `on-empty-db`.
         FlushBeforeLoad = "flush-before-load",
         /// The keyword of Redis for `flush-before-load`.
         FlushDb = "flushdb",

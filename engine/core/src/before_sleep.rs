@@ -23,9 +23,9 @@ use crate::evict::{check_memory_limit, evict_in_background, has_eviction_work};
 use crate::memory::{free_memory, has_memory_to_free};
 use crate::modules::{next_module_work, work_for_modules};
 use crate::persistence::{
-    begin_due_save, check_save, continue_backup, flush_aof, keep_history, next_aof_flush,
-    next_snapshot_step, release_writers, report_listpack_form, run_scheduled_aof_switch,
-    write_snapshot_slice,
+    begin_due_save, check_save, continue_backup, flush_aof, keep_history, keep_room_for_aof,
+    next_aof_flush, next_snapshot_step, release_writers, report_listpack_form,
+    run_scheduled_aof_switch, write_snapshot_slice,
 };
 use crate::replication::{execute_received, keep_aof_current, write_marker};
 use crate::scripting::{next_relay, relay_to_children, run_script_slice};
@@ -256,7 +256,7 @@ impl Engine {
         release_writers(server);
         free_memory(server);
 
-        self.replicator.load_received_file(server, &mut self.loader);
+        self.replicator.replace_dataset(server, &mut self.loader);
         if let Some(loaded) = self.loader.tick(server) {
             self.replicator.on_loaded(server, loaded);
         }
@@ -328,6 +328,7 @@ impl Engine {
                 self.replicator.on_save_ended(server, &ended);
             }
             keep_history(server);
+            keep_room_for_aof(server);
             begin_due_save(&mut server.ctx());
         }
 

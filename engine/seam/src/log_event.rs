@@ -213,7 +213,7 @@ log_events! {
     PRIMARY_LOST Warning "primary-lost" "This replica is disconnected from its primary. Logged at `verbose` if the reason has not changed.";
     REPLICATION_LOG Notice "replication-log" "Reports activity on this server's replication link. Logged at `warning` if an operator needs to intervene.";
     CDC Notice "cdc" "Reports when change data capture starts, stops or completes a snapshot. Logged at `warning` if publishing has failed.";
-    DATA_SET_ASIDE Warning "data-set-aside" "This replica saved a copy of data that its primary has lost, or failed to.";
+    DATA_SET_ASIDE Warning "data-set-aside" "This replica saved a copy of data that its primary has lost, failed to, or removed one for lack of disk space.";
     PRIMARY_COMMAND_FAILED Warning "primary-command-failed" "A command from the primary failed on this replica.";
     FAILOVER_REQUESTED Notice "failover-requested" "A client or another server requested a failover.";
     FAILOVER_STARTED Notice "failover-started" "A replica is taking over.";

@@ -1,13 +1,13 @@
 //! Replays writes that each overwrite a large collection. The old values must not pile up until the iteration ends.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use dovetail_tests::durable::{start_in_dir, stop};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
 };
-use dovetail_tests::{Server, Setup, one_poller};
+use dovetail_tests::{Setup, one_poller};
 
-use super::MB;
+use super::{MB, peak_memory};
 
 /// Together, the copies have more than 100 MB.
 const COPIES: usize = 400;
@@ -15,15 +15,6 @@ const MEMBERS: usize = 100;
 const MEMBER_BYTES: usize = 3000;
 /// How much more memory a replay may take than the server that ran the writes one by one.
 const TOLERANCE: i64 = 32 * MB;
-
-/// The most bytes that the process has had resident. `used_memory_peak` would miss a peak within an iteration.
-fn peak_memory(server: &Server) -> Result<i64> {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid()))?;
-    let mut from_field = status
-        .split_whitespace()
-        .skip_while(|word| *word != "VmHWM:");
-    Ok(1024 * from_field.nth(1).context("VmHWM")?.parse::<i64>()?)
-}
 
 fn a_restart_and_a_late_replica_need_as_much_memory_as_the_first_run(setup: &Setup) -> Result<()> {
     let launch = quick_replication(setup.launch()).option("appendonly", "yes");

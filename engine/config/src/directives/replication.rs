@@ -65,8 +65,9 @@ group! {
         "repl-seed-from-checkpoint", Kind::Bool, Mutable, Live;
 
         /// How a replica that already holds data loads a snapshot from its primary. `swapdb` loads it
-        /// straight into memory and keeps serving the old data until loading finishes. All other values write
-        /// it to disk first. An empty replica always loads the snapshot directly. With any value but `disabled`, a replica
+        /// straight into memory and keeps serving the old data until loading finishes. `flushdb` and `flush-before-load`
+        /// delete the old data first, and need neither a disk nor memory for two datasets. The other values write the snapshot to
+        /// disk first, and so do these two if `replication-mode` waits for replicas or there is a replication log. An empty replica always loads the snapshot directly. With any value but `disabled`, a replica
         /// that loads directly asks for an uncompressed snapshot, which saves CPU time and takes more bandwidth.
         repl_diskless_load: DisklessLoad = DisklessLoad::Disabled,
         "repl-diskless-load", choice::<DisklessLoad>(), Mutable(Storage), Live;

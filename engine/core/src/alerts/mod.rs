@@ -78,7 +78,6 @@ const CHECKS: &[(&str, Check)] = &[
     ("replication-log", replication_log),
     ("cdc-behind", |view| cdc::lagging(view.ctx)),
     ("cdc-omitted", |view| cdc::omitting(view.ctx)),
-    ("set-aside-failed", set_aside_failed),
     ("primary-lost", primary_lost),
     ("data-set-aside", data_set_aside),
     ("log-failed", log_failed),
@@ -468,13 +467,6 @@ fn primary_lost(view: &CheckInput<'_, '_>) -> Option<String> {
     let port = primary.port();
     Some(format!(
         "No changes from the primary {host}:{port} for {secs} s, so the data may be old. The log says why"
-    ))
-}
-
-fn set_aside_failed(view: &CheckInput<'_, '_>) -> Option<String> {
-    let why = view.ctx.server.persistence.set_aside_failure()?;
-    Some(format!(
-        "This replica does not follow its primary, which has lost data, because it cannot set its own data aside: {why}"
     ))
 }
 

@@ -214,6 +214,7 @@ impl PersistenceState {
         if let (SaveKind::Base, Some(error)) = (purpose, self.obstacle_to_rewrite()) {
             return Err(error.clone().into());
         }
+        self.make_room_for_save(purpose, context.config, context.host);
         let save = self.store.begin_save(context.now, purpose);
         let mut save: Save = save?;
         debug_assert_eq!(

@@ -234,6 +234,7 @@ impl PersistenceState {
 
     /// Writes the snapshot file in this process, and lets the backend install it.
     fn try_save_blocking(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
+        self.make_room_for_save(SaveKind::Snapshot, context.config, context.host);
         let save = self.store.begin_save(context.now, SaveKind::Snapshot);
         let mut save = save.map_err(|error| error.to_string())?;
         // The other members would take one long sync of the whole file for a stalled disk.

@@ -252,7 +252,8 @@ pub(crate) struct PersistenceState {
     pub(super) history: Option<HistoryState>,
     /// The unix second of the last flush that has removed keys.
     pub(super) flushed_at: Option<u64>,
-    /// A full resync could not begin a new AOF, so the old one goes on with another dataset until the next rewrite.
+    /// A full resync has failed halfway, or could not begin a new AOF. The old one goes on with another dataset until the
+    /// next rewrite.
     pub(super) is_aof_mixed: bool,
 }
 

@@ -17,7 +17,7 @@ use dovetail_seam::persistence::{Format, Save, SaveKind, SharedDisk, unfinished_
 use dovetail_seam::save_file::BackgroundSave;
 
 /// The room for what the AOF and other files gain between two checks of the free space.
-const HEADROOM_BYTES: u64 = 128 << 20;
+pub(super) const HEADROOM_BYTES: u64 = 128 << 20;
 /// A large file that was removed or replaced is freed in the background, within about this time.
 pub(crate) const REMOVAL_TIME: Micros = Micros::from_secs(5);
 /// If the last write to a cancelled file takes this long, the disk counts as stalled.

@@ -147,10 +147,10 @@ impl Replicator {
         self.snapshots.end_snapshot_for_replicas(server, ended);
     }
 
-    /// Begins to load a snapshot that was received into a file.
+    /// Deletes the dataset if the primary's snapshot now takes its place, and begins to load that.
     #[inline]
-    pub(crate) fn load_received_file(&mut self, server: &mut ServerState, loader: &mut Loader) {
-        self.follower.load_received_file(server, loader);
+    pub(crate) fn replace_dataset(&mut self, server: &mut ServerState, loader: &mut Loader) {
+        self.follower.replace_dataset(server, loader);
     }
 
     /// Receives the primary's snapshot no faster than `loader` loads it.

@@ -219,6 +219,9 @@ fn finish_role_change(ctx: &mut ServerCtx<'_>, old_primary: Option<Box<Primary>>
     if let Some(old_primary) = old_primary {
         ctx.server.persistence.cancel_set_aside(ctx.config);
         close_primary_conn(ctx, old_primary.conn);
+        if !is_replica {
+            ctx.server.persistence.rewrite_aof_if_mixed();
+        }
     }
     update_connections(ctx);
 }

@@ -1,7 +1,7 @@
 //! Snapshots that a replica receives into a file, because it still has other data. The test plays the primary.
 
 use super::migrate::ResolvingHost;
-use super::replication::info;
+use super::replication::{HISTORY, greet, info};
 use super::snapshot_loading::{await_snapshot, snapshot};
 use super::units::finish_scripts;
 use super::*;
@@ -122,6 +122,29 @@ fn a_snapshot_replaces_the_data_only_when_a_slow_script_has_ended() {
 }
 
 #[test]
+fn flushdb_deletes_the_data_only_when_a_slow_script_has_ended() {
+    let (mut rig, client) = rig();
+    let requests = [
+        "CONFIG SET repl-diskless-load flushdb",
+        "REPLICAOF 127.0.0.1 7000",
+    ];
+    rig.run(client, &requests);
+    let (primary, _) = greet(&mut rig);
+    rig.send(client, &wire(&[b"EVAL", SLOW.as_bytes(), b"0"]));
+    rig.end_iteration();
+
+    rig.send(
+        primary,
+        format!("+FULLRESYNC {HISTORY} 1000\r\n$100\r\n").as_bytes(),
+    );
+    rig.end_iteration();
+    finish_scripts(&mut rig);
+    assert_eq!(rig.received(client), "$1\r\n1\r\n");
+    rig.end_iteration();
+    assert!(rig.run(client, &["GET old"]).starts_with("-LOADING "));
+}
+
+#[test]
 fn the_old_data_stay_if_the_primary_disconnects_while_a_script_is_suspended() {
     let bytes = snapshot(&["MSET a 1 b 2"]);
     let (mut rig, client) = rig();
@@ -148,7 +171,7 @@ fn changes_behind_a_snapshot_are_executed_if_the_primary_disconnects_while_it_is
         loader,
         ..
     } = &mut rig.engine;
-    replicator.load_received_file(server, loader);
+    replicator.replace_dataset(server, loader);
     rig.closed(primary);
     rig.end_iteration();
     assert_eq!(rig.run(client, &["GET a"]), "$1\r\n2\r\n");

@@ -1,6 +1,8 @@
 //! Snapshots that a replica loads while it receives them. The test plays the primary.
 
-use super::replication::{HISTORY, greet, info, rig_with};
+use super::delayed_replies::rig_without_acknowledgements;
+use super::migrate::ResolvingHost;
+use super::replication::{HISTORY, follow_primary, greet, info, rig_with};
 use super::*;
 use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::AfterVisit;
@@ -77,6 +79,7 @@ fn a_diskless_replica_asks_for_no_compression_and_accepts_a_refusal() {
         ("on-empty-db", "PING", true),
         ("on-empty-db", "SET old 1", false),
         ("swapdb", "SET old 1", true),
+        ("flushdb", "SET old 1", true),
     ] {
         let (mut rig, client) = rig_with(&[(b"repl-diskless-load", load.as_bytes())]);
         rig.run(client, &[command, "REPLICAOF 127.0.0.1 7000"]);
@@ -123,6 +126,55 @@ fn swapdb_serves_the_old_data_until_the_new_data_is_complete() {
     assert_eq!(rig.run(client, &["GET old", "DBSIZE"]), "$-1\r\n:2\r\n");
     let discarded = "+OK\r\n+QUEUED\r\n*-1\r\n";
     assert_eq!(rig.run(watching, &["MULTI", "PING", "EXEC"]), discarded);
+}
+
+#[test]
+fn flushdb_deletes_the_old_data_first_and_needs_no_disk() {
+    let bytes = snapshot(&["MSET a 1 b 2"]);
+    for load in ["flushdb", "flush-before-load"] {
+        let (mut rig, client) = rig_with(&[(b"repl-diskless-load", load.as_bytes())]);
+        rig.run(client, &["SET old 1"]);
+        let primary = await_snapshot(&mut rig, client, bytes.len());
+        assert!(rig.run(client, &["GET old"]).starts_with("-LOADING "));
+
+        rig.send(primary, &[&bytes[..], &wire(&[b"INCR", b"a"])].concat());
+        rig.end_iteration();
+        rig.end_iteration();
+        assert_eq!(rig.run(client, &["GET old", "GET a"]), "$-1\r\n$1\r\n2\r\n");
+        assert_eq!(info(&mut rig, client, "master_link_status"), "up");
+    }
+}
+
+#[test]
+fn a_replica_that_has_flushed_for_a_broken_transfer_is_empty_and_has_no_offset() {
+    let bytes = snapshot(&["MSET a 1 b 2"]);
+    let (mut rig, client) = rig_with(&[(b"repl-diskless-load", b"flushdb")]);
+    let first = follow_primary(&mut rig, client);
+    rig.send(first, &wire(&[b"SET", b"old", b"1"]));
+    rig.end_iteration();
+    rig.run(client, &["REPLICAOF NO ONE"]);
+
+    let primary = await_snapshot(&mut rig, client, bytes.len());
+    rig.send(primary, &bytes[..bytes.len() - 1]);
+    rig.end_iteration();
+    rig.closed(primary);
+    rig.end_iteration();
+    assert_eq!(rig.run(client, &["DBSIZE"]), ":0\r\n");
+    assert_eq!(info(&mut rig, client, "master_repl_offset"), "0");
+    assert!(rig.engine.server.replication.position().is_none());
+}
+
+#[test]
+fn flushdb_keeps_the_old_data_if_replies_wait_for_replicas() {
+    let (mut rig, client) = rig_without_acknowledgements();
+    rig.engine.server.host = Box::new(ResolvingHost);
+    let other = rig.connect();
+    rig.run(client, &["CONFIG SET repl-diskless-load flushdb"]);
+    rig.run(other, &["SET old 1"]);
+
+    await_snapshot(&mut rig, client, 100);
+    assert!(info_line(&mut rig, client, "loading:0"));
+    assert_eq!(rig.engine.server.keyspace.peek_db(DbIndex(0)).len(), 1);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The end of loading: the new dataset is served, or the process ends.
 
 use super::opaque::install_blocks;
-use super::{LoadReason, Loaded, Loading, cancel_obsolete_save, seconds};
+use super::{LoadReason, Loaded, Loading, cancel_obsolete_save, flush_all, seconds};
 use crate::dispatch::update_recording;
 use crate::persistence::save_context;
 use crate::replication::StreamPosition;
@@ -25,7 +25,7 @@ pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> 
         return continue_storing(server, loading);
     }
 
-    if loading.reason == LoadReason::PrimaryStream {
+    if loading.reason == LoadReason::ResyncBeside {
         cancel_obsolete_save(server);
         server.keyspace.finish_async_load();
         install_blocks(server, &mut loading);
@@ -156,6 +156,29 @@ fn position_in_aof(server: &mut ServerState, loading: &Loading) -> Option<Stream
     }
 }
 
+/// Drops what was loaded of the primary's snapshot, because the rest will not follow.
+pub(super) fn abandon_resync(server: &mut ServerState, loading: &mut Loading) {
+    if loading.reason == LoadReason::ResyncBeside {
+        drop_second_dataset(server);
+        return;
+    }
+
+    // The store must not keep the values of a seed whose keys were not loaded.
+    if let Some(checkpoint) = loading.checkpoint.take() {
+        checkpoint.end();
+    }
+    reset_after_loading(server, loading);
+    flush_all(server);
+
+    // The files may have the last copy of the old data. As in Redis, the empty dataset is no reason to replace them.
+    let persistence = &mut server.persistence;
+    persistence.mark_saved(server.keyspace.change_count());
+    if persistence.keeps_aof() {
+        persistence.end_timeline();
+        server.replication.stop_describing();
+    }
+}
+
 /// Drops a half-loaded snapshot of the primary. The old dataset stays.
 pub(super) fn drop_second_dataset(server: &mut ServerState) {
     server.keyspace.abort_async_load();
@@ -196,7 +219,7 @@ pub(super) fn end_loading(server: &mut ServerState, loading: &Loading) {
     }
 
     if let Some(first) = loading.parts.first()
-        && loading.reason != LoadReason::PrimaryStream
+        && loading.reason != LoadReason::ResyncBeside
     {
         let from = match first.role {
             FileRole::Snapshot => "disk",
@@ -216,8 +239,8 @@ pub(super) fn end_loading(server: &mut ServerState, loading: &Loading) {
 }
 
 /// Undoes the settings for loading: keys expire again, their events are reported again, and clients are served.
-pub(super) fn reset_after_loading(server: &mut ServerState, loading: &Loading) {
-    if loading.reason == LoadReason::PrimaryStream {
+fn reset_after_loading(server: &mut ServerState, loading: &Loading) {
+    if loading.reason == LoadReason::ResyncBeside {
         return;
     }
     drop(server.clients.remove(LOADER));
@@ -225,7 +248,7 @@ pub(super) fn reset_after_loading(server: &mut ServerState, loading: &Loading) {
     server.keyspace.set_notify(loading.notify);
     server.keyspace.suspend_expiry(false);
     server.persistence.set_loading(None, &server.config);
-    if loading.reason == LoadReason::PrimaryFile {
+    if loading.reason == LoadReason::ResyncInPlace {
         update_recording(&mut server.ctx());
     }
 }

@@ -19,6 +19,7 @@ use super::state::{LoadProgress, PersistenceState, snapshot_file};
 use crate::admin::InfoFields;
 use crate::client::Conn;
 use crate::cluster::SlotStates;
+use crate::memory::{free_all_now, has_memory_to_free, is_worth_waiting_for};
 use crate::replication::{
     Ancestors, Primary, PrimaryConn, Replication, ReplicationId, StreamLoader, StreamPosition,
 };
@@ -40,7 +41,7 @@ use dovetail_quorum::Marker;
 use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{AofEnd, FileRole, StoredFile};
-use end::{drop_second_dataset, fail_loading, finish_loading, reset_after_loading};
+use end::{abandon_resync, drop_second_dataset, fail_loading, finish_loading};
 use reload::{Reload, may_reload};
 use snapshot::{KEYS_PER_BATCH, SnapshotPart, end_snapshot, load_keys};
 use source::FileSource;
@@ -160,6 +161,8 @@ struct Loading {
     stream: StreamLoader,
     slot_states: SlotStates,
     reason: LoadReason,
+    /// Loading has not begun, because the memory of deleted data is not free yet.
+    awaits_lazy_free: bool,
     /// Loading waits for more bytes from the primary.
     needs_input: bool,
     /// Loading waits until the store for cold values takes values again.
@@ -180,6 +183,11 @@ impl Loading {
     /// Whether the data come from this server's own files, and not from its primary.
     const fn is_own(&self) -> bool {
         matches!(self.reason, LoadReason::Start | LoadReason::Reload)
+    }
+
+    /// Whether the snapshot is loaded while the primary sends it.
+    fn is_arriving(&self) -> bool {
+        matches!(&self.reading, Some(OpenPart::Snapshot(part)) if part.is_arriving())
     }
 }
 
@@ -217,11 +225,12 @@ enum LoadReason {
     Start,
     /// A client called DEBUG RELOAD or DEBUG LOADAOF.
     Reload,
-    /// Full resync: the primary's snapshot is complete in a file, and replaces the dataset.
-    PrimaryFile,
+    /// Full resync: the old dataset is deleted first. The primary's snapshot is complete in a file, or is loaded while it
+    /// is received (`repl-diskless-load flushdb`).
+    ResyncInPlace,
     /// Full resync: the primary's snapshot is loaded while it is received. The old dataset is replaced only
     /// when the new one is complete.
-    PrimaryStream,
+    ResyncBeside,
 }
 
 /// The result of a step of loading. An error is a sentence for the server's log.
@@ -338,7 +347,27 @@ impl Loader {
         );
         flush_all(server);
         server.set_recording(false);
-        new_loading(server, vec![file], LoadReason::PrimaryFile)
+
+        let mut loading = new_loading(server, vec![file], LoadReason::ResyncInPlace);
+        loading.awaits_lazy_free = is_worth_waiting_for(&server.keyspace, &*server.host);
+        if !loading.awaits_lazy_free {
+            free_all_now(&mut server.keyspace, &mut *server.host);
+        }
+        loading
+    }
+
+    /// Deletes the dataset, so that the snapshot of [`Self::begin_async_loading`] is loaded in its place and not beside it.
+    /// Call it before the first [`Self::tick`].
+    pub(crate) fn continue_in_place(&mut self, server: &mut ServerState) {
+        let Some(beside) = self.loading.take() else {
+            return;
+        };
+        drop_second_dataset(server);
+        cancel_obsolete_save(server);
+
+        let mut loading = self.replace_dataset(server, beside.file().clone());
+        loading.reading = beside.reading;
+        self.loading = Some(loading);
     }
 
     /// Begins to load the primary's snapshot while it is received, beside the old dataset. Returns false if
@@ -366,7 +395,7 @@ impl Loader {
             begun: server.now.monotonic,
             functions: Some(server.scripts.functions.successor()),
             stream: StreamLoader::new(&server.replication),
-            reason: LoadReason::PrimaryStream,
+            reason: LoadReason::ResyncBeside,
             ..Loading::default()
         }));
         true
@@ -382,11 +411,14 @@ impl Loader {
         }
     }
 
-    /// When [`Self::tick`] must run next. Not while loading waits for bytes from the primary, or for the cold store.
+    /// When [`Self::tick`] must run next. Not while loading waits for bytes from the primary, for the cold store, or for
+    /// the lazyfree thread.
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
         let can_go_on = self.loading.as_ref().is_some_and(|loading| {
             let lacks_room = loading.needs_room && is_store_refusing(&server.keyspace);
-            !loading.needs_input && !lacks_room && !loading.ahead.is_waiting(&server.keyspace)
+            let awaits_thread = loading.awaits_lazy_free && server.host.lazy_free_pending() > 0;
+            let awaits_values = loading.ahead.is_waiting(&server.keyspace);
+            !(loading.needs_input || lacks_room || awaits_thread || awaits_values)
         });
         if can_go_on || may_reload(&server.persistence, &server.clients) {
             AT_ONCE
@@ -407,7 +439,7 @@ impl Loader {
         let is_beside = self
             .loading
             .as_ref()
-            .map(|loading| loading.reason == LoadReason::PrimaryStream);
+            .map(|loading| loading.reason == LoadReason::ResyncBeside);
         assert_eq!(
             server.is_loading(),
             is_beside == Some(false),
@@ -423,9 +455,9 @@ impl Loader {
     /// Loads some more of the dataset. Returns the result if loading is over and the server goes on.
     pub(crate) fn tick(&mut self, server: &mut ServerState) -> Option<Loaded> {
         let mut loading = self.loading.take()?;
-        let is_async = loading.reason == LoadReason::PrimaryStream;
-        if is_async && !(server.replication.primary()).is_some_and(Primary::is_syncing) {
-            drop_second_dataset(server);
+        let is_arriving = loading.is_arriving();
+        if is_arriving && !(server.replication.primary()).is_some_and(Primary::is_syncing) {
+            abandon_resync(server, &mut loading);
             return None;
         }
 
@@ -434,7 +466,7 @@ impl Loader {
                 self.loading = Some(loading);
                 return None;
             }
-            Ok(true) if is_async && !has_whole_snapshot(&server.replication) => {
+            Ok(true) if is_arriving && !has_whole_snapshot(&server.replication) => {
                 "it has more data after its end".to_owned()
             }
             Ok(true) => return finish_loading(server, *loading),
@@ -443,24 +475,14 @@ impl Loader {
 
         // Loading has failed. A replica can ask for another snapshot, but bad local files end the
         // process.
-        match loading.reason {
-            LoadReason::PrimaryStream => drop_second_dataset(server),
-            LoadReason::PrimaryFile => {
-                // The store must not keep the values of a seed whose keys were not loaded.
-                if let Some(checkpoint) = loading.checkpoint.take() {
-                    checkpoint.end();
-                }
-                reset_after_loading(server, &loading);
-                flush_all(server);
-            }
-            LoadReason::Start | LoadReason::Reload => {
-                fail_loading(&mut server.shutdown, &why);
-                return None;
-            }
+        if loading.is_own() {
+            fail_loading(&mut server.shutdown, &why);
+            return None;
         }
+        abandon_resync(server, &mut loading);
         Some(Loaded::BadSnapshot {
             why,
-            keeps_dataset: is_async,
+            keeps_dataset: loading.reason == LoadReason::ResyncBeside,
         })
     }
 }
@@ -643,8 +665,18 @@ fn report_progress(server: &mut ServerState, loading: &Loading, offset: u64) {
     }
 }
 
-/// Spills values if memory is full. Returns whether loading must pause until the store takes values again.
+/// Spills values if memory is full. Returns whether loading must pause until the old dataset is freed, or until the store
+/// takes values again.
 fn must_pause(server: &mut ServerState, loading: &mut Loading) -> LoadResult<bool> {
+    if loading.awaits_lazy_free {
+        if has_memory_to_free(&server.keyspace) || server.host.lazy_free_pending() > 0 {
+            return Ok(true);
+        }
+        // The lazyfree thread has not returned what the event loop has freed.
+        server.host.purge_memory();
+        loading.awaits_lazy_free = false;
+    }
+
     if server.keyspace.tier().is_some() {
         let mut dispatcher = server.own_dispatcher();
         let is_from_primary = !loading.is_own();

@@ -77,6 +77,10 @@ impl SnapshotPart {
         }
     }
 
+    pub(super) const fn is_arriving(&self) -> bool {
+        matches!(self.reader, SnapshotReader::Primary(_))
+    }
+
     /// Adds received bytes; an empty piece means that the snapshot is complete.
     pub(super) fn add_bytes(&mut self, piece: &[u8]) {
         match (&mut self.reader, piece) {
@@ -327,7 +331,7 @@ pub(super) fn end_snapshot(
     }
     log_carried(&server.commands, &mut *server.host, loading);
     // During an asynchronous load, the old dataset keeps its blocks until it is replaced.
-    if loading.reason != LoadReason::PrimaryStream {
+    if loading.reason != LoadReason::ResyncBeside {
         install_blocks(server, loading);
     }
 

@@ -2,16 +2,18 @@
 //! that has lost data.
 //!
 //! Shape: a copy is a directory from which a server can start. With an AOF, it is a hot backup. Otherwise, or if that fails,
-//! it has the snapshot, which is saved first unless it is current. A failed attempt is repeated.
-//! Not here: the names of the copies, and which of them stay (`shelf`).
+//! it has the snapshot, which is saved first unless it is current. There is only one attempt.
+//! Not here: the names of the copies, and which of them stay (`shelf`); removing them from a full disk (`room`).
 
+mod room;
 mod shelf;
+
+pub(crate) use room::keep_room_for_aof;
 
 use super::backup::PendingBackup;
 use super::bgsave::save_context;
 use super::state::{PersistenceState, folder};
 use crate::server_state::ServerState;
-use dovetail_base::Micros;
 use dovetail_config::Config;
 use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
@@ -19,15 +21,14 @@ use shelf::{CopyName, Shelf};
 use std::path::PathBuf;
 use std::task::Poll;
 
-/// The time from a failed attempt to the next.
-const RETRY: Micros = Micros::from_secs(5);
-
 /// The copies, and the one that is being made.
 #[derive(Debug, Default)]
 pub(super) struct SetAsideState {
     job: Option<Job>,
     /// The newest complete copy when the directory was last read.
     newest: Option<CopyName>,
+    /// A generous estimate of the next snapshot. It is kept current only while there are copies.
+    snapshot_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -38,14 +39,12 @@ struct Job {
     /// The dataset's change counter when the job began.
     changes: u64,
     stage: Stage,
-    /// Why the last attempt has failed.
-    failure: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// The next attempt begins at this time.
-    Due(Micros),
+    /// The copy begins as soon as no other backup runs.
+    Due,
     /// A hot backup is being made.
     LinkingAof,
     /// The snapshot is linked if it is current, and saved if it is not.
@@ -63,12 +62,11 @@ pub(crate) fn begin_set_aside(server: &mut ServerState, keys: u64, reason: Strin
         name: CopyName { unix_ms, keys },
         reason,
         changes: server.keyspace.change_count(),
-        stage: Stage::Due(server.now.monotonic),
-        failure: None,
+        stage: Stage::Due,
     });
 }
 
-/// Takes the steps that are possible now. Ready once the copy is durable.
+/// Takes the steps that are possible now. Ready once the copy is durable, or has failed.
 #[cold]
 pub(crate) fn continue_set_aside(server: &mut ServerState) -> Poll<()> {
     let Some(mut job) = server.persistence.set_aside.job.take() else {
@@ -76,37 +74,35 @@ pub(crate) fn continue_set_aside(server: &mut ServerState) -> Poll<()> {
     };
 
     let shelf = server.persistence.shelf(&server.config);
-    match advance(server, &shelf, &mut job) {
+    let line = match advance(server, &shelf, &mut job) {
+        Ok(Poll::Pending) => {
+            server.persistence.set_aside.job = Some(job);
+            return Poll::Pending;
+        }
         Ok(Poll::Ready(())) => {
+            server.persistence.set_aside.newest = Some(job.name);
             let path = shelf.path_of(job.name);
-            let line = format!(
+            format!(
                 "The data of this replica are set aside in {}",
                 path.display()
-            );
-            server.host.log(log_event::DATA_SET_ASIDE, &line);
-            server.persistence.set_aside.newest = Some(job.name);
-            return Poll::Ready(());
+            )
         }
-        Ok(Poll::Pending) => {}
-        Err(error) => {
-            let why = error.to_string();
-            if job.failure.as_ref() != Some(&why) {
-                let line = format!("Can't set the data of this replica aside: {why}");
-                server.host.log(log_event::DATA_SET_ASIDE, &line);
-            }
-            job.failure = Some(why);
-            job.stage = Stage::Due(server.now.monotonic.plus(RETRY));
+        Err(why) => {
+            // If this fails too, the next job tries again.
+            drop(shelf.remove_unfinished());
+            format!(
+                "Can't set the data of this replica aside, so it follows its primary without a copy: {why}"
+            )
         }
-    }
-
-    server.persistence.set_aside.job = Some(job);
-    Poll::Pending
+    };
+    server.host.log(log_event::DATA_SET_ASIDE, &line);
+    Poll::Ready(())
 }
 
 fn advance(server: &mut ServerState, shelf: &Shelf, job: &mut Job) -> Result<Poll<()>, SeamError> {
-    if let Stage::Due(time) = job.stage {
+    if job.stage == Stage::Due {
         let persistence = &mut server.persistence;
-        if server.now.monotonic < time || persistence.backup.is_some() {
+        if persistence.backup.is_some() {
             return Ok(Poll::Pending);
         }
 
@@ -211,10 +207,5 @@ impl PersistenceState {
     pub(crate) fn newest_set_aside(&self, config: &Config) -> Option<PathBuf> {
         let name = self.set_aside.newest?;
         Some(self.shelf(config).path_of(name))
-    }
-
-    /// Why the dataset could not be set aside so far.
-    pub(crate) fn set_aside_failure(&self) -> Option<&str> {
-        self.set_aside.job.as_ref()?.failure.as_deref()
     }
 }

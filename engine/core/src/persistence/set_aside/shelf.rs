@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //! - The note ends in `.unfinished` until the copy is durable, and again while it is being removed.
-//! - An older copy is removed only after a newer one is durable. Files with other names are never touched.
+//! - An older copy is removed only after a newer one is durable, or for lack of space. Files with other names are never touched.
 
 use crate::persistence::backup::COLD_FOLDER;
 use crate::persistence::{folder, replace_text, with_file};
@@ -93,20 +93,46 @@ impl Shelf {
     pub(super) fn copies(&self) -> DiskResult<Vec<CopyName>> {
         let mut copies = Vec::new();
         for name in self.noted(COMPLETE)? {
-            if self.has_files(name)? {
+            if !self.files_of(name)?.is_empty() {
                 copies.push(name);
             }
         }
         Ok(copies)
     }
 
-    fn has_files(&self, name: CopyName) -> DiskResult<bool> {
+    /// The paths of all files of a copy.
+    fn files_of(&self, name: CopyName) -> DiskResult<Vec<PathBuf>> {
+        let mut paths = Vec::new();
         for folder in self.folders_of(name) {
-            if !self.disk.borrow_mut().file_names(&folder)?.is_empty() {
-                return Ok(true);
+            let names = self.disk.borrow_mut().file_names(&folder)?;
+            paths.extend(names.iter().map(|file| folder.join(file)));
+        }
+        Ok(paths)
+    }
+
+    /// The space that removing a copy would free. A file that has another name, such as the live snapshot, frees none.
+    pub(super) fn own_bytes(&self, name: CopyName) -> DiskResult<u64> {
+        let mut bytes = 0;
+        for path in self.files_of(name)? {
+            let disk = &mut *self.disk.borrow_mut();
+            if !disk.is_linked(&path) {
+                bytes += with_file(disk, &path, Open::Read, |disk, file| disk.len(file))?;
             }
         }
-        Ok(false)
+        Ok(bytes)
+    }
+
+    /// Removes a complete copy, and waits until its space is free.
+    pub(super) fn remove_now(&self, name: CopyName) -> DiskResult<()> {
+        // A full disk may refuse even a new name. The copy must go all the same.
+        let note = match self.rename_note(name, COMPLETE, UNFINISHED) {
+            Ok(()) => UNFINISHED,
+            Err(_) => COMPLETE,
+        };
+        for path in self.files_of(name)? {
+            self.disk.borrow_mut().remove(&path)?;
+        }
+        self.remove_copy(name, note)
     }
 
     /// Removes what earlier attempts have left, and writes the note of a new copy.
@@ -165,17 +191,23 @@ impl Shelf {
     /// Removes the copies that are not complete.
     pub(super) fn remove_unfinished(&self) -> DiskResult<()> {
         for name in self.noted(UNFINISHED)? {
-            let mut disk = self.disk.borrow_mut();
-            for folder in self.folders_of(name) {
-                for file in disk.file_names(&folder)? {
-                    disk.start_removal(&folder.join(file));
-                }
-                // Most copies have only some of these directories.
-                drop(disk.remove_folder(&folder));
-            }
-            disk.remove(&self.note_of(name, UNFINISHED))?;
+            self.remove_copy(name, UNFINISHED)?;
         }
         Ok(())
+    }
+
+    /// Removes a copy whose note ends with `suffix`. Its space is freed in the background.
+    fn remove_copy(&self, name: CopyName, suffix: &str) -> DiskResult<()> {
+        for path in self.files_of(name)? {
+            self.disk.borrow_mut().start_removal(&path);
+        }
+
+        let mut disk = self.disk.borrow_mut();
+        for folder in self.folders_of(name) {
+            // Most copies have only some of these directories.
+            drop(disk.remove_folder(&folder));
+        }
+        disk.remove(&self.note_of(name, suffix))
     }
 }
 

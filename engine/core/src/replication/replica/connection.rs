@@ -6,7 +6,7 @@ use super::handshake::{Handshake, HandshakeEvent, ReplicaInfo};
 use super::lost_data::continue_setting_aside;
 use super::origin::note_synced;
 use super::primary_state::PrimaryConn;
-use super::receive_snapshot::{receive_snapshot, wants_no_compression};
+use super::receive_snapshot::wants_no_compression;
 use super::rewind::restart_handshakes;
 use super::sync_request::end_handshake;
 use crate::NEVER;
@@ -62,6 +62,8 @@ pub(in crate::replication) struct Follower {
     pub(in crate::replication) received_file: Option<(PathBuf, u64)>,
     /// The same for a seed.
     pub(in crate::replication) received_seed: Option<ReceivedSeed>,
+    /// Set from the beginning of a snapshot until the old dataset is deleted for it, under `repl-diskless-load flushdb`.
+    pub(in crate::replication) must_flush: bool,
     /// Fetches the cold values for the primary's changes.
     pub(in crate::replication) ahead: ReadAhead,
     /// Set while the primary's changes wait because memory is full, and the store is full or has failed. Also set while
@@ -280,7 +282,7 @@ impl Follower {
                     let event = handshake.read_line(&mut bytes, &mut answer);
                     send_bytes(server, ticket, &answer);
                     if let Some(event) = event {
-                        on_handshake_event(server, loader, ticket, event)?;
+                        on_handshake_event(self, server, loader, ticket, event)?;
                     }
                 }
                 PrimaryConn::Receiving(_, receiving) if receiving.seed.is_some() => {
@@ -502,6 +504,7 @@ fn on_open(server: &mut ServerState, ticket: ConnectTicket) {
 
 /// Handles a reply of the primary in the handshake.
 fn on_handshake_event(
+    follower: &mut Follower,
     server: &mut ServerState,
     loader: &mut Loader,
     ticket: ConnectTicket,
@@ -542,7 +545,7 @@ fn on_handshake_event(
             server.host.log(log_event::PRIMARY_SYNC_STARTED, &line);
             note_full_resync(server);
         }
-        HandshakeEvent::Snapshot(ends) => receive_snapshot(server, loader, ends)?,
+        HandshakeEvent::Snapshot(ends) => follower.receive_snapshot(server, loader, ends)?,
         HandshakeEvent::Seed(ends) => receive_seed(server, ends)?,
         HandshakeEvent::RetryLater(why) => {
             let line =

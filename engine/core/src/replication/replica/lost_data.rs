@@ -5,7 +5,8 @@
 //! Not here: the comparison (`trust`), and what the primary does with an offer (`primary::restart`).
 //!
 //! Invariants:
-//! - A replica with persistence replaces such data only when a durable copy of them exists.
+//! - A replica with persistence replaces such data only when a durable copy of them exists, or one attempt to make it has
+//!   failed.
 //! - A replica never replaces them if they may be confirmed writes: see [`must_keep_data`].
 
 use super::disconnect::PrimaryLost;
@@ -98,6 +99,17 @@ pub(super) fn expect_keys(server: &mut ServerState, dataset_summary: &DatasetSum
     };
 }
 
+/// Lets the next sync replace the data whatever its number of keys, unless this replica must keep them. A disk that cannot
+/// take the snapshot could not take a copy either.
+pub(super) fn stop_counting_keys(server: &mut ServerState) {
+    if let Some(primary) = server.replication.primary.as_deref_mut()
+        && primary.keys_min > 0
+        && primary.set_aside == SetAside::NotBegun
+    {
+        primary.set_aside = SetAside::Done;
+    }
+}
+
 /// Handles a snapshot with fewer `keys` than [`expect_keys`] has asked for. Returns why it is not loaded.
 pub(super) fn on_small_snapshot(server: &mut ServerState, keys: u64) -> PrimaryLost {
     let reason = format!("it has only {keys} keys");
@@ -108,7 +120,7 @@ pub(super) fn on_small_snapshot(server: &mut ServerState, keys: u64) -> PrimaryL
     }
 }
 
-/// Continues to set the data aside. When they are safe, the replica connects again at once.
+/// Continues to set the data aside. When that has succeeded or failed, the replica connects again at once.
 #[inline]
 pub(super) fn continue_setting_aside(server: &mut ServerState) {
     let primary = server.replication.primary();

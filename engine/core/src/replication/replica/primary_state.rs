@@ -193,7 +193,7 @@ pub(crate) struct SyncRefusal {
 pub(crate) enum SetAside {
     NotBegun,
     Running,
-    /// The next sync may replace the data.
+    /// The next sync may replace the data: they are set aside, or that has failed.
     Done,
 }
 
@@ -468,9 +468,14 @@ impl Primary {
             debug_assert!(false, "there is no snapshot to load");
             return None;
         };
+        self.forget_contact();
+        Some((ticket, receiving))
+    }
+
+    /// Forgets that this replica was in sync, because its data are being replaced.
+    pub(super) const fn forget_contact(&mut self) {
         self.was_online = false;
         self.predecessor_contact = None;
-        Some((ticket, receiving))
     }
 
     /// Keeps changes that arrive while the snapshot is being loaded, until [`Self::go_online`].

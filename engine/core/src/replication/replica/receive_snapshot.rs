@@ -2,18 +2,20 @@
 //!
 //! Shape: the old dataset is kept until the snapshot was received without an error, and was found to be readable. The snapshot
 //! is written to a file and then loaded; or it is loaded while it is received, if the old dataset is empty or
-//! `repl-diskless-load swapdb` keeps it in service. While loading, the replica reads no changes: the primary buffers them.
+//! `repl-diskless-load swapdb` keeps it in service. Only `repl-diskless-load flushdb` deletes it earlier ([`flushes_first`]).
+//! While loading, the replica reads no changes: the primary buffers them.
 
 use super::connection::{Follower, begin_streaming};
 use super::disconnect::{PrimaryLost, disconnect_replicas, on_primary_lost};
 use super::durable_offset::LoggedOffsets;
-use super::lost_data::on_small_snapshot;
+use super::lost_data::{confirms_writes, on_small_snapshot, stop_counting_keys};
 use super::primary_state::{Primary, PrimaryConn, ReceivedFile, Receiving};
 use super::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 use crate::cluster::{SlotStates, follow_snapshot};
 use crate::dispatch::update_recording;
 use crate::outbound::set_reading;
 use crate::persistence::{Loader, check_snapshot, receiving_options, restart_aof};
+use crate::replication::Ancestors;
 use crate::replication::seeding::{load_seed, unpack_seed};
 use crate::replication::stream::aof_stream::StreamLoader;
 use crate::replication::stream::history::ReplicationId;
@@ -25,15 +27,61 @@ use dovetail_config::DisklessLoad;
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::rdb::PushReader;
 use dovetail_seam::disk::{Access, DiskError, FileId, Open};
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::SharedDisk;
 use dovetail_seam::poller::Reading;
 
-/// The log lines for when a snapshot begins to load, and for when it cannot be loaded.
+/// The log lines for when the old data are deleted, when a snapshot begins to load, and when it cannot be loaded.
+const FLUSHING: &str = "MASTER <-> REPLICA sync: Flushing old data";
 const LOADING_BEGINS: &str = "MASTER <-> REPLICA sync: Loading DB in memory";
 const CANNOT_LOAD: &str = "Failed trying to load the MASTER synchronization DB";
 
 impl Follower {
+    /// Begins to receive a snapshot: the next byte from the primary is its first.
+    pub(in crate::replication) fn receive_snapshot(
+        &mut self,
+        server: &mut ServerState,
+        loader: &mut Loader,
+        ends: SnapshotEnd,
+    ) -> Result<(), PrimaryLost> {
+        let receiver = SnapshotReceiver::new(ends);
+        let len = receiver.total();
+        let is_loaded_now =
+            loads_directly(server) && loader.begin_async_loading(server, len.unwrap_or(0));
+        let file = if is_loaded_now {
+            let is_swapped = server.config.replication.repl_diskless_load == DisklessLoad::SwapDb;
+            server
+                .persistence
+                .set_async_loading(is_swapped, &server.config);
+            self.must_flush = flushes_first(server) && !is_empty(server);
+            None
+        } else {
+            Some(create_file(server, len)?)
+        };
+
+        let destination = if is_loaded_now { "parser" } else { "disk" };
+        let line = match len {
+            Some(bytes) => {
+                format!(
+                    "MASTER <-> REPLICA sync: receiving {bytes} bytes from master to {destination}"
+                )
+            }
+            None => format!(
+                "MASTER <-> REPLICA sync: receiving streamed RDB from master with EOF to {destination}"
+            ),
+        };
+        server.host.log(log_event::PRIMARY_SNAPSHOT, &line);
+        if is_loaded_now {
+            server.host.log(log_event::PRIMARY_SNAPSHOT, LOADING_BEGINS);
+        }
+
+        if let Some(primary) = server.replication.primary.as_deref_mut() {
+            primary.begin_receiving(receiver, file);
+        }
+        Ok(())
+    }
+
     /// Consumes the part of `bytes` that belongs to the primary's snapshot, and loads the snapshot when it is
     /// complete.
     pub(in crate::replication) fn on_snapshot_bytes(
@@ -49,18 +97,24 @@ impl Follower {
 
         let disk = server.persistence.disk();
         let Receiving { receiver, file, .. } = &mut **receiving;
+        let missing_bytes = receiver.total().map(|total| total - receiver.received);
         let mut write = |part: &[u8]| {
-            if let Some(file) = file {
-                file.check.push(Bytes::copy_from_slice(part));
-                return write_all(&disk, file.id, part);
-            }
-            loader.add_bytes(part);
-            Ok(())
+            let Some(file) = file else {
+                loader.add_bytes(part);
+                return Ok(());
+            };
+            file.check.push(Bytes::copy_from_slice(part));
+            write_all(&disk, file.id, part, &mut || {
+                let host = &mut *server.host;
+                (server.persistence).make_room_for_sync(missing_bytes, &server.config, host)
+            })
         };
-        let state = receiver.receive(bytes, &mut write).map_err(cannot_write)?;
+        let state = match receiver.receive(bytes, &mut write) {
+            Ok(state) => state,
+            Err(error) => return Err(cannot_write(server, &error)),
+        };
         if state == ReceiveState::Damaged {
-            let line = "The snapshot from MASTER is damaged: its checksum is wrong. The old dataset is kept, \
-                        and another snapshot is requested";
+            let line = "The snapshot from MASTER is damaged: its checksum is wrong. Another snapshot is requested";
             return Err(PrimaryLost::new(line));
         }
 
@@ -117,8 +171,8 @@ impl Follower {
         self.received_file = Some((path, receiving.receiver.received));
     }
 
-    /// With tiering, stops reading a snapshot that is loaded while it arrives, as long as the loader is behind. The
-    /// loader may have to wait for the disk, and the rest of the snapshot may be larger than memory.
+    /// Stops reading a snapshot that is loaded while it arrives, as long as the loader is behind. Otherwise the rest of the
+    /// snapshot would pile up in memory.
     #[inline]
     pub(in crate::replication) fn pace_snapshot(
         &mut self,
@@ -129,7 +183,7 @@ impl Follower {
             self.slowed = None;
             return;
         };
-        let is_behind = server.keyspace.tier().is_some() && loader.is_behind();
+        let is_behind = loader.is_behind();
         let slowed = is_behind.then_some(ticket);
         if std::mem::replace(&mut self.slowed, slowed) != slowed {
             let reading = if is_behind { Reading::Off } else { Reading::On };
@@ -137,15 +191,19 @@ impl Follower {
         }
     }
 
-    /// Begins to load the snapshot that was received into a file, if there is one.
+    /// Deletes the old dataset if a snapshot now takes its place. That must wait for the end of the iteration, because a slow
+    /// script may still use the data.
     #[inline]
-    pub(in crate::replication) fn load_received_file(
+    pub(in crate::replication) fn replace_dataset(
         &mut self,
         server: &mut ServerState,
         loader: &mut Loader,
     ) {
         if self.received_seed.is_some() {
             self.load_received_seed(server, loader);
+        }
+        if std::mem::take(&mut self.must_flush) {
+            self.flush_before_loading(server, loader);
         }
         let Some((path, len)) = self.received_file.take() else {
             return;
@@ -157,12 +215,32 @@ impl Follower {
             return;
         };
 
-        let line = "MASTER <-> REPLICA sync: Flushing old data";
-        server.host.log(log_event::PRIMARY_SNAPSHOT, line);
+        server.host.log(log_event::PRIMARY_SNAPSHOT, FLUSHING);
         server.host.log(log_event::PRIMARY_SNAPSHOT, LOADING_BEGINS);
         loader.begin_loading_from_primary(server, &path, len);
         // The old dataset is deleted: even if the connection fails now, its offset is no longer valid.
         self.adopt_position(server, place);
+    }
+
+    /// Deletes the dataset for the snapshot that has begun to arrive, unless the connection was lost meanwhile.
+    #[cold]
+    fn flush_before_loading(&mut self, server: &mut ServerState, loader: &mut Loader) {
+        let primary = server.replication.primary.as_deref_mut();
+        let Some(primary) = primary.filter(|primary| primary.is_syncing()) else {
+            return;
+        };
+        primary.forget_contact();
+
+        server.host.log(log_event::PRIMARY_SNAPSHOT, FLUSHING);
+        loader.continue_in_place(server);
+
+        // Until the snapshot is complete, this replica is like one that has never synced. With its old offset, it could win
+        // an election or get a partial resync.
+        disconnect_replicas(&server.replication, &mut server.clients);
+        self.adopt_position(server, None);
+        let replication = &mut server.replication;
+        replication.end_stream(replication.id());
+        replication.ancestors = Ancestors::default();
     }
 
     /// Begins to load the seed that was received, unless the connection was lost meanwhile.
@@ -237,42 +315,31 @@ fn end_transfer(server: &mut ServerState) -> Option<Box<Receiving>> {
     Some(receiving)
 }
 
-/// Begins to receive a snapshot: the next byte from the primary is its first.
-pub(in crate::replication) fn receive_snapshot(
-    server: &mut ServerState,
-    loader: &mut Loader,
-    ends: SnapshotEnd,
-) -> Result<(), PrimaryLost> {
-    let receiver = SnapshotReceiver::new(ends);
-    let file = prepare_snapshot_target(server, loader, receiver.total().unwrap_or(0))?;
-    let is_loaded_now = file.is_none();
-
-    let destination = if is_loaded_now { "parser" } else { "disk" };
-    let line = match receiver.total() {
-        Some(bytes) => {
-            format!("MASTER <-> REPLICA sync: receiving {bytes} bytes from master to {destination}")
-        }
-        None => format!(
-            "MASTER <-> REPLICA sync: receiving streamed RDB from master with EOF to {destination}"
-        ),
-    };
-    server.host.log(log_event::PRIMARY_SNAPSHOT, &line);
-    if is_loaded_now {
-        server.host.log(log_event::PRIMARY_SNAPSHOT, LOADING_BEGINS);
-    }
-
-    if let Some(primary) = server.replication.primary.as_deref_mut() {
-        primary.begin_receiving(receiver, file);
-    }
-    Ok(())
-}
-
-/// Whether a snapshot would be loaded while it is received, because the old dataset is empty or stays in service.
+/// Whether a snapshot would be loaded while it is received, because the old dataset is empty, stays in service, or is
+/// deleted first.
 fn loads_directly(server: &ServerState) -> bool {
     let is_swapped = server.config.replication.repl_diskless_load == DisklessLoad::SwapDb;
-    let is_empty = server.keyspace.iter().all(Db::is_empty);
     // Loading directly skips the check of the number of keys, which needs the whole file first.
-    is_empty || (is_swapped && server.replication.snapshot_keys_min() == 0)
+    let counts_keys = server.replication.snapshot_keys_min() > 0;
+    is_empty(server) || ((is_swapped || flushes_first(server)) && !counts_keys)
+}
+
+fn is_empty(server: &ServerState) -> bool {
+    server.keyspace.iter().all(Db::is_empty)
+}
+
+/// Whether the old dataset may be deleted before the snapshot has arrived. The operator must have asked for that, and no
+/// client may rely on this copy of the data.
+fn flushes_first(server: &ServerState) -> bool {
+    let replication = &server.replication;
+    let is_wanted = matches!(
+        server.config.replication.repl_diskless_load,
+        DisklessLoad::FlushDb | DisklessLoad::FlushBeforeLoad
+    );
+    let is_relied_on = confirms_writes(replication)
+        || replication.link.is_some()
+        || replication.is_copying_lost_data();
+    is_wanted && !is_relied_on
 }
 
 /// Whether to ask for an uncompressed snapshot. As in Redis, the operator must have chosen diskless loading, because
@@ -281,37 +348,25 @@ pub(super) fn wants_no_compression(server: &ServerState) -> bool {
     server.config.replication.repl_diskless_load != DisklessLoad::Disabled && loads_directly(server)
 }
 
-/// Opens a file for a snapshot of `len` bytes. Returns `None` if the snapshot is loaded while it is
-/// received.
-fn prepare_snapshot_target(
-    server: &mut ServerState,
-    loader: &mut Loader,
-    len: u64,
-) -> Result<Option<ReceivedFile>, PrimaryLost> {
-    let is_swapped = server.config.replication.repl_diskless_load == DisklessLoad::SwapDb;
-    if loads_directly(server) && loader.begin_async_loading(server, len) {
-        server
-            .persistence
-            .set_async_loading(is_swapped, &server.config);
-        return Ok(None);
-    }
-
+/// Opens a file for a snapshot of `len` bytes, if that is known.
+fn create_file(server: &mut ServerState, len: Option<u64>) -> Result<ReceivedFile, PrimaryLost> {
     let check = PushReader::for_check(receiving_options(server));
     let no_memory = || PrimaryLost::new("There is no memory for checking a snapshot");
     let check = check.ok_or_else(no_memory)?;
 
-    let path = server.persistence.temporary(server.now, &server.config);
-    let id = server
-        .persistence
+    let persistence = &mut server.persistence;
+    persistence.make_room_for_sync(len, &server.config, &mut *server.host);
+    let path = persistence.temporary(server.now, &server.config);
+    let id = persistence
         .disk()
         .borrow_mut()
         .open_with(&path, Open::Create, Access::Private);
-    Ok(Some(ReceivedFile {
-        id: id.map_err(cannot_write)?,
+    Ok(ReceivedFile {
+        id: id.map_err(|error| cannot_write(server, &error))?,
         path,
         check,
         keys: 0,
-    }))
+    })
 }
 
 /// Handles a snapshot of the primary that cannot be loaded. `keeps_dataset` says that the old dataset is still there;
@@ -333,16 +388,32 @@ pub(in crate::replication) fn fail_loading_from_primary(
     on_primary_lost(server, &lost);
 }
 
-fn write_all(disk: &SharedDisk, file: FileId, mut part: &[u8]) -> Result<(), DiskError> {
+/// Appends `part` to the file. If the disk is full, it goes on as long as `make_room` returns true.
+fn write_all(
+    disk: &SharedDisk,
+    file: FileId,
+    mut part: &[u8],
+    make_room: &mut dyn FnMut() -> bool,
+) -> Result<(), DiskError> {
     while !part.is_empty() {
-        let taken = disk.borrow_mut().write(file, part)?;
+        let written = disk.borrow_mut().write(file, part);
+        let taken = match written {
+            Err(error) if error.kind() == ErrorKind::NoSpace && make_room() => continue,
+            written => written?,
+        };
         debug_assert!(taken > 0, "the disk takes nothing: this loop would not end");
         part = &part[taken..];
     }
     Ok(())
 }
 
-fn cannot_write(error: DiskError) -> PrimaryLost {
+/// Handles a failure to store the snapshot, and returns why the connection ends.
+fn cannot_write(server: &mut ServerState, error: &DiskError) -> PrimaryLost {
+    // If the file was needed only to count the keys, the next attempt does without it.
+    let is_swapped = server.config.replication.repl_diskless_load == DisklessLoad::SwapDb;
+    if is_swapped || flushes_first(server) {
+        stop_counting_keys(server);
+    }
     PrimaryLost::new(format!(
         "Write error or short write writing to the DB dump file needed for MASTER <-> REPLICA synchronization: {error}"
     ))
