@@ -1,7 +1,7 @@
 //! The memory of snapshots: when the default method forks, what reads change during a fork, and the limit of the buffers of slices.
 
 use crate::recovery::server::{SimServer, at};
-use dovetail_config::{Config, Permission, SavePoints};
+use dovetail_config::{Config, MemoryOrPercent, Permission, SavePoints};
 use dovetail_tests::sim::{ChildPace, SimDisk};
 
 const MB: u64 = 1 << 20;
@@ -25,7 +25,12 @@ impl Rig {
     }
 
     fn on(disk: SimDisk) -> Self {
+        Self::with(disk, |_| {})
+    }
+
+    fn with(disk: SimDisk, change: impl FnOnce(&mut Config)) -> Self {
         let mut config = Config::default();
+        change(&mut config);
         config.process.dir = SimDisk::HOME.into();
         config.persistence.save = SavePoints(Vec::new());
         config.security.enable_debug_command = Permission::Yes;
@@ -206,6 +211,17 @@ fn the_default_forks_for_a_busy_collection_that_fills_the_machine() {
         rig.server.process.set_available_memory(available * MB);
         assert_eq!(rig.saves_with_fork(), forks, "{used} of {available} MB");
     }
+}
+
+#[test]
+fn without_maxmemory_a_bitmap_may_take_the_free_memory() {
+    let mut rig = Rig::with(SimDisk::new(1), |config| {
+        config.limits.maxmemory_clients = MemoryOrPercent::Auto(4 * MB);
+    });
+    rig.server.process.set_used_memory(2 * MB);
+    rig.server.process.set_available_memory(16 * MB);
+    assert!(rig.ask("SETRANGE bits 15000000 x").starts_with("-OOM"));
+    assert_eq!(rig.ask("SETRANGE bits 10000000 x"), ":10000001\r\n");
 }
 
 #[test]

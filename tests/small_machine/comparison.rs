@@ -12,16 +12,10 @@ use crate::trial::{AtRest, Finished, Outcome, Trial};
 use crate::{MB, guide};
 
 /// The cells in which Dovetail may fail although Redis finishes, with the reasons.
-const EXCEPTIONS: [(&str, &str); 2] = [
-    (
-        "bitmap fill",
-        "a short request may add at most a quarter of all memory, unless `command-max-memory` allows more (decision 0030)",
-    ),
-    (
-        "serve members tmpfs",
-        "a member that elects does not fork, because that could depose it, so it needs a real disk for a snapshot",
-    ),
-];
+const EXCEPTIONS: [(&str, &str); 1] = [(
+    "serve members tmpfs",
+    "a member that elects does not fork, because that could depose it, so it needs a real disk for a snapshot",
+)];
 
 /// The machines that are larger than the guide's, in percent of Dovetail's memory at rest.
 const LARGER_MACHINES: [u64; 4] = [150, 225, 350, 600];

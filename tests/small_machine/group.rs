@@ -12,7 +12,6 @@ use dovetail_tests::{Address, Client, Launch, Server, Value};
 use crate::MB;
 use crate::cell::{Cell, Disk, Link, Operation, Topology};
 use crate::machine::Machine;
-use crate::shape::Shape;
 
 /// A replica that misses more than this needs a full resync.
 pub(crate) const BACKLOG_BYTES: u64 = MB;
@@ -231,10 +230,6 @@ fn configure(program: &Path, cell: Cell, dir: &Path) -> Launch {
     if cell.operation == Operation::PrimaryCrash && cell.has_usable_disk() {
         // Only a server with persistence protects its data from such a primary. No trial takes an hour.
         launch = launch.option("save", "3600 1");
-    }
-    if cell.shape == Shape::Bitmap && cell.operation != Operation::Fill && is_dovetail(program) {
-        // The budget refuses to create the bitmap, which is a listed exception. It must not hide what happens later.
-        launch = launch.option("command-max-memory", "0");
     }
     if cell.disk == Disk::ReadOnly {
         launch = launch.option("repl-diskless-load", "flushdb");

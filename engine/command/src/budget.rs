@@ -26,6 +26,8 @@ const AUTO_SHARE: u64 = 10;
 const SHARE_MIN: u64 = 8 << 20;
 /// A request may name each of its keys this often, however large the values are.
 const REPEATS: u64 = 4;
+/// One value leaves the machine's memory divided by this free, for the program and its buffers.
+const RESERVED_SHARE: u64 = 8;
 
 /// The error of [`Ctx::check_growth_budget`].
 pub const GROWS_TOO_MUCH: CmdError = CmdError::fixed(
@@ -205,6 +207,24 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         let spare = self.spare_memory().saturating_sub(taken);
         let spare = spare.min(self.config.memory.maxmemory.bytes);
         wanted.min(free.saturating_add(share).max(spare))
+    }
+
+    /// Like [`Self::growth_limit`], for a value that is allocated in one piece and needs no working memory. Without `maxmemory`, it
+    /// may take what the machine has free, as in Redis.
+    #[must_use]
+    pub fn allocation_limit(&mut self, wanted: u64) -> u64 {
+        let limit = self.growth_limit(wanted);
+        let is_auto = matches!(
+            self.config.limits.command_max_memory.0,
+            MemoryOrPercent::Auto(_)
+        );
+        if limit == wanted || self.config.memory.maxmemory.bytes > 0 || !is_auto {
+            return limit;
+        }
+
+        let stats = self.host.process_stats();
+        let usable = stats.available_memory - stats.available_memory / RESERVED_SHARE;
+        wanted.min(limit.max(usable.saturating_sub(stats.used_memory)))
     }
 
     /// The bytes beyond `maxmemory` that the machine can spare for one command. 0 if the operator has set

@@ -1,6 +1,7 @@
 //! Shared code of the string and bitmap commands that edit a string in place.
 
 use super::{CmdError, Ctx, Outcome};
+use crate::budget::GROWS_TOO_MUCH;
 use bytes::Bytes;
 use dovetail_dataset::keyspace::cold::TieredKeyspace;
 use dovetail_dataset::keyspace::{Entry, ExpireTime, Key, Stored};
@@ -106,7 +107,7 @@ impl LengthLimit {
 /// it gets much padding, or if it is long and memory is short. The zeros then take no memory.
 ///
 /// # Errors
-/// See [`Ctx::check_growth_budget`].
+/// An `OOM` error if the padding exceeds [`Ctx::allocation_limit`].
 #[inline]
 pub fn prepare_padding(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) -> Outcome {
     if len <= INLINE_BYTES_MAX {
@@ -120,7 +121,11 @@ pub fn prepare_padding(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) -> Outcome 
 
     let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
     let old_len = entry.map(text_len).transpose()?.unwrap_or(0);
-    ctx.check_growth_budget(len.saturating_sub(old_len) as u64)
+    let added = len.saturating_sub(old_len) as u64;
+    if added > ctx.allocation_limit(added) {
+        return Err(GROWS_TOO_MUCH);
+    }
+    Ok(())
 }
 
 /// Returns whether padding the string at `key` to `len` bytes takes no memory, and splits the string if it needs that.

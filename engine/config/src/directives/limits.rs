@@ -63,7 +63,8 @@ group! {
         /// made. A command can always use four times the combined size of its request and the values it
         /// refers to. A script can use four times this limit, plus any free memory below maxmemory. With
         /// `auto`, a script or a new value of up to maxmemory can also use a sixteenth of the memory above
-        /// maxmemory. All time-sliced queries and their cursors share a single budget of this size.
+        /// maxmemory. Without maxmemory, a bitmap or a new sketch can use the free memory.
+        /// All time-sliced queries and their cursors share a single budget of this size.
         command_max_memory: CommandMemory = CommandMemory(MemoryOrPercent::Auto(0)),
         "command-max-memory", Kind::MemoryOrPercent, Mutable, Live;
 

@@ -37,7 +37,7 @@ impl Limit {
 
     /// The limit for a table that the running command adds to the dataset.
     pub(crate) fn of_new_table(ctx: &mut Ctx<'_>) -> Self {
-        Self(ctx.growth_limit(Self::of(ctx).0))
+        Self(ctx.allocation_limit(Self::of(ctx).0))
     }
 
     /// Checks that `bytes` can be allocated, and returns their number.
