@@ -6,7 +6,8 @@ use crate::sys::eventfd::Waker;
 use dovetail_seam::poller::Wake as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::time::{Duration, Instant};
 
 type Garbage = Box<dyn Send>;
 
@@ -14,6 +15,59 @@ type Garbage = Box<dyn Send>;
 const PURGED_BYTES_MIN: usize = 8 << 20;
 /// or the used memory divided by this, if that is more.
 const PURGED_SHARE: usize = 16;
+/// But not more often than this, unless half of the data has gone. A client that keeps replacing a large value reuses the pages,
+/// and would fault them in again each time.
+const PURGE_PERIOD: Duration = Duration::from_secs(1);
+
+/// Returns what the thread has freed to the kernel. The allocator keeps freed pages for ten seconds, and new keys rarely fit into
+/// them. A refill would need the memory of both the old and the new data.
+struct Purger {
+    freed_bytes: usize,
+    /// The most memory that was in use before one of those frees.
+    peak_bytes: usize,
+    not_before: Instant,
+}
+
+impl Purger {
+    fn new() -> Self {
+        Self {
+            freed_bytes: 0,
+            peak_bytes: 0,
+            not_before: Instant::now(),
+        }
+    }
+
+    fn is_worthwhile(&self) -> bool {
+        self.freed_bytes >= PURGED_BYTES_MIN.max(Account::PROCESS.used() / PURGED_SHARE)
+    }
+
+    fn purge(&mut self) {
+        alloc::purge();
+        *self = Self::new();
+        self.not_before += PURGE_PERIOD;
+    }
+
+    /// Waits for the next value, and meanwhile makes up for a purge that would have come too early.
+    fn receive(&mut self, queue: &Receiver<Garbage>) -> Option<Garbage> {
+        if self.is_worthwhile() {
+            match queue.recv_timeout(self.not_before.saturating_duration_since(Instant::now())) {
+                Err(RecvTimeoutError::Timeout) => self.purge(),
+                received => return received.ok(),
+            }
+        }
+        queue.recv().ok()
+    }
+
+    fn free(&mut self, garbage: Garbage) {
+        self.peak_bytes = self.peak_bytes.max(Account::PROCESS.used());
+        self.freed_bytes += alloc::drop_and_count(garbage);
+
+        let is_half_gone = Account::PROCESS.used() < self.peak_bytes / 2;
+        if self.is_worthwhile() && (is_half_gone || Instant::now() >= self.not_before) {
+            self.purge();
+        }
+    }
+}
 
 /// The queue of the thread that frees large values. The thread starts with the first value and never ends.
 #[derive(Debug)]
@@ -62,15 +116,9 @@ impl Lazyfree {
         let pending = Arc::clone(&self.pending);
         let waker = Arc::clone(&self.waker);
         let work = move || {
-            let mut unpurged_bytes = 0;
-            for garbage in queue {
-                // The allocator keeps freed pages for ten seconds, and new keys rarely fit into them. A refill would need the
-                // memory of both the old and the new data.
-                unpurged_bytes += alloc::drop_and_count(garbage);
-                if unpurged_bytes >= PURGED_BYTES_MIN.max(Account::PROCESS.used() / PURGED_SHARE) {
-                    alloc::purge();
-                    unpurged_bytes = 0;
-                }
+            let mut purger = Purger::new();
+            while let Some(garbage) = purger.receive(&queue) {
+                purger.free(garbage);
 
                 // Release: once the event loop sees the lower count, it must also see the memory as freed.
                 pending.fetch_sub(1, Ordering::Release);

@@ -42,7 +42,9 @@ pub(super) unsafe fn free(at: *mut u8, layout: Layout) {
 /// As for [`GlobalAlloc::realloc`](std::alloc::GlobalAlloc::realloc) of [`ALLOCATOR`].
 #[inline]
 pub(super) unsafe fn resize(at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-    if (HUGE_BYTES..size).contains(&layout.size()) {
+    // A smaller block that doubles leaves little behind. One that grows in short steps leaves many times its size.
+    let old = layout.size();
+    if size > old && (old >= HUGE_BYTES || (old >= PIECE_BYTES && size < old + old / 4)) {
         // SAFETY: the caller's promise.
         return unsafe { grow_huge_block(at, layout, size) };
     }
