@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use dovetail_tests::deadline::TIMEOUT;
 use dovetail_tests::durable::{Findings, field};
 use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions};
 use dovetail_tests::replicas::{
@@ -18,6 +19,7 @@ use dovetail_tests::{one_poller, uninterrupted, until};
 one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replica_ignores_nonsense_from_its_primary,
+    a_replica_keeps_its_data_if_a_large_module_value_cannot_be_loaded,
     a_wrong_masterauth_is_logged_and_can_be_corrected,
     a_replica_can_log_in_as_a_user_with_few_rights,
     a_server_that_follows_itself_or_its_own_replica_still_serves_clients,
@@ -26,7 +28,7 @@ one_poller! {
 }
 
 /// The replies of a fake primary to PING, to the other handshake commands, and to PSYNC.
-type Answers = (&'static str, &'static str, &'static str);
+type Answers<Psync = &'static str> = (&'static str, &'static str, Psync);
 
 /// Fake primaries that a replica must reject.
 const NONSENSE: &[Answers] = &[
@@ -72,7 +74,10 @@ fn fake_primary(listener: &TcpListener, answers: Answers, served: usize) -> std:
     Ok(())
 }
 
-fn talk(stream: &mut TcpStream, (ping, detail, psync): Answers) -> std::io::Result<()> {
+fn talk(
+    stream: &mut TcpStream,
+    (ping, detail, psync): Answers<impl AsRef<[u8]>>,
+) -> std::io::Result<()> {
     let mut received = Vec::new();
     let mut piece = [0; 4096];
     loop {
@@ -88,7 +93,7 @@ fn talk(stream: &mut TcpStream, (ping, detail, psync): Answers) -> std::io::Resu
                 "PING" => stream.write_all(ping.as_bytes())?,
                 "REPLCONF" | "INFO" => stream.write_all(detail.as_bytes())?,
                 "PSYNC" => {
-                    stream.write_all(psync.as_bytes())?;
+                    stream.write_all(psync.as_ref())?;
                     // These bytes are not a reply to any command.
                     return stream.shutdown(std::net::Shutdown::Write);
                 }
@@ -125,6 +130,38 @@ fn a_replica_ignores_nonsense_from_its_primary(setup: &Setup) -> Result<()> {
         findings.row(&format!("{answers:?}"), verdict);
     }
     findings.verdict()
+}
+
+fn a_replica_keeps_its_data_if_a_large_module_value_cannot_be_loaded(setup: &Setup) -> Result<()> {
+    /// The end marks of the value and of the file, and the checksum.
+    const TAIL_BYTES: usize = 10;
+    const UNSIGNED_ITEM: [u8; 2] = [2, 1];
+
+    let plain = setup.launch().option("rdbcompression", "no");
+    let source = plain.option("rdbchecksum", "no").start()?;
+    let mut client = source.client()?;
+    client.expect("BF.RESERVE filter 0.001 1000000", "+OK\r\n")?;
+    client.expect("SAVE", "+OK\r\n")?;
+    let mut snapshot = std::fs::read(source.dir().join("dump.rdb"))?;
+    let end_of_items = snapshot.len() - TAIL_BYTES;
+    snapshot.splice(end_of_items..end_of_items, UNSIGNED_ITEM);
+    let head = format!(
+        "+FULLRESYNC {} 0\r\n${}\r\n",
+        "1".repeat(40),
+        snapshot.len()
+    );
+    let resync = [head.into_bytes(), snapshot].concat();
+
+    let mut replica = setup.start()?;
+    replica.client()?.expect("SET old value", "+OK\r\n")?;
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    replicate_from(&replica, listener.local_addr()?.port())?;
+    let (mut stream, _) = listener.accept()?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    talk(&mut stream, ("+PONG\r\n", "+OK\r\n", resync))?;
+
+    replica.wait_log("Failed trying to load the MASTER synchronization DB")?;
+    replica.client()?.expect("GET old", "$5\r\nvalue\r\n")
 }
 
 fn a_wrong_masterauth_is_logged_and_can_be_corrected(setup: &Setup) -> Result<()> {

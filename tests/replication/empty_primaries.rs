@@ -25,6 +25,8 @@ one_poller! {
     only_the_largest_and_the_newest_copy_stay,
     a_replica_that_cannot_set_its_data_aside_says_so_and_follows,
     a_copy_is_removed_when_a_save_needs_its_space,
+    a_copy_stays_if_the_data_compress_well_enough,
+    a_promotion_after_a_broken_transfer_adds_nothing_to_the_old_aof,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_copy_is_removed_when_a_full_resync_needs_its_space,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
@@ -339,6 +341,24 @@ fn a_copy_is_removed_when_a_save_needs_its_space(setup: &Setup) -> Result<()> {
     await_alert(&replica, "data-set-aside", false)
 }
 
+fn a_copy_stays_if_the_data_compress_well_enough(setup: &Setup) -> Result<()> {
+    let Some(disk) = SmallDisk::new(setup)? else {
+        return Ok(());
+    };
+    let (primary, replica) = start_with_copy(setup, &disk.launch(with_save_points))?;
+    let mut client = replica.client()?;
+    client.expect("CONFIG SET rdbcompression yes", OK)?;
+
+    // In memory, the data grow beyond the 6 MB that are free.
+    for key in 0..10 {
+        set_megabytes(&primary, &key.to_string(), 1)?;
+        await_same_offset(&[&primary, &replica])?;
+        client.expect("SAVE", OK)?;
+    }
+    ensure!(!replica.log().contains(REMOVED), "{}", replica.log());
+    Ok(())
+}
+
 fn a_copy_is_removed_when_a_full_resync_needs_its_space(setup: &Setup) -> Result<()> {
     for is_length_unknown in ["yes", "no"] {
         let Some(disk) = SmallDisk::new(setup)? else {
@@ -373,6 +393,39 @@ fn a_copy_is_removed_when_the_aof_needs_its_space(setup: &Setup) -> Result<()> {
     set_megabytes(&primary, "second", 3)?;
     await_same_offset(&[&primary, &replica])?;
     ensure!(!replica.log().contains("Error writing to the AOF"));
+    Ok(())
+}
+
+fn a_promotion_after_a_broken_transfer_adds_nothing_to_the_old_aof(setup: &Setup) -> Result<()> {
+    const ENDLESS_US: &str = "1000000000";
+    let launch = with_aof(setup).option("repl-diskless-load", "flushdb");
+    let replica = start_replica_with_keys(&launch, &without_disk(setup).start()?)?;
+    let mut client = replica.client()?;
+
+    let other = without_disk(setup).option("rdb-key-save-delay", ENDLESS_US);
+    let other = other.start()?;
+    other.client()?.expect("MSET x 1 y 2", OK)?;
+    replicate_from(&replica, other.port())?;
+    await_field(&mut client, "loading", "1")?;
+
+    // The password keeps the replica from beginning another transfer.
+    let mut admin = other.client()?;
+    admin.expect("CONFIG SET requirepass unknown", OK)?;
+    admin.say("CLIENT KILL TYPE replica")?;
+    await_field(&mut client, "loading", "0")?;
+
+    // The new base file never gets complete.
+    client.expect(&format!("CONFIG SET rdb-key-save-delay {ENDLESS_US}"), OK)?;
+    client.pipeline(&[
+        vec!["REPLICAOF", "NO", "ONE"],
+        vec!["MSET", "new", "1", "newer", "2"],
+    ])?;
+    let restarted = crash_and_restart(&launch, replica)?;
+    let found = restarted.client()?.say("EXISTS k new")?;
+    ensure!(
+        found.integer() < Some(2),
+        "the old and the new keys are mixed"
+    );
     Ok(())
 }
 

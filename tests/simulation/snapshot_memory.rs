@@ -206,7 +206,7 @@ fn the_default_forks_for_a_busy_collection_that_fills_the_machine() {
     rig.pass(SECOND_US);
 
     // The list has 20 MB. Beside much other data, copy-on-write is the greater risk.
-    for (used, available, forks) in [(24, 20, true), (200, 100, false), (400, 20, false)] {
+    for (used, available, forks) in [(24, 20, true), (36, 10, false), (60, 50, false)] {
         rig.server.process.set_used_memory(used * MB);
         rig.server.process.set_available_memory(available * MB);
         assert_eq!(rig.saves_with_fork(), forks, "{used} of {available} MB");

@@ -41,6 +41,7 @@ const MB: u64 = 1 << 20;
 
 /// A cell keeps about one core busy.
 const CELLS_AT_ONCE: usize = 2;
+const PANICKED: &str = "a cell has panicked";
 
 /// The cells of every CI run: one for each way in which a protection could cause an outage.
 const SHORT_PLAN: &str = "\
@@ -79,18 +80,21 @@ fn run(cells: &[Cell], dovetail: PathBuf, margin: Margin, patience: Duration) ->
             .with_context(|| format!("measuring {shape:?} at rest"))?;
 
         let waiting = Mutex::new(cells.iter());
-        let next = || waiting.lock().unwrap().next();
+        let next = || waiting.lock().expect(PANICKED).next();
         let work = || -> Result<()> {
             while let Some(cell) = next() {
                 let (figures, verdict) = comparison.run(*cell);
-                tally.lock().unwrap().add(*cell, &figures, verdict)?;
+                tally
+                    .lock()
+                    .expect(PANICKED)
+                    .add(*cell, &figures, verdict)?;
             }
             Ok(())
         };
         thread::scope(|scope| {
             let workers = [(); CELLS_AT_ONCE].map(|()| scope.spawn(work));
             let mut workers = workers.into_iter();
-            workers.try_for_each(|worker| worker.join().expect("a cell has panicked"))
+            workers.try_for_each(|worker| worker.join().expect(PANICKED))
         })?;
     }
 

@@ -368,6 +368,30 @@ fn a_snapshot_or_a_rewrite_does_not_fork_and_may_slow_down_the_disk() {
 
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn replicas_that_save_a_huge_value_do_not_hold_up_the_shard() {
+    let mut shard = Shard::start(3, &["snapshot-method auto", "rdb-key-save-delay 1000000"]);
+    let write = ["SETBIT", "huge", "100000000", "1"];
+    assert_eq!(
+        shard.cluster.ask(shard.primary, &write),
+        Some(Value::Integer(0))
+    );
+    for &replica in &shard.replicas {
+        shard.cluster.ask(replica, &["BGSAVE"]);
+    }
+
+    assert_eq!(
+        shard.cluster.ask(shard.primary, &write),
+        Some(Value::Integer(1))
+    );
+    shard.assert_undisturbed();
+    let info = shard
+        .cluster
+        .ask(shard.replicas[0], &["INFO", "persistence"]);
+    assert!(info.is_some_and(|info| info.text().contains("rdb_bgsave_in_progress:1")));
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_primary_that_is_stuck_is_replaced_after_thirty_seconds() {
     let mut shard = Shard::start(3, &[]);
     shard.block(shard.primary, "1000");

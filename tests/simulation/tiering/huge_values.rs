@@ -152,15 +152,41 @@ fn an_awaited_value_is_written_before_the_other_keys() {
 #[test]
 fn active_expiry_leaves_a_huge_hash_alone_until_it_is_written() {
     let mut rig = Rig::filled(|n, text| format!("HSET huge {n} {text}"));
-    rig.ask("HPEXPIRE huge 1000 FIELDS 1 0");
-    rig.ask("CONFIG SET rdb-key-save-delay 20000");
+    // Each earlier time leaves an outdated item in the index.
+    for millis in (1000..1040).rev() {
+        rig.ask(&format!("HPEXPIRE huge {millis} FIELDS 1 0"));
+    }
+    rig.ask("CONFIG SET rdb-key-save-delay 200000");
     rig.begin_save();
+
+    let later = rig.node.now.plus(Micros::from_millis(1500));
+    rig.node.until("the field is due", |node| node.now >= later);
+    assert_eq!(rig.ask("HEXISTS huge 0"), Value::Integer(0));
+    assert_eq!(rig.node.metric(rig.admin, "rdb_bgsave_in_progress"), 1);
+    assert_eq!(rig.node.metric(rig.admin, "expired_subkeys"), 0);
     rig.finish_save();
 
     let admin = rig.admin;
-    rig.node.until("the field expires", |node| {
+    rig.node.until("the field is removed", |node| {
         node.metric(admin, "expired_subkeys") == 1
     });
+}
+
+#[test]
+fn a_full_server_does_not_wait_for_the_expired_field_of_a_huge_hash() {
+    let mut rig = Rig::filled(|n, text| format!("HSET huge {n} {text}"));
+    rig.ask("HPEXPIRE huge 100 FIELDS 1 0");
+    rig.ask("CONFIG SET rdb-key-save-delay 200000");
+    rig.begin_save();
+    let later = rig.node.now.plus(Micros::from_millis(200));
+    rig.node.until("the field is due", |node| node.now >= later);
+
+    rig.ask("CONFIG SET maxmemory 1mb maxmemory-policy noeviction");
+    let replies = rig
+        .node
+        .ask_all(rig.admin, &["MULTI", "SET other 1", "EXEC"]);
+    assert!(replies[2].is_error(), "{replies:?}");
+    assert_eq!(rig.node.metric(rig.admin, "rdb_bgsave_in_progress"), 1);
 }
 
 #[test]

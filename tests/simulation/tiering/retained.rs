@@ -65,7 +65,7 @@ fn a_full_resync_that_holds_back_writes_is_given_up_and_repeated_with_a_file() {
     // Only the retry takes the room of the next save.
     rig.ask("CONFIG SET rdb-key-save-delay 0");
     for has_file in [true, false] {
-        rig.node.process.take_lines();
+        let _earlier = rig.node.process.take_lines();
         let conn = ask_for_full_resync(&mut rig);
         rig.pass(Micros::from_secs(1));
         let sent = rig.node.take_bytes(conn).expect("the replica is connected");

@@ -329,6 +329,24 @@ fn the_retry_uses_a_file_if_the_data_fit_once_and_forks_otherwise() {
 }
 
 #[test]
+fn without_a_file_and_a_child_the_retry_lets_the_writers_of_a_huge_value_wait() {
+    let mut primary = Primary::with_keys(0);
+    primary.expect_ok(&format!("DEBUG POPULATE 1 huge {}", 16 * MB));
+    primary.files.set_capacity(Some(MB));
+    let first = primary.stalling_receiver(0);
+    primary.node.ask(primary.client, "APPEND huge:0 x");
+    assert_eq!(primary.node.take_bytes(first), None);
+
+    let second = primary.stalling_receiver(0);
+    let writer = primary.node.connect();
+    primary.node.send(writer, &["APPEND huge:0 x"]);
+    let later = primary.node.now.plus(Micros::from_secs(10));
+    primary.node.until("time passes", |node| node.now >= later);
+    assert_eq!(keys_in(&receive(&mut primary.node, second)), 1);
+    assert_eq!(primary.node.take_replies(writer).len(), 1);
+}
+
+#[test]
 fn the_file_of_a_retry_gives_its_room_to_a_save() {
     let mut primary = after_held_writes(MANY_KEYS * VALUE_BYTES * 3 / 2);
     let conn = primary.stalled_receiver();

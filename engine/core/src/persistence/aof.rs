@@ -138,6 +138,23 @@ pub(crate) fn restart_aof(ctx: &mut ServerCtx<'_>) {
     }
 }
 
+/// Begins a new AOF for a promoted server if the old one has data that a failed full resync has deleted. Otherwise a restart would
+/// load those, with the new writes on top.
+pub(crate) fn restart_aof_if_mixed(ctx: &mut ServerCtx<'_>) {
+    let persistence = &mut *ctx.server.persistence;
+    if !persistence.is_aof_mixed || !persistence.keeps_aof() {
+        return;
+    }
+
+    // The records of an open transaction belong into the log in which it has begun.
+    let has_open_records = ctx.propagation.start_offset() < ctx.propagation.end_offset();
+    if has_open_records || persistence.is_loading() {
+        persistence.schedule_rewrite();
+    } else {
+        restart_aof(ctx);
+    }
+}
+
 /// Describes the switch to the backend that `config` selects, for a message. Without a name, it is
 /// `on` or `off`.
 fn describe_switch(config: &Config, on: &str, off: &str) -> String {

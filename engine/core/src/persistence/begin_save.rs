@@ -3,7 +3,7 @@
 //! A child needs memory for copy-on-write: each page that changes while it runs is copied.
 
 use super::caches::Caches;
-use super::forkless::{Route, Slices, buffer_limit};
+use super::forkless::{Route, Slices, usual_buffer_limit};
 use super::save::SaveContext;
 use super::state::{PersistenceState, RunningSave, SavedBy};
 use super::transfer_file::{Attempt, TransferFile, check_room_for_transfer, transfer_save};
@@ -18,7 +18,7 @@ use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{Compression, Target, WriteChecksum, Writer};
 use dovetail_seam::disk::Disk;
 use dovetail_seam::error::SeamError;
-use dovetail_seam::host::{ChildProgress, Host, Output, ProgressReporter};
+use dovetail_seam::host::{ChildProgress, Host, Output, ProcessStats, ProgressReporter};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{self, Save, SaveKind};
 use std::rc::Rc;
@@ -95,6 +95,12 @@ fn election_forbids_fork(context: &mut SaveContext<'_>) -> Option<String> {
         .then(|| "the other members could take the pause of a fork for a failure".to_owned())
 }
 
+/// The bytes of memory that a copy of data may take. `None` if the host does not know how much memory there is.
+pub(crate) fn free_memory(stats: &ProcessStats) -> Option<u64> {
+    let available = stats.available_memory;
+    (available > 0).then(|| available.saturating_sub(stats.rss + available / RESERVE_SHARE))
+}
+
 /// Why copy-on-write could take too much memory, if it could. `kept_bytes` must stay free for replicas.
 fn lack_of_memory(context: &mut SaveContext<'_>, kept_bytes: u64) -> Option<String> {
     let stats = context.host.process_stats();
@@ -107,15 +113,12 @@ fn lack_of_memory(context: &mut SaveContext<'_>, kept_bytes: u64) -> Option<Stri
     }
 
     let available = stats.available_memory;
-    if available == 0 {
-        return None;
-    }
-    let free = available.saturating_sub(stats.rss + available / RESERVE_SHARE);
+    let free = free_memory(&stats)?;
 
-    // The writers of a huge value would wait for all of it in each snapshot. If the value is that large, do what Redis does.
-    let edited = context.keyspace.largest_edited_bytes();
-    let is_huge = edited > buffer_limit(usize::try_from(needed).unwrap_or(usize::MAX));
-    if is_huge && edited as u64 > free / 2 {
+    // With slices, the writers of a value that is most of the data would wait for most of each snapshot. So do what Redis does.
+    let edited = context.keyspace.largest_edited_bytes() as u64;
+    let rest = needed.saturating_sub(edited);
+    if edited > usual_buffer_limit(&stats).max(rest) && rest <= free {
         return None;
     }
 
@@ -342,6 +345,8 @@ impl PersistenceState {
             context.log(log_event::SAVE_STARTED, &line);
             // One pause is better than writers that wait for the network. Once they have had to, so is the risk for the memory.
             let obstacle: Obstacle = if wanted.attempt.follows_held_writes() {
+                // The buffers of the last attempt may still be resident, and copy-on-write needs their room.
+                context.host.purge_memory();
                 election_forbids_fork
             } else {
                 danger_of_fork
@@ -355,7 +360,7 @@ impl PersistenceState {
         if let Some(running) = &mut self.running {
             running.transfer_file = Some(file);
         }
-        if self.saves_in_slices() {
+        if self.slices_mut().is_some() {
             return Ok(writer);
         }
         Ok(format!("{writer}, through a temporary file"))
@@ -456,7 +461,7 @@ impl PersistenceState {
 
         let keyspace = &mut *context.keyspace;
         let functions = context.functions;
-        let used = usize::try_from(context.host.used_memory()).unwrap_or(usize::MAX);
+        let stats = context.host.process_stats();
         let mut slices = Slices::begin(
             save.purpose,
             keyspace,
@@ -464,7 +469,7 @@ impl PersistenceState {
             options,
             writer,
             file,
-            used,
+            &stats,
         );
         slices.route = route;
         Ok(self.track(SavedBy::Slices(Box::new(slices)), to, context, options))
@@ -522,11 +527,12 @@ impl PersistenceState {
         }
     }
 
-    /// Whether the event loop is writing a save in slices.
+    /// Whether a save in slices may need huge values, for which their writers must wait.
     #[inline]
     #[must_use]
-    pub(crate) fn saves_in_slices(&self) -> bool {
-        self.running.as_ref().is_some_and(RunningSave::is_in_slices)
+    pub(crate) fn may_save_huge_values(&self) -> bool {
+        let by = self.running.as_ref().map(|running| &running.by);
+        matches!(by, Some(SavedBy::Slices(slices)) if slices.may_have_huge_values)
     }
 
     /// Whether writes must wait, because the buffers of a save in slices are full.

@@ -14,6 +14,7 @@
 //! Not here: when a slice runs, and for how long (`bgsave`); replicas that stop reading (`replication::primary::transfer`).
 
 use super::caches::Caches;
+use super::early_slices::EarlySlices;
 use super::sending::Sending;
 use super::write_dataset::{SnapshotOptions, unreadable_value, write_head};
 use crate::replication::SavedBacklog;
@@ -31,7 +32,7 @@ use dovetail_lua::Functions;
 use dovetail_seam::cold::{CheckpointEnd, ColdError, Scanned, Scanner};
 use dovetail_seam::disk::DiskError;
 use dovetail_seam::error::{ErrorKind, SeamError};
-use dovetail_seam::host::{ChildEnd, ChildProgress};
+use dovetail_seam::host::{ChildEnd, ChildProgress, ProcessStats};
 use dovetail_seam::persistence::SaveKind;
 use dovetail_seam::save_file::{BackgroundSave, Part, Pieces, RawData};
 use std::cell::RefCell;
@@ -46,15 +47,37 @@ const PIECE_BYTES: usize = 256 << 10;
 const QUIET_BATCH_BYTES: usize = 1 << 20;
 /// The buffers have room for at least this many batches: one being written, the next, and the records that writers change.
 const BATCHES_IN_BUFFERS: usize = 4;
-/// The limit of the buffers is the used memory divided by this, and at least [`BUFFER_LIMIT_MIN`].
+/// The limit of the buffers is usually the used memory divided by this, and at least [`USUAL_LIMIT_MIN`].
 const BUFFER_SHARE: usize = 16;
-const BUFFER_LIMIT_MIN: usize = 8 << 20;
+const USUAL_LIMIT_MIN: u64 = 8 << 20;
+/// The limit when no memory is free.
+const LIMIT_MIN: u64 = (BATCHES_IN_BUFFERS * QUIET_BATCH_BYTES) as u64;
+/// About what the packer and the output of a replica take beside the buffers.
+const OTHER_BUFFER_BYTES: u64 = 8 << 20;
 /// A snapshot fails when writers or replicas have waited this long for one write to the disk.
 const STALL_MAX: Micros = Micros::from_secs(10);
 
-/// The limit of the buffers, in bytes, for a snapshot that begins with `used_memory` bytes in use. A value with more is huge.
-pub(super) fn buffer_limit(used_memory: usize) -> usize {
-    (used_memory / BUFFER_SHARE).max(BUFFER_LIMIT_MIN)
+/// The limit of the buffers, in bytes, if memory is not short.
+pub(super) fn usual_buffer_limit(stats: &ProcessStats) -> u64 {
+    (stats.used_memory / BUFFER_SHARE as u64).max(USUAL_LIMIT_MIN)
+}
+
+/// The limit of the buffers, in bytes, for a snapshot that begins now. It is better that writers wait than that they get the
+/// server killed, so the buffers take at most half of the free memory.
+fn buffer_limit(stats: &ProcessStats) -> usize {
+    let mut limit = usual_buffer_limit(stats);
+    if stats.available_memory > 0 {
+        let free = (stats.available_memory).saturating_sub(stats.rss + OTHER_BUFFER_BYTES);
+        limit = limit.min((free / 2).max(LIMIT_MIN));
+    }
+    usize::try_from(limit).unwrap_or(usize::MAX)
+}
+
+/// Whether a value can be huge: that takes much memory outside of the records. The margin covers what is only estimated.
+fn may_have_huge_values(keyspace: &Keyspace, stats: &ProcessStats) -> bool {
+    let in_records: usize = keyspace.iter().map(|db| db.store().total_memory()).sum();
+    let outside = stats.used_memory.checked_sub(in_records as u64);
+    outside.is_none_or(|outside| outside > buffer_limit(stats) as u64 / 2)
 }
 
 /// A value with cold pages that has been captured.
@@ -510,34 +533,6 @@ impl Stage {
     }
 }
 
-/// The slices that a snapshot has had between the turns of clients.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct EarlySlices {
-    /// When the last one began.
-    last: Micros,
-    /// Their time in this iteration.
-    nanos: u64,
-    /// Their time in the previous iteration.
-    previous_nanos: u64,
-}
-
-impl EarlySlices {
-    pub(super) const fn last(&self) -> Micros {
-        self.last
-    }
-
-    pub(super) const fn count(&mut self, begun: Micros, nanos: u64) {
-        self.last = begun;
-        self.nanos += nanos;
-    }
-
-    /// Returns how much of its share the snapshot has had already. A slice at the end of an iteration is earned by the
-    /// previous iteration, so the early slices of that one count.
-    pub(super) fn end_iteration(&mut self) -> u64 {
-        std::mem::replace(&mut self.previous_nanos, std::mem::take(&mut self.nanos))
-    }
-}
-
 /// Where the finished bytes of a snapshot go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
@@ -555,6 +550,8 @@ pub(super) struct Slices {
     /// Packs the data and writes the file, in the background.
     file: Box<dyn BackgroundSave>,
     pub(super) route: Route,
+    /// If not, requests need not look for huge values.
+    pub(super) may_have_huge_values: bool,
     sending: Sending,
     /// The memory of the capture in the keyspace, as of the last slice.
     capture_memory: usize,
@@ -601,7 +598,7 @@ impl Slices {
         options: &SnapshotOptions,
         mut writer: Writer<Pieces>,
         file: Box<dyn BackgroundSave>,
-        used_memory: usize,
+        stats: &ProcessStats,
     ) -> Self {
         let Ok(()) = write_head(&mut writer, purpose, functions, options);
         let checkpoint = options.is_checkpoint.then(|| {
@@ -621,7 +618,7 @@ impl Slices {
             directory: None,
             frozen: VecDeque::new(),
             frozen_memory: 0,
-            buffer_limit: buffer_limit(used_memory),
+            buffer_limit: buffer_limit(stats),
             exempt_bytes: 0,
             streaming: None,
             cold: options.cold.clone(),
@@ -641,6 +638,7 @@ impl Slices {
         Self {
             encoder,
             route: Route::File,
+            may_have_huge_values: may_have_huge_values(keyspace, stats),
             file,
             sending: Sending::default(),
             capture_memory: 0,
@@ -667,7 +665,8 @@ impl Slices {
 
     /// While this many bytes wait, only records that are about to change are captured.
     fn waiting_bytes_max(&self) -> usize {
-        self.batch_bytes.max(2 * QUIET_BATCH_BYTES)
+        let wanted = self.batch_bytes.max(2 * QUIET_BATCH_BYTES);
+        wanted.min(self.buffer_limit() / BATCHES_IN_BUFFERS)
     }
 
     /// The bytes of all records that are captured, and not yet written or sent.
@@ -972,20 +971,5 @@ impl Slices {
     pub(super) fn cancel(self, keyspace: &mut Keyspace) -> Box<dyn BackgroundSave> {
         keyspace.end_capture();
         self.file
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{EarlySlices, Micros};
-
-    #[test]
-    fn early_slices_shorten_the_slice_that_their_iteration_earns() {
-        let mut early = EarlySlices::default();
-        early.count(Micros(12_000), 4_000_000);
-        early.count(Micros(24_000), 4_000_000);
-
-        let after_each_iteration = [(); 3].map(|()| early.end_iteration());
-        assert_eq!(after_each_iteration, [0, 8_000_000, 0]);
     }
 }

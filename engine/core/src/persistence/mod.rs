@@ -21,6 +21,7 @@ mod caches;
 mod checkpoint;
 pub(crate) mod commands;
 mod copies;
+mod early_slices;
 mod erasure;
 mod exit;
 mod forkless;
@@ -40,12 +41,13 @@ mod transfer_file;
 mod write_dataset;
 
 pub(crate) use aof::{
-    apply_config, flush_aof, next_aof_flush, restart_aof, run_scheduled_aof_switch,
+    apply_config, flush_aof, next_aof_flush, restart_aof, restart_aof_if_mixed,
+    run_scheduled_aof_switch,
 };
 pub(crate) use aof_position::STORED_OFFSET_LIMIT;
 pub(crate) use backend::selected_name;
 pub(crate) use backup::continue_backup;
-pub(crate) use begin_save::ReplicaSnapshot;
+pub(crate) use begin_save::{ReplicaSnapshot, free_memory};
 pub(crate) use bgsave::{
     WriteBackProgress, begin_due_save, cancel_running_save, check_save, feed_snapshot,
     next_snapshot_step, release_writers, report_fork, save_context, save_empty_snapshot,

@@ -219,7 +219,7 @@ impl PersistenceState {
                 context.log(log_event::SAVE_ENDED, "DB saved on disk");
                 let changes = context.keyspace.change_count();
                 self.schedule.on_snapshot_saved(changes, None);
-                self.record_success(SaveKind::Snapshot, context.now, 0);
+                self.record_success(SaveKind::Snapshot, context, 0);
                 self.release_obsolete_checkpoint(context.keyspace);
             }
             Err(why) => {
@@ -418,7 +418,7 @@ impl PersistenceState {
             context.log(log_event::SAVE_ENDED, line);
         }
 
-        self.record_success(purpose, context.now, peak_cow_bytes);
+        self.record_success(purpose, context, peak_cow_bytes);
     }
 
     /// Records and logs the failure of a save in the background. A child that SIGUSR1 has ended does not count as failed.
@@ -451,9 +451,10 @@ impl PersistenceState {
         }
     }
 
-    fn record_success(&mut self, purpose: SaveKind, now: Now, cow_bytes: u64) {
+    fn record_success(&mut self, purpose: SaveKind, context: &mut SaveContext<'_>, cow_bytes: u64) {
         let record = self.history_mut(purpose);
-        record.last_good_unix_secs = now.unix_secs();
+        record.last_good_unix_secs = context.now.unix_secs();
+        record.used_memory = context.host.used_memory();
         record.failure = None;
         record.failures_in_a_row = 0;
         record.count += 1;

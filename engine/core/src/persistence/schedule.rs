@@ -157,13 +157,6 @@ impl PersistenceState {
         self.schedule.rewrite_scheduled = true;
     }
 
-    /// Schedules a rewrite if the AOF has data that a full resync has deleted. After a promotion, no other resync replaces it.
-    pub(crate) fn rewrite_aof_if_mixed(&mut self) {
-        if self.is_aof_mixed && self.keeps_aof() {
-            self.schedule_rewrite();
-        }
-    }
-
     /// The save that must start now, if any. `changes` is the total number of changes of the dataset.
     #[must_use]
     pub(crate) fn due(&self, now: Now, changes: u64, config: &Config) -> Option<DueSave> {

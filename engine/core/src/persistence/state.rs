@@ -87,6 +87,8 @@ pub(crate) struct SaveHistory {
     pub(super) failures_in_a_row: u32,
     /// Memory that copy-on-write took during the last save, in bytes.
     pub(super) cow_bytes: u64,
+    /// The memory in use when the last successful save ended, in bytes. 0 if there has been none.
+    pub(super) used_memory: u64,
 }
 
 impl SaveHistory {

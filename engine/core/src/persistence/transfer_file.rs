@@ -53,7 +53,7 @@ impl Attempt {
         }
     }
 
-    pub(super) const fn follows_held_writes(self) -> bool {
+    pub(crate) const fn follows_held_writes(self) -> bool {
         matches!(self, Self::WithSmallReserve | Self::Forked)
     }
 

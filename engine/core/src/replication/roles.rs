@@ -16,6 +16,7 @@ use crate::client::{Clients, Conn, SessionFlags, WritePause, pause_writes};
 use crate::ctx::ServerCtx;
 use crate::dispatch::{AfterDemotion, after_demotion, flush_propagation, update_recording};
 use crate::expire::update_expiry;
+use crate::persistence::restart_aof_if_mixed;
 use dovetail_base::ids::PRIMARY;
 use dovetail_command::ctx::BlockedOn;
 use dovetail_config::{ReplicaOf, Text};
@@ -220,7 +221,7 @@ fn finish_role_change(ctx: &mut ServerCtx<'_>, old_primary: Option<Box<Primary>>
         ctx.server.persistence.cancel_set_aside(ctx.config);
         close_primary_conn(ctx, old_primary.conn);
         if !is_replica {
-            ctx.server.persistence.rewrite_aof_if_mixed();
+            restart_aof_if_mixed(ctx);
         }
     }
     update_connections(ctx);

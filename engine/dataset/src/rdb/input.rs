@@ -77,8 +77,8 @@ const BUFFER_BYTES: usize = 64 << 10;
 const BUFFER_BYTES_MIN: usize = 16;
 /// The size of the first allocation for a long string.
 const ROOM_BYTES: usize = 1 << 20;
-/// A check leaves values that are longer than this to the checksum, because the old dataset is still in memory.
-const CHECKED_BYTES_MAX: u64 = 1 << 20;
+/// A check leaves strings that are longer than this to the checksum, because the old dataset is still in memory.
+pub(super) const CHECKED_BYTES_MAX: u64 = 1 << 20;
 
 const _: () = assert!(
     BUFFER_BYTES <= ROOM_BYTES,
@@ -98,6 +98,8 @@ enum Contents {
     Needed,
     /// Any bytes are valid.
     Arbitrary,
+    /// A module parses them.
+    OfModule,
 }
 
 /// The field of [`Buffered`] that holds the string which was just read.
@@ -135,6 +137,8 @@ pub(super) struct Buffered<S: ?Sized> {
     pub(super) listpack_form: Option<Form>,
     /// Set if the data are only being validated. Long values, and the elements of a large collection, are then not kept.
     pub(super) is_check: bool,
+    /// A check leaves module values that take more bytes of the file than this to the checksum.
+    pub(super) module_bytes_max: u64,
     /// The offset after the last string that a check has skipped.
     skipped_until: u64,
     pub(super) source: S,
@@ -168,6 +172,7 @@ impl<S> Buffered<S> {
             expansion_left: None,
             listpack_form: None,
             is_check: false,
+            module_bytes_max: CHECKED_BYTES_MAX,
             skipped_until: 0,
             source,
         }
@@ -324,7 +329,17 @@ impl Input<'_> {
     /// the string without a copy.
     #[inline]
     pub(super) fn value_to_keep(&mut self) -> StepResult<Cow<'_, [u8]>> {
-        Ok(match self.locate_string(Contents::Arbitrary)? {
+        self.keep_string(Contents::Arbitrary)
+    }
+
+    /// Like [`Self::value_to_keep`], for an item of a module value.
+    pub(super) fn item_to_keep(&mut self) -> StepResult<Cow<'_, [u8]>> {
+        self.keep_string(Contents::OfModule)
+    }
+
+    #[inline]
+    fn keep_string(&mut self, contents: Contents) -> StepResult<Cow<'_, [u8]>> {
+        Ok(match self.locate_string(contents)? {
             Location::Scratch if self.scratch.len() > INLINE_BYTES_MAX => {
                 Cow::Owned(std::mem::take(&mut self.scratch))
             }
@@ -415,7 +430,11 @@ impl Input<'_> {
     }
 
     fn may_skip(&self, len: u64, contents: Contents) -> bool {
-        self.is_check && contents == Contents::Arbitrary && len > CHECKED_BYTES_MAX
+        match contents {
+            Contents::Needed => false,
+            Contents::Arbitrary => self.is_check && len > CHECKED_BYTES_MAX,
+            Contents::OfModule => self.is_check && len > self.module_bytes_max,
+        }
     }
 
     /// Passes over `len` bytes, and returns the location of an empty string.
@@ -435,7 +454,8 @@ impl Input<'_> {
 
     /// Whether this is a check that leaves the value which began at the offset `start` to the checksum.
     pub(super) fn is_too_large_to_check(&self, start: u64) -> bool {
-        self.is_check && (self.offset() - start > CHECKED_BYTES_MAX || self.skipped_until > start)
+        self.is_check
+            && (self.offset() - start > self.module_bytes_max || self.skipped_until > start)
     }
 
     /// Reads `len` bytes into a new block. Beyond [`ROOM_BYTES`], that grows only as the bytes arrive.

@@ -89,7 +89,7 @@ pub(super) fn read_items(input: &mut Input<'_>, items: &mut Vec<ModuleItem>) -> 
 }
 
 fn read_text(input: &mut Input<'_>) -> StepResult<Vec<u8>> {
-    let mut text = input.value_to_keep()?.into_owned();
+    let mut text = input.item_to_keep()?.into_owned();
     text.shrink_to_fit();
     Ok(text)
 }

@@ -4,7 +4,7 @@
 //! that have not arrived, and for each event.
 //! Invariant: dropping a [`PushReader`] first runs the coroutine to its end, so its stack is never unwound.
 
-use super::input::Buffered;
+use super::input::{Buffered, CHECKED_BYTES_MAX};
 use super::read::{Decoder, Event, EventData, EventKind, ReadOptions, SkippedKeys};
 use super::{ChecksumStatus, Origin, RdbError, Source};
 use crate::keyspace::cold::Tier;
@@ -83,22 +83,24 @@ impl PushReader {
     pub fn paging_to(tier: Option<&Rc<Tier>>, options: ReadOptions) -> Option<Self> {
         let mut decoder = Decoder::new(options);
         decoder.context.tier = tier.cloned();
-        let is_check = false;
-        Self::with(decoder, is_check)
+        Self::with(decoder, None)
     }
 
     /// Creates a reader that only validates the snapshot: it does not keep large values, so it needs little memory.
-    /// It misses most duplicate members of a large collection, and does not decode a long string or a large module value.
+    /// It misses most duplicate members of a large collection, and does not decode a long string. It builds a module value
+    /// only if that is likely to fit into `free_memory` bytes.
     #[must_use]
-    pub fn for_check(options: ReadOptions) -> Option<Self> {
-        let is_check = true;
-        Self::with(Decoder::new(options), is_check)
+    pub fn for_check(options: ReadOptions, free_memory: u64) -> Option<Self> {
+        // Its items and the value exist together, and either can be several times as large as the file.
+        const MEMORY_PER_FILE_BYTE: u64 = 16;
+        let module_bytes_max = CHECKED_BYTES_MAX.max(free_memory / MEMORY_PER_FILE_BYTE);
+        Self::with(Decoder::new(options), Some(module_bytes_max))
     }
 
-    fn with(decoder: Decoder, is_check: bool) -> Option<Self> {
+    /// `check` is set for a check, to the length of the largest module value that it builds.
+    fn with(decoder: Decoder, check: Option<u64>) -> Option<Self> {
         let stack = DefaultStack::new(STACK_BYTES).ok()?;
-        let routine =
-            Coroutine::with_stack(stack, move |yielder, _| read(yielder, decoder, is_check));
+        let routine = Coroutine::with_stack(stack, move |yielder, _| read(yielder, decoder, check));
         Some(Self {
             routine,
             pieces: VecDeque::new(),
@@ -194,7 +196,7 @@ impl Drop for PushReader {
 fn read(
     yielder: &Yielder<Given, Option<Found>>,
     mut decoder: Decoder,
-    is_check: bool,
+    check: Option<u64>,
 ) -> Result<Found, RdbError> {
     let source = ChunkSource {
         yielder,
@@ -202,7 +204,10 @@ fn read(
         is_finished: false,
     };
     let mut input = Buffered::new(source, decoder.new_checksum());
-    input.is_check = is_check;
+    if let Some(module_bytes_max) = check {
+        input.is_check = true;
+        input.module_bytes_max = module_bytes_max;
+    }
 
     loop {
         let step = decoder.advance(&mut input)?;
@@ -294,7 +299,7 @@ mod tests {
         );
         let bytes = file_of(&store, Compression::Off);
         let check = |bytes: &[u8]| {
-            let mut reader = PushReader::for_check(options()).unwrap();
+            let mut reader = PushReader::for_check(options(), 0).unwrap();
             reader.push(Bytes::copy_from_slice(bytes));
             reader.finish();
             loop {
@@ -321,7 +326,7 @@ mod tests {
         for compression in [Compression::Off, Compression::On] {
             let bytes = Bytes::from(file_of(&store, compression));
             for len in [bytes.len(), bytes.len() / 2] {
-                let mut reader = PushReader::for_check(options()).unwrap();
+                let mut reader = PushReader::for_check(options(), 0).unwrap();
                 reader.push(bytes.slice(..len));
                 reader.finish();
                 let is_valid = loop {

@@ -298,7 +298,7 @@ impl PartialValue {
         if let Parts::Module(id, items, start) = &mut self.parts {
             self.is_started = true;
             let is_complete = read_items(input, items)?;
-            // A module can judge only a whole value, and a check has no memory for a large one.
+            // A module can judge only a whole value, and a check may have no memory for a large one.
             let is_skipped = input.is_too_large_to_check(*start);
             if is_skipped {
                 items.clear();

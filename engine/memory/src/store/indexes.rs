@@ -36,12 +36,10 @@ pub enum Draw<T> {
 pub enum DueInside<'a, T> {
     /// An element of this entry's value has expired. The caller removes it, and reports the value's next expire time.
     Found(EntryMut<'a, T>),
-    /// Nothing has expired in any entry.
+    /// Nothing has expired in any entry, or the search must wait for a capture.
     Nothing,
     /// The work budget `steps` ran out before an expired element was found.
     OutOfSteps,
-    /// The next entry is huge, and stays in the queue until the running capture has it; see [`Store::await_capture`].
-    Awaited,
 }
 
 impl<T> Store<T> {
@@ -146,7 +144,8 @@ impl<T> Store<T> {
         self.inner_expire_times.counted
     }
 
-    /// The next entry with an element that has expired at `now_ms`, roughly in the order of the expire times.
+    /// The next entry with an element that has expired at `now_ms`, roughly in the order of the expire times. If that entry is huge
+    /// and the running capture needs it, it becomes [awaited](Self::await_capture). While one is, nothing is found and no step is used.
     ///
     /// `steps` is the work budget: checking an entry costs 16, and moving an item in the queue costs one.
     pub fn due_inside(
@@ -155,6 +154,10 @@ impl<T> Store<T> {
         steps: &mut u32,
         earliest: Earliest<T>,
     ) -> DueInside<'_, T> {
+        if self.awaited_records() > 0 {
+            return DueInside::Nothing;
+        }
+
         let index = &mut self.inner_expire_times;
         match index.next_due(&mut self.table, now_ms, steps, earliest) {
             Search::Found((segment, pos)) => {
@@ -165,7 +168,7 @@ impl<T> Store<T> {
                 if self.captures.await_if_huge(&self.table, probe, entry) {
                     let at = earliest(entry).unwrap_or(now_ms);
                     index.add_item(&mut self.table, found, pos, at);
-                    return DueInside::Awaited;
+                    return DueInside::Nothing;
                 }
 
                 self.before_change_at(found, pos);

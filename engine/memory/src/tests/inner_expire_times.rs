@@ -33,7 +33,6 @@ fn take_due(store: &mut Store<u64>, now_ms: u64) -> Vec<u64> {
             DueInside::Found(entry) => taken.extend(entry.remove().map(|at| *at)),
             DueInside::Nothing => return taken,
             DueInside::OutOfSteps => {}
-            DueInside::Awaited => panic!("no capture runs"),
         }
     }
 }

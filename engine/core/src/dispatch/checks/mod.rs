@@ -165,12 +165,8 @@ pub(crate) fn has_special_mode(ctx: &ServerCtx<'_>, command: CommandId, args: &A
         || !ctx.server.clients.monitors().is_empty()
         || ctx.server.is_unit_suspended()
         || ctx.server.persistence.restriction() != PersistenceRestriction::None
-        || (ctx.server.persistence.saves_in_slices() && may_wait_for_save(ctx, command, args))
-}
-
-#[inline(never)]
-fn may_wait_for_save(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
-    ctx.server.persistence.is_save_full() || request_awaits_snapshot(ctx, command, args)
+        || ctx.server.persistence.is_save_full()
+        || request_awaits_snapshot(ctx, command, args)
 }
 
 /// Evicts keys if `maxmemory` is set. Returns the OOM error if that does not free enough memory.
@@ -260,10 +256,7 @@ pub(crate) fn admit_client(
         if must_wait || uses_paused_slot(ctx, request, command, args) {
             return Err(Refusal::Postponed(Awaited::EndOfPause));
         }
-        if changes_guarded_key(ctx, command, args)
-            || (ctx.server.persistence.saves_in_slices()
-                && request_awaits_snapshot(ctx, command, args))
-        {
+        if changes_guarded_key(ctx, command, args) || request_awaits_snapshot(ctx, command, args) {
             return Err(Refusal::Postponed(Awaited::Keys));
         }
     }

@@ -12,12 +12,19 @@ use dovetail_command::spec::{Flags, Traits};
 use dovetail_command::{CommandId, KeyFlags};
 use dovetail_resp::Args;
 
-/// Whether the request of a client must wait for a huge value. Inside MULTI only EXEC can, because other commands are just queued.
+/// Whether the request of a client must wait for a huge value.
+#[inline]
 pub(super) fn request_awaits_snapshot(
     ctx: &ServerCtx<'_>,
     command: CommandId,
     args: &Args<'_>,
 ) -> bool {
+    ctx.server.persistence.may_save_huge_values() && await_request(ctx, command, args)
+}
+
+#[inline(never)]
+fn await_request(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
+    // Inside MULTI only EXEC can change a value, because other commands are just queued.
     if ctx.multi().is_none() {
         return await_keys(ctx, ctx.db, command, args);
     }
@@ -54,7 +61,7 @@ fn await_keys(ctx: &ServerCtx<'_>, db: DbIndex, command: CommandId, args: &Args<
     let keyspace = &*ctx.keyspace;
     let writes =
         effective_flags(ctx, command, args).intersects(Flags::WRITE | Flags::MAY_REPLICATE);
-    // Such a command also removes the expired elements of the keys that it only reads.
+    // A write first removes the expired elements of all its keys. With expiry by removal, a read removes those that it names.
     let expires = keyspace.has_expired_elements() && (writes || keyspace.expires_by_removal());
     if !writes && !expires {
         return false;
@@ -65,8 +72,13 @@ fn await_keys(ctx: &ServerCtx<'_>, db: DbIndex, command: CommandId, args: &Args<
     let _invalid = find_key(ctx.commands.row(command).spec, args, |found| {
         if !found.flags.intersects(KeyFlags::NOT_KEY) {
             let key = keyspace.key(args.get(found.index));
-            let changes = (writes && !found.flags.intersects(KeyFlags::RO))
-                || (expires && keyspace.has_due_elements(db, &key));
+            let changes = if writes {
+                !found.flags.intersects(KeyFlags::RO)
+                    || (expires && keyspace.has_due_elements(db, &key))
+            } else {
+                keyspace.has_due_elements(db, &key)
+                    && keyspace.names_due_element(db, &key, &mut args.iter_from(1))
+            };
             must_wait |= changes && keyspace.await_capture(db, &key);
         }
         false

@@ -18,6 +18,10 @@ use dovetail_seam::persistence::{AofFailure, SaveKind};
 
 /// On a small disk, the headroom for the AOF is only the size of the disk divided by this.
 const HEADROOM_SHARE: u64 = 10;
+/// An estimate from the last save may be wrong by its size divided by this.
+const ESTIMATE_MARGIN_SHARE: u64 = 5;
+/// Beyond this growth of the memory, most of the data are new, and may compress worse.
+const TRUSTED_GROWTH_PERCENT: u64 = 200;
 /// The room that a sync of unknown length asks for each time the disk is full.
 const SYNC_STEP_BYTES: u64 = 1 << 20;
 
@@ -56,23 +60,41 @@ impl PersistenceState {
             SaveKind::Snapshot => self.snapshot_part(config).map_or(0, |files| files[0].len),
             SaveKind::Base => self.progress.base_size,
         };
-        let mut next_bytes = self.set_aside.snapshot_bytes;
-        // Data that are compressed in memory can take more on disk. But the last file says nothing about those of a resync.
-        if !self.is_resync_unsaved(config) {
-            next_bytes = next_bytes.max(last_bytes);
-        }
-
-        let mut needs = [
-            next_bytes + self.aof_headroom(space),
-            next_bytes,
-            last_bytes.min(next_bytes),
-        ];
+        let (likely_bytes, least_bytes) = self.estimate_save(purpose, last_bytes, config, host);
+        let with_headroom = likely_bytes + self.aof_headroom(space);
+        let mut needs = [with_headroom, likely_bytes, least_bytes];
         // After a failure, the free space is known to be too little, whatever the estimates say.
         let failure = self.history_mut(purpose).failure.as_ref();
         if failure.is_some_and(|error| error.kind() == ErrorKind::NoSpace) {
             needs = needs.map(|need| need.max(space.free_bytes + 1));
         }
         self.make_room("a save", space, &needs, config, host);
+    }
+
+    /// The bytes that the next file will probably not exceed, and those that it needs at least. The last one has `last_bytes`.
+    fn estimate_save(
+        &mut self,
+        purpose: SaveKind,
+        last_bytes: u64,
+        config: &Config,
+        host: &mut dyn Host,
+    ) -> (u64, u64) {
+        // The file probably grows in step with the memory, however well the data compress.
+        let memory_then = self.history_mut(purpose).used_memory;
+        let growth_percent = (host.used_memory() * 100).checked_div(memory_then);
+        let scaled = last_bytes * growth_percent.unwrap_or(0) / 100;
+        let margin = scaled / ESTIMATE_MARGIN_SHARE;
+        if scaled > 0 && growth_percent <= Some(TRUSTED_GROWTH_PERCENT) {
+            return (scaled + margin, scaled - margin);
+        }
+
+        let generous = self.set_aside.snapshot_bytes;
+        let least = last_bytes.max(scaled - margin).min(generous);
+        // Data that are compressed in memory can take more on disk. But the last file says nothing about those of a resync.
+        if self.is_resync_unsaved(config) {
+            return (generous, least);
+        }
+        (generous.max(last_bytes), least)
     }
 
     /// Makes room for the `missing_bytes` of the primary's snapshot, if their number is known. Returns whether a copy was removed.

@@ -284,8 +284,11 @@ impl Transfers {
     /// replica, so that could take any time.
     fn give_up_if_writes_wait(&mut self, server: &mut ServerState, receivers: &[ConnId]) {
         let fills_store = fills_cold_store(server);
-        // The writers of a huge value would wait for a disk too, so only receivers that are slower than one are to blame.
-        let delays_huge_value = server.keyspace.is_capture_awaited() && self.pace.is_too_slow();
+        // The writers of a huge value would wait for a disk too, so only receivers that are slower than one are to blame. A retry
+        // that is streamed again has no other way, so those writers wait then.
+        let delays_huge_value = server.keyspace.is_capture_awaited()
+            && self.pace.is_too_slow()
+            && !self.attempt.follows_held_writes();
         let are_held = fills_store || delays_huge_value || server.persistence.is_save_full();
         self.held_writes.update(server.now.monotonic, are_held);
         if !self.held_writes.have_waited_too_long() {

@@ -17,6 +17,7 @@ use crate::dispatch::{
     Dispatcher, ReplayError, Source, find_command, replay_change, shown, unit_awaits_snapshot,
 };
 use crate::memory::reason_to_stop_replica;
+use crate::persistence::free_memory;
 use crate::replication::quorum::{read_marker, repair};
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::{Counter, Job, error_text};
@@ -343,7 +344,7 @@ fn apply_commands(
             read_marker(&mut dispatcher.ctx, &text, stream.reader.cut_at());
         } else if let Some(commands) = repair::take_restatement(&mut dispatcher.ctx, &args) {
             apply_transaction(dispatcher, start, &commands)?;
-        } else if may_wait && awaits_snapshot(&dispatcher.ctx, [args].into_iter()) {
+        } else if may_wait && awaits_snapshot(&mut dispatcher.ctx, [args].into_iter()) {
             stream.held = Some((start, vec![OwnedArgs::copy_of(&args)]));
         } else if !repair::skips(&mut dispatcher.ctx, &args) {
             let must_run_again = apply_lone_change(dispatcher, start, &args, may_wait)?;
@@ -361,9 +362,18 @@ fn apply_commands(
 
 /// Whether `changes`, which run together, must wait until a snapshot in slices has written a huge value.
 #[inline]
-fn awaits_snapshot<'a>(ctx: &ServerCtx<'_>, changes: impl Iterator<Item = Args<'a>>) -> bool {
+fn awaits_snapshot<'a>(ctx: &mut ServerCtx<'_>, changes: impl Iterator<Item = Args<'a>>) -> bool {
     let known = changes.filter_map(|args| Some((find_command(ctx, &args).ok()?, args)));
-    ctx.server.persistence.saves_in_slices() && unit_awaits_snapshot(ctx, known)
+    if !ctx.server.persistence.may_save_huge_values() || !unit_awaits_snapshot(ctx, known) {
+        return false;
+    }
+
+    // In a linearizable shard even reads wait for the replicas, so these rather copy the value, if they have the memory.
+    if ctx.server.replication.is_linearizable() {
+        let stats = ctx.host.process_stats();
+        return free_memory(&stats).is_some_and(|free| free < stats.used_memory);
+    }
+    true
 }
 
 /// Executes the changes in `queue` together, or leaves them in `stream.held`. They begin at offset `start`.
@@ -374,7 +384,7 @@ fn apply_or_hold(
     mut queue: Vec<OwnedArgs>,
     may_wait: bool,
 ) -> Result<(), StreamError> {
-    if may_wait && awaits_snapshot(&dispatcher.ctx, queue.iter().map(OwnedArgs::args)) {
+    if may_wait && awaits_snapshot(&mut dispatcher.ctx, queue.iter().map(OwnedArgs::args)) {
         stream.held = Some((start, queue));
         return Ok(());
     }

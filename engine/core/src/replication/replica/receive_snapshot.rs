@@ -14,7 +14,7 @@ use super::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 use crate::cluster::{SlotStates, follow_snapshot};
 use crate::dispatch::update_recording;
 use crate::outbound::set_reading;
-use crate::persistence::{Loader, check_snapshot, receiving_options, restart_aof};
+use crate::persistence::{Loader, check_snapshot, free_memory, receiving_options, restart_aof};
 use crate::replication::Ancestors;
 use crate::replication::seeding::{load_seed, unpack_seed};
 use crate::replication::stream::aof_stream::StreamLoader;
@@ -350,7 +350,8 @@ pub(super) fn wants_no_compression(server: &ServerState) -> bool {
 
 /// Opens a file for a snapshot of `len` bytes, if that is known.
 fn create_file(server: &mut ServerState, len: Option<u64>) -> Result<ReceivedFile, PrimaryLost> {
-    let check = PushReader::for_check(receiving_options(server));
+    let free_bytes = free_memory(&server.host.process_stats()).unwrap_or(u64::MAX);
+    let check = PushReader::for_check(receiving_options(server), free_bytes);
     let no_memory = || PrimaryLost::new("There is no memory for checking a snapshot");
     let check = check.ok_or_else(no_memory)?;
 

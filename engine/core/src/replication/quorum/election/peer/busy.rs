@@ -56,6 +56,8 @@ pub(in crate::replication::quorum::election) struct OwnLoad {
     stretch_end: Micros,
     disk_wait: Option<DiskWait>,
     paused_since: Option<Micros>,
+    /// Since when the changes of the primary wait for a snapshot to write a huge value.
+    changes_held_since: Option<Micros>,
     /// The start of the iteration that has suspended a slow script, which is about when the script began.
     script_since: Option<Micros>,
 }
@@ -78,6 +80,8 @@ impl OwnLoad {
         let pause = server.clients.pause();
         let is_paused = pause.is_some_and(|pause| pause.scope == PauseScope::All);
         self.paused_since = since(is_paused, self.paused_since);
+        let holds_changes = server.replication.is_replica() && server.keyspace.is_capture_awaited();
+        self.changes_held_since = since(holds_changes, self.changes_held_since);
         let has_script = server.is_unit_suspended();
         self.script_since = since(has_script, self.script_since);
     }
@@ -92,7 +96,7 @@ impl OwnLoad {
         disk_wait_since.min(self.paused_since.unwrap_or(NEVER))
     }
 
-    /// The last time at which this server is known to have answered heartbeats promptly.
+    /// The last time at which this server is known to have answered heartbeats and its primary promptly.
     fn responsive_at(&self, now: Micros) -> Micros {
         let is_in_stretch = now.minus(self.stretch_end) <= STRETCH_GAP_MAX;
         let idle_at = if is_in_stretch {
@@ -100,7 +104,10 @@ impl OwnLoad {
         } else {
             now
         };
-        idle_at.min(self.replies_held_since())
+        let changes_held_since = self.changes_held_since.unwrap_or(NEVER);
+        idle_at
+            .min(self.replies_held_since())
+            .min(changes_held_since)
     }
 
     /// Whether a script has run for so long that another member should take over.
