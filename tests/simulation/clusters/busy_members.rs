@@ -392,6 +392,24 @@ fn replicas_that_save_a_huge_value_do_not_hold_up_the_shard() {
 
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_read_does_not_count_the_expired_field_of_a_huge_hash_that_is_being_saved() {
+    let mut shard = Shard::start(3, &["snapshot-method auto", "rdb-key-save-delay 100000"]);
+    let text = "x".repeat(100_000);
+    for field in 0..100 {
+        let write = ["HSET", "huge", &field.to_string(), &text];
+        shard.cluster.ask(shard.primary, &write);
+    }
+    let expire = ["HPEXPIRE", "huge", "100", "FIELDS", "1", "0"];
+    shard.cluster.ask(shard.primary, &expire);
+    shard.cluster.ask(shard.primary, &["BGSAVE"]);
+    shard.cluster.run_for(Micros::from_millis(200));
+
+    let len = shard.cluster.ask(shard.primary, &["HLEN", "huge"]);
+    assert_eq!(len, Some(Value::Integer(99)));
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_primary_that_is_stuck_is_replaced_after_thirty_seconds() {
     let mut shard = Shard::start(3, &[]);
     shard.block(shard.primary, "1000");

@@ -10,7 +10,7 @@ use super::{Change, Db, DbIndex, Entry, EventClasses, Key, Keyspace};
 use crate::value::expiring::{
     self, earliest, hidden_len, is_expiring_tag, is_hollow, latest_due, note_stored,
 };
-use crate::value::{Kind, Value, kind_of, object_in_memory};
+use crate::value::{Kind, Value, kind_of};
 use dovetail_memory::DueInside;
 
 /// How many steps of the work budget the removal of one expired field or member uses.
@@ -155,22 +155,6 @@ impl Keyspace {
         expiring
             .and_then(earliest)
             .is_some_and(|at| at <= self.due_ms)
-    }
-
-    /// Whether one of `argv` names such a field or member of `key`.
-    #[must_use]
-    pub fn names_due_element(
-        &self,
-        index: DbIndex,
-        key: &Key<'_>,
-        argv: &mut dyn Iterator<Item = &[u8]>,
-    ) -> bool {
-        let found = self.dbs[index.index()].store().find(key.hash, key.bytes);
-        let Some(Value::Hash(table) | Value::Set(table)) = found.and_then(object_in_memory) else {
-            return false;
-        };
-        let mut expire_times = argv.filter_map(|element| table.stored_expire_time(element)?);
-        expire_times.any(|at| at <= self.due_ms)
     }
 
     /// Before a command runs, removes the expired elements of `key` that could affect it. `argv` is the request.

@@ -69,12 +69,6 @@ impl Keyspace {
         if self.peek_db(index).holds_expired(key.bytes) {
             self.db(index).remove_expired(key.bytes);
             self.note_expired(index, key.bytes);
-        } else if self.has_due_elements(index, key) && self.await_capture(index, key) {
-            // A snapshot would copy this huge value. So its expired elements stay, as if there were too many to remove at once.
-            let argv = Vec::from_iter(argv);
-            if self.names_due_element(index, key, &mut argv.iter().copied()) {
-                self.expire_elements_before(index, key, ElementUse::Named, &mut argv.into_iter());
-            }
         } else {
             self.expire_elements_before(index, key, ElementUse::Named, argv);
         }

@@ -61,7 +61,7 @@ fn await_keys(ctx: &ServerCtx<'_>, db: DbIndex, command: CommandId, args: &Args<
     let keyspace = &*ctx.keyspace;
     let writes =
         effective_flags(ctx, command, args).intersects(Flags::WRITE | Flags::MAY_REPLICATE);
-    // A write first removes the expired elements of all its keys. With expiry by removal, a read removes those that it names.
+    // A write first removes the expired elements of all its keys. With expiry by removal, so does a read.
     let expires = keyspace.has_expired_elements() && (writes || keyspace.expires_by_removal());
     if !writes && !expires {
         return false;
@@ -72,13 +72,8 @@ fn await_keys(ctx: &ServerCtx<'_>, db: DbIndex, command: CommandId, args: &Args<
     let _invalid = find_key(ctx.commands.row(command).spec, args, |found| {
         if !found.flags.intersects(KeyFlags::NOT_KEY) {
             let key = keyspace.key(args.get(found.index));
-            let changes = if writes {
-                !found.flags.intersects(KeyFlags::RO)
-                    || (expires && keyspace.has_due_elements(db, &key))
-            } else {
-                keyspace.has_due_elements(db, &key)
-                    && keyspace.names_due_element(db, &key, &mut args.iter_from(1))
-            };
+            let changes = (writes && !found.flags.intersects(KeyFlags::RO))
+                || (expires && keyspace.has_due_elements(db, &key));
             must_wait |= changes && keyspace.await_capture(db, &key);
         }
         false

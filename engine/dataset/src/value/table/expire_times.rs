@@ -45,7 +45,7 @@ impl Table {
     }
 
     /// The expire time of `element`, even a past one. `None` if there is no such element, `Some(None)` if it has no TTL.
-    pub(crate) fn stored_expire_time(&self, element: &[u8]) -> Option<Option<u64>> {
+    pub(in crate::value) fn stored_expire_time(&self, element: &[u8]) -> Option<Option<u64>> {
         let expire_time = self.expire_time(element);
         (expire_time.is_some() || self.contains(element)).then_some(expire_time)
     }
