@@ -177,9 +177,11 @@ impl Disk for SystemDisk {
     }
 
     fn close(&mut self, file: FileId) {
-        // If the file was removed, closing it frees its blocks, which can take long: let a worker thread close it.
+        // If the file was removed, closing it frees its blocks, which can take long: let a worker thread close it. Any
+        // other file is closed at once, because `remove` frees no space while the file is open.
+        let is_removed = |open: &OpenFile| disk_call(|| file::is_removed(&open.fd));
         match self.files.remove(&file) {
-            Some(open) if self.removal_worker.is_running() => {
+            Some(open) if self.removal_worker.is_running() && is_removed(&open) => {
                 self.removal_worker.submit(Job::Close(open));
             }
             open => disk_call(|| drop(open)),
@@ -386,4 +388,28 @@ fn run_at<T>(path: &Path, call: impl FnMut() -> Result<T, SystemError>) -> DiskR
 fn error_at(path: &Path, cause: SystemError) -> DiskError {
     let path = path.to_path_buf();
     DiskError { path, cause }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc;
+
+    #[test]
+    fn a_file_with_a_name_is_closed_while_the_worker_frees_another() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut disk = SystemDisk::new();
+        let (release, released) = mpsc::channel::<()>();
+        let slow_job = Box::new(move || assert!(released.recv().is_err()));
+        disk.removal_worker.submit(Job::Other(slow_job));
+
+        let file = disk
+            .open(&folder.path().join("copy"), Open::Create)
+            .unwrap();
+        let open = Arc::downgrade(&disk.files[&file]);
+        disk.close(file);
+        let is_closed = open.upgrade().is_none();
+        drop(release);
+        assert!(is_closed, "removing the file would not free its space");
+    }
 }

@@ -118,6 +118,11 @@ pub(crate) fn length(file: &File) -> Result<u64, SystemError> {
     Ok(metadata(file)?.len())
 }
 
+/// Whether the file has no name any more.
+pub(crate) fn is_removed(file: &File) -> bool {
+    metadata(file).is_ok_and(|metadata| metadata.nlink() == 0)
+}
+
 /// Checks that this is a regular file, and not a directory, a pipe or a device.
 pub(crate) fn expect_regular(file: &File) -> Result<(), SystemError> {
     match metadata(file)?.file_type() {
