@@ -37,8 +37,7 @@ one_poller! {
     a_replica_that_may_not_run_info_sets_its_data_aside_by_the_number_of_keys,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     the_replica_of_a_promoted_server_follows_it_after_both_have_restarted,
-    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-    a_promotion_counts_until_the_server_gets_another_role,
+    a_former_primary_sets_its_data_aside_and_follows_its_successor,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     the_end_of_a_chain_notices_a_loss_behind_a_replica_without_persistence,
     a_primary_that_restarts_without_data_gets_them_back_from_its_replica,
@@ -488,29 +487,23 @@ fn the_replica_of_a_promoted_server_follows_it_after_both_have_restarted(
     Ok(())
 }
 
-fn a_promotion_counts_until_the_server_gets_another_role(setup: &Setup) -> Result<()> {
-    let launch = without_disk(setup);
-    let old = launch.start()?;
-    let outdated = following(&with_save_points(setup), &old);
-    let promoted = start_replica_with_keys(&with_save_points(setup), &old)?;
-    let mut client = promoted.client()?;
-    await_field(&mut client, "full_sync_unsaved", "0")?;
-    client.expect("SAVE", OK)?;
+fn a_former_primary_sets_its_data_aside_and_follows_its_successor(setup: &Setup) -> Result<()> {
+    let launch = with_save_points(setup);
+    let first = without_disk(setup).start()?;
+    let former = start_replica_with_keys(&launch, &first)?;
+    await_field(&mut former.client()?, "full_sync_unsaved", "0")?;
+    former.client()?.expect("REPLICAOF NO ONE", OK)?;
+    former.client()?.expect("SET price old", OK)?;
+    let dir = stop(former)?;
 
-    // The snapshot is older than the promotion.
-    client.expect("REPLICAOF NO ONE", OK)?;
-    let dir = promoted.into_dir();
-    let old = restart_empty(&launch, old)?;
-    let mut promoted = start_in_dir(&outdated, dir)?;
-    promoted.wait_log("This replica keeps its own data")?;
+    // A start script has asked Sentinel for the primary, which has lost its data in a crash.
+    let successor = without_disk(setup).start()?;
+    successor.client()?.expect("SET price new", OK)?;
+    let former = start_in_dir(&following(&launch, &successor), dir)?;
+    ensure_same_data(&[&successor, &former])?;
 
-    // Now it is newer, but the server was told to follow.
-    let mut client = promoted.client()?;
-    client.expect("REPLICAOF NO ONE", OK)?;
-    client.expect("SAVE", OK)?;
-    replicate_from(&promoted, 1)?;
-    let replica = start_in_dir(&outdated, promoted.into_dir())?;
-    ensure_same_data(&[&old, &replica])
+    let copy = start_on_copy(&launch, &former)?;
+    copy.client()?.expect("GET price", "$3\r\nold\r\n")
 }
 
 fn the_end_of_a_chain_notices_a_loss_behind_a_replica_without_persistence(

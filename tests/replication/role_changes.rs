@@ -49,7 +49,7 @@ one_poller! {
     an_old_primary_rejoins_after_two_failovers_and_a_restart,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     an_old_primary_rejoins_a_replica_that_has_restarted_before_its_promotion,
-    a_promoted_replica_keeps_its_data_if_it_restarts_with_its_old_configuration,
+    a_promoted_replica_sets_its_data_aside_if_it_restarts_with_its_old_configuration,
     a_primary_that_restarts_as_a_replica_with_older_data_has_lost_data,
 }
 
@@ -160,7 +160,7 @@ fn an_old_primary_rejoins_a_replica_that_has_restarted_before_its_promotion(
     Ok(())
 }
 
-fn a_promoted_replica_keeps_its_data_if_it_restarts_with_its_old_configuration(
+fn a_promoted_replica_sets_its_data_aside_if_it_restarts_with_its_old_configuration(
     setup: &Setup,
 ) -> Result<()> {
     let launch = with_synced_aof(setup);
@@ -169,12 +169,10 @@ fn a_promoted_replica_keeps_its_data_if_it_restarts_with_its_old_configuration(
     promote_and_diverge(&old, &new)?;
 
     let old = start_in_dir(&launch, old.into_dir())?;
-    let mut new = restart_as_replica(&launch, new, &old)?;
-    new.wait_log("This replica keeps its own data")?;
-    let same_primary = format!("REPLICAOF 127.0.0.1 {}", old.port());
-    let refusal = new.client()?.say(&same_primary)?.text();
-    ensure!(refusal.contains("send REPLICAOF NO ONE first"), "{refusal}");
-    new.client()?.expect("GET key", "$3\r\nnew\r\n")
+    let new = restart_as_replica(&launch, new, &old)?;
+    ensure_same_data(&[&old, &new])?;
+    let copy = start_on_copy(&launch, &new)?;
+    copy.client()?.expect("GET key", "$3\r\nnew\r\n")
 }
 
 fn a_primary_that_restarts_as_a_replica_with_older_data_has_lost_data(setup: &Setup) -> Result<()> {

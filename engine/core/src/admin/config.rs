@@ -219,7 +219,6 @@ fn flags_of(row: &Directive) -> String {
 
 fn resetstat(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     super::info::collect_lookup_counts(ctx);
-    replication::end_recovery_after_write(ctx);
     ctx.server.stats.reset(ctx.now.monotonic);
     if let Some(tier) = ctx.keyspace.tier() {
         tier.reset_stats();

@@ -85,7 +85,6 @@ impl Replication {
     /// For CONFIG RESETSTAT.
     pub(crate) fn reset_stats(&mut self) {
         self.resyncs = ResyncCounts::default();
-        self.write_calls_at_start = 0;
     }
 
     /// Starts a new replication ID and forgets the earlier ones, so that replicas need a full resync.
@@ -102,6 +101,12 @@ impl Replication {
     /// Whether this server has restarted, and does not know yet if others have data that it has lost.
     pub(crate) const fn may_lack_data(&self) -> bool {
         self.restart_check.is_some()
+    }
+
+    /// Notes that a write command has run.
+    #[inline]
+    pub(crate) const fn note_write(&mut self) {
+        self.has_run_write = true;
     }
 
     /// Notes that this server is not to take back the data that it may have lost, even though it is still empty.

@@ -5,7 +5,7 @@ use super::primary::failover::FailoverPhase;
 use super::primary::replicas::{Replica, SnapshotParts, Stage};
 use super::primary::{failover, restart};
 use super::replica::handshake::COMPLETE;
-use super::replica::lost_data::must_keep_data;
+use super::replica::lost_data::confirms_writes;
 use super::replica::primary_state::{Primary, PrimaryConn};
 use super::stream::history::ReplicationId;
 use super::trust::{DataLossPolicy, Offer};
@@ -132,7 +132,7 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
 
-    let keeps_data = must_keep_data(ctx.server.replication);
+    let keeps_data = confirms_writes(ctx.server.replication);
     // A nominee (a primary that awaits its majority) follows a replica only to copy its data. For
     // it, the same address is a real change of role.
     if !ctx.server.replication.is_copying_as_nominee()

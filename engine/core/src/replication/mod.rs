@@ -28,7 +28,7 @@ pub(crate) use check::check;
 pub(crate) use primary::disk_backlog::leave_changes_to_aof;
 pub(crate) use primary::failover::FailoverPhase;
 pub(crate) use primary::replicas::{Replica, SnapshotParts, Stage};
-pub(crate) use primary::restart::{end_recovery_after_write, primary_in_cluster};
+pub(crate) use primary::restart::primary_in_cluster;
 pub(crate) use primary::resync::forget_replica;
 pub(crate) use primary::send::note_overrun;
 pub(crate) use primary::wait;

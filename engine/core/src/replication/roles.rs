@@ -6,7 +6,7 @@ use super::primary::failover::{FailoverPhase, Promotion};
 use super::primary::replicas::Replica;
 use super::quorum::write_last_marker;
 use super::replica::disconnect::close_primary_conn;
-use super::replica::origin::{forget_promotion, note_promotion};
+use super::replica::origin::forget_origin;
 use super::replica::primary_state::Primary;
 use super::stream::aof_stream::describe_heartbeats;
 use super::stream::history::ReplicationId;
@@ -61,7 +61,7 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     let is_promotion = is_chosen && has_followed;
     ctx.server.replication.change_id(id, is_promotion);
     if is_chosen {
-        note_promotion(ctx);
+        forget_origin(ctx);
     }
     ctx.server.replication.adopt_own_changes();
     ctx.server.replication.is_streaming = true;
@@ -132,11 +132,6 @@ fn follow(
 
     ctx.server.replication.look_for_own_changes(ctx.keyspace);
     ctx.server.replication.note_replicated_changes(ctx.keyspace);
-
-    // Only a role from the configuration can be outdated.
-    if data_loss_policy != DataLossPolicy::Nothing {
-        forget_promotion(ctx);
-    }
 
     let mut primary = Primary::new(host.clone(), port, ctx.now.monotonic);
     primary.data_loss_policy = data_loss_policy;

@@ -15,7 +15,7 @@ use super::primary::overruns::Overruns;
 use super::primary::replicas::{Replica, Replicas, Stage};
 use super::quorum::repair::Repair;
 use super::quorum::{Election, Overheard, Quorum};
-use super::replica::origin::OriginRecord;
+use super::replica::origin::Origin;
 use super::replica::own_changes::OwnChanges;
 use super::replica::primary_state::{Primary, PrimaryConn};
 use super::replica::received_stream::Stream;
@@ -120,7 +120,7 @@ pub(crate) struct Replication {
     pub(super) last_change: Option<u64>,
     /// The last replication ID under which the data have followed a primary. The AOF keeps it.
     pub(super) followed_id: Option<ReplicationId>,
-    pub(super) origin: OriginRecord,
+    pub(super) origin: Origin,
     /// The primary of this server. `None` if this server is a primary.
     pub(super) primary: Option<Box<Primary>>,
     /// A FAILOVER that waits for its target.
@@ -159,8 +159,8 @@ pub(crate) struct Replication {
     /// The dataset's change counter when this primary started empty. While the counter stays there, it has nothing to lose,
     /// and accepts a late offer of its lost data. `None` once it has acted on an offer, was flushed, or was given a role.
     pub(super) changes_at_empty_start: Option<u64>,
-    /// How many write commands the statistics had counted when this primary began to serve.
-    pub(super) write_calls_at_start: u64,
+    /// Whether a write command has run since the restart, even one that has changed nothing.
+    pub(super) has_run_write: bool,
     /// Commands for replicas only, not for the append-only file. They follow the changes of this iteration.
     pub(super) replica_only: Vec<u8>,
     /// Replicas are asked for an acknowledgement (GETACK) at the end of this iteration.
@@ -211,7 +211,7 @@ impl Replication {
             db: DbIndex(0),
             last_change: None,
             followed_id: None,
-            origin: OriginRecord::default(),
+            origin: Origin::default(),
             primary: None,
             pending_failover: None,
             final_offset: None,
@@ -229,7 +229,7 @@ impl Replication {
             repair: None,
             blank_id: None,
             changes_at_empty_start: None,
-            write_calls_at_start: 0,
+            has_run_write: false,
             replica_only: Vec::new(),
             wants_acks: false,
             backlog_sizer: BacklogSizer::default(),

@@ -19,7 +19,7 @@ use crate::ctx::ServerCtx;
 use crate::dispatch::{flush_propagation, update_recording};
 use crate::replication::Replication;
 use crate::replication::replica::apply::execute_received;
-use crate::replication::replica::origin::{forget_promotion, load_origin};
+use crate::replication::replica::origin::load_origin;
 use crate::replication::replica::primary_state::{PrimaryConn, Recovery};
 use crate::replication::roles;
 use crate::replication::state::StreamPosition;
@@ -31,7 +31,6 @@ use crate::replication::trust::{
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_cluster::ClusterBus;
-use dovetail_command::Flags;
 use dovetail_config::{AppendFsync, Config, Text};
 use dovetail_dataset::keyspace::Db;
 use dovetail_seam::log_event::{self, LogLevel};
@@ -112,7 +111,7 @@ fn begin_restart_check(server: &mut ServerState, storage: Storage) {
         server.host.log(log_event::RESTART_WAITING, &line);
     }
 
-    server.replication.write_calls_at_start = write_calls(&server.ctx());
+    server.replication.has_run_write = false;
     let changes = server.keyspace.change_count();
     // A log tells for itself what is missing.
     let takes_late_offers = may_have_lost_all && log == LogWait::Over;
@@ -125,22 +124,13 @@ fn begin_restart_check(server: &mut ServerState, storage: Storage) {
     hold_writes(server);
 }
 
-/// How many write commands have run, in scripts and transactions too. The statistics count them anyway.
-fn write_calls(ctx: &ServerCtx<'_>) -> u64 {
-    let commands = (0..).zip(ctx.server.stats.commands());
-    commands
-        .filter(|(id, _)| ctx.commands.row(*id).flags.intersects(Flags::WRITE))
-        .map(|(_, stats)| stats.calls)
-        .sum()
-}
-
 /// Stops taking data back if a write command has run. Even one that changes nothing counts: after a reply to DEL, the
-/// key must not return. Call it before an offer counts, and before the statistics are reset.
-pub(crate) fn end_recovery_after_write(ctx: &mut ServerCtx<'_>) {
+/// key must not return. Call it before an offer counts.
+pub(in crate::replication) fn end_recovery_after_write(ctx: &mut ServerCtx<'_>) {
     let replication = &ctx.server.replication;
     // Confirmed writes matter more than those after the restart, which nobody has confirmed.
     let has_confirmed_writes = replication.waits_for_acks() || replication.has_confirming_link();
-    if has_confirmed_writes || write_calls(ctx) == replication.write_calls_at_start {
+    if has_confirmed_writes || !replication.has_run_write {
         return;
     }
 
@@ -439,7 +429,6 @@ pub(in crate::replication) fn begin_role(
     }
     load_origin(&mut server.ctx());
     if replicaof.is_none() {
-        forget_promotion(&mut server.ctx());
         server.replication.adopt_own_changes();
     }
     if has_intact_aof && place.is_none() {

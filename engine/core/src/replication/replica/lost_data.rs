@@ -7,7 +7,7 @@
 //! Invariants:
 //! - A replica with persistence replaces such data only when a durable copy of them exists, or one attempt to make it has
 //!   failed.
-//! - A replica never replaces them if they may be confirmed writes: see [`must_keep_data`].
+//! - A replica never replaces them if they may be confirmed writes: see [`confirms_writes`].
 
 use super::disconnect::PrimaryLost;
 use super::handshake::OfferReply;
@@ -58,7 +58,7 @@ pub(super) fn protect_data(
         return Ok(Protection::Offered);
     }
 
-    if must_keep_data(&server.replication) {
+    if confirms_writes(&server.replication) {
         refuse_sync(server, &loss.reason, is_offer);
         return Err(keeps_data(server, &loss.reason));
     }
@@ -82,7 +82,7 @@ pub(super) fn protect_data(
 
 /// Prepares to judge the primary by the number of keys in its snapshot, if it has not said what data it has.
 pub(super) fn expect_keys(server: &mut ServerState, dataset_summary: &DatasetSummary) {
-    let is_protected = must_keep_data(&server.replication) || needs_copy(server);
+    let is_protected = confirms_writes(&server.replication) || needs_copy(server);
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return;
     };
@@ -113,7 +113,7 @@ pub(super) fn stop_counting_keys(server: &mut ServerState) {
 /// Handles a snapshot with fewer `keys` than [`expect_keys`] has asked for. Returns why it is not loaded.
 pub(super) fn on_small_snapshot(server: &mut ServerState, keys: u64) -> PrimaryLost {
     let reason = format!("it has only {keys} keys");
-    if must_keep_data(&server.replication) {
+    if confirms_writes(&server.replication) {
         keeps_data(server, &reason)
     } else {
         set_data_aside(server, &reason)
@@ -142,18 +142,13 @@ pub(super) fn live_keys(server: &ServerState) -> u64 {
     keys.saturating_sub(server.keyspace.overdue().keys) as u64
 }
 
-/// Whether clients are told that a write is safe because it has reached replicas or a replication log.
-pub(super) fn confirms_writes(replication: &Replication) -> bool {
+/// Whether clients are told that a write is safe because it has reached replicas or a replication log. Then only an
+/// operator may give up the data.
+pub(in crate::replication) fn confirms_writes(replication: &Replication) -> bool {
     let follows_log = replication
         .primary()
         .is_some_and(|primary| primary.host.as_bytes() == LINK_HOST.as_bytes());
     replication.would_wait_for_acks() || replication.has_confirming_link() || follows_log
-}
-
-/// Whether only an operator may give up the data: they may have confirmed writes, or this server was promoted, and has
-/// restarted with the `replicaof` from before that.
-pub(in crate::replication) fn must_keep_data(replication: &Replication) -> bool {
-    confirms_writes(replication) || replication.origin.is_promotion()
 }
 
 fn may_offer(server: &ServerState, loss: &DataLoss) -> bool {
