@@ -14,6 +14,7 @@ mod regressions;
 mod replicas;
 mod requested_failover;
 mod returning_primaries;
+mod role_changes;
 mod searches;
 mod sentinel_failover;
 mod shard_elections;

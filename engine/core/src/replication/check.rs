@@ -5,6 +5,7 @@ use super::primary::failover::Promotion;
 use super::primary::replicas::Stage;
 use crate::client::{SessionFlags, WritePause};
 use crate::server_state::ServerState;
+use dovetail_base::Micros;
 use dovetail_base::ids::PRIMARY;
 
 /// Asserts that replication agrees with itself and with the connections.
@@ -16,9 +17,24 @@ pub(crate) fn check(server: &ServerState) {
             .is_some_and(|conn| !conn.drops_output())
     };
     server.replication.check(&is_open);
+    check_restriction(server);
     check_write_pause(server);
     check_primary_conn(server);
     check_replica_flags(server);
+}
+
+/// Asserts that no change of the state has left the stored restriction behind.
+fn check_restriction(server: &ServerState) {
+    let (replication, now) = (&server.replication, server.now.monotonic);
+    // The lag of the replicas is judged only once a second.
+    let current = [now, now.minus(Micros::from_secs(1))]
+        .map(|time| replication.restriction_at(time, &server.config));
+    assert!(
+        current.contains(&replication.restriction()),
+        "the stored restriction is {:?}, but the state calls for {:?}",
+        replication.restriction(),
+        current[0]
+    );
 }
 
 /// Asserts that a failover resumes writes exactly once. Otherwise they would wait forever, or run on two primaries.

@@ -169,6 +169,8 @@ impl Replicator {
     /// of this iteration are in the stream.
     #[inline]
     pub(crate) fn maintain_role(&mut self, server: &mut ServerState, links: &mut Links) {
+        quorum::continue_copying(server);
+        primary::restart::continue_recovery(server);
         quorum::tick(server);
         self.sender.request_acks(server);
         if server.replication.primary.is_some() {

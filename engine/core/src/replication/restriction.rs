@@ -85,12 +85,16 @@ impl Replication {
 
     /// Updates which commands are refused.
     pub(crate) fn update_restriction(&mut self, now: Micros, config: &Config) {
+        self.restriction = self.restriction_at(now, config);
+    }
+
+    pub(super) fn restriction_at(&self, now: Micros, config: &Config) -> ReplicationRestriction {
         let rules = ServeRules {
             is_read_only: config.replication.replica_read_only,
             serves_stale_data: config.replication.replica_serve_stale_data,
             is_in_cluster: config.cluster.cluster_enabled,
         };
-        self.restriction = self.standing(now, config).restriction(rules);
+        self.standing(now, config).restriction(rules)
     }
 
     fn standing(&self, now: Micros, config: &Config) -> Standing {

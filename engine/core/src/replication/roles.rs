@@ -12,7 +12,7 @@ use super::stream::aof_stream::describe_heartbeats;
 use super::stream::history::ReplicationId;
 use super::trust::{DataLossPolicy, LogWait, RestartCheck};
 use crate::blocking::UnblockReason;
-use crate::client::{Clients, Conn, SessionFlags, WritePause, pause_writes};
+use crate::client::{Clients, Conn, SessionFlags, WritePause, pause_writes, resume_writes};
 use crate::ctx::ServerCtx;
 use crate::dispatch::{AfterDemotion, after_demotion, flush_propagation, update_recording};
 use crate::expire::update_expiry;
@@ -38,6 +38,7 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     ctx.server.replication.look_for_own_changes(ctx.keyspace);
     ctx.server.replication.abandon_repair(ctx.rng);
     let Some(primary) = ctx.server.replication.primary.take() else {
+        end_pauses(ctx);
         ctx.server
             .replication
             .update_restriction(ctx.now.monotonic, ctx.config);
@@ -154,6 +155,13 @@ fn follow(
         forget_history(ctx);
     }
 
+    if ctx.server.replication.pending_failover.take().is_some() {
+        let line = "FAILOVER aborted: this server is no longer the master";
+        ctx.host
+            .log(dovetail_seam::log_event::FAILOVER_ABORTED, line);
+    }
+    ctx.server.replication.stalled = None;
+    ctx.server.replication.replica_only.clear();
     ctx.config.replication.replicaof = ReplicaOf(Some((host, port)));
     ctx.server.replication.restart_check = None;
     ctx.server.replication.refuse_late_offers();
@@ -204,6 +212,8 @@ fn finish_role_change(ctx: &mut ServerCtx<'_>, old_primary: Option<Box<Primary>>
         quorum.on_role_change(is_replica, ctx.now.monotonic);
     }
 
+    ctx.server.replication.wants_acks = false;
+    end_pauses(ctx);
     update_recording(ctx);
     // Records of an open transaction are not in the stream yet.
     ctx.server.replication.align(ctx.propagation.start_offset());
@@ -220,6 +230,26 @@ fn finish_role_change(ctx: &mut ServerCtx<'_>, old_primary: Option<Box<Primary>>
         }
     }
     update_connections(ctx);
+}
+
+/// Ends the write pauses of the former role.
+fn end_pauses(ctx: &mut ServerCtx<'_>) {
+    let replication = &ctx.server.replication;
+    let pauses = [
+        (
+            WritePause::Failover,
+            replication.failover() != FailoverPhase::None,
+        ),
+        (
+            WritePause::RestartCheck,
+            replication.restart_check.is_some(),
+        ),
+    ];
+    for (pause, is_wanted) in pauses {
+        if !is_wanted && ctx.server.clients.has_write_pause(pause) {
+            resume_writes(ctx, pause);
+        }
+    }
 }
 
 /// Closes the connections and ends the blocked commands that cannot continue in the new role.

@@ -249,6 +249,7 @@ impl Replication {
         };
 
         new.apply(config);
+        new.update_restriction(Micros(0), config);
         new
     }
 

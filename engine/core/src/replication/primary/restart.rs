@@ -11,7 +11,6 @@
 //! A server that has started empty reopens the check for a late offer, as long as no write command has run.
 //! Not here: whom to wait for (`trust`), and the errors that clients get (`restriction`).
 
-use super::failover::abort_failover;
 use super::stall::sentinel_clients;
 use crate::NEVER;
 use crate::client::WritePause;
@@ -159,7 +158,6 @@ pub(in crate::replication) fn reopen_check_if_empty(ctx: &mut ServerCtx<'_>) {
 /// After a restart, ends the wait for replicas when it is over, and recovers from them the data that this server has
 /// lost.
 pub(in crate::replication) fn continue_restart_check(server: &mut ServerState) {
-    continue_recovery(server);
     if server.replication.restart_check.is_some() {
         listen_to_log(server);
     }
@@ -268,12 +266,6 @@ fn has_arbiter(server: &ServerState) -> bool {
 
 /// Makes this server a replica of the offering server, until it has copied the lost data.
 fn begin_recovery(server: &mut ServerState, offer: &Offer) {
-    if server.replication.pending_failover.is_some() {
-        let line = "FAILOVER aborted: this server must first recover the data that it has lost";
-        server.host.log(log_event::FAILOVER_ABORTED, line);
-        abort_failover(&mut server.ctx());
-    }
-
     flush_propagation(&mut server.ctx());
     server.replication.return_to_previous_id();
     roles::become_replica_of(
@@ -292,7 +284,14 @@ fn begin_recovery(server: &mut ServerState, offer: &Offer) {
 }
 
 /// Makes this server the primary again once it has copied its lost data back from a replica, or cannot do so.
-fn continue_recovery(server: &mut ServerState) {
+pub(in crate::replication) fn continue_recovery(server: &mut ServerState) {
+    let is_loading = matches!(
+        server.replication.primary_conn(),
+        Some(PrimaryConn::Loading(..))
+    );
+    if is_loading || server.is_loading() {
+        return;
+    }
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return;
     };
@@ -306,6 +305,7 @@ fn continue_recovery(server: &mut ServerState) {
     if is_online && is_from_replica && !has_id {
         // Give up copying the data back: the other server has become a primary meanwhile, so stay its replica.
         primary.recovery = None;
+        hold_writes(server);
         server.update_restriction();
         return;
     }

@@ -60,7 +60,7 @@ pub(super) use follower::{
 pub(super) use identity::check_member_login;
 pub(crate) use identity::{has_member_login, is_discovery_channel};
 pub(super) use lineage::check_founder;
-pub(super) use nominee::{Ballot, on_report};
+pub(super) use nominee::{Ballot, continue_copying, on_report};
 pub(super) use requirements::check_changes;
 pub(crate) use requirements::check_requirements;
 pub(super) use sentinel_guard::check_role_change;

@@ -145,7 +145,6 @@ fn waiting_replicas(server: &ServerState) -> Vec<(&Replica, Ballot)> {
 /// confirmed yet. It decides from the reports (ballots) that replicas have sent since its
 /// nomination.
 pub(super) fn campaign(server: &mut ServerState) {
-    continue_copying(server);
     let now = server.now.monotonic;
     let Some(quorum) = server.replication.quorum.as_deref() else {
         return;
@@ -298,7 +297,7 @@ fn begin_copying(server: &mut ServerState, id: ServerId) {
 }
 
 /// Makes this server a nominee again once it has copied the data, or cannot.
-fn continue_copying(server: &mut ServerState) {
+pub(in crate::replication) fn continue_copying(server: &mut ServerState) {
     let now = server.now.monotonic;
     let replication = &server.replication;
     let (Some(quorum), Some(primary)) = (&replication.quorum, replication.primary()) else {

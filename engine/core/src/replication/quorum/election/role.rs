@@ -5,7 +5,7 @@
 
 use super::{Election, timeout};
 use crate::dispatch::flush_propagation;
-use crate::replication::primary::failover::{FailoverPhase, abort_failover, end_promotion};
+use crate::replication::primary::failover::{FailoverPhase, abort_failover};
 use crate::replication::replica::disconnect::reconnect_to_primary;
 use crate::replication::replica::primary_state::PrimaryConn;
 use crate::replication::trust::DataLossPolicy;
@@ -102,12 +102,6 @@ fn follow(server: &mut ServerState, address: &MemberAddress, is_new: bool) -> bo
             reconnect_to_primary(&mut server.ctx());
         }
         return false;
-    }
-
-    match server.replication.failover() {
-        FailoverPhase::None => {}
-        FailoverPhase::WaitingForSync => abort_failover(&mut server.ctx()),
-        FailoverPhase::InProgress => end_promotion(server),
     }
 
     let line = format!("The members have elected {address}: this server is its replica");
