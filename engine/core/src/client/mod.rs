@@ -56,7 +56,8 @@ pub(crate) use limits::{
 pub(crate) use messages::{keep_own_messages, send_message};
 pub(crate) use output::{Outputs, limit_late_reply, limit_shared_values};
 pub(crate) use pause::{
-    HeldSlots, PauseScope, Throttle, WritePause, pause_writes, resume_writes, wake_paused_clients,
+    HeldSlots, PauseScope, Throttle, WritePause, pause_writes, resume_writes, set_write_pause,
+    wake_paused_clients,
 };
 pub(crate) use read::{Origin, Requests};
 pub(crate) use reply::{send_all_replies, start_reply_timeouts};

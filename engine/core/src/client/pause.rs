@@ -110,6 +110,15 @@ pub(crate) fn resume_writes(ctx: &mut ServerCtx<'_>, by: WritePause) {
     ctx.keyspace.keeps_expired = ctx.keeps_expired();
 }
 
+/// Begins or ends the write pause of the operation `by`. Does nothing if the pause is in that state already.
+pub(crate) fn set_write_pause(ctx: &mut ServerCtx<'_>, by: WritePause, is_wanted: bool) {
+    match (ctx.server.clients.has_write_pause(by), is_wanted) {
+        (false, true) => pause_writes(ctx, by),
+        (true, false) => resume_writes(ctx, by),
+        _ => {}
+    }
+}
+
 /// Begins or replaces the pause of CLIENT PAUSE. `None` ends it.
 pub(super) fn set_client_pause(ctx: &mut ServerCtx<'_>, pause: Option<Pause>) {
     ctx.server.clients.pause = pause;

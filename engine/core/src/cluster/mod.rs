@@ -41,7 +41,8 @@ pub(crate) use trim_stats::migration_fields;
 use crate::client::WritePause;
 use crate::ctx::ServerCtx;
 use crate::pubsub::{Publication, Topic, deliver_forwarded};
-use crate::replication::{DataLossPolicy, execute_received, primary_in_cluster, roles};
+use crate::replication::roles::{self, Relation, Target};
+use crate::replication::{DataLossPolicy, primary_in_cluster};
 use crate::server_state::ServerState;
 use crate::shutdown::shut_down_now;
 use crate::{AT_ONCE, NEVER};
@@ -219,24 +220,11 @@ impl Node {
         view: &ClusterView,
     ) {
         let wanted_primary = primary_in_cluster(server);
-        let current = server.replication.primary();
-        let was_online = current.is_some_and(|current| current.was_online());
-
+        // For the cluster, a node that only catches up is a primary.
+        let current = server.replication.lasting_primary();
         let primary_id = view.me().primary;
-        let is_successor = before.is_some_and(|before| follows_former_sibling(before, view));
-
-        // The time of the last contact with the primary carries over to its successor.
-        let contact = match current {
-            Some(current) if is_successor || self.primary == primary_id => {
-                current.last_contact(server.now.monotonic)
-            }
-            _ => None,
-        };
         let is_same_node = self.primary.is_none() || self.primary == primary_id;
-        // For the cluster, a node that only copies data is a primary.
-        let is_copying =
-            server.replication.is_copying_as_nominee() || server.replication.is_copying_lost_data();
-        let current = if is_copying { None } else { current };
+
         // Return if the role does not change.
         let line = match (&wanted_primary, current) {
             (Some((host, port)), Some(current)) if is_same_node && current.is_at(host, *port) => {
@@ -253,33 +241,34 @@ impl Node {
             (None, Some(_)) => "The cluster makes this node a primary".to_owned(),
         };
 
-        execute_received(server);
         server.host.log(log_event::ROLE_CHANGED, &line);
         // The same node at another address.
         let has_moved = self.primary == primary_id;
         self.primary = primary_id;
-        let had_data = has_moved && was_online;
         if !has_moved && primary_id.is_some() {
             server.migrations.leave_imports(server.now.unix_ms());
         }
 
-        match wanted_primary {
-            Some((host, port)) => {
-                let data_loss_policy = if has_moved {
-                    // A primary with a new address may have restarted and lost data.
-                    DataLossPolicy::Nothing
-                } else if stays_in_linearizable_shard(server, before, view) {
-                    // After a failover, the new primary may need the data of this node.
-                    DataLossPolicy::LastWrites
-                } else {
-                    DataLossPolicy::Everything
-                };
-                roles::become_replica_of(&mut server.ctx(), host, port, data_loss_policy);
-            }
-            None => roles::become_primary(&mut server.ctx()),
-        }
-
-        server.replication.inherit_primary(had_data, contact);
+        let Some(address) = wanted_primary else {
+            return roles::change(server, Target::Primary);
+        };
+        let policy = if has_moved {
+            // A primary with a new address may have restarted and lost data.
+            DataLossPolicy::Nothing
+        } else if stays_in_linearizable_shard(server, before, view) {
+            // After a failover, the new primary may need the data of this node.
+            DataLossPolicy::LastWrites
+        } else {
+            DataLossPolicy::Everything
+        };
+        let relation = if has_moved {
+            Relation::Same
+        } else if before.is_some_and(|before| follows_former_sibling(before, view)) {
+            Relation::Successor
+        } else {
+            Relation::Unknown
+        };
+        roles::change(server, Target::Replica(address, policy, relation));
     }
 }
 

@@ -218,13 +218,15 @@ fn send(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
             message: args.get(2),
             is_sharded: topic == Topic::Shard,
         });
-    } else if ctx.server.replication.streams() && ctx.propagation.targets.replicas {
+    } else if ctx.propagation.targets.replicas
+        && let Some(out) = ctx.server.replication.for_replicas_only()
+    {
         let name: &[u8] = match topic {
             Topic::Shard => b"SPUBLISH",
             _ => b"PUBLISH",
         };
         let argv = [name, args.get(1), args.get(2)];
-        write_command(ctx.server.replication.for_replicas_only(), argv);
+        write_command(out, argv);
     }
 
     ctx.reply.count(receivers);

@@ -3,7 +3,7 @@
 use super::Stream;
 use super::primary::replicas::Replicas;
 use super::quorum::{check_changes, check_member_changes};
-use super::replica::primary_state::Primary;
+use super::replica::primary_state::Upstream;
 use super::roles::start_streaming;
 use super::state::{Replication, ResyncCounts};
 use super::stream::backlog::Backlog;
@@ -40,13 +40,18 @@ impl Replication {
     }
 
     /// The primary of this server. `None` if this server is a primary.
-    pub(crate) fn primary(&self) -> Option<&Primary> {
-        self.primary.as_deref()
+    #[inline]
+    pub(crate) fn primary(&self) -> Option<&Upstream> {
+        self.role.upstream()
+    }
+
+    pub(super) fn primary_mut(&mut self) -> Option<&mut Upstream> {
+        self.role.upstream_mut()
     }
 
     /// If the primary was last heard at `began`, lets its silence count from `now`.
     pub(crate) fn restart_primary_silence(&mut self, began: Micros, now: Micros) {
-        if let Some(primary) = &mut self.primary
+        if let Some(primary) = self.primary_mut()
             && primary.last_heard == began
         {
             primary.last_heard = now;
@@ -54,16 +59,8 @@ impl Replication {
     }
 
     /// Whether this primary refuses writes because its process was suspended.
-    pub(crate) const fn is_stalled(&self) -> bool {
-        self.stalled.is_some()
-    }
-
-    /// Keeps what is known of the last primary, when only its address has changed or its successor has taken over.
-    pub(crate) fn inherit_primary(&mut self, was_online: bool, last_contact: Option<Micros>) {
-        if let Some(primary) = &mut self.primary {
-            primary.was_online |= was_online;
-            primary.predecessor_contact = last_contact;
-        }
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.role.leading().is_some_and(|it| it.stall.is_some())
     }
 
     /// Whether this server has a replication link.
@@ -99,31 +96,44 @@ impl Replication {
     }
 
     /// Whether this server has restarted, and does not know yet if others have data that it has lost.
-    pub(crate) const fn may_lack_data(&self) -> bool {
-        self.restart_check.is_some()
+    pub(crate) fn may_lack_data(&self) -> bool {
+        self.restart_check().is_some()
+    }
+
+    #[inline]
+    pub(super) fn restart_check(&self) -> Option<&RestartCheck> {
+        self.role.leading()?.check.as_ref()
+    }
+
+    pub(super) fn restart_check_mut(&mut self) -> Option<&mut RestartCheck> {
+        self.role.leading_mut()?.check.as_mut()
+    }
+
+    /// Whether writes wait, because this restarted primary may get lost data back.
+    #[inline]
+    pub(super) fn awaits_lost_data(&self) -> bool {
+        self.restart_check().is_some_and(|check| check.holds_writes) || self.is_copying_lost_data()
     }
 
     /// Notes that a write command has run.
     #[inline]
     pub(crate) const fn note_write(&mut self) {
-        self.has_run_write = true;
+        if let Some(leading) = self.role.leading_mut() {
+            leading.has_run_write = true;
+        }
     }
 
     /// Notes that this server is not to take back the data that it may have lost, even though it is still empty.
     pub(crate) const fn refuse_late_offers(&mut self) {
-        self.changes_at_empty_start = None;
+        if let Some(leading) = self.role.leading_mut() {
+            leading.changes_at_empty_start = None;
+        }
     }
 
     /// Whether this primary has restarted, and serves no data until its replication log has confirmed them.
     pub(crate) fn awaits_log(&self) -> bool {
-        let check = self.restart_check.as_ref();
+        let check = self.restart_check();
         check.is_some_and(RestartCheck::holds_reads)
-    }
-
-    /// Whether this primary is a replica only until it has copied the data that it has lost in a restart.
-    pub(crate) fn is_copying_lost_data(&self) -> bool {
-        self.primary()
-            .is_some_and(|primary| primary.recovery.is_some())
     }
 
     /// Whether this server, after a restart as a primary, accepts a replica's offer of the data that it has lost.
@@ -141,20 +151,24 @@ impl Replication {
 
     /// Asks the replicas for an acknowledgement (GETACK) at the end of this iteration.
     pub(crate) const fn request_acks(&mut self) {
-        self.wants_acks = true;
+        if let Some(leading) = self.role.leading_mut() {
+            leading.wants_acks = true;
+        }
     }
 
     /// The buffer of the commands that only replicas get, and not the AOF. They follow the changes of this iteration.
-    pub(crate) const fn for_replicas_only(&mut self) -> &mut Vec<u8> {
-        &mut self.replica_only
+    /// `None` unless this server [streams](Self::streams).
+    pub(crate) fn for_replicas_only(&mut self) -> Option<&mut Vec<u8>> {
+        let leading = self.role.leading_mut().filter(|_| self.is_streaming)?;
+        Some(&mut leading.replica_only)
     }
 
     /// Frees the room that large changes have needed in the buffers of the stream, but keeps `needed` bytes in each.
     pub(crate) fn trim_buffers(&mut self, needed: usize) {
-        self.replica_only.shrink_to(needed);
-        if let Some(primary) = &mut self.primary
-            && let Some(stream) = primary.stream_mut()
-        {
+        if let Some(leading) = self.role.leading_mut() {
+            leading.replica_only.shrink_to(needed);
+        }
+        if let Some(stream) = self.primary_mut().and_then(Upstream::stream_mut) {
             stream.trim(needed);
         }
     }
@@ -163,13 +177,19 @@ impl Replication {
     pub(crate) fn buffer_memory(&self, keyspace: &Keyspace) -> u64 {
         // With tiering, most values are on disk already, so spilling could not make room for the received changes.
         let received = keyspace.tier().and_then(|_| self.received());
-        let unsent = self.replica_only.capacity() + self.backlog().memory();
+        let replica_only = self
+            .role
+            .leading()
+            .map_or(0, |it| it.replica_only.capacity());
+        let unsent = replica_only + self.backlog().memory();
         (unsent + received.map_or(0, Stream::memory)) as u64
     }
 
     /// Whether the buffer of [`Self::for_replicas_only`] has commands that are not in the backlog yet.
-    pub(crate) const fn has_commands_for_replicas(&self) -> bool {
-        !self.replica_only.is_empty()
+    pub(crate) fn has_commands_for_replicas(&self) -> bool {
+        self.role
+            .leading()
+            .is_some_and(|it| !it.replica_only.is_empty())
     }
 
     /// The offset that replicas must reach, while writes are paused for a failover or a shutdown.

@@ -1,7 +1,7 @@
 //! Checks of the invariants that replication must satisfy between two iterations.
 //! Only tests call these functions.
 
-use super::primary::failover::Promotion;
+use super::primary::failover::FailoverPhase;
 use super::primary::replicas::Stage;
 use crate::client::{SessionFlags, WritePause};
 use crate::server_state::ServerState;
@@ -40,12 +40,9 @@ fn check_restriction(server: &ServerState) {
 /// Asserts that a failover resumes writes exactly once. Otherwise they would wait forever, or run on two primaries.
 fn check_write_pause(server: &ServerState) {
     let replication = &server.replication;
-    let is_promoting = replication
-        .primary()
-        .is_some_and(|primary| primary.promotion != Promotion::NotNeeded);
     assert_eq!(
         server.clients.has_write_pause(WritePause::Failover),
-        replication.pending_failover.is_some() || is_promoting,
+        replication.failover() != FailoverPhase::None,
         "whether writes are paused for a failover"
     );
     assert!(

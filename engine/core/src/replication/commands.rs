@@ -4,12 +4,13 @@ use super::info::awaited_primary;
 use super::primary::failover::FailoverPhase;
 use super::primary::replicas::{Replica, SnapshotParts, Stage};
 use super::primary::{failover, restart};
+use super::quorum;
 use super::replica::handshake::COMPLETE;
 use super::replica::lost_data::confirms_writes;
-use super::replica::primary_state::{Primary, PrimaryConn};
+use super::replica::primary_state::{PrimaryConn, Upstream};
+use super::roles::{self, Relation, Target};
 use super::stream::history::ReplicationId;
 use super::trust::{DataLossPolicy, Offer};
-use super::{quorum, roles};
 use crate::client::{SessionFlags, WritePause, pause_writes};
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
 use bytes::Bytes;
@@ -113,7 +114,7 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             let line = format!("MASTER MODE enabled (user request from '{client}')");
             ctx.host.log(log_event::ROLE_CHANGED, &line);
         }
-        roles::become_primary(ctx);
+        roles::change_in_command(ctx, Target::Primary);
         ctx.reply.ok();
         return Ok(());
     }
@@ -136,7 +137,7 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     // A nominee (a primary that awaits its majority) follows a replica only to copy its data. For
     // it, the same address is a real change of role.
     if !ctx.server.replication.is_copying_as_nominee()
-        && let Some(primary) = ctx.server.replication.primary.as_deref_mut()
+        && let Some(primary) = ctx.server.replication.primary_mut()
         && primary.port == port
         && primary.host.as_bytes().eq_ignore_ascii_case(host)
     {
@@ -154,14 +155,19 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     } else {
         DataLossPolicy::Everything
     };
-    roles::become_replica_of(ctx, Text::from(host), port, data_loss_policy);
+    let target = Target::Replica(
+        (Text::from(host), port),
+        data_loss_policy,
+        Relation::Unknown,
+    );
+    roles::change_in_command(ctx, target);
     ctx.reply.ok();
     Ok(())
 }
 
 /// Handles a REPLICAOF that names the current `primary`. Fails if this replica refuses to follow it, and
 /// `keeps_data` until an operator decides.
-fn retry_same_primary(primary: &mut Primary, keeps_data: bool, now: Micros) -> Outcome {
+fn retry_same_primary(primary: &mut Upstream, keeps_data: bool, now: Micros) -> Outcome {
     if keeps_data && let Some(refusal) = &primary.refusal {
         return Err(CmdError::text(format!(
             "ERR The master has lost data: {}. This replica keeps its own. To follow the master in spite of that, \
@@ -198,7 +204,7 @@ fn role(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     }
 
     let offset = ctx.server.replication.backlog.end();
-    if let Some(primary) = &ctx.server.replication.primary {
+    if let Some(primary) = ctx.server.replication.primary() {
         let has_data = matches!(primary.conn, PrimaryConn::Online(..));
         ctx.reply.array(5);
         ctx.reply.bulk(b"slave");
@@ -338,12 +344,13 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
     // This server's AOF may be an old backup. A replication log can tell, because it compares exact positions. Without
     // a log, the position is exact only after a clean shutdown: no replica can be ahead then, not even by an unacknowledged write.
     let replication = &ctx.server.replication;
+    let leading = replication.role.leading();
     let is_exact = replication.history.previous.is_some()
-        && !replication.has_crashed
+        && leading.is_some_and(|leading| !leading.has_crashed)
         && replication.ancestors.can_judge(id)
         && !replication.has_confirming_link()
         && !replication.is_linearizable();
-    if replication.is_complete && !ctx.conn.is_link() && !is_exact {
+    if leading.is_some_and(|leading| leading.is_complete) && !ctx.conn.is_link() && !is_exact {
         ctx.reply.simple(&COMPLETE[1..]);
         return Ok(());
     }
@@ -369,7 +376,7 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
 
     restart::end_recovery_after_write(ctx);
     restart::reopen_check_if_empty(ctx);
-    let check = ctx.server.replication.restart_check.as_mut();
+    let check = ctx.server.replication.restart_check_mut();
     let Some((check, address)) = check.zip(address.as_ref()) else {
         return refuse("ERR This server takes no data back, or has already served clients");
     };
@@ -461,14 +468,10 @@ fn accept_failover(ctx: &mut ServerCtx<'_>, id: Option<ReplicationId>) -> Outcom
 
     let line = format!("MASTER MODE enabled (failover request from '{client}')");
     ctx.host.log(log_event::ROLE_CHANGED, &line);
-    roles::become_primary(ctx);
+    roles::change_in_command(ctx, Target::Primary);
     ctx.server
         .replication
         .claim_election(ctx.now.monotonic, ctx.config);
-    debug_assert!(
-        !ctx.server.replication.is_replica(),
-        "two servers would replicate from each other"
-    );
     Ok(())
 }
 
@@ -512,7 +515,7 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
 
     let peer = ctx.session().socket_info().peer.clone();
     // A replica without a working connection to its own primary refuses to sync others.
-    if let Some(primary) = ctx.server.replication.primary.as_deref()
+    if let Some(primary) = ctx.server.replication.primary()
         && !primary.is_online()
     {
         // Behind a load balancer or a port mapping, the primary calls from another address than this replica knows.

@@ -1,7 +1,7 @@
 //! The `replication` section of INFO. Tools and Sentinel depend on its field names.
 
 use super::primary::restart::primary_after_loading;
-use super::replica::primary_state::{Primary, PrimaryConn};
+use super::replica::primary_state::{PrimaryConn, Upstream};
 use super::replica::received_stream::Stream;
 use super::roles::replica_address;
 use super::state::Replication;
@@ -27,7 +27,7 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     let replication = &view.ctx.server.replication;
     let config = &view.ctx.config.replication;
 
-    match &replication.primary {
+    match replication.primary() {
         Some(primary) => {
             out.export_label("role", "slave");
             primary_fields(view, primary, out);
@@ -159,7 +159,7 @@ fn replicas(view: &View<'_, '_>, out: &mut InfoFields) {
 
 /// On a replica, writes the state of the link to its primary. Its metrics have the primary's
 /// address as labels.
-fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) {
+fn primary_fields(view: &View<'_, '_>, primary: &Upstream, out: &mut InfoFields) {
     let config = &view.ctx.config.replication;
     let now = view.ctx.now.monotonic;
     let offset = view.ctx.server.replication.backlog.end();
@@ -238,7 +238,7 @@ fn awaited_primary_fields(view: &View<'_, '_>, host: &Text, port: u16, out: &mut
 }
 
 /// Writes the progress of a full resync. The sizes are 0 unless a snapshot is being received.
-fn sync_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) {
+fn sync_fields(view: &View<'_, '_>, primary: &Upstream, out: &mut InfoFields) {
     let (total, read) = match &primary.conn {
         PrimaryConn::Receiving(_, receiving) => {
             let receiver = &receiving.receiver;

@@ -2,7 +2,8 @@
 //!
 //! Shape: the folders are the roles. `primary` sends every replica the changes after its offset, and a snapshot first if it needs
 //! one. `replica` receives and executes them. `stream` has what both share, `trust` decides whose data count, and `quorum` makes
-//! a shard linearizable. `seeding` has both ends of a seed. The files here serve all roles: `state` has what commands show and change.
+//! a shard linearizable. `seeding` has both ends of a seed. The files here serve all roles: `state` has what commands show and change,
+//! and `roles` changes the role.
 //!
 //! Invariants (decisions 0010 and 0017):
 //! - Changes are passed on to replicas before the client gets its reply, in the same order as to the AOF.
@@ -42,7 +43,7 @@ pub(crate) use quorum::{is_busy_notice, on_busy_notice, throttle_writers};
 pub(crate) use replica::apply::{execute_received, has_arg};
 pub(crate) use replica::disconnect::reconnect_to_primary;
 pub use replica::handshake::{Handshake, HandshakeEvent, ReplicaInfo};
-pub(crate) use replica::primary_state::{Primary, PrimaryConn};
+pub(crate) use replica::primary_state::{PrimaryConn, Upstream};
 pub(crate) use replica::received_stream::Stream;
 pub use replica::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 pub(crate) use restriction::no_quorum_error;
@@ -63,6 +64,7 @@ use crate::persistence::{FinishedSave, Loaded, Loader, record_expired};
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_seam::machine::ConnectTicket;
+use primary::catch_up::continue_catching_up;
 use primary::disk_backlog::{DiskBacklog, limit_kept_files};
 use primary::failover::{continue_failover, next_failover_step, note_final_offset};
 use primary::missing_modules::warn_of_missing_modules;
@@ -74,7 +76,8 @@ use replica::connection::{Follower, next_contact};
 use replica::receive_snapshot::fail_loading_from_primary;
 use stream::aof_stream::describe_before_trimming;
 
-/// The work of replication that continues over several iterations.
+/// The work of replication that continues over several iterations. Commands reach only [`Replication`], so this part can
+/// borrow the whole server.
 #[derive(Debug, Default)]
 pub(crate) struct Replicator {
     follower: Follower,
@@ -169,16 +172,15 @@ impl Replicator {
     /// of this iteration are in the stream.
     #[inline]
     pub(crate) fn maintain_role(&mut self, server: &mut ServerState, links: &mut Links) {
-        quorum::continue_copying(server);
-        primary::restart::continue_recovery(server);
+        continue_catching_up(server);
         quorum::tick(server);
         self.sender.request_acks(server);
-        if server.replication.primary.is_some() {
+        if server.replication.is_replica() {
             self.follower.continue_following(server, links);
         }
         continue_after_stall(server, &mut self.sender);
         continue_restart_check(server);
-        if server.replication.pending_failover.is_some() || server.shutdown.pending().is_some() {
+        if server.replication.pending_failover().is_some() || server.shutdown.pending().is_some() {
             note_final_offset(&server.clients, &mut server.replication);
             continue_failover(server);
         }
@@ -244,7 +246,7 @@ impl Replicator {
             .min(quorum::next_dismissal(server))
             .min(quorum::due(server))
             .min(next_election_step(server));
-        if server.replication.primary.is_some() || !server.replication.replicas.is_empty() {
+        if server.replication.is_replica() || !server.replication.replicas.is_empty() {
             due.min(self.next_second)
                 .min(next_contact(&server.replication))
         } else {

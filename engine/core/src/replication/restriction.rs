@@ -1,6 +1,6 @@
 //! Which commands a server refuses because of its role and its replicas, and with which error.
 
-use super::primary::failover::Promotion;
+use super::roles::Purpose;
 use super::state::Replication;
 use super::trust::{ReplicationRestriction, ServeRules, Standing};
 use dovetail_base::Micros;
@@ -41,7 +41,7 @@ impl Replication {
     #[inline]
     pub(crate) fn may_restrict(&self, writes: impl FnOnce() -> bool) -> bool {
         match self.restriction {
-            ReplicationRestriction::None if self.primary.is_none() => false,
+            ReplicationRestriction::None if !self.is_replica() => false,
             ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica => true,
             _ => self.needs_majority || writes(),
         }
@@ -76,11 +76,9 @@ impl Replication {
     /// The address to which this replica can send clients. `None` if it follows a log, which has no port, or a server that may
     /// not be the primary: during FAILOVER, and while it only copies data back.
     pub(crate) fn primary_for_clients(&self) -> Option<(&Text, u16)> {
-        let primary = self.primary.as_deref()?;
-        let is_settled = primary.promotion == Promotion::NotNeeded
-            && primary.recovery.is_none()
-            && !self.is_copying_as_nominee();
-        (is_settled && primary.port() != 0).then(|| (primary.host(), primary.port()))
+        let primary = self.primary()?;
+        (primary.purpose == Purpose::Follow && primary.port() != 0)
+            .then(|| (primary.host(), primary.port()))
     }
 
     /// Updates which commands are refused.
@@ -98,14 +96,14 @@ impl Replication {
     }
 
     fn standing(&self, now: Micros, config: &Config) -> Standing {
-        let check = self.restart_check.as_ref();
+        let check = self.restart_check();
 
         // The first matching arm wins. `Some` is a replica, and `None` a primary.
-        match &self.primary {
+        match self.primary() {
             Some(_) if self.is_copying_as_nominee() => Standing::Unconfirmed,
             Some(_) if self.has_diverged_keys() => Standing::Unconfirmed,
-            Some(primary) if primary.recovery.is_some() => Standing::LostData,
-            Some(primary) if primary.promotion != Promotion::NotNeeded && !self.needs_majority => {
+            Some(_) if self.is_copying_lost_data() => Standing::LostData,
+            Some(primary) if primary.promotion().is_some() && !self.needs_majority => {
                 Standing::HandingOver
             }
             Some(primary) if primary.is_online() => Standing::Following,
@@ -113,7 +111,7 @@ impl Replication {
             None if self.needs_majority && !self.is_confirmed_primary() => Standing::Unconfirmed,
             None if self.gives_way() => Standing::LostData,
             None if check.is_some_and(|check| check.refuses_requests(now)) => Standing::AwaitingLog,
-            None if self.stalled.is_some() => Standing::Stalled,
+            None if self.is_stalled() => Standing::Stalled,
             None if self.lacks_replicas(now, config) => Standing::LackingReplicas,
             None => Standing::Leading,
         }

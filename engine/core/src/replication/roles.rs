@@ -1,174 +1,283 @@
-//! Changes of the server's role: becoming a primary, and becoming a replica.
+//! The role of this server, and the one function that changes it.
 //!
-//! Before a command changes the role, the dispatcher executes the changes that a replica has received.
+//! Shape: a caller names a [`Target`], and [`change`] does everything else. The state of a role is dropped with it. Epochs,
+//! votes, lease promises, replication IDs and the backlog belong to `Replication`, and so survive every change.
+//! Invariant: no other module can assign the role.
 
+use super::primary::catch_up::Goal;
 use super::primary::failover::{FailoverPhase, Promotion};
+use super::primary::leading::Leading;
 use super::primary::replicas::Replica;
+use super::primary::restart::{begin_check_against_log, on_recovery_failed};
 use super::quorum::write_last_marker;
+use super::replica::apply::execute_received;
 use super::replica::disconnect::close_primary_conn;
 use super::replica::origin::forget_origin;
-use super::replica::primary_state::Primary;
+use super::replica::primary_state::Upstream;
 use super::stream::aof_stream::describe_heartbeats;
 use super::stream::history::ReplicationId;
-use super::trust::{DataLossPolicy, LogWait, RestartCheck};
+use super::trust::DataLossPolicy;
 use crate::blocking::UnblockReason;
-use crate::client::{Clients, Conn, SessionFlags, WritePause, pause_writes, resume_writes};
+use crate::client::{Clients, Conn, SessionFlags, WritePause, set_write_pause};
 use crate::ctx::ServerCtx;
 use crate::dispatch::{AfterDemotion, after_demotion, flush_propagation, update_recording};
 use crate::expire::update_expiry;
 use crate::persistence::restart_aof_if_mixed;
+use crate::server_state::ServerState;
 use dovetail_base::ids::PRIMARY;
 use dovetail_command::ctx::BlockedOn;
 use dovetail_config::{ReplicaOf, Text};
+use dovetail_seam::log_event;
 use dovetail_seam::poller::Endpoint;
 use dovetail_seam::replication::LINK_HOST;
 
-/// Makes this server a primary. Its replication history continues at the current offset, so other replicas need only
-/// a partial resync, unless it has changed data on its own.
-pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
-    ctx.server.replication.restart_check = None;
-    ctx.server.replication.refuse_late_offers();
-    ctx.config.replication.replicaof = ReplicaOf(None);
-    ctx.server.replication.must_compare = false;
-    // The changes that this server has executed as a replica are in its backlog already, so only
-    // the AOF may get them.
+#[derive(Debug)]
+enum Role {
+    Primary(Leading),
+    Replica(Box<Upstream>),
+}
+
+/// The role of this server. Other modules can change the state within the role, but not the role.
+#[derive(Debug)]
+pub(super) struct CurrentRole(Role);
+
+impl CurrentRole {
+    /// A server is a primary until it has loaded its files.
+    pub(super) fn at_start() -> Self {
+        Self(Role::Primary(Leading::default()))
+    }
+
+    #[inline]
+    pub(super) const fn leading(&self) -> Option<&Leading> {
+        match &self.0 {
+            Role::Primary(leading) => Some(leading),
+            Role::Replica(_) => None,
+        }
+    }
+
+    #[inline]
+    pub(super) const fn leading_mut(&mut self) -> Option<&mut Leading> {
+        match &mut self.0 {
+            Role::Primary(leading) => Some(leading),
+            Role::Replica(_) => None,
+        }
+    }
+
+    #[inline]
+    pub(super) fn upstream(&self) -> Option<&Upstream> {
+        match &self.0 {
+            Role::Primary(_) => None,
+            Role::Replica(upstream) => Some(upstream),
+        }
+    }
+
+    #[inline]
+    pub(super) fn upstream_mut(&mut self) -> Option<&mut Upstream> {
+        match &mut self.0 {
+            Role::Primary(_) => None,
+            Role::Replica(upstream) => Some(upstream),
+        }
+    }
+}
+
+/// Why a server is a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Follow,
+    /// It ends a FAILOVER, and asks its new primary to promote itself.
+    HandOver(Promotion),
+    /// It copies data that it lacks, and then becomes the primary again.
+    CatchUp(Goal),
+}
+
+/// What a replica's new primary has to do with its last one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Relation {
+    /// Nothing is known beyond their addresses.
+    Unknown,
+    /// It is the same server, perhaps at a new address.
+    Same,
+    /// It has taken over from the last one.
+    Successor,
+}
+
+/// The role that a server is to take.
+#[derive(Debug)]
+pub(crate) enum Target {
+    /// A primary. Its replication history continues, so its replicas need only a partial resync.
+    Primary,
+    /// The same, for a server that has failed to catch up.
+    PrimaryWithoutCatchingUp,
+    /// A replica of this address. The policy says how much of its data a full resync may discard without precautions.
+    Replica((Text, u16), DataLossPolicy, Relation),
+    /// A replica of the target of its FAILOVER.
+    HandOver((Text, u16)),
+    /// A replica of a server that is ahead, until it has reached the goal.
+    CatchUp((Text, u16), Goal),
+}
+
+/// Gives this server another role, after it has executed the changes that it has received.
+pub(crate) fn change(server: &mut ServerState, target: Target) {
+    execute_received(server);
+    change_in_command(&mut server.ctx(), target);
+}
+
+/// The rest of [`change`]. A command cannot execute received changes, so it waits for them in the dispatcher
+/// (`Traits::LEAVES_PRIMARY`).
+pub(crate) fn change_in_command(ctx: &mut ServerCtx<'_>, target: Target) {
+    // Pending changes belong to the old role. Those of a primary go into its stream, up to the marker of a linearizable
+    // shard. Those of a replica are in its backlog already, so only the AOF may get them.
+    let stays_primary = matches!(target, Target::Primary | Target::PrimaryWithoutCatchingUp);
+    if !stays_primary {
+        write_last_marker(ctx);
+    }
     flush_propagation(ctx);
-    // The AOF must have all of the old stream before it names a new replication ID.
-    describe_heartbeats(ctx);
     ctx.server.replication.look_for_own_changes(ctx.keyspace);
-    ctx.server.replication.abandon_repair(ctx.rng);
-    let Some(primary) = ctx.server.replication.primary.take() else {
-        end_pauses(ctx);
-        ctx.server
-            .replication
-            .update_restriction(ctx.now.monotonic, ctx.config);
+
+    let (address, purpose, policy, relation) = match target {
+        Target::Primary => return become_primary(ctx, false),
+        Target::PrimaryWithoutCatchingUp => return become_primary(ctx, true),
+        Target::Replica(address, policy, relation) => (address, Purpose::Follow, policy, relation),
+        Target::HandOver(address) => {
+            let purpose = Purpose::HandOver(Promotion::Pending);
+            (
+                address,
+                purpose,
+                DataLossPolicy::Everything,
+                Relation::Unknown,
+            )
+        }
+        Target::CatchUp(address, goal) => (
+            address,
+            Purpose::CatchUp(goal),
+            goal.data_loss_policy(),
+            Relation::Unknown,
+        ),
+    };
+    let upstream = Upstream::new(address, purpose, policy, ctx.now.monotonic);
+    become_replica(ctx, upstream, relation);
+}
+
+/// Makes a replica that hands over or catches up an ordinary one, because its upstream has become the primary.
+pub(super) fn keep_following(ctx: &mut ServerCtx<'_>) {
+    let Some(upstream) = ctx.server.replication.primary_mut() else {
         return;
     };
+    let old_purpose = std::mem::replace(&mut upstream.purpose, Purpose::Follow);
+    update_admission(ctx);
+    if matches!(old_purpose, Purpose::HandOver(_)) {
+        redirect_blocked_clients(ctx);
+    }
+}
 
-    if primary.host.as_bytes() == LINK_HOST.as_bytes() && primary.recovery.is_none() {
-        // This server followed a shared log instead of a primary, and not just to get lost data back.
-        begin_check_against_log(ctx);
+fn become_primary(ctx: &mut ServerCtx<'_>, has_failed_to_catch_up: bool) {
+    // The AOF must have all of the old stream before it names a new replication ID.
+    describe_heartbeats(ctx);
+    let replication = &mut *ctx.server.replication;
+    if let Some(leading) = replication.role.leading_mut() {
+        // Whoever has chosen this server has also chosen its data.
+        leading.end_restart_check();
+        leading.must_compare = false;
+        return update_admission(ctx);
     }
 
-    debug_assert!(
-        ctx.server.replication.pending_failover.is_none(),
-        "only a primary hands over its role"
-    );
-    let id = ReplicationId::draw(ctx.rng);
+    replication.abandon_repair(ctx.rng);
+    let leading = Leading::new(ctx.now.monotonic);
+    let Role::Replica(upstream) =
+        std::mem::replace(&mut replication.role.0, Role::Primary(leading))
+    else {
+        unreachable!("a primary has returned above");
+    };
+    replication.enter_quorum_stage(ctx.now.monotonic);
+
+    let is_recovery = matches!(upstream.purpose, Purpose::CatchUp(Goal::LostData(_)));
     // A primary that has only copied lost data back was not chosen by anyone, and a nominee is not confirmed yet.
-    let is_chosen = primary.recovery.is_none() && !ctx.server.replication.is_linearizable();
+    let is_chosen = !is_recovery && !replication.is_linearizable();
     // A replica whose data do not come from a primary may be the primary itself, restarted from an old snapshot.
-    let has_followed = ctx.server.replication.followed_id == Some(ctx.server.replication.id());
-    let is_promotion = is_chosen && has_followed;
-    ctx.server.replication.change_id(id, is_promotion);
-    if is_chosen {
-        forget_origin(ctx);
-    }
-    ctx.server.replication.adopt_own_changes();
-    ctx.server.replication.is_streaming = true;
+    let has_followed = replication.followed_id == Some(replication.id());
+    replication.change_id(ReplicationId::draw(ctx.rng), is_chosen && has_followed);
+    replication.adopt_own_changes();
+    replication.is_streaming = true;
     // A replica that resumes at this offset may have a different database selected, so the next record needs a
     // SELECT.
     ctx.propagation.force_select();
-    ctx.server.replication.no_replicas_since = Some(ctx.now.monotonic);
-    finish_role_change(ctx, Some(primary));
-}
-
-/// Compares the dataset of a promoted server with the replication log, which may hold changes that
-/// it has not read. This is the same check as after a restart. Writes wait until it is over.
-fn begin_check_against_log(ctx: &mut ServerCtx<'_>) {
-    let changes = ctx.keyspace.change_count();
-    let log = if ctx.server.replication.has_confirming_link() {
-        LogWait::AfterPromotion
-    } else {
-        LogWait::Over
-    };
-    let holds_writes = true;
-    let check = RestartCheck::new(ctx.now.monotonic, changes, holds_writes, log);
-    ctx.server.replication.restart_check = Some(check);
-    ctx.server.replication.must_compare = true;
-
-    // The next request of the same pipeline may be a write.
-    pause_writes(ctx, WritePause::RestartCheck);
-}
-
-/// Makes this server a replica of `host`, with a partial resync if possible. `data_loss_policy` says how much of this
-/// server's own data a full resync may discard without precautions.
-pub(crate) fn become_replica_of(
-    ctx: &mut ServerCtx<'_>,
-    host: Text,
-    port: u16,
-    data_loss_policy: DataLossPolicy,
-) {
-    follow(ctx, host, port, data_loss_policy, Promotion::NotNeeded);
-}
-
-/// Makes this server a replica of the target of its FAILOVER, which it will ask to become the primary.
-pub(super) fn hand_over_to(ctx: &mut ServerCtx<'_>, host: Text, port: u16) {
-    follow(
-        ctx,
-        host,
-        port,
-        DataLossPolicy::Everything,
-        Promotion::Pending,
-    );
-}
-
-/// Makes this server a replica of `host:port`. The connection is opened later.
-fn follow(
-    ctx: &mut ServerCtx<'_>,
-    host: Text,
-    port: u16,
-    data_loss_policy: DataLossPolicy,
-    promotion: Promotion,
-) {
-    // Put all pending changes into the stream while this server is still the primary, including the
-    // position marker of a linearizable shard.
-    write_last_marker(ctx);
-    flush_propagation(ctx);
-    // A nominee (a primary that no majority has confirmed) has made no changes. With its previous
-    // replication ID, it can continue the stream of the new primary.
-    if ctx.server.replication.is_nominee() {
-        ctx.server.replication.return_to_previous_id();
+    if is_chosen {
+        forget_origin(ctx);
     }
 
-    ctx.server.replication.look_for_own_changes(ctx.keyspace);
-    ctx.server.replication.note_replicated_changes(ctx.keyspace);
+    if has_failed_to_catch_up && is_recovery {
+        on_recovery_failed(ctx);
+    } else if has_failed_to_catch_up {
+        ctx.server.replication.postpone_copying(ctx.now.monotonic);
+    } else if upstream.is_log() && !is_recovery {
+        begin_check_against_log(ctx);
+    }
+    adapt_server(ctx, Role::Replica(upstream));
+}
 
-    let mut primary = Primary::new(host.clone(), port, ctx.now.monotonic);
-    primary.data_loss_policy = data_loss_policy;
-    primary.promotion = promotion;
-    match ctx.server.replication.primary.as_deref() {
-        Some(previous) => {
-            // If the server returns to the same primary, it still has the data that it received from it.
-            primary.was_online = previous.was_online && previous.is_at(&host, port);
-            primary.run_id.clone_from(&previous.run_id);
+/// The connection to the primary is opened later.
+fn become_replica(ctx: &mut ServerCtx<'_>, mut upstream: Upstream, relation: Relation) {
+    let (replication, now) = (&mut *ctx.server.replication, ctx.now.monotonic);
+    // A nominee, or a primary that has lost data, has made no changes. With its previous replication ID, it can continue
+    // the stream of its new primary.
+    if replication.is_nominee() || matches!(upstream.purpose, Purpose::CatchUp(Goal::LostData(_))) {
+        replication.return_to_previous_id();
+    }
+    replication.note_replicated_changes(ctx.keyspace);
+
+    match &mut replication.role.0 {
+        Role::Replica(previous) => upstream.inherit(previous, relation, now),
+        Role::Primary(leading) => {
+            if leading.failover.is_some() && !matches!(upstream.purpose, Purpose::HandOver(_)) {
+                let line = "FAILOVER aborted: this server is no longer the master";
+                ctx.host.log(log_event::FAILOVER_ABORTED, line);
+            }
+            let last_change = replication.last_change.unwrap_or(replication.backlog.end());
+            replication.last_change = replication.is_streaming.then_some(last_change);
         }
-        None if ctx.server.replication.is_streaming => {
-            let end = ctx.server.replication.backlog.end();
-            ctx.server.replication.last_change.get_or_insert(end);
-        }
-        None => ctx.server.replication.last_change = None,
     }
 
+    let old_role = std::mem::replace(&mut replication.role.0, Role::Replica(Box::new(upstream)));
+    replication.enter_quorum_stage(now);
     if ctx.propagation.has_open_records() {
         // The changes of the unfinished transaction or script are in the dataset, but not in the replication stream.
         forget_history(ctx);
     }
+    adapt_server(ctx, old_role);
+}
 
-    if ctx.server.replication.pending_failover.take().is_some() {
-        let line = "FAILOVER aborted: this server is no longer the master";
-        ctx.host
-            .log(dovetail_seam::log_event::FAILOVER_ABORTED, line);
+/// Adapts the rest of the server to the new role.
+fn adapt_server(ctx: &mut ServerCtx<'_>, old_role: Role) {
+    let upstream = ctx.server.replication.primary();
+    let is_replica = upstream.is_some();
+    ctx.config.replication.replicaof = ReplicaOf(upstream.map(|it| (it.host.clone(), it.port)));
+    ctx.host.set_replica(is_replica);
+
+    update_recording(ctx);
+    // Records of an open transaction are not in the stream yet.
+    ctx.server.replication.align(ctx.propagation.start_offset());
+    update_admission(ctx);
+    update_expiry(ctx);
+
+    if let Role::Replica(old_upstream) = old_role {
+        ctx.server.persistence.cancel_set_aside(ctx.config);
+        close_primary_conn(ctx, old_upstream.conn);
+        if !is_replica {
+            restart_aof_if_mixed(ctx);
+        }
     }
-    ctx.server.replication.stalled = None;
-    ctx.server.replication.replica_only.clear();
-    ctx.config.replication.replicaof = ReplicaOf(Some((host, port)));
-    ctx.server.replication.restart_check = None;
-    ctx.server.replication.refuse_late_offers();
-    ctx.server.replication.is_complete = false;
-    ctx.server.replication.must_compare = false;
-    let old_primary = ctx.server.replication.primary.replace(Box::new(primary));
-    finish_role_change(ctx, old_primary);
+    update_connections(ctx);
+}
+
+/// Updates which commands are refused, and whether writes wait.
+fn update_admission(ctx: &mut ServerCtx<'_>) {
+    let replication = &mut *ctx.server.replication;
+    replication.update_restriction(ctx.now.monotonic, ctx.config);
+
+    let is_failing_over = replication.failover() != FailoverPhase::None;
+    let awaits_lost_data = replication.awaits_lost_data();
+    set_write_pause(ctx, WritePause::Failover, is_failing_over);
+    set_write_pause(ctx, WritePause::RestartCheck, awaits_lost_data);
 }
 
 /// Switches to a new replication ID, which forces a full resync. Needed when this server has changes that are not in
@@ -188,68 +297,15 @@ pub(crate) fn start_streaming(ctx: &mut ServerCtx<'_>) {
     flush_propagation(ctx);
     ctx.server.replication.is_streaming = true;
     ctx.server.replication.last_change = Some(ctx.server.replication.backlog.end());
-    ctx.server.replication.no_replicas_since = None;
+    if let Some(leading) = ctx.server.replication.role.leading_mut() {
+        leading.no_replicas_since = None;
+    }
     update_recording(ctx);
     debug_assert!(
         ctx.propagation.complete_units().is_empty(),
         "replicas would get changes that the stream does not have yet"
     );
     ctx.server.replication.align(ctx.propagation.start_offset());
-}
-
-/// Adapts recording, expiry, refused commands and connections to the new role. `old_primary` is the
-/// primary that this server has followed until now, if any.
-fn finish_role_change(ctx: &mut ServerCtx<'_>, old_primary: Option<Box<Primary>>) {
-    debug_assert_eq!(
-        ctx.server.replication.is_replica(),
-        ctx.config.replication.replicaof.0.is_some(),
-        "CONFIG REWRITE would save another role"
-    );
-
-    let is_replica = ctx.server.replication.is_replica();
-    ctx.host.set_replica(is_replica);
-    if let Some(quorum) = &mut ctx.server.replication.quorum {
-        quorum.on_role_change(is_replica, ctx.now.monotonic);
-    }
-
-    ctx.server.replication.wants_acks = false;
-    end_pauses(ctx);
-    update_recording(ctx);
-    // Records of an open transaction are not in the stream yet.
-    ctx.server.replication.align(ctx.propagation.start_offset());
-    ctx.server
-        .replication
-        .update_restriction(ctx.now.monotonic, ctx.config);
-    update_expiry(ctx);
-
-    if let Some(old_primary) = old_primary {
-        ctx.server.persistence.cancel_set_aside(ctx.config);
-        close_primary_conn(ctx, old_primary.conn);
-        if !is_replica {
-            restart_aof_if_mixed(ctx);
-        }
-    }
-    update_connections(ctx);
-}
-
-/// Ends the write pauses of the former role.
-fn end_pauses(ctx: &mut ServerCtx<'_>) {
-    let replication = &ctx.server.replication;
-    let pauses = [
-        (
-            WritePause::Failover,
-            replication.failover() != FailoverPhase::None,
-        ),
-        (
-            WritePause::RestartCheck,
-            replication.restart_check.is_some(),
-        ),
-    ];
-    for (pause, is_wanted) in pauses {
-        if !is_wanted && ctx.server.clients.has_write_pause(pause) {
-            resume_writes(ctx, pause);
-        }
-    }
 }
 
 /// Closes the connections and ends the blocked commands that cannot continue in the new role.
@@ -311,7 +367,7 @@ fn unblock_clients(ctx: &mut ServerCtx<'_>) {
 }
 
 /// Sends the clients that have stayed blocked during a FAILOVER to the new primary.
-pub(super) fn redirect_blocked_clients(ctx: &mut ServerCtx<'_>) {
+fn redirect_blocked_clients(ctx: &mut ServerCtx<'_>) {
     for conn in ctx.server.blocked.waiting_for(&|_| true) {
         if after_demotion(ctx, conn) != AfterDemotion::IsRedirected {
             continue;

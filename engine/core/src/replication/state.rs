@@ -2,28 +2,27 @@
 //!
 //! Shape: [`History`] identifies the stream, and [`Backlog`] holds its last part. A primary appends its own
 //! changes to the backlog. A replica appends the bytes from its primary unchanged, so that its own replicas
-//! follow the same stream. Each replica is a row of [`Replicas`]; [`Primary`] is the state of a replica's
-//! connection to its primary.
+//! follow the same stream. Each replica is a row of [`Replicas`].
 //! Invariants: 1. the backlog keeps everything that a connected replica has not received, in memory or on disk; 2. two servers
 //! with the same replication ID and offset have executed the same changes.
 //! Not here: encoding changes (`dovetail_command::propagation`), snapshots (`persistence::write_dataset`), sending and receiving
 //! (`primary`, `replica`).
 
 use super::primary::disk_backlog::AofHold;
-use super::primary::failover::{FailoverPhase, PendingFailover, Promotion};
+use super::primary::failover::FailoverPhase;
 use super::primary::overruns::Overruns;
 use super::primary::replicas::{Replica, Replicas, Stage};
-use super::quorum::repair::Repair;
 use super::quorum::{Election, Overheard, Quorum};
 use super::replica::origin::Origin;
 use super::replica::own_changes::OwnChanges;
-use super::replica::primary_state::{Primary, PrimaryConn};
+use super::replica::primary_state::PrimaryConn;
 use super::replica::received_stream::Stream;
+use super::roles::CurrentRole;
 use super::stream::aof_stream::StreamWriter;
 use super::stream::backlog::Backlog;
 use super::stream::backlog_sizer::{BacklogSizer, bytes_for_log};
 use super::stream::history::{Ancestors, History, ReplicationId};
-use super::trust::{ReplicationRestriction, RestartCheck};
+use super::trust::ReplicationRestriction;
 use dovetail_seam::parameters::ParameterValues;
 
 use dovetail_base::{ConnId, DbIndex, Micros};
@@ -50,17 +49,6 @@ pub(crate) struct StreamPosition {
     pub(crate) ancestors: Ancestors,
     /// Whether the stored data also have changes that a replica has made on its own.
     pub(crate) has_own_changes: bool,
-}
-
-/// A period in which the process did not run, as in a paused virtual machine. A failover may have happened
-/// meanwhile.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stall {
-    /// When the process resumed.
-    pub(super) since: Micros,
-    /// The offset that replicas must acknowledge to confirm that this is still their primary. `None` until the end
-    /// of the iteration that noticed the stall.
-    pub(super) offset: Option<u64>,
 }
 
 /// Counts of resyncs, for INFO.
@@ -95,9 +83,10 @@ impl ResyncCounts {
     }
 }
 
-/// The replication state of this server.
+/// The replication state of this server. What only one role needs is in `role`.
 #[derive(Debug)]
 pub(crate) struct Replication {
+    pub(super) role: CurrentRole,
     /// The replication ID of the stream.
     pub(super) history: History,
     /// The earlier replication IDs of the dataset.
@@ -109,8 +98,6 @@ pub(crate) struct Replication {
     /// Whether changes are written to the backlog. This begins when a replica connects, or replies must
     /// wait for replicas.
     pub(super) is_streaming: bool,
-    /// Since when there have been no replicas.
-    pub(super) no_replicas_since: Option<Micros>,
     /// The connected replicas.
     pub(super) replicas: Replicas,
     /// The selected database at the end of the stream.
@@ -121,10 +108,6 @@ pub(crate) struct Replication {
     /// The last replication ID under which the data have followed a primary. The AOF keeps it.
     pub(super) followed_id: Option<ReplicationId>,
     pub(super) origin: Origin,
-    /// The primary of this server. `None` if this server is a primary.
-    pub(super) primary: Option<Box<Primary>>,
-    /// A FAILOVER that waits for its target.
-    pub(super) pending_failover: Option<PendingFailover>,
     /// The end offset of the replication stream, fixed while writes are paused for a failover or shutdown. Replicas
     /// must reach it.
     pub(super) final_offset: Option<u64>,
@@ -136,35 +119,11 @@ pub(crate) struct Replication {
     pub(super) election: Option<Box<Election>>,
     /// What this member has heard of the others before its election began.
     pub(super) overheard: Overheard,
-    /// Set after the process was suspended, until a replica or Sentinel confirms that this is still the
-    /// primary.
-    pub(super) stalled: Option<Stall>,
-    /// Set after a restart, until it is known whether other servers have data that this one has lost.
-    pub(super) restart_check: Option<RestartCheck>,
-    /// Whether this primary is known to have lost no acknowledged write in its restart, and so needs no data from
-    /// its replicas.
-    pub(super) is_complete: bool,
-    /// Whether the position of the loaded data comes from the annotations of an AOF that was not closed.
-    pub(super) has_crashed: bool,
-    /// Whether this primary must first compare its dataset with the log shared between the servers, because that log
-    /// may hold changes that it lacks.
-    pub(super) must_compare: bool,
     /// How much of the stream the AOF describes.
     pub(super) aof_stream: StreamWriter,
     pub(super) own_changes: OwnChanges,
-    /// Set while this replica undoes writes that its primary lacks. Its data then match no offset of the stream.
-    pub(super) repair: Option<Box<Repair>>,
     /// The replication ID with which this server or its primary has started, if it had neither data nor a history then.
     pub(super) blank_id: Option<ReplicationId>,
-    /// The dataset's change counter when this primary started empty. While the counter stays there, it has nothing to lose,
-    /// and accepts a late offer of its lost data. `None` once it has acted on an offer, was flushed, or was given a role.
-    pub(super) changes_at_empty_start: Option<u64>,
-    /// Whether a write command has run since the restart, even one that has changed nothing.
-    pub(super) has_run_write: bool,
-    /// Commands for replicas only, not for the append-only file. They follow the changes of this iteration.
-    pub(super) replica_only: Vec<u8>,
-    /// Replicas are asked for an acknowledgement (GETACK) at the end of this iteration.
-    pub(super) wants_acks: bool,
     /// Computes the size of the backlog if it is `auto`.
     pub(super) backlog_sizer: BacklogSizer,
     /// Memory that this server may use, in bytes.
@@ -175,11 +134,10 @@ pub(crate) struct Replication {
     pub(super) overruns: Overruns,
     /// Set while AOF rewrites wait for a full resync.
     pub(super) aof_hold: Option<AofHold>,
-    /// The earliest time for the next line in the server's log about a change that this replica has skipped.
-    pub(super) next_skip_log: Micros,
     /// The replication link, such as a log shared between the servers.
     pub(super) link: Option<OpenLink>,
-    /// While slots migrate to other nodes: the changes that `cluster::slot_migration` has not read yet.
+    /// While slots migrate to other nodes: the changes that `cluster::slot_migration` has not read yet, also those that
+    /// a nominee copies.
     pub(super) slot_changes: Option<Vec<u8>>,
     ack_policies: &'static [AckPolicyEntry],
     pub(super) ack_policy: Box<dyn AckPolicy>,
@@ -201,43 +159,30 @@ impl Replication {
         config: &Config,
     ) -> Self {
         let mut new = Self {
+            role: CurrentRole::at_start(),
             history: History::new(id),
             ancestors: Ancestors::default(),
             tail_dropped_at: 0,
             backlog: Backlog::new(0),
             is_streaming: false,
-            no_replicas_since: None,
             replicas: Replicas::default(),
             db: DbIndex(0),
             last_change: None,
             followed_id: None,
             origin: Origin::default(),
-            primary: None,
-            pending_failover: None,
             final_offset: None,
             needs_majority: false,
             quorum: None,
             election: None,
             overheard: Overheard::default(),
-            stalled: None,
-            restart_check: None,
-            is_complete: false,
-            has_crashed: false,
-            must_compare: false,
             aof_stream: StreamWriter::default(),
             own_changes: OwnChanges::default(),
-            repair: None,
             blank_id: None,
-            changes_at_empty_start: None,
-            has_run_write: false,
-            replica_only: Vec::new(),
-            wants_acks: false,
             backlog_sizer: BacklogSizer::default(),
             available_memory: 0,
             resyncs: ResyncCounts::default(),
             overruns: Overruns::default(),
             aof_hold: None,
-            next_skip_log: Micros(0),
             link: None,
             slot_changes: None,
             ack_policies,
@@ -293,7 +238,7 @@ impl Replication {
     #[must_use]
     #[inline]
     pub(crate) const fn is_replica(&self) -> bool {
-        self.primary.is_some()
+        self.role.leading().is_none()
     }
 
     /// The last time at which this server is known to have had the current data of its shard. `None` while it is cut off.
@@ -301,7 +246,7 @@ impl Replication {
         if self.has_diverged_keys() {
             return None;
         }
-        if let Some(primary) = &self.primary {
+        if let Some(primary) = self.primary() {
             return primary.is_online().then_some(primary.last_heard);
         }
         let may_be_replaced = matches!(
@@ -316,24 +261,24 @@ impl Replication {
 
     /// When this replica last began to receive changes on a new connection. `None` on a primary.
     pub(crate) fn online_since(&self) -> Option<Micros> {
-        Some(self.primary.as_ref()?.online_since)
+        Some(self.primary()?.online_since)
     }
 
     /// The connection to the primary, if this server is a replica.
     #[must_use]
     pub(crate) fn primary_conn(&self) -> Option<&PrimaryConn> {
-        Some(&self.primary.as_ref()?.conn)
+        Some(&self.primary()?.conn)
     }
 
     /// Like [`Self::primary_conn`], to change the connection.
     pub(super) fn primary_conn_mut(&mut self) -> Option<&mut PrimaryConn> {
-        Some(&mut self.primary.as_mut()?.conn)
+        Some(&mut self.primary_mut()?.conn)
     }
 
     /// The changes that this replica has received from its primary.
     #[must_use]
     pub(crate) fn received(&self) -> Option<&Stream> {
-        self.primary.as_ref()?.stream()
+        self.primary()?.stream()
     }
 
     /// Whether this replica has received changes that it has not executed yet.
@@ -348,7 +293,7 @@ impl Replication {
     pub(super) fn snapshot_keys_min(&self) -> u64 {
         let place = self.primary_conn().and_then(PrimaryConn::snapshot_place);
         let is_continued = place.is_some_and(|(id, offset)| self.history.continues(id, offset));
-        match &self.primary {
+        match self.primary() {
             Some(primary) if !is_continued => primary.keys_min,
             _ => 0,
         }
@@ -357,9 +302,9 @@ impl Replication {
     /// The progress of a FAILOVER.
     #[must_use]
     pub(crate) fn failover(&self) -> FailoverPhase {
-        match &self.primary {
-            Some(primary) if primary.promotion != Promotion::NotNeeded => FailoverPhase::InProgress,
-            None if self.pending_failover.is_some() => FailoverPhase::WaitingForSync,
+        match self.primary() {
+            Some(primary) if primary.promotion().is_some() => FailoverPhase::InProgress,
+            None if self.pending_failover().is_some() => FailoverPhase::WaitingForSync,
             _ => FailoverPhase::None,
         }
     }
@@ -367,7 +312,7 @@ impl Replication {
     /// Whether this is a primary with at least one online replica.
     #[must_use]
     pub(crate) fn has_followers(&self) -> bool {
-        self.primary.is_none() && self.replicas.servers().any(Replica::is_follower)
+        !self.is_replica() && self.replicas.servers().any(Replica::is_follower)
     }
 
     /// Online replicas that have not acknowledged `offset`.
@@ -382,14 +327,14 @@ impl Replication {
     /// have.
     #[must_use]
     pub(super) fn delays_replicas(&self) -> bool {
-        let check = self.restart_check.as_ref();
+        let check = self.restart_check();
         check.is_some_and(|check| check.holds_writes || check.gives_way_since.is_some())
     }
 
     /// Whether this restarted primary refuses commands, so that a replica with more data is promoted in its place.
     #[must_use]
     pub(crate) fn gives_way(&self) -> bool {
-        let check = self.restart_check.as_ref();
+        let check = self.restart_check();
         check.is_some_and(|check| check.gives_way_since.is_some())
     }
 
@@ -397,7 +342,7 @@ impl Replication {
     #[must_use]
     #[inline]
     pub(crate) const fn streams(&self) -> bool {
-        self.is_streaming && self.primary.is_none()
+        self.is_streaming && !self.is_replica()
     }
 
     /// Whether other servers need this server's changes: replicas, a replication link, or the target of a slot migration.
@@ -429,7 +374,7 @@ impl Replication {
     #[must_use]
     #[inline]
     pub(crate) const fn waits_for_acks(&self) -> bool {
-        self.policy_waits && self.primary.is_none()
+        self.policy_waits && !self.is_replica()
     }
 
     /// Whether the configuration delays replies until replicas acknowledge the writes. Also true on a replica.
@@ -484,7 +429,6 @@ impl Replication {
         durable: Option<u64>,
         vote: Option<u64>,
     ) {
-        let waits = self.waits_for_acks();
         if let Some(row) = self.replicas.get_mut(conn) {
             // Cap the offset at what the replica was sent. Otherwise an ACK before the full resync would release the
             // replies to writes that the replica does not have.
@@ -501,7 +445,9 @@ impl Replication {
                 row.begin_changes(&self.backlog);
                 self.backlog_sizer.note_sync(now.minus(row.sync_since));
                 // This first ACK predates the changes made during the sync, so request another one.
-                self.wants_acks |= waits;
+                if let Some(leading) = self.role.leading_mut() {
+                    leading.wants_acks |= self.policy_waits;
+                }
             }
 
             if row.stage == Stage::Online && !conn.is_link() {
@@ -530,8 +476,11 @@ impl Replication {
         if let Some(replica) = self.replicas.remove(conn) {
             self.ack_policy.on_replica_gone(conn);
             // Some clients send REPLCONF and never ask for changes: they do not keep the backlog alive.
-            if replica.stage != Stage::Handshaking && self.replicas.iter().next().is_none() {
-                self.no_replicas_since = Some(now);
+            if replica.stage != Stage::Handshaking
+                && self.replicas.iter().next().is_none()
+                && let Some(leading) = self.role.leading_mut()
+            {
+                leading.no_replicas_since = Some(now);
             }
         }
     }
@@ -561,8 +510,8 @@ impl Replication {
 
     /// Whether [`Self::position`] is known.
     pub(super) fn has_position(&self) -> bool {
-        match &self.primary {
-            Some(_) if self.repair.is_some() => false,
+        match self.primary() {
+            Some(primary) if primary.repair.is_some() => false,
             Some(primary) => self.last_change.is_some() || primary.is_online(),
             None => self.is_streaming,
         }
@@ -609,7 +558,9 @@ impl Replication {
 
     /// Notes that the loaded AOF was not closed by a shutdown.
     pub(crate) const fn note_crash(&mut self) {
-        self.has_crashed = true;
+        if let Some(leading) = self.role.leading_mut() {
+            leading.has_crashed = true;
+        }
     }
 
     /// Continues the stream at the position that was stored with the dataset.
@@ -637,14 +588,11 @@ impl Replication {
     /// false if the primary has not reported that position, and `id` is only a random one.
     pub(super) fn adopt_snapshot(&mut self, id: ReplicationId, offset: u64, is_known: bool) {
         self.history = History::new(id);
-        self.ancestors = self
-            .primary
-            .as_ref()
-            .map(|primary| primary.ancestors)
-            .unwrap_or_default();
+        let ancestors = self.primary().map(|primary| primary.ancestors);
+        self.ancestors = ancestors.unwrap_or_default();
         self.backlog = Backlog::new(offset);
         self.last_change = is_known.then_some(offset);
-        self.repair = None;
+        self.take_repair();
         self.discard_own_changes();
         self.is_streaming = true;
     }
@@ -656,10 +604,7 @@ impl Replication {
             self.ancestors.add_fork(self.history.id, end, is_promotion);
 
             // A replica that is behind still gets a part of the old stream from its new primary.
-            let fork = self
-                .primary
-                .as_mut()
-                .and_then(|primary| primary.fork.take());
+            let fork = self.primary_mut().and_then(|primary| primary.fork.take());
             let fork = fork.filter(|(forked, _)| *forked == self.history.id);
             let shared = fork.map_or(end, |(_, offset)| offset);
             self.backlog.end_id(self.history.id, shared);
@@ -685,9 +630,8 @@ impl Replication {
         self.history = History::new(id);
         self.backlog = Backlog::new(self.backlog.end());
         self.last_change = None;
-        self.repair = None;
+        self.take_repair();
         self.is_streaming = false;
-        self.no_replicas_since = None;
         self.forget_marker();
     }
 
@@ -695,7 +639,7 @@ impl Replication {
     /// be sent.
     #[must_use]
     pub(crate) fn released(&self) -> u64 {
-        if self.primary.is_some() || !Rule::RoundNeedsMajority.holds() {
+        if self.is_replica() || !Rule::RoundNeedsMajority.holds() {
             return u64::MAX;
         }
         let released = match self.ack_policy.released_offset() {
@@ -778,7 +722,7 @@ impl Replication {
             self.is_streaming || self.is_replica() || !self.replicas.iter().any(is_followed),
             "a replica waits for changes that are not written to the stream"
         );
-        if let Some(primary) = &self.primary {
+        if let Some(primary) = self.primary() {
             primary.check();
         }
 
@@ -792,10 +736,5 @@ impl Replication {
                 "the stream shares {shared} bytes with {id}, but has only {end}"
             );
         }
-        assert!(
-            self.primary.is_none()
-                || (self.pending_failover.is_none() && self.restart_check.is_none()),
-            "a replica does the work of a primary"
-        );
     }
 }

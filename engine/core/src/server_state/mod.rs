@@ -8,9 +8,7 @@ mod slice;
 pub(crate) use slice::{Budget, Pace, Share, TimeSlice, cron_period};
 
 use crate::blocking::Blocked;
-use crate::client::{
-    Clients, NO_COMMAND, Outputs, SessionFlags, WritePause, pause_writes, resume_writes,
-};
+use crate::client::{Clients, NO_COMMAND, Outputs, SessionFlags, WritePause, set_write_pause};
 use crate::cluster::{FanoutQueue, SlotMigrations};
 use crate::cron::Cron;
 use crate::ctx::{ServerCtx, Subsystems};
@@ -327,13 +325,11 @@ impl ServerState {
         self.keyspace.records_removed = is_wanted || self.tracking.is_on();
     }
 
-    /// Begins or ends the write pause of the operation `by`. Does nothing if the pause is in that state already.
+    /// Like [`set_write_pause`], and cheap enough for every iteration.
     #[inline]
     pub(crate) fn set_write_pause(&mut self, by: WritePause, is_wanted: bool) {
-        match (self.clients.has_write_pause(by), is_wanted) {
-            (false, true) => pause_writes(&mut self.ctx(), by),
-            (true, false) => resume_writes(&mut self.ctx(), by),
-            _ => {}
+        if self.clients.has_write_pause(by) != is_wanted {
+            set_write_pause(&mut self.ctx(), by, is_wanted);
         }
     }
 

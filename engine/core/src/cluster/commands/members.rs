@@ -135,7 +135,7 @@ pub(super) fn reset(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// Turns this replica into an empty primary. Its keys are discarded, because they belong to its former primary.
 fn discard_copy(ctx: &mut ServerCtx<'_>) {
     // Become a primary at once, so that no further change from the former primary arrives.
-    roles::become_primary(ctx);
+    roles::change_in_command(ctx, roles::Target::Primary);
     leave_shard(ctx);
     ctx.keyspace.flush_all();
     module::dataset_replaced(ctx);

@@ -46,8 +46,10 @@ impl Imports {
 }
 
 fn tell_replicas(replication: &mut Replication, argv: &[&[u8]]) {
-    if replication.streams() && !replication.is_linearizable() {
-        write_sync(replication.for_replicas_only(), argv);
+    if !replication.is_linearizable()
+        && let Some(out) = replication.for_replicas_only()
+    {
+        write_sync(out, argv);
     }
 }
 
@@ -58,10 +60,10 @@ pub(super) fn announce_import(
     name: NodeId,
 ) {
     if let Some(job) = migrations.find(name)
-        && replication.streams()
         && !replication.is_linearizable()
+        && let Some(out) = replication.for_replicas_only()
     {
-        write_establish(replication.for_replicas_only(), job);
+        write_establish(out, job);
     }
 }
 
@@ -124,9 +126,13 @@ fn announce_open_slots(server: &mut ServerState) {
         .replicas()
         .servers()
         .all(|replica| replica.follows_slot_changes());
-    if !can_follow || !server.replication.streams() {
+    let Some(out) = server
+        .replication
+        .for_replicas_only()
+        .filter(|_| can_follow)
+    else {
         return;
-    }
+    };
 
     for open in bus.open_slots() {
         let slot = open.slot.to_string();
@@ -134,7 +140,7 @@ fn announce_open_slots(server: &mut ServerState) {
         let head: [&[u8]; 3] = [b"CLUSTER", b"SETSLOT", slot.as_bytes()];
         let rest: [&[u8]; 2] = [open_state(&open), &other];
         let argv = [&head[..], &rest].concat();
-        command(server.replication.for_replicas_only(), argv);
+        command(out, argv);
     }
 }
 

@@ -21,7 +21,7 @@ use crate::client::Conn;
 use crate::cluster::SlotStates;
 use crate::memory::{free_all_now, has_memory_to_free, is_worth_waiting_for};
 use crate::replication::{
-    Ancestors, Primary, PrimaryConn, Replication, ReplicationId, StreamLoader, StreamPosition,
+    Ancestors, PrimaryConn, Replication, ReplicationId, StreamLoader, StreamPosition, Upstream,
 };
 use crate::server_state::ServerState;
 use crate::tiering::{ReadAhead, is_store_refusing};
@@ -456,7 +456,7 @@ impl Loader {
     pub(crate) fn tick(&mut self, server: &mut ServerState) -> Option<Loaded> {
         let mut loading = self.loading.take()?;
         let is_arriving = loading.is_arriving();
-        if is_arriving && !(server.replication.primary()).is_some_and(Primary::is_syncing) {
+        if is_arriving && !(server.replication.primary()).is_some_and(Upstream::is_syncing) {
             abandon_resync(server, &mut loading);
             return None;
         }

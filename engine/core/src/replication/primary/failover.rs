@@ -10,7 +10,7 @@ use crate::client::{Clients, WritePause, pause_writes, resume_writes};
 use crate::ctx::ServerCtx;
 use crate::replication::Replication;
 use crate::replication::quorum::{check_role_change, handover_timeout};
-use crate::replication::roles::{self, replica_address};
+use crate::replication::roles::{self, Target, replica_address};
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_command::options::is;
@@ -30,12 +30,16 @@ pub(crate) struct PendingFailover {
     is_forced: bool,
 }
 
+impl Replication {
+    #[inline]
+    pub(in crate::replication) fn pending_failover(&self) -> Option<&PendingFailover> {
+        self.role.leading()?.failover.as_ref()
+    }
+}
+
 /// The last step of a FAILOVER: the state of this server's request that the target become the primary.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Promotion {
-    /// The target is a primary already, or this server has asked for no promotion.
-    #[default]
-    NotNeeded,
     /// The target was not asked yet, so this server can still become the primary again.
     Pending,
     /// The target was asked, and its reply is expected on this connection.
@@ -151,10 +155,6 @@ fn begin_failover(ctx: &mut ServerCtx<'_>, mut request: FailoverRequest) -> Outc
     let line = format!("FAILOVER requested to {to}.");
     ctx.host.log(log_event::FAILOVER_REQUESTED, &line);
 
-    debug_assert!(
-        ctx.server.replication.pending_failover.is_none(),
-        "the writes that the other failover has stopped would never run"
-    );
     pause_writes(ctx, WritePause::Failover);
     // With an election, a target that has failed must not stop the shard.
     let default_timeout = ctx
@@ -162,15 +162,13 @@ fn begin_failover(ctx: &mut ServerCtx<'_>, mut request: FailoverRequest) -> Outc
         .has_members()
         .then(|| handover_timeout(ctx.config));
     let timeout = request.timeout.or(default_timeout).unwrap_or(Micros::NEVER);
-    ctx.server.replication.pending_failover = Some(PendingFailover {
-        target: request.target,
-        deadline: ctx.now.monotonic.plus(timeout),
-        is_forced: request.is_forced,
-    });
-    debug_assert!(
-        ctx.server.replication.failover() == FailoverPhase::WaitingForSync,
-        "a second FAILOVER or a REPLICAOF would not be refused"
-    );
+    if let Some(leading) = ctx.server.replication.role.leading_mut() {
+        leading.failover = Some(PendingFailover {
+            target: request.target,
+            deadline: ctx.now.monotonic.plus(timeout),
+            is_forced: request.is_forced,
+        });
+    }
 
     ctx.reply.ok();
     Ok(())
@@ -263,12 +261,14 @@ pub(in crate::replication) fn note_final_offset(clients: &Clients, replication: 
     if is_first {
         replication.final_offset = Some(replication.backlog.end());
     }
-    replication.wants_acks = is_first;
+    if let Some(leading) = replication.role.leading_mut() {
+        leading.wants_acks = is_first;
+    }
 }
 
 /// Fails over if a suitable replica has all changes. Aborts, or forces it, if the time is up.
 pub(in crate::replication) fn continue_failover(server: &mut ServerState) {
-    let Some(pending_failover) = server.replication.pending_failover.clone() else {
+    let Some(pending_failover) = server.replication.pending_failover().cloned() else {
         return;
     };
 
@@ -292,7 +292,10 @@ pub(in crate::replication) fn continue_failover(server: &mut ServerState) {
 
     let line = format!("Failover target {address}:{port} {state}, failing over.");
     server.host.log(log_event::FAILOVER_STARTED, &line);
-    fail_over_to(server, Text::from(address.as_str()), port);
+    roles::change(
+        server,
+        Target::HandOver((Text::from(address.as_str()), port)),
+    );
 }
 
 fn has_delayed_writes(server: &ServerState) -> bool {
@@ -302,7 +305,7 @@ fn has_delayed_writes(server: &ServerState) -> bool {
 
 /// A replica that has all changes and may become the primary: its address and port.
 fn synced_failover_target(replication: &Replication, clients: &Clients) -> Option<(String, u16)> {
-    let pending_failover = replication.pending_failover.as_ref()?;
+    let pending_failover = replication.pending_failover()?;
     let offset = replication.final_offset?;
     let has_all = |row: &&Replica| row.is_follower() && row.acked_offset >= offset;
     let rows = replication.replicas.servers().filter(has_all);
@@ -323,36 +326,20 @@ fn synced_failover_target(replication: &Replication, clients: &Clients) -> Optio
     })
 }
 
-fn fail_over_to(server: &mut ServerState, address: Text, port: u16) {
-    server.replication.pending_failover = None;
-    roles::hand_over_to(&mut server.ctx(), address, port);
-    debug_assert!(
-        server.replication.is_replica(),
-        "writes would stay stopped: there is no new primary"
-    );
-    server.update_restriction();
-}
-
 /// Completes a failover once the target replies as a primary. From now on, this server refuses writes with READONLY.
 pub(in crate::replication) fn end_promotion(server: &mut ServerState) {
-    if let Some(primary) = &mut server.replication.primary
-        && std::mem::take(&mut primary.promotion) != Promotion::NotNeeded
-    {
-        server.update_restriction();
-        roles::redirect_blocked_clients(&mut server.ctx());
-        resume_writes(&mut server.ctx(), WritePause::Failover);
+    if server.replication.failover() == FailoverPhase::InProgress {
+        roles::keep_following(&mut server.ctx());
     }
 }
 
 /// Handles the target's refusal to become the primary.
 pub(in crate::replication) fn on_promotion_refused(server: &mut ServerState) {
-    match &mut server.replication.primary {
-        Some(primary) if primary.promotion == Promotion::Requested => {
-            primary.promotion = Promotion::Pending;
-        }
+    let target = server.replication.primary_mut();
+    if !target.is_some_and(|it| it.advance_promotion(Promotion::Requested, Promotion::Pending)) {
         // The target got an earlier request before the connection was lost. It refuses this one because it is the
         // primary already.
-        _ => end_promotion(server),
+        end_promotion(server);
     }
 }
 
@@ -360,23 +347,24 @@ pub(in crate::replication) fn on_promotion_refused(server: &mut ServerState) {
 /// primary, this server stays the primary.
 pub(in crate::replication) fn on_failover_target_lost(server: &mut ServerState) {
     let timeout = server.repl_timeout();
-    let Some(primary) = &mut server.replication.primary else {
+    let Some(primary) = server.replication.primary_mut() else {
         return;
     };
-    match primary.promotion {
+    match primary.promotion() {
         // The target cannot be reached: an operator or Sentinel must decide which server is the primary.
-        Promotion::Unknown if server.now.monotonic.minus(primary.down_since) > timeout => {
+        Some(Promotion::Unknown) if server.now.monotonic.minus(primary.down_since) > timeout => {
             end_promotion(server);
         }
-        Promotion::NotNeeded | Promotion::Unknown => {}
-        Promotion::Requested => primary.promotion = Promotion::Unknown,
-        Promotion::Pending => abort_failover(&mut server.ctx()),
+        Some(Promotion::Pending) => abort_failover(&mut server.ctx()),
+        _ => {
+            primary.advance_promotion(Promotion::Requested, Promotion::Unknown);
+        }
     }
 }
 
 /// When [`continue_failover`] must run next, if no event comes before.
 pub(in crate::replication) fn next_failover_step(server: &ServerState) -> Micros {
-    match &server.replication.pending_failover {
+    match server.replication.pending_failover() {
         // Check again soon: the last delayed replies may have been sent since the last check.
         Some(pending_failover)
             if synced_failover_target(&server.replication, &server.clients).is_some() =>
@@ -392,10 +380,13 @@ pub(in crate::replication) fn next_failover_step(server: &ServerState) -> Micros
 
 /// Aborts a failover: this server stays the primary, or becomes it again.
 pub(in crate::replication) fn abort_failover(ctx: &mut ServerCtx<'_>) {
-    if ctx.server.replication.pending_failover.take().is_none() {
+    if let Some(leading) = ctx.server.replication.role.leading_mut() {
+        leading.failover = None;
+        resume_writes(ctx, WritePause::Failover);
+    } else {
         let line = "MASTER MODE enabled (failover aborted)";
         ctx.host.log(log_event::FAILOVER_ABORTED, line);
-        roles::become_primary(ctx);
+        // A server that hands over has received no changes yet.
+        roles::change_in_command(ctx, Target::Primary);
     }
-    resume_writes(ctx, WritePause::Failover);
 }

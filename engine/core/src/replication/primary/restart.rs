@@ -5,22 +5,21 @@
 //!
 //! Shape: for some seconds, the server waits for its former replicas. A replica that has the lost data offers it
 //! (`replica::lost_data`). In a cluster, that replica then takes over. Otherwise this server copies the data from
-//! the replica, and becomes the primary again ([`Recovery`]). Meanwhile it refuses commands; if that takes long,
+//! the replica, and becomes the primary again (`catch_up`). Meanwhile it refuses commands; if that takes long,
 //! Sentinel promotes the replica. A replication log is such a replica, and one that is known to exist: the server serves
 //! no data before the log has answered.
 //! A server that has started empty reopens the check for a late offer, as long as no write command has run.
 //! Not here: whom to wait for (`trust`), and the errors that clients get (`restriction`).
 
+use super::catch_up::{Goal, Recovery};
 use super::stall::sentinel_clients;
 use crate::NEVER;
 use crate::client::WritePause;
 use crate::ctx::ServerCtx;
-use crate::dispatch::{flush_propagation, update_recording};
+use crate::dispatch::update_recording;
 use crate::replication::Replication;
-use crate::replication::replica::apply::execute_received;
 use crate::replication::replica::origin::load_origin;
-use crate::replication::replica::primary_state::{PrimaryConn, Recovery};
-use crate::replication::roles;
+use crate::replication::roles::{self, Relation, Target};
 use crate::replication::state::StreamPosition;
 use crate::replication::stream::history::ReplicationId;
 use crate::replication::trust::{
@@ -33,7 +32,7 @@ use dovetail_cluster::ClusterBus;
 use dovetail_config::{AppendFsync, Config, Text};
 use dovetail_dataset::keyspace::Db;
 use dovetail_seam::log_event::{self, LogLevel};
-use dovetail_seam::replication::{LINK_HOST, LinkStatus};
+use dovetail_seam::replication::LinkStatus;
 
 /// How long a restarted primary waits for Sentinel to promote the server that has its lost data, if it cannot copy
 /// that data back.
@@ -63,15 +62,15 @@ pub(in crate::replication) fn primary_after_loading(ctx: &ServerCtx<'_>) -> Opti
 }
 
 /// Finds out whether replicas or the replication log may have writes that this primary has lost in its restart.
-fn witness(server: &ServerState, is_empty: bool) -> Witness {
-    let replication = &server.replication;
+fn witness(ctx: &ServerCtx<'_>, is_empty: bool) -> Witness {
+    let (replication, cluster) = (&ctx.server.replication, ctx.server.cluster.as_deref());
     // If none of these is true, nothing can be missing: the data was loaded from the AOF, or was never sent to a replica.
     let may_lack_data =
         is_empty || replication.last_change.is_some() || replication.waits_for_acks();
 
-    let takes_data_back = replication.takes_data_back(&server.config, server.cluster.is_some());
+    let takes_data_back = replication.takes_data_back(ctx.config, cluster.is_some());
 
-    match server.cluster.as_deref() {
+    match cluster {
         Some(_) if replication.has_confirming_link() => Witness::LogInCluster,
         None if replication.has_confirming_link() => Witness::Log,
         Some(bus) if !bus.has_replicas() => Witness::Nobody,
@@ -81,92 +80,138 @@ fn witness(server: &ServerState, is_empty: bool) -> Witness {
 }
 
 /// Begins to wait for replicas and the log after a restart, unless none of them can have data that this server lacks.
-fn begin_restart_check(server: &mut ServerState, storage: Storage) {
-    server.replication.is_complete = storage == Storage::SyncedAof;
-    server.replication.must_compare = storage == Storage::Doubtful;
-    let is_empty = server.keyspace.iter().all(Db::is_empty);
+fn begin_restart_check(ctx: &mut ServerCtx<'_>, storage: Storage) {
+    let is_empty = ctx.keyspace.iter().all(Db::is_empty);
+    let start = storage.start(witness(ctx, is_empty));
+    let replication = &mut *ctx.server.replication;
+    let Some(leading) = replication.role.leading_mut() else {
+        return;
+    };
+    leading.is_complete = storage == Storage::SyncedAof;
+    leading.must_compare = storage == Storage::Doubtful;
 
     // An intact AOF without keys shows that they were deleted.
     let may_have_lost_all = is_empty && storage == Storage::Doubtful;
     // Note a start with neither data nor a position. INFO reports it, so that replicas can tell that data were lost.
-    if may_have_lost_all && server.replication.last_change.is_none() {
-        server.replication.blank_id = Some(server.replication.history.id);
+    if may_have_lost_all && replication.last_change.is_none() {
+        replication.blank_id = Some(replication.history.id);
     }
 
-    let Start::Check(log) = storage.start(witness(server, is_empty)) else {
+    let Start::Check(log) = start else {
         return;
     };
 
     if log != LogWait::Over {
         let line = "Not serving clients until the replication log confirms that this server's data is current";
-        server
-            .host
+        ctx.host
             .log(log_event::REPLICATION_LOG.at(LogLevel::Notice), line);
     } else if !is_empty {
         let line = format!(
             "Writes wait for up to {} seconds, in case a replica has newer data than this server has loaded",
             REPLICA_WAIT.as_secs()
         );
-        server.host.log(log_event::RESTART_WAITING, &line);
+        ctx.host.log(log_event::RESTART_WAITING, &line);
     }
 
-    server.replication.has_run_write = false;
-    let changes = server.keyspace.change_count();
+    let changes = ctx.keyspace.change_count();
     // A log tells for itself what is missing.
     let takes_late_offers = may_have_lost_all && log == LogWait::Over;
-    server.replication.changes_at_empty_start = takes_late_offers.then_some(changes);
+    leading.changes_at_empty_start = takes_late_offers.then_some(changes);
 
     // A server with data holds back writes until the check is over.
     let holds_writes = !is_empty;
-    let check = RestartCheck::new(server.now.monotonic, changes, holds_writes, log);
-    server.replication.restart_check = Some(check);
-    hold_writes(server);
+    leading.check = Some(RestartCheck::new(
+        ctx.now.monotonic,
+        changes,
+        holds_writes,
+        log,
+    ));
+}
+
+/// Compares the dataset of a promoted server with the replication log that it has followed, which may hold changes that
+/// it has not read. This is the same check as after a restart. Writes wait until it is over.
+pub(in crate::replication) fn begin_check_against_log(ctx: &mut ServerCtx<'_>) {
+    let changes = ctx.keyspace.change_count();
+    let log = if ctx.server.replication.has_confirming_link() {
+        LogWait::AfterPromotion
+    } else {
+        LogWait::Over
+    };
+    let holds_writes = true;
+    if let Some(leading) = ctx.server.replication.role.leading_mut() {
+        leading.check = Some(RestartCheck::new(
+            ctx.now.monotonic,
+            changes,
+            holds_writes,
+            log,
+        ));
+        leading.must_compare = true;
+    }
+}
+
+/// Lets the log, if there is one, judge the data of a primary that could not copy what it has lost.
+pub(in crate::replication) fn on_recovery_failed(ctx: &mut ServerCtx<'_>) {
+    if ctx.server.replication.has_confirming_link() {
+        begin_restart_check(ctx, Storage::Doubtful);
+    } else if let Some(leading) = ctx.server.replication.role.leading_mut() {
+        leading.must_compare = true;
+    }
 }
 
 /// Stops taking data back if a write command has run. Even one that changes nothing counts: after a reply to DEL, the
 /// key must not return. Call it before an offer counts.
 pub(in crate::replication) fn end_recovery_after_write(ctx: &mut ServerCtx<'_>) {
-    let replication = &ctx.server.replication;
+    let replication = &mut *ctx.server.replication;
     // Confirmed writes matter more than those after the restart, which nobody has confirmed.
     let has_confirmed_writes = replication.waits_for_acks() || replication.has_confirming_link();
-    if has_confirmed_writes || !replication.has_run_write {
+    let leading = replication.role.leading_mut();
+    let Some(leading) = leading.filter(|it| it.has_run_write && !has_confirmed_writes) else {
         return;
-    }
+    };
 
-    ctx.server.replication.refuse_late_offers();
+    leading.changes_at_empty_start = None;
     // In a cluster, a replica may take over during the check, as in any failover.
     if ctx.config.replication.recover_from_replica && ctx.server.cluster.is_none() {
-        ctx.server.replication.restart_check = None;
+        leading.check = None;
     }
 }
 
 /// Begins the check again for an offer that comes after its end, if this primary is still as empty as it has started.
 pub(in crate::replication) fn reopen_check_if_empty(ctx: &mut ServerCtx<'_>) {
     let changes = ctx.keyspace.change_count();
-    let replication = &mut *ctx.server.replication;
-    let is_untouched = replication.changes_at_empty_start == Some(changes)
-        && ctx.keyspace.iter().all(Db::is_empty);
-    if !is_untouched || replication.restart_check.is_some() {
-        return;
+    if let Some(leading) = ctx.server.replication.role.leading_mut()
+        && leading.check.is_none()
+        && leading.changes_at_empty_start == Some(changes)
+        && ctx.keyspace.iter().all(Db::is_empty)
+    {
+        let holds_writes = true;
+        leading.check = Some(RestartCheck::new(
+            ctx.now.monotonic,
+            changes,
+            holds_writes,
+            LogWait::Over,
+        ));
     }
-
-    let holds_writes = true;
-    let check = RestartCheck::new(ctx.now.monotonic, changes, holds_writes, LogWait::Over);
-    replication.restart_check = Some(check);
 }
 
-/// After a restart, ends the wait for replicas when it is over, and recovers from them the data that this server has
-/// lost.
+/// After a restart, ends the wait for replicas when it is over, and acts on their best offer.
 pub(in crate::replication) fn continue_restart_check(server: &mut ServerState) {
-    if server.replication.restart_check.is_some() {
+    if server.replication.may_lack_data() {
         listen_to_log(server);
     }
-    if let Some(check) = &server.replication.restart_check {
+    if let Some(check) = server.replication.restart_check() {
         match check.gives_way_since {
             Some(since) => continue_giving_way(server, since),
             None if has_heard_replicas(server, check) => match check.best_offer().cloned() {
                 Some(offer) => accept_offer(server, offer),
-                None => end_restart_check(server),
+                None => {
+                    if check.holds_reads() {
+                        let line = "The replication log has not answered: continuing as master with the data of the AOF. If \
+                                    another server has taken over meanwhile, new writes will not reach the log";
+                        server.host.log(log_event::WRITES_MAY_BE_LOST, line);
+                    }
+                    end_check(server);
+                }
             },
             None => {}
         }
@@ -191,7 +236,7 @@ fn listen_to_log(server: &mut ServerState) {
     let has_asked = replication.replicas.iter().any(|row| row.conn.is_link());
     let status = replication.link.as_ref().map(|open| open.link.status());
     let is_refused = status.is_some_and(|status| status.state == LinkStatus::REFUSED);
-    let Some(check) = &mut replication.restart_check else {
+    let Some(check) = replication.restart_check_mut() else {
         return;
     };
     check.note_log(has_asked, is_refused);
@@ -211,12 +256,9 @@ fn listen_to_log(server: &mut ServerState) {
     }
 }
 
-fn end_restart_check(server: &mut ServerState) {
-    let check = server.replication.restart_check.take();
-    if check.is_some_and(|check| check.holds_reads()) {
-        let line = "The replication log has not answered: continuing as master with the data of the AOF. If another \
-                    server has taken over meanwhile, new writes will not reach the log";
-        server.host.log(log_event::WRITES_MAY_BE_LOST, line);
+fn end_check(server: &mut ServerState) {
+    if let Some(leading) = server.replication.role.leading_mut() {
+        leading.check = None;
     }
     server.update_restriction();
 }
@@ -228,7 +270,7 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
     // A script that was running when the offer came may have written since.
     end_recovery_after_write(&mut server.ctx());
 
-    let Some(check) = &mut server.replication.restart_check else {
+    let Some(check) = server.replication.restart_check_mut() else {
         return;
     };
     let address = format!("{} {}", offer.host.to_text(), offer.port);
@@ -241,11 +283,11 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
         bus.offer_takeover();
         format!("The replica {address} has data that this server has lost, and takes over")
     } else if has_new_data && !has_arbiter(server) {
-        server.replication.restart_check = None;
-        server.update_restriction();
-        return;
+        return end_check(server);
     } else {
-        begin_recovery(server, &offer);
+        let (id, offset, since) = (offer.id, offer.offset, server.now.monotonic);
+        let goal = Goal::LostData(Recovery { id, offset, since });
+        roles::change(server, Target::CatchUp((offer.host, offer.port), goal));
         format!("Recovering the data that this server has lost from {address}")
     };
     server.host.log(log_event::RESTART_FENCED, &line);
@@ -264,84 +306,6 @@ fn has_arbiter(server: &ServerState) -> bool {
     server.replication.waits_for_acks() || sentinel_clients(server).next().is_some()
 }
 
-/// Makes this server a replica of the offering server, until it has copied the lost data.
-fn begin_recovery(server: &mut ServerState, offer: &Offer) {
-    flush_propagation(&mut server.ctx());
-    server.replication.return_to_previous_id();
-    roles::become_replica_of(
-        &mut server.ctx(),
-        offer.host.clone(),
-        offer.port,
-        DataLossPolicy::Everything,
-    );
-    if let Some(primary) = server.replication.primary.as_deref_mut() {
-        primary.recovery = Some(Recovery {
-            id: offer.id,
-            offset: offer.offset,
-            since: server.now.monotonic,
-        });
-    }
-}
-
-/// Makes this server the primary again once it has copied its lost data back from a replica, or cannot do so.
-pub(in crate::replication) fn continue_recovery(server: &mut ServerState) {
-    let is_loading = matches!(
-        server.replication.primary_conn(),
-        Some(PrimaryConn::Loading(..))
-    );
-    if is_loading || server.is_loading() {
-        return;
-    }
-    let Some(primary) = server.replication.primary.as_deref_mut() else {
-        return;
-    };
-    let Some(recovery) = primary.recovery else {
-        return;
-    };
-    let is_online = primary.is_online();
-    // Whether the data come from a replica, as opposed to the replication log.
-    let is_from_replica = primary.host.as_bytes() != LINK_HOST.as_bytes();
-    let has_id = server.replication.history.id == recovery.id;
-    if is_online && is_from_replica && !has_id {
-        // Give up copying the data back: the other server has become a primary meanwhile, so stay its replica.
-        primary.recovery = None;
-        hold_writes(server);
-        server.update_restriction();
-        return;
-    }
-    let has_all = is_online && has_id && server.replication.backlog.end() >= recovery.offset;
-    let is_stuck = if is_from_replica {
-        !is_online && !primary.is_syncing()
-    } else {
-        // The handshake with a log lasts until its broker has found the changes.
-        matches!(primary.conn, PrimaryConn::Down(_))
-    };
-    let has_failed =
-        is_stuck && server.now.monotonic.minus(recovery.since) >= replacement_wait(server);
-
-    let (event, line) = if has_all {
-        let line = "The lost data has been recovered: continuing as master";
-        (log_event::ROLE_CHANGED, line)
-    } else if has_failed && !is_from_replica {
-        let line =
-            "The lost data could not be read from the replication log: comparing with it again";
-        (log_event::RESTART_FENCED, line)
-    } else if has_failed {
-        let line = "The lost data could not be copied: continuing as master without it";
-        (log_event::WRITES_MAY_BE_LOST, line)
-    } else {
-        return;
-    };
-    server.host.log(event, line);
-    execute_received(server);
-    roles::become_primary(&mut server.ctx());
-    server.replication.must_compare = !has_all;
-
-    if !has_all && server.replication.has_confirming_link() {
-        begin_restart_check(server, Storage::Doubtful);
-    }
-}
-
 /// For a cluster primary that has lost data: keeps asking a replica to take over, until one does or the time is up.
 fn continue_giving_way(server: &mut ServerState, since: Micros) {
     if server.now.monotonic.minus(since) < replacement_wait(server) {
@@ -351,7 +315,7 @@ fn continue_giving_way(server: &mut ServerState, since: Micros) {
         return;
     }
 
-    let check = server.replication.restart_check.as_ref();
+    let check = server.replication.restart_check();
     if let Some(offer) = check.and_then(RestartCheck::offer_of_log).cloned() {
         accept_offer(server, offer);
         return;
@@ -359,12 +323,11 @@ fn continue_giving_way(server: &mut ServerState, since: Micros) {
 
     let line = "No replica has taken over in time: continuing as master without the data that this server has lost";
     server.host.log(log_event::WRITES_MAY_BE_LOST, line);
-    server.replication.restart_check = None;
-    server.update_restriction();
+    end_check(server);
 }
 
 /// How long a primary that has lost data waits for another server to replace it, or to return the data.
-fn replacement_wait(server: &ServerState) -> Micros {
+pub(super) fn replacement_wait(server: &ServerState) -> Micros {
     match server.cluster.is_some() {
         true => {
             Micros::from_millis(server.config.cluster.cluster_node_timeout_ms).plus(REPLICA_WAIT)
@@ -377,15 +340,12 @@ fn replacement_wait(server: &ServerState) -> Micros {
 /// When the check for data lost in a restart must run next, unless an event comes first.
 pub(in crate::replication) fn next_restart_check(server: &ServerState) -> Micros {
     let now = server.now.monotonic;
-    let check = server.replication.restart_check.as_ref();
-    let recovery = server
-        .replication
-        .primary
-        .as_deref()
-        .and_then(|primary| primary.recovery);
-    let recovery_end = recovery.map(|recovery| recovery.since.plus(replacement_wait(server)));
-    let recovery_end = recovery_end.filter(|end| *end > now).unwrap_or(NEVER);
-    recovery_end.min(check.map_or(NEVER, |check| check.next_deadline(now)))
+    let check = server.replication.restart_check();
+    if let Some(Goal::LostData(recovery)) = server.replication.catch_up_goal() {
+        let end = recovery.since.plus(replacement_wait(server));
+        return if end > now { end } else { NEVER };
+    }
+    check.map_or(NEVER, |check| check.next_deadline(now))
 }
 
 /// How many servers must report their data to be sure that at least one of them has every acknowledged write.
@@ -419,7 +379,9 @@ pub(in crate::replication) fn begin_role(
 
     if let Some(place) = place {
         server.replication.resume(place);
-        server.replication.no_replicas_since = Some(server.now.monotonic);
+        if let Some(leading) = server.replication.role.leading_mut() {
+            leading.no_replicas_since = Some(server.now.monotonic);
+        }
         if replicaof.is_none() {
             // Replicas that are at this offset can resync partially. New changes get a new replication id, because
             // the former primary may have made different changes after this offset.
@@ -443,7 +405,8 @@ pub(in crate::replication) fn begin_role(
             AppendFsync::Always => Storage::SyncedAof,
             _ => Storage::IntactAof,
         };
-        begin_restart_check(server, storage);
+        begin_restart_check(&mut server.ctx(), storage);
+        hold_writes(server);
     }
 
     update_recording(&mut server.ctx());
@@ -451,8 +414,11 @@ pub(in crate::replication) fn begin_role(
     let end = server.propagation.end_offset();
     server.replication.align(end);
 
-    if let Some((host, port)) = replicaof {
-        roles::become_replica_of(&mut server.ctx(), host, port, DataLossPolicy::Nothing);
+    if let Some(address) = replicaof {
+        roles::change(
+            server,
+            Target::Replica(address, DataLossPolicy::Nothing, Relation::Unknown),
+        );
         let line = "Before turning into a replica, using my own master parameters to synthesize \
                             a cached master: I may be able to synchronize with the new master with just \
                             a partial transfer.";
@@ -465,9 +431,8 @@ pub(in crate::replication) fn begin_role(
 
 /// Pauses writes while this restarted primary may be missing data.
 fn hold_writes(server: &mut ServerState) {
-    let check = server.replication.restart_check.as_ref();
-    let primary = server.replication.primary.as_deref();
-    let is_wanted = check.is_some_and(|check| check.holds_writes)
-        || primary.is_some_and(|primary| primary.recovery.is_some());
-    server.set_write_pause(WritePause::RestartCheck, is_wanted);
+    server.set_write_pause(
+        WritePause::RestartCheck,
+        server.replication.awaits_lost_data(),
+    );
 }

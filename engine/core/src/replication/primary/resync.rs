@@ -17,7 +17,7 @@ use crate::dispatch::flush_propagation;
 use crate::memory::snapshot_bytes;
 use crate::persistence::{FinishedSave, ReplicaSnapshot, report_fork, save_context, start_save};
 use crate::replication::Replication;
-use crate::replication::replica::primary_state::Primary;
+use crate::replication::replica::primary_state::Upstream;
 use crate::replication::roles;
 use crate::replication::seeding::Seeder;
 use crate::replication::stream::history::ReplicationId;
@@ -67,7 +67,9 @@ impl Snapshots {
         for (id, stage, supports_psync2) in asking {
             // A replication link sends PSYNC only after it has compared its data with this server's, if that was
             // needed.
-            server.replication.must_compare &= !id.is_link();
+            if let Some(leading) = server.replication.role.leading_mut() {
+                leading.must_compare &= !id.is_link();
+            }
             roles::start_streaming(&mut server.ctx());
             // In a linearizable shard, the new replica needs a quorum marker with all fields.
             server.replication.repeat_marker();
@@ -373,9 +375,8 @@ fn waits_for_more(server: &ServerState, waiting: &[Replica], first: Micros) -> b
     // then.
     let is_recovering = server
         .replication
-        .primary
-        .as_deref()
-        .is_some_and(Primary::needs_data);
+        .primary()
+        .is_some_and(Upstream::needs_data);
     // Nor for a replica without which a linearizable shard may not serve.
     let replication = &server.replication;
     let is_serving = replication.is_confirmed_primary() && replication.released() > 0;
@@ -506,7 +507,9 @@ pub(in crate::replication) fn accept_partial_resync(
     };
     server.append_output(id, line.as_bytes());
     server.replication.resyncs.partial += 1;
-    server.replication.wants_acks |= server.replication.waits_for_acks();
+    if server.replication.waits_for_acks() {
+        server.replication.request_acks();
+    }
     if let Some(row) = server.replication.replicas.get_mut(id) {
         row.stage = stage;
         row.sent_offset = offset;

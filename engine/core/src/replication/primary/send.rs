@@ -51,7 +51,7 @@ impl Sender {
             && server.replication.released() < end
         {
             self.acks_requested_up_to = end;
-            server.replication.wants_acks = true;
+            server.replication.request_acks();
         }
     }
 
@@ -153,50 +153,54 @@ impl Sender {
         // The stream of a nominee must not grow: it may have to continue that of a replica. After a restart, the same
         // holds for the stream in the replication log.
         let is_frozen = server.replication.is_nominee() || server.replication.is_undecided();
-        if !server.replication.streams() || is_frozen {
-            server.replication.replica_only.clear();
+        let replication = &mut server.replication;
+        let Some(leading) = replication.role.leading_mut() else {
+            return;
+        };
+        if !replication.is_streaming || is_frozen {
+            leading.replica_only.clear();
             return;
         }
         if let Some(script) = &server.suspended_script {
             // A script is suspended. Send only GETACK: other commands, such as its PUBLISH, must follow its changes.
             let client = script.conn();
-            if std::mem::take(&mut server.replication.wants_acks) || is_round {
+            if std::mem::take(&mut leading.wants_acks) || is_round {
                 request_acks_before_script(server, client);
             }
             return;
         }
 
-        let mut replica_only = std::mem::take(&mut server.replication.replica_only);
         // During a failover the stream must not grow: a PING would move the offset that replicas must reach.
-        let has_final_offset = server.replication.final_offset.is_some();
+        let has_final_offset = replication.final_offset.is_some();
         let period = u64::from(server.config.replication.repl_ping_replica_period_secs);
         let since_ping = server.now.monotonic.minus(self.last_ping);
-        if (self.needs_ping || since_ping >= Micros::from_secs(period)) && !has_final_offset {
+        let pings =
+            (self.needs_ping || since_ping >= Micros::from_secs(period)) && !has_final_offset;
+        if pings {
             self.last_ping = server.now.monotonic;
             self.needs_ping = false;
-            command(&mut replica_only, [b"PING"]);
-            server.replication.release_heartbeats();
-        } else if server.replication.withholds_much() && !has_final_offset {
-            server.replication.release_heartbeats();
+            command(&mut leading.replica_only, [b"PING"]);
         }
 
         // Send no GETACK during a cluster failover: the replica waits for exactly the offset that it was told.
         let is_takeover = has_final_offset && server.clients.has_write_pause(WritePause::Takeover);
-        let wants_acks = !is_takeover && std::mem::take(&mut server.replication.wants_acks);
+        let wants_acks = !is_takeover && std::mem::take(&mut leading.wants_acks);
         if wants_acks || is_round {
-            command(&mut replica_only, GETACK);
+            command(&mut leading.replica_only, GETACK);
         }
 
-        if !replica_only.is_empty() {
+        if !leading.replica_only.is_empty() {
             debug_assert!(
                 !server.propagation.has_open_records(),
                 "a PING would stand in the middle of a transaction"
             );
-            server.replication.backlog.append(&replica_only);
-            server.propagation.skip_bytes(replica_only.len());
-            replica_only.clear();
+            replication.backlog.append(&leading.replica_only);
+            server.propagation.skip_bytes(leading.replica_only.len());
+            leading.replica_only.clear();
         }
-        server.replication.replica_only = replica_only;
+        if pings || (replication.withholds_much() && !has_final_offset) {
+            replication.release_heartbeats();
+        }
     }
 }
 
@@ -334,7 +338,11 @@ fn free_unused_backlog(server: &mut ServerState) {
     if ttl == 0 || is_wanted || !server.replication.streams() {
         return;
     }
-    if server.replication.no_replicas_since.is_some_and(is_old) {
+    let leading = server.replication.role.leading();
+    if leading
+        .and_then(|it| it.no_replicas_since)
+        .is_some_and(is_old)
+    {
         let id = ReplicationId::draw(&mut server.rng);
         let replication = &mut server.replication;
         // After a restart, this shows a replica of the old stream that the keys which only it has were deleted, and not lost.

@@ -6,7 +6,7 @@
 //! after a second.
 //! Invariant: only the time in which the event loop sleeps counts. A command that takes long does not: the process
 //! runs, and what clients have sent meanwhile is only late.
-//! Not here: the error that clients get, which is in `state`.
+//! Not here: the error that clients get, which is in `restriction`.
 
 use super::replicas::Replica;
 use super::send::Sender;
@@ -14,13 +14,23 @@ use crate::NEVER;
 use crate::client::Conn;
 use crate::replication::Replication;
 use crate::replication::Replicator;
-use crate::replication::state::Stall;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_seam::log_event;
 
 /// After the process was frozen, how long writes are refused if no replica or Sentinel sends anything.
 const WAIT: Micros = Micros::from_secs(1);
+
+/// A period in which the process did not run, as in a paused virtual machine. A failover may have happened
+/// meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::replication) struct Stall {
+    /// When the process resumed.
+    since: Micros,
+    /// The offset that replicas must acknowledge to confirm that this is still their primary. `None` until the end
+    /// of the iteration that noticed the stall.
+    offset: Option<u64>,
+}
 
 impl Replicator {
     /// Notes that the next iteration is due at `due` at the latest. A much later start shows that the process was frozen.
@@ -55,11 +65,14 @@ impl Replicator {
             late.plus(guard.unwrap_or_default()).as_millis()
         );
         server.host.log(log_event::SERVER_SUSPENDED, &line);
-        server.replication.stalled = Some(Stall {
-            since: server.now.monotonic,
-            offset: None,
-        });
-        server.update_restriction();
+        let since = server.now.monotonic;
+        set_stall(
+            server,
+            Some(Stall {
+                since,
+                offset: None,
+            }),
+        );
     }
 }
 
@@ -67,21 +80,22 @@ impl Replicator {
 /// when Sentinel sends a command.
 #[inline]
 pub(in crate::replication) fn continue_after_stall(server: &mut ServerState, sender: &mut Sender) {
-    let Some(stall) = &mut server.replication.stalled else {
+    let Some(Stall { since, offset }) = server.replication.role.leading().and_then(|it| it.stall)
+    else {
         return;
     };
-    let since = stall.since;
     debug_assert!(
         since <= server.now.monotonic,
         "the suspension is not over yet"
     );
 
-    let Some(offset) = stall.offset else {
+    let Some(offset) = offset else {
         // Old acknowledgements may still be in the sockets. Send a PING: only a new acknowledgement can reach its
         // offset.
-        stall.offset = Some(server.replication.backlog.end() + 1);
+        let offset = Some(server.replication.backlog.end() + 1);
+        set_stall(server, Some(Stall { since, offset }));
         sender.ping_now();
-        server.replication.wants_acks = true;
+        server.replication.request_acks();
         return;
     };
 
@@ -89,9 +103,15 @@ pub(in crate::replication) fn continue_after_stall(server: &mut ServerState, sen
     let is_confirmed = server.replication.replicas.servers().any(has_answered);
     let is_confirmed = is_confirmed || has_sentinel_spoken(server, since);
     if is_confirmed || server.now.monotonic >= since.plus(WAIT) {
-        server.replication.stalled = None;
-        server.update_restriction();
+        set_stall(server, None);
     }
+}
+
+fn set_stall(server: &mut ServerState, stall: Option<Stall>) {
+    if let Some(leading) = server.replication.role.leading_mut() {
+        leading.stall = stall;
+    }
+    server.update_restriction();
 }
 
 /// Whether Sentinel has sent something in this iteration. The first iteration after the suspension does not count: it handles
@@ -115,6 +135,6 @@ pub(in crate::replication) fn sentinel_clients(
 /// When a primary whose process was frozen accepts writes again, even if it hears from no other server.
 #[inline]
 pub(in crate::replication) fn next_stall_wakeup(replication: &Replication) -> Micros {
-    let stalled = replication.stalled.as_ref();
-    stalled.map_or(NEVER, |stall| stall.since.plus(WAIT))
+    let stall = replication.role.leading().and_then(|it| it.stall);
+    stall.map_or(NEVER, |stall| stall.since.plus(WAIT))
 }

@@ -47,7 +47,7 @@ fn wait(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     match u64::try_from(wanted) {
         Ok(wanted) if (count as u64) < wanted && ctx.may_block() => {
             let on = BlockedOn::Replicas { offset, wanted };
-            ctx.server.replication.wants_acks = true;
+            ctx.server.replication.request_acks();
             return Err(ctx.server.wait(Wait::Event(on, deadline)).into());
         }
         _ => ctx.reply.count(count),
@@ -84,7 +84,9 @@ fn waitaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_done = durable as u64 >= replicas && (local == 0 || is_durable);
 
     if !is_done && ctx.may_block() {
-        ctx.server.replication.wants_acks |= replicas > 0;
+        if replicas > 0 {
+            ctx.server.replication.request_acks();
+        }
         let on = BlockedOn::Durability {
             offset,
             local,

@@ -4,10 +4,13 @@ use super::{Stage, acknowledges_from_disk, file, repair};
 use crate::NEVER;
 use crate::ctx::ServerCtx;
 use crate::outbound::send_bytes;
-use crate::replication::primary::failover::{Promotion, end_promotion, on_promotion_refused};
+use crate::replication::primary::failover::{
+    FailoverPhase, Promotion, end_promotion, on_promotion_refused,
+};
 use crate::replication::replica::disconnect::{PrimaryLost, disconnect_replicas};
 use crate::replication::replica::primary_state::PrimaryConn;
 use crate::replication::replica::rewind::rewind;
+use crate::replication::roles::Purpose;
 use crate::replication::stream::history::ReplicationId;
 use crate::replication::trust::DataLossPolicy;
 use crate::server_state::ServerState;
@@ -79,7 +82,7 @@ pub(crate) fn advance_vote(server: &mut ServerState) -> Result<SyncPermission, P
         return send_report(server).map(|()| SyncPermission::Pending);
     };
 
-    let is_promoting = promotion(server) != Promotion::NotNeeded;
+    let is_promoting = server.replication.failover() == FailoverPhase::InProgress;
     match Reply::parse(&line) {
         Reply::Report(other, former) => {
             end_promotion(server);
@@ -101,11 +104,6 @@ pub(crate) fn advance_vote(server: &mut ServerState) -> Result<SyncPermission, P
     }
 }
 
-fn promotion(server: &ServerState) -> Promotion {
-    let primary = server.replication.primary();
-    primary.map_or(Promotion::NotNeeded, |primary| primary.promotion)
-}
-
 /// Decides from the report of the `other` server whether this replica reports again, waits, syncs
 /// or refuses. `former` is that server's previous replication ID, and the offset at which it ends.
 fn answer_report(
@@ -115,11 +113,12 @@ fn answer_report(
 ) -> Result<SyncPermission, PrimaryLost> {
     let now = server.now.monotonic;
     let replication = &mut server.replication;
-    let (Some(quorum), Some(primary)) = (&mut replication.quorum, &mut replication.primary) else {
+    let (Some(quorum), Some(primary)) = (&mut replication.quorum, replication.role.upstream_mut())
+    else {
         return Ok(SyncPermission::UnlessDataLoss);
     };
 
-    if matches!(quorum.stage, Stage::Copying(_)) {
+    if matches!(quorum.stage, Stage::Copying) {
         // This server remains a nominee: it neither votes for the other one, nor waits for it.
         if other.role != Role::Replica || other.position() < quorum.voter.position() {
             return Err(PrimaryLost::new("The replica has no data to copy"));
@@ -206,7 +205,8 @@ fn send_report(server: &mut ServerState) -> Result<(), PrimaryLost> {
         return Err(PrimaryLost::new("This replica cannot store its vote"));
     }
     let replication = &mut server.replication;
-    let (Some(quorum), Some(primary)) = (&mut replication.quorum, &mut replication.primary) else {
+    let (Some(quorum), Some(primary)) = (&mut replication.quorum, replication.role.upstream_mut())
+    else {
         return Ok(());
     };
     let PrimaryConn::Handshaking(ticket, handshake) = &mut primary.conn else {
@@ -220,16 +220,14 @@ fn send_report(server: &mut ServerState) -> Result<(), PrimaryLost> {
     } else if let Some(election) = &replication.election {
         args.extend(["run".to_owned(), election.run().to_string()]);
     }
-    if primary.promotion != Promotion::NotNeeded {
+    if matches!(primary.purpose, Purpose::HandOver(_)) {
         args.extend(["failover".to_owned(), replication.history.id.to_string()]);
-    }
-    if primary.promotion == Promotion::Pending {
-        primary.promotion = Promotion::Requested;
     }
 
     let ticket = *ticket;
     let mut request = Vec::new();
     handshake.send_report(&args, &mut request);
+    primary.advance_promotion(Promotion::Pending, Promotion::Requested);
     send_bytes(server, ticket, &request);
     Ok(())
 }

@@ -60,7 +60,7 @@ pub(super) use follower::{
 pub(super) use identity::check_member_login;
 pub(crate) use identity::{has_member_login, is_discovery_channel};
 pub(super) use lineage::check_founder;
-pub(super) use nominee::{Ballot, continue_copying, on_report};
+pub(super) use nominee::{Ballot, on_report};
 pub(super) use requirements::check_changes;
 pub(crate) use requirements::check_requirements;
 pub(super) use sentinel_guard::check_role_change;
@@ -70,6 +70,7 @@ pub(crate) use status::{chained_members, foreign_replicas, why_unconfirmed};
 pub(super) use term::{begin_round, needs_round, write_last_marker};
 pub(crate) use term::{has_lease, write_marker};
 
+use super::roles::{self, Target};
 use super::state::Replication;
 use crate::NEVER;
 use crate::ctx::ServerCtx;
@@ -81,7 +82,7 @@ use dovetail_config::AppendFsync;
 use dovetail_quorum::{Marker, Report, Role, Voter};
 use dovetail_seam::log_event;
 use file::PromiseFile;
-use nominee::{Campaign, CopySource};
+use nominee::Campaign;
 use synced::SyncedFile;
 use term::Term;
 
@@ -113,7 +114,7 @@ enum Stage {
     /// It was made a primary, and asks its replicas for their promises.
     Nominated(Campaign),
     /// It was made a primary, and first copies the data of a replica that is ahead.
-    Copying(CopySource),
+    Copying,
     /// It is the primary of an epoch.
     Leading(Term),
 }
@@ -133,7 +134,7 @@ impl Quorum {
     fn report(&self, now: Micros) -> Report {
         let (role, lease_ms) = match &self.stage {
             Stage::Following(_) => (Role::Replica, 0),
-            Stage::Nominated(_) | Stage::Copying(_) => (Role::Nominee, 0),
+            Stage::Nominated(_) | Stage::Copying => (Role::Nominee, 0),
             Stage::Leading(term) => (Role::Primary, term.lease_ms()),
         };
         Report {
@@ -153,15 +154,6 @@ impl Quorum {
     fn enter(&mut self, stage: Stage) {
         self.has_abandoned_replies |= self.term().is_some();
         self.stage = stage;
-    }
-
-    /// Begins in the role that an operator, the election or the cluster has given this server.
-    pub(super) fn on_role_change(&mut self, is_replica: bool, now: Micros) {
-        self.enter(if is_replica {
-            Stage::Following(NEVER)
-        } else {
-            Stage::Nominated(Campaign::new(now))
-        });
     }
 
     /// Notes that the dataset was replaced by one that ends with `marker`. `None` if its position is unknown.
@@ -200,10 +192,16 @@ impl Replication {
         })
     }
 
-    /// Whether this server is a replica only until it has copied the data that it needs as a primary.
-    pub(crate) fn is_copying_as_nominee(&self) -> bool {
-        let quorum = self.quorum.as_deref();
-        quorum.is_some_and(|quorum| matches!(quorum.stage, Stage::Copying(_)))
+    /// Begins in the role that an operator, the election or the cluster has given this server.
+    pub(super) fn enter_quorum_stage(&mut self, now: Micros) {
+        let stage = match self.is_replica() {
+            true if self.is_copying_as_nominee() => Stage::Copying,
+            true => Stage::Following(NEVER),
+            false => Stage::Nominated(Campaign::new(now)),
+        };
+        if let Some(quorum) = &mut self.quorum {
+            quorum.enter(stage);
+        }
     }
 
     /// The last marker in the dataset, for snapshots.
@@ -276,7 +274,7 @@ fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
         file.restore_state(marker);
     }
     let voter = Voter::restarted(stored.id, stored.promise, stored.shard, marker, was_durable);
-    let mut quorum = Quorum {
+    let quorum = Quorum {
         is_durable: stored.is_durable && voter.is_complete(),
         voter,
         file,
@@ -294,8 +292,8 @@ fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
         has_abandoned_replies: false,
         has_warned_of_sentinel: false,
     };
-    quorum.on_role_change(server.replication.is_replica(), now);
     server.replication.quorum = Some(Box::new(quorum));
+    server.replication.enter_quorum_stage(now);
     roster::restore(server);
     update_expiry(&mut server.ctx());
 
@@ -324,7 +322,9 @@ pub(crate) fn keep_vote(server: &mut ServerState) {
 
 /// Leaves the shard, because another `replication-mode` was chosen.
 fn close(server: &mut ServerState) {
-    nominee::end_copying(server);
+    if server.replication.is_copying_as_nominee() {
+        roles::change(server, Target::Primary);
+    }
     if server.replication.has_diverged_keys() {
         let line = "This server leaves its shard in the middle of a repair: some of its keys have wrong values";
         server.host.log(log_event::QUORUM_PROBLEM, line);
@@ -341,11 +341,14 @@ fn close(server: &mut ServerState) {
 
 /// Leaves the shard, because the data are about to be discarded. This server can then join another shard, or found one.
 pub(crate) fn leave_shard(ctx: &mut ServerCtx<'_>) {
+    if ctx.server.replication.is_copying_as_nominee() {
+        roles::keep_following(ctx);
+    }
+
     let replication = &mut *ctx.server.replication;
-    let is_replica = replication.is_replica();
     if let Some(quorum) = &mut replication.quorum {
         quorum.voter.leave_shard();
-        quorum.on_role_change(is_replica, ctx.now.monotonic);
+        replication.enter_quorum_stage(ctx.now.monotonic);
         // The AOF may have the next change before the file with the promise is written.
         ctx.propagation
             .record_between_units(&[b"PING", Marker::NONE]);
@@ -480,7 +483,7 @@ pub(super) fn due(server: &ServerState) -> Micros {
     {
         None => NEVER,
         Some(Stage::Following(next_report)) => *next_report,
-        Some(Stage::Nominated(_) | Stage::Copying(_)) => nominee::due(server),
+        Some(Stage::Nominated(_) | Stage::Copying) => nominee::due(server),
         Some(Stage::Leading(term)) => term.due(server),
     }
 }

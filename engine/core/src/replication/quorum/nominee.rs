@@ -5,22 +5,19 @@ use super::{Stage, file, lineage, repair};
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
 use crate::outbound::address_of_node;
+use crate::replication::primary::catch_up::Goal;
 use crate::replication::primary::replicas::Replica;
-use crate::replication::replica::primary_state::PrimaryConn;
-use crate::replication::trust::DataLossPolicy;
-use crate::replication::{execute_received, roles};
+use crate::replication::roles::{self, Target};
 use crate::server_state::ServerState;
 use dovetail_base::{Endpoint, Micros};
 use dovetail_cluster::NodeId;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_config::Text;
-use dovetail_quorum::{CampaignAction, Epoch, Position, Report, Role, ServerId, ShardId};
+use dovetail_quorum::{CampaignAction, Epoch, Report, Role, ServerId, ShardId};
 use dovetail_seam::log_event;
 
 /// A replica repeats its report many times in this period, so an older one is that of a broken connection.
 const REPORT_VALID_FOR: Micros = Micros::from_secs(2);
-/// Copying is given up when the replica is silent for this long.
-const SILENCE_MAX: Micros = Micros::from_secs(3);
 /// After copying has failed, the nominee tries for this long to win without the replicas that are ahead.
 const COPY_PAUSE: Micros = Micros::from_secs(1);
 /// How often a nominee checks its timers.
@@ -71,13 +68,6 @@ impl Campaign {
             next_copy: now,
         }
     }
-}
-
-/// The replica from which a nominee copies data, and the position that it must reach.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct CopySource {
-    node: Option<NodeId>,
-    position: Option<Position>,
 }
 
 /// Handles `REPLCONF quorum report [node id] [run name]`, and replies with the report of this server.
@@ -220,7 +210,7 @@ fn may_give_up_data(server: &ServerState) -> bool {
 fn carry_out(server: &mut ServerState, action: CampaignAction) {
     let replication = &mut server.replication;
     // A log between the servers may have data that this server has lost: let it say so first.
-    let awaits_log = replication.restart_check.is_some() && replication.has_confirming_link();
+    let awaits_log = replication.may_lack_data() && replication.has_confirming_link();
     let Some(quorum) = replication.quorum.as_deref_mut() else {
         return;
     };
@@ -250,9 +240,10 @@ fn carry_out(server: &mut ServerState, action: CampaignAction) {
         server.now.monotonic,
         &server.config,
     )));
-    replication.restart_check = None;
-    replication.refuse_late_offers();
-    replication.is_complete = true;
+    if let Some(leading) = replication.role.leading_mut() {
+        leading.end_restart_check();
+        leading.is_complete = true;
+    }
     server.host.log(log_event::QUORUM_CHANGED, &line);
     file::save(server);
     roles::start_streaming(&mut server.ctx());
@@ -284,52 +275,14 @@ fn begin_copying(server: &mut ServerState, id: ServerId) {
 
     let line = format!("The replica {host}:{port} is ahead: copying from it before serving");
     server.host.log(log_event::QUORUM_CHANGED, &line);
-    flush_propagation(&mut server.ctx());
-    let host = Text::from(host.as_str());
-    roles::become_replica_of(&mut server.ctx(), host, port, DataLossPolicy::LastWrites);
-    if let Some(quorum) = &mut server.replication.quorum {
-        quorum.enter(Stage::Copying(CopySource {
-            node: ballot.node,
-            position: ballot.report.position(),
-        }));
-    }
-    server.update_restriction();
-}
-
-/// Makes this server a nominee again once it has copied the data, or cannot.
-pub(in crate::replication) fn continue_copying(server: &mut ServerState) {
-    let now = server.now.monotonic;
-    let replication = &server.replication;
-    let (Some(quorum), Some(primary)) = (&replication.quorum, replication.primary()) else {
-        return;
+    let goal = Goal::Position {
+        position: ballot.report.position(),
+        node: ballot.node,
     };
-    let Stage::Copying(source) = quorum.stage else {
-        return;
-    };
-
-    let has_all = primary.is_online() && quorum.voter.position() >= source.position;
-    let is_silent = now.minus(primary.last_heard) > SILENCE_MAX;
-    let is_loading = server.is_loading() || matches!(primary.conn, PrimaryConn::Loading(..));
-    let is_over = has_all || is_silent || primary.has_failed();
-    if is_loading || !is_over {
-        return;
-    }
-
-    end_copying(server);
-    let quorum = server.replication.quorum.as_deref_mut();
-    if let Some(Stage::Nominated(campaign)) = quorum.map(|quorum| &mut quorum.stage)
-        && !has_all
-    {
-        campaign.next_copy = now.plus(COPY_PAUSE);
-    }
-}
-
-/// Gives a nominee that copies data its role back.
-pub(super) fn end_copying(server: &mut ServerState) {
-    if server.replication.is_copying_as_nominee() {
-        execute_received(server);
-        roles::become_primary(&mut server.ctx());
-    }
+    roles::change(
+        server,
+        Target::CatchUp((Text::from(host.as_str()), port), goal),
+    );
 }
 
 /// When [`campaign`] must run next, unless a report comes first.
@@ -347,11 +300,12 @@ impl super::Replication {
         }
     }
 
-    /// The node of the cluster from which this nominee copies.
-    pub(in crate::replication) fn copied_node(&self) -> Option<NodeId> {
-        match self.quorum.as_ref()?.stage {
-            Stage::Copying(source) => source.node,
-            _ => None,
+    /// Lets this nominee try to win without the replicas that are ahead, because it has failed to copy their data.
+    pub(in crate::replication) fn postpone_copying(&mut self, now: Micros) {
+        if let Some(quorum) = self.quorum.as_deref_mut()
+            && let Stage::Nominated(campaign) = &mut quorum.stage
+        {
+            campaign.next_copy = now.plus(COPY_PAUSE);
         }
     }
 }

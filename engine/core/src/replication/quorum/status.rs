@@ -16,7 +16,7 @@ pub(crate) fn info(replication: &Replication, now: Micros, out: &mut InfoFields)
     let state = match &quorum.stage {
         Stage::Following(_) => "replica",
         Stage::Nominated(_) => "nominee",
-        Stage::Copying(_) => "copying",
+        Stage::Copying => "copying",
         Stage::Leading(term) if term.is_overdue() => "unconfirmed",
         Stage::Leading(_) => "primary",
     };
@@ -44,7 +44,7 @@ fn has_vote(replication: &Replication, quorum: &Quorum) -> bool {
         Stage::Following(_) => replication
             .primary()
             .is_some_and(|primary| primary.is_online()),
-        Stage::Nominated(_) | Stage::Copying(_) => false,
+        Stage::Nominated(_) | Stage::Copying => false,
         Stage::Leading(_) => true,
     };
     let members = quorum.voter.marker().map(|marker| &marker.members);
@@ -94,7 +94,7 @@ pub(crate) fn why_unconfirmed(replication: &Replication, config: &Config) -> Opt
         }
         Stage::Leading(term) if !term.is_overdue() => return None,
         Stage::Leading(_) => "too few replicas acknowledge within repl-ack-timeout-ms".to_owned(),
-        Stage::Copying(_) => "it copies the data of a replica that is ahead".to_owned(),
+        Stage::Copying => "it copies the data of a replica that is ahead".to_owned(),
         Stage::Nominated(_) if quorum.voter.marker().is_some() => {
             let incomplete = reports.iter().filter(|report| !report.is_complete).count();
             let incomplete = incomplete + usize::from(!quorum.voter.is_complete());

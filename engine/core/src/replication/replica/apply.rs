@@ -9,7 +9,7 @@
 
 use super::connection::{BEHIND_BYTES_MAX, Follower};
 use super::disconnect::{PrimaryLost, on_primary_lost};
-use super::primary_state::{Primary, PrimaryConn};
+use super::primary_state::{PrimaryConn, Upstream};
 use super::received_stream::Stream;
 use crate::client::{Awaited, STEPS_PER_SLICE, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
@@ -127,7 +127,7 @@ impl Follower {
             return;
         }
         run_stream(server, Some(self));
-        if server.persistence.keeps_aof() && server.replication.repair.is_none() {
+        if server.persistence.keeps_aof() && server.replication.repair().is_none() {
             let place = server.replication.backlog.end();
             self.logged.add(server.propagation.end_offset(), place);
         }
@@ -164,9 +164,9 @@ pub(crate) fn execute_received(server: &mut ServerState) {
 /// With a `follower`, a change may wait for a long computation or for values on disk; without one,
 /// all changes run now.
 fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
-    let primary = server.replication.primary.as_deref_mut();
+    let primary = server.replication.primary_mut();
     // Take the stream out of `server`, which the commands borrow. `return_stream` puts it back.
-    let Some(mut stream) = primary.and_then(Primary::stream_mut).map(Stream::lend) else {
+    let Some(mut stream) = primary.and_then(Upstream::stream_mut).map(Stream::lend) else {
         return;
     };
     debug_assert!(
@@ -216,14 +216,14 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
         Ok(()) => return_stream(server, stream),
         Err(error) => stop_following(server, error),
     }
-    if server.replication.repair.is_some() {
+    if server.replication.repair().is_some() {
         repair::continue_repair(server);
     }
 }
 
 /// Puts a lent stream back, and reads from the primary again if that was paused and there is room.
 fn return_stream(server: &mut ServerState, mut stream: Stream) {
-    let Some(primary) = server.replication.primary.as_deref_mut() else {
+    let Some(primary) = server.replication.primary_mut() else {
         return;
     };
     let PrimaryConn::Online(ticket, lender) = &mut primary.conn else {
@@ -254,7 +254,7 @@ fn stop_following(server: &mut ServerState, error: StreamError) {
         "{why}. This replica {dataset}, and asks for a snapshot less and less often. REPLICAOF with the same \
          address makes it ask at once"
     );
-    if let Some(primary) = server.replication.primary.as_deref_mut() {
+    if let Some(primary) = server.replication.primary_mut() {
         primary.stop_reason = Some(why);
         primary.leftover = None;
     }
@@ -582,10 +582,11 @@ fn may_skip(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>, error: &Cm
 #[cold]
 fn report_skipped_change(ctx: &mut ServerCtx<'_>, args: &Args<'_>, error: &CmdError) {
     ctx.server.stats.add(Counter::FailedChanges, 1);
-    if ctx.now.monotonic < ctx.server.replication.next_skip_log {
+    let primary = ctx.server.replication.primary_mut();
+    let Some(primary) = primary.filter(|it| it.next_skip_log <= ctx.now.monotonic) else {
         return;
-    }
-    ctx.server.replication.next_skip_log = ctx.now.monotonic.plus(SKIP_LOG_PAUSE);
+    };
+    primary.next_skip_log = ctx.now.monotonic.plus(SKIP_LOG_PAUSE);
     let line = format!(
         "Skipping the command '{}' from MASTER, which fails here: {}. This replica's data may differ from the \
          primary's, because replica-read-only or replica-ignore-maxmemory is off. unexpected_error_replies in INFO \

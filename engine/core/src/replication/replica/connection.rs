@@ -18,6 +18,7 @@ use crate::outbound::{
 };
 use crate::persistence::{Loader, ReceivedSeed};
 use crate::replication::Replication;
+use crate::replication::primary::catch_up::Goal;
 use crate::replication::primary::failover::{end_promotion, on_promotion_refused};
 use crate::replication::quorum::repair::begin_repair;
 use crate::replication::quorum::{acknowledged_offset, continue_vote, report_receipt};
@@ -135,7 +136,7 @@ impl Follower {
 
         let now = server.now.monotonic;
         let timeout = server.repl_timeout();
-        let Some(primary) = server.replication.primary.as_deref_mut() else {
+        let Some(primary) = server.replication.primary_mut() else {
             return;
         };
         let Some(ticket) = primary.conn.ticket() else {
@@ -186,7 +187,7 @@ impl Follower {
         let vote = acknowledged_offset(server, durable);
 
         // During a repair, the data do not have the changes up to the offset.
-        let is_repairing = server.replication.repair.is_some();
+        let is_repairing = server.replication.repair().is_some();
         let offset = Digits::of_u64(if is_repairing { 0 } else { offset });
         // Without its first base file, the AOF would not survive a restart.
         let has_base = !server.persistence.awaits_first_base();
@@ -214,7 +215,7 @@ impl Follower {
         event: ConnectionEvent<'_>,
     ) {
         let now = server.now;
-        let current = server.replication.primary.as_deref_mut();
+        let current = server.replication.primary_mut();
         let Some(primary) = current.filter(|primary| primary.conn.ticket() == Some(ticket)) else {
             return;
         };
@@ -273,7 +274,7 @@ impl Follower {
         };
 
         while !bytes.is_empty() {
-            let Some(primary) = server.replication.primary.as_deref_mut() else {
+            let Some(primary) = server.replication.primary_mut() else {
                 return Ok(());
             };
             match &mut primary.conn {
@@ -313,7 +314,7 @@ impl Follower {
 
 /// When the next attempt to connect to the primary is due, or the next acknowledgement.
 pub(in crate::replication) fn next_contact(replication: &Replication) -> Micros {
-    let Some(primary) = replication.primary.as_deref() else {
+    let Some(primary) = replication.primary() else {
         return NEVER;
     };
     match primary.conn {
@@ -365,7 +366,7 @@ fn connect_to_primary(server: &mut ServerState, links: &mut Links) {
     // Memory is full, and the store for cold values accepts no more.
     let lacks_room = reason_to_stop_replica(&mut server.ctx()).is_some();
     let of_member = server.replication.endpoint_of_primary();
-    let Some(primary) = server.replication.primary.as_deref_mut() else {
+    let Some(primary) = server.replication.primary_mut() else {
         return;
     };
     if lacks_room {
@@ -413,7 +414,7 @@ fn begin_connecting(server: &mut ServerState, name: String, port: u16, peer: End
         tls_host: server.config.tls.tls_replication.then_some(name),
     };
     let ticket = open_to_primary(server, target);
-    if let Some(primary) = server.replication.primary.as_deref_mut() {
+    if let Some(primary) = server.replication.primary_mut() {
         primary.begin_connecting(ticket, Some(peer), server.now.monotonic);
     }
     let line = "MASTER <-> REPLICA sync started";
@@ -437,11 +438,12 @@ fn open_to_primary(server: &mut ServerState, target: Target) -> ConnectTicket {
         return connect_to_server(server, Purpose::Primary, target);
     };
     // If the bus has just made this node a primary, no other server can give the proof, and the attempt fails.
-    let node = server
-        .replication
-        .copied_node()
-        .or(me.primary)
-        .unwrap_or(me.id);
+    let node = match server.replication.catch_up_goal() {
+        Some(Goal::Position {
+            node: Some(node), ..
+        }) => node,
+        _ => me.primary.unwrap_or(me.id),
+    };
     connect_to_node(server, Purpose::Primary, node, target)
 }
 
@@ -454,7 +456,7 @@ fn follow_link(server: &mut ServerState, links: &mut Links) {
         on_primary_lost(server, &PrimaryLost::new(line));
         return;
     };
-    if let Some(primary) = server.replication.primary.as_deref_mut() {
+    if let Some(primary) = server.replication.primary_mut() {
         primary.begin_connecting(ticket, None, server.now.monotonic);
     }
     server.clients.set_primary_address(no_socket(LINK_HOST));
@@ -537,9 +539,10 @@ fn on_handshake_event(
         }
         HandshakeEvent::FullResync(id, offset) => {
             end_promotion(server);
-            if let Some(primary) = server.replication.primary.as_deref_mut() {
+            let own_id = server.replication.id();
+            if let Some(primary) = server.replication.primary_mut() {
                 // With a new replication id, this replica no longer counts as having synced with this primary.
-                primary.was_online &= id == server.replication.history.id;
+                primary.was_online &= id == own_id;
             }
             let line = format!("Full resync from master: {id}:{offset}");
             server.host.log(log_event::PRIMARY_SYNC_STARTED, &line);
@@ -567,7 +570,7 @@ pub(in crate::replication) fn begin_streaming(server: &mut ServerState, ticket: 
     server.replication.note_following();
     note_synced(&mut server.ctx());
     let offset = server.replication.backlog.end();
-    if let Some(primary) = server.replication.primary.as_deref_mut() {
+    if let Some(primary) = server.replication.primary_mut() {
         primary.go_online(ticket, offset, server.now.monotonic);
     }
     server.update_restriction();

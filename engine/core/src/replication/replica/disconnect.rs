@@ -57,7 +57,7 @@ pub(in crate::replication) fn on_primary_lost(server: &mut ServerState, lost: &P
     let now = server.now;
     let lacks_room = reason_to_stop_replica(&mut server.ctx()).is_some();
     let offset = server.replication.backlog.end();
-    let Some(primary) = server.replication.primary.as_deref_mut() else {
+    let Some(primary) = server.replication.primary_mut() else {
         return;
     };
 
@@ -70,7 +70,7 @@ pub(in crate::replication) fn on_primary_lost(server: &mut ServerState, lost: &P
     primary.note_progress(offset);
     let (connection, is_new_error) = primary.fail(now.monotonic, lost.kind, &lost.line);
     if let Some(receiving) = close_primary_conn(&mut server.ctx(), connection)
-        && let Some(primary) = server.replication.primary.as_deref_mut()
+        && let Some(primary) = server.replication.primary_mut()
     {
         primary.seeds.keep(receiving);
     }

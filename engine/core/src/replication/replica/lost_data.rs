@@ -11,16 +11,14 @@
 
 use super::disconnect::PrimaryLost;
 use super::handshake::OfferReply;
-use super::primary_state::{PrimaryConn, SetAside, SyncRefusal};
+use super::primary_state::{PrimaryConn, SetAside, SyncRefusal, Upstream};
 use crate::outbound::send_bytes;
 use crate::persistence::{begin_set_aside, continue_set_aside};
 use crate::replication::Replication;
-use crate::replication::primary::failover::Promotion;
 use crate::replication::trust::{DataLoss, DataLossPolicy, DatasetSummary};
 use crate::server_state::ServerState;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
-use dovetail_seam::replication::LINK_HOST;
 
 /// How a handshake goes on after [`protect_data`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,15 +81,15 @@ pub(super) fn protect_data(
 /// Prepares to judge the primary by the number of keys in its snapshot, if it has not said what data it has.
 pub(super) fn expect_keys(server: &mut ServerState, dataset_summary: &DatasetSummary) {
     let is_protected = confirms_writes(&server.replication) || needs_copy(server);
-    let Some(primary) = server.replication.primary.as_deref_mut() else {
+    let Some(primary) = server.replication.primary_mut() else {
         return;
     };
 
     let has_report = primary
         .handshake()
         .is_some_and(|handshake| handshake.report.is_some());
-    let is_expected = primary.data_loss_policy == DataLossPolicy::Everything
-        || primary.promotion != Promotion::NotNeeded;
+    let is_expected =
+        primary.data_loss_policy == DataLossPolicy::Everything || primary.promotion().is_some();
     primary.keys_min = if is_protected && !has_report && !is_expected {
         dataset_summary.keys_min()
     } else {
@@ -102,7 +100,7 @@ pub(super) fn expect_keys(server: &mut ServerState, dataset_summary: &DatasetSum
 /// Lets the next sync replace the data whatever its number of keys, unless this replica must keep them. A disk that cannot
 /// take the snapshot could not take a copy either.
 pub(super) fn stop_counting_keys(server: &mut ServerState) {
-    if let Some(primary) = server.replication.primary.as_deref_mut()
+    if let Some(primary) = server.replication.primary_mut()
         && primary.keys_min > 0
         && primary.set_aside == SetAside::NotBegun
     {
@@ -127,7 +125,7 @@ pub(super) fn continue_setting_aside(server: &mut ServerState) {
     let is_running = primary.is_some_and(|primary| primary.set_aside == SetAside::Running);
     if is_running
         && continue_set_aside(server).is_ready()
-        && let Some(primary) = server.replication.primary.as_deref_mut()
+        && let Some(primary) = server.replication.primary_mut()
     {
         primary.set_aside = SetAside::Done;
         if let PrimaryConn::Down(next_attempt) = &mut primary.conn {
@@ -145,9 +143,7 @@ pub(super) fn live_keys(server: &ServerState) -> u64 {
 /// Whether clients are told that a write is safe because it has reached replicas or a replication log. Then only an
 /// operator may give up the data.
 pub(in crate::replication) fn confirms_writes(replication: &Replication) -> bool {
-    let follows_log = replication
-        .primary()
-        .is_some_and(|primary| primary.host.as_bytes() == LINK_HOST.as_bytes());
+    let follows_log = replication.primary().is_some_and(Upstream::is_log);
     replication.would_wait_for_acks() || replication.has_confirming_link() || follows_log
 }
 
@@ -184,7 +180,7 @@ fn set_data_aside(server: &mut ServerState, reason: &str) -> PrimaryLost {
     let is_offer = false;
     refuse_sync(server, reason, is_offer);
 
-    if let Some(primary) = server.replication.primary.as_deref_mut()
+    if let Some(primary) = server.replication.primary_mut()
         && primary.set_aside != SetAside::Running
     {
         primary.set_aside = SetAside::Running;
@@ -221,7 +217,7 @@ fn await_copy_if_unreported(
 
 /// Gives up an unfinished copy, because the primary has its data again, or they need no protection any more.
 fn stop_setting_aside(server: &mut ServerState) {
-    if let Some(primary) = server.replication.primary.as_deref_mut()
+    if let Some(primary) = server.replication.primary_mut()
         && primary.set_aside == SetAside::Running
     {
         primary.set_aside = SetAside::NotBegun;
@@ -230,7 +226,7 @@ fn stop_setting_aside(server: &mut ServerState) {
 }
 
 fn refuse_sync(server: &mut ServerState, reason: &str, is_offer: bool) {
-    if let Some(primary) = server.replication.primary.as_deref_mut() {
+    if let Some(primary) = server.replication.primary_mut() {
         let reason = reason.to_owned();
         primary.refusal = Some(SyncRefusal { reason, is_offer });
     }

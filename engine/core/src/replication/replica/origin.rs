@@ -5,7 +5,7 @@
 //! Not here: cluster nodes, and servers whose writes are confirmed. Their node IDs and histories say more.
 
 use super::lost_data::confirms_writes;
-use super::primary_state::Primary;
+use super::primary_state::Upstream;
 use crate::ctx::ServerCtx;
 use crate::persistence::{folder, read_text, remove_file, replace_text};
 use dovetail_config::Config;
@@ -24,12 +24,12 @@ pub(crate) struct Origin {
 
 impl Origin {
     /// Whether the data come from the address of `primary`.
-    pub(super) fn is_from(&self, primary: &Primary) -> bool {
+    pub(super) fn is_from(&self, primary: &Upstream) -> bool {
         self.address == Some(address_of(primary))
     }
 }
 
-fn address_of(primary: &Primary) -> String {
+fn address_of(primary: &Upstream) -> String {
     let host = primary.host.to_text().to_ascii_lowercase();
     format!("{host} {}", primary.port)
 }

@@ -4,6 +4,8 @@ use super::handshake::{Handshake, OfferReply};
 use super::received_stream::Stream;
 use super::snapshot_framing::SnapshotReceiver;
 use crate::replication::primary::failover::Promotion;
+use crate::replication::quorum::repair::Repair;
+use crate::replication::roles::{Purpose, Relation};
 use crate::replication::seeding::{SeedAttempts, Unpacker};
 use crate::replication::stream::history::{Ancestors, ReplicationId};
 use crate::replication::trust::{DataLoss, DataLossPolicy, DatasetSummary};
@@ -13,6 +15,7 @@ use dovetail_config::Text;
 use dovetail_dataset::rdb::PushReader;
 use dovetail_seam::disk::FileId;
 use dovetail_seam::machine::ConnectTicket;
+use dovetail_seam::replication::LINK_HOST;
 use std::path::PathBuf;
 
 /// A snapshot that is being received.
@@ -167,18 +170,6 @@ impl SyncFailures {
     }
 }
 
-/// The state of a primary that has lost data and temporarily replicates from one of its own replicas to get them
-/// back.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Recovery {
-    /// The replication ID of the lost data that this server gets back.
-    pub(in crate::replication) id: ReplicationId,
-    /// The offset at which this server has all the lost data back.
-    pub(in crate::replication) offset: u64,
-    /// When this server asked the replica for the data.
-    pub(in crate::replication) since: Micros,
-}
-
 /// Why a replica does not follow a primary that has lost data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SyncRefusal {
@@ -197,9 +188,9 @@ pub(crate) enum SetAside {
     Done,
 }
 
-/// The primary of a replica.
+/// The state that a server has only while it is a replica: its primary, and the connection to it.
 #[derive(Debug)]
-pub(crate) struct Primary {
+pub(crate) struct Upstream {
     /// The configured host name or address.
     pub(in crate::replication) host: Text,
     /// The port.
@@ -234,8 +225,7 @@ pub(crate) struct Primary {
     failures: SyncFailures,
     /// Changes that arrived while the snapshot was being loaded. They are executed after it.
     unapplied: Vec<u8>,
-    /// During a FAILOVER: the state of this server's request that its new primary promote itself.
-    pub(in crate::replication) promotion: Promotion,
+    pub(in crate::replication) purpose: Purpose,
     /// How much of its own data this replica may lose when it syncs with the primary.
     pub(in crate::replication) data_loss_policy: DataLossPolicy,
     /// The `run_id` of the primary process that this replica followed last.
@@ -251,14 +241,21 @@ pub(crate) struct Primary {
     pub(in crate::replication) set_aside: SetAside,
     /// If the primary has not said what data it has, a snapshot with fewer keys than this shows that it has lost some.
     pub(in crate::replication) keys_min: u64,
-    /// Set while this server temporarily replicates from one of its own replicas, to get back data that it has lost.
-    pub(in crate::replication) recovery: Option<Recovery>,
+    /// Set while this replica undoes writes that its primary lacks. Its data then match no offset of the stream.
+    pub(in crate::replication) repair: Option<Box<Repair>>,
+    /// The earliest time for the next line in the server's log about a change that this replica has skipped.
+    pub(in crate::replication) next_skip_log: Micros,
 }
 
-impl Primary {
+impl Upstream {
     /// A primary to which no connection was made yet.
     #[must_use]
-    pub(crate) fn new(host: Text, port: u16, now: Micros) -> Self {
+    pub(in crate::replication) fn new(
+        (host, port): (Text, u16),
+        purpose: Purpose,
+        data_loss_policy: DataLossPolicy,
+        now: Micros,
+    ) -> Self {
         Self {
             host,
             port,
@@ -277,8 +274,8 @@ impl Primary {
             seeds: SeedAttempts::default(),
             failures: SyncFailures::default(),
             unapplied: Vec::new(),
-            promotion: Promotion::NotNeeded,
-            data_loss_policy: DataLossPolicy::Nothing,
+            purpose,
+            data_loss_policy,
             run_id: None,
             takes_data_back: false,
             ancestors: Ancestors::default(),
@@ -286,8 +283,52 @@ impl Primary {
             refusal: None,
             set_aside: SetAside::NotBegun,
             keys_min: 0,
-            recovery: None,
+            repair: None,
+            next_skip_log: now,
         }
+    }
+
+    /// Takes over what the `previous` upstream knows about the data of this replica.
+    pub(in crate::replication) fn inherit(
+        &mut self,
+        previous: &mut Self,
+        relation: Relation,
+        now: Micros,
+    ) {
+        // A replica that returns to the same primary still has the data that it received from it.
+        let is_same = relation == Relation::Same || previous.is_at(&self.host, self.port);
+        self.was_online = previous.was_online && is_same;
+        if relation != Relation::Unknown {
+            self.predecessor_contact = previous.last_contact(now);
+        }
+        self.run_id = previous.run_id.take();
+        self.repair = previous.repair.take();
+    }
+
+    /// During a FAILOVER: the state of this server's request that its new primary promote itself.
+    pub(in crate::replication) const fn promotion(&self) -> Option<Promotion> {
+        match self.purpose {
+            Purpose::HandOver(promotion) => Some(promotion),
+            Purpose::Follow | Purpose::CatchUp(_) => None,
+        }
+    }
+
+    /// Moves that request to the state `to`, if it is in the state `from`. Returns whether it was.
+    pub(in crate::replication) fn advance_promotion(
+        &mut self,
+        from: Promotion,
+        to: Promotion,
+    ) -> bool {
+        let is_due = self.promotion() == Some(from);
+        if is_due {
+            self.purpose = Purpose::HandOver(to);
+        }
+        is_due
+    }
+
+    /// Whether this replica follows a replication log instead of a server.
+    pub(in crate::replication) fn is_log(&self) -> bool {
+        self.host.as_bytes() == LINK_HOST.as_bytes()
     }
 
     /// Writes the PSYNC that follows the handshake to `out`. `id` and `offset` are this replica's position in the stream.
@@ -299,11 +340,12 @@ impl Primary {
         offset: u64,
         out: &mut Vec<u8>,
     ) -> bool {
+        let promotes = self.promotion().is_some();
+        self.advance_promotion(Promotion::Pending, Promotion::Requested);
         let PrimaryConn::Handshaking(_, handshake) = &mut self.conn else {
             return false;
         };
         let report = handshake.report.as_ref();
-        let promotes = self.promotion != Promotion::NotNeeded;
 
         self.refusal = None;
         self.run_id = report.map(|report| report.run_id.clone());
@@ -311,9 +353,6 @@ impl Primary {
         self.ancestors = report
             .map(|report| dataset_summary.ancestors_of(report))
             .unwrap_or_default();
-        if self.promotion == Promotion::Pending {
-            self.promotion = Promotion::Requested;
-        }
 
         if promotes {
             handshake.send_failover_psync(id, offset, out);
@@ -340,7 +379,7 @@ impl Primary {
     ) -> Option<DataLoss> {
         let handshake = self.handshake()?;
         let is_complete = handshake.offer_reply == Some(OfferReply::Complete);
-        if is_complete || self.promotion != Promotion::NotNeeded {
+        if is_complete || self.promotion().is_some() {
             return None;
         }
         dataset_summary.loss(handshake.report.as_ref()?, self.data_loss_policy)
@@ -377,11 +416,11 @@ impl Primary {
             "this replica follows its primary, but would not continue after a lost connection"
         );
         assert!(
-            self.promotion != Promotion::Requested || self.conn.ticket().is_some(),
+            self.promotion() != Some(Promotion::Requested) || self.conn.ticket().is_some(),
             "the reply to the promotion is expected on a connection that is closed"
         );
         assert!(
-            self.promotion == Promotion::NotNeeded || !self.is_online(),
+            self.promotion().is_none() || !self.is_online(),
             "the target of a failover sends changes, but writes are still paused"
         );
     }
@@ -421,7 +460,7 @@ impl Primary {
     /// one attempt, which gets the full `repl-timeout`.
     pub(super) fn is_connect_overdue(&self, now: Micros) -> bool {
         matches!(self.conn, PrimaryConn::Connecting(_))
-            && self.promotion == Promotion::NotNeeded
+            && self.promotion().is_none()
             && now.minus(self.last_heard) > self.connect_timeout
     }
 

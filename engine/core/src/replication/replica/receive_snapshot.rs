@@ -9,7 +9,7 @@ use super::connection::{Follower, begin_streaming};
 use super::disconnect::{PrimaryLost, disconnect_replicas, on_primary_lost};
 use super::durable_offset::LoggedOffsets;
 use super::lost_data::{confirms_writes, on_small_snapshot, stop_counting_keys};
-use super::primary_state::{Primary, PrimaryConn, ReceivedFile, Receiving};
+use super::primary_state::{PrimaryConn, ReceivedFile, Receiving, Upstream};
 use super::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 use crate::cluster::{SlotStates, follow_snapshot};
 use crate::dispatch::update_recording;
@@ -76,7 +76,7 @@ impl Follower {
             server.host.log(log_event::PRIMARY_SNAPSHOT, LOADING_BEGINS);
         }
 
-        if let Some(primary) = server.replication.primary.as_deref_mut() {
+        if let Some(primary) = server.replication.primary_mut() {
             primary.begin_receiving(receiver, file);
         }
         Ok(())
@@ -149,7 +149,7 @@ impl Follower {
         server: &mut ServerState,
         bytes: &mut &[u8],
     ) -> Result<(), PrimaryLost> {
-        if let Some(primary) = server.replication.primary.as_deref_mut()
+        if let Some(primary) = server.replication.primary_mut()
             && let Some(seed) = unpack_seed(primary, bytes)?
         {
             end_transfer(server);
@@ -225,7 +225,7 @@ impl Follower {
     /// Deletes the dataset for the snapshot that has begun to arrive, unless the connection was lost meanwhile.
     #[cold]
     fn flush_before_loading(&mut self, server: &mut ServerState, loader: &mut Loader) {
-        let primary = server.replication.primary.as_deref_mut();
+        let primary = server.replication.primary_mut();
         let Some(primary) = primary.filter(|primary| primary.is_syncing()) else {
             return;
         };
@@ -295,7 +295,7 @@ impl Follower {
         let (id, offset) = (server.replication.id(), server.replication.backlog.end());
         stream.restore_backlog(&mut server.replication, id, offset);
         server.replication.describe_from_here();
-        if let Some(primary) = server.replication.primary.as_deref_mut() {
+        if let Some(primary) = server.replication.primary_mut() {
             primary.end_loading(offset, server.now.monotonic);
         }
         self.send_ack(server, offset);
@@ -308,8 +308,8 @@ impl Follower {
 
 /// Stops reading from the primary until its snapshot is loaded, and returns what was received.
 fn end_transfer(server: &mut ServerState) -> Option<Box<Receiving>> {
-    let primary = server.replication.primary.as_deref_mut();
-    let (ticket, receiving) = primary.and_then(Primary::end_receiving)?;
+    let primary = server.replication.primary_mut();
+    let (ticket, receiving) = primary.and_then(Upstream::end_receiving)?;
     set_reading(server, ticket, Reading::Off);
     disconnect_replicas(&server.replication, &mut server.clients);
     Some(receiving)

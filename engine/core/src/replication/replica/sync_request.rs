@@ -78,7 +78,7 @@ pub(in crate::replication) fn end_handshake(
     let end = server.replication.backlog.end();
     let (id, offset) = fork.unwrap_or((server.replication.history.id, end));
     let mut request = Vec::new();
-    let Some(primary) = server.replication.primary.as_deref_mut() else {
+    let Some(primary) = server.replication.primary_mut() else {
         return Ok(());
     };
     let is_partial = primary.ask_for_sync(&dataset_summary, id, offset, &mut request);
@@ -119,7 +119,7 @@ fn would_lose_data(server: &ServerState, dataset_summary: &DatasetSummary) -> bo
 fn dataset_summary(server: &ServerState) -> DatasetSummary {
     let replication = &server.replication;
     let settings = &server.config.replication;
-    let primary = replication.primary.as_deref();
+    let primary = replication.primary();
 
     DatasetSummary {
         source: primary.and_then(|primary| primary.run_id.clone()),

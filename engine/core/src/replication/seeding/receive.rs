@@ -7,7 +7,7 @@ use super::archive::Unpacker;
 use super::{SEED_CAPA, SEED_PART_CAPA};
 use crate::persistence::{Loader, ReceivedSeed, seed_format};
 use crate::replication::replica::disconnect::PrimaryLost;
-use crate::replication::replica::primary_state::{Primary, PrimaryConn, Receiving};
+use crate::replication::replica::primary_state::{PrimaryConn, Receiving, Upstream};
 use crate::replication::replica::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 use crate::server_state::ServerState;
 use dovetail_dataset::keyspace::Db;
@@ -75,7 +75,7 @@ fn is_blank(server: &ServerState) -> bool {
 
 /// Counts the full resync that the primary has announced as an attempt, if this replica has asked for a seed.
 pub(in crate::replication) fn note_full_resync(server: &mut ServerState) {
-    let Some(primary) = server.replication.primary.as_deref_mut() else {
+    let Some(primary) = server.replication.primary_mut() else {
         return;
     };
     if matches!(&primary.conn, PrimaryConn::Handshaking(_, handshake) if handshake.asks_for_seed) {
@@ -91,7 +91,7 @@ pub(in crate::replication) fn receive_seed(
     server: &mut ServerState,
     ends: SnapshotEnd,
 ) -> Result<(), PrimaryLost> {
-    let Some(primary) = server.replication.primary.as_deref_mut() else {
+    let Some(primary) = server.replication.primary_mut() else {
         return Ok(());
     };
 
@@ -109,7 +109,7 @@ pub(in crate::replication) fn receive_seed(
 
     let seed = ReceivedSeed::begin(server).map_err(failure)?;
     let unpacker = Unpacker::new(server.persistence.disk(), seed);
-    if let Some(primary) = server.replication.primary.as_deref_mut() {
+    if let Some(primary) = server.replication.primary_mut() {
         primary.begin_receiving_seed(SnapshotReceiver::new(ends), unpacker);
     }
 
@@ -121,7 +121,7 @@ pub(in crate::replication) fn receive_seed(
 
 /// Consumes the part of `bytes` that belongs to the seed. Returns its files once they are complete and verified.
 pub(in crate::replication) fn unpack_seed(
-    primary: &mut Primary,
+    primary: &mut Upstream,
     bytes: &mut &[u8],
 ) -> Result<Option<ReceivedSeed>, PrimaryLost> {
     let PrimaryConn::Receiving(_, receiving) = &mut primary.conn else {

@@ -25,10 +25,10 @@ impl Replication {
 
         // Before it founds a shard, a server lets the log compare their data. The link gets no changes yet.
         let awaits_majority =
-            self.is_nominee() || (self.is_linearizable() && self.restart_check.is_none());
+            self.is_nominee() || (self.is_linearizable() && !self.may_lack_data());
         if self.is_replica() || awaits_majority {
             LinkRole::Replica
-        } else if self.must_compare {
+        } else if self.role.leading().is_some_and(|it| it.must_compare) {
             LinkRole::ReturnedPrimary
         } else {
             LinkRole::Primary

@@ -116,7 +116,9 @@ impl DiskBacklog {
             }
         }
         if has_caught_up {
-            replication.wants_acks |= replication.waits_for_acks();
+            if replication.waits_for_acks() {
+                replication.request_acks();
+            }
             server.update_restriction();
         }
         Ok(())

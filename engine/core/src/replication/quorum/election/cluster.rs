@@ -9,8 +9,8 @@
 use super::peer::{Listing, Peer};
 use super::{Election, role, timeout};
 use crate::replication::replica::primary_state::PrimaryConn;
+use crate::replication::roles::{self, Relation, Target};
 use crate::replication::state::Replication;
-use crate::replication::{execute_received, roles};
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_cluster::{CheckedMates, Leadership, NodeId, ShardMate};
@@ -252,23 +252,18 @@ fn follow(server: &mut ServerState, elected: NodeId, is_new: bool) -> bool {
 /// Connects to the primary again if the connection may be dead after a break, or the next attempt is still a while away.
 fn renew_connection(server: &mut ServerState, patience: Micros) {
     let now = server.now.monotonic;
-    let replication = &server.replication;
-    let is_copying = replication.is_copying_as_nominee() || replication.is_copying_lost_data();
-    let Some(primary) = replication.primary() else {
+    let Some(primary) = server.replication.lasting_primary() else {
         return;
     };
     let is_down = matches!(primary.conn(), PrimaryConn::Down(again) if *again > now);
     let is_silent = now.minus(primary.last_heard()) >= patience;
-    if is_copying || !(is_down || is_silent) || !role::can_change(server) {
+    if !(is_down || is_silent) || !role::can_change(server) {
         return;
     }
 
-    let (host, port) = (primary.host().clone(), primary.port());
-    let policy = primary.data_loss_policy;
-    let (had_data, contact) = (primary.was_online(), primary.last_contact(now));
-    execute_received(server);
-    roles::become_replica_of(&mut server.ctx(), host, port, policy);
-    server.replication.inherit_primary(had_data, contact);
+    let address = (primary.host().clone(), primary.port());
+    let target = Target::Replica(address, primary.data_loss_policy, Relation::Same);
+    roles::change(server, target);
 }
 
 /// The interface of the election for the cluster.

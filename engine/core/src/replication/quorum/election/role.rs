@@ -4,12 +4,11 @@
 //! acknowledging, and continues in the same epoch if it is elected again.
 
 use super::{Election, timeout};
-use crate::dispatch::flush_propagation;
 use crate::replication::primary::failover::{FailoverPhase, abort_failover};
 use crate::replication::replica::disconnect::reconnect_to_primary;
 use crate::replication::replica::primary_state::PrimaryConn;
+use crate::replication::roles::{self, Relation, Target};
 use crate::replication::trust::DataLossPolicy;
-use crate::replication::{execute_received, roles};
 use crate::server_state::ServerState;
 use dovetail_config::{MemberAddress, Text};
 use dovetail_quorum::Status;
@@ -55,8 +54,7 @@ fn lead(server: &mut ServerState, is_new: bool) -> bool {
 
     let now = server.now.monotonic;
     let replication = &mut server.replication;
-    let is_copying = replication.is_copying_as_nominee() || replication.is_copying_lost_data();
-    let primary = replication.primary().filter(|_| !is_copying);
+    let primary = replication.lasting_primary();
     match primary.map(|primary| now.minus(primary.down_since)) {
         None if !is_new => return true,
         None => replication.restart_campaign(now),
@@ -67,10 +65,7 @@ fn lead(server: &mut ServerState, is_new: bool) -> bool {
             }
             return true;
         }
-        Some(_) => {
-            execute_received(server);
-            roles::become_primary(&mut server.ctx());
-        }
+        Some(_) => roles::change(server, Target::Primary),
     }
 
     let line = "A majority of the members has elected this server";
@@ -83,14 +78,12 @@ fn follow(server: &mut ServerState, address: &MemberAddress, is_new: bool) -> bo
     let now = server.now.monotonic;
     let host = Text::from(address.host.as_str());
     let replication = &server.replication;
-    let is_copying = replication.is_copying_as_nominee() || replication.is_copying_lost_data();
-    let primary = replication.primary();
 
     // After a break, the old connection may be dead, or the next attempt may be seconds away.
-    let is_following = primary.is_some_and(|primary| {
+    let is_following = replication.lasting_primary().is_some_and(|primary| {
         let is_connected = primary.is_online() || primary.is_syncing();
         let works = is_connected && now.minus(primary.last_heard()) < timeout(&server.config);
-        primary.is_at(&host, address.port) && !is_copying && (works || !is_new)
+        primary.is_at(&host, address.port) && (works || !is_new)
     });
     if is_following {
         return true;
@@ -98,7 +91,7 @@ fn follow(server: &mut ServerState, address: &MemberAddress, is_new: bool) -> bo
 
     if !can_change(server) {
         // A snapshot that is loaded as it arrives would hold this server until `repl-timeout`.
-        if primary.is_some_and(|primary| matches!(primary.conn(), PrimaryConn::Receiving(..))) {
+        if matches!(replication.primary_conn(), Some(PrimaryConn::Receiving(..))) {
             reconnect_to_primary(&mut server.ctx());
         }
         return false;
@@ -106,13 +99,10 @@ fn follow(server: &mut ServerState, address: &MemberAddress, is_new: bool) -> bo
 
     let line = format!("The members have elected {address}: this server is its replica");
     server.host.log(log_event::ROLE_CHANGED, &line);
-    execute_received(server);
-    flush_propagation(&mut server.ctx());
-    roles::become_replica_of(
-        &mut server.ctx(),
-        host,
-        address.port,
-        DataLossPolicy::LastWrites,
+    let policy = DataLossPolicy::LastWrites;
+    roles::change(
+        server,
+        Target::Replica((host, address.port), policy, Relation::Unknown),
     );
     true
 }

@@ -63,7 +63,20 @@ impl Replication {
     /// Whether the data are those of no position, because a repair has begun and has not succeeded.
     #[inline]
     pub(crate) fn has_diverged_keys(&self) -> bool {
-        self.repair.is_some() || self.marker().is_some_and(|marker| marker.is_diverged)
+        self.repair().is_some() || self.marker().is_some_and(|marker| marker.is_diverged)
+    }
+
+    #[inline]
+    pub(in crate::replication) fn repair(&self) -> Option<&Repair> {
+        self.primary()?.repair.as_deref()
+    }
+
+    fn repair_mut(&mut self) -> Option<&mut Repair> {
+        self.primary_mut()?.repair.as_deref_mut()
+    }
+
+    pub(in crate::replication) fn take_repair(&mut self) -> Option<Box<Repair>> {
+        self.primary_mut()?.repair.take()
     }
 
     /// The end of this server's reply to a report, from which the other server plans a repair. Only a primary has one.
@@ -94,7 +107,7 @@ impl Replication {
 
     /// Ends a running repair without success. The data match no offset then, so the next resync is a full one.
     pub(in crate::replication) fn abandon_repair(&mut self, rng: &mut Rng) {
-        if self.repair.take().is_some() {
+        if self.take_repair().is_some() {
             self.reset_history(ReplicationId::draw(rng));
             self.last_change = None;
         }
@@ -133,7 +146,7 @@ pub(super) fn plan(server: &mut ServerState, other: &Report, reply: &[u8]) -> bo
     let forks = Ancestors::read(offer.trim_end_matches(CONFIRMED).as_bytes());
 
     let replication = &server.replication;
-    let is_running = replication.repair.is_some();
+    let is_running = replication.repair().is_some();
     let is_ahead = !forks.include(replication.history.id, replication.backlog.end());
     let is_needed = is_running || (is_ahead && replication.marker().is_some());
     if !is_needed || other.role != Role::Primary {
@@ -206,7 +219,7 @@ fn read_tail(server: &mut ServerState, fork: u64) -> Result<Repair, String> {
         return Err("its backlog no longer has them".to_owned());
     }
 
-    let mut keys = match &replication.repair {
+    let mut keys = match replication.repair() {
         Some(running) => running.keys.clone(),
         None => DivergedKeys::new(
             server.keyspace.iter().map(Db::len).sum(),
@@ -271,7 +284,9 @@ pub(in crate::replication) fn begin_repair(server: &mut ServerState) {
     replication.aof_stream.rewind(fork);
     replication.last_change = Some(fork);
     replication.final_offset = None;
-    replication.repair = Some(Box::new(plan.repair));
+    if let Some(primary) = replication.primary_mut() {
+        primary.repair = Some(Box::new(plan.repair));
+    }
 
     // The AOF must say that the data have diverged before it has the first change of the repair.
     replication.detect_own_records(&server.propagation);
@@ -291,7 +306,7 @@ pub(in crate::replication) fn begin_repair(server: &mut ServerState) {
 
 /// Holds back a marker of the primary during a repair. Returns false if none is running.
 pub(super) fn hold_marker(replication: &mut Replication, text: &[u8]) -> bool {
-    let Some(repair) = &mut replication.repair else {
+    let Some(repair) = replication.repair_mut() else {
         return false;
     };
     repair.marker = Marker::read(text, repair.marker.take());
@@ -301,13 +316,13 @@ pub(super) fn hold_marker(replication: &mut Replication, text: &[u8]) -> bool {
 /// Whether a running repair skips this command of the primary. Call it once for each command, in their order.
 #[inline]
 pub(in crate::replication) fn skips(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> bool {
-    ctx.server.replication.repair.is_some() && skips_during_repair(ctx, args)
+    ctx.server.replication.repair().is_some() && skips_during_repair(ctx, args)
 }
 
 #[cold]
 fn skips_during_repair(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> bool {
     let effect = Effect::of(ctx, args);
-    let Some(repair) = &mut ctx.server.replication.repair else {
+    let Some(repair) = ctx.server.replication.repair_mut() else {
         return false;
     };
     if repair.failure.is_some() {
@@ -328,7 +343,7 @@ pub(in crate::replication) fn take_restatement(
     args: &Args<'_>,
 ) -> Option<Vec<OwnedArgs>> {
     let text = Restatement::text_of(args)?;
-    let Some(repair) = &mut ctx.server.replication.repair else {
+    let Some(repair) = ctx.server.replication.repair_mut() else {
         return Some(Vec::new());
     };
 
@@ -347,15 +362,19 @@ pub(in crate::replication) fn take_restatement(
 pub(in crate::replication) fn continue_repair(server: &mut ServerState) {
     let replication = &mut server.replication;
     let old_position = replication.marker().map(|marker| marker.position);
-    let (Some(repair), Some(primary)) = (&mut replication.repair, &mut replication.primary) else {
+    let Some(primary) = replication.primary_mut() else {
         return;
     };
-
-    // A position never falls, and a change that runs in slices is not complete yet.
-    let is_ahead = |marker: &&Marker| Some(marker.position) > old_position;
+    // A change that runs in slices is not complete yet.
     let is_between_changes = primary
         .stream()
         .is_none_or(|stream| stream.postponed().is_none());
+    let Some(repair) = &mut primary.repair else {
+        return;
+    };
+
+    // A position never falls.
+    let is_ahead = |marker: &&Marker| Some(marker.position) > old_position;
     if repair.failure.is_none()
         && repair.keys.is_empty()
         && is_between_changes
@@ -375,7 +394,7 @@ pub(in crate::replication) fn continue_repair(server: &mut ServerState) {
         (Err(why), _) => {
             on_primary_lost(server, &PrimaryLost::new(needs_full_resync(&why)));
             server.replication.abandon_repair(&mut server.rng);
-            if let Some(primary) = &mut server.replication.primary {
+            if let Some(primary) = server.replication.primary_mut() {
                 primary.leftover = None;
             }
         }
@@ -388,7 +407,7 @@ fn finish(server: &mut ServerState, marker: &str) {
     flush_propagation(&mut server.ctx());
     let replication = &mut server.replication;
     let end = replication.backlog.end();
-    replication.repair = None;
+    replication.take_repair();
     replication.last_change = Some(end);
     replication.describe_from_here();
     follower::read_marker(&mut server.ctx(), marker.as_bytes(), end);
@@ -398,7 +417,7 @@ fn finish(server: &mut ServerState, marker: &str) {
         .aof_stream
         .on_execution_ended(&server.propagation);
     replication.resyncs.repairs += 1;
-    if let Some(primary) = &mut replication.primary {
+    if let Some(primary) = replication.primary_mut() {
         // Replies may be waiting for this server.
         primary.next_ack = server.now.monotonic;
     }

@@ -1,0 +1,136 @@
+//! A primary that lacks data replicates from a server that has them, and then becomes the primary again.
+//!
+//! Shape: `restart` begins that for data that were lost in a restart, and `quorum` for a nominee whose replica is ahead.
+//! Meanwhile the server refuses commands, and its shard still counts it as the primary.
+
+use super::restart::replacement_wait;
+use crate::replication::Replication;
+use crate::replication::replica::primary_state::{PrimaryConn, Upstream};
+use crate::replication::roles::{self, Purpose, Target};
+use crate::replication::stream::history::ReplicationId;
+use crate::replication::trust::DataLossPolicy;
+use crate::server_state::ServerState;
+use dovetail_base::Micros;
+use dovetail_cluster::NodeId;
+use dovetail_quorum::Position;
+use dovetail_seam::log_event;
+
+/// A nominee gives up when its replica is silent for this long.
+const SILENCE_MAX: Micros = Micros::from_secs(3);
+
+/// What a primary must have before it leads again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Goal {
+    LostData(Recovery),
+    /// The position of a nominee's replica, which is this `node` of the cluster.
+    Position {
+        position: Option<Position>,
+        node: Option<NodeId>,
+    },
+}
+
+/// The data that a primary has lost in its restart: the stream `id` up to `offset`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Recovery {
+    pub(super) id: ReplicationId,
+    pub(super) offset: u64,
+    /// When this server began to ask for the data.
+    pub(super) since: Micros,
+}
+
+impl Goal {
+    pub(in crate::replication) const fn data_loss_policy(self) -> DataLossPolicy {
+        match self {
+            Self::LostData(_) => DataLossPolicy::Everything,
+            Self::Position { .. } => DataLossPolicy::LastWrites,
+        }
+    }
+}
+
+impl Replication {
+    /// The goal of a primary that is a replica only until it has caught up.
+    pub(crate) fn catch_up_goal(&self) -> Option<Goal> {
+        match self.primary()?.purpose {
+            Purpose::CatchUp(goal) => Some(goal),
+            Purpose::Follow | Purpose::HandOver(_) => None,
+        }
+    }
+
+    /// The primary of this server, unless it only catches up from that one.
+    pub(crate) fn lasting_primary(&self) -> Option<&Upstream> {
+        self.primary().filter(|_| self.catch_up_goal().is_none())
+    }
+
+    /// Whether this primary copies the data that it has lost in a restart.
+    pub(crate) fn is_copying_lost_data(&self) -> bool {
+        matches!(self.catch_up_goal(), Some(Goal::LostData(_)))
+    }
+
+    /// Whether this nominee copies the data of a replica that is ahead.
+    pub(crate) fn is_copying_as_nominee(&self) -> bool {
+        matches!(self.catch_up_goal(), Some(Goal::Position { .. }))
+    }
+}
+
+/// Makes this server the primary again once it has caught up, or cannot.
+#[inline]
+pub(in crate::replication) fn continue_catching_up(server: &mut ServerState) {
+    let replication = &server.replication;
+    let (Some(goal), Some(source)) = (replication.catch_up_goal(), replication.primary()) else {
+        return;
+    };
+    if server.is_loading() || matches!(source.conn, PrimaryConn::Loading(..)) {
+        return;
+    }
+
+    let now = server.now.monotonic;
+    let (has_all, has_failed) = match goal {
+        Goal::Position { position, .. } => (
+            replication.marker().map(|marker| marker.position) >= position,
+            source.has_failed() || now.minus(source.last_heard) > SILENCE_MAX,
+        ),
+        // The replica was promoted meanwhile.
+        Goal::LostData(lost)
+            if source.is_online() && !source.is_log() && replication.id() != lost.id =>
+        {
+            return roles::keep_following(&mut server.ctx());
+        }
+        Goal::LostData(lost) => (
+            replication.id() == lost.id && replication.backlog.end() >= lost.offset,
+            is_stuck(source) && now.minus(lost.since) >= replacement_wait(server),
+        ),
+    };
+    let has_all = has_all && source.is_online();
+    if !has_all && !has_failed {
+        return;
+    }
+
+    if replication.is_copying_lost_data() {
+        let (event, line) = if has_all {
+            let line = "The lost data has been recovered: continuing as master";
+            (log_event::ROLE_CHANGED, line)
+        } else if source.is_log() {
+            let line =
+                "The lost data could not be read from the replication log: comparing with it again";
+            (log_event::RESTART_FENCED, line)
+        } else {
+            let line = "The lost data could not be copied: continuing as master without it";
+            (log_event::WRITES_MAY_BE_LOST, line)
+        };
+        server.host.log(event, line);
+    }
+    let target = if has_all {
+        Target::Primary
+    } else {
+        Target::PrimaryWithoutCatchingUp
+    };
+    roles::change(server, target);
+}
+
+fn is_stuck(source: &Upstream) -> bool {
+    if source.is_log() {
+        matches!(source.conn, PrimaryConn::Down(_))
+    } else {
+        !source.is_online() && !source.is_syncing()
+    }
+}
