@@ -176,7 +176,7 @@ pub(crate) async fn refusal(
     // Judge as a replica with the data of the log would judge a primary that has restarted.
     let dataset_summary = DatasetSummary {
         source: None,
-        place: Some((position.id, position.offset)),
+        position: Some((position.id, position.offset)),
         ancestors,
         tail_dropped_at: None,
         // The log's key count is unknown. Report 1, because any server may overwrite a dataset with 0 keys.
@@ -210,7 +210,7 @@ pub(crate) async fn refusal(
     // A server that lacks only heartbeats loses nothing if it starts the log over from a snapshot.
     let last_change = before_heartbeats(log, position).await?;
     let changes_only = DatasetSummary {
-        place: Some((last_change.id, last_change.offset)),
+        position: Some((last_change.id, last_change.offset)),
         ..dataset_summary
     };
     let loss = changes_only.loss(&report, DataLossPolicy::Nothing);

@@ -7,7 +7,7 @@ use super::active::Period;
 use super::delayed_replies::DelayedReplies;
 use super::flags::SessionFlags;
 use super::input::Input;
-use super::memory::{ClientMemory, Standing};
+use super::memory::{ClientMemory, EvictionClass};
 use super::session::Session;
 use super::streamed_reply::Streaming;
 
@@ -50,7 +50,7 @@ pub(crate) struct Conn {
     /// The memory of this connection as it is currently included in `MemoryTotals`.
     pub(super) counted_memory: ClientMemory,
     /// The total that includes it.
-    pub(super) counted_as: Standing,
+    pub(super) counted_as: EvictionClass,
     /// Set in the middle of a streamed reply.
     pub(super) streaming: Option<Box<Streaming>>,
     /// The capacity of the input buffer while its requests run, and `input` does not have it.
@@ -81,7 +81,7 @@ impl Conn {
             closing: false,
             counted_in: Period::default(),
             counted_memory: ClientMemory::default(),
-            counted_as: Standing::default(),
+            counted_as: EvictionClass::default(),
             streaming: None,
             running_input_bytes: 0,
             ticket: 0,

@@ -7,7 +7,7 @@
 
 use super::connection::Conn;
 use super::describe::describe;
-use super::memory::{ClientMemory, EXEMPT, Standing};
+use super::memory::{ClientMemory, EXEMPT, EvictionClass};
 use super::table::Clients;
 use crate::ctx::ServerCtx;
 use crate::server_state::ServerState;
@@ -81,17 +81,17 @@ impl Clients {
     /// The bytes that count towards `maxmemory-clients`. Protected clients count if the operator has set it, as in Redis.
     #[inline]
     fn limited_memory(&self, config: &Config) -> usize {
-        let evictable = self.weight(self.totals.of(Standing::Evictable), config);
+        let evictable = self.weight(self.totals.of(EvictionClass::Evictable), config);
         match AutoLimit::of(config) {
             Some(_) => evictable,
-            None => evictable + self.weight(self.totals.of(Standing::Protected), config),
+            None => evictable + self.weight(self.totals.of(EvictionClass::Protected), config),
         }
     }
 
     /// Whether clients use more than `bytes`, and one of them may be closed.
     #[inline]
     fn must_evict_above(&self, bytes: usize, config: &Config) -> bool {
-        self.limited_memory(config) > bytes && self.totals.of(Standing::Evictable).sum() > 0
+        self.limited_memory(config) > bytes && self.totals.of(EvictionClass::Evictable).sum() > 0
     }
 
     /// Computes the limit again, and returns whether clients exceed it.
@@ -106,7 +106,7 @@ impl Clients {
             _ if configured == 0 => u64::MAX,
             None => configured,
             Some(auto) => {
-                let closing = self.weight(self.totals.of(Standing::Closing), config);
+                let closing = self.weight(self.totals.of(EvictionClass::Closing), config);
                 let others = host.used_memory().saturating_sub((used + closing) as u64);
                 auto.clients.max(auto.server.saturating_sub(others))
             }
@@ -143,7 +143,7 @@ impl Clients {
     #[cold]
     fn lead_of_others(&self, conn: &Conn, config: &Config) -> usize {
         let own = self.weight(conn.counted_memory, config);
-        let all = self.weight(self.totals.of(Standing::Evictable), config);
+        let all = self.weight(self.totals.of(EvictionClass::Evictable), config);
         let others = all.saturating_sub(own);
 
         let spare = AutoLimit::of(config).and_then(|auto| usize::try_from(auto.clients / 2).ok());

@@ -16,7 +16,7 @@
 //! Nothing else is needed for `maxmemory`, `maxmemory-clients`, `INFO` and `CLIENT LIST`. `Engine::check` finds a
 //! forgotten update.
 //!
-//! Shape: each connection stores its last measured [`ClientMemory`], and these are summed for each [`Standing`]. Output can
+//! Shape: each connection stores its last measured [`ClientMemory`], and these are summed for each [`EvictionClass`]. Output can
 //! outlive its key and be freed by an I/O thread, so it also carries a charge of an [`OutputMeter`], which ends when it is dropped.
 //! Cost: an update is O(1). A short reply needs no update and no charge; it only adds to one sum.
 
@@ -35,7 +35,7 @@ pub(super) const EXEMPT: SessionFlags = SERVERS.union(SessionFlags::NO_EVICT);
 
 /// How `maxmemory-clients` treats a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum EvictionClass {
     /// It counts, and may be closed.
     #[default]
     Evictable,
@@ -85,8 +85,8 @@ impl ClientMemory {
 /// The memory of all connections.
 #[derive(Debug)]
 pub(super) struct MemoryTotals {
-    /// The sum for each [`Standing`].
-    by_standing: [ClientMemory; 4],
+    /// The sum for each [`EvictionClass`].
+    by_class: [ClientMemory; 4],
     /// Counts the output of clients that pollers keep, and all shared pieces.
     pub(super) output: OutputMeter,
     /// Counts the output of outbound connections and of the cluster bus.
@@ -101,7 +101,7 @@ impl MemoryTotals {
     /// For `block_bytes`, see [`OutputMeter::new`].
     pub(super) fn new(block_bytes: fn(usize) -> usize) -> Self {
         Self {
-            by_standing: Default::default(),
+            by_class: Default::default(),
             output: OutputMeter::new(block_bytes),
             server_output: OutputMeter::new(block_bytes),
             replies: 0,
@@ -109,10 +109,10 @@ impl MemoryTotals {
         }
     }
 
-    /// The memory of all connections with this standing.
+    /// The memory of all connections of this class.
     #[inline]
-    pub(super) const fn of(&self, standing: Standing) -> ClientMemory {
-        self.by_standing[standing as usize]
+    pub(super) const fn of(&self, class: EvictionClass) -> ClientMemory {
+        self.by_class[class as usize]
     }
 
     /// Like [`ClientMemory::sum`], but repeated pieces count with no more than all shared pieces really take.
@@ -134,7 +134,7 @@ impl MemoryTotals {
     /// The sum of [`ClientMemory::state`] over all connections.
     #[inline]
     fn state(&self) -> usize {
-        self.by_standing.iter().map(|memory| memory.state).sum()
+        self.by_class.iter().map(|memory| memory.state).sum()
     }
 
     /// Frees the memory that a burst of large replies has left in the meters.
@@ -146,13 +146,13 @@ impl MemoryTotals {
     /// Measures a connection that is not in the totals, and adds it.
     pub(super) fn add_conn(&mut self, conn: &mut Conn) {
         conn.counted_memory = conn.measure_memory();
-        conn.counted_as = conn.standing();
-        self.by_standing[conn.counted_as as usize].add(conn.counted_memory);
+        conn.counted_as = conn.eviction_class();
+        self.by_class[conn.counted_as as usize].add(conn.counted_memory);
     }
 
     /// Removes a connection from the totals.
     pub(super) fn remove_conn(&mut self, conn: &Conn) {
-        self.by_standing[conn.counted_as as usize].subtract(conn.counted_memory);
+        self.by_class[conn.counted_as as usize].subtract(conn.counted_memory);
     }
 }
 
@@ -169,7 +169,7 @@ fn find_mut<'a>(
 }
 
 impl Clients {
-    /// Measures a connection again, after a change of its buffers, its state or its [`Standing`].
+    /// Measures a connection again, after a change of its buffers, its state or its [`EvictionClass`].
     pub(crate) fn update_memory(&mut self, id: ConnId) {
         if let Some(conn) = find_mut(&mut self.rows, &mut self.detached, id) {
             self.totals.remove_conn(conn);
@@ -188,11 +188,7 @@ impl Clients {
     /// The sum of the memory of each connection, in bytes. A shared piece counts each time that it occurs.
     #[must_use]
     pub(crate) fn memory(&self) -> usize {
-        self.totals
-            .by_standing
-            .iter()
-            .map(|memory| memory.sum())
-            .sum()
+        self.totals.by_class.iter().map(|memory| memory.sum()).sum()
     }
 
     /// The bytes that are allocated for clients. A shared piece counts once, even while a key still has it, because
@@ -279,7 +275,7 @@ impl Clients {
     /// The connections that may be closed because of `maxmemory-clients`.
     pub(crate) fn evictable(&self) -> impl Iterator<Item = &Conn> {
         self.all()
-            .filter(|conn| conn.counted_as == Standing::Evictable)
+            .filter(|conn| conn.counted_as == EvictionClass::Evictable)
     }
 
     /// Asserts that the totals are the sums over all connections. `spare_bytes` is the capacity of the empty
@@ -288,18 +284,18 @@ impl Clients {
     /// # Panics
     /// When a total is wrong.
     pub(super) fn check_memory(&self, spare_bytes: usize) {
-        let mut sums = self.totals.by_standing.map(|_| ClientMemory::default());
+        let mut sums = self.totals.by_class.map(|_| ClientMemory::default());
         for conn in self.all() {
             assert_eq!(
                 (conn.counted_as, conn.counted_memory),
-                (conn.standing(), conn.measure_memory()),
+                (conn.eviction_class(), conn.measure_memory()),
                 "memory counted for {:?}",
                 conn.id
             );
             sums[conn.counted_as as usize].add(conn.counted_memory);
         }
 
-        assert_eq!(self.totals.by_standing, sums, "the totals");
+        assert_eq!(self.totals.by_class, sums, "the totals");
         assert_eq!(
             self.totals.spare, spare_bytes,
             "the size of the spare buffers"
@@ -308,16 +304,16 @@ impl Clients {
 }
 
 impl Conn {
-    fn standing(&self) -> Standing {
+    fn eviction_class(&self) -> EvictionClass {
         let flags = self.session.flags;
         if flags.intersects(SessionFlags::CLOSE_ASAP) {
-            Standing::Closing
+            EvictionClass::Closing
         } else if flags.intersects(SERVERS) {
-            Standing::Server
+            EvictionClass::Server
         } else if flags.intersects(SessionFlags::NO_EVICT) {
-            Standing::Protected
+            EvictionClass::Protected
         } else {
-            Standing::Evictable
+            EvictionClass::Evictable
         }
     }
 

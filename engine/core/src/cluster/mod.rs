@@ -369,7 +369,7 @@ fn replication_status(server: &ServerState, handovers: &Handovers) -> Replicatio
 
     ReplicationStatus {
         // A primary that has lost data reports offset 0, so that any replica can take over.
-        offset: if replication.gives_way() {
+        offset: if replication.steps_down() {
             0
         } else {
             replication.backlog().end()
@@ -384,7 +384,7 @@ fn replication_status(server: &ServerState, handovers: &Handovers) -> Replicatio
         // would accept writes. So the takeover waits.
         has_paused_writes: server.clients.has_write_pause(WritePause::Takeover)
             && replication.final_offset().is_some()
-            && (replication.gives_way() || !server.migrations.has_open_grant()),
+            && (replication.steps_down() || !server.migrations.has_open_grant()),
     }
 }
 

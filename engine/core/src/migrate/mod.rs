@@ -281,7 +281,7 @@ impl Migrating {
     }
 }
 
-/// Runs MIGRATE.
+/// Runs MIGRATE over several iterations. The command only hands it a `Migration`, because a handler cannot borrow the whole server.
 #[derive(Debug, Default)]
 pub(crate) struct Migrator {
     running: Option<Box<Migrating>>,

@@ -112,7 +112,7 @@ impl Replication {
     /// Whether writes wait, because this restarted primary may get lost data back.
     #[inline]
     pub(super) fn awaits_lost_data(&self) -> bool {
-        self.restart_check().is_some_and(|check| check.holds_writes) || self.is_copying_lost_data()
+        self.delays_replicas() || self.is_copying_lost_data()
     }
 
     /// Notes that a write command has run.
@@ -177,19 +177,16 @@ impl Replication {
     pub(crate) fn buffer_memory(&self, keyspace: &Keyspace) -> u64 {
         // With tiering, most values are on disk already, so spilling could not make room for the received changes.
         let received = keyspace.tier().and_then(|_| self.received());
-        let replica_only = self
-            .role
-            .leading()
-            .map_or(0, |it| it.replica_only.capacity());
+        let leading = self.role.leading();
+        let replica_only = leading.map_or(0, |it| it.replica_only.capacity());
         let unsent = replica_only + self.backlog().memory();
         (unsent + received.map_or(0, Stream::memory)) as u64
     }
 
     /// Whether the buffer of [`Self::for_replicas_only`] has commands that are not in the backlog yet.
     pub(crate) fn has_commands_for_replicas(&self) -> bool {
-        self.role
-            .leading()
-            .is_some_and(|it| !it.replica_only.is_empty())
+        let leading = self.role.leading();
+        leading.is_some_and(|it| !it.replica_only.is_empty())
     }
 
     /// The offset that replicas must reach, while writes are paused for a failover or a shutdown.

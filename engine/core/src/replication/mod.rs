@@ -46,7 +46,7 @@ pub use replica::handshake::{Handshake, HandshakeEvent, ReplicaInfo};
 pub(crate) use replica::primary_state::{PrimaryConn, Upstream};
 pub(crate) use replica::received_stream::Stream;
 pub use replica::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
-pub(crate) use restriction::no_quorum_error;
+pub(crate) use restriction::{ReplicationRestriction, no_quorum_error};
 pub(crate) use roles::replica_address;
 pub(crate) use state::{Replication, StreamPosition};
 pub(crate) use stream::aof_stream::{
@@ -55,7 +55,6 @@ pub(crate) use stream::aof_stream::{
 pub(crate) use stream::dropped_tail::record_dropped_tail;
 pub use stream::history::{Ancestors, ReplicationId};
 pub(crate) use stream::links::Links;
-pub(crate) use trust::ReplicationRestriction;
 pub use trust::{DataLossPolicy, DatasetSummary, ServerReport};
 
 use crate::AT_ONCE;
@@ -107,7 +106,7 @@ impl Replicator {
     pub(crate) fn on_loaded(&mut self, server: &mut ServerState, loaded: Loaded) {
         match loaded {
             Loaded::Stored {
-                place,
+                position,
                 has_aof,
                 may_lack_writes,
                 expired,
@@ -115,12 +114,12 @@ impl Replicator {
             } => {
                 server.replication.tail_dropped_at = stream::dropped_tail::stored(server);
                 server.persistence.find_copies_set_aside(&server.config);
-                let place = place.map(|place| *place);
+                let position = position.map(|position| *position);
                 // A server that has lost its files creates a blank AOF, and may restart again before it has its data back.
                 let has_intact_aof = has_aof && !may_lack_writes;
-                begin_role(server, place, has_intact_aof, marker.is_some());
+                begin_role(server, position, has_intact_aof, marker.is_some());
                 // Without a position, a replica cannot always tell that the keys which it offers were deleted on purpose.
-                if place.is_none() && !may_lack_writes {
+                if position.is_none() && !may_lack_writes {
                     server.replication.refuse_late_offers();
                 }
                 quorum::on_loaded(server, marker, has_aof);

@@ -2,9 +2,36 @@
 
 use super::roles::Purpose;
 use super::state::Replication;
-use super::trust::{ReplicationRestriction, ServeRules, Standing};
 use dovetail_base::Micros;
 use dovetail_config::{Config, Text};
+
+/// The commands that this server refuses now because of its replication state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ReplicationRestriction {
+    /// No command is refused.
+    #[default]
+    None,
+    /// Writes are refused: this server is a replica.
+    ReadOnly,
+    /// Commands that use the dataset are refused: the replica is not in sync with its primary.
+    Stale {
+        /// Whether writes would be refused even if the replica were in sync.
+        is_read_only: bool,
+    },
+    /// Writes are refused: fewer than `min-replicas-to-write` replicas are connected.
+    TooFewReplicas,
+    /// Commands that use the dataset are refused: no majority confirms that this server is the primary.
+    NoQuorum {
+        /// Clients of a cluster expect another error.
+        is_in_cluster: bool,
+    },
+    /// Writes are refused: the process was suspended and may have been replaced as primary.
+    Stalled,
+    /// Commands that use the dataset are refused: this primary has restarted and lost data that a replica still has.
+    BehindReplica,
+    /// Commands that use the dataset are refused: this primary has restarted, and its log has not confirmed its data.
+    AwaitsLog,
+}
 
 /// The error of a primary that no majority confirms. Its first word makes client libraries look for the primary again.
 pub(crate) const fn no_quorum_error(is_in_cluster: bool) -> &'static str {
@@ -87,33 +114,32 @@ impl Replication {
     }
 
     pub(super) fn restriction_at(&self, now: Micros, config: &Config) -> ReplicationRestriction {
-        let rules = ServeRules {
-            is_read_only: config.replication.replica_read_only,
-            serves_stale_data: config.replication.replica_serve_stale_data,
-            is_in_cluster: config.cluster.cluster_enabled,
-        };
-        self.standing(now, config).restriction(rules)
-    }
-
-    fn standing(&self, now: Micros, config: &Config) -> Standing {
+        use ReplicationRestriction as Refuses;
+        let is_in_cluster = config.cluster.cluster_enabled;
+        let is_read_only = config.replication.replica_read_only;
+        let serves_stale_data = config.replication.replica_serve_stale_data;
         let check = self.restart_check();
 
         // The first matching arm wins. `Some` is a replica, and `None` a primary.
         match self.primary() {
-            Some(_) if self.is_copying_as_nominee() => Standing::Unconfirmed,
-            Some(_) if self.has_diverged_keys() => Standing::Unconfirmed,
-            Some(_) if self.is_copying_lost_data() => Standing::LostData,
-            Some(primary) if primary.promotion().is_some() && !self.needs_majority => {
-                Standing::HandingOver
+            Some(_) if self.is_copying_as_nominee() => Refuses::NoQuorum { is_in_cluster },
+            Some(_) if self.has_diverged_keys() => Refuses::NoQuorum { is_in_cluster },
+            Some(_) if self.is_copying_lost_data() => Refuses::BehindReplica,
+            // During a FAILOVER clients are paused, not refused: their writes go to the new primary or continue here.
+            Some(primary) if primary.promotion().is_some() && !self.needs_majority => Refuses::None,
+            Some(primary) if !primary.is_online() && !serves_stale_data => {
+                Refuses::Stale { is_read_only }
             }
-            Some(primary) if primary.is_online() => Standing::Following,
-            Some(_) => Standing::Disconnected,
-            None if self.needs_majority && !self.is_confirmed_primary() => Standing::Unconfirmed,
-            None if self.gives_way() => Standing::LostData,
-            None if check.is_some_and(|check| check.refuses_requests(now)) => Standing::AwaitingLog,
-            None if self.is_stalled() => Standing::Stalled,
-            None if self.lacks_replicas(now, config) => Standing::LackingReplicas,
-            None => Standing::Leading,
+            Some(_) if is_read_only => Refuses::ReadOnly,
+            Some(_) => Refuses::None,
+            None if self.needs_majority && !self.is_confirmed_primary() => {
+                Refuses::NoQuorum { is_in_cluster }
+            }
+            None if self.steps_down() => Refuses::BehindReplica,
+            None if check.is_some_and(|check| check.refuses_requests(now)) => Refuses::AwaitsLog,
+            None if self.is_stalled() => Refuses::Stalled,
+            None if self.lacks_replicas(now, config) => Refuses::TooFewReplicas,
+            None => Refuses::None,
         }
     }
 

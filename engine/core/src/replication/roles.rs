@@ -127,35 +127,28 @@ pub(crate) fn change(server: &mut ServerState, target: Target) {
 pub(crate) fn change_in_command(ctx: &mut ServerCtx<'_>, target: Target) {
     // Pending changes belong to the old role. Those of a primary go into its stream, up to the marker of a linearizable
     // shard. Those of a replica are in its backlog already, so only the AOF may get them.
-    let stays_primary = matches!(target, Target::Primary | Target::PrimaryWithoutCatchingUp);
-    if !stays_primary {
-        write_last_marker(ctx);
-    }
+    write_last_marker(ctx);
     flush_propagation(ctx);
     ctx.server.replication.look_for_own_changes(ctx.keyspace);
 
-    let (address, purpose, policy, relation) = match target {
-        Target::Primary => return become_primary(ctx, false),
-        Target::PrimaryWithoutCatchingUp => return become_primary(ctx, true),
-        Target::Replica(address, policy, relation) => (address, Purpose::Follow, policy, relation),
+    let now = ctx.now.monotonic;
+    match target {
+        Target::Primary | Target::PrimaryWithoutCatchingUp => become_primary(ctx, &target),
+        Target::Replica(address, policy, relation) => {
+            let upstream = Upstream::new(address, Purpose::Follow, policy, now);
+            become_replica(ctx, upstream, relation);
+        }
         Target::HandOver(address) => {
             let purpose = Purpose::HandOver(Promotion::Pending);
-            (
-                address,
-                purpose,
-                DataLossPolicy::Everything,
-                Relation::Unknown,
-            )
+            let upstream = Upstream::new(address, purpose, DataLossPolicy::Everything, now);
+            become_replica(ctx, upstream, Relation::Unknown);
         }
-        Target::CatchUp(address, goal) => (
-            address,
-            Purpose::CatchUp(goal),
-            goal.data_loss_policy(),
-            Relation::Unknown,
-        ),
-    };
-    let upstream = Upstream::new(address, purpose, policy, ctx.now.monotonic);
-    become_replica(ctx, upstream, relation);
+        Target::CatchUp(address, goal) => {
+            let policy = goal.data_loss_policy();
+            let upstream = Upstream::new(address, Purpose::CatchUp(goal), policy, now);
+            become_replica(ctx, upstream, Relation::Unknown);
+        }
+    }
 }
 
 /// Makes a replica that hands over or catches up an ordinary one, because its upstream has become the primary.
@@ -170,10 +163,10 @@ pub(super) fn keep_following(ctx: &mut ServerCtx<'_>) {
     }
 }
 
-fn become_primary(ctx: &mut ServerCtx<'_>, has_failed_to_catch_up: bool) {
+fn become_primary(ctx: &mut ServerCtx<'_>, target: &Target) {
     // The AOF must have all of the old stream before it names a new replication ID.
     describe_heartbeats(ctx);
-    let replication = &mut *ctx.server.replication;
+    let (replication, now) = (&mut *ctx.server.replication, ctx.now.monotonic);
     if let Some(leading) = replication.role.leading_mut() {
         // Whoever has chosen this server has also chosen its data.
         leading.end_restart_check();
@@ -181,16 +174,12 @@ fn become_primary(ctx: &mut ServerCtx<'_>, has_failed_to_catch_up: bool) {
         return update_admission(ctx);
     }
 
+    let is_recovery = replication.is_copying_lost_data();
+    let has_followed_log = replication.primary().is_some_and(Upstream::is_log);
     replication.abandon_repair(ctx.rng);
-    let leading = Leading::new(ctx.now.monotonic);
-    let Role::Replica(upstream) =
-        std::mem::replace(&mut replication.role.0, Role::Primary(leading))
-    else {
-        unreachable!("a primary has returned above");
-    };
-    replication.enter_quorum_stage(ctx.now.monotonic);
+    let old_role = std::mem::replace(&mut replication.role.0, Role::Primary(Leading::new(now)));
+    replication.enter_quorum_stage(now);
 
-    let is_recovery = matches!(upstream.purpose, Purpose::CatchUp(Goal::LostData(_)));
     // A primary that has only copied lost data back was not chosen by anyone, and a nominee is not confirmed yet.
     let is_chosen = !is_recovery && !replication.is_linearizable();
     // A replica whose data do not come from a primary may be the primary itself, restarted from an old snapshot.
@@ -205,14 +194,13 @@ fn become_primary(ctx: &mut ServerCtx<'_>, has_failed_to_catch_up: bool) {
         forget_origin(ctx);
     }
 
-    if has_failed_to_catch_up && is_recovery {
-        on_recovery_failed(ctx);
-    } else if has_failed_to_catch_up {
-        ctx.server.replication.postpone_copying(ctx.now.monotonic);
-    } else if upstream.is_log() && !is_recovery {
-        begin_check_against_log(ctx);
+    match target {
+        Target::PrimaryWithoutCatchingUp if is_recovery => on_recovery_failed(ctx),
+        Target::PrimaryWithoutCatchingUp => ctx.server.replication.postpone_copying(now),
+        _ if has_followed_log && !is_recovery => begin_check_against_log(ctx),
+        _ => {}
     }
-    adapt_server(ctx, Role::Replica(upstream));
+    adapt_server(ctx, old_role);
 }
 
 /// The connection to the primary is opened later.
@@ -220,7 +208,8 @@ fn become_replica(ctx: &mut ServerCtx<'_>, mut upstream: Upstream, relation: Rel
     let (replication, now) = (&mut *ctx.server.replication, ctx.now.monotonic);
     // A nominee, or a primary that has lost data, has made no changes. With its previous replication ID, it can continue
     // the stream of its new primary.
-    if replication.is_nominee() || matches!(upstream.purpose, Purpose::CatchUp(Goal::LostData(_))) {
+    let is_recovery = matches!(upstream.purpose, Purpose::CatchUp(Goal::LostData { .. }));
+    if replication.is_nominee() || is_recovery {
         replication.return_to_previous_id();
     }
     replication.note_replicated_changes(ctx.keyspace);

@@ -17,12 +17,12 @@ use super::replica::origin::Origin;
 use super::replica::own_changes::OwnChanges;
 use super::replica::primary_state::PrimaryConn;
 use super::replica::received_stream::Stream;
+use super::restriction::ReplicationRestriction;
 use super::roles::CurrentRole;
 use super::stream::aof_stream::StreamWriter;
 use super::stream::backlog::Backlog;
 use super::stream::backlog_sizer::{BacklogSizer, bytes_for_log};
 use super::stream::history::{Ancestors, History, ReplicationId};
-use super::trust::ReplicationRestriction;
 use dovetail_seam::parameters::ParameterValues;
 
 use dovetail_base::{ConnId, DbIndex, Micros};
@@ -291,8 +291,8 @@ impl Replication {
     /// if the snapshot continues this server's replication history.
     #[must_use]
     pub(super) fn snapshot_keys_min(&self) -> u64 {
-        let place = self.primary_conn().and_then(PrimaryConn::snapshot_place);
-        let is_continued = place.is_some_and(|(id, offset)| self.history.continues(id, offset));
+        let position = self.primary_conn().and_then(PrimaryConn::snapshot_position);
+        let is_continued = position.is_some_and(|(id, offset)| self.history.continues(id, offset));
         match self.primary() {
             Some(primary) if !is_continued => primary.keys_min,
             _ => 0,
@@ -328,14 +328,14 @@ impl Replication {
     #[must_use]
     pub(super) fn delays_replicas(&self) -> bool {
         let check = self.restart_check();
-        check.is_some_and(|check| check.holds_writes || check.gives_way_since.is_some())
+        check.is_some_and(|check| check.holds_writes)
     }
 
     /// Whether this restarted primary refuses commands, so that a replica with more data is promoted in its place.
     #[must_use]
-    pub(crate) fn gives_way(&self) -> bool {
+    pub(crate) fn steps_down(&self) -> bool {
         let check = self.restart_check();
-        check.is_some_and(|check| check.gives_way_since.is_some())
+        check.is_some_and(|check| check.steps_down_since.is_some())
     }
 
     /// Whether this server is a primary that appends its changes to the replication backlog.

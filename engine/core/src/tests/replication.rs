@@ -816,3 +816,35 @@ fn a_replica_that_cannot_follow_needs_a_look() {
             .contains("primary-lost")
     );
 }
+
+#[test]
+fn what_a_replica_refuses_depends_on_its_link_and_two_directives() {
+    let (read, written) = ("$-1", "+OK");
+    for (is_read_only, serves_stale_data, offline, online) in [
+        ("yes", "yes", [read, "-READONLY"], [read, "-READONLY"]),
+        ("no", "yes", [read, written], [read, written]),
+        (
+            "yes",
+            "no",
+            ["-MASTERDOWN", "-READONLY"],
+            [read, "-READONLY"],
+        ),
+        ("no", "no", ["-MASTERDOWN", "-MASTERDOWN"], [read, written]),
+    ] {
+        let (mut rig, client) = rig_with(&[
+            (b"replica-read-only", is_read_only.as_bytes()),
+            (b"replica-serve-stale-data", serves_stale_data.as_bytes()),
+        ]);
+        let expect = |rig: &mut Rig, replies: [&str; 2]| {
+            for (request, start) in ["GET missing", "SET k v"].into_iter().zip(replies) {
+                let reply = rig.run(client, &[request]);
+                assert!(reply.starts_with(start), "{request}: {reply}");
+            }
+        };
+
+        follow_primary(&mut rig, client);
+        expect(&mut rig, online);
+        rig.run(client, &["REPLICAOF 127.0.0.1 7001"]);
+        expect(&mut rig, offline);
+    }
+}

@@ -35,11 +35,11 @@ pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> 
         end_loading_beside(server);
     }
 
-    if loading.place.has_own_changes {
+    if loading.position.has_own_changes {
         loading.stream.note_own_changes();
     }
     Some(Loaded::Snapshot {
-        db: DbIndex(loading.place.db.unwrap_or(0)),
+        db: DbIndex(loading.position.db.unwrap_or(0)),
         slot_states: loading.slot_states,
         marker: loading.marker,
         stream: Box::new(loading.stream),
@@ -77,26 +77,26 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     let is_snapshot_only =
         matches!(loading.parts.as_slice(), [part] if part.role == FileRole::Snapshot);
     let position_in_snapshot = if is_snapshot_only {
-        loading.place.place()
+        loading.position.in_stream()
     } else {
         None
     };
 
-    let place = position_in_snapshot.or(position_in_aof);
+    let position = position_in_snapshot.or(position_in_aof);
     let (stream, replication) = (loading.stream, &mut server.replication);
-    match place {
-        Some(place) => stream.restore_backlog(replication, place.id, place.offset),
-        None => stream.restore_ancestors(replication, loading.place.ancestors),
+    match position {
+        Some(position) => stream.restore_backlog(replication, position.id, position.offset),
+        None => stream.restore_ancestors(replication, loading.position.ancestors),
     }
 
     // A file that was written after changes is empty because clients have deleted the keys. One of another server
     // can show that only by its replication offset.
-    let is_emptied = loading.is_emptied || loading.place.offset.is_some_and(|offset| offset > 0);
+    let is_emptied = loading.is_emptied || loading.position.offset.is_some_and(|offset| offset > 0);
     let is_blank = !is_emptied && loading.commands == 0 && server.keyspace.iter().all(Db::is_empty);
     server.persistence.load.has_loaded_history = !is_blank;
 
     Some(Loaded::Stored {
-        place: place.map(Box::new),
+        position: position.map(Box::new),
         has_aof: !is_snapshot_only && !loading.parts.is_empty(),
         may_lack_writes: is_blank || loading.has_dropped_tail,
         expired: loading.expired_names,

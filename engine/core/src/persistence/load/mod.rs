@@ -154,7 +154,7 @@ struct Loading {
     /// The end of the last AOF file, where new records are appended.
     end: AofEnd,
     /// The replication id and offset that the snapshot's header states.
-    place: SnapshotPosition,
+    position: SnapshotPosition,
     /// The last marker of a linearizable shard that was read.
     marker: Option<Marker>,
     /// The replication position and the backlog, if the files describe them.
@@ -204,7 +204,7 @@ struct SnapshotPosition {
 
 impl SnapshotPosition {
     /// The position in the replication stream, if the header had all its fields.
-    fn place(self) -> Option<StreamPosition> {
+    fn in_stream(self) -> Option<StreamPosition> {
         let offset = self.offset?;
         Some(StreamPosition {
             id: self.id?,
@@ -242,7 +242,7 @@ pub(crate) enum Loaded {
     /// The server has loaded its stored dataset.
     Stored {
         /// The position in a replication stream that the dataset belongs to, if that is known.
-        place: Option<Box<StreamPosition>>,
+        position: Option<Box<StreamPosition>>,
         /// The dataset was loaded from the AOF, not only from a snapshot.
         has_aof: bool,
         /// The files may lack writes that a replica has: they were blank, or their damaged end was dropped.

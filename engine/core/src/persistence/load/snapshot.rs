@@ -191,7 +191,7 @@ fn load_aux_field(
         _ if StreamLoader::reads_field(name) => loading.stream.add_field(name, value),
         b"quorum-marker" => loading.marker = Marker::read(value, None),
         _ if name == EMPTIED.as_bytes() => loading.is_emptied = true,
-        _ => read_aux_field(server, &mut loading.place, name, value),
+        _ => read_aux_field(server, &mut loading.position, name, value),
     }
     Ok(())
 }
@@ -266,7 +266,7 @@ fn rule_for_expired_keys(server: &ServerState, loading: &Loading) -> Expired {
         return Expired::Kept;
     }
 
-    match loading.place.id {
+    match loading.position.id {
         // Replicas that resume from the snapshot's offset get a DEL for each expired key.
         Some(_) => Expired::Announced,
         None => Expired::Dropped,
@@ -277,20 +277,20 @@ fn rule_for_expired_keys(server: &ServerState, loading: &Loading) -> Expired {
 /// is logged.
 fn read_aux_field(
     server: &mut ServerState,
-    place: &mut SnapshotPosition,
+    position: &mut SnapshotPosition,
     name: &[u8],
     value: &[u8],
 ) {
     let number = || parse_u64(value);
     match name {
-        b"repl-id" => place.id = ReplicationId::parse(value),
-        b"repl-ancestors" => place.ancestors = Ancestors::read(value),
-        b"repl-last-change" => place.last_change = number(),
-        b"repl-own-changes" => place.has_own_changes = true,
-        b"repl-offset" => place.offset = number().filter(|offset| *offset < STORED_OFFSET_LIMIT),
+        b"repl-id" => position.id = ReplicationId::parse(value),
+        b"repl-ancestors" => position.ancestors = Ancestors::read(value),
+        b"repl-last-change" => position.last_change = number(),
+        b"repl-own-changes" => position.has_own_changes = true,
+        b"repl-offset" => position.offset = number().filter(|offset| *offset < STORED_OFFSET_LIMIT),
         b"repl-stream-db" => {
             let db = number().and_then(|db| u32::try_from(db).ok());
-            place.db = db.filter(|db| (*db as usize) < server.keyspace.count());
+            position.db = db.filter(|db| (*db as usize) < server.keyspace.count());
         }
         b"lua" => load_stored_script(&mut server.scripts, &mut *server.host, value),
         _ => {}

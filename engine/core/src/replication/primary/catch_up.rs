@@ -21,7 +21,12 @@ const SILENCE_MAX: Micros = Micros::from_secs(3);
 /// What a primary must have before it leads again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Goal {
-    LostData(Recovery),
+    /// The stream `id` up to `offset`, which it has lost in its restart, and has asked for `since` that time.
+    LostData {
+        id: ReplicationId,
+        offset: u64,
+        since: Micros,
+    },
     /// The position of a nominee's replica, which is this `node` of the cluster.
     Position {
         position: Option<Position>,
@@ -29,19 +34,10 @@ pub(crate) enum Goal {
     },
 }
 
-/// The data that a primary has lost in its restart: the stream `id` up to `offset`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Recovery {
-    pub(super) id: ReplicationId,
-    pub(super) offset: u64,
-    /// When this server began to ask for the data.
-    pub(super) since: Micros,
-}
-
 impl Goal {
     pub(in crate::replication) const fn data_loss_policy(self) -> DataLossPolicy {
         match self {
-            Self::LostData(_) => DataLossPolicy::Everything,
+            Self::LostData { .. } => DataLossPolicy::Everything,
             Self::Position { .. } => DataLossPolicy::LastWrites,
         }
     }
@@ -63,7 +59,7 @@ impl Replication {
 
     /// Whether this primary copies the data that it has lost in a restart.
     pub(crate) fn is_copying_lost_data(&self) -> bool {
-        matches!(self.catch_up_goal(), Some(Goal::LostData(_)))
+        matches!(self.catch_up_goal(), Some(Goal::LostData { .. }))
     }
 
     /// Whether this nominee copies the data of a replica that is ahead.
@@ -89,16 +85,18 @@ pub(in crate::replication) fn continue_catching_up(server: &mut ServerState) {
             replication.marker().map(|marker| marker.position) >= position,
             source.has_failed() || now.minus(source.last_heard) > SILENCE_MAX,
         ),
-        // The replica was promoted meanwhile.
-        Goal::LostData(lost)
-            if source.is_online() && !source.is_log() && replication.id() != lost.id =>
-        {
-            return roles::keep_following(&mut server.ctx());
+        Goal::LostData { id, offset, since } => {
+            let has_id = replication.id() == id;
+            if source.is_online() && !source.is_log() && !has_id {
+                // The replica was promoted meanwhile.
+                return roles::keep_following(&mut server.ctx());
+            }
+            let is_late = now.minus(since) >= replacement_wait(server);
+            (
+                has_id && replication.backlog.end() >= offset,
+                is_stuck(source) && is_late,
+            )
         }
-        Goal::LostData(lost) => (
-            replication.id() == lost.id && replication.backlog.end() >= lost.offset,
-            is_stuck(source) && now.minus(lost.since) >= replacement_wait(server),
-        ),
     };
     let has_all = has_all && source.is_online();
     if !has_all && !has_failed {

@@ -11,21 +11,20 @@
 //! A server that has started empty reopens the check for a late offer, as long as no write command has run.
 //! Not here: whom to wait for (`trust`), and the errors that clients get (`restriction`).
 
-use super::catch_up::{Goal, Recovery};
+use super::catch_up::Goal;
 use super::stall::sentinel_clients;
 use crate::NEVER;
 use crate::client::WritePause;
 use crate::ctx::ServerCtx;
 use crate::dispatch::update_recording;
-use crate::replication::Replication;
 use crate::replication::replica::origin::load_origin;
 use crate::replication::roles::{self, Relation, Target};
 use crate::replication::state::StreamPosition;
 use crate::replication::stream::history::ReplicationId;
 use crate::replication::trust::{
-    DataLossPolicy, LogWait, Offer, REPLICA_WAIT, ReplicationRestriction, RestartCheck, Start,
-    Storage, Witness,
+    DataLossPolicy, LogWait, Offer, REPLICA_WAIT, RestartCheck, Storage,
 };
+use crate::replication::{Replication, ReplicationRestriction};
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_cluster::ClusterBus;
@@ -61,28 +60,29 @@ pub(in crate::replication) fn primary_after_loading(ctx: &ServerCtx<'_>) -> Opti
     configured_primary(ctx.server.cluster.as_deref(), ctx.config)
 }
 
-/// Finds out whether replicas or the replication log may have writes that this primary has lost in its restart.
-fn witness(ctx: &ServerCtx<'_>, is_empty: bool) -> Witness {
+/// Whether this primary may have lost writes in its restart, and could take them back from its replicas.
+fn expects_offers(ctx: &ServerCtx<'_>, storage: Storage, is_empty: bool) -> bool {
     let (replication, cluster) = (&ctx.server.replication, ctx.server.cluster.as_deref());
     // If none of these is true, nothing can be missing: the data was loaded from the AOF, or was never sent to a replica.
     let may_lack_data =
         is_empty || replication.last_change.is_some() || replication.waits_for_acks();
 
-    let takes_data_back = replication.takes_data_back(ctx.config, cluster.is_some());
-
-    match cluster {
-        Some(_) if replication.has_confirming_link() => Witness::LogInCluster,
-        None if replication.has_confirming_link() => Witness::Log,
-        Some(bus) if !bus.has_replicas() => Witness::Nobody,
-        _ if may_lack_data && takes_data_back => Witness::Replicas,
-        _ => Witness::Nobody,
-    }
+    may_lack_data
+        && storage != Storage::SyncedAof
+        && replication.takes_data_back(ctx.config, cluster.is_some())
+        && cluster.is_none_or(ClusterBus::has_replicas)
 }
 
 /// Begins to wait for replicas and the log after a restart, unless none of them can have data that this server lacks.
 fn begin_restart_check(ctx: &mut ServerCtx<'_>, storage: Storage) {
     let is_empty = ctx.keyspace.iter().all(Db::is_empty);
-    let start = storage.start(witness(ctx, is_empty));
+    let log = if ctx.server.replication.has_confirming_link() {
+        storage.log_wait(ctx.server.cluster.is_some())
+    } else {
+        LogWait::Over
+    };
+    let needs_check = log != LogWait::Over || expects_offers(ctx, storage, is_empty);
+
     let replication = &mut *ctx.server.replication;
     let Some(leading) = replication.role.leading_mut() else {
         return;
@@ -97,9 +97,9 @@ fn begin_restart_check(ctx: &mut ServerCtx<'_>, storage: Storage) {
         replication.blank_id = Some(replication.history.id);
     }
 
-    let Start::Check(log) = start else {
+    if !needs_check {
         return;
-    };
+    }
 
     if log != LogWait::Over {
         let line = "Not serving clients until the replication log confirms that this server's data is current";
@@ -118,14 +118,9 @@ fn begin_restart_check(ctx: &mut ServerCtx<'_>, storage: Storage) {
     let takes_late_offers = may_have_lost_all && log == LogWait::Over;
     leading.changes_at_empty_start = takes_late_offers.then_some(changes);
 
-    // A server with data holds back writes until the check is over.
-    let holds_writes = !is_empty;
-    leading.check = Some(RestartCheck::new(
-        ctx.now.monotonic,
-        changes,
-        holds_writes,
-        log,
-    ));
+    let mut check = RestartCheck::new(ctx.now.monotonic, changes, log);
+    check.holds_writes = !is_empty || log != LogWait::Over;
+    leading.check = Some(check);
 }
 
 /// Compares the dataset of a promoted server with the replication log that it has followed, which may hold changes that
@@ -137,14 +132,8 @@ pub(in crate::replication) fn begin_check_against_log(ctx: &mut ServerCtx<'_>) {
     } else {
         LogWait::Over
     };
-    let holds_writes = true;
     if let Some(leading) = ctx.server.replication.role.leading_mut() {
-        leading.check = Some(RestartCheck::new(
-            ctx.now.monotonic,
-            changes,
-            holds_writes,
-            log,
-        ));
+        leading.check = Some(RestartCheck::new(ctx.now.monotonic, changes, log));
         leading.must_compare = true;
     }
 }
@@ -184,13 +173,7 @@ pub(in crate::replication) fn reopen_check_if_empty(ctx: &mut ServerCtx<'_>) {
         && leading.changes_at_empty_start == Some(changes)
         && ctx.keyspace.iter().all(Db::is_empty)
     {
-        let holds_writes = true;
-        leading.check = Some(RestartCheck::new(
-            ctx.now.monotonic,
-            changes,
-            holds_writes,
-            LogWait::Over,
-        ));
+        leading.check = Some(RestartCheck::new(ctx.now.monotonic, changes, LogWait::Over));
     }
 }
 
@@ -200,18 +183,11 @@ pub(in crate::replication) fn continue_restart_check(server: &mut ServerState) {
         listen_to_log(server);
     }
     if let Some(check) = server.replication.restart_check() {
-        match check.gives_way_since {
-            Some(since) => continue_giving_way(server, since),
+        match check.steps_down_since {
+            Some(since) => await_takeover(server, since),
             None if has_heard_replicas(server, check) => match check.best_offer().cloned() {
                 Some(offer) => accept_offer(server, offer),
-                None => {
-                    if check.holds_reads() {
-                        let line = "The replication log has not answered: continuing as master with the data of the AOF. If \
-                                    another server has taken over meanwhile, new writes will not reach the log";
-                        server.host.log(log_event::WRITES_MAY_BE_LOST, line);
-                    }
-                    end_check(server);
-                }
+                None => end_check(server),
             },
             None => {}
         }
@@ -226,7 +202,7 @@ fn has_heard_replicas(server: &ServerState, check: &RestartCheck) -> bool {
     let rows = replication.replicas.iter();
     let heard = rows.filter(|row| !row.conn.is_link() || replication.has_confirming_link());
 
-    let missing = witnesses(replication, &server.config).saturating_sub(heard.count());
+    let missing = reports_needed(replication, &server.config).saturating_sub(heard.count());
     check.has_heard_enough(server.now.monotonic, missing)
 }
 
@@ -257,8 +233,12 @@ fn listen_to_log(server: &mut ServerState) {
 }
 
 fn end_check(server: &mut ServerState) {
-    if let Some(leading) = server.replication.role.leading_mut() {
-        leading.check = None;
+    let leading = server.replication.role.leading_mut();
+    let check = leading.and_then(|leading| leading.check.take());
+    if check.is_some_and(|check| check.holds_reads()) {
+        let line = "The replication log has not answered: continuing as master with the data of the AOF. If another \
+                    server has taken over meanwhile, new writes will not reach the log";
+        server.host.log(log_event::WRITES_MAY_BE_LOST, line);
     }
     server.update_restriction();
 }
@@ -279,14 +259,14 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
     let line = if let Some(bus) = &mut server.cluster
         && !offer.is_of_log()
     {
-        check.gives_way_since = Some(server.now.monotonic);
+        check.steps_down_since = Some(server.now.monotonic);
         bus.offer_takeover();
         format!("The replica {address} has data that this server has lost, and takes over")
     } else if has_new_data && !has_arbiter(server) {
         return end_check(server);
     } else {
         let (id, offset, since) = (offer.id, offer.offset, server.now.monotonic);
-        let goal = Goal::LostData(Recovery { id, offset, since });
+        let goal = Goal::LostData { id, offset, since };
         roles::change(server, Target::CatchUp((offer.host, offer.port), goal));
         format!("Recovering the data that this server has lost from {address}")
     };
@@ -307,7 +287,7 @@ fn has_arbiter(server: &ServerState) -> bool {
 }
 
 /// For a cluster primary that has lost data: keeps asking a replica to take over, until one does or the time is up.
-fn continue_giving_way(server: &mut ServerState, since: Micros) {
+fn await_takeover(server: &mut ServerState, since: Micros) {
     if server.now.monotonic.minus(since) < replacement_wait(server) {
         if let Some(bus) = &mut server.cluster {
             bus.offer_takeover();
@@ -341,15 +321,15 @@ pub(super) fn replacement_wait(server: &ServerState) -> Micros {
 pub(in crate::replication) fn next_restart_check(server: &ServerState) -> Micros {
     let now = server.now.monotonic;
     let check = server.replication.restart_check();
-    if let Some(Goal::LostData(recovery)) = server.replication.catch_up_goal() {
-        let end = recovery.since.plus(replacement_wait(server));
+    if let Some(Goal::LostData { since, .. }) = server.replication.catch_up_goal() {
+        let end = since.plus(replacement_wait(server));
         return if end > now { end } else { NEVER };
     }
     check.map_or(NEVER, |check| check.next_deadline(now))
 }
 
 /// How many servers must report their data to be sure that at least one of them has every acknowledged write.
-fn witnesses(replication: &Replication, config: &Config) -> usize {
+fn reports_needed(replication: &Replication, config: &Config) -> usize {
     match replication.min_acks() {
         0 => 1,
         // One more than the replicas that may lack a write.
@@ -361,12 +341,12 @@ fn witnesses(replication: &Replication, config: &Config) -> usize {
     }
 }
 
-/// Starts as a primary or a replica, as configured, once the stored dataset is loaded. `place` is the dataset's
-/// replication id and offset, if known. `has_aof` says that it was loaded from an AOF that is neither blank nor damaged, and
+/// Starts as a primary or a replica, as configured, once the stored dataset is loaded. `position` is the dataset's
+/// replication id and offset, if known. `has_intact_aof` says that it was loaded from an AOF that is neither blank nor damaged, and
 /// `has_marker` that it is that of a linearizable shard.
 pub(in crate::replication) fn begin_role(
     server: &mut ServerState,
-    place: Option<StreamPosition>,
+    position: Option<StreamPosition>,
     has_intact_aof: bool,
     has_marker: bool,
 ) {
@@ -377,8 +357,8 @@ pub(in crate::replication) fn begin_role(
 
     let replicaof = configured_primary(server.cluster.as_deref(), &server.config);
 
-    if let Some(place) = place {
-        server.replication.resume(place);
+    if let Some(position) = position {
+        server.replication.resume(position);
         if let Some(leading) = server.replication.role.leading_mut() {
             leading.no_replicas_since = Some(server.now.monotonic);
         }
@@ -393,7 +373,7 @@ pub(in crate::replication) fn begin_role(
     if replicaof.is_none() {
         server.replication.adopt_own_changes();
     }
-    if has_intact_aof && place.is_none() {
+    if has_intact_aof && position.is_none() {
         server.replication.ancestors.add_unknown();
     }
 
@@ -415,10 +395,8 @@ pub(in crate::replication) fn begin_role(
     server.replication.align(end);
 
     if let Some(address) = replicaof {
-        roles::change(
-            server,
-            Target::Replica(address, DataLossPolicy::Nothing, Relation::Unknown),
-        );
+        let target = Target::Replica(address, DataLossPolicy::Nothing, Relation::Unknown);
+        roles::change(server, target);
         let line = "Before turning into a replica, using my own master parameters to synthesize \
                             a cached master: I may be able to synchronize with the new master with just \
                             a partial transfer.";
@@ -431,8 +409,6 @@ pub(in crate::replication) fn begin_role(
 
 /// Pauses writes while this restarted primary may be missing data.
 fn hold_writes(server: &mut ServerState) {
-    server.set_write_pause(
-        WritePause::RestartCheck,
-        server.replication.awaits_lost_data(),
-    );
+    let is_wanted = server.replication.awaits_lost_data();
+    server.set_write_pause(WritePause::RestartCheck, is_wanted);
 }

@@ -74,12 +74,12 @@ impl Snapshots {
             // In a linearizable shard, the new replica needs a quorum marker with all fields.
             server.replication.repeat_marker();
 
-            let Stage::PsyncRequested(place) = stage else {
+            let Stage::PsyncRequested(position) = stage else {
                 let reason = "it has asked for a full resync".to_owned();
                 queue_full_resync(server, id, SyncCommand::Sync, reason);
                 continue;
             };
-            match partial_resync_offset(server, id, place) {
+            match partial_resync_offset(server, id, position) {
                 Ok(offset) if !server.replication.backlog.covers(offset) => {
                     if let Some(row) = server.replication.replicas.get_mut(id) {
                         row.stage = Stage::Searching;
@@ -93,7 +93,7 @@ impl Snapshots {
                 }
                 Err(_) if self.seeder.resume(server, id) => has_continued = true,
                 Err(reason) => {
-                    if place.is_some() {
+                    if position.is_some() {
                         server.replication.resyncs.refused += 1;
                     }
                     queue_full_resync(server, id, SyncCommand::Psync, reason);
@@ -447,14 +447,14 @@ pub(in crate::replication) fn queue_full_resync(
     }
 }
 
-/// The offset from which the replica `conn` can continue, or why it needs a full resync. `place` is its
+/// The offset from which the replica `conn` can continue, or why it needs a full resync. `position` is its
 /// replication id and offset.
 fn partial_resync_offset(
     server: &ServerState,
     conn: ConnId,
-    place: Option<(ReplicationId, u64)>,
+    position: Option<(ReplicationId, u64)>,
 ) -> Result<u64, String> {
-    let Some((id, offset)) = place else {
+    let Some((id, offset)) = position else {
         return Err("it has no offset to continue from".to_owned());
     };
 

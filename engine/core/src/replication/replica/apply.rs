@@ -128,8 +128,8 @@ impl Follower {
         }
         run_stream(server, Some(self));
         if server.persistence.keeps_aof() && server.replication.repair().is_none() {
-            let place = server.replication.backlog.end();
-            self.logged.add(server.propagation.end_offset(), place);
+            let offset = server.replication.backlog.end();
+            self.logged.add(server.propagation.end_offset(), offset);
         }
     }
 }

@@ -16,43 +16,45 @@ pub(in crate::replication) struct LoggedOffsets {
 }
 
 impl LoggedOffsets {
-    /// Notes that the AOF up to offset `end` contains the stream up to offset `place`.
-    pub(in crate::replication) fn add(&mut self, end: u64, place: u64) {
+    /// Notes that the AOF up to offset `end` contains the stream up to offset `stream_offset`.
+    pub(in crate::replication) fn add(&mut self, end: u64, stream_offset: u64) {
         let last = self.marks.back().copied().unwrap_or_default();
         debug_assert!(
-            last.0 <= end && last.1 <= place,
+            last.0 <= end && last.1 <= stream_offset,
             "offsets went back from {last:?} to {:?}: changes would count as being on disk too early",
-            (end, place)
+            (end, stream_offset)
         );
         if self.marks.len() >= MARKS_MAX {
             self.marks.pop_back();
         }
-        self.marks.push_back((end, place));
+        self.marks.push_back((end, stream_offset));
     }
 
     /// Notes that the stream ends at `end`. If it was longer, the offsets after that will belong to other changes.
     pub(in crate::replication) fn limit_to(&mut self, end: u64) {
-        for (_, place) in &mut self.marks {
-            *place = end.min(*place);
+        for (_, stream_offset) in &mut self.marks {
+            *stream_offset = end.min(*stream_offset);
         }
         self.durable = self.durable.min(end);
-        self.awaited = self.awaited.map(|place| place.min(end));
+        self.awaited = self.awaited.map(|stream_offset| stream_offset.min(end));
     }
 
     /// Returns the offset up to which the primary's stream is on disk, given that the AOF is on disk up to its own
     /// offset `durable`.
     pub(in crate::replication) fn durable(&mut self, durable: u64) -> u64 {
-        while let Some((end, place)) = self.marks.front()
+        while let Some((end, stream_offset)) = self.marks.front()
             && *end <= durable
         {
             debug_assert!(
-                self.durable <= *place,
+                self.durable <= *stream_offset,
                 "changes that were on disk are no longer there"
             );
-            self.durable = *place;
+            self.durable = *stream_offset;
             self.marks.pop_front();
         }
-        self.awaited = self.awaited.filter(|place| self.durable < *place);
+        self.awaited = self
+            .awaited
+            .filter(|stream_offset| self.durable < *stream_offset);
         self.durable
     }
 

@@ -220,11 +220,11 @@ impl Handshake {
         self.is_voting && self.requests.is_empty()
     }
 
-    /// Writes a PSYNC for the changes after `place` (replication ID and offset), or for a full resync if that is
+    /// Writes a PSYNC for the changes after `position` (replication ID and offset), or for a full resync if that is
     /// `None`.
-    pub fn send_psync(&mut self, place: Option<(ReplicationId, u64)>, out: &mut Vec<u8>) {
+    pub fn send_psync(&mut self, position: Option<(ReplicationId, u64)>, out: &mut Vec<u8>) {
         // PSYNC names the first byte that is wanted, hence `+ 1`. `? -1` asks for a full resync.
-        let (id, next) = match &place {
+        let (id, next) = match &position {
             Some((id, offset)) => (id.as_bytes(), (offset + 1).to_string()),
             None => (b"?".as_slice(), "-1".to_owned()),
         };

@@ -29,7 +29,7 @@ pub(crate) struct Receiving {
     pub(in crate::replication) seed: Option<Unpacker>,
     /// The replication ID and offset of the snapshot. `None` after a plain SYNC, which does not
     /// report them.
-    place: Option<(ReplicationId, u64)>,
+    position: Option<(ReplicationId, u64)>,
 }
 
 /// The temporary file for a snapshot from the primary. It is loaded once it is complete.
@@ -77,10 +77,10 @@ impl PrimaryConn {
     }
 
     /// The replication ID and offset of the snapshot that is announced or being received, if the primary has sent them.
-    pub(in crate::replication) fn snapshot_place(&self) -> Option<(ReplicationId, u64)> {
+    pub(in crate::replication) fn snapshot_position(&self) -> Option<(ReplicationId, u64)> {
         match self {
             Self::Handshaking(_, handshake) => handshake.announced,
-            Self::Receiving(_, receiving) => receiving.place,
+            Self::Receiving(_, receiving) => receiving.position,
             _ => None,
         }
     }
@@ -472,14 +472,14 @@ impl Upstream {
     ) {
         self.seeds.discard_part();
         let ticket = self.conn.ticket();
-        let place = self.conn.snapshot_place();
+        let position = self.conn.snapshot_position();
         debug_assert!(ticket.is_some(), "a snapshot arrives without a connection");
         if let Some(ticket) = ticket {
             let receiving = Receiving {
                 receiver,
                 file,
                 seed: None,
-                place,
+                position,
             };
             self.conn = PrimaryConn::Receiving(ticket, Box::new(receiving));
         }
@@ -501,7 +501,7 @@ impl Upstream {
     pub(in crate::replication) fn end_receiving(
         &mut self,
     ) -> Option<(ConnectTicket, Box<Receiving>)> {
-        let loading = PrimaryConn::Loading(self.conn.ticket()?, self.conn.snapshot_place());
+        let loading = PrimaryConn::Loading(self.conn.ticket()?, self.conn.snapshot_position());
         let PrimaryConn::Receiving(ticket, receiving) = std::mem::replace(&mut self.conn, loading)
         else {
             debug_assert!(false, "there is no snapshot to load");

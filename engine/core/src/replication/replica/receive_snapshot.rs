@@ -209,7 +209,7 @@ impl Follower {
             return;
         };
 
-        let Some(&PrimaryConn::Loading(_, place)) = server.replication.primary_conn() else {
+        let Some(&PrimaryConn::Loading(_, position)) = server.replication.primary_conn() else {
             // The connection was lost. Discard the file: the next connection continues from the old dataset.
             server.persistence.disk().borrow_mut().start_removal(&path);
             return;
@@ -219,7 +219,7 @@ impl Follower {
         server.host.log(log_event::PRIMARY_SNAPSHOT, LOADING_BEGINS);
         loader.begin_loading_from_primary(server, &path, len);
         // The old dataset is deleted: even if the connection fails now, its offset is no longer valid.
-        self.adopt_position(server, place);
+        self.adopt_position(server, position);
     }
 
     /// Deletes the dataset for the snapshot that has begun to arrive, unless the connection was lost meanwhile.
@@ -248,22 +248,22 @@ impl Follower {
     fn load_received_seed(&mut self, server: &mut ServerState, loader: &mut Loader) {
         let seed = self.received_seed.take();
         let conn = server.replication.primary_conn();
-        let (Some(seed), Some(&PrimaryConn::Loading(_, place))) = (seed, conn) else {
+        let (Some(seed), Some(&PrimaryConn::Loading(_, position))) = (seed, conn) else {
             return;
         };
         match load_seed(server, loader, &seed) {
-            Ok(()) => self.adopt_position(server, place),
+            Ok(()) => self.adopt_position(server, position),
             Err(lost) => on_primary_lost(server, &lost),
         }
     }
 
     /// Adopts the primary's replication id and offset for the new dataset. If the primary did not send them, uses a
     /// random id, so that no partial resync can follow.
-    fn adopt_position(&mut self, server: &mut ServerState, place: Option<(ReplicationId, u64)>) {
-        let (id, offset) = place.unwrap_or_else(|| (ReplicationId::draw(&mut server.rng), 0));
+    fn adopt_position(&mut self, server: &mut ServerState, position: Option<(ReplicationId, u64)>) {
+        let (id, offset) = position.unwrap_or_else(|| (ReplicationId::draw(&mut server.rng), 0));
         server
             .replication
-            .adopt_snapshot(id, offset, place.is_some());
+            .adopt_snapshot(id, offset, position.is_some());
         server.replication.note_replicated_changes(&server.keyspace);
         // Forget which stream offsets are in the AOF: they belong to the old replication id.
         self.logged = LoggedOffsets::default();
@@ -284,8 +284,8 @@ impl Follower {
         }
 
         // If the connection was lost while loading, the next one continues from the snapshot's offset.
-        if let Some(&PrimaryConn::Loading(ticket, place)) = server.replication.primary_conn() {
-            self.adopt_position(server, place);
+        if let Some(&PrimaryConn::Loading(ticket, position)) = server.replication.primary_conn() {
+            self.adopt_position(server, position);
             begin_streaming(server, ticket);
             set_reading(server, ticket, Reading::On);
             let line = "MASTER <-> REPLICA sync: Finished with success";

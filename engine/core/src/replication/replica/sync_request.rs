@@ -123,7 +123,7 @@ fn dataset_summary(server: &ServerState) -> DatasetSummary {
 
     DatasetSummary {
         source: primary.and_then(|primary| primary.run_id.clone()),
-        place: replication
+        position: replication
             .last_change
             .map(|end| (replication.history.id, end)),
         ancestors: replication.ancestors,

@@ -27,7 +27,7 @@ pub struct DatasetSummary {
     pub source: Option<Vec<u8>>,
     /// The replication ID of the data, and the offset after their last change. `None` if unknown: the data come from
     /// an AOF, or the server has never had a replica.
-    pub place: Option<(ReplicationId, u64)>,
+    pub position: Option<(ReplicationId, u64)>,
     /// The earlier replication IDs of the data.
     pub ancestors: Ancestors,
     /// The last [`ServerReport::tail_dropped_at`] that these data have accepted. `None` if their holder keeps no record of that.
@@ -94,7 +94,7 @@ impl DatasetSummary {
     pub fn ancestors_of(&self, other: &ServerReport) -> Ancestors {
         let mut known = other.ancestors;
         if known.is_empty()
-            && let Some((id, end)) = self.place
+            && let Some((id, end)) = self.position
             && other.history.continues(id, end)
         {
             known = self.ancestors;
@@ -117,7 +117,7 @@ impl DatasetSummary {
     /// The replication IDs of `other` that can be compared with this server's. Leaves out its previous ID if the
     /// origin of its data is unknown and it shares no earlier ID with this server: that ID then proves nothing.
     fn comparable_history(&self, other: &ServerReport) -> History {
-        let own = || self.ancestors.ids().chain(self.place.map(|(id, _)| id));
+        let own = || self.ancestors.ids().chain(self.position.map(|(id, _)| id));
         let is_common = |id| id != ReplicationId::NONE && own().any(|own| own == id);
         let is_unknown = other.ancestors.include(ReplicationId::NONE, 0);
         if is_unknown && !other.ancestors.ids().any(is_common) {
@@ -130,7 +130,7 @@ impl DatasetSummary {
     /// Whether a failover has replaced these data with those of `other`: where the two histories part, the other one
     /// continues with a promotion, and this one does not.
     fn is_superseded_by(&self, other: &ServerReport) -> bool {
-        let Some((own_id, _)) = self.place else {
+        let Some((own_id, _)) = self.position else {
             return false;
         };
 
@@ -148,7 +148,7 @@ impl DatasetSummary {
     fn evidence(&self, other: &ServerReport, theirs: &History) -> Evidence {
         let is_source = other.is_primary && self.source.as_ref() == Some(&other.run_id);
         let has_change = |(id, end)| theirs.continues(id, end) || other.ancestors.include(id, end);
-        if is_source || self.place.is_some_and(has_change) {
+        if is_source || self.position.is_some_and(has_change) {
             return Evidence::HasAll;
         }
         if self
@@ -157,7 +157,7 @@ impl DatasetSummary {
         {
             return Evidence::DroppedTail;
         }
-        let Some((own_id, _)) = self.place else {
+        let Some((own_id, _)) = self.position else {
             return Evidence::Incomparable;
         };
 

@@ -58,7 +58,7 @@ pub(crate) struct RestartCheck {
     /// Whether the log has refused this server, at the last call of [`Self::note_log`].
     is_refused_by_log: bool,
     /// Since when this server has refused commands, so that a replica with more data is promoted in its place.
-    pub(in crate::replication) gives_way_since: Option<Micros>,
+    pub(in crate::replication) steps_down_since: Option<Micros>,
     offers: Vec<Offer>,
     /// After the first offer: until when other servers can make a better one.
     others_due: Option<Micros>,
@@ -67,19 +67,14 @@ pub(crate) struct RestartCheck {
 impl RestartCheck {
     /// Begins the check.
     #[must_use]
-    pub(in crate::replication) fn new(
-        now: Micros,
-        changes: u64,
-        holds_writes: bool,
-        log: LogWait,
-    ) -> Self {
+    pub(in crate::replication) fn new(now: Micros, changes: u64, log: LogWait) -> Self {
         Self {
             since: now,
             changes,
-            holds_writes: holds_writes || log != LogWait::Over,
+            holds_writes: true,
             log,
             is_refused_by_log: false,
-            gives_way_since: None,
+            steps_down_since: None,
             offers: Vec::new(),
             others_due: None,
         }
@@ -154,7 +149,7 @@ impl RestartCheck {
             [REPLICA_WAIT, HOLD_REQUESTS_FOR, WAIT_FOR_LOG].map(|wait| self.since.plus(wait));
         let ends = ends.into_iter().chain(self.others_due);
         // No timer is needed while waiting for a replica to take over: the cluster bus causes iterations often enough.
-        let ends = ends.filter(|end| *end > now && self.gives_way_since.is_none());
+        let ends = ends.filter(|end| *end > now && self.steps_down_since.is_none());
         ends.min().unwrap_or(Micros::NEVER)
     }
 

@@ -25,7 +25,7 @@ pub(super) enum Slice {
     Pending,
 }
 
-/// A replica's place in the files.
+/// A replica's position in the files.
 #[derive(Debug, Default)]
 pub(super) struct Cursor {
     /// `None` until the first file is chosen.

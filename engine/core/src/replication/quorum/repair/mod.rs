@@ -113,7 +113,7 @@ impl Replication {
         }
     }
 
-    /// The last place that this stream shares with one whose replication IDs end at `forks`.
+    /// The last position that this stream shares with one whose replication IDs end at `forks`.
     fn last_fork(&self, forks: &Ancestors) -> Option<(ReplicationId, u64)> {
         let ids = forks.ids().filter(|id| !self.has_diverged_from(*id));
         let shared = ids.filter_map(|id| Some((id, self.shared_end(id)?.min(forks.end_of(id)?))));

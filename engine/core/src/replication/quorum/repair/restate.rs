@@ -1,7 +1,7 @@
 //! Restates keys for a replica that repairs them: the primary puts their present values into the replication stream.
 //!
 //! Shape: the replica asks with `REPLCONF RESTATE name [RESTATE name ...]`. Each answer is a `PING`, whose argument has the
-//! name and the commands that restore its keys. Its place in the stream says which changes the values include. All other
+//! name and the commands that restore its keys. Its position in the stream says which changes the values include. All other
 //! servers ignore it, so a repair never changes their data. `WITH` in place of a later `RESTATE` asks that no change
 //! comes between that name and the one before it.
 

@@ -28,7 +28,7 @@ fn report(own: &str, previous: Option<(&str, u64)>, keys: u64) -> ServerReport {
 fn dataset_summary() -> DatasetSummary {
     DatasetSummary {
         source: None,
-        place: Some((id(OWN), 500)),
+        position: Some((id(OWN), 500)),
         ancestors: Ancestors::default(),
         tail_dropped_at: Some(0),
         keys: 100,
@@ -83,12 +83,12 @@ fn an_older_state_is_known_after_several_restarts_of_the_primary() {
     let dataset_summary = dataset_summary();
     let restarted = report(NEW, Some((OWN, 500)), 100);
     let mut later = DatasetSummary {
-        place: Some((id(NEW), 700)),
+        position: Some((id(NEW), 700)),
         ancestors: dataset_summary.ancestors_of(&restarted),
         ..dataset_summary
     };
     later.ancestors = later.ancestors_of(&report(OTHER, Some((NEW, 700)), 100));
-    later.place = Some((id(OTHER), 900));
+    later.position = Some((id(OTHER), 900));
     for (end, expected) in [(500, Some(true)), (501, Some(false))] {
         let other = report(
             "4444444444444444444444444444444444444444",
@@ -146,7 +146,7 @@ fn a_promotion_is_a_loss_if_it_costs_acknowledged_writes_or_most_keys() {
 }
 
 #[test]
-fn a_server_that_has_restarted_gives_way_to_a_promoted_one_unless_it_was_promoted_too() {
+fn a_server_that_has_restarted_yields_to_a_promoted_one_unless_it_was_promoted_too() {
     let promoted = descendant(&format!("{OTHER}:300:promoted"));
     for (ending, expected) in [("", None), (":promoted", Some(true))] {
         let own = DatasetSummary {
@@ -253,7 +253,10 @@ fn each_kind_of_evidence_is_recognized_and_has_its_reason() {
         );
     }
 
-    let own = DatasetSummary { place: None, ..own };
+    let own = DatasetSummary {
+        position: None,
+        ..own
+    };
     let loss = own.loss(&report(NEW, None, 9), DataLossPolicy::Nothing);
     assert_eq!(
         loss.unwrap().reason,
